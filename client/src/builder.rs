@@ -37,6 +37,7 @@ impl Default for Builder {
                 routing: true,
                 in_order: false,
                 request_ids: true,
+                streams: true,
                 answer_margin: Duration::from_millis(50),
                 hedge_after: Some(Duration::from_millis(75)),
             },
@@ -115,6 +116,17 @@ impl Builder {
     /// answer was lost. This is the default. See [what a request id costs](crate#what-a-request-id-costs).
     pub fn request_ids(mut self, by_default: bool) -> Builder {
         self.settings.request_ids = by_default;
+        self
+    }
+
+    /// Whether requests share one stream to each node. This is the default, because it takes much less processor time than a
+    /// gRPC call for each request. A request gets a call of its own nevertheless if it has more than 16 KiB, if it belongs to a
+    /// [`Session`](crate::Session), if it must not be sent twice, or if 128 requests wait on the stream already.
+    ///
+    /// An overloaded node refuses a call at once, but lets a request on a stream wait within its timeout. Choose `false` if you
+    /// prefer the refusal, or if a proxy must see each request.
+    pub fn streams(mut self, streams: bool) -> Builder {
+        self.settings.streams = streams;
         self
     }
 

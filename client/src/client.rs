@@ -8,7 +8,7 @@
 //! 3. The endpoints that the user named are never removed, so there is always an endpoint to try.
 
 use std::future::Future;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
@@ -21,11 +21,12 @@ use crate::endpoint::Endpoint;
 use crate::error::{AttemptError, Error, FailedAttempts, Reached};
 use crate::hedge::{Hedged, hedge};
 use crate::op::Op;
-use crate::proto;
 use crate::proto::cluster_client::ClusterClient;
 use crate::proto::kv_client::KvClient;
+use crate::proto::{self, session_request, session_response};
 use crate::retry::{Budget, Decision, RequestState, RetryPolicy, decide};
 use crate::route::{Candidate, Health, RoutingKey, RoutingTable, pick};
+use crate::streams::{self, StreamError, Streams};
 
 /// The largest message that the servers send or take.
 const MESSAGE_BYTES_MAX: usize = 1 << 30;
@@ -50,6 +51,7 @@ pub(crate) struct Settings {
     pub routing: bool,
     pub in_order: bool,
     pub request_ids: bool,
+    pub streams: bool,
     pub answer_margin: Duration,
     pub hedge_after: Option<Duration>,
 }
@@ -68,6 +70,7 @@ pub struct Client {
 struct Shared {
     settings: Settings,
     budget: Mutex<Budget>,
+    streams: Streams,
     endpoints: RwLock<Arc<[Arc<Endpoint>]>>,
     table: RwLock<Arc<RoutingTable>>,
     /// The number of requests so far. With it, requests take turns among equal endpoints.
@@ -143,6 +146,45 @@ impl Attempt {
         self.endpoint.clock_at(self.connection_number, self.alone_since?)
     }
 
+    /// Sends the request that `request` makes on the stream to the chosen node.
+    pub(crate) async fn on_stream(
+        self,
+        streams: &Streams,
+        request: impl FnOnce(&Attempt) -> session_request::Request,
+    ) -> Result<Response<session_response::Outcome>, StreamError> {
+        let stream = streams.to(&self.endpoint, self.connection_number, || self.kv());
+        Ok(self.answered(stream.send(request(&self)).await?))
+    }
+
+    /// Does the same as [`Attempt::on_stream`], but makes a call if the stream is crowded or not allowed. So slow requests
+    /// hold up no others, and an overloaded node can refuse what is too much.
+    pub(crate) async fn on_stream_or_call(
+        self,
+        streams: &Streams,
+        request: impl Fn(&Attempt) -> session_request::Request,
+    ) -> Result<Response<session_response::Outcome>, StreamError> {
+        let stream = streams.to(&self.endpoint, self.connection_number, || self.kv());
+        if !stream.is_crowded() {
+            match stream.send(request(&self)).await {
+                Err(error) if error.forbids_streams() => {}
+                outcome => return Ok(self.answered(outcome?)),
+            }
+        }
+        let outcome = Box::pin(streams::call(self.kv(), request(&self))).await;
+        Ok(self.answered(outcome.map_err(StreamError::Call)?))
+    }
+
+    /// Notes the clock of the node that an answer has brought.
+    fn answered(&self, outcome: session_response::Outcome) -> Response<session_response::Outcome> {
+        let clock = match &outcome {
+            session_response::Outcome::Put(put) => put.clock,
+            session_response::Outcome::Delete(delete) => delete.clock,
+            _ => None,
+        };
+        self.endpoint.note_clock(self.connection_number, clock);
+        Response::new(outcome)
+    }
+
     /// The generated client of the `Kv` service, on this connection.
     pub fn kv(&self) -> KvClient<Channel> {
         KvClient::new(self.channel.clone())
@@ -174,6 +216,7 @@ impl Client {
             settings,
             budget: Mutex::new(budget),
             endpoints: RwLock::new(endpoints.into()),
+            streams: Streams::default(),
             table: RwLock::default(),
             turn: AtomicUsize::default(),
             is_refreshing: AtomicBool::default(),
@@ -234,6 +277,10 @@ impl Client {
         Ok(self.send_request(op, None, Instant::now() + timeout, send).await?.answer)
     }
 
+    pub(crate) fn streams(&self) -> &Streams {
+        &self.shared.streams
+    }
+
     pub(crate) fn settings(&self) -> &Settings {
         &self.shared.settings
     }
@@ -287,7 +334,8 @@ impl Client {
             tries.add(&endpoint);
             attempts += 1;
             let alone_since = (op == Op::NamedWrite && attempts == 1).then_some(began);
-            let first = self.attempt(&endpoint, op, deadline, alone_since, send);
+            // The attempt is a large future. It is pinned here, so that it is not copied again.
+            let first = pin!(self.attempt(&endpoint, op, deadline, alone_since, send));
             // Only requests for a key are sent twice, because others may be long jobs.
             let is_repeatable =
                 key.is_some() && op != Op::Write && attempts < self.settings().retries.attempts;

@@ -44,8 +44,9 @@ where
     if let Either::Left((outcome, _)) = select(first.as_mut(), pin!(sleep(patience))).await {
         return Hedged::of_one(outcome);
     }
-    let Some(second) = second() else { return Hedged::of_one(first.await) };
-    match select(first, pin!(second)).await {
+    // The second attempt is seldom needed. It is boxed, so that it takes no room in the future of each request.
+    let Some(second) = second().map(Box::pin) else { return Hedged::of_one(first.await) };
+    match select(first, second).await {
         Either::Left((Ok(answer), _)) => Hedged::of_one(Ok(answer)),
         Either::Right((Ok(answer), _)) => {
             Hedged { outcome: Ok(answer), other_error: None, is_first_silent: true }

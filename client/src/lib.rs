@@ -61,18 +61,18 @@
 //!
 //! The first attempt of a write costs little more than a write without an id. For a later attempt, or a first one that
 //! took long to arrive, the node asks the other home replicas whether they know the id. Each node remembers an id for ten
-//! minutes, and ten million ids at most. Beyond that, writes with an id are refused as if the node were
+//! minutes, and 30 million ids at most. Beyond that, writes with an id are refused as if the node were
 //! overloaded.
 //!
-//! So a program that needs every bit of speed, or sends more than 11 000 writes per second to each node for a long time,
-//! should send them without an id: with [`Put::unnamed`] for one write, or with [`Builder::request_ids`] for all. Such a
-//! write is sent again only if it was surely not applied.
+//! So a program that sends more than 24 000 writes per second to each node for a long time should send them without an
+//! id: with [`Put::unnamed`] for one write, or with [`Builder::request_ids`] for all. Such a write is sent again only if it
+//! was surely not applied.
 //!
 //! # Many requests at once
 //!
-//! A [`Pipeline`] sends many requests over one stream to each node, with the same routing and retries. For
-//! the client and the nodes this is much cheaper than a gRPC call for each request. A [`Batch`] sends up to
-//! 1 000 requests in one message.
+//! Small requests that may be sent again share one stream to each node ([`Builder::streams`]). For the client and the
+//! nodes this is much cheaper than a gRPC call for each request. A [`Pipeline`] has streams of its own, and sends every
+//! request on them. A [`Batch`] sends up to 1 000 requests in one message.
 //!
 //! # What is missing
 //!
@@ -100,6 +100,7 @@ pub mod retry;
 pub mod route;
 mod scan;
 mod session;
+mod streams;
 mod update;
 mod values;
 

@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use prost::Message as _;
 use tonic::{Response, Status};
 
 use crate::client::{Answered, Attempt, millis};
@@ -16,9 +17,13 @@ use crate::copies::Copies;
 use crate::error::Error;
 use crate::keyspace::Keyspace;
 use crate::op::Op;
-use crate::proto;
+use crate::proto::{self, session_request, session_response};
 use crate::route::RoutingKey;
+use crate::streams::wrong_kind_of_answer;
 use crate::values::{Context, Found, Key, Level, Written};
+
+/// A request with more bytes gets a call of its own, so that the small ones on the stream need not wait for it.
+const STREAMED_BYTES_MAX: usize = 16 << 10;
 
 /// The future that a request becomes when it is awaited.
 pub type Answer<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
@@ -237,11 +242,16 @@ impl Put {
         self
     }
 
-    async fn send(self) -> Result<Written, Error> {
+    /// The message for one attempt.
+    fn message(&self, attempt: &Attempt, session: Option<Bytes>) -> proto::PutRequest {
+        let timeout_ms = attempt.timeout_ms();
+        let first_sent = attempt.first_sent().filter(|_| self.copies.are_none());
+        proto::PutRequest { timeout_ms, session, first_sent, ..self.message.clone() }
+    }
+
+    async fn send_as_call(self) -> Result<Written, Error> {
         let send_attempt = |attempt: Attempt, session| {
-            let timeout_ms = attempt.timeout_ms();
-            let first_sent = attempt.first_sent().filter(|_| self.copies.are_none());
-            let message = proto::PutRequest { timeout_ms, session, first_sent, ..self.message.clone() };
+            let message = self.message(&attempt, session);
             async move {
                 let answer = attempt.kv().put(message).await?;
                 attempt.endpoint.note_clock(attempt.connection_number, answer.get_ref().clock);
@@ -271,11 +281,16 @@ pub struct Delete {
 write_options!(Delete, for_delete);
 
 impl Delete {
-    async fn send(self) -> Result<Written, Error> {
+    /// The message for one attempt.
+    fn message(&self, attempt: &Attempt, session: Option<Bytes>) -> proto::DeleteRequest {
+        let timeout_ms = attempt.timeout_ms();
+        let first_sent = attempt.first_sent().filter(|_| self.copies.are_none());
+        proto::DeleteRequest { timeout_ms, session, first_sent, ..self.message.clone() }
+    }
+
+    async fn send_as_call(self) -> Result<Written, Error> {
         let send_attempt = |attempt: Attempt, session| {
-            let timeout_ms = attempt.timeout_ms();
-            let first_sent = attempt.first_sent().filter(|_| self.copies.are_none());
-            let message = proto::DeleteRequest { timeout_ms, session, first_sent, ..self.message.clone() };
+            let message = self.message(&attempt, session);
             async move {
                 let answer = attempt.kv().delete(message).await?;
                 attempt.endpoint.note_clock(attempt.connection_number, answer.get_ref().clock);
@@ -323,10 +338,15 @@ impl Get {
         Op::Read
     }
 
-    async fn send(self) -> Result<Found, Error> {
+    /// The message for one attempt.
+    fn message(&self, attempt: &Attempt, session: Option<Bytes>) -> proto::GetRequest {
+        let timeout_ms = attempt.timeout_ms();
+        proto::GetRequest { timeout_ms, session, ..self.message.clone() }
+    }
+
+    async fn send_as_call(self) -> Result<Found, Error> {
         let send_attempt = |attempt: Attempt, session| {
-            let timeout_ms = attempt.timeout_ms();
-            let message = proto::GetRequest { timeout_ms, session, ..self.message.clone() };
+            let message = self.message(&attempt, session);
             async move { attempt.kv().get(message).await }
         };
         let key = &self.message.key;
@@ -337,15 +357,40 @@ impl Get {
 }
 
 macro_rules! sent_when_awaited {
-    ($($request:ty => $answer:ty),*) => {$(
+    ($($request:ident => $answer:ident::$new:ident),*) => {$(
+        impl $request {
+            /// Whether the request goes on the client's stream. When a stream ends, all requests on it lose their
+            /// answers. So only those go on it that can be sent again.
+            fn is_streamed(&self) -> bool {
+                let settings = self.keyspace.client.settings();
+                settings.streams
+                    && settings.retries.attempts > 1
+                    && self.keyspace.session.is_none()
+                    && self.op() != Op::Write
+                    && self.message.encoded_len() <= STREAMED_BYTES_MAX
+            }
+
+            async fn send_on_stream(self) -> Result<$answer, Error> {
+                let client = &self.keyspace.client;
+                let request = |attempt: &Attempt| session_request::Request::$request(self.message(attempt, None));
+                let send = |attempt: Attempt| attempt.on_stream_or_call(client.streams(), request);
+                let key = RoutingKey { keyspace: self.keyspace.name(), partition_key: &self.message.key };
+                let sent = client.send_request(self.op(), Some(key), client.deadline(self.timeout), send).await?;
+                match sent.answer {
+                    session_response::Outcome::$request(answer) => Ok($answer::$new(answer, sent.attempts)),
+                    _ => Err(wrong_kind_of_answer()),
+                }
+            }
+        }
+
         impl IntoFuture for $request {
             type Output = Result<$answer, Error>;
             type IntoFuture = Answer<$answer>;
             fn into_future(self) -> Answer<$answer> {
-                Box::pin(self.send())
+                if self.is_streamed() { Box::pin(self.send_on_stream()) } else { Box::pin(self.send_as_call()) }
             }
         }
     )*};
 }
 
-sent_when_awaited!(Put => Written, Delete => Written, Get => Found);
+sent_when_awaited!(Put => Written::from_put, Delete => Written::from_delete, Get => Found::new);

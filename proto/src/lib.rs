@@ -11,6 +11,8 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::all, clippy::pedantic)]
 
+mod codec;
+
 include!("generated/clients.rs");
 
 #[cfg(feature = "server")]

@@ -43,7 +43,12 @@ fn generated() -> [(&'static str, Vec<u8>); 3] {
     [
         (
             "clients.rs",
-            generate(tonic_prost_build::configure().server_mod_attribute(".", for_nodes), clients),
+            generate(
+                tonic_prost_build::configure()
+                    .codec_path("crate::codec::SmallBuffers")
+                    .server_mod_attribute(".", for_nodes),
+                clients,
+            ),
         ),
         ("peer.rs", generate(peer, only_peer)),
         ("descriptors.bin", descriptors),

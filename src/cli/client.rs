@@ -91,6 +91,7 @@ pub struct Client {
 /// A `quoral-client` with the retries of a command line. It connects when it is first used.
 fn builder(endpoints: &[String], timeout: Duration) -> quoral_client::Builder {
     quoral_client::Client::builder()
+        .streams(false)
         .endpoints(endpoints)
         .timeout(timeout)
         .retries(RETRIES)

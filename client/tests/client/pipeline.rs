@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::fake::{Fault, Node, Shared, lock, set_faults, shared, unavailable, unsure};
-use futures_util::future::join_all;
+use futures_util::future::{join_all, select_all};
 use quoral_client::{Applied, Client, Code, Keyspace, Pipeline};
 
 /// Fake nodes that share their data.
@@ -113,4 +113,34 @@ async fn a_request_that_belongs_to_a_session_is_refused() {
     let error = pipeline.put(put).await.expect_err("requests of a session are sent one after the other");
     assert_eq!((error.code, error.attempts), (Code::InvalidArgument, 0));
     assert!(lock(&shared).log.iter().all(|(op, _)| op != "put"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_pipeline_only_small_repeatable_requests_go_on_a_stream() {
+    let (shared, nodes) = nodes(1).await;
+    let (_, keys) = connect(&nodes);
+    keys.put("k", vec![0; 20_000]).await.expect("taken");
+    keys.put("k", "v").unnamed().await.expect("taken");
+    assert_eq!(lock(&shared).streamed, 0);
+    keys.put("k", "w").await.expect("taken");
+    assert_eq!(keys.get("k").await.expect("answered").one().expect("one"), Some(&"w".into()));
+    keys.delete("k").await.expect("deleted");
+    assert_eq!(lock(&shared).streamed, 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_become_calls_where_streams_are_forbidden() {
+    let (shared, nodes) = nodes(1).await;
+    lock(&shared).forbids_streams = true;
+    let (_, keys) = connect(&nodes);
+    assert_eq!(keys.put("k", "v").await.expect("taken").attempts, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_requests_on_a_stream_hold_up_no_others() {
+    let (shared, nodes) = nodes(1).await;
+    lock(&shared).stalls_streams = true;
+    let (_, keys) = connect(&nodes);
+    let (first, ..) = select_all((0..129).map(|_| keys.get("k").into_future())).await;
+    assert_eq!(first.expect("the last one is a call").attempts, 1);
 }

@@ -7,7 +7,7 @@ use super::plan::{Plan, Task};
 use super::workload::Operation;
 use crate::cli::request::client_level;
 
-/// Sends requests as the Rust client does: each put and get goes to a node that stores its key. But a request that fails is
+/// Routes requests as the Rust client does: each put and get goes to a node that stores its key. But a request that fails is
 /// not sent again, so that each error counts.
 #[derive(Debug, Clone)]
 pub struct Way {

@@ -50,6 +50,12 @@ pub struct State {
     pub scans: usize,
     /// How long a scan waits before it answers.
     pub scan_pause: Duration,
+    /// The number of requests that came on streams.
+    pub streamed: usize,
+    /// Whether streams are refused, as a proxy may do.
+    pub forbids_streams: bool,
+    /// Whether requests on streams get no answer.
+    pub stalls_streams: bool,
 }
 
 pub type Shared = Arc<Mutex<State>>;
@@ -276,12 +282,19 @@ impl Kv for Fake {
         &self,
         requests: Request<Streaming<SessionRequest>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
+        if lock(&self.0).forbids_streams {
+            return Err(Status::permission_denied("no streams"));
+        }
         let fake = Fake(self.0.clone());
         let mut requests = requests.into_inner();
         let (give, take) = tokio::sync::mpsc::channel(64);
         tokio::spawn(async move {
             while let Ok(Some(SessionRequest { id, request })) = requests.message().await {
                 use {session_request::Request as Asked, session_response::Outcome};
+                lock(&fake.0).streamed += 1;
+                if lock(&fake.0).stalls_streams {
+                    continue;
+                }
                 let done = match request.expect("a request") {
                     Asked::Put(put) => {
                         fake.put(Request::new(put)).await.map(|a| Outcome::Put(a.into_inner()))
