@@ -7,6 +7,9 @@
 //!    and no limit has to be configured. The rest for one page is at most [`TRANSFER_REST_MAX`], because a page that
 //!    took very long has waited for something that stood still.
 //! 2. If a rate is configured, the transfers rest as long as it requires.
+//! 3. When an operator changes the nodes, the work that the storage engine does later for a page counts too
+//!    ([`TRANSFER_ENGINE_WORK`]). For the refill of a lost disk it does not count. Its data has too few replicas, so speed
+//!    matters more.
 //!
 //! The time in which a page waits for syncs and for clients' writes does not count as work. Clients do not notice it, and
 //! most of the time of a page is of this kind.
@@ -16,7 +19,7 @@
 use std::time::Duration;
 
 use crate::machine::Machine;
-use crate::types::limits::{TRANSFER_BYTES, TRANSFER_REST, TRANSFER_REST_MAX};
+use crate::types::limits::{TRANSFER_BYTES, TRANSFER_ENGINE_WORK, TRANSFER_REST, TRANSFER_REST_MAX};
 use crate::types::time::Mono;
 
 /// With a configured rate, a page has at most this many bytes, or what the rate allows in a second.
@@ -35,6 +38,8 @@ pub enum Event {
         stored_in: Duration,
         /// Whether this node or the source serves clients.
         is_busy: bool,
+        /// Whether the page belongs to a change of the nodes, and not to the refill of a lost disk.
+        is_planned: bool,
     },
 }
 
@@ -71,10 +76,11 @@ impl Machine for Pace {
     type Effect = Effect;
 
     fn step(&mut self, now: Mono, event: Event, effects: &mut Vec<Effect>) {
-        let Event::Stored { bytes, answered_in, stored_in, is_busy } = event;
+        let Event::Stored { bytes, answered_in, stored_in, is_busy, is_planned } = event;
+        let later = if is_planned { stored_in * TRANSFER_ENGINE_WORK } else { Duration::ZERO };
         let for_rate = self.rate.map_or(0, |rate| bytes.saturating_mul(1_000_000) / rate.max(1));
         let for_clients = match is_busy {
-            true => ((answered_in + stored_in) * TRANSFER_REST).min(TRANSFER_REST_MAX),
+            true => ((answered_in + stored_in + later) * TRANSFER_REST).min(TRANSFER_REST_MAX),
             false => Duration::ZERO,
         };
         self.rested = self.rested.max(now) + for_clients.max(Duration::from_micros(for_rate));

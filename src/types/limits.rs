@@ -365,6 +365,9 @@ pub const TRANSFER_TURN: (Duration, Duration) = (Duration::from_millis(20), Dura
 pub const TRANSFER_BYTES: usize = 1 << 20;
 /// While clients are served, transfers rest for this many times the duration of the work for each page.
 pub const TRANSFER_REST: u32 = 4;
+/// After the commit thread has stored a page, the storage engines have about this many times as much work with it: one takes
+/// the records from the commit log, and that of the former owner deletes them.
+pub const TRANSFER_ENGINE_WORK: u32 = 5;
 /// The longest rest of the transfers for one page. A page that needs a longer one has probably waited for a node or a disk
 /// that stood still. A rest would help no client then, but it would delay the return of lost data.
 pub const TRANSFER_REST_MAX: Duration = Duration::from_secs(1);

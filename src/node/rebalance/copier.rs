@@ -276,7 +276,11 @@ impl CopierParts {
         let mut from = Some(sweep::begin_tree(tree));
         while let Some(at) = from {
             let began = self.receiver.clock.mono();
-            let found = sweep::step_tree(committer.storage(), tree, at);
+            // The records may have to be read from the disk. Requests must not wait for that.
+            let reader = committer.clone();
+            let found =
+                self.exchange.mode.run_apart(move || sweep::step_tree(reader.storage(), tree, at)).await;
+            let found = found.ok_or_else(|| Cause::Storage("the records can't be read".into()))?;
             let found = found.map_err(|error| Cause::Storage(error.to_string()))?;
             if !found.batch.is_empty() {
                 committer.write_patiently(found.batch).await?;

@@ -147,6 +147,7 @@ impl ReceiverParts {
             answered_in: Duration::from_micros(answered.micros_since(began)),
             stored_in,
             is_busy,
+            is_planned: place.is_some(),
         };
         self.metrics.repair.bytes.inc_by(bytes);
         let mut effects = Vec::new();

@@ -70,6 +70,7 @@ fn pace_event(words: &[&str]) -> pace::Event {
         answered_in: Duration::from_millis(number("answered")),
         stored_in: Duration::from_millis(number("stored")),
         is_busy: words.contains(&"busy"),
+        is_planned: words.contains(&"planned"),
     }
 }
 
