@@ -8,6 +8,8 @@
 //! - `f`, a pointer from a record to a hint that this node keeps as a fallback: hash of the record's storage
 //!   key (16), target node (8), sequence number (8). The value is empty.
 //! - `r`, the outcome of a write with a request id: period (8), request id (16).
+//! - `p`, a pack of such outcomes (see `replica::request_packs`): the number of the pack (8).
+//! - `o`, an outcome in the pack that is still open: its position in the pack (1).
 //! - `t`, a region of a Merkle tree: partition (2), keyspace (4), number of the region (1). The value has the
 //!   sums of the region, or says that they are "in doubt".
 //! - `g`, a pointer to a dead record: the time since when it is dead, in milliseconds (8), its storage key.
@@ -54,6 +56,10 @@ pub const HINT_TAG: u8 = b'h';
 pub const STAND_IN_TAG: u8 = b'f';
 /// First byte of the key of the outcome of a write with a request id.
 pub const REQUEST_TAG: u8 = b'r';
+/// First byte of the key of a pack of outcomes of writes.
+pub const PACK_TAG: u8 = b'p';
+/// First byte of the key of an outcome whose pack is still open.
+pub const OPEN_PACK_TAG: u8 = b'o';
 /// First byte of the key of a region of a Merkle tree.
 pub const REGION_TAG: u8 = b't';
 /// First byte of a key that points to a dead record: one that was deleted, or that expires at a known time.
@@ -315,6 +321,21 @@ pub fn split_request_key(key: &[u8]) -> Option<(u64, RequestId)> {
     Some((u64::from_be_bytes(*period), RequestId(u128::from_be_bytes(id.try_into().ok()?))))
 }
 
+/// The storage key of the pack of outcomes with this number.
+pub fn pack_key(number: u64) -> Vec<u8> {
+    [&[PACK_TAG][..], &number.to_be_bytes()].concat()
+}
+
+/// The number in the storage key of a pack; `None` if it is another kind of key.
+pub fn split_pack_key(key: &[u8]) -> Option<u64> {
+    key.strip_prefix(&[PACK_TAG])?.try_into().ok().map(u64::from_be_bytes)
+}
+
+/// The storage key of the outcome at this position in the open pack.
+pub fn open_pack_key(position: u8) -> [u8; 2] {
+    [OPEN_PACK_TAG, position]
+}
+
 /// The storage key of a hint for `target`.
 pub fn hint_key(target: NodeId, seq: u64) -> Vec<u8> {
     let mut out = hint_prefix(target);
@@ -405,10 +426,17 @@ impl fmt::Display for Damaged {
 
 /// The value to store under `key`: `body` with marker, version and checksum before it.
 pub fn seal(key: &[u8], body: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(SEAL_BYTES + body.len());
+    seal_parts(key, &[body])
+}
+
+/// Does the same as [`seal`] for a body that consists of several parts, so that the caller need not join them first.
+pub fn seal_parts(key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(SEAL_BYTES + parts.iter().map(|part| part.len()).sum::<usize>());
     out.extend_from_slice(&[VALUE_MARKER, VALUE_VERSION]);
-    out.extend_from_slice(&checksum(VALUE_VERSION, key, body));
-    out.extend_from_slice(body);
+    out.resize(SEAL_BYTES, 0);
+    parts.iter().for_each(|part| out.extend_from_slice(part));
+    let checksum = checksum(VALUE_VERSION, key, &out[SEAL_BYTES..]);
+    out[SEAL_BYTES - CHECKSUM_BYTES..SEAL_BYTES].copy_from_slice(&checksum);
     out
 }
 

@@ -191,6 +191,11 @@ impl LevelMark {
         self.path.clone()
     }
 
+    /// The least level of a release that can read the directory.
+    pub fn level(&self) -> ReleaseLevel {
+        *self.lock()
+    }
+
     /// Says that only releases of this level can read the directory. It is on stable storage when this returns. Does
     /// nothing if the directory has this level already, or a later one.
     pub fn raise(&self, to: ReleaseLevel) -> Result<(), DataDirError> {
@@ -380,9 +385,9 @@ mod tests {
         fs::write(dir.path().join(IDENTITY), "format = 4\nnew_field = true\n").expect("written");
         let error = open(dir.path()).expect_err("newer");
         assert!(matches!(&error, DataDirError::NewerFormat { found: 4, .. }), "{error}");
-        fs::write(dir.path().join(IDENTITY), "format = 3\nlevel = 3\nnew_field = true\n").expect("written");
+        fs::write(dir.path().join(IDENTITY), "format = 3\nlevel = 4\nnew_field = true\n").expect("written");
         let error = open(dir.path()).expect_err("newer");
-        assert!(matches!(&error, DataDirError::NewerLevel { found: ReleaseLevel(3), .. }), "{error}");
+        assert!(matches!(&error, DataDirError::NewerLevel { found: ReleaseLevel(4), .. }), "{error}");
         assert_eq!(fs::read_dir(dir.path()).expect("listed").count(), 1, "nothing was added");
         fs::write(dir.path().join(IDENTITY), "format = 1\nold_field = true\n").expect("written");
         let error = open(dir.path()).expect_err("older");

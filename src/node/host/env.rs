@@ -7,10 +7,12 @@
 //! [`ClusterClock`] is the clock that a running node uses. `src/version/median.rs` describes how it follows
 //! the clocks of the other nodes.
 
+use std::cell::Cell;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use tokio::task::JoinHandle;
 
 use super::datadir::{DataDirError, LevelMark};
 use super::files::raise_limit;
@@ -127,10 +129,27 @@ impl CommitMode {
     /// simulation. Returns `None` if the work panicked.
     pub async fn run_apart<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
         match self {
-            CommitMode::Thread => tokio::task::spawn_blocking(work).await.ok(),
+            CommitMode::Thread => in_background(work).await.ok(),
             CommitMode::Inline => Some(work()),
         }
     }
+}
+
+/// Runs work of a background job on another thread, which has a lower priority. So when the processors are busy, the
+/// requests of clients come first.
+pub fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+    /// Such a thread gets a third of the time that another one gets. It must not starve, because it holds locks at times.
+    const NICENESS: i32 = 5;
+    thread_local! {
+        static IS_LOWERED: Cell<bool> = const { Cell::new(false) };
+    }
+    tokio::task::spawn_blocking(move || {
+        // Only on Linux does each thread have a priority of its own. If it can't be changed, the work is done all the same.
+        if cfg!(target_os = "linux") && !IS_LOWERED.replace(true) {
+            let _ = rustix::process::nice(NICENESS);
+        }
+        work()
+    })
 }
 
 /// The surroundings of a node.
@@ -164,6 +183,11 @@ impl Env {
     /// The same surroundings for a node with this data directory.
     pub fn with_mark(self, mark: LevelMark) -> Env {
         Env { mark: Some(mark), ..self }
+    }
+
+    /// The least level of a release that can read the data directory.
+    pub fn directory_level(&self) -> ReleaseLevel {
+        self.mark.as_ref().map(LevelMark::level).unwrap_or_default()
     }
 
     /// Must be called before something is stored that only releases of this level can read. Then older releases refuse

@@ -6,7 +6,7 @@ use std::future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::node::host::env::Clock;
+use crate::node::host::env::{Clock, in_background};
 use crate::storage::StorageError;
 use crate::storage::disk::DiskStorage;
 use crate::storage::sled::compact::CompactionStep;
@@ -33,7 +33,7 @@ pub async fn run(clock: Arc<dyn Clock>, storage: Arc<DiskStorage>, least: u64, m
     loop {
         let engine = storage.clone();
         let began = clock.mono();
-        let pause = match tokio::task::spawn_blocking(move || engine.engine().compact(began, least)).await {
+        let pause = match in_background(move || engine.engine().compact(began, least)).await {
             Ok(Ok(CompactionStep::Idle)) => {
                 workers.idle(Work::Compaction, None);
                 PAUSE

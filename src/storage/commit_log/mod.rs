@@ -36,11 +36,12 @@ mod tables;
 use std::fs::File;
 use std::ops::{Bound, RangeInclusive};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use self::files::{Log, MARK};
 use self::segment::Segment;
-use self::tables::{Chunk, Table, Tables};
+use self::tables::{Chunk, Entry, Table, Tables};
 use super::{Batch, Storage, StorageError, Write, is_empty_range};
 use crate::types::disk::DiskSpace;
 
@@ -53,6 +54,8 @@ const LAST_SEGMENT_BYTES: u64 = 32 << 20;
 const SEGMENT_PART: u64 = 64;
 /// How many entries of a frozen table the engine gets in one step.
 const FLUSH_ENTRIES: usize = 64;
+/// How many entries each write moves to the engine while the background task is too slow.
+const HELP_ENTRIES: usize = 4;
 /// How many free segments are kept to be used again.
 const FREE_SEGMENTS: usize = 1;
 
@@ -89,8 +92,10 @@ pub struct Logged<E> {
     segment_bytes: RangeInclusive<u64>,
     tables: RwLock<Tables>,
     log: Mutex<Log>,
-    /// The last key of the frozen table that the engine has got.
-    flushed: Mutex<Option<Arc<[u8]>>>,
+    /// The last entry of the frozen table that the engine has got.
+    flushed: Mutex<Option<Entry>>,
+    /// How many entries of the frozen table the engine has got.
+    moved: AtomicUsize,
     /// The first failure after which it is not known what is durable.
     failed: OnceLock<StorageError>,
 }
@@ -125,6 +130,7 @@ impl<E: Engine> Logged<E> {
             tables: RwLock::new(Tables { active, frozen: None }),
             log: Mutex::new(log),
             flushed: Mutex::default(),
+            moved: AtomicUsize::new(0),
             failed: OnceLock::new(),
         })
     }
@@ -244,7 +250,8 @@ impl<E: Engine> Logged<E> {
             (Err(error), _) => return Err(error),
         };
         let mut tables = self.change_tables();
-        let frozen = std::mem::replace(&mut tables.active, Table::new(first_segment));
+        let next = tables.active.successor(first_segment);
+        let frozen = std::mem::replace(&mut tables.active, next);
         tables.frozen = Some(Arc::new(frozen));
         Ok(())
     }
@@ -279,41 +286,60 @@ impl<E: Engine> Logged<E> {
         Ok(step)
     }
 
+    /// Whether [`Logged::flush`] must hurry: new writes come so fast that the next table would be full before, or soon after,
+    /// the frozen one is moved.
+    pub fn is_flush_behind(&self) -> bool {
+        let log = lock(&self.log);
+        // A table is full at half of a segment. The frozen one should be moved when a third is used.
+        let filled = self.waiting(&log) as f64 / (self.last_bytes(&log) / 3) as f64;
+        let entries = self.read_tables().frozen.as_ref().map_or(0, |frozen| frozen.len());
+        (self.moved.load(Ordering::Relaxed) as f64) < filled * entries as f64
+    }
+
     fn flush_step(&self) -> Result<FlushStep, StorageError> {
         self.check_failed()?;
         let mut flushed = lock(&self.flushed);
         let Some(frozen) = self.read_tables().frozen.clone() else { return Ok(FlushStep::Idle) };
-        self.move_entries(&frozen, &mut flushed)?;
-        if !frozen.next(flushed.as_deref(), 1).is_empty() {
+        self.move_entries(&frozen, &mut flushed, FLUSH_ENTRIES)?;
+        if !frozen.next(flushed.as_ref(), 1).is_empty() {
             return Ok(FlushStep::More);
         }
         let first_needed = self.read_tables().active.first_segment;
         self.give_to_engine(|engine| engine.note_log(Some(first_needed)).and_then(|()| engine.sync()))?;
         self.change_tables().frozen = None;
         *flushed = None;
+        self.moved.store(0, Ordering::Relaxed);
         self.free_before(first_needed).and_then(|()| self.begin_again()).map_err(|error| self.fail(error))?;
         Ok(FlushStep::More)
     }
 
-    /// Gives the next entries of the frozen table to the engine.
-    fn move_entries(&self, frozen: &Table, flushed: &mut Option<Arc<[u8]>>) -> Result<(), StorageError> {
-        for (key, value) in frozen.next(flushed.as_deref(), FLUSH_ENTRIES) {
-            let write = match value {
+    /// Gives the next `most` entries of the frozen table to the engine.
+    fn move_entries(
+        &self,
+        frozen: &Table,
+        flushed: &mut Option<Entry>,
+        most: usize,
+    ) -> Result<(), StorageError> {
+        for entry in frozen.next(flushed.as_ref(), most) {
+            let key = entry.key();
+            let write = match entry.value() {
                 Some(value) => Write::Put(key.to_vec(), value.to_vec()),
                 None => Write::Delete(key.to_vec()),
             };
             self.give_to_engine(|engine| engine.write(&Batch { writes: vec![write] }))?;
-            *flushed = Some(key);
+            *flushed = Some(entry);
+            self.moved.fetch_add(1, Ordering::Relaxed);
         }
         Ok(())
     }
 
     /// Helps the background task if more is written than it moves to the engine. Each write then moves a few entries, so that
     /// none has to wait until all are moved.
-    fn help_to_flush(&self) -> Result<(), StorageError> {
+    fn help_to_flush(&self, writes: usize) -> Result<(), StorageError> {
         let mut flushed = lock(&self.flushed);
         let frozen = self.read_tables().frozen.clone();
-        match frozen.map_or(Ok(()), |frozen| self.move_entries(&frozen, &mut flushed)) {
+        match frozen.map_or(Ok(()), |frozen| self.move_entries(&frozen, &mut flushed, HELP_ENTRIES * writes))
+        {
             // There is still room in the log.
             Err(StorageError::Full) => Ok(()),
             moved => moved,
@@ -428,9 +454,9 @@ impl<E: Engine> Logged<E> {
 
 impl<E: Engine> Storage for Logged<E> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        let written = self.read_tables().get(key);
+        let written = self.read_tables().get(key).map(|entry| entry.value().map(<[u8]>::to_vec));
         match written {
-            Some(written) => Ok(written.map(|value| value.to_vec())),
+            Some(written) => Ok(written),
             None => self.engine.get(key),
         }
     }
@@ -449,7 +475,7 @@ impl<E: Engine> Storage for Logged<E> {
             // The tables are read before the engine. Otherwise a key could move to the engine in between, and be missed.
             let Chunk { entries, has_more } =
                 self.read_tables().chunk(as_slice(&from), as_slice(&to), reverse);
-            let last = entries.last().filter(|_| has_more).map(|(key, _)| key.clone());
+            let last = entries.last().filter(|_| has_more).map(|entry| entry.key().to_vec());
             let (part_from, part_to) = match &last {
                 None => (as_slice(&from), as_slice(&to)),
                 Some(last) if reverse => (Bound::Included(&last[..]), as_slice(&to)),
@@ -458,23 +484,22 @@ impl<E: Engine> Storage for Logged<E> {
             let mut waiting = entries.into_iter().peekable();
             self.engine.scan(part_from, part_to, reverse, &mut |key, value| {
                 let comes_first = |waiting: &[u8]| if reverse { waiting > key } else { waiting < key };
-                while goes_on && let Some((key, value)) = waiting.next_if(|(waiting, _)| comes_first(waiting))
-                {
-                    goes_on = value.is_none_or(|value| visit(&key, &value));
+                while goes_on && let Some(entry) = waiting.next_if(|entry| comes_first(entry.key())) {
+                    goes_on = entry.value().is_none_or(|value| visit(entry.key(), value));
                 }
                 if goes_on {
-                    goes_on = match waiting.next_if(|(waiting, _)| **waiting == *key) {
-                        Some((_, written)) => written.is_none_or(|value| visit(key, &value)),
+                    goes_on = match waiting.next_if(|entry| entry.key() == key) {
+                        Some(entry) => entry.value().is_none_or(|value| visit(key, value)),
                         None => visit(key, value),
                     };
                 }
                 goes_on
             })?;
-            while goes_on && let Some((key, value)) = waiting.next() {
-                goes_on = value.is_none_or(|value| visit(&key, &value));
+            while goes_on && let Some(entry) = waiting.next() {
+                goes_on = entry.value().is_none_or(|value| visit(entry.key(), value));
             }
             let Some(last) = last else { return Ok(()) };
-            let rest = Bound::Excluded(last.to_vec());
+            let rest = Bound::Excluded(last);
             *(if reverse { &mut to } else { &mut from }) = rest;
         }
         Ok(())
@@ -491,7 +516,7 @@ impl<E: Engine> Storage for Logged<E> {
             (self.waiting(&log), self.last_bytes(&log))
         };
         if waiting >= most / 2 {
-            self.help_to_flush()?;
+            self.help_to_flush(batch.writes.len())?;
         }
         if waiting >= most {
             match self.make_room(most) {

@@ -3,26 +3,97 @@
 //! New writes go to the *active* table. When it is large enough it is *frozen*, and another one becomes active. A frozen
 //! table is moved to the engine, and then dropped. So a key is looked up in the active table first, then in the frozen
 //! one, then in the engine.
+//!
+//! Each put and get looks for one key, and few requests scan. So a table is a hash table, and keeps the order of its keys
+//! separately. A search in a tree of some ten thousand keys would mostly wait for the memory.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Range;
+use std::borrow::Borrow;
+use std::collections::{BTreeSet, HashSet};
+use std::hash::{Hash, Hasher};
 use std::ops::Bound;
 use std::sync::Arc;
+
+use bytes::Bytes;
 
 use crate::storage::{Batch, Write};
 
 /// How many entries a scan copies at a time.
 const CHUNK: usize = 64;
 /// About how many bytes an entry takes in memory besides its key and value.
-const ENTRY_BYTES: usize = 96;
+const ENTRY_BYTES: usize = 128;
 
-/// What was last written to a key; `None` if it was deleted.
-pub(super) type Written = Option<Arc<[u8]>>;
+/// What was last written to a key. A clone is cheap. Two entries are equal if their keys are.
+#[derive(Clone)]
+pub(super) struct Entry {
+    /// The key, and then the value.
+    bytes: Bytes,
+    key_bytes: u32,
+    is_deleted: bool,
+}
+
+impl Entry {
+    fn new(write: &Write) -> Entry {
+        let bytes = match write {
+            Write::Put(key, value) => Bytes::from([&key[..], value].concat()),
+            Write::Delete(key) => Bytes::copy_from_slice(key),
+        };
+        let key_bytes = u32::try_from(write.key().len()).expect("keys are shorter than 4 GiB");
+        Entry { bytes, key_bytes, is_deleted: matches!(write, Write::Delete(_)) }
+    }
+
+    pub fn key(&self) -> &[u8] {
+        &self.bytes[..self.key_bytes as usize]
+    }
+
+    /// The value; `None` if the key was deleted.
+    pub fn value(&self) -> Option<&[u8]> {
+        (!self.is_deleted).then(|| &self.bytes[self.key_bytes as usize..])
+    }
+}
+
+impl Borrow<[u8]> for Entry {
+    fn borrow(&self) -> &[u8] {
+        self.key()
+    }
+}
+
+impl Hash for Entry {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.key().hash(hasher);
+    }
+}
+
+impl PartialEq for Entry {
+    fn eq(&self, other: &Entry) -> bool {
+        self.key() == other.key()
+    }
+}
+
+impl Eq for Entry {}
+
+/// A key that is quick to compare. The order is that of its bytes.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct OrderedKey {
+    /// The first 16 bytes, filled up with zeros. They decide most comparisons, so the rest is seldom read.
+    head: u128,
+    bytes: Box<[u8]>,
+}
+
+impl OrderedKey {
+    fn new(key: &[u8]) -> OrderedKey {
+        let mut head = [0; 16];
+        let length = key.len().min(head.len());
+        head[..length].copy_from_slice(&key[..length]);
+        OrderedKey { head: u128::from_be_bytes(head), bytes: key.into() }
+    }
+}
 
 /// The last writes to some keys.
 #[derive(Default)]
 pub(super) struct Table {
-    entries: BTreeMap<Arc<[u8]>, Written>,
+    entries: HashSet<Entry, foldhash::fast::RandomState>,
+    /// The keys of all entries.
+    order: BTreeSet<OrderedKey>,
     /// About how much memory the table takes.
     pub bytes: usize,
     /// The first segment of the log that has writes of this table.
@@ -30,37 +101,46 @@ pub(super) struct Table {
 }
 
 impl Table {
-    /// An empty table whose first write goes to this segment.
-    pub fn new(first_segment: u64) -> Table {
-        Table { first_segment, ..Table::default() }
+    /// The empty table that follows this one, and whose first write goes to this segment. It has room for as many entries,
+    /// because readers must wait while a hash table grows.
+    pub fn successor(&self, first_segment: u64) -> Table {
+        let mut next = Table { first_segment, ..Table::default() };
+        next.entries.reserve(self.entries.len());
+        next
     }
 
     pub fn apply(&mut self, batch: &Batch) {
         for write in &batch.writes {
-            let (key, value) = match write {
-                Write::Put(key, value) => (key, Some(Arc::<[u8]>::from(&value[..]))),
-                Write::Delete(key) => (key, None),
-            };
-            self.bytes += value.as_ref().map_or(0, |value| value.len());
-            if let Some(written) = self.entries.get_mut(&key[..]) {
-                let before = std::mem::replace(written, value);
-                self.bytes -= before.map_or(0, |value| value.len());
-            } else {
-                self.entries.insert(Arc::from(&key[..]), value);
-                self.bytes += ENTRY_BYTES + key.len();
+            let entry = Entry::new(write);
+            self.bytes += entry.bytes.len();
+            match self.entries.replace(entry) {
+                Some(before) => self.bytes -= before.bytes.len(),
+                None => {
+                    self.order.insert(OrderedKey::new(write.key()));
+                    self.bytes += ENTRY_BYTES + write.key().len();
+                }
             }
         }
+    }
+
+    pub fn len(&self) -> usize {
+        self.entries.len()
     }
 
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// The first `most` entries after the key `after`.
-    pub fn next(&self, after: Option<&[u8]>, most: usize) -> Vec<(Arc<[u8]>, Written)> {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let range = self.entries.range::<[u8], _>((from, Bound::Unbounded));
-        range.take(most).map(|(key, value)| (key.clone(), value.clone())).collect()
+    /// The entries between the bounds, in the order of their keys.
+    fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> impl DoubleEndedIterator<Item = &Entry> {
+        let keys = self.order.range((from.map(OrderedKey::new), to.map(OrderedKey::new)));
+        keys.map(|key| self.entries.get(&*key.bytes).expect("no entry is ever removed from a table"))
+    }
+
+    /// The first `most` entries that follow the entry `after`.
+    pub fn next(&self, after: Option<&Entry>, most: usize) -> Vec<Entry> {
+        let from = after.map_or(Bound::Unbounded, |after| Bound::Excluded(after.key()));
+        self.range(from, Bound::Unbounded).take(most).cloned().collect()
     }
 }
 
@@ -73,51 +153,52 @@ pub(super) struct Tables {
 
 /// The next entries of the tables in a range.
 pub(super) struct Chunk {
-    pub entries: Vec<(Arc<[u8]>, Written)>,
+    pub entries: Vec<Entry>,
     /// Whether the range may have more entries after these.
     pub has_more: bool,
 }
 
 impl Tables {
     /// What was last written to `key`; `None` if neither table has the key.
-    pub fn get(&self, key: &[u8]) -> Option<Written> {
+    pub fn get(&self, key: &[u8]) -> Option<&Entry> {
         let found = self.active.entries.get(key);
-        found.or_else(|| self.frozen.as_ref()?.entries.get(key)).cloned()
+        found.or_else(|| self.frozen.as_ref()?.entries.get(key))
     }
 
     /// The first entries between the bounds, or the last ones if `reverse` is set.
     pub fn chunk(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, reverse: bool) -> Chunk {
-        let mut newer = self.active.entries.range::<[u8], _>((from, to));
-        let mut older = match &self.frozen {
-            Some(frozen) => frozen.entries.range::<[u8], _>((from, to)),
-            None => Range::default(),
-        };
-        let step = |range: &mut Range<'_, Arc<[u8]>, Written>| {
-            let next = if reverse { range.next_back() } else { range.next() };
-            next.map(|(key, value)| (key.clone(), value.clone()))
-        };
-        let mut next_newer = step(&mut newer);
-        let mut next_older = step(&mut older);
-        let mut entries = Vec::new();
-        while entries.len() < CHUNK {
-            if let (Some((newest, _)), Some((replaced, _))) = (&next_newer, &next_older)
-                && newest == replaced
-            {
-                next_older = step(&mut older);
-            }
-            let takes_newer = match (&next_newer, &next_older) {
-                (Some((newer, _)), Some((older, _))) => (newer < older) != reverse,
-                (newer, _) => newer.is_some(),
-            };
-            let next = match takes_newer {
-                true => std::mem::replace(&mut next_newer, step(&mut newer)),
-                false => std::mem::replace(&mut next_older, step(&mut older)),
-            };
-            match next {
-                Some(entry) => entries.push(entry),
-                None => return Chunk { entries, has_more: false },
+        let mut entries: Vec<&Entry> = Vec::new();
+        for table in std::iter::once(&self.active).chain(self.frozen.as_deref()) {
+            match reverse {
+                true => entries.extend(table.range(from, to).rev().take(CHUNK)),
+                false => entries.extend(table.range(from, to).take(CHUNK)),
             }
         }
-        Chunk { entries, has_more: true }
+        // The sort is stable. So if both tables have a key, the entry of the active one is first, and is kept.
+        entries.sort_by(|a, b| if reverse { b.key().cmp(a.key()) } else { a.key().cmp(b.key()) });
+        entries.dedup();
+        Chunk {
+            has_more: entries.len() >= CHUNK,
+            entries: entries.into_iter().take(CHUNK).cloned().collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        /// Keys of many zeros are the hard case, because the head of a short key is filled up with zeros.
+        #[test]
+        fn ordered_keys_compare_like_their_bytes(
+            common in prop::collection::vec(0..2_u8, 0..18),
+            ends in [prop::collection::vec(0..2_u8, 0..4), prop::collection::vec(0..2_u8, 0..4)],
+        ) {
+            let [a, b] = ends.map(|end| [common.clone(), end].concat());
+            prop_assert_eq!(OrderedKey::new(&a).cmp(&OrderedKey::new(&b)), a.cmp(&b));
+        }
     }
 }

@@ -79,7 +79,7 @@ impl SledStorage {
         if free >= needed {
             return Ok(());
         }
-        if !self.engine().has_room(0)? {
+        if !self.engine().has_room(0, 0)? {
             return Err(StorageError::Full);
         }
         Err(StorageError::Io(format!("{free} bytes are free, a compaction needs about {needed}")))
@@ -105,7 +105,7 @@ impl SledStorage {
 
     fn step(&self, state: &mut State, now: Mono, least: u64) -> Result<CompactionStep, StorageError> {
         let engine = self.engine();
-        let is_full = !engine.has_room(0)?;
+        let is_full = !engine.has_room(0, 0)?;
         let least = if is_full { least.min(LEAST_BYTES_FULL) } else { least };
         match &mut state.phase {
             Phase::Resting => {

@@ -16,6 +16,7 @@
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt as _;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use rustix::fs::FallocateFlags;
 use rustix::io::{Errno, retry_on_intr};
@@ -45,6 +46,28 @@ const MISSING_BYTES: u64 = 1 << 20;
 pub(super) const NEW_LOG_BYTES: u64 = LEAST_BYTES + MISSING_BYTES;
 const _: () =
     assert!(LEAST_BYTES + MISSING_BYTES < AHEAD_BYTES, "after each check there is room for a write");
+
+/// With this many free bytes, a disk is far from full.
+pub(super) const AMPLE_BYTES: u64 = 1 << 30;
+/// How many checks may be left out after one that has found ample room.
+const SKIPPED_CHECKS: u32 = 16;
+
+/// Saves most checks of the free space while there is ample room. A check takes two system calls, which cost about as much
+/// as the write that it is made for.
+#[derive(Debug, Default)]
+pub(super) struct Allowance(AtomicU32);
+
+impl Allowance {
+    /// Whether the check for one small write may be left out.
+    pub fn take(&self) -> bool {
+        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok()
+    }
+
+    /// Notes what a check has found.
+    pub fn renew(&self, is_ample: bool) {
+        self.0.store(if is_ample { SKIPPED_CHECKS } else { 0 }, Ordering::Relaxed);
+    }
+}
 
 /// How much free space a disk has, and how much of it is reserved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,12 +109,15 @@ impl Room {
 
 /// Checks that the disk has room for the next write to the log, and allocates more if needed. `write_out`
 /// writes the data that `sled` still has in memory to the file, and returns the log's position after that.
+/// `allowance` is renewed if the next writes of single keys fit into what is allocated already.
 pub(super) fn check_log(
     log: &File,
+    allowance: &Allowance,
     write_out: impl FnOnce() -> Result<u64, StorageError>,
 ) -> Result<(), StorageError> {
     let room = Room::of(log)?;
     let missing = room.missing(log)?;
+    allowance.renew(missing <= MISSING_BYTES && room.has(AMPLE_BYTES));
     if missing <= MISSING_BYTES || (room.has(missing) && allocate(log, room.ahead)?) {
         return Ok(());
     }
@@ -138,6 +164,17 @@ fn has_room(ahead: u64, end: u64, written: u64) -> bool {
 mod tests {
     use super::*;
 
+    #[test]
+    fn only_a_few_checks_are_left_out_and_none_when_room_is_short() {
+        let allowance = Allowance::default();
+        assert!(!allowance.take());
+        allowance.renew(true);
+        assert_eq!((0..100).filter(|_| allowance.take()).count(), SKIPPED_CHECKS as usize);
+        allowance.renew(true);
+        allowance.renew(false);
+        assert!(!allowance.take());
+    }
+
     const MIB: u64 = 1 << 20;
 
     #[test]
@@ -152,12 +189,12 @@ mod tests {
         let file = tempfile::tempfile().expect("a file");
         file.set_len(5_000).expect("sized");
         let never = || panic!("there is room");
-        check_log(&file, never).expect("room");
+        check_log(&file, &Allowance::default(), never).expect("room");
         let (ahead, end) = allocated(&file).expect("read");
         assert_eq!(end, 5_000, "the file is as long as it was");
         // Some file systems can't allocate blocks ahead.
         assert!(ahead == 0 || ahead + MISSING_BYTES >= AHEAD_BYTES, "{ahead}");
-        check_log(&file, never).expect("room");
+        check_log(&file, &Allowance::default(), never).expect("room");
     }
 
     #[test]

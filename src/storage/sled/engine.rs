@@ -17,8 +17,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Once, OnceLock};
 use std::time::Duration;
 
-use super::disk_space::{self, Room};
+use super::disk_space::{self, AMPLE_BYTES, Allowance, Room};
 use super::files::{from_io, named, sync_tree};
+use super::large::INLINE_BYTES_MAX;
 use super::log_check::{self, SEGMENT_BYTES, Tide};
 use crate::storage::StorageError;
 
@@ -53,6 +54,10 @@ pub(super) struct Engine {
     /// Whether some page of the database could not be read.
     unreadable: AtomicBool,
     failed: OnceLock<StorageError>,
+    /// Saves checks of the room in the log.
+    log_allowance: Allowance,
+    /// Saves checks of the room for the values of clients.
+    value_allowance: Allowance,
 }
 
 impl Engine {
@@ -74,7 +79,15 @@ impl Engine {
         check_format(&db)?;
         let log = File::options().read(true).write(true).open(folder.join("db")).map_err(from_io)?;
         let tide = Tide::open(folder)?;
-        Ok(Engine { db: Some(db), log, tide, unreadable: AtomicBool::new(false), failed: OnceLock::new() })
+        Ok(Engine {
+            db: Some(db),
+            log,
+            tide,
+            unreadable: AtomicBool::new(false),
+            failed: OnceLock::new(),
+            log_allowance: Allowance::default(),
+            value_allowance: Allowance::default(),
+        })
     }
 
     /// The `sled` database itself.
@@ -176,17 +189,27 @@ impl Engine {
     /// Checks that the disk has room for the next write, and reserves more if it can. Returns
     /// [`StorageError::Full`] if it has not.
     pub fn check_room(&self) -> Result<(), StorageError> {
-        disk_space::check_log(&self.log, || {
+        disk_space::check_log(&self.log, &self.log_allowance, || {
             self.change(|| self.db().flush())?;
             Ok(self.written())
         })
     }
 
-    /// Whether the disk has room for a value of `bytes` bytes. Space that should be reserved for the log, and
-    /// is not yet, counts as used.
-    pub fn has_room(&self, bytes: u64) -> Result<bool, StorageError> {
+    /// Does the same as [`Engine::check_room`] for the write of a single key, mostly without a system call.
+    pub fn check_room_for_one(&self) -> Result<(), StorageError> {
+        if self.log_allowance.take() { Ok(()) } else { self.check_room() }
+    }
+
+    /// Whether the disk has room for a value of `bytes` bytes, after `waiting` bytes that are still on their way. Space that
+    /// should be reserved for the log, and is not yet, counts as used.
+    pub fn has_room(&self, waiting: u64, bytes: u64) -> Result<bool, StorageError> {
+        if bytes <= INLINE_BYTES_MAX as u64 && self.value_allowance.take() {
+            return Ok(true);
+        }
         let room = Room::of(&self.log)?;
-        Ok(room.has(bytes + room.missing(&self.log)?))
+        let needed = waiting.saturating_add(bytes).saturating_add(room.missing(&self.log)?);
+        self.value_allowance.renew(room.has(needed.saturating_add(AMPLE_BYTES)));
+        Ok(room.has(needed))
     }
 
     /// The size of the log file in bytes.

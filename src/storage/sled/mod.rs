@@ -391,7 +391,10 @@ impl Storage for SledStorage {
         let mut writer = self.writer();
         let engine = self.engine();
         engine.check_failed()?;
-        engine.check_room()?;
+        match last.len() {
+            1 => engine.check_room_for_one()?,
+            _ => engine.check_room()?,
+        }
         last.keys().try_for_each(|key| SledStorage::check_readable(&engine, key))?;
         let writes = self.store_large_values(&last)?;
         assert_eq!(
@@ -456,7 +459,7 @@ impl commit_log::Engine for SledStorage {
         let is_inline = bytes <= INLINE_BYTES_MAX as u64;
         let fits_the_log =
             || Ok(is_inline && self.unused_bytes.load(Ordering::Relaxed) > self.room()?.reserve + waiting);
-        let fits = self.engine().has_room(waiting + bytes)? || fits_the_log()?;
+        let fits = self.engine().has_room(waiting, bytes)? || fits_the_log()?;
         if fits { Ok(()) } else { Err(StorageError::Full) }
     }
 
