@@ -57,12 +57,8 @@ impl ServeArgs {
         // The user of the process must be changed before any thread that writes files starts, because a
         // thread inherits its user.
         act_as_owner_of(&config.node.data_dir);
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(config.runtime.threads)
-            .max_blocking_threads(BLOCKING_THREADS)
-            .enable_all()
-            .build()
-            .map_err(|error| CliError::io("the async runtime", &error))?;
+        let runtime =
+            runtime(config.runtime.threads).map_err(|error| CliError::io("the async runtime", &error))?;
         let parent = self.stop_with_parent.then(parent_gone);
         let ended = runtime.block_on(async {
             let shutdown =
@@ -84,6 +80,19 @@ impl ServeArgs {
         log.flush();
         ended.map(|()| Exit::Done)
     }
+}
+
+/// Makes the async runtime of a node, with this many worker threads.
+fn runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
+    /// How many tasks run before the runtime looks for new input. With tokio's 61, messages between nodes are smaller.
+    const TASKS_BETWEEN_POLLS: u32 = 255;
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    // Usually tokio runs the task next that was woken last. Then a connection is written to after each single request. When
+    // tasks run in order, all requests that are ready share one message and one system call.
+    #[cfg(tokio_unstable)]
+    builder.disable_lifo_slot();
+    builder.event_interval(TASKS_BETWEEN_POLLS);
+    builder.worker_threads(threads).max_blocking_threads(BLOCKING_THREADS).enable_all().build()
 }
 
 /// Returns when the node must stop: at SIGTERM, at SIGINT, or when the parent process has ended. A second

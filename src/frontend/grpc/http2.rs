@@ -37,7 +37,7 @@ use tower::Service;
 use super::convert;
 use crate::api::HeldBytes;
 use crate::frontend::admission::{AdmittedCall, CallAdmission, ClientBytes};
-use crate::net::transport::{ConnectInfo, Connection};
+use crate::net::transport::Connection;
 use crate::types::error::{Cause, Failure};
 use crate::types::limits::{RETRY_DELAY, TAKEN_WITHIN, VALUE_BYTES_MAX};
 
@@ -135,7 +135,7 @@ where
                     let (request, respond) = call?;
                     match call_admission.let_in(info.peer, request.uri().path()) {
                         Ok(entered) => {
-                            tokio::spawn(answer(service.clone(), request, respond, info.clone(), entered));
+                            tokio::spawn(answer(service.clone(), request, respond, entered));
                         }
                         Err(_) => refused.push(respond),
                     }
@@ -199,7 +199,6 @@ async fn answer<S>(
     mut service: S,
     request: Request<RecvStream>,
     mut respond: SendResponse<Bytes>,
-    info: ConnectInfo,
     entered: Arc<AdmittedCall>,
 ) where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
@@ -207,13 +206,12 @@ async fn answer<S>(
     let is_here = Arc::new(AtomicBool::new(request.body().is_end_stream()));
     // This time limit is only for messages that have not arrived. When the message is complete, the handler
     // itself ends the call in time.
-    let late = match request.uri().path() {
-        "/quoral.v1.Kv/Session" => None,
-        _ => Some(tokio::time::sleep(convert::time_to_arrive(request.headers()))),
-    };
+    let is_stream = request.uri().path() == "/quoral.v1.Kv/Session";
+    let time_to_arrive = (!is_stream).then(|| convert::time_to_arrive(request.headers()));
     let late = async {
-        match late {
-            Some(late) => late.await,
+        // Most messages arrive with their headers, and need no timer.
+        match time_to_arrive.filter(|_| !is_here.load(Ordering::Relaxed)) {
+            Some(time) => tokio::time::sleep(time).await,
             None => std::future::pending().await,
         }
         if is_here.load(Ordering::Relaxed) {
@@ -222,17 +220,12 @@ async fn answer<S>(
     };
     let mut request =
         request.map(|stream| Body::new(Incoming::new(stream, entered.clone(), is_here.clone())));
-    request.extensions_mut().insert(info);
     request.extensions_mut().insert(entered.clone());
-    let response = async {
-        let Ok(()) = poll_fn(|cx| service.poll_ready(cx)).await;
-        let Ok(response) = service.call(request).await;
-        response
-    };
+    let Ok(()) = poll_fn(|cx| service.poll_ready(cx)).await;
     let mut response = tokio::select! {
         biased;
         _ = poll_fn(|cx| respond.poll_reset(cx)) => return,
-        response = response => response,
+        Ok(response) = service.call(request) => response,
         () = late => {
             let refused = convert::status(&Failure::early(Cause::NotArrived));
             let _ = respond.send_response(refused.into_http::<()>(), true);
@@ -279,6 +272,9 @@ async fn send_body(mut body: Body, mut stream: SendStream<Bytes>) -> Result<(), 
 async fn send_data(mut data: Bytes, stream: &mut SendStream<Bytes>) -> Result<(), h2::Error> {
     while !data.is_empty() {
         stream.reserve_capacity(data.len());
+        if stream.capacity() >= data.len() {
+            return stream.send_data(data, false);
+        }
         let room = poll_fn(|cx| match stream.poll_reset(cx) {
             Poll::Ready(Ok(reason)) => Poll::Ready(Some(Err(reason.into()))),
             Poll::Ready(Err(error)) => Poll::Ready(Some(Err(error))),

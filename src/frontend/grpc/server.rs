@@ -1,10 +1,16 @@
 //! The gRPC services of the client port.
 
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
+use tonic::body::Body;
+use tonic::codegen::BoxFuture;
+use tonic::codegen::http::{Request, Response};
 use tonic::service::Routes;
 use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
+use tower::{Service, ServiceExt as _};
 
 use super::cluster::ClusterService;
 use super::kv::KvService;
@@ -27,7 +33,7 @@ pub fn health(reporter: &HealthReporter) -> HealthServer<HealthService> {
 pub fn routes<H: KvHandler + ClusterHandler>(
     node: &Arc<H>,
     reporter: &HealthReporter,
-) -> Result<Routes, tonic_reflection::server::Error> {
+) -> Result<ClientRoutes<H>, tonic_reflection::server::Error> {
     let reflection = || {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(proto::DESCRIPTORS)
@@ -36,10 +42,39 @@ pub fn routes<H: KvHandler + ClusterHandler>(
     let kv = KvServer::new(KvService::new(node.clone()))
         .max_decoding_message_size(CLIENT_MESSAGE_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    Ok(Routes::new(kv)
-        .add_service(ClusterServer::new(ClusterService::new(node.clone())))
+    let others = Routes::new(ClusterServer::new(ClusterService::new(node.clone())))
         .add_service(health(reporter))
         .add_service(reflection().build_v1()?)
         .add_service(reflection().build_v1alpha()?)
-        .prepare())
+        .prepare();
+    Ok(ClientRoutes { kv, others })
+}
+
+/// Passes each call to its service. Puts and gets don't go through tonic's router, which allocates several times for a call.
+pub struct ClientRoutes<H> {
+    kv: KvServer<KvService<H>>,
+    others: Routes,
+}
+
+impl<H> Clone for ClientRoutes<H> {
+    fn clone(&self) -> ClientRoutes<H> {
+        ClientRoutes { kv: self.kv.clone(), others: self.others.clone() }
+    }
+}
+
+impl<H: KvHandler> Service<Request<Body>> for ClientRoutes<H> {
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<Response<Body>, Infallible>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Service::<Request<Body>>::poll_ready(&mut self.kv, cx)
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        match request.uri().path().starts_with("/quoral.v1.Kv/") {
+            true => self.kv.call(request),
+            false => Box::pin(self.others.clone().oneshot(request)),
+        }
+    }
 }
