@@ -23,8 +23,10 @@ pub enum System {
     Etcd,
     /// Quoral, with a gRPC call for each request, and no request ids.
     Quoral,
-    /// Quoral, with request ids, as its client sends them by default.
+    /// Quoral, with a gRPC call for each request, and request ids.
     QuoralNamed,
+    /// Quoral's Rust client with its default settings: request ids, and one stream to each node.
+    QuoralDefault,
     /// Quoral, with all requests on one stream to each node.
     QuoralSession,
     /// Redis, with a connection for each request in flight. After each put, `WAIT 1` waits until a replica has it.
@@ -62,12 +64,13 @@ pub async fn connect(system: System, endpoints: &[String], count: usize) -> Resu
                 }
             }
         }
-        System::Quoral | System::QuoralNamed | System::QuoralSession => {
-            let client = quoral_client::Client::connect(endpoints).await?;
+        System::Quoral | System::QuoralNamed | System::QuoralDefault | System::QuoralSession => {
+            let client = quoral_client::Client::builder().endpoints(endpoints);
+            let client = client.streams(system == System::QuoralDefault).connect().await?;
             let keyspace = client.keyspace("default");
             clients.push(match system {
                 System::QuoralSession => Client::QuoralSession(client.pipeline(), keyspace),
-                _ => Client::Quoral { keyspace, named: system == System::QuoralNamed },
+                _ => Client::Quoral { keyspace, named: system != System::Quoral },
             });
         }
         System::Redis | System::RedisShared => {

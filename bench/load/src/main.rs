@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{Args, Parser, ValueEnum};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, Interval, interval_at, sleep_until};
 
 use self::clients::{Client, System};
 
@@ -47,6 +47,8 @@ enum Command {
 enum Operation {
     Put,
     Get,
+    /// Half puts, half gets.
+    Mixed,
 }
 
 #[derive(Debug, Args)]
@@ -63,6 +65,9 @@ struct Load {
     keys: usize,
     #[arg(long, default_value_t = 100)]
     value_bytes: usize,
+    /// Send this many requests a second, on schedule. The latency of a request counts from when it was due.
+    #[arg(long)]
+    rate: Option<u32>,
 }
 
 /// What one worker has seen during the measurement.
@@ -127,8 +132,20 @@ async fn measure(
     for (worker, client) in
         clients::connect(load.system, &load.endpoints, load.in_flight).await?.into_iter().enumerate()
     {
-        let random = Random(worker as u64 + 1);
-        workers.spawn(work(client, operation, random, load.keys, value(load.value_bytes), start..end));
+        // Each run takes other keys. Otherwise it would find those of the run before in the caches.
+        let random = Random((u64::from(std::process::id()) << 32) + worker as u64);
+        let gap = load.rate.map(|rate| Duration::from_secs(1) / rate);
+        let schedule =
+            gap.map(|gap| interval_at(Instant::now() + gap * worker as u32, gap * load.in_flight as u32));
+        workers.spawn(work(
+            client,
+            operation,
+            random,
+            load.keys,
+            value(load.value_bytes),
+            start..end,
+            schedule,
+        ));
     }
     let own = [std::process::id()];
     sleep_until(start).await;
@@ -148,9 +165,10 @@ async fn measure(
     }
     latencies.sort_unstable();
     let count = latencies.len();
+    let slowest = latencies[count - 1];
     println!(
         "{{\"per_second\": {:.0}, \"p50_us\": {}, \"p99_us\": {}, \"server_cpu_us\": {:.1}, \"client_cpu_us\": {:.1}, \
-         \"errors\": {errors}}}",
+         \"max_us\": {slowest}, \"errors\": {errors}}}",
         count as f64 / time.as_secs_f64(),
         latencies[count / 2],
         latencies[count * 99 / 100],
@@ -168,17 +186,22 @@ async fn work(
     keys: usize,
     value: Bytes,
     measured: std::ops::Range<Instant>,
+    mut schedule: Option<Interval>,
 ) -> Seen {
     let mut seen = Seen::default();
     loop {
-        let sent = Instant::now();
+        let sent = match &mut schedule {
+            Some(schedule) => schedule.tick().await,
+            None => Instant::now(),
+        };
         if sent >= measured.end {
             return seen;
         }
         let key = key(random.next() as usize % keys);
         let result = match operation {
             Operation::Put => client.put(key, value.clone()).await,
-            Operation::Get => client.get(key).await,
+            Operation::Mixed if random.next().is_multiple_of(2) => client.put(key, value.clone()).await,
+            Operation::Get | Operation::Mixed => client.get(key).await,
         };
         let answered = Instant::now();
         match result {
