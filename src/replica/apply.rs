@@ -11,7 +11,7 @@
 
 use super::duplicates;
 use super::quarantine;
-use super::request_periods::Periods;
+use super::request_memory::RequestMemory;
 use super::stored::{self, Damage, LoadError, Slot};
 use crate::canary::{self, Canary};
 use crate::storage::{Batch, Storage};
@@ -58,15 +58,15 @@ impl ApplyResult {
 }
 
 /// Merges `incoming` into the record under `key`. `bytes` is its encoded form. `fresh` says that a
-/// coordinator has just stamped this write; otherwise it comes from a repair or a hint. `periods` are those under
-/// which requests are remembered.
+/// coordinator has just stamped this write; otherwise it comes from a repair or a hint. `memory` has the
+/// outcomes of earlier requests.
 pub fn apply(
     storage: &dyn Storage,
     key: &[u8],
     incoming: &Record,
     bytes: &[u8],
     fresh: bool,
-    periods: &Periods,
+    memory: &RequestMemory,
 ) -> Result<ApplyResult, LoadError> {
     let forever = (!fresh && canary::is_on(Canary::ExpiryForgotten)).then(|| without_expiry(incoming));
     let (incoming, bytes) =
@@ -100,7 +100,7 @@ pub fn apply(
     let had_late_copy = changed
         && old.record.versions() > 1
         && !candidates.is_empty()
-        && duplicates::remove(storage, &periods.all(), key, &mut old.record, &candidates)?;
+        && duplicates::remove(storage, memory, key, &mut old.record, &candidates)?;
     if let (Record::Lww(mine), Record::Lww(theirs), true) = (&old.record, incoming, fresh) {
         assert_eq!(
             mine.order(),
@@ -116,6 +116,8 @@ pub fn apply(
         let mut batch = Batch::new();
         batch.delete(key);
         ApplyOutcome::Changed(batch)
+    } else if changed && matches!(incoming, Record::Lww(_)) && old.record == *incoming {
+        ApplyOutcome::Changed(batch(key, old.line, bytes))
     } else if changed {
         ApplyOutcome::Changed(batch(key, old.line, &codec::encode_record(&old.record)))
     } else {
@@ -190,7 +192,8 @@ mod tests {
 
     fn apply_and_write(storage: &MemoryStorage, stamp: u64, fresh: bool) -> ApplyResult {
         let (record, bytes) = lww(stamp);
-        let applied = apply(storage, b"dkey", &record, &bytes, fresh, &Periods::default()).expect("readable");
+        let applied =
+            apply(storage, b"dkey", &record, &bytes, fresh, &RequestMemory::default()).expect("readable");
         if let ApplyOutcome::Changed(batch) = &applied.outcome {
             storage.write(batch).expect("written");
         }
@@ -228,8 +231,8 @@ mod tests {
         for half in [0..SIBLINGS_MAX, SIBLINGS_MAX..2 * SIBLINGS_MAX] {
             let record = Record::Siblings(half.map(sibling).collect());
             let bytes = codec::encode_record(&record);
-            let applied =
-                apply(&storage, b"dkey", &record, &bytes, false, &Periods::default()).expect("readable");
+            let applied = apply(&storage, b"dkey", &record, &bytes, false, &RequestMemory::default())
+                .expect("readable");
             let ApplyOutcome::Changed(batch) = applied.outcome else { panic!("it is new") };
             storage.write(&batch).expect("written");
         }
@@ -248,7 +251,7 @@ mod tests {
         assert!(matches!(stored::load(&storage, b"dkey"), Err(LoadError::Damaged(_))));
         let (record, bytes) = lww(5);
         assert!(matches!(
-            apply(&storage, b"dkey", &record, &bytes, true, &Periods::default()),
+            apply(&storage, b"dkey", &record, &bytes, true, &RequestMemory::default()),
             Err(LoadError::Damaged(_))
         ));
         let damage = apply_and_write(&storage, 5, false).damage.expect("found now");

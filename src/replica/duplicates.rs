@@ -7,7 +7,7 @@
 //! become a new sibling, as if the write had been applied twice.
 //!
 //! The replicas that stored the first copy can prevent this, because they remember its dot under the request id
-//! ([`requests`]). If another sibling has replaced that dot, then the new sibling is a write that was replaced.
+//! ([`RequestMemory`]). If another sibling has replaced that dot, then the new sibling is a write that was replaced.
 //! It is removed, and its dot is added to the past of the sibling that replaced it. So other replicas learn this
 //! from the record, even if they don't remember the request.
 //!
@@ -20,7 +20,8 @@
 //! Caveat: requests are remembered for [`REQUEST_MEMORY`](crate::types::limits::REQUEST_MEMORY). A copy that
 //! arrives later than that becomes a sibling.
 
-use super::requests::{self, Print};
+use super::request_memory::RequestMemory;
+use super::requests::Print;
 use super::stored::LoadError;
 use crate::storage::Storage;
 use crate::version::dvv::Dot;
@@ -34,11 +35,10 @@ pub fn candidates(stored: &Record, incoming: &Record) -> Vec<Dot> {
     theirs.iter().filter(|s| s.request.is_some() && !is_known(s)).map(|s| s.dot).collect()
 }
 
-/// Removes those of the `candidates` that are copies of replaced writes. `periods` are all those under which
-/// requests are remembered. Returns whether any was removed.
+/// Removes those of the `candidates` that are copies of replaced writes. Returns whether any was removed.
 pub fn remove(
     storage: &dyn Storage,
-    periods: &[u64],
+    memory: &RequestMemory,
     storage_key: &[u8],
     record: &mut Record,
     candidates: &[Dot],
@@ -47,7 +47,7 @@ pub fn remove(
     let mut has_removed = false;
     for dot in candidates {
         let Some(at) = set.iter().position(|s| s.dot == *dot).filter(|_| set.len() > 1) else { continue };
-        let known = other_dots(storage, periods, storage_key, &set[at])?;
+        let known = other_dots(storage, memory, storage_key, &set[at])?;
         let copy = set.remove(at);
         match set.iter_mut().find(|s| known.iter().any(|dot| s.past.covers(dot))) {
             Some(heir) => {
@@ -68,16 +68,16 @@ pub fn remove(
 /// The other dots under which this node remembers the write of `sibling`.
 fn other_dots(
     storage: &dyn Storage,
-    periods: &[u64],
+    memory: &RequestMemory,
     storage_key: &[u8],
     sibling: &Sibling,
 ) -> Result<Vec<Dot>, LoadError> {
     let Some(id) = sibling.request else { return Ok(Vec::new()) };
     let print = Some(Print::of(storage_key, &sibling.payload));
     let mut dots = Vec::new();
-    for period in periods {
-        match requests::remembered(storage, *period, id) {
-            Ok(Some((outcome, _))) if outcome.print == print => dots.extend(outcome.dot),
+    for outcome in memory.outcomes(storage, id) {
+        match outcome {
+            Ok(outcome) if outcome.print == print => dots.extend(outcome.dot),
             // Without a readable entry it is unknown whether the sibling was replaced, so it is kept.
             Ok(_) | Err(LoadError::Damaged(_)) => {}
             Err(error) => return Err(error),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 
 use super::stored::{self, Damage, LoadError, Slot};
 use crate::storage::Storage;
@@ -34,7 +34,10 @@ pub fn fetch(storage: &dyn Storage, key: &[u8]) -> Result<Option<Copy>, LoadErro
     let Some(value) = storage.get(key)? else { return Ok(None) };
     let (_, bytes) = stored::split(key, &value)?;
     let record = Arc::new(codec::decode_record(bytes)?);
-    Ok(Some(Copy { record, bytes: Bytes::copy_from_slice(bytes) }))
+    let start = value.len() - bytes.len();
+    let mut bytes = Bytes::from(value);
+    bytes.advance(start);
+    Ok(Some(Copy { record, bytes }))
 }
 
 /// What this node can still offer for a record that was damaged and set aside: the encoded merge of all

@@ -238,10 +238,14 @@ pub fn mint(
     now: WallMs,
     write: &Mint,
 ) -> Result<Minted, MintError> {
-    // A write does not replace a damaged record. The new record would count in quorums, although it lacks the
-    // versions that are lost.
-    let old = if write.stands_in { None } else { stored::load(storage, &write.storage_key)? };
-    mint_onto(old, minter, now, write)
+    mint_onto(replaced_by(storage, write)?, minter, now, write)
+}
+
+/// Reads the record of which a write makes a new version.
+///
+/// Returns an error if it is damaged. The new record would count in quorums, although it lacks the versions that are lost.
+pub fn replaced_by(storage: &dyn Storage, write: &Mint) -> Result<Option<stored::Stored>, MintError> {
+    Ok(if write.stands_in { None } else { stored::load(storage, &write.storage_key)? })
 }
 
 /// Makes a new version of the record `old`.
@@ -267,8 +271,6 @@ fn expires_at(now: WallMs, ttl_ms: Option<u64>) -> Option<WallMs> {
 
 /// A new version together with the record that it was merged into.
 struct Made<'a> {
-    /// When the version was made.
-    now: WallMs,
     stamp: Stamp,
     dot: Option<Dot>,
     /// The local mark to store with the record. It says which dot this node issued last for the key.
@@ -278,19 +280,14 @@ struct Made<'a> {
     record: &'a Record,
 }
 
-/// Adds the record, and the entry that remembers the request id, to the batch.
+/// Adds the record to the batch. The caller adds the entry that remembers the request id.
 fn finish(mut batch: Batch, write: &Mint, made: &Made<'_>) -> Minted {
-    let Made { now, stamp, dot, line, before, record } = *made;
+    let Made { stamp, dot, line, before, record } = *made;
     assert!(before.is_none() || !write.stands_in, "a fallback makes a hint, and replaces no record");
     let entry = write.request.map(|(id, print)| RememberedRequest {
         id,
         outcome: WriteOutcome { print: Some(print), stamp, dot },
     });
-    // A fallback stores no record but a hint. So it stores the entry for the request id together with that
-    // hint.
-    if let Some(entry) = entry.filter(|_| !write.stands_in) {
-        entry.remember(now, &mut batch);
-    }
     let bytes = codec::encode_record(record);
     if !write.stands_in {
         batch.put(write.storage_key.clone(), stored::encode(&write.storage_key, line, &bytes));
@@ -321,7 +318,7 @@ fn mint_lww(
         request: write.request.map(|(id, _)| id),
     });
     assert!(stamp >= floor, "a new version must not lose against the one that it replaces");
-    Ok(finish(batch, write, &Made { now, stamp, dot: None, line: None, before, record: &record }))
+    Ok(finish(batch, write, &Made { stamp, dot: None, line: None, before, record: &record }))
 }
 
 fn mint_sibling(
@@ -377,7 +374,7 @@ fn mint_sibling(
     if bytes > RECORD_BYTES_MAX && bytes > bytes_before {
         return Err(MintError::TooLarge(bytes));
     }
-    let made = Made { now, stamp, dot: Some(dot), line: Some(line), before: old_digest, record: &record };
+    let made = Made { stamp, dot: Some(dot), line: Some(line), before: old_digest, record: &record };
     Ok(finish(batch, write, &made))
 }
 

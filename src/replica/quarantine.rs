@@ -311,7 +311,7 @@ pub struct DamageReport {
 mod tests {
     use super::*;
     use crate::replica::apply::{self, ApplyOutcome};
-    use crate::replica::request_periods::Periods;
+    use crate::replica::request_memory::RequestMemory;
     use crate::storage::memory::MemoryStorage;
     use crate::types::ids::{KeyspaceId, NodeId, PartitionId};
     use crate::types::key::Key;
@@ -362,11 +362,11 @@ mod tests {
         let key = storage_key("k");
         set_aside(&storage, &mut quarantine, &key, b"junk");
         assert!(matches!(stored::load(&storage, &key), Err(LoadError::Damaged(_))));
-        let periods = Periods::default();
+        let memory = RequestMemory::default();
         for stamp in [5, 3] {
             let record = lww(stamp);
             let applied =
-                apply::apply(&storage, &key, &record, &codec::encode_record(&record), false, &periods);
+                apply::apply(&storage, &key, &record, &codec::encode_record(&record), false, &memory);
             let applied = applied.expect("readable");
             if let ApplyOutcome::Changed(batch) = &applied.outcome {
                 storage.write(batch).expect("written");
@@ -374,7 +374,7 @@ mod tests {
             assert_eq!((applied.outcome != ApplyOutcome::Unchanged, applied.change), (stamp == 5, None));
             assert!(matches!(stored::load(&storage, &key), Err(LoadError::Damaged(_))), "still");
         }
-        let fresh = apply::apply(&storage, &key, &lww(9), &codec::encode_record(&lww(9)), true, &periods);
+        let fresh = apply::apply(&storage, &key, &lww(9), &codec::encode_record(&lww(9)), true, &memory);
         assert!(matches!(fresh, Err(LoadError::Damaged(_))), "it would count in a write quorum: {fresh:?}");
         // If a replica has only an older version, the restored record still has the newer one.
         let Healing::Restored(_, change) = healed(&storage, &key, &[lww(4)]) else { panic!("not restored") };

@@ -3,9 +3,9 @@
 //! Each replica that makes or stores such a version writes an entry in the same batch. So a repeated request
 //! finds it, whichever node coordinates it.
 //!
-//! Entries are stored under the period in which they were written. To find one, each period of
-//! [`REQUEST_MEMORY`] is searched. If a version arrived without its entry, through a hint or a repair, its
-//! record is searched for the request id.
+//! Most entries are stored in packs; `request_memory` says which ones are not. This file stores the others, each under a key
+//! of its own that names the period in which it was written. If a version arrived without its entry, through a hint or a
+//! repair, its record is searched for the request id.
 //!
 //! Invariants:
 //! 1. When a version is durable, its entry is durable too.
@@ -74,7 +74,7 @@ impl RememberedRequest {
     /// Encodes the remembered request for other nodes.
     pub fn encode(&self) -> Vec<u8> {
         // Encoding can't fail: a Vec grows as needed, and serializing an entry never returns an error.
-        postcard::to_extend(self, Vec::new()).expect("a Vec takes any entry")
+        postcard::to_extend(self, Vec::with_capacity(size_of::<Self>())).expect("a Vec takes any entry")
     }
 
     /// Decodes a remembered request; `None` if `bytes` can't be decoded as one.
@@ -85,7 +85,7 @@ impl RememberedRequest {
         }
     }
 
-    /// Adds the remembered request to the batch that stores its version.
+    /// Adds the remembered request to the batch that stores its version, under a key of its own.
     pub fn remember(&self, now: WallMs, batch: &mut Batch) {
         let key = schema::request_key(period(now), self.id);
         let value = schema::seal(&key, &self.encode());
@@ -101,35 +101,27 @@ fn period(at: WallMs) -> u64 {
     at.0 / PERIOD_MS
 }
 
-/// The outcome of the request `id` that is stored under this period, and the key under which it is stored.
+/// The outcome of the request `id` that is stored under this period.
 pub fn remembered(
     storage: &dyn Storage,
     period: u64,
     id: RequestId,
-) -> Result<Option<(WriteOutcome, Vec<u8>)>, LoadError> {
+) -> Result<Option<WriteOutcome>, LoadError> {
     let key = schema::request_key(period, id);
     let Some(value) = storage.get(&key)? else { return Ok(None) };
     let body = schema::open(&key, &value).map_err(|damaged| LoadError::Damaged(damaged.to_string()))?;
     let entry =
         RememberedRequest::decode(body).ok_or_else(|| LoadError::Damaged("it is not an outcome".into()))?;
-    Ok(Some((entry.outcome, key)))
+    Ok(Some(entry.outcome))
 }
 
-/// Finds the outcome of the request `id`. Also returns the key under which it was read: that key must be
-/// durable before the caller answers. `periods` are those that may have an entry of this request.
-pub fn find(
+/// Finds the outcome of the request `id` in the record under `storage_key`.
+pub fn find_in_record(
     storage: &dyn Storage,
-    periods: &[u64],
     storage_key: &[u8],
     id: RequestId,
-) -> Result<Option<(WriteOutcome, Vec<u8>)>, LoadError> {
-    for period in periods {
-        if let Some(found) = remembered(storage, *period, id)? {
-            return Ok(Some(found));
-        }
-    }
-    let outcome = stored::load(storage, storage_key)?.and_then(|stored| told_by(&stored.record, id));
-    Ok(outcome.map(|outcome| (outcome, storage_key.to_vec())))
+) -> Result<Option<WriteOutcome>, LoadError> {
+    Ok(stored::load(storage, storage_key)?.and_then(|stored| told_by(&stored.record, id)))
 }
 
 /// The entry for a version that arrived without one, through a hint or a repair, if the request may still be
@@ -237,9 +229,11 @@ mod tests {
             periods.note(&batch, up(seconds));
         }
         let found = |periods: &Periods, id| {
-            let found =
-                find(&storage, &periods.with(RequestId(id)), b"dkey", RequestId(id)).expect("readable");
-            found.map(|(outcome, _)| outcome)
+            let id = RequestId(id);
+            periods
+                .with(id)
+                .into_iter()
+                .find_map(|period| remembered(&storage, period, id).expect("readable"))
         };
         for id in [0, 300] {
             assert_eq!(found(&periods, id), Some(entry().outcome), "request {id}");
@@ -319,7 +313,7 @@ mod tests {
             let mut batch = Batch::new();
             batch.put(&b"dkey"[..], stored::encode(b"dkey", None, &codec::encode_record(record)));
             storage.write(&batch).expect("written");
-            find(&storage, &[], b"dkey", ID).expect("readable").map(|(outcome, _)| outcome.dot)
+            find_in_record(&storage, b"dkey", ID).expect("readable").map(|outcome| outcome.dot)
         };
         assert_eq!(put(&record), Some(Some(dot(1))));
         let heir = Sibling { dot: dot(2), past: record.context(), request: None, ..first };

@@ -107,6 +107,8 @@ fn check_entry(key: &[u8], value: &[u8], done: &mut ScrubStep) {
         Some(
             &(schema::HINT_TAG
             | schema::REQUEST_TAG
+            | schema::PACK_TAG
+            | schema::OPEN_PACK_TAG
             | schema::REGION_TAG
             | schema::QUARANTINE_TAG
             | schema::META_TAG),

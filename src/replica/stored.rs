@@ -80,14 +80,18 @@ impl From<BadBytes> for LoadError {
 pub fn encode(key: &[u8], line: Option<Line>, record_bytes: &[u8]) -> Vec<u8> {
     assert_eq!(record_bytes.first(), Some(&codec::RECORD_MARKER), "what is stored could not be read again");
     // Encoding can't fail: a Vec grows as needed, and serializing a line never returns an error.
-    let mut body = postcard::to_extend(&line, Vec::new()).expect("a Vec takes any line");
-    body.extend_from_slice(record_bytes);
-    schema::seal(key, &body)
+    let mark = postcard::to_extend(&line, Vec::new()).expect("a Vec takes any line");
+    schema::seal_parts(key, &[&mark, record_bytes])
 }
 
 /// Splits a stored value into the local mark and the encoded record.
 pub fn split<'a>(key: &[u8], value: &'a [u8]) -> Result<(Option<Line>, &'a [u8]), LoadError> {
     let body = schema::open(key, value).map_err(|damaged| LoadError::Damaged(damaged.to_string()))?;
+    split_body(body)
+}
+
+/// Does the same as [`split`] for a body whose checksum is right.
+fn split_body(body: &[u8]) -> Result<(Option<Line>, &[u8]), LoadError> {
     if body.first() == Some(&SET_ASIDE) {
         return Err(LoadError::Damaged(SET_ASIDE_TEXT.into()));
     }
@@ -123,7 +127,10 @@ pub fn place(storage: &dyn Storage, key: &[u8]) -> Result<Slot, LoadError> {
             let since = if since.is_empty() { None } else { Some(codec::decode_record(since)?) };
             Ok(Slot::Damaged(Damage { why: SET_ASIDE_TEXT.into(), found: None, since }))
         }
-        _ => decode(key, &value).map(Slot::Sound),
+        _ => {
+            let (line, bytes) = split_body(body)?;
+            Ok(Slot::Sound(Stored { line, record: codec::decode_record(bytes)? }))
+        }
     }
 }
 

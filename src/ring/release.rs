@@ -32,13 +32,16 @@ pub struct Brings {
     pub map_format: u8,
     /// The format of `identity.toml` in the data directory (`src/node/host/datadir/identity.rs`).
     pub identity_format: u32,
+    /// Whether the outcomes of requests are stored in packs (`src/replica/request_packs.rs`). Packs never leave their node.
+    /// So the first nodes of a new cluster have them from the start, before the level of the cluster rises.
+    pub request_packs: bool,
 }
 
 impl ReleaseLevel {
     /// The level of the first releases, and of each new cluster. It is also the oldest that this release speaks.
     pub const FIRST: ReleaseLevel = ReleaseLevel(1);
     /// The level of this release.
-    pub const NEWEST: ReleaseLevel = ReleaseLevel(2);
+    pub const NEWEST: ReleaseLevel = ReleaseLevel(3);
 
     /// The level that a message names. Releases of the first level do not name it, which is read as 0.
     pub fn of_wire(level: u32) -> ReleaseLevel {
@@ -48,8 +51,11 @@ impl ReleaseLevel {
     /// The protocol and the formats of this level.
     pub const fn brings(self) -> Brings {
         match self.0 {
-            0 | 1 => Brings { message_checksums: false, map_format: 2, identity_format: 2 },
-            _ => Brings { message_checksums: true, map_format: 3, identity_format: 3 },
+            0 | 1 => {
+                Brings { message_checksums: false, map_format: 2, identity_format: 2, request_packs: false }
+            }
+            2 => Brings { message_checksums: true, map_format: 3, identity_format: 3, request_packs: false },
+            _ => Brings { message_checksums: true, map_format: 3, identity_format: 3, request_packs: true },
         }
     }
 }

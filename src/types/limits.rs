@@ -195,8 +195,9 @@ pub const STAND_IN_AFTER: Duration = Duration::from_millis(150);
 /// How long nodes remember a write by its request id, so that a retry is applied only once.
 pub const REQUEST_MEMORY: Duration = Duration::from_secs(600);
 /// How many request ids a node remembers. When there are more, it refuses writes with a request id. Each
-/// request id takes about 100 bytes, and the storage engine needs two to three times as much for it on the disk.
-pub const REQUESTS_REMEMBERED: u64 = 10_000_000;
+/// request id takes about 15 bytes of memory, and 45 bytes in the storage engine. This is room for 48 000 writes a second,
+/// or half as many in the ten minutes after a restart.
+pub const REQUESTS_REMEMBERED: u64 = 30_000_000;
 /// How many request ids a version keeps of the writes that it replaced (the latest ones). With them, a late
 /// duplicate of such a write is recognised as replaced.
 pub const PAST_REQUESTS: usize = 32;
@@ -386,8 +387,8 @@ pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
 /// The storage cache, in bytes of pages as they are stored, where the size of the memory does not decide. With this cache,
 /// a node with a million keys and 100-byte values uses about 220 MiB of memory for its storage.
 pub const CACHE_BYTES_DEFAULT: u64 = 24 << 20;
-/// The largest storage cache that a node takes unless it is configured.
-pub const CACHE_BYTES_SHARE_MAX: u64 = 256 << 20;
+/// The largest storage cache that a node takes unless it is configured. In memory the pages take two to three times as much.
+pub const CACHE_BYTES_SHARE_MAX: u64 = 128 << 20;
 /// Unless the storage cache is configured, it takes this part of the memory that the process may use.
 pub const CACHE_PART: u64 = 32;
 /// The smallest storage cache. This size has room for a few pages of the indexes of the largest records.
@@ -416,9 +417,9 @@ pub const BLOCKING_THREADS: usize = 64;
 pub const ROW_LINE_BYTES: usize = 48 << 20;
 /// The most bytes of values that `load` keeps in flight, whatever its concurrency is.
 pub const LOAD_BYTES_IN_FLIGHT: usize = 64 << 20;
-/// How many rows of one `load` into a `siblings` keyspace get a request id. That is a quarter of what a node
+/// How many rows of one `load` into a `siblings` keyspace get a request id. That is a small part of what a node
 /// remembers.
-pub const LOAD_ROWS_NAMED: u64 = REQUESTS_REMEMBERED / 4;
+pub const LOAD_ROWS_NAMED: u64 = REQUESTS_REMEMBERED / 12;
 /// The most requests that `load` and `bench` keep in flight. One node accepts this many from all its clients.
 pub const CLI_CONCURRENCY_MAX: usize = REQUESTS_IN_FLIGHT;
 

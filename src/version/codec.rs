@@ -48,8 +48,18 @@ pub enum BadBytes {
 
 /// Encodes `body` with its marker and the format version.
 pub fn encode(marker: u8, body: &impl Serialize) -> Vec<u8> {
+    encode_with_room(marker, body, 0)
+}
+
+/// Does the same as [`encode`] for a body with values of `value_bytes` bytes. Room for them is allocated at once, because
+/// a buffer that grows copies them again.
+fn encode_with_room(marker: u8, body: &impl Serialize, value_bytes: usize) -> Vec<u8> {
+    /// Enough for everything else in a usual record or context.
+    const OTHER_BYTES: usize = 64;
+    let mut bytes = Vec::with_capacity(value_bytes + OTHER_BYTES);
+    bytes.extend([marker, FORMAT_VERSION]);
     // Encoding can't fail: a Vec grows as needed, and serializing these types never returns an error.
-    postcard::to_extend(body, vec![marker, FORMAT_VERSION]).expect("a Vec takes any serializable body")
+    postcard::to_extend(body, bytes).expect("a Vec takes any serializable body")
 }
 
 fn decode<'a, T: Deserialize<'a>>(what: &'static str, marker: u8, bytes: &'a [u8]) -> Result<T, BadBytes> {
@@ -71,7 +81,7 @@ pub fn encode_record(record: &Record) -> Vec<u8> {
     // The decoder refuses a record that has no version. If such a record were stored, the key would be
     // unreadable.
     assert!(record.versions() > 0, "a record without a version can't be decoded again");
-    encode(RECORD_MARKER, record)
+    encode_with_room(RECORD_MARKER, record, record.payload_bytes())
 }
 
 /// Decodes a record and checks its invariants.

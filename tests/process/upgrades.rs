@@ -187,7 +187,7 @@ async fn a_cluster_is_upgraded_while_it_serves() {
     }
     eventually(WITHIN, || {
         let levels: Vec<Value> = all.iter().map(|at| json(&[*at], &["status"])).collect::<Result<_, _>>()?;
-        let is_new = |status: &Value| status["release_level"] == 2 && status["upgrade"].is_null();
+        let is_new = |status: &Value| status["release_level"] == 3 && status["upgrade"].is_null();
         if levels.iter().all(is_new) { Ok(()) } else { Err(format!("{levels:?}")) }
     });
     load.wait_for(200).await;
@@ -241,7 +241,8 @@ fn a_data_directory_of_a_newer_release_is_refused_and_left_alone() {
         ("format = 3\nlevel = 7\n", "was written by a newer release (level 7)"),
         ("format = 9\n", "was written by a newer release (format 9)"),
     ] {
-        fs::write(&identity, whole.replace("format = 2\n", newer)).expect("written");
+        fs::write(&identity, whole.replace("level = 3\n", "").replace("format = 3\n", newer))
+            .expect("written");
         assert_refused(node, Path::new(BINARY), &bootstrap, text);
     }
     fs::write(&identity, whole).expect("written");

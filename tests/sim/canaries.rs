@@ -26,7 +26,7 @@ const CANARIES: [(Canary, &str, Option<u64>); 26] = [
     (Canary::UnsyncedRead, "G3", None),
     (Canary::NotFoundWins, "G2", Some(92)),
     (Canary::WriteBackOff, "G3", Some(155)),
-    (Canary::SupersededIgnored, "G4", Some(70)),
+    (Canary::SupersededIgnored, "G4", Some(59)),
     (Canary::ClockBoundForgotten, "F13", Some(98)),
     (Canary::DotTwice, "G1", Some(1)),
     (Canary::TombstoneDropped, "G5", Some(3)),
@@ -46,7 +46,7 @@ const CANARIES: [(Canary, &str, Option<u64>); 26] = [
     (Canary::HintNeverTooOld, "G5", None),
     (Canary::ExchangeOneWay, "G7", Some(7)),
     (Canary::RecordForgotten, "G7", Some(7)),
-    (Canary::LostDiskAnswers, "G2", Some(63)),
+    (Canary::LostDiskAnswers, "G2", Some(133)),
     (Canary::ExpiryForgotten, "G5", Some(30)),
 ];
 

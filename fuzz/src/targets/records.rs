@@ -1,6 +1,6 @@
 //! Stored records, and records that arrive from other nodes.
 
-use quoral::replica::request_periods::Periods;
+use quoral::replica::request_memory::RequestMemory;
 use quoral::replica::{apply, stored};
 use quoral::storage::memory::MemoryStorage;
 use quoral::storage::{Storage as _, schema};
@@ -43,7 +43,7 @@ pub fn run(data: &[u8]) {
         let storage = MemoryStorage::new();
         put(&storage, &storage_key, sealed.clone());
         if let Ok(apply::ApplyResult { outcome: apply::ApplyOutcome::Changed(batch), .. }) =
-            apply::apply(&storage, &storage_key, &incoming, other, fresh, &Periods::default())
+            apply::apply(&storage, &storage_key, &incoming, other, fresh, &RequestMemory::default())
         {
             storage.write(&batch).expect("memory has no limit");
             assert!(stored::load(&storage, &storage_key).is_ok(), "a merged record can be read");

@@ -26,7 +26,7 @@ mod tests {
     #[test]
     fn the_cache_takes_a_share_of_the_memory_within_bounds() {
         let mib = 1 << 20;
-        for (memory, cache) in [(256, 24), (2_048, 64), (24_576, 256)] {
+        for (memory, cache) in [(256, 24), (2_048, 64), (24_576, 128)] {
             assert_eq!(share_of(memory * mib), cache * mib, "{memory} MiB");
         }
         assert!((CACHE_BYTES_DEFAULT..=CACHE_BYTES_SHARE_MAX).contains(&share_for_cache()));

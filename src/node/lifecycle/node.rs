@@ -59,9 +59,10 @@ use crate::replica::places::Places;
 use crate::replica::quarantine::Quarantine;
 use crate::replica::refill::Refill;
 use crate::ring::layout::ClusterMap;
+use crate::ring::release::ReleaseLevel;
 use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::telemetry::metrics::Metrics;
-use crate::types::ids::{DiskId, Incarnation, Nonce};
+use crate::types::ids::{DiskId, Incarnation, MapVersion, Nonce};
 use crate::types::policy::Durability;
 use crate::types::time::WallMs;
 use crate::version::hlc::{Hlc, Stamp};
@@ -362,6 +363,11 @@ impl Node {
             let coordinator = &self.service.coordinator;
             let now = coordinator.clock.wall();
             let refill = coordinator.refill.begin(now);
+            if refill.is_none() && self.service.maps.current().version == MapVersion(1) {
+                // This node founds a new cluster, so there is no older release to which it could go back.
+                self.service.env.raise_level(ReleaseLevel::NEWEST).await?;
+                self.committer.note_directory_level(self.service.env.directory_level());
+            }
             // The lost disk may have purged records until now.
             last_purge::store(refill.as_ref().map_or(WallMs(0), |_| now), &mut batch);
             batch.writes.extend(refill.unwrap_or_default().writes);
@@ -524,6 +530,7 @@ fn start_committer(
         durability,
         clock,
         metrics: metrics.clone(),
+        directory_level: env.directory_level(),
         map,
     };
     let committer = Committer::start(parts, env.commit, tasks);

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use crate::node::store::Committer;
+use crate::types::limits::COMMIT_GROUP;
 
-/// The most entries that are deleted at once.
-const FORGET_AT_ONCE: usize = 500;
+/// The most entries that are deleted at once. It is more than a group of writes can add meanwhile.
+const FORGET_AT_ONCE: usize = 2 * COMMIT_GROUP;
 /// How often the job looks for old entries.
-const FORGET_EVERY: Duration = Duration::from_secs(30);
+const FORGET_EVERY: Duration = Duration::from_secs(1);
 
 /// Forgets old request ids, for as long as the node runs.
 pub async fn forget_requests(committer: Committer) {

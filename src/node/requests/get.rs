@@ -80,9 +80,10 @@ impl Coordinator {
         if record.versions() == 1 || candidates.is_empty() {
             return Ok(());
         }
-        let periods = self.committer.request_periods();
         let storage = self.committer.storage();
-        duplicates::remove(storage, &periods, storage_key, Arc::make_mut(record), &candidates)
+        let record = Arc::make_mut(record);
+        self.committer
+            .with_requests(|memory| duplicates::remove(storage, memory, storage_key, record, &candidates))
             .map(|_| ())
             .map_err(|error| Failure::early(Cause::Storage(error.to_string())))
     }

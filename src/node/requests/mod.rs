@@ -12,6 +12,7 @@
 //! - [`put_driver`] carries out what the state machine of a put asks for.
 //! - [`get`] runs gets, and [`scan`] the pages of a scan. Both are reads: [`read_driver`] runs their state
 //!   machine, and [`readings`] has the differences between the two.
+//! - [`inbox`] brings the answers of replicas to a put or a read.
 //! - [`batch`] runs many requests that came in one message.
 //! - [`context`] and [`session`] decode what a client knows about its keys, and encode what it knows after
 //!   the request. [`refusals`] collects the reasons for the error message.
@@ -22,7 +23,9 @@
 //! - If a sloppy write reaches no home replica, the node that the client has asked coordinates it as a
 //!   fallback.
 //! - A put or a read may go on after the client has its answer: replicas that are late get a hint or a
-//!   repair. Therefore each has a task of its own.
+//!   repair. Therefore a put has a task of its own, and a read gets one when it must go on.
+//! - A future is as large as its largest step, and each request allocates and copies it. So steps that are seldom needed,
+//!   such as forwarding, stand in a `Box::pin`.
 //! - A failed write may have been stored on some replicas. [`Failure::applied`] says whether that is
 //!   possible.
 
@@ -30,6 +33,7 @@ pub mod batch;
 pub mod context;
 pub mod forward;
 pub mod get;
+pub mod inbox;
 pub mod put_driver;
 pub mod read_driver;
 pub mod readings;
@@ -122,7 +126,7 @@ impl Coordinator {
         deadline: Mono,
     ) -> Option<Route> {
         if let Some(node) = knows
-            && let Err(problem) = self.maps.pull(&self.links, node).await
+            && let Err(problem) = Box::pin(self.maps.pull(&self.links, node)).await
         {
             tracing::debug!(%node, problem, "the newer cluster map can't be fetched now");
         }
@@ -157,7 +161,8 @@ impl Coordinator {
 
     /// The first home replica that can be reached and is not silent. If all are silent, the first one.
     pub fn first_home(&self, route: &Route) -> Option<NodeId> {
-        self.reachable_homes(route).first().copied()
+        let mut reachable = route.homes.iter().copied().filter(|node| self.is_reachable(*node));
+        reachable.clone().find(|node| !self.links.is_silent(*node)).or_else(|| reachable.next())
     }
 
     /// The fallbacks of a request that can be reached, in order. This node is first if it is one of them.
@@ -185,14 +190,6 @@ impl Coordinator {
     /// The time until `deadline`.
     fn left(&self, deadline: Mono) -> Duration {
         Duration::from_micros(deadline.micros_since(self.clock.mono()))
-    }
-
-    /// Sleeps until a time, or for ever if there is none.
-    async fn sleep_until(&self, at: Option<Mono>) {
-        match at {
-            Some(at) => tokio::time::sleep(self.left(at)).await,
-            None => std::future::pending().await,
-        }
     }
 
     /// Refuses the stamp in a client's context or session if no node of this cluster can have issued it.

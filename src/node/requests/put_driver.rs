@@ -7,9 +7,10 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use super::Coordinator;
+use super::inbox::{Inbox, InboxSender, inbox};
 use super::refusals::Refusals;
 use crate::machine::Machine;
 use crate::node::store::job::{Incoming, Job, Origin};
@@ -83,7 +84,7 @@ enum PutMessage {
 struct PutTask {
     coordinator: Arc<Coordinator>,
     key: StoredKey,
-    events: mpsc::UnboundedSender<PutMessage>,
+    events: InboxSender<PutMessage>,
     refusals: Refusals,
     /// The owners of the key, by the newest map that the put has followed.
     route: Route,
@@ -108,7 +109,7 @@ impl Coordinator {
         own_stamps: OwnStamps,
     ) -> Result<PutDone, Failure> {
         let (reply, answer) = oneshot::channel();
-        let (events, incoming) = mpsc::unbounded_channel();
+        let (events, incoming) = inbox();
         let is_home = route.homes.contains(&plan.me);
         assert_eq!(write.stands_in, !is_home, "a home replica stores a record, and a fallback only a hint");
         let task = PutTask {
@@ -134,7 +135,7 @@ impl PutTask {
         mut self,
         plan: put::plan::Plan,
         mut write: Mint,
-        mut incoming: mpsc::UnboundedReceiver<PutMessage>,
+        mut incoming: Inbox<PutMessage>,
         reply: oneshot::Sender<Result<PutDone, Failure>>,
     ) {
         let coordinator = self.coordinator.clone();
@@ -195,7 +196,7 @@ impl PutTask {
             }
             if let Some(event) = not_sent.pop_front() {
                 // The machine gets these events one by one, like answers.
-                not_sent.into_iter().for_each(|event| drop(self.events.send(PutMessage::Event(event))));
+                not_sent.into_iter().for_each(|event| self.events.send(PutMessage::Event(event)));
                 next = Some(event);
                 continue;
             }
@@ -206,40 +207,39 @@ impl PutTask {
                 next = Some(plan.map_or(refused, |plan| Event::MapChanged(Box::new(plan))));
                 continue;
             }
-            next = Some(tokio::select! {
-                biased;
-                message = incoming.recv() => match message {
-                    Some(PutMessage::Event(event)) => event,
-                    Some(PutMessage::NewerMap(node, round)) => {
-                        newer_maps.push_back((node, round));
-                        continue;
-                    }
-                    Some(PutMessage::Made(new)) => {
-                        self.own_stamps.add(new.stamp);
-                        minted = Some(*new);
-                        Event::Made
-                    }
-                    Some(PutMessage::Stored(result)) => {
-                        is_storing = false;
-                        match *result {
-                            Ok(new) => {
-                                self.own_stamps.add(new.stamp);
-                                minted = Some(new);
-                                Event::Stored
-                            }
-                            Err(cause @ Cause::OwnersChanged(_)) => {
-                                match self.follow_owners(None, &mut write).await {
-                                    Some(plan) => Event::MapChanged(Box::new(plan)),
-                                    None => Event::StoreFailed(cause),
-                                }
-                            }
-                            Err(cause) => Event::StoreFailed(cause),
+            let alarm = deadline.into_iter().chain(stand_in).min();
+            next = Some(match incoming.next(&*coordinator.clock, alarm).await {
+                Some(PutMessage::Event(event)) => event,
+                Some(PutMessage::NewerMap(node, round)) => {
+                    newer_maps.push_back((node, round));
+                    continue;
+                }
+                Some(PutMessage::Made(new)) => {
+                    self.own_stamps.add(new.stamp);
+                    minted = Some(*new);
+                    Event::Made
+                }
+                Some(PutMessage::Stored(result)) => {
+                    is_storing = false;
+                    match *result {
+                        Ok(new) => {
+                            self.own_stamps.add(new.stamp);
+                            minted = Some(new);
+                            Event::Stored
                         }
+                        Err(cause @ Cause::OwnersChanged(_)) => {
+                            match self.follow_owners(None, &mut write).await {
+                                Some(plan) => Event::MapChanged(Box::new(plan)),
+                                None => Event::StoreFailed(cause),
+                            }
+                        }
+                        Err(cause) => Event::StoreFailed(cause),
                     }
-                    None => return,
-                },
-                () = coordinator.sleep_until(deadline) => Event::Deadline,
-                () = coordinator.sleep_until(stand_in) => {
+                }
+                None if alarm == deadline || deadline.is_some_and(|at| at <= coordinator.clock.mono()) => {
+                    Event::Deadline
+                }
+                None => {
                     stand_in = None;
                     Event::StandInDue
                 }
@@ -251,7 +251,7 @@ impl PutTask {
     /// there is no such map, or no plan. `knows` is a node that has the map.
     async fn follow_owners(&mut self, knows: Option<NodeId>, write: &mut Mint) -> Option<put::plan::Plan> {
         let coordinator = &self.coordinator;
-        let newer = coordinator.newer_route(&self.route, knows, self.terms.deadline).await?;
+        let newer = Box::pin(coordinator.newer_route(&self.route, knows, self.terms.deadline)).await?;
         let plan = coordinator.put_plan(&newer, &self.terms).ok()?;
         let is_home = newer.homes.contains(&coordinator.me);
         self.stands_in_for = if is_home { None } else { newer.homes.first().copied() };
@@ -285,21 +285,21 @@ impl PutTask {
                 (Ok(minted), Some(home)) => {
                     let record = minted.record.clone();
                     hints.stand_in(home, &storage_key, &record, minted.entry, move |kept| {
-                        drop(events.send(PutMessage::Stored(Box::new(kept.map(|()| minted)))));
+                        events.send(PutMessage::Stored(Box::new(kept.map(|()| minted))));
                     });
                 }
-                (result, _) => drop(events.send(PutMessage::Stored(Box::new(result)))),
+                (result, _) => events.send(PutMessage::Stored(Box::new(result))),
             }
         });
         let events = self.events.clone();
-        let on_made = Box::new(move |minted| drop(events.send(PutMessage::Made(Box::new(minted)))));
+        let on_made = Box::new(move |minted| events.send(PutMessage::Made(Box::new(minted))));
         self.submit(Job::Mint(write.clone(), on_made, done));
     }
 
     /// Stores the own copy of a version again, after the cluster map has changed.
     fn store_again(&self, minted: Minted) {
         let events = self.events.clone();
-        let tell = move |result| drop(events.send(PutMessage::Stored(Box::new(result))));
+        let tell = move |result| events.send(PutMessage::Stored(Box::new(result)));
         if let Some(home) = self.stands_in_for {
             let record = minted.record.clone();
             let entry = minted.entry;
@@ -338,7 +338,7 @@ impl PutTask {
                 Ok(StoreAnswer::Stored { .. }) => Answer::Acked,
                 Ok(StoreAnswer::Superseded(stamp)) => Answer::Superseded(stamp),
                 Err(NoAnswer::Refused(refusal)) if refusal.reason == Reason::OwnersChanged => {
-                    let _ = events.send(PutMessage::NewerMap(to, round));
+                    events.send(PutMessage::NewerMap(to, round));
                     return;
                 }
                 Err(NoAnswer::Refused(refusal)) => {
@@ -350,7 +350,7 @@ impl PutTask {
                 Err(NoAnswer::Nonsense) => Answer::Refused,
                 Err(NoAnswer::Lost) => Answer::Lost,
             };
-            let _ = events.send(PutMessage::Event(answered(answer)));
+            events.send(PutMessage::Event(answered(answer)));
         });
         sent.err().map(|_| answered(Answer::Refused))
     }

@@ -1,16 +1,14 @@
 //! Carries out what the state machine of a read asks for (`src/quorum/read.rs`), in order.
 //!
-//! A read runs in a task of its own. The client gets its answer as soon as the machine says so. The task goes
-//! on until the replicas that were asked have answered, because late answers may show that a replica needs a
-//! repair.
+//! The client gets its answer as soon as the machine says so. Most reads are finished then. If a replica that was asked has
+//! not answered yet, the read goes on in a task of its own, because the late answer may show that a repair is needed.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use tokio::sync::{mpsc, oneshot};
-
 use super::Coordinator;
+use super::inbox::{Inbox, InboxSender, inbox};
 use super::refusals::Refusals;
 use crate::machine::Machine;
 use crate::node::host::env::Clock;
@@ -69,7 +67,7 @@ pub trait Reading: Send + Sync + 'static {
 
 type Plan<R> = read::Plan<<<R as Reading>::Answer as read::Readable>::Floor>;
 type Done<R> = Result<read::Done<<R as Reading>::Answer>, Failure>;
-type Events<R> = mpsc::UnboundedSender<Event<<R as Reading>::Answer>>;
+type Events<R> = InboxSender<Event<<R as Reading>::Answer>>;
 
 /// Whether a read stores what it has found on the replicas that lack it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,6 +90,16 @@ struct ReadTask<R: Reading> {
     knows_newer_map: Arc<OnceLock<NodeId>>,
     /// After this time nothing that was read may be stored any more. It might bring back what was purged.
     until: Mono,
+    machine: read::Read<R::Answer>,
+    incoming: Inbox<Event<R::Answer>>,
+    /// The own copy, if it was read and is durable.
+    own: Option<R::Answer>,
+    deadline: Option<Mono>,
+    /// When one more replica is asked.
+    hedge: Option<Mono>,
+    /// The replicas that have not answered yet, and when they were asked.
+    silent: BTreeMap<NodeId, Mono>,
+    is_finished: bool,
 }
 
 impl Coordinator {
@@ -102,9 +110,8 @@ impl Coordinator {
         reading: R,
         repairs: Repairs,
     ) -> Done<R> {
-        let (reply, answer) = oneshot::channel();
-        let (events, incoming) = mpsc::unbounded_channel();
-        let task = ReadTask {
+        let (events, incoming) = inbox();
+        let mut task = ReadTask {
             coordinator: self.clone(),
             reading: Arc::new(reading),
             events,
@@ -112,9 +119,29 @@ impl Coordinator {
             repairs: self.read_repair || repairs == Repairs::Always,
             knows_newer_map: Arc::default(),
             until: self.clock.mono() + self.message_age,
+            machine: read::Read::new(plan),
+            incoming,
+            own: None,
+            deadline: None,
+            hedge: None,
+            silent: BTreeMap::new(),
+            is_finished: false,
         };
-        tokio::spawn(task.run(plan, incoming, reply));
-        answer.await.unwrap_or_else(|_| Err(Failure::early(Cause::NotServing("stopping".into()))))
+        let mut effects = Vec::new();
+        let mut event = Event::Start;
+        loop {
+            if let Some(done) = task.step(event, &mut effects) {
+                if !task.is_finished {
+                    tokio::spawn(task.finish());
+                }
+                return done;
+            }
+            event = task.next_event().await;
+            if let Some(node) = task.knows_newer_map.get() {
+                let changed = Cause::OwnersChanged("another node has a newer cluster map".into());
+                return Err(Failure { silent: vec![*node], ..Failure::early(changed) });
+            }
+        }
     }
 
     /// Whether one more replica may be asked, by the budget for that. The silent ones are avoided for a
@@ -134,82 +161,72 @@ impl Coordinator {
 }
 
 impl<R: Reading> ReadTask<R> {
-    async fn run(
-        self,
-        plan: Plan<R>,
-        mut incoming: mpsc::UnboundedReceiver<Event<R::Answer>>,
-        reply: oneshot::Sender<Done<R>>,
-    ) {
-        let coordinator = self.coordinator.clone();
-        let mut machine = read::Read::<R::Answer>::new(plan);
+    /// Runs the rest of a read whose client has its answer.
+    async fn finish(mut self) {
         let mut effects = Vec::new();
-        let mut reply = Some(reply);
-        let mut own = None;
-        let mut deadline = None;
-        let mut hedge = None;
-        let mut silent = BTreeMap::new();
-        let mut next = Some(Event::Start);
+        while !self.is_finished {
+            let event = self.next_event().await;
+            let done = self.step(event, &mut effects);
+            assert!(done.is_none(), "a read has one outcome");
+        }
+    }
+
+    /// Passes an event to the machine, and carries out its effects. Returns the answer for the client, if that is one of them.
+    fn step(&mut self, event: Event<R::Answer>, effects: &mut Vec<Effect<R::Answer>>) -> Option<Done<R>> {
+        if let Event::Answered(node, _) | Event::Failed(node) = &event {
+            self.silent.remove(node);
+        }
+        let now = self.coordinator.clock.mono();
+        self.machine.checked_step(now, event, effects);
+        let mut done = None;
+        for effect in effects.drain(..) {
+            match effect {
+                Effect::ArmDeadline(at) => self.deadline = Some(at),
+                Effect::ArmHedge(at) => self.hedge = Some(at),
+                Effect::Fetch(node) if node == self.coordinator.me => self.fetch_own(),
+                Effect::Fetch(node) => {
+                    self.silent.insert(node, now);
+                    self.fetch(node, self.own.clone());
+                }
+                Effect::Repair(node, number, _) if !self.repairs => {
+                    self.events.send(Event::Repaired(node, number))
+                }
+                Effect::Repair(node, number, repair) => {
+                    self.repair(self.reading.stores(repair), node, number)
+                }
+                Effect::Reply(result) => {
+                    if result.as_ref().is_ok_and(|done| done.repaired) {
+                        self.coordinator.metrics.read_repairs.inc();
+                    }
+                    done = Some(result.map_err(|failure| self.refusals.explain(failure)));
+                }
+                Effect::Finished => self.is_finished = true,
+            }
+        }
+        done
+    }
+
+    /// Waits for an answer, the time for a hedge, or the deadline.
+    async fn next_event(&mut self) -> Event<R::Answer> {
         loop {
-            if let Some(event) = next.take() {
-                machine.checked_step(coordinator.clock.mono(), event, &mut effects);
+            let clock = &*self.coordinator.clock;
+            let alarm = self.deadline.into_iter().chain(self.hedge).min();
+            if let Some(event) = self.incoming.next(clock, alarm).await {
+                return event;
             }
-            for effect in effects.drain(..) {
-                match effect {
-                    Effect::ArmDeadline(at) => deadline = Some(at),
-                    Effect::ArmHedge(at) => hedge = Some(at),
-                    Effect::Fetch(node) if node == coordinator.me => self.fetch_own(&mut own),
-                    Effect::Fetch(node) => {
-                        silent.insert(node, coordinator.clock.mono());
-                        self.fetch(node, own.clone());
-                    }
-                    Effect::Repair(node, number, _) if !self.repairs => {
-                        let _ = self.events.send(Event::Repaired(node, number));
-                    }
-                    Effect::Repair(node, number, repair) => {
-                        self.repair(self.reading.stores(repair), node, number);
-                    }
-                    Effect::Reply(result) => {
-                        if result.as_ref().is_ok_and(|done| done.repaired) {
-                            coordinator.metrics.read_repairs.inc();
-                        }
-                        let reply = reply.take().expect("a read has one outcome");
-                        // The client may have gone.
-                        let _ = reply.send(result.map_err(|failure| self.refusals.explain(failure)));
-                    }
-                    Effect::Finished => return,
-                }
+            if alarm == self.deadline || self.deadline.is_some_and(|at| at <= clock.mono()) {
+                return Event::Deadline;
             }
-            next = Some(tokio::select! {
-                biased;
-                event = incoming.recv() => match event {
-                    Some(event) => event,
-                    None => return,
-                },
-                () = coordinator.sleep_until(deadline) => Event::Deadline,
-                () = coordinator.sleep_until(hedge) => {
-                    hedge = None;
-                    if !coordinator.may_hedge(&silent) {
-                        hedge = Some(coordinator.clock.mono() + HEDGE_AFTER);
-                        continue;
-                    }
-                    Event::HedgeDue
-                }
-            });
-            if let Some(Event::Answered(node, _) | Event::Failed(node)) = &next {
-                silent.remove(node);
+            if self.coordinator.may_hedge(&self.silent) {
+                self.hedge = None;
+                return Event::HedgeDue;
             }
-            if let Some(node) = self.knows_newer_map.get()
-                && let Some(reply) = reply.take()
-            {
-                let changed = Cause::OwnersChanged("another node has a newer cluster map".into());
-                let _ = reply.send(Err(Failure { silent: vec![*node], ..Failure::early(changed) }));
-                return;
-            }
+            self.hedge = Some(clock.mono() + HEDGE_AFTER);
         }
     }
 
     /// Reads the own copy. If it is not durable yet, the event comes when it is.
-    fn fetch_own(&self, own: &mut Option<R::Answer>) {
+    fn fetch_own(&mut self) {
         let Coordinator { me, committer, metrics, .. } = &*self.coordinator;
         let me = *me;
         let (tree, owners) = self.reading.place();
@@ -230,20 +247,20 @@ impl<R: Reading> ReadTask<R> {
                     let _ = self.knows_newer_map.set(me);
                 }
                 self.refusals.add_own(me, cause);
-                let _ = self.events.send(Event::Failed(me));
+                self.events.send(Event::Failed(me));
                 return;
             }
             Err(cause) => {
                 metrics.damaged_records.inc();
                 tracing::error!(?cause, "the own copy can't be read");
                 self.refusals.add_own(me, cause);
-                let _ = self.events.send(Event::Failed(me));
+                self.events.send(Event::Failed(me));
                 return;
             }
         };
         let Some(group) = self.reading.unsynced_group(committer) else {
-            *own = Some(answer.clone());
-            let _ = self.events.send(Event::Answered(me, answer));
+            self.own = Some(answer.clone());
+            self.events.send(Event::Answered(me, answer));
             return;
         };
         let committer = committer.clone();
@@ -253,7 +270,7 @@ impl<R: Reading> ReadTask<R> {
                 true => Event::Answered(me, answer),
                 false => Event::Failed(me),
             };
-            let _ = events.send(event);
+            events.send(event);
         });
     }
 
@@ -279,13 +296,13 @@ impl<R: Reading> ReadTask<R> {
                 let _ = knows_newer_map.set(node);
             }
             let answer = heard.answer.ok().and_then(|answer| reading.accept(answer, own));
-            let _ = events.send(match answer {
+            events.send(match answer {
                 Some(answer) => Event::Answered(node, answer),
                 None => Event::Failed(node),
             });
         });
         if sent.is_err() {
-            let _ = self.events.send(Event::Failed(node));
+            self.events.send(Event::Failed(node));
         }
     }
 
@@ -298,7 +315,7 @@ impl<R: Reading> ReadTask<R> {
         );
         let coordinator = &self.coordinator;
         if coordinator.clock.mono() > self.until {
-            let _ = self.events.send(Event::RepairFailed(node, number));
+            self.events.send(Event::RepairFailed(node, number));
             return;
         }
         let repair = Repair {
@@ -366,7 +383,7 @@ struct Repair<A> {
     /// The records that are not stored yet.
     left: Arc<AtomicUsize>,
     coordinator: Arc<Coordinator>,
-    events: mpsc::UnboundedSender<Event<A>>,
+    events: InboxSender<Event<A>>,
     node: NodeId,
     number: u32,
 }
@@ -385,18 +402,18 @@ impl<A> Clone for Repair<A> {
 impl<A> Repair<A> {
     /// Notes that the replica has a newer version.
     fn is_outdated(&self) {
-        let _ = self.events.send(Event::Outdated(self.node, self.number));
+        self.events.send(Event::Outdated(self.node, self.number));
     }
 
     /// Notes whether a record was stored.
     fn note(&self, is_stored: bool) {
         if !is_stored {
-            let _ = self.events.send(Event::RepairFailed(self.node, self.number));
+            self.events.send(Event::RepairFailed(self.node, self.number));
             return;
         }
         self.coordinator.metrics.read_repair_records.inc();
         if self.left.fetch_sub(1, Ordering::AcqRel) == 1 {
-            let _ = self.events.send(Event::Repaired(self.node, self.number));
+            self.events.send(Event::Repaired(self.node, self.number));
         }
     }
 }

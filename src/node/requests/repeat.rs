@@ -21,7 +21,7 @@ use super::session::RequestSession;
 use crate::api::WriteDone;
 use crate::machine::Machine;
 use crate::quorum::recall::{Effect, Event, Plan, Recall};
-use crate::replica::requests::{self, Print, WriteOutcome};
+use crate::replica::requests::{Print, WriteOutcome};
 use crate::ring::route::Route;
 use crate::ring::transition::replicas::OwnerList;
 use crate::rpc::link::NoAnswer;
@@ -86,14 +86,13 @@ impl Coordinator {
         own_stamps: &OwnStamps,
     ) -> Result<Option<Earlier>, Failure> {
         let id = named.id;
-        let periods = self.committer.periods_of(id);
-        let own = requests::find(self.committer.storage(), &periods, &named.key.storage_key, id);
+        let own = self.committer.find_request(&named.key.storage_key, id);
         let own = own.map_err(|error| Failure::early(Cause::Storage(error.to_string())))?;
-        let own = own.filter(|(outcome, _)| !own_stamps.contain(outcome.stamp));
+        let own = own.filter(|outcome| !own_stamps.contain(outcome.stamp));
         let found = match own {
-            Some((outcome, _)) => Some(Earlier { node: self.me, outcome }),
+            Some(outcome) => Some(Earlier { node: self.me, outcome }),
             None if is_first => None,
-            None => self.ask_the_others(named).await?,
+            None => Box::pin(self.ask_the_others(named)).await?,
         };
         let print = found.as_ref().and_then(|earlier| earlier.outcome.print);
         if print.is_some_and(|print| print != named.print) {

@@ -122,7 +122,7 @@ impl Coordinator {
                 self.name_write(&mut request);
             }
             let arrival = Arrival { has_request_id: request.request_id.is_some(), ..arrival };
-            match self.forward(request.clone(), route, w, is_from_client).await {
+            match Box::pin(self.forward(request.clone(), route, w, is_from_client)).await {
                 Err(failure) if arrival.is_taken_over(&failure, self.first_home(route).is_some()) => {
                     is_in_doubt = failure.applied == Applied::Maybe;
                 }
@@ -155,7 +155,8 @@ impl Coordinator {
         match (self.coordinate(write, route).await, request) {
             (Err(failure), Some(request)) if failure.another_home_may() => {
                 let timeout = request.timeout.saturating_sub(self.since(began));
-                let forwarded = self.forward(WriteRequest { timeout, ..request }, route, w, true).await;
+                let forwarded =
+                    Box::pin(self.forward(WriteRequest { timeout, ..request }, route, w, true)).await;
                 // If no other node could be asked, the first failure says more.
                 forwarded.map_err(|other| if other.cause == Cause::Unavailable { failure } else { other })
             }
@@ -200,7 +201,7 @@ impl Coordinator {
             }
             let earlier = self.earlier_attempt(&this, alone_until.is_some(), &tried.own_stamps).await?;
             if let Some(known) = earlier {
-                return self.repeat(&this, seen, token, known).await;
+                return Box::pin(self.repeat(&this, seen, token, known)).await;
             }
             self.check_new(id, &seen)?;
             named = Some((id, print));

@@ -21,7 +21,7 @@ use crate::replica::apply::ApplyOutcome;
 use crate::replica::fetch::{self, Fetched};
 use crate::replica::places::Condition;
 use crate::replica::refill::{NOT_HEARD, REFILLING, Refill};
-use crate::replica::requests::{self, RememberedRequest};
+use crate::replica::requests::RememberedRequest;
 use crate::replica::scan::{self, PageRequest};
 use crate::ring::layout::ClusterMap;
 use crate::ring::transition::owners_version::OwnersVersion;
@@ -270,8 +270,7 @@ impl Replica {
 
     /// Finds the outcome of a request.
     pub fn find_request(&self, key: &StoredKey, find: &FindRequest, reply: Reply<FindRequest>) {
-        let periods = self.committer.periods_of(find.id);
-        match requests::find(self.committer.storage(), &periods, &key.storage_key, find.id) {
+        match self.committer.find_request(&key.storage_key, find.id) {
             Ok(None) if self.refill.forgets_requests(self.trees.clock.wall()) => reply.refuse(refilling()),
             Ok(None) if self.has_joined_lately(&key.storage_key) => {
                 reply.refuse(PeerRefusal::new(
@@ -280,8 +279,8 @@ impl Replica {
                 ));
             }
             Ok(found) => {
-                let unsynced_group = found.as_ref().and_then(|(_, key)| self.committer.unsynced_group(key));
-                let entry = found.map(|(outcome, _)| RememberedRequest { id: find.id, outcome });
+                let unsynced_group = found.and_then(|_| self.committer.any_unsynced_group());
+                let entry = found.map(|outcome| RememberedRequest { id: find.id, outcome });
                 self.send_synced(unsynced_group, entry, reply);
             }
             Err(error) => {

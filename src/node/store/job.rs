@@ -43,6 +43,8 @@ pub enum Job {
     /// Delete dead records that all home replicas have, except those that have changed since. The result is
     /// how many were deleted.
     Purge(Vec<DeadRecord>, Done<usize>),
+    /// Delete about this many old outcomes of requests. The result says whether there were any.
+    Forget(usize, Done<bool>),
     /// Set a record aside if it is damaged. The result says whether it is.
     SetAside(Vec<u8>, Done<bool>),
     /// Restore a damaged record from the records of the other replicas.
@@ -156,6 +158,7 @@ pub fn refuse(job: Job, cause: Cause) {
         Job::Write(_, done) => done(Err(cause)),
         Job::Tend(_, done) => done(Err(cause)),
         Job::Purge(_, done) => done(Err(cause)),
+        Job::Forget(_, done) => done(Err(cause)),
         Job::SetAside(_, done) => done(Err(cause)),
         Job::Restore(_, _, done) => done(Err(cause)),
         Job::Follow(_, _, done) => done(Err(cause)),
@@ -193,7 +196,7 @@ pub fn check(job: &Job) {
             );
         }
         Job::If(_, job) => check(job),
-        Job::Tend(..) | Job::Follow(..) | Job::Place(..) => {}
+        Job::Tend(..) | Job::Follow(..) | Job::Place(..) | Job::Forget(..) => {}
     }
 }
 
@@ -205,7 +208,7 @@ pub fn stamp_of(job: &Job) -> Option<Stamp> {
         Job::Restore(_, held, _) => held.iter().map(Record::stamp).max(),
         Job::If(_, job) => stamp_of(job),
         Job::Mint(..) | Job::Write(..) | Job::Tend(..) | Job::Purge(..) | Job::SetAside(..) => None,
-        Job::Follow(..) | Job::Place(..) => None,
+        Job::Follow(..) | Job::Place(..) | Job::Forget(..) => None,
     }
 }
 
@@ -220,7 +223,7 @@ pub fn dropped_keyspace(job: &Job, map: &ClusterMap) -> Option<KeyspaceId> {
         Job::Apply(incoming, _) => &incoming.storage_key,
         Job::SetAside(..) | Job::Restore(..) => return None,
         Job::Write(..) | Job::Tend(..) | Job::Purge(..) => return None,
-        Job::Follow(..) | Job::Place(..) => return None,
+        Job::Follow(..) | Job::Place(..) | Job::Forget(..) => return None,
     };
     let (_, keyspace) = schema::split_range(storage_key)?;
     (map.has_dropped(keyspace)).then_some(keyspace)

@@ -14,6 +14,7 @@
 //! - [`damage`] sets damaged records aside and restores them.
 //! - [`page`] stores many records that another node has sent together.
 //! - [`places`] follows the cluster map, and knows of which partitions this node may use its copy.
+//! - [`requests`] remembers the outcomes of writes with a request id, and forgets old ones.
 //! - [`trees`] stores and rebuilds the Merkle trees.
 //! - [`disks`] knows which disks are full.
 //! - [`flusher`] moves writes from the commit log to the storage engine.
@@ -33,6 +34,7 @@ pub mod interval;
 pub mod job;
 pub mod page;
 pub mod places;
+pub mod requests;
 #[cfg(test)]
 pub mod samples;
 pub mod trees;
@@ -53,11 +55,9 @@ use crate::canary::{self, Canary};
 use crate::replica::apply::ApplyOutcome;
 use crate::replica::mint::Minter;
 use crate::replica::places::Condition;
-use crate::replica::requests;
 use crate::storage::{Batch, Storage};
 use crate::tombstone::due::DeadRecord;
 use crate::types::error::Cause;
-use crate::types::ids::RequestId;
 use crate::types::limits::{COMMIT_GROUP, COMMIT_QUEUE, RETRY_DELAY};
 use crate::types::policy::Durability;
 use crate::version::hlc::Stamp;
@@ -216,31 +216,6 @@ impl Committer {
         let waiting = COMMIT_QUEUE.saturating_sub(self.queue.capacity());
         let groups = u32::try_from(waiting / COMMIT_GROUP).unwrap_or(u32::MAX);
         Duration::from_micros(self.writer.group_us.load(Ordering::Relaxed)).saturating_mul(groups)
-    }
-
-    /// The periods under which the outcomes of requests are stored (`src/replica/requests.rs`).
-    pub fn request_periods(&self) -> Vec<u64> {
-        lock(&self.writer.request_periods).all()
-    }
-
-    /// The periods that may have the outcome of this request.
-    pub fn periods_of(&self, id: RequestId) -> Vec<u64> {
-        lock(&self.writer.request_periods).with(id)
-    }
-
-    /// Deletes up to `most` outcomes of requests that need not be remembered any longer. Returns false if
-    /// there are none.
-    pub async fn forget_requests(&self, most: usize) -> Result<bool, Cause> {
-        let over = lock(&self.writer.request_periods).over(self.writer.clock.mono());
-        let Some(period) = over else { return Ok(false) };
-        let batch = requests::forget(self.storage(), period, most);
-        let batch = batch.map_err(|error| Cause::Storage(error.to_string()))?;
-        if batch.writes.is_empty() {
-            lock(&self.writer.request_periods).remove(period);
-        } else {
-            self.write(batch).await?;
-        }
-        Ok(true)
     }
 
     /// From now on, tells the other nodes how far the stored clock is. Call this when they have accepted this

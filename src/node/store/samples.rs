@@ -11,6 +11,7 @@ use crate::replica::mint::Minter;
 use crate::replica::places::Places;
 use crate::replica::quarantine::Quarantine;
 use crate::ring::layout::ClusterMap;
+use crate::ring::release::ReleaseLevel;
 use crate::storage::Storage;
 use crate::types::ids::{Incarnation, NodeId};
 use crate::types::limits::CLOCK_SKEW_DEFAULT;
@@ -33,6 +34,7 @@ pub fn parts(storage: Arc<dyn Storage>, map: watch::Receiver<Arc<ClusterMap>>) -
         durability: Durability::Always,
         clock: Arc::new(SystemClock::default()),
         metrics: Arc::default(),
+        directory_level: ReleaseLevel::NEWEST,
         map,
     }
 }

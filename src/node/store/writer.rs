@@ -20,8 +20,9 @@
 //!    comes (`src/node/store/places.rs`). So nothing is acknowledged that another node has not copied.
 
 use std::collections::BTreeSet;
+use std::hash::BuildHasher as _;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use tokio::sync::{Notify, mpsc, watch};
 
@@ -35,16 +36,16 @@ use crate::replica::last_purge;
 use crate::replica::mint::{self, Mint, MintError, Minted, Minter};
 use crate::replica::places::Places;
 use crate::replica::quarantine::Quarantine;
-use crate::replica::request_periods::Periods;
+use crate::replica::request_memory::RequestMemory;
 use crate::replica::requests;
 use crate::replica::stored::{self, LoadError};
 use crate::ring::layout::ClusterMap;
+use crate::ring::release::ReleaseLevel;
 use crate::ring::transition::stake::Refusal;
 use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::telemetry::metrics::Metrics;
 use crate::tombstone::due::DeadRecord;
 use crate::types::error::{Cause, Invalid};
-use crate::types::ids::RequestId;
 use crate::types::limits::{COMMIT_GROUP, REBUILD_RECORDS, SIBLINGS_WARN, STORE_REGIONS};
 use crate::types::policy::{Conflicts, Durability};
 use crate::types::time::{Mono, WallMs};
@@ -69,6 +70,8 @@ pub struct Parts {
     pub clock: Arc<dyn Clock>,
     /// The metrics.
     pub metrics: Arc<Metrics>,
+    /// The level that the data directory had at the start. Older releases refuse the directory.
+    pub directory_level: ReleaseLevel,
     /// The cluster map.
     pub map: watch::Receiver<Arc<ClusterMap>>,
 }
@@ -105,8 +108,10 @@ pub struct Writer {
     pub(super) failed: AtomicBool,
     /// Whether the node stops, so that no further group may begin.
     pub(super) stopping: AtomicBool,
-    /// The periods under which the outcomes of requests are stored.
-    pub(super) request_periods: Mutex<Periods>,
+    /// Knows where the outcomes of requests are stored.
+    pub(super) requests: RwLock<RequestMemory>,
+    /// The data directory has at least this level.
+    pub(super) directory_level: Mutex<ReleaseLevel>,
     /// How long the last group took, in microseconds.
     pub(super) group_us: AtomicU64,
     /// When the bound of the clock was last written, in microseconds of the monotonic clock.
@@ -137,9 +142,7 @@ pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// A short hash of a key, for the set of keys that are not yet synced.
 pub fn fingerprint(key: &[u8]) -> u64 {
-    let mut first = [0; 8];
-    first.copy_from_slice(&blake3::hash(key).as_bytes()[..8]);
-    u64::from_be_bytes(first)
+    foldhash::quality::FixedState::default().hash_one(key)
 }
 
 /// Acknowledges a job after its sync, or reports why the sync has failed.
@@ -157,7 +160,18 @@ pub(super) struct Group {
 impl Writer {
     /// A writer that has not carried out any job yet.
     pub fn new(parts: Parts) -> Writer {
-        let Parts { storage, minter, forest, quarantine, places, durability, clock, metrics, map } = parts;
+        let Parts {
+            storage,
+            minter,
+            forest,
+            quarantine,
+            places,
+            durability,
+            clock,
+            metrics,
+            map,
+            directory_level,
+        } = parts;
         Writer {
             storage,
             minter: Mutex::new(minter),
@@ -173,7 +187,8 @@ impl Writer {
             synced: watch::Sender::new(0),
             failed: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
-            request_periods: Mutex::default(),
+            requests: RwLock::default(),
+            directory_level: Mutex::new(directory_level),
             group_us: AtomicU64::new(0),
             bound_at: AtomicU64::new(0),
             durable_clock: AtomicU64::new(0),
@@ -186,20 +201,9 @@ impl Writer {
         }
     }
 
-    /// Keeps invariant 3: the remembered requests are counted once here, and each batch updates the count.
-    fn count_requests(&self) {
-        match requests::count(&*self.storage, self.clock.mono()) {
-            Ok((count, periods)) => {
-                self.metrics.requests_remembered.set(count);
-                *lock(&self.request_periods) = periods;
-            }
-            Err(error) => tracing::error!(%error, "remembered requests can't be counted"),
-        }
-    }
-
     /// Carries out jobs until no part of the node can hand over more, or until the node stops.
     pub fn run_thread(&self, mut jobs: mpsc::Receiver<Job>) {
-        self.count_requests();
+        self.load_requests();
         let mut group = Vec::new();
         while !self.is_stopping() && jobs.blocking_recv_many(&mut group, COMMIT_GROUP) > 0 {
             let began = self.clock.mono();
@@ -217,7 +221,7 @@ impl Writer {
 
     /// Does the same as [`Writer::run_thread`], but as a task, for the simulator.
     pub async fn run_task(&self, mut jobs: mpsc::Receiver<Job>) {
-        self.count_requests();
+        self.load_requests();
         let mut group = Vec::new();
         while !self.is_stopping() && jobs.recv_many(&mut group, COMMIT_GROUP).await > 0 {
             let Some(mut written) = self.write_group(&mut group) else { continue };
@@ -313,10 +317,10 @@ impl Writer {
                 None
             }
             Job::Mint(write, on_made, done) => {
-                let minted = {
-                    let mut minter = lock(&self.minter);
-                    mint::mint(&*self.storage, &mut minter, self.clock.wall(), &write)
-                };
+                // Requests need the minter too, so it is not locked while the record is read.
+                let now = self.clock.wall();
+                let minted = mint::replaced_by(&*self.storage, &write)
+                    .and_then(|old| mint::mint_onto(old, &mut lock(&self.minter), now, &write));
                 let minted = match minted {
                     Err(MintError::Load(LoadError::Damaged(why))) => {
                         self.mint_onto_damaged(why, &write, wrote)
@@ -335,6 +339,7 @@ impl Writer {
             Job::Page(page, from, done) => once_synced(self.store_page(&page, from, wrote), done),
             Job::Write(batch, done) => once_synced(self.write(&batch, wrote), done),
             Job::Purge(doomed, done) => once_synced(self.purge(&doomed, wrote), done),
+            Job::Forget(most, done) => once_synced(self.forget_requests(most, wrote), done),
             Job::Tend(all, done) => once_synced(self.tend(all, wrote), done),
             Job::SetAside(key, done) => once_synced(self.set_aside(&key, wrote), done),
             Job::Restore(key, held, done) => once_synced(self.restore(&key, &held, wrote), done),
@@ -461,7 +466,7 @@ impl Writer {
         }
         let is_write = *origin == Origin::Write;
         let applied =
-            apply::apply(&*self.storage, storage_key, record, bytes, is_write, &lock(&self.request_periods));
+            apply::apply(&*self.storage, storage_key, record, bytes, is_write, &self.read_requests());
         if let Err(LoadError::Damaged(_)) = &applied {
             self.suspect(storage_key);
             self.version_came(storage_key);
@@ -496,7 +501,7 @@ impl Writer {
                 ApplyOutcome::Changed(batch) => batch,
                 _ => Batch::new(),
             };
-            entry.remember(self.clock.wall(), &mut batch);
+            self.remember(&entry, &mut batch);
             outcome = ApplyOutcome::Changed(batch);
         }
         match (&mut outcome, damage) {
@@ -517,21 +522,16 @@ impl Writer {
         Ok(outcome)
     }
 
-    /// Whether the outcome of this request is stored. An older copy of the same write must not replace it: its coordinator
-    /// would think that it has made the only copy, and make it the newest again.
-    fn remembers(&self, id: RequestId) -> bool {
-        let periods = lock(&self.request_periods).with(id);
-        periods
-            .into_iter()
-            .any(|period| matches!(requests::remembered(&*self.storage, period, id), Ok(Some(_))))
-    }
-
     pub(super) fn write_minted(
         &self,
         storage_key: &[u8],
         mut minted: Minted,
         wrote: &mut bool,
     ) -> Result<Minted, Cause> {
+        // A fallback stores no record but a hint. It remembers the request together with that hint.
+        if let Some(entry) = minted.entry.filter(|_| minted.change.is_some()) {
+            self.remember(&entry, &mut minted.batch);
+        }
         self.write_record(storage_key, &mut minted.batch, minted.change, wrote)
             .inspect_err(|_| lock(&self.minter).forget_leases())?;
         minted.batch = Batch::new();
@@ -548,9 +548,7 @@ impl Writer {
             unsynced.keys.extend(batch.writes.iter().map(|write| fingerprint(write.key())));
         }
         *wrote = true;
-        // If the storage can't be read, other operations will report that. Here only the count may become
-        // wrong.
-        let growth = requests::growth(&*self.storage, &lock(&self.request_periods), batch).unwrap_or(0);
+        let growth = self.read_requests().growth(&*self.storage, batch);
         let written = self.storage.write(batch).map_err(|error| match error {
             StorageError::Full | StorageError::Unreadable(_) => Cause::Storage(error.to_string()),
             StorageError::LongKey { .. } => Cause::Invalid(Invalid::new("key", error.to_string())),
@@ -560,11 +558,7 @@ impl Writer {
             }
         });
         if written.is_ok() {
-            lock(&self.request_periods).note(batch, self.clock.mono());
-        }
-        if written.is_ok() && growth != 0 {
-            let remembered = &self.metrics.requests_remembered;
-            remembered.set(remembered.get().saturating_add_signed(growth));
+            self.change_requests(|memory| memory.note(batch, growth, self.clock.mono()));
         }
         written
     }

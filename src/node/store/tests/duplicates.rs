@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::*;
 use crate::replica::mint::Minted;
 use crate::replica::requests::{Print, RememberedRequest};
+use crate::ring::release::ReleaseLevel;
 use crate::types::ids::{Incarnation, RequestId};
 use crate::types::limits::{CLOCK_SKEW_DEFAULT, PAST_REQUESTS};
 use crate::version::hlc::Hlc;
@@ -12,7 +13,7 @@ use crate::version::hlc::Hlc;
 /// One home replica of a single key.
 struct Replica {
     storage: Arc<MemoryStorage>,
-    _maps: watch::Sender<Arc<ClusterMap>>,
+    maps: watch::Sender<Arc<ClusterMap>>,
     writer: Writer,
 }
 
@@ -32,7 +33,9 @@ impl Replica {
         let hlc = Hlc::new(Stamp(0), CLOCK_SKEW_DEFAULT);
         let minter = Minter::new(NodeId(node), Incarnation(1), hlc, 0);
         let parts = writer::Parts { minter, ..samples::parts(storage.clone(), maps.subscribe()) };
-        Replica { storage, _maps: maps, writer: Writer::new(parts) }
+        let writer = Writer::new(parts);
+        writer.load_requests();
+        Replica { storage, maps, writer }
     }
 
     fn run<T: Send + 'static>(&self, job: impl FnOnce(job::Done<T>) -> Job) -> T {
@@ -224,4 +227,21 @@ fn a_write_that_was_not_replaced_is_kept() {
     connected.put(3, value("concurrent"), Context::new());
     isolated.repair(&connected);
     assert_eq!(connected.record().versions(), 2, "the write that was sent twice, and the concurrent one");
+}
+
+/// An older release must be able to read the directory until the level of the cluster rises. Requests from before and after
+/// that moment are both remembered, also after a restart.
+#[test]
+fn outcomes_are_packed_only_when_no_older_release_can_come_back() {
+    let mut replica = Replica::new(1);
+    replica.writer.directory_level = ReleaseLevel(2).into();
+    let has_packs = || replica.storage.get(&schema::open_pack_key(0)).expect("readable").is_some();
+    replica.put(1, value("before"), Context::new());
+    assert!(!has_packs());
+    replica.maps.send_replace(Arc::new(map(1).risen_to(ReleaseLevel(3)).expect("valid")));
+    replica.put(2, value("after"), Context::new());
+    assert!(has_packs());
+    replica.writer.load_requests();
+    assert_eq!([1, 2, 3].map(|id| replica.writer.remembers(RequestId(id))), [true, true, false]);
+    assert_eq!(replica.writer.metrics.requests_remembered.get(), 2);
 }

@@ -1,0 +1,86 @@
+//! What the commit thread does to remember the outcomes of requests (`src/replica/request_memory.rs`), and how the rest of the
+//! node finds them.
+
+use std::sync::{PoisonError, RwLockReadGuard};
+
+use super::Committer;
+use super::job::Job;
+use super::writer::{Writer, lock};
+use crate::replica::request_memory::RequestMemory;
+use crate::replica::requests::{self, RememberedRequest, WriteOutcome};
+use crate::replica::stored::LoadError;
+use crate::ring::release::ReleaseLevel;
+use crate::storage::Batch;
+use crate::types::error::Cause;
+use crate::types::ids::RequestId;
+
+impl Committer {
+    /// Finds the outcome of a write to the record under `storage_key`. It may not be durable yet.
+    pub fn find_request(&self, storage_key: &[u8], id: RequestId) -> Result<Option<WriteOutcome>, LoadError> {
+        let outcomes = self.with_requests(|memory| memory.outcomes(self.storage(), id));
+        match outcomes.into_iter().next() {
+            Some(latest) => latest.map(Some),
+            None => requests::find_in_record(self.storage(), storage_key, id),
+        }
+    }
+
+    /// Gives access to the remembered requests, for reading only.
+    pub fn with_requests<T>(&self, f: impl FnOnce(&RequestMemory) -> T) -> T {
+        f(&self.writer().read_requests())
+    }
+
+    /// Notes that the data directory has got this level, so that its formats may be written.
+    pub fn note_directory_level(&self, level: ReleaseLevel) {
+        *lock(&self.writer().directory_level) = level;
+    }
+
+    /// Deletes about `most` outcomes of requests that need not be remembered any longer. Returns false if there are none.
+    pub async fn forget_requests(&self, most: usize) -> Result<bool, Cause> {
+        self.ask(|done| Job::Forget(most, done)).await
+    }
+}
+
+impl Writer {
+    pub(super) fn read_requests(&self) -> RwLockReadGuard<'_, RequestMemory> {
+        self.requests.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes what is remembered, and keeps the metric up to date.
+    pub(super) fn change_requests(&self, change: impl FnOnce(&mut RequestMemory)) {
+        let mut memory = self.requests.write().unwrap_or_else(PoisonError::into_inner);
+        change(&mut memory);
+        self.metrics.requests_remembered.set(memory.count());
+    }
+
+    /// Reads the remembered requests, before the first job.
+    pub(super) fn load_requests(&self) {
+        match RequestMemory::load(&*self.storage, self.clock.mono()) {
+            Ok(loaded) => self.change_requests(|memory| *memory = loaded),
+            Err(error) => tracing::error!(%error, "the remembered requests can't be read"),
+        }
+    }
+
+    /// Adds the outcome of a request to the batch that stores its version.
+    pub(super) fn remember(&self, request: &RememberedRequest, batch: &mut Batch) {
+        // The directory gets the level of a cluster map before that map is used.
+        let level = (*lock(&self.directory_level)).max(self.map.borrow().level);
+        self.read_requests().remember(request, level.brings().request_packs, self.clock.wall(), batch);
+    }
+
+    /// Whether the outcome of this request is stored. An older copy of the same write must not replace it: its coordinator
+    /// would think that it has made the only copy, and make it the newest again.
+    pub(super) fn remembers(&self, id: RequestId) -> bool {
+        self.read_requests().outcomes(&*self.storage, id).iter().any(Result::is_ok)
+    }
+
+    pub(super) fn forget_requests(&self, most: usize, wrote: &mut bool) -> Result<bool, Cause> {
+        let step = self.read_requests().forget(&*self.storage, self.clock.mono(), most);
+        let step = step.map_err(|error| Cause::Storage(error.to_string()))?;
+        if step.is_empty() {
+            return Ok(false);
+        }
+        self.write(&step.batch, wrote)?;
+        self.change_requests(|memory| memory.forgotten(step));
+        Ok(true)
+    }
+}

@@ -1,0 +1,110 @@
+//! All outcomes of requests that a node remembers, in whichever form they are stored.
+//!
+//! Nearly all outcomes are in packs (`request_packs`). An outcome has a key of its own (`requests`) in two cases: a fallback
+//! has stored it together with a hint, or an older release must still be able to read the data directory.
+
+use super::request_packs::{OldPacks, Packs};
+use super::request_periods::Periods;
+use super::requests::{self, RememberedRequest, WriteOutcome};
+use super::stored::LoadError;
+use crate::storage::{Batch, Storage, StorageError};
+use crate::types::ids::RequestId;
+use crate::types::time::{Mono, WallMs};
+
+/// Knows where the outcomes of requests are stored.
+#[derive(Debug, Default)]
+pub struct RequestMemory {
+    /// `None` as long as the stored packs were not read. Then no pack is written, because it could replace one of them.
+    packs: Option<Packs>,
+    /// The periods of the outcomes that have keys of their own.
+    periods: Periods,
+    /// How many outcomes have keys of their own.
+    singles: u64,
+}
+
+/// One step of the deletion of old outcomes.
+#[derive(Debug, Default)]
+pub struct ForgetStep {
+    /// What must be written.
+    pub batch: Batch,
+    packs: OldPacks,
+    /// A period that is over, and has no outcomes any more.
+    empty_period: Option<u64>,
+}
+
+impl ForgetStep {
+    /// Whether there was nothing to forget.
+    pub fn is_empty(&self) -> bool {
+        self.batch.is_empty() && self.empty_period.is_none()
+    }
+}
+
+impl RequestMemory {
+    /// Reads what is stored, after a start.
+    pub fn load(storage: &dyn Storage, now: Mono) -> Result<RequestMemory, StorageError> {
+        let (singles, periods) = requests::count(storage, now)?;
+        Ok(RequestMemory { packs: Some(Packs::load(storage, now)?), periods, singles })
+    }
+
+    /// The number of stored outcomes.
+    pub fn count(&self) -> u64 {
+        self.singles + self.packs.as_ref().map_or(0, Packs::count) as u64
+    }
+
+    /// All outcomes of a request: those in packs, and then the others, each with the latest first. An error stands for one
+    /// that can't be read.
+    pub fn outcomes(&self, storage: &dyn Storage, id: RequestId) -> Vec<Result<WriteOutcome, LoadError>> {
+        let mut outcomes = self.packs.as_ref().map(|packs| packs.outcomes(storage, id)).unwrap_or_default();
+        let single = |period| requests::remembered(storage, period, id).transpose();
+        outcomes.extend(self.periods.with(id).into_iter().filter_map(single));
+        outcomes
+    }
+
+    /// Adds an outcome to the batch that stores its version. `may_pack` says whether the data directory may have packs.
+    pub fn remember(&self, request: &RememberedRequest, may_pack: bool, now: WallMs, batch: &mut Batch) {
+        match self.packs.as_ref().filter(|_| may_pack) {
+            Some(packs) => packs.remember(request, batch),
+            None => request.remember(now, batch),
+        }
+    }
+
+    /// How many more outcomes have keys of their own after `batch`. Call this before the batch is written.
+    pub fn growth(&self, storage: &dyn Storage, batch: &Batch) -> i64 {
+        // If the storage can't be read, other operations will report that. Here only the count may become wrong.
+        requests::growth(storage, &self.periods, batch).unwrap_or(0)
+    }
+
+    /// Notes a batch that was written. `growth` comes from [`RequestMemory::growth`].
+    pub fn note(&mut self, batch: &Batch, growth: i64, now: Mono) {
+        self.singles = self.singles.saturating_add_signed(growth);
+        self.periods.note(batch, now);
+        if let Some(packs) = &mut self.packs {
+            packs.note(batch, now);
+        }
+    }
+
+    /// Finds about `most` outcomes that need not be remembered any longer. When the batch of the result is
+    /// written, the result must be passed to [`RequestMemory::forgotten`].
+    pub fn forget(&self, storage: &dyn Storage, now: Mono, most: usize) -> Result<ForgetStep, StorageError> {
+        let mut step = ForgetStep::default();
+        if let Some(packs) = &self.packs {
+            step.packs = packs.forget(storage, now, most, &mut step.batch);
+        }
+        // Packs come first, so that a period which can't be read does not keep them for ever.
+        if let Some(period) = self.periods.over(now).filter(|_| step.is_empty()) {
+            step.batch = requests::forget(storage, period, most)?;
+            step.empty_period = step.batch.is_empty().then_some(period);
+        }
+        Ok(step)
+    }
+
+    /// Notes that old outcomes were deleted.
+    pub fn forgotten(&mut self, step: ForgetStep) {
+        if let Some(period) = step.empty_period {
+            self.periods.remove(period);
+        }
+        if let Some(packs) = &mut self.packs {
+            packs.forgotten(step.packs);
+        }
+    }
+}

@@ -1,0 +1,256 @@
+//! Stores the outcomes of many requests under one key, and finds them by an index in memory.
+//!
+//! Why: with a key for each outcome, a put with a request id costs the storage engine three changes instead of one. The
+//! record is written, the outcome is written, and ten minutes later the outcome is deleted. A *pack* has up to
+//! [`PACK_ENTRIES`] outcomes, in the order in which they were written. It is written once and deleted once.
+//!
+//! An outcome must be durable together with its version, so it can't wait until its pack is full. While the pack is *open*,
+//! each outcome is stored under its position in the pack. Every pack uses these same few keys again, so nearly all writes to
+//! them end in the commit log, and never reach the engine.
+//!
+//! The stored body is the number of outcomes (1 byte), their request ids (16 bytes each), and then the outcomes, encoded with
+//! `postcard`. An outcome of the open pack is stored as a pack of one.
+//!
+//! Invariants:
+//! 1. Each outcome is stored exactly once: one batch writes a pack, and deletes the outcomes that were stored by position.
+//! 2. The state in memory changes only after a batch was written. So a refused batch leaves no trace.
+//! 3. An outcome is found for at least [`REQUEST_MEMORY`] by the monotonic clock. A restart begins this time anew.
+//! 4. If a pack is damaged, a search for one of its requests fails, so the request is not taken for a new one. Only a request
+//!    whose id itself is damaged is unknown after the next restart.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hasher as _};
+use std::ops::Bound;
+use std::time::Duration;
+
+use super::requests::{RememberedRequest, WriteOutcome};
+use super::stored::LoadError;
+use crate::storage::{Batch, Storage, StorageError, Write, schema};
+use crate::types::ids::RequestId;
+use crate::types::limits::{REQUEST_MEMORY, REQUESTS_REMEMBERED};
+use crate::types::time::Mono;
+
+/// The most outcomes in a pack. They take about 3 KB.
+pub const PACK_ENTRIES: u8 = 64;
+/// A pack that is not full after this time is closed nevertheless, because only closed packs are forgotten.
+const OPEN_FOR: Duration = Duration::from_secs(60);
+/// These bits of an entry of the index are the lowest bits of the pack's number. The others are a hash of the request id.
+const NUMBER_BITS: u64 = (1 << 24) - 1;
+const _: () = assert!(8 * REQUESTS_REMEMBERED / (PACK_ENTRIES as u64) < NUMBER_BITS);
+
+/// A request in a pack.
+#[derive(Debug, Clone, Copy)]
+struct Packed {
+    id: RequestId,
+    /// `None` if the outcome was found damaged.
+    outcome: Option<WriteOutcome>,
+}
+
+/// A pack that takes no more outcomes.
+#[derive(Debug, Clone, Copy)]
+struct ClosedPack {
+    closed_at: Mono,
+    entries: usize,
+}
+
+/// Packs that need not be remembered any longer.
+#[derive(Debug, Default)]
+pub struct OldPacks(Vec<(u64, Vec<Packed>)>);
+
+/// What a node knows about its packs.
+#[derive(Debug, Default)]
+pub struct Packs {
+    /// Says in which packs a request may be, see [`NUMBER_BITS`].
+    index: BTreeSet<u64>,
+    closed: BTreeMap<u64, ClosedPack>,
+    open: Vec<Packed>,
+    open_number: u64,
+    /// When the open pack got its first outcome.
+    opened_at: Option<Mono>,
+    count: usize,
+}
+
+impl Packs {
+    /// Reads all stored packs after a start. They are treated as if they were written at `now`.
+    pub fn load(storage: &dyn Storage, now: Mono) -> Result<Packs, StorageError> {
+        let mut packs = Packs::default();
+        let mut index = Vec::new();
+        read_all(storage, schema::PACK_TAG, |key, entries| {
+            let Some(number) = schema::split_pack_key(key) else { return };
+            index.extend(entries.iter().map(|entry| index_entry(entry.id, number)));
+            packs.closed.insert(number, ClosedPack { closed_at: now, entries: entries.len() });
+            packs.open_number = number.saturating_add(1);
+        })?;
+        packs.count = index.len();
+        packs.index = index.into_iter().collect();
+        read_all(storage, schema::OPEN_PACK_TAG, |_, entries| {
+            // Even an outcome of which nothing is left keeps its position. Otherwise the next one would replace a sound one.
+            packs.push(entries.first().copied().unwrap_or(Packed { id: RequestId(0), outcome: None }), now);
+        })?;
+        Ok(packs)
+    }
+
+    /// The number of outcomes in all packs.
+    pub fn count(&self) -> usize {
+        self.count
+    }
+
+    /// Adds an outcome to the batch that stores its version. A batch takes only one.
+    pub fn remember(&self, request: &RememberedRequest, batch: &mut Batch) {
+        let position = u8::try_from(self.open.len()).ok().filter(|position| *position < PACK_ENTRIES);
+        if position.is_none() {
+            self.close(batch);
+        }
+        let key = schema::open_pack_key(position.unwrap_or(0));
+        batch.put(key, encode(&key, &[Packed { id: request.id, outcome: Some(request.outcome) }]));
+    }
+
+    /// Adds the writes that close the open pack to a batch.
+    fn close(&self, batch: &mut Batch) {
+        let key = schema::pack_key(self.open_number);
+        let value = encode(&key, &self.open);
+        batch.put(key, value);
+        (0..=u8::MAX)
+            .take(self.open.len())
+            .for_each(|position| batch.delete(schema::open_pack_key(position)));
+    }
+
+    /// Notes the outcomes and packs that a batch has written.
+    pub fn note(&mut self, batch: &Batch, now: Mono) {
+        for write in &batch.writes {
+            let Write::Put(key, value) = write else { continue };
+            if key.first() == Some(&schema::OPEN_PACK_TAG) {
+                assert_eq!(usize::from(key[1]), self.open.len(), "an outcome was written over another one");
+                let entries = decode_body(&value[schema::SEAL_BYTES..]).expect("it was just encoded");
+                self.push(entries[0], now);
+            } else if let Some(number) = schema::split_pack_key(key) {
+                assert_eq!(number, self.open_number, "a pack was written over another one");
+                self.closed.insert(number, ClosedPack { closed_at: now, entries: self.open.len() });
+                self.open.clear();
+                self.open_number += 1;
+                self.opened_at = None;
+            }
+        }
+    }
+
+    fn push(&mut self, entry: Packed, now: Mono) {
+        self.index.insert(index_entry(entry.id, self.open_number));
+        self.open.push(entry);
+        self.opened_at.get_or_insert(now);
+        self.count += 1;
+    }
+
+    /// All outcomes of a request, the latest first. An error stands for one that can't be read.
+    pub fn outcomes(&self, storage: &dyn Storage, id: RequestId) -> Vec<Result<WriteOutcome, LoadError>> {
+        let first = index_entry(id, 0);
+        let age = |entry: &u64| self.open_number.wrapping_sub(*entry) & NUMBER_BITS;
+        let ages: BTreeSet<u64> = self.index.range(first..=first | NUMBER_BITS).map(age).collect();
+        let damaged = || LoadError::Damaged("the outcome of an earlier attempt can't be read".into());
+        let mut outcomes = Vec::new();
+        for age in ages {
+            let entries = match age {
+                0 => Ok(self.open.clone()),
+                _ => read(storage, self.open_number.wrapping_sub(age)),
+            };
+            match entries {
+                // The ids in a damaged pack may be wrong. So the index decides that the request is in it.
+                Ok(entries) if !entries.is_empty() && entries.iter().all(|entry| entry.outcome.is_none()) => {
+                    outcomes.push(Err(damaged()));
+                }
+                Ok(entries) => {
+                    let own = entries.iter().rev().filter(|entry| entry.id == id);
+                    outcomes.extend(own.map(|entry| entry.outcome.ok_or_else(damaged)));
+                }
+                Err(error) => outcomes.push(Err(error.into())),
+            }
+        }
+        outcomes
+    }
+
+    /// Adds deletes for old packs with about `most` outcomes to a batch, and closes the open pack if its time is over. When
+    /// the batch is written, the result must be passed to [`Packs::forgotten`].
+    pub fn forget(&self, storage: &dyn Storage, now: Mono, most: usize, batch: &mut Batch) -> OldPacks {
+        if self.opened_at.is_some_and(|at| now > at + OPEN_FOR) {
+            self.close(batch);
+        }
+        let old = self.closed.iter().take_while(|(_, pack)| now > pack.closed_at + REQUEST_MEMORY);
+        let old = old.take(most.div_ceil(PACK_ENTRIES.into())).map(|(number, _)| {
+            batch.delete(schema::pack_key(*number));
+            // If the pack can't be read, its entries stay in the index until the next start. They lead to nothing.
+            (*number, read(storage, *number).unwrap_or_default())
+        });
+        OldPacks(old.collect())
+    }
+
+    /// Notes that old packs were deleted.
+    pub fn forgotten(&mut self, old: OldPacks) {
+        for (number, entries) in old.0 {
+            self.count -= self.closed.remove(&number).map_or(0, |pack| pack.entries);
+            for entry in entries {
+                self.index.remove(&index_entry(entry.id, number));
+            }
+        }
+    }
+}
+
+/// The entry of the index which says that a request is in the pack with this number.
+fn index_entry(id: RequestId, number: u64) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write_u128(id.0);
+    hasher.finish() & !NUMBER_BITS | number & NUMBER_BITS
+}
+
+/// The entries of a closed pack. A pack that was deleted has none.
+fn read(storage: &dyn Storage, number: u64) -> Result<Vec<Packed>, StorageError> {
+    let key = schema::pack_key(number);
+    Ok(storage.get(&key)?.map(|value| decode(&key, &value)).unwrap_or_default())
+}
+
+/// Calls `visit` with each key that begins with `tag`, and with the entries under it.
+fn read_all(
+    storage: &dyn Storage,
+    tag: u8,
+    mut visit: impl FnMut(&[u8], Vec<Packed>),
+) -> Result<(), StorageError> {
+    storage.scan(Bound::Included(&[tag]), Bound::Excluded(&[tag + 1]), false, &mut |key, value| {
+        visit(key, decode(key, value));
+        true
+    })
+}
+
+fn encode(key: &[u8], entries: &[Packed]) -> Vec<u8> {
+    let mut body = Vec::with_capacity(size_of_val(entries));
+    body.push(u8::try_from(entries.len()).expect("a pack has at most PACK_ENTRIES outcomes"));
+    entries.iter().for_each(|entry| body.extend(entry.id.0.to_be_bytes()));
+    for entry in entries {
+        body = postcard::to_extend(&entry.outcome, body).expect("a Vec takes any outcome");
+    }
+    schema::seal(key, &body)
+}
+
+/// Decodes a stored pack. If it is damaged, returns everything that may be one of its ids, without outcomes.
+fn decode(key: &[u8], value: &[u8]) -> Vec<Packed> {
+    schema::open(key, value).ok().and_then(decode_body).unwrap_or_else(|| {
+        let ids = ids_in(value.get(schema::SEAL_BYTES + 1..).unwrap_or_default());
+        ids.take(PACK_ENTRIES.into()).map(|id| Packed { id, outcome: None }).collect()
+    })
+}
+
+fn decode_body(body: &[u8]) -> Option<Vec<Packed>> {
+    let (count, rest) = body.split_first()?;
+    let (ids, mut outcomes) = rest.split_at_checked(usize::from(*count) * size_of::<u128>())?;
+    let entry = |id| {
+        let (outcome, rest) = postcard::take_from_bytes(outcomes).ok()?;
+        outcomes = rest;
+        Some(Packed { id, outcome })
+    };
+    ids_in(ids).map(entry).collect()
+}
+
+fn ids_in(bytes: &[u8]) -> impl Iterator<Item = RequestId> {
+    bytes.as_chunks().0.iter().map(|id| RequestId(u128::from_be_bytes(*id)))
+}
+
+#[cfg(test)]
+#[path = "request_packs_tests.rs"]
+mod tests;
