@@ -99,7 +99,7 @@ impl Builder {
     /// The default is 75 ms, and `None` turns this off.
     ///
     /// So a node that stands still delays a request only a little. This is done for reads and for writes with a
-    /// request id, and it uses up the retry budget.
+    /// request id. It uses up the retry budget, unless the first node answers nothing at all while the second one does.
     pub fn hedge_after(mut self, silence: Option<Duration>) -> Builder {
         self.settings.hedge_after = silence;
         self

@@ -345,7 +345,10 @@ impl Client {
                 let other = self.choose_endpoint(op, key, turn, &tries);
                 let is_useful =
                     !Arc::ptr_eq(&other, &endpoint) && other.health(Instant::now()) == Health::Healthy;
-                if !is_useful || !lock(&self.shared.budget).spend_on_hedge() {
+                // If one node answers nothing while another one works, the cluster is not overloaded: the load only moves.
+                // A busy client has more requests on their way to that node than its budget could pay for.
+                let is_free = !endpoint.has_answered_since(began) && other.has_answered_since(began);
+                if !is_useful || !(is_free || lock(&self.shared.budget).spend_on_hedge()) {
                     return None;
                 }
                 tries.add(&other);

@@ -64,6 +64,8 @@ struct State {
     avoid_until: Option<Instant>,
     last_connect_error: Option<ConnectError>,
     clock: Option<HeardClock>,
+    /// When the node last answered a request.
+    answered_at: Option<Instant>,
 }
 
 /// The clock of the node as it was in one of its answers.
@@ -160,9 +162,15 @@ impl Endpoint {
         }
     }
 
+    /// Whether the node has answered any request after this time.
+    pub fn has_answered_since(&self, time: Instant) -> bool {
+        self.state().answered_at.is_some_and(|at| at > time)
+    }
+
     /// Notes that the node answered a request.
     pub fn note_success(&self) {
         let mut state = self.state();
+        state.answered_at = Some(Instant::now());
         if state.failures_in_a_row > 0 {
             state.failures_in_a_row = 0;
             state.health = Health::Healthy;

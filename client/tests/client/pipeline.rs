@@ -144,3 +144,16 @@ async fn slow_requests_on_a_stream_hold_up_no_others() {
     let (first, ..) = select_all((0..129).map(|_| keys.get("k").into_future())).await;
     assert_eq!(first.expect("the last one is a call").attempts, 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_leave_a_node_that_stands_still_without_any_budget() {
+    let (frozen, working) = (nodes(1).await, nodes(1).await);
+    lock(&frozen.0).stalls_streams = true;
+    let endpoints = [&frozen, &working].map(|(_, nodes)| nodes[0].address.to_string());
+    let client = Client::builder().endpoints(endpoints).routing(false).retry_budget(0.0, 0);
+    let client = client.hedge_after(Some(Duration::from_secs(2))).connect_lazy().expect("addresses");
+    let keys = client.keyspace("default");
+    let found = join_all((0..20).map(|_| keys.get("k").into_future())).await;
+    let attempts = found.into_iter().map(|found| found.expect("the working node answers").attempts);
+    assert_eq!(attempts.max(), Some(2));
+}
