@@ -164,11 +164,10 @@ impl Attempt {
         request: impl Fn(&Attempt) -> session_request::Request,
     ) -> Result<Response<session_response::Outcome>, StreamError> {
         let stream = streams.to(&self.endpoint, self.connection_number, || self.kv());
-        if !stream.is_crowded() {
-            match stream.send(request(&self)).await {
-                Err(error) if error.forbids_streams() => {}
-                outcome => return Ok(self.answered(outcome?)),
-            }
+        match stream.send_unless_crowded(request(&self)).await {
+            Ok(Some(outcome)) => return Ok(self.answered(outcome)),
+            Err(error) if !error.forbids_streams() => return Err(error),
+            Ok(None) | Err(_) => {}
         }
         let outcome = Box::pin(streams::call(self.kv(), request(&self))).await;
         Ok(self.answered(outcome.map_err(StreamError::Call)?))

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::stream;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
@@ -122,7 +122,7 @@ pub struct NodeStream {
 struct Shared {
     in_flight: Mutex<InFlight>,
     /// A semaphore that has a permit for each free slot of the stream.
-    free_slots: Arc<Semaphore>,
+    free_slots: Semaphore,
 }
 
 #[derive(Debug, Default)]
@@ -134,14 +134,13 @@ struct InFlight {
     end: Option<Status>,
 }
 
-/// One of the [`IN_FLIGHT_MAX`] slots of a stream. Dropping it frees the slot, whether the request was
-/// answered or not.
+/// The place of one request on a stream.
 struct Slot {
     id: u64,
     shared: Arc<Shared>,
     /// Whether the request is on its way. Then it counts as waiting until the node answers, even if its caller has given up.
     is_sent: bool,
-    _permit: OwnedSemaphorePermit,
+    answer: oneshot::Receiver<session_response::Outcome>,
 }
 
 impl Drop for Slot {
@@ -194,7 +193,7 @@ impl NodeStream {
     /// Opens a stream, and spawns the task that reads its answers.
     fn open(mut kv: KvClient<Channel>, connection_number: u64) -> NodeStream {
         let (outgoing, requests) = mpsc::channel::<SessionRequest>(OUTGOING_MAX);
-        let free_slots = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
+        let free_slots = Semaphore::new(IN_FLIGHT_MAX);
         let shared = Arc::new(Shared { in_flight: Mutex::default(), free_slots });
         let reader = CloseOnDrop(shared.clone());
         tokio::spawn(async move {
@@ -219,49 +218,61 @@ impl NodeStream {
         NodeStream { connection_number, outgoing, shared }
     }
 
-    /// Sends a request, and waits for its answer.
+    /// Waits until the stream has room, sends a request, and waits for its answer.
     pub async fn send(
         &self,
         request: session_request::Request,
     ) -> Result<session_response::Outcome, StreamError> {
-        let (mut slot, answer) = self.reserve_slot().await?;
-        let ended = || StreamError::Ended(self.shared.end_status());
-        self.outgoing
-            .send(SessionRequest { id: slot.id, request: Some(request) })
-            .await
-            .map_err(|_| ended())?;
+        let _permit = self.shared.free_slots.acquire().await.map_err(|_| self.ended())?;
+        let slot = self.reserve_slot(self.shared.in_flight())?;
+        self.send_in(slot, request).await
+    }
+
+    /// Does the same as [`NodeStream::send`]. But if the request might have to wait at the node until others are answered,
+    /// nothing is sent, and the result is `None`.
+    pub async fn send_unless_crowded(
+        &self,
+        request: session_request::Request,
+    ) -> Result<Option<session_response::Outcome>, StreamError> {
+        // The lock is held until the slot is taken. Otherwise many requests could see the same last free slot.
+        let slot = match self.shared.in_flight() {
+            in_flight if in_flight.waiting.len() >= BEGUN_AT_ONCE => return Ok(None),
+            in_flight => self.reserve_slot(in_flight)?,
+        };
+        self.send_in(slot, request).await.map(Some)
+    }
+
+    async fn send_in(
+        &self,
+        mut slot: Slot,
+        request: session_request::Request,
+    ) -> Result<session_response::Outcome, StreamError> {
+        let message = SessionRequest { id: slot.id, request: Some(request) };
+        self.outgoing.send(message).await.map_err(|_| self.ended())?;
         slot.is_sent = true;
-        match answer.await.map_err(|_| ended())? {
+        match (&mut slot.answer).await.map_err(|_| self.ended())? {
             session_response::Outcome::Error(error) => Err(StreamError::Refused(error)),
             outcome => Ok(outcome),
         }
-    }
-
-    /// Whether a further request might have to wait at the node until others are answered.
-    pub fn is_crowded(&self) -> bool {
-        self.shared.in_flight().waiting.len() >= BEGUN_AT_ONCE
     }
 
     fn is_open(&self) -> bool {
         self.shared.in_flight().end.is_none()
     }
 
-    /// Waits for a free slot of the stream. Returns the slot and the channel from which the answer can be
-    /// received.
-    async fn reserve_slot(
-        &self,
-    ) -> Result<(Slot, oneshot::Receiver<session_response::Outcome>), StreamError> {
-        let permit = self.shared.free_slots.clone().acquire_owned().await;
-        let permit = permit.map_err(|_| StreamError::Ended(self.shared.end_status()))?;
-        let (sender, answer) = oneshot::channel();
-        let mut in_flight = self.shared.in_flight();
+    fn ended(&self) -> StreamError {
+        StreamError::Ended(self.shared.end_status())
+    }
+
+    /// Gives a request an id, under which its answer is awaited.
+    fn reserve_slot(&self, mut in_flight: MutexGuard<'_, InFlight>) -> Result<Slot, StreamError> {
         if let Some(end) = &in_flight.end {
             return Err(StreamError::Ended(end.clone()));
         }
+        let (sender, answer) = oneshot::channel();
         let id = in_flight.next_id;
         in_flight.next_id += 1;
         in_flight.waiting.insert(id, sender);
-        drop(in_flight);
-        Ok((Slot { id, shared: self.shared.clone(), is_sent: false, _permit: permit }, answer))
+        Ok(Slot { id, shared: self.shared.clone(), is_sent: false, answer })
     }
 }
