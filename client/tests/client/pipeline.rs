@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::fake::{Fault, Node, Shared, lock, set_faults, shared, unavailable, unsure};
+use futures_util::FutureExt as _;
 use futures_util::future::{join_all, select_all};
 use quoral_client::{Applied, Client, Code, Keyspace, Pipeline};
 
@@ -146,14 +147,19 @@ async fn slow_requests_on_a_stream_hold_up_no_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_leave_a_node_that_stands_still_without_any_budget() {
+async fn requests_leave_a_node_that_stands_still_beyond_the_budget() {
     let (frozen, working) = (nodes(1).await, nodes(1).await);
     lock(&frozen.0).stalls_streams = true;
     let endpoints = [&frozen, &working].map(|(_, nodes)| nodes[0].address.to_string());
-    let client = Client::builder().endpoints(endpoints).routing(false).retry_budget(0.0, 0);
-    let client = client.hedge_after(Some(Duration::from_secs(2))).connect_lazy().expect("addresses");
+    let client = Client::builder().endpoints(endpoints).routing(false).in_order(true).retry_budget(0.0, 4);
+    let client = client.hedge_after(Some(Duration::from_secs(1))).connect_lazy().expect("addresses");
     let keys = client.keyspace("default");
-    let found = join_all((0..20).map(|_| keys.get("k").into_future())).await;
-    let attempts = found.into_iter().map(|found| found.expect("the working node answers").attempts);
-    assert_eq!(attempts.max(), Some(2));
+    keys.put("k", "v").unnamed().await.expect("this call connects to the first node");
+    let mut stuck = join_all((0..20).map(|_| keys.get("k").into_future()));
+    assert!((&mut stuck).now_or_never().is_none());
+    // The budget pays for this request, whose answer shows that the second node works.
+    assert_eq!(keys.get("k").await.expect("the working node answers").attempts, 2);
+    for found in stuck.await {
+        assert_eq!(found.expect("the working node answers").attempts, 2);
+    }
 }
