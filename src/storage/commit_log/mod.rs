@@ -290,7 +290,8 @@ impl<E: Engine> Logged<E> {
     /// the frozen one is moved.
     pub fn is_flush_behind(&self) -> bool {
         let log = lock(&self.log);
-        // A table is full at half of a segment. The frozen one should be moved when a third is used.
+        // The next table is frozen when new writes fill half of a segment. To have some time to spare, the engine should
+        // have the whole frozen table when they fill a third.
         let filled = self.waiting(&log) as f64 / (self.last_bytes(&log) / 3) as f64;
         let entries = self.read_tables().frozen.as_ref().map_or(0, |frozen| frozen.len());
         (self.moved.load(Ordering::Relaxed) as f64) < filled * entries as f64
