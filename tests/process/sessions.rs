@@ -130,7 +130,10 @@ async fn a_repeated_write_removes_nothing_from_the_token() {
         session: Some(session),
         ..put("k", value)
     };
-    let first = kv(clients[0]).put(of("a", Bytes::new())).await.expect("put").into_inner();
+    // The third node must have the first write before it is killed.
+    let acks = Some(put_request::Acks::WLevel(proto::Level::All.into()));
+    let first = proto::PutRequest { acks, ..of("a", Bytes::new()) };
+    let first = kv(clients[0]).put(first).await.expect("put").into_inner();
     cluster.nodes[2].kill();
     client::wait_for_all(&clients[..2], 2).await;
     let second = kv(clients[0]).put(of("b", first.session)).await.expect("put").into_inner();
