@@ -8,8 +8,8 @@
 //!    riak_kv#679).
 //! 2. Every birth (the number of a line) is within a lease, which is a range of numbers that the node has
 //!    reserved, and every stamp is below the clock's bound. A new lease or bound is in the same batch as the
-//!    version that needs it, so it is durable before the version leaves the node. After a restart the node
-//!    continues above both.
+//!    version that needs it. After a restart the node continues above both. A crash can take a version that
+//!    other nodes already have, so after a crash the node also has a new incarnation.
 //! 3. When a version is made, neither the stored record nor the client's context covers it. It removes only
 //!    the versions that the client's context covers. A context that names versions which this node never made
 //!    is refused.
@@ -35,6 +35,7 @@ use crate::version::record::{Change, Digest, LwwVersion, Payload, Record, Siblin
 pub struct Minter {
     node: NodeId,
     incarnation: Incarnation,
+    incarnation_at_start: Incarnation,
     clock: Hlc,
     next_birth: u64,
     birth_lease: u64,
@@ -44,7 +45,19 @@ impl Minter {
     /// Continues above the stored bound of the clock and the stored lease (the births that the node had
     /// reserved). The lease is 0 in a new data directory.
     pub fn new(node: NodeId, incarnation: Incarnation, clock: Hlc, durable_lease: u64) -> Minter {
-        Minter { node, incarnation, clock, next_birth: durable_lease + 1, birth_lease: durable_lease }
+        Minter {
+            node,
+            incarnation,
+            incarnation_at_start: incarnation,
+            clock,
+            next_birth: durable_lease + 1,
+            birth_lease: durable_lease,
+        }
+    }
+
+    /// The incarnation with which the node has started. It was durable before any version was made.
+    pub fn incarnation_at_start(&self) -> Incarnation {
+        self.incarnation_at_start
     }
 
     /// The hybrid logical clock of the node.
@@ -193,7 +206,7 @@ pub struct Mint {
 /// A new version, and the batch that stores it.
 #[derive(Debug, Clone)]
 pub struct Minted {
-    /// The batch that stores the version. The version must not leave the node before the batch is durable.
+    /// The batch that stores the version.
     pub batch: Batch,
     /// The encoded record with the new version, in the form in which it is sent to the other replicas.
     pub record: Bytes,

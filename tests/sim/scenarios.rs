@@ -64,7 +64,7 @@ fn ready_cluster(seed: u64, offsets: &[u64]) -> Cluster {
     cluster
 }
 
-/// F30: a put whose sync fails returns "maybe". The failed node shows it to no reader.
+/// F30: a put that needs a copy whose sync fails returns "maybe". The node goes on to serve with the other replicas.
 #[test]
 fn f30_a_write_whose_sync_failed_is_in_doubt() {
     let mut cluster = ready_cluster(1, &[0, 0, 0]);
@@ -79,9 +79,8 @@ fn f30_a_write_whose_sync_failed_is_in_doubt() {
             assert!(client.put(&ask).await);
         }
         disk.fail_next_sync("gone");
-        // In a keyspace with siblings the other replicas get a write only after the sync of the coordinator.
         let ask = Ask { node: 0, space: spaces[1].clone(), key: "k".into(), timeout_ms: 500, level: None };
-        assert!(!client.put(&ask).await);
+        assert!(!client.put(&Ask { level: Some(3), ..ask.clone() }).await);
         assert!(client.get(&ask).await, "the others can be read through the failed node");
         // The failed node surely did not write it, so another home replica may.
         assert!(client.put(&Ask { key: "other".into(), ..ask.clone() }).await);
@@ -91,29 +90,34 @@ fn f30_a_write_whose_sync_failed_is_in_doubt() {
     assert_eq!(check(&ops), Vec::new());
     let [doubt, read, handed_on] = &ops[2..] else { panic!("there are not five operations") };
     assert!(matches!(doubt.outcome, Outcome::Unknown(_)), "{doubt}");
-    assert!(matches!(&read.outcome, Outcome::Read(values, _) if values[0].0 == 2), "{read}");
+    assert!(
+        matches!(&read.outcome, Outcome::Read(values, _) if values[0].0 == 3),
+        "the others have it: {read}"
+    );
     assert!(matches!(handed_on.outcome, Outcome::Wrote(_)), "{handed_on}");
 }
 
-/// The other replicas of an `lww` key have a write before its coordinator has synced it. So it succeeds without the
+/// The other replicas have a write before its coordinator has synced it. So it succeeds without the
 /// coordinator's own copy.
 #[test]
 fn a_write_survives_the_failed_sync_of_its_coordinator() {
-    let mut cluster = ready_cluster(1, &[0, 0, 0]);
-    let recorder = cluster.recorder.clone();
-    let disk = cluster.hosts[0].storage.clone();
-    let names = cluster.node_names();
-    let space = cluster.setup.spaces[0].clone();
-    cluster.client("client", async move {
-        let mut client = Client::new(0, &names, Duration::from_millis(100), recorder);
-        let ask = Ask { node: 0, space, key: "k".into(), timeout_ms: 500, level: None };
-        assert!(client.put(&ask).await);
-        disk.fail_next_sync("gone");
-        assert!(client.put(&ask).await);
-        assert!(client.get(&ask).await);
-    });
-    cluster.run_clients();
-    assert_eq!(check(&cluster.recorder.ops()), Vec::new());
+    for space in 0..2 {
+        let mut cluster = ready_cluster(1, &[0, 0, 0]);
+        let recorder = cluster.recorder.clone();
+        let disk = cluster.hosts[0].storage.clone();
+        let names = cluster.node_names();
+        let space = cluster.setup.spaces[space].clone();
+        cluster.client("client", async move {
+            let mut client = Client::new(0, &names, Duration::from_millis(100), recorder);
+            let ask = Ask { node: 0, space, key: "k".into(), timeout_ms: 500, level: None };
+            assert!(client.put(&ask).await);
+            disk.fail_next_sync("gone");
+            assert!(client.put(&ask).await);
+            assert!(client.get(&ask).await);
+        });
+        cluster.run_clients();
+        assert_eq!(check(&cluster.recorder.ops()), Vec::new());
+    }
 }
 
 /// With one bad disk among five, every node accepts requests, and a home replica with a good disk carries

@@ -193,8 +193,12 @@ pub async fn run(config: Config, shutdown: impl Future<Output = ()> + Send) -> R
         tracing::info!("stopping");
         running.node.drain().await;
         // Other nodes may still send writes.
-        running.node.service().coordinator.committer.stop().await;
-        end_life(&*running.storage)?;
+        let committer = running.node.service().coordinator.committer.clone();
+        committer.stop().await;
+        // After a failed sync the disk may lack versions that other nodes have. Then the stop must count as unclean.
+        if !committer.has_failed() {
+            end_life(&*running.storage)?;
+        }
         if let Err(error) = running.storage.close() {
             // Nothing is lost: the next start reads the log.
             tracing::warn!(%error, "the commit log can't be emptied now, so only this release can open the data");
@@ -333,8 +337,9 @@ const STOPPED: &[u8] = b"stopped";
 ///
 /// The data gets a new incarnation if the last run may have lost writes that it had acknowledged.
 ///
-/// Versions get names of a new incarnation after each unclean stop, because the disk may be a copy that was
-/// taken while the node ran. With the old names, the node could give a new version the name of another one
+/// Versions get names of a new incarnation after each unclean stop. The node may have sent versions that it had
+/// not synced yet, or the disk may be a copy that was taken while the node ran.
+/// With the old names, the node could give a new version the name of another one
 /// that other replicas hold, and one of the two would be lost (F12). The incarnation of the data stays the
 /// same in this case. If the data is older than what the other nodes have seen, they notice it themselves.
 fn begin_life(

@@ -4,7 +4,8 @@
 //! 1. Any part of the node hands a [`Job`] to the [`Committer`], for example "make a new version" or "merge
 //!    this record". The jobs wait in a queue.
 //! 2. The commit thread takes all jobs that wait, as one *group*. It carries them out one after the other,
-//!    and syncs the storage once for all of them. `writer.rs` does this, and has the invariants.
+//!    and syncs the storage once for all of them. `writer.rs` does this, and has the invariants. [`versions`] has
+//!    the part that makes new versions.
 //! 3. Then each job is acknowledged. So many small writes share the cost of one sync.
 //!
 //! Reads don't use the queue. They read the storage directly, so they may see a write that is not synced yet.
@@ -38,6 +39,7 @@ pub mod requests;
 #[cfg(test)]
 pub mod samples;
 pub mod trees;
+pub mod versions;
 pub mod writer;
 
 use std::sync::Arc;

@@ -33,7 +33,7 @@ use crate::node::host::env::Clock;
 use crate::replica::apply::{self, ApplyOutcome, ApplyResult};
 use crate::replica::copied::Copied;
 use crate::replica::last_purge;
-use crate::replica::mint::{self, Mint, MintError, Minted, Minter};
+use crate::replica::mint::{MintError, Minter};
 use crate::replica::places::Places;
 use crate::replica::quarantine::Quarantine;
 use crate::replica::request_memory::RequestMemory;
@@ -46,8 +46,8 @@ use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::telemetry::metrics::Metrics;
 use crate::tombstone::due::DeadRecord;
 use crate::types::error::{Cause, Invalid};
-use crate::types::limits::{COMMIT_GROUP, REBUILD_RECORDS, SIBLINGS_WARN, STORE_REGIONS};
-use crate::types::policy::{Conflicts, Durability};
+use crate::types::limits::{COMMIT_GROUP, REBUILD_RECORDS, STORE_REGIONS};
+use crate::types::policy::Durability;
 use crate::types::time::{Mono, WallMs};
 use crate::version::hlc::Stamp;
 use crate::version::record::{Change, Record};
@@ -120,7 +120,7 @@ pub struct Writer {
     /// synced.
     pub(super) durable_clock: AtomicU64,
     /// A bound of the clock that is on stable storage. Other nodes are not told this one.
-    synced_bound: AtomicU64,
+    pub(super) synced_bound: AtomicU64,
     /// Whether the other nodes are told this bound.
     pub(super) tells_clock: AtomicBool,
     pub(super) durability: Durability,
@@ -316,25 +316,7 @@ impl Writer {
                 done(Err(Cause::NotBegun));
                 None
             }
-            Job::Mint(write, on_made, done) => {
-                // Requests need the minter too, so it is not locked while the record is read.
-                let now = self.clock.wall();
-                let minted = mint::replaced_by(&*self.storage, &write)
-                    .and_then(|old| mint::mint_onto(old, &mut lock(&self.minter), now, &write));
-                let minted = match minted {
-                    Err(MintError::Load(LoadError::Damaged(why))) => {
-                        self.mint_onto_damaged(why, &write, wrote)
-                    }
-                    Err(error) => Err(mint_cause(error)),
-                    Ok(minted) => self.write_minted(&write.storage_key, minted, wrote),
-                };
-                if let Ok(minted) = &minted
-                    && self.may_leave_early(&write, minted)
-                {
-                    on_made(minted.clone());
-                }
-                once_synced(minted, done)
-            }
+            Job::Mint(write, on_made, done) => once_synced(self.mint(&write, on_made, wrote), done),
             Job::Apply(incoming, done) => once_synced(self.apply(&incoming, wrote), done),
             Job::Page(page, from, done) => once_synced(self.store_page(&page, from, wrote), done),
             Job::Write(batch, done) => once_synced(self.write(&batch, wrote), done),
@@ -361,16 +343,6 @@ impl Writer {
                 }
             }
         }
-    }
-
-    /// Whether other nodes may have a new version before it is durable here. A crash can take it from this node alone.
-    /// Then the node must never give another version the same name. A stamp is not used again if it is below a durable
-    /// bound of the clock. A dot (the name of a sibling) could be: its counter is only stored with the record.
-    fn may_leave_early(&self, write: &Mint, minted: &Minted) -> bool {
-        self.durability == Durability::Always
-            && write.conflicts == Conflicts::Lww
-            && !write.stands_in
-            && minted.stamp < Stamp(self.synced_bound.load(Ordering::Relaxed))
     }
 
     /// Deletes the given dead records with their index entries, except those that have changed since.
@@ -520,25 +492,6 @@ impl Writer {
             _ => {}
         }
         Ok(outcome)
-    }
-
-    pub(super) fn write_minted(
-        &self,
-        storage_key: &[u8],
-        mut minted: Minted,
-        wrote: &mut bool,
-    ) -> Result<Minted, Cause> {
-        // A fallback stores no record but a hint. It remembers the request together with that hint.
-        if let Some(entry) = minted.entry.filter(|_| minted.change.is_some()) {
-            self.remember(&entry, &mut minted.batch);
-        }
-        self.write_record(storage_key, &mut minted.batch, minted.change, wrote)
-            .inspect_err(|_| lock(&self.minter).forget_leases())?;
-        minted.batch = Batch::new();
-        if minted.versions > SIBLINGS_WARN {
-            self.metrics.many_siblings.inc();
-        }
-        Ok(minted)
     }
 
     /// Writes a batch. Its keys count as unsynced before readers can see them.

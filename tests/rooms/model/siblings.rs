@@ -1,5 +1,5 @@
-//! A model of `siblings` records: two or three replicas, clients that remember contexts, lost records and
-//! lost disks.
+//! A model of `siblings` records: two or three replicas, clients that remember contexts, lost records,
+//! lost disks, and coordinators that crash between sending a version and syncing it.
 //!
 //! For each real record, the model also keeps the plain truth: the set of writes that the replica ever heard
 //! of, and for each write the set of writes that its client had really seen. A record must contain exactly
@@ -34,10 +34,12 @@ struct Setup {
     quorum: bool,
     /// How many records or whole data directories may be lost.
     losses: u8,
+    /// How often a coordinator may crash when it has sent a version, and has not synced it yet.
+    crashes: u8,
     /// Whether a node continues a series of dots only if its local mark says that the series is its own, as
     /// it should.
     marks: bool,
-    /// Whether an empty data directory gets a new incarnation, as it should.
+    /// Whether a node takes a new incarnation after a crash and with an empty data directory, as it should.
     new_lives: bool,
     /// Whether a repeated dot and a broken record count as faults themselves. If not, the search shows what
     /// they lead to.
@@ -54,6 +56,7 @@ const SOUND: Setup = Setup {
     remembered: true,
     quorum: false,
     losses: 0,
+    crashes: 0,
     marks: true,
     new_lives: true,
     judge_causes: true,
@@ -110,6 +113,7 @@ struct Cluster {
     /// The dot of each write, and the set of writes that its client had seen.
     writes: Vec<(Dot, Writes)>,
     losses: u8,
+    crashes: u8,
     /// How many replicas and clients have taken part. Those that have not are all equal, so only the next one
     /// is tried.
     used: (usize, usize),
@@ -163,6 +167,7 @@ impl Cluster {
             clients: vec![Client::default(); setup.clients],
             writes: Vec::new(),
             losses: 0,
+            crashes: 0,
             used: (0, 0),
         }
     }
@@ -187,6 +192,20 @@ impl Cluster {
         mine.context = context;
         Rc::make_mut(&mut mine.context).insert(dot);
         mine.seen = seen | 1 << id;
+        world
+    }
+
+    /// A put that reaches the replica `to`, while its coordinator crashes and loses its own copy.
+    fn put_and_crash(&self, client: usize, at: usize, to: usize) -> Cluster {
+        let mut world = self.put(client, at, Some(to), false);
+        world.crashes += 1;
+        let replica = &mut world.replicas[at];
+        *replica = self.replicas[at].clone();
+        if self.setup.new_lives {
+            // The local mark names its incarnation, so a mark of the last life does not count.
+            replica.life += 1;
+            replica.line = None;
+        }
         world
     }
 
@@ -259,7 +278,7 @@ impl Hash for Replica {
 
 impl Hash for Cluster {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (&self.replicas, &self.clients, &self.writes, self.losses, self.used).hash(state);
+        (&self.replicas, &self.clients, &self.writes, self.losses, self.crashes, self.used).hash(state);
     }
 }
 
@@ -280,6 +299,9 @@ impl World for Cluster {
                 }
                 if self.writes.len() == s.writes {
                     continue;
+                }
+                if self.crashes < s.crashes {
+                    all.extend(others.clone().map(|to| self.put_and_crash(client, at, to)));
                 }
                 let also: Vec<_> = if s.quorum { others.map(Some).collect() } else { vec![None] };
                 for also in also {
@@ -371,6 +393,16 @@ fn f11_canary_without_the_local_mark_a_write_is_lost() {
 fn f10_canary_without_a_new_incarnation_a_write_is_lost() {
     assert_found(Setup { new_lives: false, ..CANARY }, 8, Flaw::DotTwice);
     assert_found(Setup { new_lives: false, judge_causes: false, ..CANARY }, 8, Flaw::Lost);
+}
+
+#[test]
+fn a_version_that_was_sent_before_a_crash_keeps_its_dot_for_itself() {
+    assert_sound(Setup { crashes: 2, ..SOUND }, 6, 40_000);
+}
+
+#[test]
+fn canary_without_a_new_incarnation_after_a_crash_a_write_is_lost() {
+    assert_found(Setup { crashes: 1, new_lives: false, judge_causes: false, ..SOUND }, 4, Flaw::Lost);
 }
 
 /// F14: if clients send their contexts, there is at most one sibling for each client.

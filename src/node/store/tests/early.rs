@@ -31,7 +31,7 @@ fn a_version_leaves_early_only_if_its_name_is_never_used_again() {
     for (conflicts, leaves_early, why) in [
         (Conflicts::Lww, false, "the bound above its stamp is not durable yet"),
         (Conflicts::Lww, true, "the bound is durable"),
-        (Conflicts::Siblings, false, "the counter of its dot is stored with the record"),
+        (Conflicts::Siblings, true, "the incarnation of its dot is durable"),
     ] {
         let (job, made, stored) = mint(conflicts);
         let group = writer.write_group(&mut vec![job]).expect("not failed");
@@ -46,4 +46,21 @@ fn a_version_leaves_early_only_if_its_name_is_never_used_again() {
     let bound = stored_number(&*storage, schema::META_CLOCK_BOUND).expect("readable");
     let lost = lock(&made)[0].stamp;
     assert!(Stamp(bound) > lost, "after the crash the clock continues above {lost:?}");
+}
+
+/// A context can make the node take a new incarnation. After a crash that loses it, the node could take the same one again.
+#[test]
+fn a_sibling_waits_for_its_sync_if_its_incarnation_is_new() {
+    let (_storage, _maps, writer) = halted(map(3));
+    let run = |job| writer.sync_group(writer.write_group(&mut vec![job]).expect("not failed"));
+    let (job, _, stored) = mint(Conflicts::Siblings);
+    run(job);
+    let mut later = lock(&stored)[0].dot.expect("a sibling");
+    later.actor.incarnation.0 += 1;
+
+    let (mut job, made, stored) = mint(Conflicts::Siblings);
+    let Job::Mint(write, ..) = &mut job else { panic!("a mint") };
+    write.seen.insert(later);
+    run(job);
+    assert_eq!((lock(&made).len(), lock(&stored).len()), (0, 1));
 }

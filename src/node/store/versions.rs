@@ -1,0 +1,63 @@
+//! What the commit thread does to make a new version (`src/replica/mint.rs`), and when other nodes may have it.
+
+use std::sync::atomic::Ordering;
+
+use super::job::OnMade;
+use super::writer::{Writer, lock, mint_cause};
+use crate::replica::mint::{self, Mint, MintError, Minted};
+use crate::replica::stored::LoadError;
+use crate::storage::Batch;
+use crate::types::error::Cause;
+use crate::types::limits::SIBLINGS_WARN;
+use crate::types::policy::Durability;
+use crate::version::hlc::Stamp;
+
+impl Writer {
+    /// Makes a new version and writes it. It is not synced yet.
+    pub(super) fn mint(&self, write: &Mint, on_made: OnMade, wrote: &mut bool) -> Result<Minted, Cause> {
+        // Requests need the minter too, so it is not locked while the record is read.
+        let now = self.clock.wall();
+        let minted = mint::replaced_by(&*self.storage, write)
+            .and_then(|old| mint::mint_onto(old, &mut lock(&self.minter), now, write));
+        let minted = match minted {
+            Err(MintError::Load(LoadError::Damaged(why))) => self.mint_onto_damaged(why, write, wrote)?,
+            Err(error) => return Err(mint_cause(error)),
+            Ok(minted) => self.write_minted(&write.storage_key, minted, wrote)?,
+        };
+        if self.may_leave_early(write, &minted) {
+            on_made(minted.clone());
+        }
+        Ok(minted)
+    }
+
+    /// Whether other nodes may have a new version before it is durable here. A crash can take it from this node alone.
+    /// Then the node must never give another version the same name.
+    ///
+    /// A stamp is not used again if it is below a durable bound of the clock. A dot (the name of a sibling) is not used
+    /// again if its incarnation is durable, because after a crash the node takes a greater one.
+    fn may_leave_early(&self, write: &Mint, minted: &Minted) -> bool {
+        self.durability == Durability::Always
+            && !write.stands_in
+            && minted.stamp < Stamp(self.synced_bound.load(Ordering::Relaxed))
+            && minted.dot.is_none_or(|dot| dot.actor.incarnation == lock(&self.minter).incarnation_at_start())
+    }
+
+    pub(super) fn write_minted(
+        &self,
+        storage_key: &[u8],
+        mut minted: Minted,
+        wrote: &mut bool,
+    ) -> Result<Minted, Cause> {
+        // A fallback stores no record but a hint. It remembers the request together with that hint.
+        if let Some(entry) = minted.entry.filter(|_| minted.change.is_some()) {
+            self.remember(&entry, &mut minted.batch);
+        }
+        self.write_record(storage_key, &mut minted.batch, minted.change, wrote)
+            .inspect_err(|_| lock(&self.minter).forget_leases())?;
+        minted.batch = Batch::new();
+        if minted.versions > SIBLINGS_WARN {
+            self.metrics.many_siblings.inc();
+        }
+        Ok(minted)
+    }
+}
