@@ -54,6 +54,8 @@ const LAST_SEGMENT_BYTES: u64 = 32 << 20;
 const SEGMENT_PART: u64 = 64;
 /// How many entries of a frozen table the engine gets in one step.
 const FLUSH_ENTRIES: usize = 64;
+/// A step also ends after this many bytes, because large values take long and a write may wait for the step.
+const FLUSH_BYTES: usize = 128 << 10;
 /// How many entries each write moves to the engine while the background task is too slow.
 const HELP_ENTRIES: usize = 4;
 /// How many free segments are kept to be used again.
@@ -314,14 +316,19 @@ impl<E: Engine> Logged<E> {
         Ok(FlushStep::More)
     }
 
-    /// Gives the next `most` entries of the frozen table to the engine.
+    /// Gives the next `most` entries of the frozen table to the engine, or fewer if they are large.
     fn move_entries(
         &self,
         frozen: &Table,
         flushed: &mut Option<Entry>,
         most: usize,
     ) -> Result<(), StorageError> {
+        let mut bytes = 0;
         for entry in frozen.next(flushed.as_ref(), most) {
+            if bytes >= FLUSH_BYTES {
+                break;
+            }
+            bytes += entry.value().map_or(0, <[u8]>::len);
             let key = entry.key();
             let write = match entry.value() {
                 Some(value) => Write::Put(key.to_vec(), value.to_vec()),
@@ -337,6 +344,11 @@ impl<E: Engine> Logged<E> {
     /// Helps the background task if more is written than it moves to the engine. Each write then moves a few entries, so that
     /// none has to wait until all are moved.
     fn help_to_flush(&self, writes: usize) -> Result<(), StorageError> {
+        let entries = self.read_tables().frozen.as_ref().map_or(0, |frozen| frozen.len());
+        if self.moved.load(Ordering::Relaxed) >= entries {
+            // The background task holds the lock while it syncs the engine, and that needs no help.
+            return Ok(());
+        }
         let mut flushed = lock(&self.flushed);
         let frozen = self.read_tables().frozen.clone();
         match frozen.map_or(Ok(()), |frozen| self.move_entries(&frozen, &mut flushed, HELP_ENTRIES * writes))
