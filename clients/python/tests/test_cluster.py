@@ -152,7 +152,7 @@ def was_asked(client: Union[quoral.Client, aio.Client], node: int) -> bool:
     if endpoint not in endpoints._avoided_until:
         return False
     # The next requests may ask this node again.
-    endpoints.answered(endpoint)
+    endpoints.answered(endpoint, 0.0)
     return True
 
 

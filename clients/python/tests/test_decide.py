@@ -71,7 +71,7 @@ class EndpointsTest(unittest.TestCase):
             [endpoints.pick(2.5, set()) for _ in range(6)],
             "it is avoided for longer after the second failure",
         )
-        endpoints.answered(1)
+        endpoints.answered(1, 0.0)
         self.assertIn(1, [endpoints.pick(2.5, set()) for _ in range(3)])
 
     def test_if_all_failed_the_first_to_recover_is_used(self) -> None:
@@ -319,6 +319,18 @@ class HedgeTest(unittest.TestCase):
         # 300 puts of 0.1 s bring 30 retries each for their number and their time.
         self.assertLessEqual(len(script.asked), 300 + 20 + 30 + 31)
         self.assertGreater(len(script.asked), 300 + 20)
+
+    def test_leaving_the_only_silent_node_needs_no_budget(self) -> None:
+        endpoints, budget = Endpoints(3), Budget(1.0)
+        while budget.take(1.0):
+            pass
+        attempts = decide.Attempts(5.0, reads=True, repeatable=False, endpoints=3, hedged=True)
+        attempts.in_progress.append(0)
+        self.assertFalse(attempts.may_hedge(1.0, endpoints, budget), "all nodes are silent")
+        endpoints.answered(1, 0.99)
+        self.assertTrue(attempts.may_hedge(1.0, endpoints, budget))
+        endpoints.answered(0, 0.99)
+        self.assertFalse(attempts.may_hedge(1.0, endpoints, budget), "the node answers other requests")
 
     def test_without_another_healthy_node_there_is_no_hedge(self) -> None:
         script = Scripted([After(0.2, DONE)], endpoints=1)

@@ -175,7 +175,7 @@ class Core:
             now = self._clock()
             if not isinstance(answer, FailedAttempt):
                 with self._lock:
-                    self._endpoints.answered(call.endpoint)
+                    self._endpoints.answered(call.endpoint, now)
                     for silent in attempts.answered(call.endpoint):
                         self._endpoints.was_silent(silent, now)
                     if alone:

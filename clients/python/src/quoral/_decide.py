@@ -122,6 +122,8 @@ class Endpoints:
         self._failures: Dict[int, int] = {}
         #: The time until which a failed endpoint is a last resort.
         self._avoided_until: Dict[int, float] = {}
+        #: When each endpoint last answered a request.
+        self._answered_at: Dict[int, float] = {}
         #: The clock of the node behind each endpoint: the number of its process, its microseconds, and when they came.
         self._clocks: Dict[int, Tuple[int, int, float]] = {}
 
@@ -166,8 +168,14 @@ class Endpoints:
         """Whether there is an endpoint that this request has not tried, and that did not fail lately."""
         return any(endpoint not in tried and self._is_healthy(endpoint, now) for endpoint in self._usable)
 
-    def answered(self, endpoint: int) -> None:
-        """Forgets the endpoint's failures."""
+    def is_silent_alone(self, endpoint: int, since: float) -> bool:
+        """Whether this endpoint has answered no request since then, while another one has."""
+        answering = {other for other, at in self._answered_at.items() if at > since}
+        return bool(answering) and endpoint not in answering
+
+    def answered(self, endpoint: int, now: float) -> None:
+        """Notes an answer of the endpoint, and forgets its failures."""
+        self._answered_at[endpoint] = now
         self._failures.pop(endpoint, None)
         self._avoided_until.pop(endpoint, None)
 
@@ -235,11 +243,15 @@ class Attempts:
         return max(HEDGE_AFTER, self.alone_until - now) if self._hedged else None
 
     def may_hedge(self, now: float, endpoints: Endpoints, budget: Budget) -> bool:
-        """Whether another endpoint is asked now, because the one in progress is silent. Takes a retry if so."""
+        """Whether another endpoint is asked now, because the one in progress is silent.
+
+        That takes a retry, unless only this one node is silent. Then the cluster is not overloaded, and the load just
+        moves. A busy client has more requests on their way to that node than its budget could pay for.
+        """
         return (
             len(self.in_progress) == 1
             and endpoints.has_healthy(now, self.endpoints_to_avoid())
-            and budget.take_for_hedge(now)
+            and (endpoints.is_silent_alone(self.in_progress[0], now - HEDGE_AFTER) or budget.take_for_hedge(now))
         )
 
     def endpoints_to_avoid(self) -> Set[int]:
