@@ -8,17 +8,12 @@
 //!    crash, they get it only when the own copy is durable (`Stored` alone; see `Writer::may_leave_early`). The own copy is
 //!    an acknowledgement like that of any other replica.
 //! 3. The client gets its answer as soon as there are `w` acknowledgements.
-//! 4. A replica that holds a greater stamp answers `Superseded`. When so many replicas have answered this, or failed,
-//!    that no majority can store the version any more, the coordinator gives the version a new stamp above the greater
-//!    ones, stores it and sends it again. Acknowledgements of the earlier stamp no longer count. No read has returned the
-//!    version with the earlier stamp, because a read returns only what a majority has stored (`read.rs`, rules 5 and 13). So
-//!    clients see the write once. Once a majority has stored the version, the greater stamps belong to concurrent writes,
-//!    and `Superseded` counts as an acknowledgement.
-//! 5. Only the first `Superseded` of each replica can lead to a new stamp. If another write was finished on that replica
-//!    before this put began, then the first answer already names its stamp or a greater one. Whatever the replica reports
-//!    later is a concurrent write, so the answer counts as an acknowledgement. Hence a put gets at most `n` stamps. (A
-//!    limit of two new stamps in total would be enough for `n = 3`. With five replicas, a single replica that keeps
-//!    receiving older unfinished writes could use up both. `tests/rooms/model/lww.rs` finds that.)
+//! 4. A replica that holds a greater stamp answers `Superseded`. The first stamp of a put is *on trial* until a majority
+//!    has answered, or `w` replicas ([`trial`]). If too few of them have stored the version, the coordinator gives it a new
+//!    stamp above the greater ones, stores it and sends it again. Acknowledgements of the first stamp no longer count.
+//!    While a silent replica could still make that unnecessary, the put first waits for it for `stand_in_after`.
+//! 5. After the trial the stamp is final. It is final from the beginning if the coordinator has read the newest stamp of a
+//!    majority. A greater stamp then belongs to a concurrent write, so `Superseded` counts as an acknowledgement.
 //! 6. If a put fails after its own copy may have been stored, the error says `applied = MAYBE`. If storing
 //!    surely failed and nothing was sent, it says `NO`.
 //! 7. When `w` acknowledgements have become impossible, the client gets the error at once, not at the
@@ -36,11 +31,9 @@
 //!     acknowledgements in both. A node that stands in both lists counts in both.
 //! 13. When a replica or the coordinator has a newer map, the put begins a new round with the home replicas of
 //!     that map. It sends the version that it has already made. Acknowledgements under the older map no longer
-//!     count, because the nodes that gave them may have deleted their copies since. If the version needs a new stamp by
-//!     rule 4 and does not have it yet, it gets it first.
-//! 14. While a replica has answered `Superseded` and the answers of others are needed to decide (rule 4), the put waits for
-//!     silent replicas no longer than `stand_in_after`. Then it gets a new stamp. A silent replica may have stored the
-//!     earlier one, so in this case alone clients may see the write twice, with another one between.
+//!     count, because the nodes that gave them may have deleted their copies since. A trial goes on with the new home replicas.
+//! 14. A put with `2 w > n` and without fallbacks gets a new stamp only if no get can have returned the first one. While that
+//!     is unknown, it waits. If it can't be found out, the put fails with `applied = MAYBE`.
 //!
 //! Invariants:
 //! 1. There is one `Reply` and one `Finished`.
@@ -50,8 +43,10 @@
 //! Source: the coordinator of Dynamo (DeCandia et al. 2007) and Riak's `put_fsm`. Rule 4 is Quoral's own.
 
 pub mod plan;
+pub mod trial;
 
 use self::plan::Plan;
+use self::trial::{Ruling, Trial};
 use super::tally::{Tally, Verdict, are_distinct};
 use crate::canary::{self, Canary};
 use crate::machine::Machine;
@@ -177,23 +172,12 @@ pub struct Put {
     homes: Vec<(NodeId, bool)>,
     tally: Tally,
     round: u8,
-    /// How many rounds began because of a newer map.
-    map_changes: u8,
-    /// Replicas whose answer `Superseded` has already made the put begin a new round. A second one counts as
-    /// an acknowledgement.
-    restamped_for: Vec<NodeId>,
-    /// The replicas that have answered `Superseded` in this round, while it is not decided yet whether the put needs a new
-    /// stamp.
-    superseded_by: Vec<NodeId>,
-    /// The replicas that count as having acknowledged this round, although they hold a greater stamp and have not stored
-    /// the version.
-    has_newer: Vec<NodeId>,
-    /// The greatest stamp that any replica has reported.
-    greatest: Stamp,
-    /// Whether the version of this put needs a stamp above `greatest`, and does not have it yet.
-    needs_new_stamp: bool,
-    /// How many rounds began because the put needed a new stamp.
-    new_stamps: u8,
+    /// The trial of the first stamp. `None` when the stamp is final.
+    trial: Option<Trial>,
+    /// Whether the coordinator is giving the version a new stamp. The trial ends when that version is made.
+    replaces_stamp: bool,
+    /// Whether the new stamp was chosen after too few answers of home replicas. Then the put is sloppy.
+    is_stamp_sloppy: bool,
     /// The fallbacks that were sent the version of the current round.
     stand_ins: Vec<Substitute>,
     /// Whether home replicas that have not answered yet are treated as unreachable, so that fallbacks take
@@ -218,15 +202,11 @@ impl Put {
         Put {
             homes: plan.all_homes(),
             tally: plan.tally(),
+            trial: (!plan.has_learned_stamp).then(Trial::default),
             plan,
             round: 0,
-            map_changes: 0,
-            restamped_for: Vec::new(),
-            superseded_by: Vec::new(),
-            has_newer: Vec::new(),
-            greatest: Stamp::default(),
-            needs_new_stamp: false,
-            new_stamps: 0,
+            replaces_stamp: false,
+            is_stamp_sloppy: false,
             stand_ins: Vec::new(),
             gives_up_on_silent: false,
             is_stand_in_armed: false,
@@ -241,6 +221,11 @@ impl Put {
     /// The present round.
     pub fn round(&self) -> u8 {
         self.round
+    }
+
+    /// Whether the version may still get another stamp. Until then the coordinator must show its own copy to no get.
+    pub fn is_on_trial(&self) -> bool {
+        self.trial.is_some()
     }
 
     /// The home replicas that can be reached, including the coordinator itself.
@@ -353,7 +338,9 @@ impl Put {
         assert!(!self.made, "a version is made only once");
         self.made = true;
         self.ever_made = true;
-        self.needs_new_stamp = false;
+        if std::mem::take(&mut self.replaces_stamp) {
+            self.trial = None;
+        }
         let round = self.round;
         for to in self.reachable().filter(|n| *n != self.plan.me).collect::<Vec<_>>() {
             effects.push(Effect::Send { to, round });
@@ -363,12 +350,19 @@ impl Put {
             let first_home = self.homes.first();
             self.stand_ins.extend(first_home.map(|(home, _)| Substitute { fallback, home: *home }));
         }
-        self.judge(effects);
+        self.settle(now, effects);
+        if self.replaces_stamp {
+            return;
+        }
         self.stand_in(effects);
         if !self.plan.fallbacks.is_empty() && !self.replied {
-            self.is_stand_in_armed = true;
-            effects.push(Effect::ArmStandIn(now + self.plan.stand_in_after));
+            self.arm_stand_in(now, effects);
         }
+    }
+
+    fn arm_stand_in(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+        self.is_stand_in_armed = true;
+        effects.push(Effect::ArmStandIn(now + self.plan.stand_in_after));
     }
 
     fn store_failed(&mut self, now: Mono, cause: Cause, effects: &mut Vec<Effect>) {
@@ -393,15 +387,14 @@ impl Put {
     fn answered(&mut self, now: Mono, from: NodeId, round: u8, answer: Answer, effects: &mut Vec<Effect>) {
         assert!(round <= self.round, "{from} answers a version that was never sent to it");
         if round != self.round || !self.made {
+            if let (Some(trial), Answer::Acked) = (&mut self.trial, answer) {
+                trial.stored_earlier(from);
+            }
             return;
         }
         match answer {
-            Answer::Superseded(above) if !self.replied && !self.restamped_for.contains(&from) => {
-                self.superseded_by.push(from);
-                self.greatest = self.greatest.max(above);
-            }
-            Answer::Superseded(_) => {
-                self.has_newer.push(from);
+            Answer::Superseded(stamp) => {
+                self.trial.iter_mut().for_each(|trial| trial.superseded(from, stamp));
                 self.tally.ack(from);
             }
             Answer::Acked => self.tally.ack(from),
@@ -413,45 +406,31 @@ impl Put {
         self.settle(now, effects);
     }
 
-    /// Decides what the answers `Superseded` of this round mean (rule 4), and whether the put is done.
+    /// Decides whether the stamp stays (rule 4), and whether the put is done.
     fn settle(&mut self, now: Mono, effects: &mut Vec<Effect>) {
-        if self.superseded_by.is_empty() {
-            return self.judge(effects);
-        }
-        let stores = |home: &NodeId| self.tally.has_acked(*home) && !self.has_newer.contains(home);
-        let may_store = |home: &NodeId| {
-            let is_open = !self.tally.has_answered(*home) && !self.superseded_by.contains(home);
-            stores(home) || (is_open && !self.gives_up_on_silent)
-        };
-        let has_majority = |counts: &dyn Fn(&NodeId) -> bool| {
-            self.plan
-                .lists()
-                .all(|(homes, _)| 2 * homes.iter().filter(|(home, _)| counts(home)).count() > homes.len())
-        };
-        let acked = |homes: &[(NodeId, bool)]| homes.iter().filter(|(h, _)| self.tally.has_acked(*h)).count();
-        let is_met = self.plan.lists().all(|(homes, w)| acked(homes) >= usize::from(w));
-        if self.replied || is_met || has_majority(&stores) {
-            std::mem::take(&mut self.superseded_by).into_iter().for_each(|node| self.tally.ack(node));
-            return self.judge(effects);
-        }
-        // The version gets a new stamp only after its own copy is stored, because a round has one own copy.
-        if has_majority(&may_store) || self.stores {
-            if !self.is_stand_in_armed {
-                self.is_stand_in_armed = true;
-                effects.push(Effect::ArmStandIn(now + self.plan.stand_in_after));
+        let trial = self.trial.as_ref().filter(|_| !self.replied);
+        match trial.map(|trial| trial.rule(&self.plan, &self.tally, !self.gives_up_on_silent)) {
+            Some(Ruling::Keep) => self.trial = None,
+            Some(Ruling::Hopeful) if !self.is_stand_in_armed => self.arm_stand_in(now, effects),
+            // The version gets a new stamp only after its own copy is stored, because a round has one own copy.
+            Some(Ruling::Replace { above, is_unread }) if !self.stores => {
+                self.replaces_stamp = true;
+                self.is_stamp_sloppy = !is_unread && !self.plan.fallbacks.is_empty();
+                self.begin_round();
+                return self.mint(Some(above), effects);
             }
-            return;
+            _ => {}
         }
-        self.restamped_for.append(&mut self.superseded_by);
-        self.has_newer.clear();
+        self.judge(effects);
+    }
+
+    /// Forgets all answers.
+    fn begin_round(&mut self) {
         self.round += 1;
-        self.new_stamps += 1;
-        self.needs_new_stamp = true;
         self.made = false;
-        self.tally.reset();
         self.stand_ins.clear();
+        self.tally = self.plan.tally();
         self.unreachable().into_iter().for_each(|node| self.tally.fail(node));
-        self.mint(Some(self.greatest), effects);
     }
 
     /// Begins a new round with the home replicas of a newer map (rule 13).
@@ -466,53 +445,59 @@ impl Put {
             // it can't keep the version in the place of another node.
             plan.fallbacks.retain(|node| *node != plan.me);
         }
-        self.round += 1;
-        self.map_changes += 1;
-        self.made = false;
-        self.superseded_by.clear();
-        self.has_newer.clear();
-        self.stand_ins.clear();
-        self.tally = plan.tally();
+        if let Some(trial) = &mut self.trial {
+            trial.end_round(&self.plan, &self.tally);
+        }
+        self.replaces_stamp = false;
         self.homes = plan.all_homes();
         self.plan = plan;
-        self.unreachable().into_iter().for_each(|node| self.tally.fail(node));
+        self.begin_round();
         let round = self.round;
-        match (self.ever_made && !self.needs_new_stamp, self.plan.can_coordinate()) {
+        match (self.ever_made, self.plan.can_coordinate()) {
             _ if self.tally.verdict() == Verdict::Impossible => self.give_up(Cause::Unavailable, effects),
             (true, true) => {
                 self.stores = true;
                 effects.push(Effect::StoreAgain { round });
             }
             (true, false) => self.made(now, effects),
-            (false, true) => self.mint(self.needs_new_stamp.then_some(self.greatest), effects),
+            (false, true) => self.mint(None, effects),
             // Another node must coordinate the put from the beginning.
             (false, false) => self.give_up(Cause::Unavailable, effects),
         }
     }
 
+    fn acks_of(&self, homes: &[(NodeId, bool)]) -> usize {
+        homes.iter().filter(|(node, _)| self.tally.has_acked(*node)).count()
+    }
+
+    /// Whether the acknowledgements of the home replicas alone are too few.
+    fn needs_fallbacks(&self) -> bool {
+        self.plan.lists().any(|(homes, w)| self.acks_of(homes) < usize::from(w))
+    }
+
     fn judge(&mut self, effects: &mut Vec<Effect>) {
+        let homes = self.homes.iter().map(|(node, _)| node);
+        let mut asked = homes.chain(self.stand_ins.iter().map(|s| &s.fallback));
+        let have_all_answered = asked.all(|node| self.tally.has_answered(*node));
         match self.tally.verdict() {
-            Verdict::Pending => {}
-            Verdict::Met => {
+            Verdict::Met if !self.is_on_trial() => {
                 self.check_success();
-                let acked = |homes: &[(NodeId, bool)]| {
-                    homes.iter().filter(|(node, _)| self.tally.has_acked(*node)).count()
-                };
-                let sloppy = self.plan.lists().any(|(homes, w)| acked(homes) < usize::from(w));
+                let sloppy = self.is_stamp_sloppy || self.needs_fallbacks();
                 // The session token of the client relies on this number. So a fallback counts only if it was needed.
-                let acks = if sloppy { self.tally.acks() } else { acked(&self.homes) };
+                let acks = if sloppy { self.tally.acks() } else { self.acks_of(&self.homes) };
                 let acks = u32::try_from(acks).unwrap_or(u32::MAX);
                 let done = Done { acks, round: self.round, sloppy, is_joint: self.plan.second.is_some() };
                 self.reply(Ok(done), effects);
             }
-            Verdict::Impossible => {
+            Verdict::Pending => {}
+            Verdict::Met if !have_all_answered => {}
+            // With enough answers, this is a trial that can't be decided (rule 14).
+            Verdict::Met | Verdict::Impossible => {
                 let failure = self.failure(Cause::TooFewAcks, Applied::Maybe);
                 self.reply(Err(failure), effects);
             }
         }
-        let homes = self.homes.iter().map(|(node, _)| node);
-        let mut asked = homes.chain(self.stand_ins.iter().map(|s| &s.fallback));
-        if self.replied && asked.all(|node| self.tally.has_answered(*node)) {
+        if self.replied && have_all_answered {
             self.finish(effects);
         }
     }
@@ -563,24 +548,12 @@ impl Machine for Put {
 
     fn check_invariants(&self) {
         self.tally.check_invariants();
-        assert!(
-            self.new_stamps + self.map_changes == self.round
-                && usize::from(self.new_stamps) <= self.restamped_for.len(),
-            "a replica caused more than one new stamp"
-        );
-        assert!(
-            self.superseded_by.iter().all(|node| !self.tally.has_answered(*node)),
-            "it is decided what an answer means, and the put still waits for that"
-        );
+        assert!(!self.replaces_stamp || self.is_on_trial(), "a final stamp is replaced");
         assert!(
             !(self.stores && self.tally.has_acked(self.plan.me)),
             "the own copy counts before it is durable"
         );
         assert!(self.made || self.tally.acks() == 0, "a replica has a version that was not made");
-        assert!(
-            are_distinct(self.restamped_for.iter().copied()),
-            "a replica that keeps receiving older writes could hold up the put until its deadline"
-        );
         assert!(!self.made || self.ever_made, "the put forgets that its version may be on a disk");
         assert!(
             are_distinct(self.stand_ins.iter().map(|substitute| substitute.fallback)),

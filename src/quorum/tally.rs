@@ -80,12 +80,6 @@ impl Tally {
         }
     }
 
-    /// Forgets all answers, because a new round of the request begins.
-    pub fn reset(&mut self) {
-        self.acks.clear();
-        self.failures.clear();
-    }
-
     /// The number of nodes that have acknowledged the request.
     pub fn acks(&self) -> usize {
         self.acks.len()

@@ -7,7 +7,7 @@ use bytes::{Buf as _, Bytes};
 use super::stored::{self, Damage, LoadError, Slot};
 use crate::storage::Storage;
 use crate::version::codec;
-use crate::version::record::{Digest, Record};
+use crate::version::record::Record;
 
 /// A record that this node has stored.
 #[derive(Debug, Clone)]
@@ -16,17 +16,6 @@ pub struct Copy {
     pub record: Arc<Record>,
     /// The record in its encoded form, as it is sent to other nodes.
     pub bytes: Bytes,
-}
-
-/// The answer to a coordinator that already has a record with the digest `have`.
-#[derive(Debug, Clone)]
-pub enum Fetched {
-    /// This node has the same record, so it is not sent.
-    Same,
-    /// This node has a different record, which is sent.
-    Other(Copy),
-    /// This node has no record of the key.
-    Nothing,
 }
 
 /// Reads the record under `key`.
@@ -50,14 +39,4 @@ pub fn set_aside(storage: &dyn Storage, key: &[u8]) -> Option<Bytes> {
         }
         _ => None,
     }
-}
-
-/// Reads the record under `key` for a coordinator that has a record with the digest `have`, if any. An equal
-/// record is not sent again.
-pub fn fetch_unless(storage: &dyn Storage, key: &[u8], have: Option<Digest>) -> Result<Fetched, LoadError> {
-    Ok(match fetch(storage, key)? {
-        None => Fetched::Nothing,
-        Some(copy) if have == Some(copy.record.digest()) => Fetched::Same,
-        Some(copy) => Fetched::Other(copy),
-    })
 }

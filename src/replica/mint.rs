@@ -55,6 +55,11 @@ impl Minter {
         }
     }
 
+    /// The node whose versions these are.
+    pub fn node(&self) -> NodeId {
+        self.node
+    }
+
     /// The incarnation with which the node has started. It was durable before any version was made.
     pub fn incarnation_at_start(&self) -> Incarnation {
         self.incarnation_at_start

@@ -52,7 +52,8 @@ impl Print {
 /// The outcome of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteOutcome {
-    /// The fingerprint of the request that made the write; `None` if the outcome was found in the record.
+    /// The fingerprint of the request that made the write; `None` if the outcome was found in the record, or
+    /// if the replica has only heard of the write ([`RememberedRequest::as_hearsay`]).
     pub print: Option<Print>,
     /// The stamp of the version that the write made.
     pub stamp: Stamp,
@@ -71,6 +72,12 @@ pub struct RememberedRequest {
 }
 
 impl RememberedRequest {
+    /// What a replica remembers of an `lww` version whose stamp may be too low. With this it recognizes a repeated write,
+    /// but it is no witness that the write took effect (`src/quorum/recall.rs`, rule 8).
+    pub fn as_hearsay(self) -> RememberedRequest {
+        RememberedRequest { outcome: WriteOutcome { print: None, ..self.outcome }, ..self }
+    }
+
     /// Encodes the remembered request for other nodes.
     pub fn encode(&self) -> Vec<u8> {
         // Encoding can't fail: a Vec grows as needed, and serializing an entry never returns an error.

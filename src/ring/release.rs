@@ -35,6 +35,9 @@ pub struct Brings {
     /// Whether the outcomes of requests are stored in packs (`src/replica/request_packs.rs`). Packs never leave their node.
     /// So the first nodes of a new cluster have them from the start, before the level of the cluster rises.
     pub request_packs: bool,
+    /// Whether a replica remembers the request id of each write that it acknowledges, even if it has a newer version. Then
+    /// it can be found out that a write never took effect (`src/quorum/recall.rs`, rule 8).
+    pub witnesses: bool,
 }
 
 impl ReleaseLevel {
@@ -51,11 +54,27 @@ impl ReleaseLevel {
     /// The protocol and the formats of this level.
     pub const fn brings(self) -> Brings {
         match self.0 {
-            0 | 1 => {
-                Brings { message_checksums: false, map_format: 2, identity_format: 2, request_packs: false }
-            }
-            2 => Brings { message_checksums: true, map_format: 3, identity_format: 3, request_packs: false },
-            _ => Brings { message_checksums: true, map_format: 3, identity_format: 3, request_packs: true },
+            0 | 1 => Brings {
+                message_checksums: false,
+                map_format: 2,
+                identity_format: 2,
+                request_packs: false,
+                witnesses: false,
+            },
+            2 => Brings {
+                message_checksums: true,
+                map_format: 3,
+                identity_format: 3,
+                request_packs: false,
+                witnesses: false,
+            },
+            _ => Brings {
+                message_checksums: true,
+                map_format: 3,
+                identity_format: 3,
+                request_packs: true,
+                witnesses: true,
+            },
         }
     }
 }

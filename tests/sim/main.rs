@@ -31,6 +31,7 @@ mod story;
 mod swarm;
 mod too_new;
 mod transfers;
+mod trials;
 mod upgrades;
 mod upkeep;
 mod workload;

@@ -238,6 +238,10 @@ pub struct Store {
     /// answer is `superseded`, so that the read returns the newer version. Older nodes ignore this field.
     #[prost(bool, tag = "7")]
     pub read: bool,
+    /// With `fresh`: whether the coordinator will give the write no other stamp. Then the write is acknowledged and
+    /// its request id is remembered, even if a greater stamp is there. Older nodes ignore this field.
+    #[prost(bool, tag = "8")]
+    pub final_stamp: bool,
 }
 /// Reads a record.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -261,6 +265,11 @@ pub struct Fetch {
 pub struct FindRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub request_id: ::prost::bytes::Bytes,
+    /// If this is set, the node refuses to answer about an `lww` write that it has coordinated, unless it knows that the
+    /// stamp was high enough. It also leaves out a write that came as a copy and was not stored.
+    /// Older nodes ignore this field.
+    #[prost(bool, tag = "2")]
+    pub as_witness: bool,
 }
 /// The root of a Merkle tree (see src/antientropy/tree.rs).
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -19,6 +19,7 @@ use crate::types::ids::NodeId;
 use crate::types::policy::{Conflicts, Level};
 use crate::types::time::Mono;
 use crate::version::codec;
+use crate::version::hlc::Stamp;
 use crate::version::record::Record;
 
 impl Coordinator {
@@ -53,7 +54,8 @@ impl Coordinator {
         let asked = need.answers.min(route.n());
         let mut plan = self.read_plan(route, request.r, asked, &fallbacks, deadline)?;
         plan.floor = need.floor.filter(|_| !canary::is_on(Canary::SessionForgotten));
-        let mut done = self.read(plan, self.key_reading(route, key), Repairs::AsConfigured).await?;
+        let reading = self.key_reading(route, key, 2 * usize::from(plan.r) > plan.homes.len());
+        let mut done = self.read(plan, reading, Repairs::AsConfigured).await?;
         if let (Some(storage_key), Some(record), true) = (storage_key, &mut done.answer, done.repaired) {
             self.remove_late_copies(&storage_key, record)?;
         }
@@ -73,6 +75,18 @@ impl Coordinator {
         })
     }
 
+    /// Reads the newest stamp that a majority of the replicas has for a key. Returns `None` if too few answer.
+    pub(super) async fn newest_stamp(
+        self: &Arc<Self>,
+        route: &Route,
+        key: &StoredKey,
+        deadline: Mono,
+    ) -> Option<Stamp> {
+        let plan = self.read_plan(route, Some(Level::Quorum), 0, &[], deadline).ok()?;
+        let done = self.read(plan, self.key_reading(route, key.clone(), false), Repairs::Never).await.ok()?;
+        Some(done.answer.map(|record| record.stamp()).unwrap_or_default())
+    }
+
     /// Removes late copies of replaced writes from the merged answers of several replicas. A replica that was
     /// unreachable may still have one.
     fn remove_late_copies(&self, storage_key: &[u8], record: &mut Arc<Record>) -> Result<(), Failure> {
@@ -89,10 +103,17 @@ impl Coordinator {
     }
 
     /// The read of one key.
-    pub(super) fn key_reading(&self, route: &Route, key: StoredKey) -> KeyReading {
+    pub(super) fn key_reading(&self, route: &Route, key: StoredKey, is_atomic: bool) -> KeyReading {
         let is_home = route.homes.contains(&self.me);
         let own_hints = (!is_home).then(|| self.hints.clone());
-        KeyReading { key, tree: route.tree(), homes: route.homes.clone(), owners: route.owners(), own_hints }
+        KeyReading {
+            key,
+            tree: route.tree(),
+            homes: route.homes.clone(),
+            owners: route.owners(),
+            own_hints,
+            is_atomic,
+        }
     }
 
     /// The plan of a read. This node is asked first, then the other home replicas that can be reached, the

@@ -5,7 +5,7 @@
 //! then get a hint.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
@@ -14,6 +14,7 @@ use super::inbox::{Inbox, InboxSender, inbox};
 use super::refusals::Refusals;
 use crate::machine::Machine;
 use crate::node::store::job::{Incoming, Job, Origin};
+use crate::node::store::withheld::OwnVersions;
 use crate::quorum::put::{self, Answer, Effect, Event};
 use crate::replica::mint::{Mint, Minted};
 use crate::replica::places::Condition;
@@ -28,7 +29,6 @@ use crate::types::ids::NodeId;
 use crate::types::policy::Level;
 use crate::types::time::Mono;
 use crate::version::codec;
-use crate::version::hlc::Stamp;
 
 /// An acknowledged put.
 pub struct PutDone {
@@ -47,24 +47,6 @@ pub struct PutTerms {
     pub sloppy: Option<bool>,
     /// When the client must have its answer.
     pub deadline: Mono,
-}
-
-/// The stamps of the versions that one write has made. If it must begin again, it recognizes its own versions by them.
-#[derive(Debug, Clone, Default)]
-pub struct OwnStamps(Arc<Mutex<Vec<Stamp>>>);
-
-impl OwnStamps {
-    fn add(&self, stamp: Stamp) {
-        let mut stamps = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if !stamps.contains(&stamp) {
-            stamps.push(stamp);
-        }
-    }
-
-    /// Whether the write has made a version with this stamp.
-    pub fn contain(&self, stamp: Stamp) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).contains(&stamp)
-    }
 }
 
 /// What comes back to the task of a put.
@@ -89,7 +71,8 @@ struct PutTask {
     /// The owners of the key, by the newest map that the put has followed.
     route: Route,
     terms: PutTerms,
-    own_stamps: OwnStamps,
+    /// The versions of the write. `None` when the client has its answer, because then no more are made.
+    own: Option<OwnVersions>,
     /// After this time the record must not be stored any more. Its key may have been deleted by then, and the
     /// tombstone purged.
     until: Mono,
@@ -106,7 +89,7 @@ impl Coordinator {
         write: Mint,
         route: &Route,
         terms: PutTerms,
-        own_stamps: OwnStamps,
+        own: OwnVersions,
     ) -> Result<PutDone, Failure> {
         let (reply, answer) = oneshot::channel();
         let (events, incoming) = inbox();
@@ -119,7 +102,7 @@ impl Coordinator {
             refusals: Refusals::default(),
             route: route.clone(),
             terms,
-            own_stamps,
+            own: Some(own),
             until: self.clock.mono() + self.message_age,
             stands_in_for: (!is_home).then(|| plan.homes[0].0),
         };
@@ -152,13 +135,17 @@ impl PutTask {
             if let Some(event) = next.take() {
                 machine.checked_step(coordinator.clock.mono(), event, &mut effects);
             }
+            if let Some(own) = self.own.as_ref().filter(|_| minted.is_some() && !machine.is_on_trial()) {
+                own.release();
+            }
+            let reason = if machine.is_on_trial() { StoreReason::Write } else { StoreReason::FinalWrite };
             let mut not_sent = VecDeque::new();
             for effect in effects.drain(..) {
                 match effect {
                     Effect::Arm(at) => deadline = Some(at),
                     Effect::ArmStandIn(at) => stand_in = Some(at),
-                    Effect::Mint { round, above } => {
-                        if round > 0 {
+                    Effect::Mint { above, .. } => {
+                        if above.is_some() {
                             coordinator.metrics.restamps.inc();
                         }
                         write.above = write.above.max(above.unwrap_or_default());
@@ -172,7 +159,7 @@ impl PutTask {
                     }
                     Effect::Send { to, round } => {
                         let minted = minted.as_ref().expect("a version is sent after it was made");
-                        not_sent.extend(self.send(minted, to, StoreReason::Write, round));
+                        not_sent.extend(self.send(minted, to, reason, round));
                     }
                     Effect::StandIn { to, home, round } => {
                         let minted = minted.as_ref().expect("a version is sent after it was made");
@@ -183,6 +170,7 @@ impl PutTask {
                         coordinator.hints.keep(target, &self.key.storage_key, record);
                     }
                     Effect::Reply(result) => {
+                        self.own = None;
                         let done = result.map(|done| {
                             let minted = minted.clone().expect("a put is acknowledged after it was made");
                             PutDone { done, minted }
@@ -215,7 +203,6 @@ impl PutTask {
                     continue;
                 }
                 Some(PutMessage::Made(new)) => {
-                    self.own_stamps.add(new.stamp);
                     minted = Some(*new);
                     Event::Made
                 }
@@ -223,7 +210,6 @@ impl PutTask {
                     is_storing = false;
                     match *result {
                         Ok(new) => {
-                            self.own_stamps.add(new.stamp);
                             minted = Some(new);
                             Event::Stored
                         }
@@ -293,7 +279,8 @@ impl PutTask {
         });
         let events = self.events.clone();
         let on_made = Box::new(move |minted| events.send(PutMessage::Made(Box::new(minted))));
-        self.submit(Job::Mint(write.clone(), on_made, done));
+        let own = self.own.clone().expect("a version is made before the client has its answer");
+        self.submit(Job::Mint(write.clone(), own, on_made, done));
     }
 
     /// Stores the own copy of a version again, after the cluster map has changed.

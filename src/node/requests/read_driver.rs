@@ -14,6 +14,7 @@ use crate::machine::Machine;
 use crate::node::host::env::Clock;
 use crate::node::store::Committer;
 use crate::node::store::job::{Incoming, Job, Origin};
+use crate::node::store::shown::Shown;
 use crate::quorum::choice::Choice;
 use crate::quorum::read::{self, Effect, Event};
 use crate::replica::apply::ApplyOutcome;
@@ -50,9 +51,7 @@ pub trait Reading: Send + Sync + 'static {
         false
     }
     /// Reads the own copy.
-    fn read_own(&self, committer: &Committer) -> Result<Self::Answer, Cause>;
-    /// The group of writes that must be synced before the own copy counts.
-    fn unsynced_group(&self, committer: &Committer) -> Option<u64>;
+    fn read_own(&self, committer: &Committer) -> Result<Shown<Self::Answer>, Cause>;
     /// The question to another replica. It need not send again what is in `own`.
     fn question(&self, node: NodeId, own: Option<&Self::Answer>) -> Self::Question;
     /// The answer of another replica; `None` if it can't be used.
@@ -76,6 +75,8 @@ pub enum Repairs {
     AsConfigured,
     /// In any case: a repeated write is acknowledged for what its read stores.
     Always,
+    /// Not at all, because no client sees the result.
+    Never,
 }
 
 /// One read in progress.
@@ -116,7 +117,7 @@ impl Coordinator {
             reading: Arc::new(reading),
             events,
             refusals: Refusals::default(),
-            repairs: self.read_repair || repairs == Repairs::Always,
+            repairs: repairs == Repairs::Always || (repairs == Repairs::AsConfigured && self.read_repair),
             knows_newer_map: Arc::default(),
             until: self.clock.mono() + self.message_age,
             machine: read::Read::new(plan),
@@ -195,7 +196,7 @@ impl<R: Reading> ReadTask<R> {
                     self.repair(self.reading.stores(repair), node, number)
                 }
                 Effect::Reply(result) => {
-                    if result.as_ref().is_ok_and(|done| done.repaired) {
+                    if self.repairs && result.as_ref().is_ok_and(|done| done.repaired) {
                         self.coordinator.metrics.read_repairs.inc();
                     }
                     done = Some(result.map_err(|failure| self.refusals.explain(failure)));
@@ -225,7 +226,7 @@ impl<R: Reading> ReadTask<R> {
         }
     }
 
-    /// Reads the own copy. If it is not durable yet, the event comes when it is.
+    /// Reads the own copy. The event comes when the copy may be shown.
     fn fetch_own(&mut self) {
         let Coordinator { me, committer, metrics, .. } = &*self.coordinator;
         let me = *me;
@@ -258,20 +259,11 @@ impl<R: Reading> ReadTask<R> {
                 return;
             }
         };
-        let Some(group) = self.reading.unsynced_group(committer) else {
-            self.own = Some(answer.clone());
-            self.events.send(Event::Answered(me, answer));
-            return;
-        };
-        let committer = committer.clone();
+        if let Shown::Now(own) = &answer {
+            self.own = Some(own.clone());
+        }
         let events = self.events.clone();
-        tokio::spawn(async move {
-            let event = match committer.wait_synced(group).await {
-                true => Event::Answered(me, answer),
-                false => Event::Failed(me),
-            };
-            events.send(event);
-        });
+        answer.then(move |own| events.send(own.map_or(Event::Failed(me), |own| Event::Answered(me, own))));
     }
 
     /// Asks another replica for its copy.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use super::read_driver::Reading;
 use crate::node::hinted::Hints;
 use crate::node::store::Committer;
+use crate::node::store::shown::Shown;
 use crate::quorum::page::{RecordPage, Single};
-use crate::replica::fetch;
 use crate::replica::scan::{self, PageBytes, PageRequest};
 use crate::ring::transition::owners_version::OwnersVersion;
 use crate::rpc::messages::owners::BasedOn;
@@ -30,6 +30,9 @@ pub struct KeyReading {
     pub owners: OwnersVersion,
     /// The hints of this node, if it is a fallback.
     pub own_hints: Option<Arc<Hints>>,
+    /// Whether the own copy counts only when its stamp is final. A get of fewer than a majority does not wait for that,
+    /// because it must also work on a node that is cut off.
+    pub is_atomic: bool,
 }
 
 impl Reading for KeyReading {
@@ -46,23 +49,17 @@ impl Reading for KeyReading {
         self.own_hints.is_some()
     }
 
-    fn read_own(&self, committer: &Committer) -> Result<Single, Cause> {
+    fn read_own(&self, committer: &Committer) -> Result<Shown<Single>, Cause> {
         let storage_key = &self.key.storage_key;
         if let Some(hints) = &self.own_hints {
-            let kept = hints.kept_for_key(storage_key);
-            return kept.map(|kept| kept.map(Arc::new)).map_err(|error| Cause::Storage(error.to_string()));
+            let kept = hints.kept_for_key(storage_key).map_err(|error| Cause::Storage(error.to_string()))?;
+            return Ok(committer.once_all_synced(kept.map(Arc::new)));
         }
-        let copy = fetch::fetch(committer.storage(), storage_key);
+        let copy =
+            if self.is_atomic { committer.fetch_final(storage_key) } else { committer.fetch(storage_key) };
         let copy = copy.inspect_err(|error| committer.suspect(storage_key, error));
         let copy = copy.map_err(|error| Cause::Storage(error.to_string()))?;
-        Ok(copy.map(|copy| copy.record))
-    }
-
-    fn unsynced_group(&self, committer: &Committer) -> Option<u64> {
-        match self.own_hints {
-            Some(_) => committer.any_unsynced_group(),
-            None => committer.unsynced_group(&self.key.storage_key),
-        }
+        Ok(copy.map(|copy| copy.map(|copy| copy.record)))
     }
 
     fn question(&self, node: NodeId, own: Option<&Single>) -> BasedOn<Fetch> {
@@ -119,17 +116,14 @@ impl Reading for PageReading {
         (TreeId { partition, keyspace }, self.owners)
     }
 
-    fn read_own(&self, committer: &Committer) -> Result<RecordPage, Cause> {
+    fn read_own(&self, committer: &Committer) -> Result<Shown<RecordPage>, Cause> {
         let page = scan::page(committer.storage(), &self.request);
         let page = page.inspect_err(|bad| {
             bad.storage_key.iter().for_each(|storage_key| committer.suspect(storage_key, &bad.error));
         });
         let page = page.map_err(|bad| Cause::Storage(bad.to_string()))?;
-        decode_page(page, self.request.reverse).map_err(|bad| Cause::Storage(bad.to_string()))
-    }
-
-    fn unsynced_group(&self, committer: &Committer) -> Option<u64> {
-        committer.any_unsynced_group()
+        let page = decode_page(page, self.request.reverse).map_err(|bad| Cause::Storage(bad.to_string()))?;
+        Ok(committer.once_all_synced(page))
     }
 
     fn question(&self, _node: NodeId, _own: Option<&RecordPage>) -> BasedOn<PageRequest> {

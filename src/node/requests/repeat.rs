@@ -4,6 +4,9 @@
 //! A repeated write makes no new version. It is acknowledged when `w` replicas hold the earlier version, or
 //! one that has replaced it. That is a read which writes back what it finds.
 //!
+//! There is one exception. The first attempt of an `lww` write may have failed while its stamp was on trial, and the stamp
+//! may have been too low. If a majority has never stored the write, and another version has won, the write is made anew.
+//!
 //! Two attempts on two sides of a network partition can't know of each other, and make two versions. In a
 //! `siblings` keyspace the two count as one version when the records merge, because they have the same
 //! request id.
@@ -11,16 +14,18 @@
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 
 use super::Coordinator;
 use super::context::context_of_write;
-use super::put_driver::OwnStamps;
 use super::read_driver::Repairs;
 use super::refusals::Refusals;
 use super::session::RequestSession;
+use super::turns::Turn;
 use crate::api::WriteDone;
 use crate::machine::Machine;
-use crate::quorum::recall::{Effect, Event, Plan, Recall};
+use crate::node::store::withheld::OwnVersions;
+use crate::quorum::recall::{Effect, Event, Fate, Inquiry, Plan, Recall};
 use crate::replica::requests::{Print, WriteOutcome};
 use crate::ring::route::Route;
 use crate::ring::transition::replicas::OwnerList;
@@ -34,6 +39,7 @@ use crate::types::ids::{NodeId, RequestId};
 use crate::types::policy::{Conflicts, Level};
 use crate::types::time::Mono;
 use crate::version::codec::ClientContext;
+use crate::version::record::Record;
 use crate::version::session::Floor;
 
 /// A write with a request id.
@@ -46,6 +52,8 @@ pub struct IdentifiedWrite<'a> {
     pub id: RequestId,
     /// The fingerprint of the request.
     pub print: Print,
+    /// Whether it is sloppy.
+    pub is_sloppy: bool,
     /// The fallbacks that may take it, if it is sloppy.
     pub fallbacks: &'a [NodeId],
     /// The level of acknowledgements that the client asks for.
@@ -73,22 +81,38 @@ pub struct Earlier {
     pub outcome: WriteOutcome,
 }
 
+impl IdentifiedWrite<'_> {
+    /// Asks whether a replica remembers this write.
+    fn question(&self, as_witness: bool) -> BasedOn<FindRequest> {
+        let question =
+            FindRequest { keyspace: self.key.keyspace, key: self.key.key.clone(), id: self.id, as_witness };
+        BasedOn { owners: self.route.owners(), question }
+    }
+}
+
 impl Coordinator {
+    /// Waits until no other attempt of the write is in progress on this node.
+    pub(super) async fn take_turn(&self, named: &IdentifiedWrite<'_>) -> Result<Turn<'_>, Failure> {
+        let IdentifiedWrite { route, id, w, deadline, .. } = *named;
+        let taken = tokio::time::timeout(self.left(deadline), self.turns.take(id)).await;
+        taken.map_err(|_| self.unanswered(route, w, Cause::TooFewAcks, Applied::Maybe, route.homes.clone()))
+    }
+
     /// Finds the outcome of an earlier attempt; `None` if there was none. `is_first` says that no other attempt was
     /// sent yet. Then the other replicas need not be asked.
     ///
-    /// A version with one of `own_stamps` comes from this same attempt, which begins again. So this node's own copy of it
+    /// A version of `own_versions` comes from this same attempt, which begins again. So this node's own copy of it
     /// says nothing. But if another replica has it, another node may have completed the write meanwhile.
     pub(super) async fn earlier_attempt(
         &self,
         named: &IdentifiedWrite<'_>,
         is_first: bool,
-        own_stamps: &OwnStamps,
+        own_versions: &OwnVersions,
     ) -> Result<Option<Earlier>, Failure> {
         let id = named.id;
         let own = self.committer.find_request(&named.key.storage_key, id);
         let own = own.map_err(|error| Failure::early(Cause::Storage(error.to_string())))?;
-        let own = own.filter(|outcome| !own_stamps.contain(outcome.stamp));
+        let own = own.filter(|outcome| !own_versions.contains(outcome.stamp));
         let found = match own {
             Some(outcome) => Some(Earlier { node: self.me, outcome }),
             None if is_first => None,
@@ -110,12 +134,9 @@ impl Coordinator {
         let mut asked = Vec::new();
         let replicas = named.route.homes.iter().chain(named.fallbacks).copied();
         for node in replicas.filter(|node| *node != self.me) {
-            let question =
-                FindRequest { keyspace: named.key.keyspace, key: named.key.key.clone(), id: named.id };
-            let question = BasedOn { owners: named.route.owners(), question };
             let heard = heard.clone();
             let refusals = refusals.clone();
-            let sent = self.links.ask_then(node, question, None, move |answer| {
+            let sent = self.links.ask_then(node, named.question(false), None, move |answer| {
                 refusals.note(node, &answer.answer);
                 let _ = heard.send((node, answer.answer));
             });
@@ -180,10 +201,7 @@ impl Coordinator {
 
     /// Prepares a state machine for each list of owners. `asked` are the nodes that got the question.
     fn recalls(&self, named: &IdentifiedWrite<'_>, asked: &[NodeId]) -> Result<Vec<ListRecall>, Failure> {
-        let now = self.clock.wall();
-        let knows = self.committer.with_places(|places| places.remembers_requests(named.route.tree(), now));
-        // A node that has lost its disk has forgotten the requests of the last minutes.
-        let remembers = knows && !self.refill.forgets_requests(now);
+        let remembers = self.remembers_requests(named.route);
         let recall = |list: &OwnerList| {
             let is_home = list.nodes.contains(&self.me);
             let counts = |node: &&NodeId| list.nodes.contains(node) || !named.route.homes.contains(node);
@@ -202,14 +220,51 @@ impl Coordinator {
         named.route.replicas.lists().map(recall).collect::<Result<_, Invalid>>().map_err(Failure::from)
     }
 
-    /// Acknowledges a write that was carried out before.
+    /// Whether this node remembers all requests of the last minutes for a partition. It does not if it has lost its disk
+    /// or has become an owner in that time.
+    fn remembers_requests(&self, route: &Route) -> bool {
+        let now = self.clock.wall();
+        let knows = self.committer.with_places(|places| places.remembers_requests(route.tree(), now));
+        knows && !self.refill.forgets_requests(now)
+    }
+
+    /// Finds out whether an `lww` write took effect before another version won (`src/quorum/recall.rs`, rule 8).
+    async fn fate(&self, named: &IdentifiedWrite<'_>) -> Fate {
+        let owners = &named.route.replicas.owners.nodes;
+        if named.is_sloppy || 2 * usize::from(named.w) <= owners.len() {
+            // Such a write is acknowledged without a majority, and an earlier write may win against it in any case.
+            return Fate::Replaced;
+        }
+        let within = self.left(named.deadline) / 2;
+        let mut answers = JoinSet::new();
+        for node in named.route.homes.iter().copied().filter(|node| *node != self.me) {
+            let (links, question) = (self.links.clone(), named.question(true));
+            answers.spawn(async move { (node, links.ask_unless_silent(node, question, within).await) });
+        }
+        let own = self.committer.find_witnessed(&named.key.storage_key, named.id);
+        let is_unaware = own == Ok(None) && owners.contains(&self.me) && self.remembers_requests(named.route);
+        let has_witness =
+            matches!(own, Ok(Some(outcome)) if !self.committer.is_undecided(named.id, &outcome));
+        let mut inquiry = Inquiry { n: owners.len(), unaware: is_unaware.into(), has_witness };
+        loop {
+            if let Some(fate) = inquiry.fate(answers.len()) {
+                return fate;
+            }
+            if let Some(Ok((node, Ok(found)))) = answers.join_next().await {
+                inquiry.has_witness |= found.is_some();
+                inquiry.unaware += usize::from(found.is_none() && owners.contains(&node));
+            }
+        }
+    }
+
+    /// Acknowledges a write that was carried out before. Returns `None` if it must be made anew.
     pub(super) async fn repeat(
         self: &Arc<Self>,
         named: &IdentifiedWrite<'_>,
         seen: ClientContext,
         token: Option<RequestSession>,
         earlier: Earlier,
-    ) -> Result<WriteDone, Failure> {
+    ) -> Result<Option<WriteDone>, Failure> {
         self.metrics.requests_repeated.inc();
         let Earlier { node, outcome } = earlier;
         // The client's session may have seen more than this write. Then the answer must contain that too.
@@ -238,9 +293,27 @@ impl Coordinator {
             (Some(write), Some(session)) => Some(write.and(session)),
             (one, other) => one.or(other),
         };
-        let reading = self.key_reading(named.route, named.key.clone());
+        let reading = self.key_reading(named.route, named.key.clone(), true);
         // The first attempt was stored, so the outcome is in doubt if this fails.
         let done = self.read(plan, reading, Repairs::Always).await.map_err(Failure::in_doubt)?;
+        let has_lost =
+            matches!(done.answer.as_deref(), Some(Record::Lww(winner)) if winner.request != Some(named.id));
+        let in_doubt = || {
+            self.unanswered(
+                named.route,
+                named.w,
+                Cause::TooFewAcks,
+                Applied::Maybe,
+                named.route.homes.clone(),
+            )
+        };
+        if has_lost && self.committer.has_witnesses() {
+            match self.fate(named).await {
+                Fate::Replaced => {}
+                Fate::NeverApplied => return Ok(None),
+                Fate::Unknown => return Err(in_doubt()),
+            }
+        }
         let now = self.clock.wall();
         // What fallbacks hold is not on any home replica yet.
         let is_known = done.answer.is_some() && !done.sloppy && named.route.replicas.second.is_none();
@@ -248,11 +321,9 @@ impl Coordinator {
         let session = token.map(|token| token.read(now, done.answer.as_deref(), holders));
         // Fallbacks that have no hint for the key answer as well, but they hold nothing.
         if done.holders < u32::from(named.w) {
-            let homes = named.route.homes.clone();
-            let failure = self.unanswered(named.route, named.w, Cause::TooFewAcks, Applied::Maybe, homes);
-            return Err(Failure { received: done.holders, ..failure });
+            return Err(Failure { received: done.holders, ..in_doubt() });
         }
-        Ok(WriteDone {
+        Ok(Some(WriteDone {
             context: context_of_write(seen, outcome, Some(named.id)),
             w: named.w.into(),
             acks: done.holders,
@@ -260,6 +331,6 @@ impl Coordinator {
             stamp: outcome.stamp.0,
             session: session.unwrap_or_default(),
             clock: None,
-        })
+        }))
     }
 }

@@ -14,6 +14,7 @@ use crate::version::record::Record;
 use crate::version::session::{Floor, KeyMark, Need, Session};
 
 /// A request's token, and the key that it is about.
+#[derive(Clone)]
 pub struct RequestSession {
     session: Session,
     key: KeyMark,

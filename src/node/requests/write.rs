@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use super::Coordinator;
 use super::context::{client_context, context_of_write};
-use super::put_driver::{OwnStamps, PutDone, PutTerms};
+use super::put_driver::{PutDone, PutTerms};
 use super::repeat::IdentifiedWrite;
 use super::session::{RequestSession, Wrote};
+use super::turns::Turn;
 use crate::api::{WriteDone, WriteRequest};
+use crate::node::store::withheld::OwnVersions;
 use crate::quorum::forward::Arrival;
 use crate::quorum::{put, recall};
 use crate::replica::mint::Mint;
@@ -25,7 +27,7 @@ use crate::storage::StorageError;
 use crate::storage::schema::StoredKey;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::ids::{NodeId, RequestId};
-use crate::types::limits::{RECALL_VALID, REQUESTS_REMEMBERED, RETRY_DELAY, STAND_IN_AFTER};
+use crate::types::limits::{DOUBT_AFTER, RECALL_VALID, REQUESTS_REMEMBERED, RETRY_DELAY, STAND_IN_AFTER};
 use crate::types::policy::Conflicts;
 use crate::types::time::Mono;
 use crate::version::codec::ClientContext;
@@ -34,7 +36,6 @@ use crate::version::record::Payload;
 use crate::version::session::Session;
 
 /// A write that was checked against the cluster map.
-#[derive(Clone)]
 struct CheckedWrite {
     request: WriteRequest,
     /// Acknowledgements needed.
@@ -44,16 +45,25 @@ struct CheckedWrite {
     began: Mono,
     /// Until when this is the only attempt of the write, as far as the client has told (`src/quorum/recall.rs`).
     alone_until: Option<Mono>,
-    tried: Tried,
 }
 
 /// What came of a write when this node tried it before.
-#[derive(Clone)]
-struct Tried {
+#[derive(Default)]
+struct Tried<'a> {
     /// Whether it was not stored soon enough after the other replicas were asked about the request id.
     was_outdated: bool,
     /// The versions that it has made.
-    own_stamps: OwnStamps,
+    own: OwnVersions,
+    /// Keeps other writes with the same request id waiting. They could not read a version that this write withholds.
+    turn: Option<Turn<'a>>,
+}
+
+impl Tried<'_> {
+    /// Lets another node go on with the write.
+    fn hand_over(&mut self) {
+        self.own.abandon();
+        self.turn = None;
+    }
 }
 
 impl Coordinator {
@@ -69,18 +79,16 @@ impl Coordinator {
         let mut route = self.route(&request.keyspace, request.key.partition_key())?;
         let is_named = request.request_id.is_some();
         let mut is_in_doubt = false;
-        let mut was_outdated = false;
-        let own_stamps = OwnStamps::default();
+        let mut tried = Tried::default();
         let failure = loop {
             let attempt = WriteRequest { timeout: self.left(deadline), ..request.clone() };
-            let tried = Tried { was_outdated, own_stamps: own_stamps.clone() };
-            let failure = match self.write_to(attempt, &route, is_from_client, tried).await {
+            let failure = match self.write_to(attempt, &route, is_from_client, &mut tried).await {
                 Ok(done) => return Ok(done),
                 Err(failure) => failure,
             };
             let is_outdated = failure.cause == Cause::NotBegun && !self.left(deadline).is_zero();
-            if is_named && is_outdated && !was_outdated {
-                was_outdated = true;
+            if is_named && is_outdated && !tried.was_outdated {
+                tried.was_outdated = true;
             } else {
                 if !Self::may_run_again(&failure, is_named) {
                     break failure;
@@ -94,12 +102,12 @@ impl Coordinator {
         Err(if is_in_doubt { failure.in_doubt() } else { failure })
     }
 
-    async fn write_to(
-        self: &Arc<Self>,
+    async fn write_to<'a>(
+        self: &'a Arc<Self>,
         mut request: WriteRequest,
         route: &Route,
         is_from_client: bool,
-        tried: Tried,
+        tried: &mut Tried<'a>,
     ) -> Result<WriteDone, Failure> {
         let began = self.clock.mono();
         let w = route.w(request.w)?;
@@ -117,7 +125,10 @@ impl Coordinator {
             is_sloppy: request.sloppy.unwrap_or(route.keyspace.sloppy),
         };
         let mut is_in_doubt = false;
-        if !arrival.is_coordinated_here() {
+        // A home replica that has made a version finishes the write itself.
+        let has_begun = arrival.is_home && !tried.own.is_empty();
+        if !has_begun && !arrival.is_coordinated_here() {
+            tried.hand_over();
             if arrival.is_sloppy {
                 self.name_write(&mut request);
             }
@@ -129,8 +140,8 @@ impl Coordinator {
                 done => return done,
             }
         }
-        let write = CheckedWrite { request, w, seen, began, alone_until, tried };
-        let done = self.coordinate_or_forward(write, route, is_from_client).await;
+        let write = CheckedWrite { request, w, seen, began, alone_until };
+        let done = self.coordinate_or_forward(write, route, is_from_client, tried).await;
         done.map_err(|failure| if is_in_doubt { failure.in_doubt() } else { failure })
     }
 
@@ -143,17 +154,19 @@ impl Coordinator {
     }
 
     /// Coordinates a write here. If it was surely not applied, another home replica may do it.
-    async fn coordinate_or_forward(
-        self: &Arc<Self>,
+    async fn coordinate_or_forward<'a>(
+        self: &'a Arc<Self>,
         write: CheckedWrite,
         route: &Route,
         is_from_client: bool,
+        tried: &mut Tried<'a>,
     ) -> Result<WriteDone, Failure> {
         let w = write.w;
         let began = write.began;
         let request = is_from_client.then(|| write.request.clone());
-        match (self.coordinate(write, route).await, request) {
+        match (self.coordinate(write, route, tried).await, request) {
             (Err(failure), Some(request)) if failure.another_home_may() => {
+                tried.hand_over();
                 let timeout = request.timeout.saturating_sub(self.since(began));
                 let forwarded =
                     Box::pin(self.forward(WriteRequest { timeout, ..request }, route, w, true)).await;
@@ -165,8 +178,13 @@ impl Coordinator {
     }
 
     /// Runs a write of which this node is the coordinator.
-    async fn coordinate(self: &Arc<Self>, write: CheckedWrite, route: &Route) -> Result<WriteDone, Failure> {
-        let CheckedWrite { request, w, mut seen, began, alone_until, tried } = write;
+    async fn coordinate<'a>(
+        self: &'a Arc<Self>,
+        write: CheckedWrite,
+        route: &Route,
+        tried: &mut Tried<'a>,
+    ) -> Result<WriteDone, Failure> {
+        let CheckedWrite { request, w, mut seen, began, alone_until } = write;
         let key = StoredKey::new(route.partition, route.keyspace.id, request.key);
         let token = RequestSession::of(request.session.as_ref(), route, &key.storage_key)?;
         if let Some(token) = &token {
@@ -177,8 +195,13 @@ impl Coordinator {
             seen.stamp = seen.stamp.max(self.least_stamp(route)?);
         }
         let terms = PutTerms { level: request.w, sloppy: request.sloppy, deadline: began + request.timeout };
-        let plan = self.put_plan(route, &terms)?;
-        let mut turn = None;
+        let mut plan = self.put_plan(route, &terms)?;
+        if route.keyspace.conflicts == Conflicts::Lww && plan.should_learn_stamp() {
+            // Replicas that can't answer reads may still take writes. So if this read fails, the put goes on with a trial.
+            let newest = Box::pin(self.newest_stamp(route, &key, began + request.timeout / 2)).await;
+            plan.has_learned_stamp = newest.is_some();
+            seen.stamp = seen.stamp.max(newest.unwrap_or_default());
+        }
         let mut named = None;
         let mut until = plan.deadline;
         if let Some(id) = request.request_id {
@@ -186,12 +209,12 @@ impl Coordinator {
             let fallbacks = &plan.fallbacks;
             let level = request.w;
             let deadline = plan.deadline;
-            let this = IdentifiedWrite { route, key: &key, id, print, fallbacks, level, w, deadline };
-            let taken = tokio::time::timeout(self.left(plan.deadline), self.turns.take(id)).await;
-            let silent = || route.homes.clone();
-            turn = Some(
-                taken.map_err(|_| self.unanswered(route, w, Cause::TooFewAcks, Applied::Maybe, silent()))?,
-            );
+            let is_sloppy = request.sloppy.unwrap_or(route.keyspace.sloppy);
+            let this =
+                IdentifiedWrite { route, key: &key, id, print, is_sloppy, fallbacks, level, w, deadline };
+            if tried.turn.is_none() {
+                tried.turn = Some(self.take_turn(&this).await?);
+            }
             // If this node stands still after it has asked the others, one of them may carry out the write. On a slow disk
             // the write may wait for so long again and again, so this counts only once. A sloppy write goes on with
             // whichever nodes it reaches.
@@ -199,9 +222,12 @@ impl Coordinator {
                 let valid_until = || self.clock.mono() + self.recall_valid(route);
                 until = until.min(alone_until.unwrap_or_else(valid_until));
             }
-            let earlier = self.earlier_attempt(&this, alone_until.is_some(), &tried.own_stamps).await?;
+            let earlier = self.earlier_attempt(&this, alone_until.is_some(), &tried.own).await?;
             if let Some(known) = earlier {
-                return Box::pin(self.repeat(&this, seen, token, known)).await;
+                tried.own.abandon();
+                if let Some(done) = Box::pin(self.repeat(&this, seen.clone(), token.clone(), known)).await? {
+                    return Ok(done);
+                }
             }
             self.check_new(id, &seen)?;
             named = Some((id, print));
@@ -222,8 +248,7 @@ impl Coordinator {
             request: named,
         };
         self.check_disks(route, &plan, &mint.payload)?;
-        let put = self.put(plan, key, mint, route, terms, tried.own_stamps).await;
-        drop(turn);
+        let put = self.put(plan, key, mint, route, terms, tried.own.clone()).await;
         let PutDone { done, minted } = put.map_err(|failure| self.name_full_disks(route, failure))?;
         assert!(
             done.acks >= u32::from(w),
@@ -283,10 +308,11 @@ impl Coordinator {
         Ok(put::plan::Plan {
             me: self.me,
             homes,
+            stand_in_after: if fallbacks.is_empty() { DOUBT_AFTER } else { STAND_IN_AFTER },
             fallbacks,
-            stand_in_after: STAND_IN_AFTER,
             w,
             second,
+            has_learned_stamp: false,
             deadline: terms.deadline,
             layout_version: route.map.layout.version,
         })

@@ -17,8 +17,9 @@ use crate::node::rebalance::copies::copies;
 use crate::node::store::Committer;
 use crate::node::store::disks::has_room_for;
 use crate::node::store::job::{Incoming, Job, Origin};
+use crate::node::store::shown::Shown;
 use crate::replica::apply::ApplyOutcome;
-use crate::replica::fetch::{self, Fetched};
+use crate::replica::fetch;
 use crate::replica::places::Condition;
 use crate::replica::refill::{NOT_HEARD, REFILLING, Refill};
 use crate::replica::requests::RememberedRequest;
@@ -65,7 +66,8 @@ pub fn role_of_store(reason: StoreReason) -> Role {
     match reason {
         StoreReason::StandIn(home) => Role::Fallback(Some(home)),
         StoreReason::Exchange => Role::Replica,
-        StoreReason::Write | StoreReason::Hint(_) | StoreReason::Read | StoreReason::Repair => Role::Home,
+        StoreReason::Write | StoreReason::FinalWrite => Role::Home,
+        StoreReason::Hint(_) | StoreReason::Read | StoreReason::Repair => Role::Home,
     }
 }
 
@@ -157,7 +159,7 @@ impl Replica {
             };
             return self.hints.stand_in(home, &key.storage_key, &store.record, store.remember, done);
         }
-        let is_write = store.reason == StoreReason::Write;
+        let is_write = matches!(store.reason, StoreReason::Write | StoreReason::FinalWrite);
         if is_write {
             self.admission.note_served();
         }
@@ -180,6 +182,7 @@ impl Replica {
             bytes: store.record,
             origin: match store.reason {
                 StoreReason::Write if !is_behind => Origin::Write,
+                StoreReason::FinalWrite => Origin::FinalWrite,
                 StoreReason::Read => Origin::Read,
                 _ => Origin::Copy,
             },
@@ -187,7 +190,10 @@ impl Replica {
                 StoreReason::Hint(at) => Some(at).filter(|at| self.hints.is_too_old(*at)),
                 _ => None,
             },
-            entry: store.remember,
+            entry: match store.reason {
+                StoreReason::Write if is_behind => store.remember.map(RememberedRequest::as_hearsay),
+                _ => store.remember,
+            },
         };
         let metrics = self.metrics.clone();
         let tree = tree_of(&incoming.storage_key);
@@ -230,7 +236,7 @@ impl Replica {
                         Some(record) => FetchAnswer::Record(codec::encode_record(&record).into()),
                         None => FetchAnswer::Nothing,
                     };
-                    self.send_synced(self.committer.any_unsynced_group(), answer, reply);
+                    send(self.committer.once_all_synced(answer), reply);
                 }
                 Err(error) => self.refuse_damaged(reply, &error.to_string()),
             };
@@ -246,10 +252,17 @@ impl Replica {
         if let Err(refusal) = self.check_read(from, tree) {
             return reply.refuse(refusal);
         }
-        let answer = match fetch::fetch_unless(self.committer.storage(), storage_key, fetch.have) {
-            Ok(Fetched::Same) => FetchAnswer::Same,
-            Ok(Fetched::Nothing) => FetchAnswer::Nothing,
-            Ok(Fetched::Other(copy)) => FetchAnswer::Record(copy.bytes),
+        let found = match fetch.reason {
+            FetchReason::Read => self.committer.fetch_final(storage_key),
+            _ => self.committer.fetch(storage_key),
+        };
+        let have = fetch.have;
+        let answer = match found {
+            Ok(found) => found.map(move |copy| match copy {
+                None => FetchAnswer::Nothing,
+                Some(copy) if have == Some(copy.record.digest()) => FetchAnswer::Same,
+                Some(copy) => FetchAnswer::Record(copy.bytes),
+            }),
             Err(error) => {
                 self.committer.suspect(storage_key, &error);
                 let may_be_damaged = is_inspected || fetch.reason == FetchReason::Heal;
@@ -258,19 +271,24 @@ impl Replica {
                 let Some(since) = set_aside.flatten() else {
                     return self.refuse_damaged(reply, &error.to_string());
                 };
-                FetchAnswer::Damaged(Some(since).filter(|since| !since.is_empty()))
+                self.committer
+                    .once_all_synced(FetchAnswer::Damaged(Some(since).filter(|since| !since.is_empty())))
             }
         };
         // The owners may have changed while the record was read, and this node may have deleted its copy.
         match self.check_read(from, tree) {
-            Ok(()) => self.send_synced(self.committer.unsynced_group(storage_key), answer, reply),
+            Ok(()) => send(answer, reply),
             Err(refusal) => reply.refuse(refusal),
         }
     }
 
     /// Finds the outcome of a request.
     pub fn find_request(&self, key: &StoredKey, find: &FindRequest, reply: Reply<FindRequest>) {
-        match self.committer.find_request(&key.storage_key, find.id) {
+        let found = match find.as_witness {
+            true => self.committer.find_witnessed(&key.storage_key, find.id),
+            false => self.committer.find_request(&key.storage_key, find.id),
+        };
+        match found {
             Ok(None) if self.refill.forgets_requests(self.trees.clock.wall()) => reply.refuse(refilling()),
             Ok(None) if self.has_joined_lately(&key.storage_key) => {
                 reply.refuse(PeerRefusal::new(
@@ -278,10 +296,13 @@ impl Replica {
                     "this node owns the key only since lately",
                 ));
             }
-            Ok(found) => {
-                let unsynced_group = found.and_then(|_| self.committer.any_unsynced_group());
-                let entry = found.map(|outcome| RememberedRequest { id: find.id, outcome });
-                self.send_synced(unsynced_group, entry, reply);
+            Ok(None) => reply.send(None),
+            Ok(Some(outcome)) if find.as_witness && self.committer.is_undecided(find.id, &outcome) => {
+                reply.refuse(PeerRefusal::new(Reason::NotServing, "the stamp of the write may be too low"));
+            }
+            Ok(Some(outcome)) => {
+                let entry = RememberedRequest { id: find.id, outcome };
+                send(self.committer.once_all_synced(Some(entry)), reply);
             }
             Err(error) => {
                 self.committer.suspect(&key.storage_key, &error);
@@ -313,7 +334,7 @@ impl Replica {
             return reply.refuse(refusal);
         }
         match page {
-            Ok(page) => self.send_synced(self.committer.any_unsynced_group(), page, reply),
+            Ok(page) => send(self.committer.once_all_synced(page), reply),
             Err(bad) => {
                 bad.storage_key.iter().for_each(|key| self.committer.suspect(key, &bad.error));
                 self.refuse_damaged(reply, &bad.to_string());
@@ -367,16 +388,12 @@ impl Replica {
         tracing::error!(problem, "a record can't be read");
         reply.refuse(PeerRefusal::storage(problem));
     }
+}
 
-    /// Sends an answer when everything that was read for it is durable.
-    fn send_synced<Q: Question>(&self, group: Option<u64>, answer: Q::Answer, reply: Reply<Q>) {
-        let Some(group) = group else { return reply.send(answer) };
-        let committer = self.committer.clone();
-        tokio::spawn(async move {
-            match committer.wait_synced(group).await {
-                true => reply.send(answer),
-                false => reply.refuse(PeerRefusal::storage("a sync has failed")),
-            }
-        });
-    }
+/// Sends an answer as soon as it may be shown.
+fn send<Q: Question>(answer: Shown<Q::Answer>, reply: Reply<Q>) {
+    answer.then(|answer| match answer {
+        Some(answer) => reply.send(answer),
+        None => reply.refuse(PeerRefusal::storage("the record could not be stored durably")),
+    });
 }

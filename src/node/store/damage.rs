@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 
 use super::Committer;
 use super::job::{Job, Restored};
+use super::withheld::OwnVersions;
 use super::writer::{Writer, load_cause, lock, mint_cause};
 use crate::replica::mint::{self, Mint, Minted};
 use crate::replica::quarantine::{self, Healing};
@@ -122,6 +123,7 @@ impl Writer {
         &self,
         why: String,
         write: &Mint,
+        own: &OwnVersions,
         wrote: &mut bool,
     ) -> Result<Minted, Cause> {
         let refused = load_cause(&LoadError::Damaged(why));
@@ -139,7 +141,7 @@ impl Writer {
             let mut minter = lock(&self.minter);
             mint::mint_onto(None, &mut minter, self.clock.wall(), &write)
         };
-        let minted = self.write_minted(&write.storage_key, minted.map_err(mint_cause)?, wrote)?;
+        let minted = self.write_minted(&write.storage_key, minted.map_err(mint_cause)?, own, wrote)?;
         assert!(minted.stamp >= since, "what has arrived since the damage would win against the new write");
         tracing::warn!(key = ?write.storage_key, "a new write replaced a damaged record without any copy");
         // The write is complete, even if this note fails.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
+use super::withheld::OwnVersions;
 use crate::antientropy::forest::Health;
 use crate::replica::apply::ApplyOutcome;
 use crate::replica::mint::{Mint, Minted};
@@ -30,8 +31,8 @@ pub type OnMade = Box<dyn FnOnce(Minted) + Send>;
 
 /// A job for the commit thread. The last part of each one receives its result.
 pub enum Job {
-    /// Make a new version of a record.
-    Mint(Mint, OnMade, Done<Minted>),
+    /// Make a new version of a record, and add it to the versions of its write.
+    Mint(Mint, OwnVersions, OnMade, Done<Minted>),
     /// Merge a record that came from another node.
     Apply(Incoming, Done<ApplyOutcome>),
     /// Merge records of a page that came from another node, from the record with this number on.
@@ -73,8 +74,10 @@ pub enum Restored {
 /// Why a record was sent to this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
-    /// A coordinator has just made this version.
+    /// A coordinator has just made this version. It must know if a greater stamp is there.
     Write,
+    /// A coordinator has just made this version, and will give it no other stamp.
+    FinalWrite,
     /// A read of the key returns this version when enough replicas have stored it. If a greater stamp is there, the read
     /// must know.
     Read,
@@ -152,7 +155,7 @@ pub fn refuse_all(mut jobs: mpsc::Receiver<Job>) {
 /// Refuses a job: its result is `cause`.
 pub fn refuse(job: Job, cause: Cause) {
     match job {
-        Job::Mint(_, _, done) => done(Err(cause)),
+        Job::Mint(.., done) => done(Err(cause)),
         Job::Apply(_, done) => done(Err(cause)),
         Job::Page(_, _, done) => done(Err(cause)),
         Job::Write(_, done) => done(Err(cause)),

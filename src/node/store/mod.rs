@@ -9,7 +9,7 @@
 //! 3. Then each job is acknowledged. So many small writes share the cost of one sync.
 //!
 //! Reads don't use the queue. They read the storage directly, so they may see a write that is not synced yet.
-//! [`Committer::unsynced_group`] says when a reader must wait for that sync.
+//! [`shown`] says when a reader must wait for that sync, or for a version that is [`withheld`].
 //!
 //! Some background jobs take care of what is stored:
 //! - [`damage`] sets damaged records aside and restores them.
@@ -38,8 +38,10 @@ pub mod places;
 pub mod requests;
 #[cfg(test)]
 pub mod samples;
+pub mod shown;
 pub mod trees;
 pub mod versions;
+pub mod withheld;
 pub mod writer;
 
 use std::sync::Arc;

@@ -24,6 +24,29 @@ impl Committer {
         }
     }
 
+    /// Does the same as [`Committer::find_request`] for an `lww` write, but leaves out what this node has only heard of.
+    pub fn find_witnessed(
+        &self,
+        storage_key: &[u8],
+        id: RequestId,
+    ) -> Result<Option<WriteOutcome>, LoadError> {
+        let outcomes = self.with_requests(|memory| memory.outcomes(self.storage(), id));
+        match outcomes.into_iter().find(|outcome| !matches!(outcome, Ok(WriteOutcome { print: None, .. }))) {
+            Some(latest) => latest.map(Some),
+            None => requests::find_in_record(self.storage(), storage_key, id),
+        }
+    }
+
+    /// Whether this node has made the version of an outcome, and does not know that its stamp is high enough.
+    pub fn is_undecided(&self, id: RequestId, outcome: &WriteOutcome) -> bool {
+        self.writer().withheld.is_undecided(outcome.stamp, id)
+    }
+
+    /// Whether each replica remembers the request ids of all writes that it acknowledges. Older releases do not.
+    pub fn has_witnesses(&self) -> bool {
+        self.writer().level().brings().witnesses
+    }
+
     /// Gives access to the remembered requests, for reading only.
     pub fn with_requests<T>(&self, f: impl FnOnce(&RequestMemory) -> T) -> T {
         f(&self.writer().read_requests())
@@ -60,17 +83,24 @@ impl Writer {
         }
     }
 
+    /// The level of the data directory. It gets the level of a cluster map before that map is used.
+    fn level(&self) -> ReleaseLevel {
+        (*lock(&self.directory_level)).max(self.map.borrow().level)
+    }
+
     /// Adds the outcome of a request to the batch that stores its version.
     pub(super) fn remember(&self, request: &RememberedRequest, batch: &mut Batch) {
-        // The directory gets the level of a cluster map before that map is used.
-        let level = (*lock(&self.directory_level)).max(self.map.borrow().level);
+        let level = self.level();
         self.read_requests().remember(request, level.brings().request_packs, self.clock.wall(), batch);
     }
 
-    /// Whether the outcome of this request is stored. An older copy of the same write must not replace it: its coordinator
+    /// Whether this outcome of a request is stored, or a later one. An older copy of the same write must not replace it: its coordinator
     /// would think that it has made the only copy, and make it the newest again.
-    pub(super) fn remembers(&self, id: RequestId) -> bool {
-        self.read_requests().outcomes(&*self.storage, id).iter().any(Result::is_ok)
+    pub(super) fn remembers(&self, request: &RememberedRequest) -> bool {
+        let outcomes = self.read_requests().outcomes(&*self.storage, request.id);
+        let rank = |outcome: &WriteOutcome| (outcome.stamp, outcome.print.is_some());
+        // Of two attempts of a sibling the first one stays, because its dot shows whether the write was replaced.
+        outcomes.iter().flatten().any(|known| known.dot.is_some() || rank(known) >= rank(&request.outcome))
     }
 
     pub(super) fn forget_requests(&self, most: usize, wrote: &mut bool) -> Result<bool, Cause> {

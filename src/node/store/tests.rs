@@ -4,12 +4,14 @@ mod copies;
 mod duplicates;
 mod early;
 mod page;
+mod trial;
 
 use std::sync::Mutex;
 
 use tokio::sync::watch;
 
 use super::job::{Origin, Restored};
+use super::withheld::OwnVersions;
 use super::*;
 use crate::node::host::env::{Clock, SystemClock};
 use crate::replica::last_purge;
@@ -72,7 +74,12 @@ fn jobs(keyspace: u32, outcomes: &Arc<Mutex<Vec<Option<Cause>>>>) -> Vec<Job> {
         entry: None,
     };
     vec![
-        Job::Mint(mint, Box::new(drop), Box::new(move |done| note(&minted, done.err()))),
+        Job::Mint(
+            mint,
+            OwnVersions::default(),
+            Box::new(drop),
+            Box::new(move |done| note(&minted, done.err())),
+        ),
         Job::Apply(incoming, Box::new(move |done| note(&applied, done.err()))),
     ]
 }
@@ -160,7 +167,12 @@ fn a_new_write_replaces_a_damaged_only_copy_and_no_other() {
         let mint = Mint { conflicts, ..mint };
         let write = || {
             let (send, receive) = std::sync::mpsc::channel();
-            let job = Job::Mint(mint.clone(), Box::new(drop), Box::new(move |done| drop(send.send(done))));
+            let job = Job::Mint(
+                mint.clone(),
+                OwnVersions::default(),
+                Box::new(drop),
+                Box::new(move |done| drop(send.send(done))),
+            );
             let group = writer.write_group(&mut vec![job]).expect("not failed");
             writer.sync_group(group);
             receive.recv().expect("answered")

@@ -3,10 +3,10 @@
 use std::sync::atomic::Ordering;
 
 use super::job::OnMade;
+use super::withheld::OwnVersions;
 use super::writer::{Writer, lock, mint_cause};
 use crate::replica::mint::{self, Mint, MintError, Minted};
 use crate::replica::stored::LoadError;
-use crate::storage::Batch;
 use crate::types::error::Cause;
 use crate::types::limits::SIBLINGS_WARN;
 use crate::types::policy::Durability;
@@ -14,15 +14,23 @@ use crate::version::hlc::Stamp;
 
 impl Writer {
     /// Makes a new version and writes it. It is not synced yet.
-    pub(super) fn mint(&self, write: &Mint, on_made: OnMade, wrote: &mut bool) -> Result<Minted, Cause> {
+    pub(super) fn mint(
+        &self,
+        write: &Mint,
+        own: &OwnVersions,
+        on_made: OnMade,
+        wrote: &mut bool,
+    ) -> Result<Minted, Cause> {
         // Requests need the minter too, so it is not locked while the record is read.
         let now = self.clock.wall();
         let minted = mint::replaced_by(&*self.storage, write)
             .and_then(|old| mint::mint_onto(old, &mut lock(&self.minter), now, write));
         let minted = match minted {
-            Err(MintError::Load(LoadError::Damaged(why))) => self.mint_onto_damaged(why, write, wrote)?,
+            Err(MintError::Load(LoadError::Damaged(why))) => {
+                self.mint_onto_damaged(why, write, own, wrote)?
+            }
             Err(error) => return Err(mint_cause(error)),
-            Ok(minted) => self.write_minted(&write.storage_key, minted, wrote)?,
+            Ok(minted) => self.write_minted(&write.storage_key, minted, own, wrote)?,
         };
         if self.may_leave_early(write, &minted) {
             on_made(minted.clone());
@@ -46,15 +54,16 @@ impl Writer {
         &self,
         storage_key: &[u8],
         mut minted: Minted,
+        own: &OwnVersions,
         wrote: &mut bool,
     ) -> Result<Minted, Cause> {
         // A fallback stores no record but a hint. It remembers the request together with that hint.
         if let Some(entry) = minted.entry.filter(|_| minted.change.is_some()) {
             self.remember(&entry, &mut minted.batch);
         }
-        self.write_record(storage_key, &mut minted.batch, minted.change, wrote)
+        let mut batch = std::mem::take(&mut minted.batch);
+        own.add(&self.withheld, &minted, || self.write_record(storage_key, &mut batch, minted.change, wrote))
             .inspect_err(|_| lock(&self.minter).forget_leases())?;
-        minted.batch = Batch::new();
         if minted.versions > SIBLINGS_WARN {
             self.metrics.many_siblings.inc();
         }

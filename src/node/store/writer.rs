@@ -27,6 +27,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::job::{Done, Incoming, Job, Origin, dropped_keyspace, refuse, refuse_all, stamp_of};
+use super::withheld::Withheld;
 use crate::antientropy::forest::{Forest, Health, STORE_AFTER};
 use crate::canary::{self, Canary};
 use crate::node::host::env::Clock;
@@ -101,6 +102,7 @@ pub struct Writer {
     pub(super) renewed: Mutex<BTreeSet<Vec<u8>>>,
     /// The versions that have lately arrived as copies.
     pub(super) copied: Mutex<Copied>,
+    pub(super) withheld: Arc<Withheld>,
     pub(super) unsynced: Mutex<Unsynced>,
     /// The number of the last group that was synced, or has failed.
     pub(super) synced: watch::Sender<u64>,
@@ -174,6 +176,7 @@ impl Writer {
         } = parts;
         Writer {
             storage,
+            withheld: Arc::new(Withheld::new(minter.node())),
             minter: Mutex::new(minter),
             forest: Mutex::new(forest),
             quarantine: Mutex::new(quarantine),
@@ -312,11 +315,13 @@ impl Writer {
     /// Carries out one job. Returns the function that acknowledges it, which must be called after the sync.
     fn run_job(&self, job: Job, wrote: &mut bool) -> Option<Acknowledge> {
         match job {
-            Job::Mint(write, _, done) if write.until.is_some_and(|until| self.clock.mono() >= until) => {
+            Job::Mint(write, .., done) if write.until.is_some_and(|until| self.clock.mono() >= until) => {
                 done(Err(Cause::NotBegun));
                 None
             }
-            Job::Mint(write, on_made, done) => once_synced(self.mint(&write, on_made, wrote), done),
+            Job::Mint(write, own, on_made, done) => {
+                once_synced(self.mint(&write, &own, on_made, wrote), done)
+            }
             Job::Apply(incoming, done) => once_synced(self.apply(&incoming, wrote), done),
             Job::Page(page, from, done) => once_synced(self.store_page(&page, from, wrote), done),
             Job::Write(batch, done) => once_synced(self.write(&batch, wrote), done),
@@ -436,7 +441,7 @@ impl Writer {
         if old_hint.is_some_and(|written| written <= last_purge::last_purge(&*self.storage)) {
             return Ok(ApplyOutcome::TooOld);
         }
-        let is_write = *origin == Origin::Write;
+        let is_write = matches!(origin, Origin::Write | Origin::FinalWrite);
         let applied =
             apply::apply(&*self.storage, storage_key, record, bytes, is_write, &self.read_requests());
         if let Err(LoadError::Damaged(_)) = &applied {
@@ -452,6 +457,12 @@ impl Writer {
             {
                 outcome = ApplyOutcome::Unchanged;
             }
+            // A concurrent write has replaced it. This replica acknowledges it, so it must remember the request id.
+            (Origin::FinalWrite, ApplyOutcome::Superseded(_), _) => outcome = ApplyOutcome::Unchanged,
+            // After this answer the read fetches the record again, and waits for the end of the trial.
+            (Origin::Read, ApplyOutcome::Unchanged, None) if self.withheld.contains(record) => {
+                return Ok(ApplyOutcome::Superseded(record.stamp()));
+            }
             (Origin::Read, ApplyOutcome::Unchanged, Some(stamp)) => {
                 return Ok(ApplyOutcome::Superseded(stamp));
             }
@@ -463,11 +474,15 @@ impl Writer {
             }
             _ => {}
         }
-        let entry = entry.or_else(|| requests::entry_of(storage_key, record, self.clock.wall()));
+        let entry = entry.or_else(|| {
+            // A hint may come from a put that has failed, so a version that loses here may never have taken effect.
+            let entry = requests::entry_of(storage_key, record, self.clock.wall())?;
+            Some(if newer.is_some() { entry.as_hearsay() } else { entry })
+        });
         if let Some(entry) = entry
             && !had_late_copy
             && !matches!(outcome, ApplyOutcome::Superseded(_))
-            && !(outcome == ApplyOutcome::Unchanged && self.remembers(entry.id))
+            && !(outcome == ApplyOutcome::Unchanged && self.remembers(&entry))
         {
             let mut batch = match outcome {
                 ApplyOutcome::Changed(batch) => batch,

@@ -31,6 +31,8 @@ pub struct Plan {
     pub w: u8,
     /// The new home replicas, in the joint phase of a change. `None` at all other times.
     pub second: Option<Second>,
+    /// Whether the coordinator has read the newest stamp of a majority. Then the stamp of the put needs no trial.
+    pub has_learned_stamp: bool,
     /// The deadline: the latest time at which the client must have its answer.
     pub deadline: Mono,
     /// The version of the layout that lists these home replicas.
@@ -38,6 +40,18 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Whether the coordinator of an `lww` put should first read the newest stamp of a majority. It should if the trial of
+    /// the stamp could have to wait for more than a majority (`trial.rs`).
+    pub fn should_learn_stamp(&self) -> bool {
+        let is_old_owner = self.homes.iter().any(|(home, _)| *home == self.me);
+        self.is_atomic() && (self.homes.len() > 3 || !is_old_owner)
+    }
+
+    /// Whether the put must take effect exactly once. A sloppy put, or one with a small `w`, prefers to be available.
+    pub(super) fn is_atomic(&self) -> bool {
+        self.fallbacks.is_empty() && 2 * usize::from(self.w) > self.homes.len()
+    }
+
     /// Whether the node `me` can store the first copy.
     pub(super) fn can_coordinate(&self) -> bool {
         let is_home = self.lists().any(|(homes, _)| homes.iter().any(|(node, _)| *node == self.me));

@@ -23,6 +23,8 @@ pub enum StoreReason {
     /// The record is a new write, and the receiving node is a home replica. If that node has a version with a
     /// greater stamp, it does not store the record.
     Write,
+    /// The same, but the write will get no other stamp. If the node has a greater one, it only remembers the request id.
+    FinalWrite,
     /// The record is a new write, and the receiving node is a fallback. That node keeps the record as a hint
     /// for this home replica.
     StandIn(NodeId),
@@ -78,6 +80,8 @@ impl Store {
             StoreReason::StandIn(home)
         } else if store.hinted_at_ms > 0 {
             StoreReason::Hint(WallMs(store.hinted_at_ms))
+        } else if store.fresh && store.final_stamp {
+            StoreReason::FinalWrite
         } else if store.fresh {
             StoreReason::Write
         } else if store.exchange {
@@ -112,6 +116,10 @@ impl Question for Store {
         };
         match self.reason {
             StoreReason::Write => store.fresh = true,
+            StoreReason::FinalWrite => {
+                store.fresh = true;
+                store.final_stamp = true;
+            }
             StoreReason::StandIn(home) => {
                 store.fresh = true;
                 store.stand_in_for = home.to_string();
@@ -259,6 +267,8 @@ pub struct FindRequest {
     pub key: Key,
     /// The request id that the client gave to the write.
     pub id: RequestId,
+    /// Whether the node is asked as a witness (`src/quorum/recall.rs`, rule 8).
+    pub as_witness: bool,
 }
 
 impl FindRequest {
@@ -270,7 +280,7 @@ impl FindRequest {
         let id =
             request_id(&find.request_id).map_err(|invalid| PeerRefusal::bad_request(invalid.to_string()))?;
         let id = id.ok_or_else(|| PeerRefusal::bad_request("request_id: is missing"))?;
-        Ok(FindRequest { keyspace, key, id })
+        Ok(FindRequest { keyspace, key, id, as_witness: find.as_witness })
     }
 }
 
@@ -281,7 +291,8 @@ impl Question for FindRequest {
     fn context(&self) {}
 
     fn into_wire(self) -> proto::Operation {
-        let find = proto::FindRequest { request_id: request_id_bytes(Some(self.id)) };
+        let find =
+            proto::FindRequest { request_id: request_id_bytes(Some(self.id)), as_witness: self.as_witness };
         on_key(self.keyspace, &self.key, operation::Kind::FindRequest(find))
     }
 

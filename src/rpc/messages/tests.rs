@@ -91,6 +91,7 @@ fn questions_about_records_arrive() {
     let entry = RememberedRequest { id, outcome: WriteOutcome { print: None, stamp: Stamp(5), dot: None } };
     for reason in [
         StoreReason::Write,
+        StoreReason::FinalWrite,
         StoreReason::StandIn(NodeId(4)),
         StoreReason::Hint(WallMs(8)),
         StoreReason::Exchange,
@@ -120,8 +121,12 @@ fn questions_about_records_arrive() {
             assert_travels!(Fetch, Fetch { keyspace: KEYSPACE, key: key(), have, reason }, answer);
         }
     }
-    assert_travels!(FindRequest, FindRequest { keyspace: KEYSPACE, key: key(), id }, Some(entry));
-    assert_travels!(FindRequest, FindRequest { keyspace: KEYSPACE, key: key(), id }, None);
+    assert_travels!(
+        FindRequest,
+        FindRequest { keyspace: KEYSPACE, key: key(), id, as_witness: true },
+        Some(entry)
+    );
+    assert_travels!(FindRequest, FindRequest { keyspace: KEYSPACE, key: key(), id, as_witness: false }, None);
     let bounds = [Bound::Unbounded, Bound::Included(vec![1]), Bound::Excluded(vec![2])];
     for (from, to) in bounds.iter().zip(bounds.iter().rev()) {
         let page = PageRequest {
@@ -352,7 +357,13 @@ fn a_question_that_makes_no_sense_is_refused_with_its_field() {
     for (kind, field) in [
         (operation::Kind::Store(bad_home), "stand_in_for: "),
         (operation::Kind::Store(bad_entry), "remember: "),
-        (operation::Kind::FindRequest(proto::FindRequest { request_id: vec![1].into() }), "request_id: "),
+        (
+            operation::Kind::FindRequest(proto::FindRequest {
+                request_id: vec![1].into(),
+                as_witness: false,
+            }),
+            "request_id: ",
+        ),
         (operation::Kind::Page(proto::FetchPage { partition: 1 << 16, ..Default::default() }), "partition: "),
         (operation::Kind::CompareNodes(nodes(vec![bad_node])), "nodes: "),
         (operation::Kind::CompareNodes(nodes(vec![bad_prints])), "prints: "),

@@ -291,6 +291,7 @@ fn operations() -> proto::Operations {
             stand_in_for: "00000000000000a2".into(),
             exchange: false,
             read: false,
+            final_stamp: false,
         }),
         Kind::Fetch(proto::Fetch {
             have: Bytes::from_static(&[7; 16]),
@@ -309,8 +310,9 @@ fn operations() -> proto::Operations {
             stand_in_for: String::new(),
             exchange: true,
             read: false,
+            final_stamp: false,
         }),
-        Kind::FindRequest(proto::FindRequest { request_id: Bytes::from_static(&[7; 16]) }),
+        Kind::FindRequest(proto::FindRequest { request_id: Bytes::from_static(&[7; 16]), as_witness: false }),
         Kind::Hints(true),
         Kind::Ping(true),
         kind_of(CompareRoots(vec![TreeRoot { tree, sum: Sum(5), items: 1 }])),

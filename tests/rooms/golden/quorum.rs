@@ -16,6 +16,7 @@ fn put_plan(words: &[&str]) -> put::plan::Plan {
         stand_in_after: Duration::from_micros(100),
         w: number("w"),
         second: o.get("second").map(|homes| put::plan::Second { homes: list(homes), w: number("w2") }),
+        has_learned_stamp: words.contains(&"learned"),
         deadline: Mono(5_000),
         layout_version: LayoutVersion(1),
     }

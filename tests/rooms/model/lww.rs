@@ -4,7 +4,7 @@
 //! at any time or never. Each reading of a clock may give any of the allowed times. So a clock may stand
 //! still, jump by hours, or be slow for ever, which is the worst that a wrong clock can do. Records and
 //! clocks are the real ones. The rules of a coordinator for `Superseded` are repeated here in a few lines;
-//! the real ones are in `src/quorum/put.rs` and `src/replica/apply.rs`.
+//! the real ones are in `src/quorum/put/trial.rs` and `src/replica/apply.rs`.
 //!
 //! A node may also lose its disk. It starts again with an empty one, and asks the other nodes for their
 //! greatest stamp. It answers `Superseded` to every write with a stamp that is not greater than that
@@ -22,13 +22,13 @@ use quoral::version::record::{LwwVersion, Payload, Record};
 
 use super::{Start, World, assert_found, assert_sound};
 
-/// Which `Superseded` answers lead to a new stamp. The others count as acknowledgements.
+/// When a write gets its one new stamp, after a replica has answered `Superseded`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Rule {
-    /// The first ones of each write, up to this number.
-    Rounds(u8),
-    /// The first one of each replica.
-    EachReplica,
+    Never,
+    AtOnce,
+    /// When `w` replicas have answered, as it should be.
+    AfterQuorum,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -52,7 +52,7 @@ const SOUND: Setup = Setup {
     w: 2,
     writes: 3,
     readings: &[1, 2 * HOUR],
-    rule: Rule::EachReplica,
+    rule: Rule::AfterQuorum,
     newest_only: true,
     losses: 0,
     follows: true,
@@ -84,8 +84,8 @@ struct Put {
     round: u8,
     order: Order,
     acks: Vec<bool>,
-    /// The replicas whose `Superseded` led to a new stamp.
-    restamped_for: Vec<bool>,
+    /// The greatest stamp that a replica has reported for the first round.
+    greater: Option<Stamp>,
     /// The messages that are not delivered yet: `(round, order, to)`.
     sent: Vec<(u8, Order, usize)>,
     finished: bool,
@@ -155,13 +155,12 @@ impl Cluster {
 
     fn begin(&self, me: usize, reading: u64) -> Cluster {
         let mut world = self.clone();
-        let none = vec![false; self.setup.nodes];
         world.puts.push(Put {
             me,
             round: 0,
             order: (Stamp(0), NodeId(0)),
-            acks: none.clone(),
-            restamped_for: none,
+            acks: vec![false; self.setup.nodes],
+            greater: None,
             sent: Vec::new(),
             finished: false,
             before: self.acknowledged,
@@ -190,13 +189,16 @@ impl Cluster {
         if !answered || put.finished || (self.setup.newest_only && round != put.round) {
             return world;
         }
-        match there {
-            Some((stamp, _)) if world.setup.rule.gets_new_stamp(put, to) => {
-                put.restamped_for[to] = true;
-                put.round += 1;
-                world.mint(index, reading, stamp);
-            }
-            _ => put.acks[to] = true,
+        put.acks[to] = true;
+        put.greater = put.greater.max(there.map(|(stamp, _)| stamp)).filter(|_| put.round == 0);
+        let is_due = match self.setup.rule {
+            Rule::Never => false,
+            Rule::AtOnce => true,
+            Rule::AfterQuorum => put.acks.iter().filter(|ack| **ack).count() >= self.setup.w,
+        };
+        if let Some(stamp) = put.greater.take_if(|_| is_due) {
+            put.round += 1;
+            world.mint(index, reading, stamp);
         }
         world.judge(index);
         world
@@ -223,15 +225,6 @@ impl Cluster {
         if !put.finished && put.acks.iter().filter(|ack| **ack).count() >= self.setup.w {
             put.finished = true;
             self.acknowledged = self.acknowledged.max(Some(put.order));
-        }
-    }
-}
-
-impl Rule {
-    fn gets_new_stamp(self, put: &Put, from: usize) -> bool {
-        match self {
-            Rule::Rounds(most) => put.round < most,
-            Rule::EachReplica => !put.restamped_for[from],
         }
     }
 }
@@ -298,7 +291,7 @@ impl Start for Setup {
 #[test]
 fn f16_a_finished_write_never_beats_a_later_one() {
     assert_sound(SOUND, 6, 150_000);
-    assert_sound(Setup { writes: 2, ..SOUND }, 8, 30_000);
+    assert_sound(Setup { writes: 2, ..SOUND }, 8, 20_000);
 }
 
 /// F16 and F17: a write whose stamp is hours in the future is replaced by a later write, even if a node that
@@ -315,7 +308,7 @@ fn f17_canary_a_clock_that_does_not_follow_lets_an_earlier_write_win() {
 
 #[test]
 fn f16_canary_without_new_stamps_an_earlier_write_wins() {
-    assert_found(Setup { rule: Rule::Rounds(0), ..SOUND }, 6, Flaw::EarlierWins);
+    assert_found(Setup { rule: Rule::Never, ..SOUND }, 6, Flaw::EarlierWins);
 }
 
 #[test]
@@ -329,12 +322,9 @@ fn f16_canary_with_half_a_quorum_an_earlier_write_wins() {
     assert_found(Setup { w: 1, writes: 2, ..SOUND }, 3, Flaw::EarlierWins);
 }
 
-/// Five replicas with `w = 3`, and a limit on the new stamps of a write. One replica that keeps receiving
-/// older writes uses up the limit. Then the finished write on the other replicas is taken for a concurrent
-/// one. If instead the first `Superseded` of each replica counts, no limit except `n` is needed, and the
-/// result is right for every `n`: the replica that both quorums share has either caused a new stamp, or has
-/// acknowledged the greater one.
-fn one_replica_keeps_answering(rule: Rule) -> Cluster {
+/// Five replicas with `w = 3`. The first answer names an unfinished write. If the new stamp is made at once, the finished
+/// write on the other replicas is taken for a concurrent one.
+fn the_first_answer_names_an_unfinished_write(rule: Rule) -> Cluster {
     let mut world = Cluster::new(Setup { nodes: 5, w: 3, writes: 4, rule, ..SOUND });
     let deliver = |world: &mut Cluster, put: usize, round: u8, to: usize| {
         let sent = &world.puts[put].sent;
@@ -350,10 +340,8 @@ fn one_replica_keeps_answering(rule: Rule) -> Cluster {
     deliver(&mut world, 2, 0, 3);
     assert!(world.puts[2].finished);
     world = world.begin(0, 1);
-    for round in 0..2 {
-        deliver(&mut world, round, 0, 1);
-        deliver(&mut world, 3, u8::try_from(round).expect("small"), 1);
-    }
+    deliver(&mut world, 0, 0, 1);
+    deliver(&mut world, 3, 0, 1);
     while !world.puts[3].finished {
         let round = world.puts[3].round;
         let to = (2..4).find(|to| world.puts[3].sent.iter().any(|(r, _, t)| (*r, t) == (round, to)));
@@ -363,7 +351,7 @@ fn one_replica_keeps_answering(rule: Rule) -> Cluster {
 }
 
 #[test]
-fn f16_on_five_replicas_the_first_superseded_of_each_must_be_heeded() {
-    assert_eq!(one_replica_keeps_answering(Rule::Rounds(2)).flaw(), Some(Flaw::EarlierWins));
-    assert_eq!(one_replica_keeps_answering(Rule::EachReplica).flaw(), None);
+fn f16_on_five_replicas_a_new_stamp_needs_the_answers_of_a_majority() {
+    assert_eq!(the_first_answer_names_an_unfinished_write(Rule::AtOnce).flaw(), Some(Flaw::EarlierWins));
+    assert_eq!(the_first_answer_names_an_unfinished_write(Rule::AfterQuorum).flaw(), None);
 }

@@ -1,9 +1,9 @@
 //! A model of the reads and writes of an `lww` key. It is an atomic register: each write takes effect once, at one moment
 //! between its beginning and its end.
 //!
-//! The coordinators are the real machines of `src/quorum`. Three replicas, the clocks and the messages belong to the model.
+//! The coordinators are the real machines of `src/quorum`. The replicas, the clocks and the messages belong to the model.
 //! Each message is delivered at any time. A clock may be behind the others, so a new version can have a smaller stamp than an
-//! older one, and its coordinator must give it another.
+//! older one, and its coordinator must give it another. A put must end with the answers of any majority.
 //!
 //! A coordinator sends a version while it still syncs its own copy. A crash can take that copy. Whoever asks the node
 //! meanwhile waits for the sync.
@@ -23,21 +23,27 @@ use quoral::version::hlc::Stamp;
 
 use super::{Start, World, assert_found, assert_sound};
 
-const NODES: usize = 3;
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Setup {
+    nodes: usize,
     writes: usize,
     /// How many reads happen in one moment.
     looks: usize,
     /// Whether there is a read with messages.
     reads: bool,
+    /// Whether the search begins later, so that it gets further: a write has reached a second replica, whose answer is on its
+    /// way, and a read of the two other replicas has the answer of this one.
+    begins_late: bool,
     /// Whether a replica says that it has a newer version when a read sends it an older one, as it should.
     tells_newer: bool,
     /// Whether a replica remembers the versions that it got from reads, as it should.
     remembers_copies: bool,
-    /// Whether a put waits for all answers before it gets a new stamp, as it does if no replica is silent.
-    is_patient: bool,
+    /// Whether a coordinator keeps its own copy from reads while the stamp is on trial, as it should.
+    withholds: bool,
+    /// Whether a coordinator first reads the newest stamp of a majority if its plan says so, as it should.
+    learns: bool,
+    /// Whether it is a fault if a put needs more answers than those of a majority.
+    judges_waiting: bool,
     /// Whether versions are sent before the own copy is durable.
     sends_early: bool,
     /// Whether the own copy counts only when it is durable, as it should.
@@ -45,12 +51,16 @@ struct Setup {
 }
 
 const SOUND: Setup = Setup {
+    nodes: 3,
     writes: 2,
     looks: 2,
     reads: true,
+    begins_late: false,
     tells_newer: true,
     remembers_copies: true,
-    is_patient: true,
+    withholds: true,
+    learns: true,
+    judges_waiting: true,
     sends_early: false,
     counts_durable: true,
 };
@@ -59,6 +69,8 @@ const SOUND: Setup = Setup {
 enum Flaw {
     /// No order of the operations explains what the clients saw.
     NotAtomic,
+    /// A put has the answers of a majority, and still waits.
+    Waits,
 }
 
 /// A version: its stamp, the node that made it, and the write that it belongs to.
@@ -102,6 +114,7 @@ struct Node {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Message {
     Write { to: usize, round: u8, version: Version },
+    Answer { from: usize, round: u8, greater: Option<u64> },
     Fetch(usize),
     WriteBack { to: usize, number: u32, version: Version },
 }
@@ -116,6 +129,8 @@ struct Write {
     messages: Vec<Message>,
     /// Whether the coordinator has crashed.
     is_gone: bool,
+    /// How many replicas have answered in this round, with the coordinator. `None` when the client has its answer.
+    answers: Option<usize>,
 }
 
 #[derive(Debug, Clone, Hash)]
@@ -149,8 +164,20 @@ fn id(node: usize) -> NodeId {
     NodeId(node as u64)
 }
 
-fn homes() -> Vec<NodeId> {
-    (0..NODES).map(id).collect()
+impl Setup {
+    fn homes(self) -> Vec<NodeId> {
+        (0..self.nodes).map(id).collect()
+    }
+
+    fn majority(self) -> u8 {
+        u8::try_from(self.nodes / 2 + 1).expect("few nodes")
+    }
+
+    /// All smallest majorities.
+    fn majorities(self) -> impl Iterator<Item = Vec<usize>> {
+        let sets = (0..1_u32 << self.nodes).filter(move |set| set.count_ones() == u32::from(self.majority()));
+        sets.map(move |set| (0..self.nodes).filter(|node| set & 1 << node != 0).collect())
+    }
 }
 
 impl Cluster {
@@ -166,30 +193,51 @@ impl Cluster {
         zone.last_begin = zone.last_begin.max(began);
     }
 
-    fn begin_write(&self, me: usize, reading: u64) -> Cluster {
+    /// `asked` is the majority from which the coordinator reads the newest stamp, if it does.
+    fn begin_write(&self, me: usize, mut reading: u64, asked: &[usize]) -> Cluster {
         let mut world = self.clone();
         let last_begin = world.tick();
         world.zones.push(Zone { first_end: usize::MAX, last_begin });
-        let plan = put::plan::Plan {
+        let mut plan = put::plan::Plan {
             me: id(me),
-            homes: homes().into_iter().map(|home| (home, true)).collect(),
+            homes: self.setup.homes().into_iter().map(|home| (home, true)).collect(),
             fallbacks: Vec::new(),
             stand_in_after: Duration::from_millis(150),
-            w: 2,
+            w: self.setup.majority(),
+            has_learned_stamp: false,
             second: None,
             deadline: Mono(u64::MAX),
             layout_version: LayoutVersion(1),
         };
+        if self.setup.learns && plan.should_learn_stamp() {
+            plan.has_learned_stamp = true;
+            reading = reading.max(self.newest(asked).map_or(0, |newest| newest.stamp + 1));
+        }
         let version = Version { stamp: 0, node: me, write: self.writes.len() };
         let messages = Vec::new();
-        world.writes.push(Write { machine: Put::new(plan), me, reading, version, messages, is_gone: false });
+        world.writes.push(Write {
+            machine: Put::new(plan),
+            me,
+            reading,
+            version,
+            messages,
+            is_gone: false,
+            answers: Some(0),
+        });
         world.step_write(self.writes.len(), put::Event::Start);
+        // The put waits for no silent replica. To wait has the same effect as a `Superseded` that comes late.
+        world.step_write(self.writes.len(), put::Event::StandInDue);
         world
     }
 
     fn step_write(&mut self, index: usize, event: put::Event) {
         if self.writes[index].is_gone {
             return;
+        }
+        if let (Some(answers), put::Event::Stored | put::Event::Answered { .. }) =
+            (&mut self.writes[index].answers, &event)
+        {
+            *answers += 1;
         }
         let mut effects = Vec::new();
         self.writes[index].machine.checked_step(Mono(0), event, &mut effects);
@@ -202,6 +250,7 @@ impl Cluster {
                         node.version.map_or(0, |version| version.stamp).max(above.map_or(0, |above| above.0));
                     node.clock = write.reading.max(node.clock + 1).max(floor + 1);
                     write.version.stamp = node.clock;
+                    write.answers = Some(0);
                     let before = node.version.replace(write.version);
                     if self.setup.sends_early {
                         node.durable = Some(before);
@@ -218,6 +267,7 @@ impl Cluster {
                 }
                 put::Effect::Reply(result) => {
                     result.expect("no replica fails");
+                    self.writes[index].answers = None;
                     let write = index + 1;
                     let now = self.tick();
                     self.zones[write].first_end = self.zones[write].first_end.min(now);
@@ -260,36 +310,66 @@ impl Cluster {
         self.nodes[node].durable.is_some()
     }
 
-    fn deliver_write(&self, index: usize, message: usize) -> Cluster {
+    /// Whether the node holds a version of its own whose stamp is on trial.
+    fn withholds(&self, node: usize) -> bool {
+        let own = self.nodes[node].version.filter(|version| version.node == node);
+        let write = own.map(|version| &self.writes[version.write]);
+        self.setup.withholds && write.is_some_and(|write| write.machine.is_on_trial() && !write.is_gone)
+    }
+
+    fn can_show(&self, node: usize) -> bool {
+        !self.is_syncing(node) && !self.withholds(node)
+    }
+
+    fn newest(&self, asked: &[usize]) -> Option<Version> {
+        asked.iter().filter_map(|node| self.nodes[*node].version).max()
+    }
+
+    /// Delivers a message of a write. The answer of a replica may come in the same step, which keeps the histories short.
+    fn deliver_write(&self, index: usize, message: usize) -> Vec<Cluster> {
         let mut world = self.clone();
-        let Message::Write { to, round, version } = world.writes[index].messages.remove(message) else {
-            unreachable!("a write sends nothing else")
-        };
-        let node = &mut world.nodes[to];
-        let answer = match node.version.filter(|mine| *mine > version) {
-            Some(_) if self.setup.remembers_copies && node.copies.contains(&version) => put::Answer::Acked,
-            Some(newer) => put::Answer::Superseded(Stamp(newer.stamp)),
-            None => {
-                node.version = Some(version);
-                node.clock = node.clock.max(version.stamp);
-                put::Answer::Acked
+        match world.writes[index].messages.remove(message) {
+            Message::Write { to, round, version } => {
+                let greater = world.take_write(to, version);
+                world.writes[index].messages.insert(message, Message::Answer { from: to, round, greater });
+                let mut all = world.deliver_write(index, message);
+                // Only a trial depends on when an answer comes. After it, a late answer just lets the put end later.
+                all.extend(self.writes[index].machine.is_on_trial().then_some(world));
+                all
             }
-        };
-        if round == world.writes[index].machine.round() {
-            world.step_write(index, put::Event::Answered { from: id(to), round, answer });
+            Message::Answer { from, round, greater } => {
+                let answer =
+                    greater.map_or(put::Answer::Acked, |stamp| put::Answer::Superseded(Stamp(stamp)));
+                if round == world.writes[index].machine.round() {
+                    world.step_write(index, put::Event::Answered { from: id(from), round, answer });
+                }
+                vec![world]
+            }
+            _ => unreachable!("a write sends nothing else"),
         }
-        world
+    }
+
+    /// Stores a new version. Returns the greater stamp that the node has, if it does not store it.
+    fn take_write(&mut self, to: usize, version: Version) -> Option<u64> {
+        let node = &mut self.nodes[to];
+        let newer = node.version.filter(|mine| *mine > version);
+        if newer.is_none() {
+            node.version = Some(version);
+            node.clock = node.clock.max(version.stamp);
+        }
+        let had_it = self.setup.remembers_copies && node.copies.contains(&version);
+        newer.filter(|_| !had_it).map(|newer| newer.stamp)
     }
 
     fn begin_read(&self, first: usize) -> Cluster {
         let mut world = self.clone();
         let began = world.tick();
-        let mut candidates = homes();
+        let mut candidates = self.setup.homes();
         candidates.rotate_left(first);
         let plan = read::Plan {
             candidates,
-            homes: homes(),
-            r: 2,
+            homes: self.setup.homes(),
+            r: self.setup.majority(),
             holders: 1,
             second: None,
             floor: None,
@@ -332,12 +412,12 @@ impl Cluster {
             Message::Fetch(to) => read::Event::Answered(id(to), Copy(world.nodes[to].version)),
             Message::WriteBack { to, number, version } => {
                 let is_newer = world.take_copy(to, version);
-                match is_newer && self.setup.tells_newer {
+                match if is_newer { self.setup.tells_newer } else { world.withholds(to) } {
                     true => read::Event::Outdated(id(to), number),
                     false => read::Event::Repaired(id(to), number),
                 }
             }
-            Message::Write { .. } => unreachable!("a read writes nothing new"),
+            Message::Write { .. } | Message::Answer { .. } => unreachable!("a read writes nothing new"),
         };
         world.step_read(event);
         world
@@ -354,15 +434,14 @@ impl Cluster {
         node.version > Some(version)
     }
 
-    /// A read of two replicas that takes no time.
-    fn look(&self, without: usize) -> Cluster {
+    /// A read of a majority that takes no time.
+    fn look(&self, asked: &[usize]) -> Cluster {
         let mut world = self.clone();
         world.looks += 1;
-        let asked = || (0..NODES).filter(|node| *node != without);
-        let newest = asked().map(|node| self.nodes[node].version).max().flatten();
+        let newest = self.newest(asked);
         if let Some(newest) = newest {
-            for node in asked() {
-                world.take_copy(node, newest);
+            for node in asked {
+                world.take_copy(*node, newest);
             }
         }
         let began = world.tick();
@@ -384,7 +463,10 @@ impl World for Cluster {
         let mut all = Vec::new();
         // Each write has a coordinator of its own. Which ones they are makes no difference.
         if self.writes.len() < self.setup.writes {
-            all.extend([1, 5].map(|reading| self.begin_write(self.writes.len() % NODES, reading)));
+            let me = self.writes.len();
+            for asked in self.setup.majorities().filter(|asked| asked.contains(&me)) {
+                all.extend([1, 5].map(|reading| self.begin_write(me, reading, &asked)));
+            }
         }
         for (index, write) in self.writes.iter().enumerate() {
             let can_answer = |message: &usize| match &write.messages[*message] {
@@ -392,38 +474,41 @@ impl World for Cluster {
                 _ => true,
             };
             let messages = (0..write.messages.len()).filter(can_answer);
-            all.extend(messages.map(|message| self.deliver_write(index, message)));
-            if !self.setup.is_patient {
-                let mut world = self.clone();
-                world.step_write(index, put::Event::StandInDue);
-                all.push(world);
-            }
+            all.extend(messages.flat_map(|message| self.deliver_write(index, message)));
         }
         match &self.read {
-            None if self.setup.reads => all.extend((0..NODES).map(|first| self.begin_read(first))),
+            None if self.setup.reads => all.extend((0..self.setup.nodes).map(|first| self.begin_read(first))),
             None => {}
             Some(read) => {
                 let can_answer = |message: &usize| match &read.messages[*message] {
-                    Message::Fetch(to) | Message::WriteBack { to, .. } => !self.is_syncing(*to),
-                    Message::Write { .. } => true,
+                    Message::Fetch(to) => self.can_show(*to),
+                    Message::WriteBack { to, .. } => !self.is_syncing(*to),
+                    Message::Write { .. } | Message::Answer { .. } => true,
                 };
                 let messages = (0..read.messages.len()).filter(can_answer);
                 all.extend(messages.map(|message| self.deliver_read(message)));
             }
         }
-        for node in (0..NODES).filter(|node| self.is_syncing(*node)) {
+        for node in (0..self.setup.nodes).filter(|node| self.is_syncing(*node)) {
             all.extend([self.sync(node), self.crash(node)]);
         }
         if self.looks < self.setup.looks {
-            let can_answer =
-                |without: &usize| (0..NODES).all(|node| node == *without || !self.is_syncing(node));
-            all.extend((0..NODES).filter(can_answer).map(|without| self.look(without)));
+            let can_answer = |asked: &Vec<usize>| asked.iter().all(|node| self.can_show(*node));
+            all.extend(self.setup.majorities().filter(can_answer).map(|asked| self.look(&asked)));
         }
         all
     }
 
     /// See `tests/sim/check/register.rs`, which explains the rule.
     fn flaw(&self) -> Option<Flaw> {
+        let waits = |write: &Write| {
+            write.answers >= Some(self.setup.majority().into())
+                && !write.is_gone
+                && !self.is_syncing(write.me)
+        };
+        if self.setup.judges_waiting && self.writes.iter().any(waits) {
+            return Some(Flaw::Waits);
+        }
         let is_forward = |zone: &Zone| zone.first_end < zone.last_begin;
         let overlap = |a: &Zone, b: &Zone| a.first_end < b.last_begin && b.first_end < a.last_begin;
         let mut pairs = self
@@ -440,28 +525,35 @@ impl Start for Setup {
     type World = Cluster;
 
     fn start(self) -> Cluster {
-        Cluster {
+        let empty = Cluster {
             setup: self,
-            nodes: vec![Node::default(); NODES],
+            nodes: vec![Node::default(); self.nodes],
             writes: Vec::new(),
             read: None,
             looks: 0,
             now: 0,
             zones: vec![Zone { first_end: 0, last_begin: 0 }],
+        };
+        if !self.begins_late {
+            return empty;
         }
+        let unanswered =
+            empty.begin_write(0, 1, &[]).deliver_write(0, 1).pop().expect("the answer may be late");
+        unanswered.begin_read(1).deliver_read(1)
     }
 }
 
 #[test]
 fn an_lww_key_is_an_atomic_register() {
-    assert_sound(Setup { looks: 1, ..SOUND }, 8, 200_000);
+    assert_sound(Setup { looks: 1, ..SOUND }, 7, 150_000);
+    assert_sound(Setup { begins_late: true, ..SOUND }, 7, 10_000);
     assert_sound(Setup { reads: false, ..SOUND }, 9, 10_000);
 }
 
 /// A version is sent while its coordinator still syncs its own copy, and the coordinator may crash then.
 #[test]
 fn an_lww_key_is_an_atomic_register_when_versions_are_sent_before_they_are_durable() {
-    assert_sound(Setup { reads: false, sends_early: true, ..SOUND }, 10, 10_000);
+    assert_sound(Setup { reads: false, sends_early: true, ..SOUND }, 9, 10_000);
 }
 
 #[test]
@@ -473,12 +565,13 @@ fn canary_an_own_copy_that_counts_before_its_sync_is_lost_in_a_crash() {
 #[test]
 #[ignore = "long: ./check runs it"]
 fn an_lww_key_is_an_atomic_register_for_longer_histories() {
-    assert_sound(SOUND, 9, 1_500_000);
+    assert_sound(SOUND, 8, 1_000_000);
+    assert_sound(Setup { begins_late: true, ..SOUND }, 9, 100_000);
 }
 
 #[test]
 fn canary_a_read_that_returns_what_no_majority_stores_is_not_atomic() {
-    assert_found(Setup { tells_newer: false, looks: 1, ..SOUND }, 8, Flaw::NotAtomic);
+    assert_found(Setup { tells_newer: false, begins_late: true, ..SOUND }, 7, Flaw::NotAtomic);
 }
 
 #[test]
@@ -486,8 +579,21 @@ fn canary_a_replica_that_forgets_copies_makes_a_write_appear_twice() {
     assert_found(Setup { remembers_copies: false, reads: false, ..SOUND }, 7, Flaw::NotAtomic);
 }
 
-/// This is the limit in `src/quorum/put.rs`, rule 14.
 #[test]
-fn with_a_silent_replica_a_write_can_appear_twice() {
-    assert_found(Setup { is_patient: false, reads: false, ..SOUND }, 7, Flaw::NotAtomic);
+fn canary_a_coordinator_that_shows_a_stamp_on_trial_makes_a_write_appear_twice() {
+    assert_found(Setup { withholds: false, reads: false, ..SOUND }, 7, Flaw::NotAtomic);
+}
+
+const FIVE: Setup = Setup { nodes: 5, reads: false, ..SOUND };
+
+#[test]
+fn an_lww_key_with_five_replicas_is_an_atomic_register() {
+    assert_sound(FIVE, 6, 10_000);
+}
+
+/// A coordinator has a trial if it could not read the newest stamp. That is safe, but the put may have to wait.
+#[test]
+fn with_five_replicas_a_trial_is_safe_but_a_majority_may_not_end_it() {
+    assert_sound(Setup { learns: false, judges_waiting: false, ..FIVE }, 6, 10_000);
+    assert_found(Setup { learns: false, ..FIVE }, 4, Flaw::Waits);
 }

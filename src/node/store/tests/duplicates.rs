@@ -60,7 +60,7 @@ impl Replica {
             stands_in: false,
             until: None,
         };
-        self.run(|done| Job::Mint(write, Box::new(drop), done))
+        self.run(|done| Job::Mint(write, OwnVersions::default(), Box::new(drop), done))
     }
 
     /// Coordinates more writes than a version remembers the request ids of. Each one replaces all before it.
@@ -242,6 +242,7 @@ fn outcomes_are_packed_only_when_no_older_release_can_come_back() {
     replica.put(2, value("after"), Context::new());
     assert!(has_packs());
     replica.writer.load_requests();
-    assert_eq!([1, 2, 3].map(|id| replica.writer.remembers(RequestId(id))), [true, true, false]);
+    let outcomes = |id| replica.writer.read_requests().outcomes(&*replica.writer.storage, RequestId(id));
+    assert_eq!([1, 2, 3].map(|id| outcomes(id).iter().any(Result::is_ok)), [true, true, false]);
     assert_eq!(replica.writer.metrics.requests_remembered.get(), 2);
 }

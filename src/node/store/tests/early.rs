@@ -19,7 +19,7 @@ fn mint(conflicts: Conflicts) -> (Job, Heard, Heard) {
         let stored = stored.clone();
         Box::new(move |result: Result<Minted, Cause>| lock(&stored).push(result.expect("no failure")))
     };
-    (Job::Mint(Mint { storage_key, conflicts, ..mint }, on_made, done), made, stored)
+    (Job::Mint(Mint { storage_key, conflicts, ..mint }, OwnVersions::default(), on_made, done), made, stored)
 }
 
 /// A crash may take a version from the node that made it, when others have it already. So its name must never be given

@@ -53,6 +53,8 @@ impl World {
             stand_in_after: Duration::ZERO,
             w: first.w,
             second,
+            // This model has no stamps.
+            has_learned_stamp: true,
             deadline: DEADLINE,
             layout_version: LayoutVersion(1),
         }
