@@ -113,8 +113,8 @@ mod tests {
         let mut near = node(0);
         assert_eq!(near.judge(at(0)), Answers, "it was asked nothing");
         near.sent(at(100));
-        near.sent(at(130));
-        let judged = [139, 140, 141, 219, 220, 9_000].map(|ms| near.judge(at(ms)));
+        near.sent(at(110));
+        let judged = [119, 120, 121, 199, 200, 9_000].map(|ms| near.judge(at(ms)));
         assert_eq!(judged, [Answers, Ask, Answers, Answers, Silent, Silent]);
     }
 
@@ -122,7 +122,7 @@ mod tests {
     fn a_node_that_is_far_away_has_more_time() {
         let mut far = node(100);
         far.sent(at(100));
-        let judged = [339, 340, 619, 620].map(|ms| far.judge(at(ms)));
+        let judged = [319, 320, 599, 600].map(|ms| far.judge(at(ms)));
         assert_eq!(judged, [Answers, Ask, Answers, Silent]);
     }
 
@@ -132,7 +132,7 @@ mod tests {
         node.sent(at(0));
         assert_eq!([40, 120].map(|ms| node.judge(at(ms))), [Ask, Silent]);
         node.heard(at(160), true);
-        assert_eq!([199, 200, 280].map(|ms| node.judge(at(ms))), [Answers, Ask, Silent]);
+        assert_eq!([179, 180, 260].map(|ms| node.judge(at(ms))), [Answers, Ask, Silent]);
         node.heard(at(320), false);
         assert_eq!(node.judge(at(900)), Answers, "no question waits");
     }

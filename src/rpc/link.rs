@@ -246,10 +246,17 @@ impl PeerLink {
         let epoch = self.shared.epoch.load(Ordering::Relaxed);
         let before = in_flight.questions.insert(id, OpenQuestion { waiter, bytes });
         assert!(before.is_none(), "each question has an id of its own");
-        in_flight.silence.sent(self.shared.now());
+        let now = self.shared.now();
+        in_flight.silence.sent(now);
+        // So a silence is known when the first request depends on it.
+        let judgement = in_flight.silence.judge(now);
         // Sending to the queue fails only if the task of the link has ended. Then `fail_all` calls the
         // function of this question with an error.
         let _ = self.queue.send(Outgoing { operation, bytes, epoch });
+        drop(in_flight);
+        if judgement == Judgement::Ask {
+            self.ping(now);
+        }
         Ok(())
     }
 
@@ -276,17 +283,22 @@ impl PeerLink {
         let now = self.shared.now();
         let judgement = self.shared.in_flight().silence.judge(now);
         if judgement == Judgement::Ask {
-            let shared = self.shared.clone();
-            let is_there = move |heard: Heard<()>| {
-                if heard.answer.is_ok() {
-                    let took = Duration::from_micros(shared.now().micros_since(now));
-                    shared.in_flight().silence.is_there(shared.now(), took);
-                }
-            };
-            // A link that is full or down needs no further question.
-            let _ = self.ask(Ping, None, is_there);
+            self.ping(now);
         }
         judgement == Judgement::Silent
+    }
+
+    /// Asks the other node whether it is there, and notes how long the answer takes.
+    fn ping(&self, now: Mono) {
+        let shared = self.shared.clone();
+        let is_there = move |heard: Heard<()>| {
+            if heard.answer.is_ok() {
+                let took = Duration::from_micros(shared.now().micros_since(now));
+                shared.in_flight().silence.is_there(shared.now(), took);
+            }
+        };
+        // A link that is full or down needs no further question.
+        let _ = self.ask(Ping, None, is_there);
     }
 
     /// The shortest time that the other node lately took to say that it is there.

@@ -80,8 +80,8 @@ pub const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// called a *hedge*).
 pub const HEDGE_AFTER: Duration = Duration::from_millis(100);
 /// When no answer at all has come from another node for this long, although questions wait, it is asked whether it is
-/// there.
-pub const DOUBT_AFTER: Duration = Duration::from_millis(40);
+/// there. A put also waits this long for a replica whose answer could save it a second stamp.
+pub const DOUBT_AFTER: Duration = Duration::from_millis(20);
 /// When a node has not said for this long that it is there, it counts as silent. Then writes with a request id go to
 /// another node.
 pub const SILENT_AFTER: Duration = Duration::from_millis(80);

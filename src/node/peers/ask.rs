@@ -25,7 +25,7 @@ use crate::types::time::Mono;
 const FULL_PAUSE: Duration = Duration::from_millis(20);
 
 /// How often [`Links::ask_unless_silent`] looks whether the node is silent.
-const SILENCE_CHECK: Duration = Duration::from_millis(10);
+const SILENCE_CHECK: Duration = Duration::from_millis(5);
 
 /// Why another node gave no answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
