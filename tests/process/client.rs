@@ -34,6 +34,11 @@ pub fn put(key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> proto::PutRequ
     proto::PutRequest { key: bytes(key), value: bytes(value), timeout_ms: 2_000, ..Default::default() }
 }
 
+/// A put that waits for `w` replicas. A test that relies on a certain replica must wait for all of them.
+pub fn put_w(key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>, w: u32) -> proto::PutRequest {
+    proto::PutRequest { acks: Some(proto::put_request::Acks::W(w)), ..put(key, value) }
+}
+
 pub fn get(key: impl Into<Vec<u8>>) -> proto::GetRequest {
     proto::GetRequest { key: bytes(key), timeout_ms: 2_000, ..Default::default() }
 }

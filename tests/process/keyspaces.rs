@@ -178,13 +178,15 @@ async fn a_dropped_keyspace_is_gone_from_every_disk() {
     let mut cluster = Cluster::start(3);
     let clients = cluster.all_clients();
     client::wait_for_all(&clients, 3).await;
-    let in_carts =
-        |turn: usize| proto::PutRequest { keyspace: "carts".into(), ..put(format!("k{turn}"), "v") };
+    let in_carts = |turn: usize, w| proto::PutRequest {
+        keyspace: "carts".into(),
+        ..client::put_w(format!("k{turn}"), "v", w)
+    };
     let all_put = |from: usize, nodes: Vec<SocketAddr>| {
         let puts: Vec<usize> = (from..from + KEYS).collect();
         for_each(puts, 16, move |turn| {
             let at = nodes[turn % nodes.len()];
-            let request = in_carts(turn);
+            let request = in_carts(turn, u32::try_from(nodes.len()).expect("few"));
             async move { kv(at).put(request).await.map(drop).expect("put") }
         })
     };
@@ -220,7 +222,7 @@ async fn a_dropped_keyspace_is_gone_from_every_disk() {
             assert!(!kv(*at).get(get).await.expect("get").get_ref().found, "{at}: k{turn}");
         }
     }
-    kv(clients[2]).put(in_carts(7)).await.expect("the new keyspace accepts writes");
+    kv(clients[2]).put(in_carts(7, 2)).await.expect("the new keyspace accepts writes");
     let get = proto::GetRequest { keyspace: "kept".into(), ..get_r("k", 3) };
     assert!(kv(clients[1]).get(get).await.expect("get").get_ref().found, "other keyspaces lose nothing");
     cluster.check();

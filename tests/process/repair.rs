@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::client::{self, get_r, kv, put, values};
+use crate::client::{self, get_r, kv, put_w, values};
 use crate::cluster::{Cluster, Node, eventually, http_get};
 
 /// Nodes that only anti-entropy repairs, as often as possible.
@@ -38,12 +38,12 @@ async fn f29_a_node_that_was_away_gets_what_it_missed_from_anti_entropy_alone() 
     cluster.start_all();
     client::wait_for_all(&cluster.all_clients(), 3).await;
     let at = cluster.nodes[0].client;
-    let puts = |range: std::ops::Range<u32>, value: &'static str| {
+    let puts = |range: std::ops::Range<u32>, value: &'static str, w| {
         client::for_each(range.collect(), 16, move |n| async move {
-            kv(at).put(put(format!("key {n}"), value)).await.map(drop)
+            kv(at).put(put_w(format!("key {n}"), value, w)).await.map(drop)
         })
     };
-    assert!(puts(0..300, "first").await.iter().all(Result::is_ok));
+    assert!(puts(0..300, "first", 3).await.iter().all(Result::is_ok));
     cluster.nodes[2].kill();
     // Writes may fail until the node's death is noticed. After that the two other nodes take them.
     eventually(Duration::from_secs(10), || {
@@ -51,7 +51,7 @@ async fn f29_a_node_that_was_away_gets_what_it_missed_from_anti_entropy_alone() 
         let links = body.lines().find_map(|line| line.strip_prefix("quoral_peer_links "));
         if status == 200 && links == Some("1") { Ok(()) } else { Err(format!("{links:?}")) }
     });
-    assert!(puts(200..400, "second").await.iter().all(Result::is_ok));
+    assert!(puts(200..400, "second", 2).await.iter().all(Result::is_ok));
     let deleted = client::for_each((0..20).collect(), 8, |n| async move {
         let key = client::bytes(format!("key {n}"));
         kv(at).delete(quoral::proto::DeleteRequest { key, ..Default::default() }).await.map(drop)

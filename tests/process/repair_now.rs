@@ -9,7 +9,7 @@ use quoral::proto;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::client::{self, kv, put};
+use crate::client::{self, kv, put_w};
 use crate::cluster::{Cluster, cli, eventually, http_get, said};
 use crate::refill::{lose_disk, wait_until_whole};
 use crate::repair::metric;
@@ -53,9 +53,9 @@ pub fn links(cluster: &Cluster, at: usize, count: u64) {
     });
 }
 
-async fn puts(at: SocketAddr, keyspace: &'static str, keys: Range<u32>, value: &'static str) {
+async fn puts(at: SocketAddr, keyspace: &'static str, keys: Range<u32>, value: &'static str, w: u32) {
     let done = client::for_each(keys.collect(), 16, move |n| async move {
-        let request = proto::PutRequest { keyspace: keyspace.into(), ..put(format!("key {n}"), value) };
+        let request = proto::PutRequest { keyspace: keyspace.into(), ..put_w(format!("key {n}"), value, w) };
         kv(at).put(request).await.map(drop)
     });
     assert!(done.await.iter().all(Result::is_ok));
@@ -89,12 +89,12 @@ async fn repair_heals_what_it_is_asked_for_and_nothing_else() {
     client::wait_for_all(&clients, 3).await;
     let (output, _) = cli(&clients[..1], &["keyspace", "create", "other"]);
     assert_eq!(output.status.code(), Some(0), "{}", said(&output));
-    puts(clients[0], "default", 0..120, "first").await;
-    puts(clients[0], "other", 0..40, "first").await;
+    puts(clients[0], "default", 0..120, "first", 3).await;
+    puts(clients[0], "other", 0..40, "first", 3).await;
     cluster.nodes[3].kill();
     links(&cluster, 0, 2);
-    puts(clients[0], "default", 60..180, "second").await;
-    puts(clients[0], "other", 20..60, "second").await;
+    puts(clients[0], "default", 60..180, "second", 2).await;
+    puts(clients[0], "other", 20..60, "second", 2).await;
     cluster.nodes[3].start();
     cluster.nodes[3].wait_ready();
     (0..4).for_each(|at| links(&cluster, at, 3));
@@ -160,7 +160,7 @@ async fn repair_names_the_nodes_that_it_can_not_compare() {
     let mut cluster = unrepaired();
     let clients = cluster.all_clients();
     client::wait_for_all(&clients, 3).await;
-    puts(clients[0], "default", 0..60, "value").await;
+    puts(clients[0], "default", 0..60, "value", 3).await;
     let code = |arguments: &[&str]| {
         let (output, _) = cli(&clients[1..2], &[&["repair"], arguments].concat());
         (output.status.code().expect("not killed"), said(&output))
@@ -202,7 +202,7 @@ async fn the_results_of_repair_survive_a_restart() {
     let mut cluster = unrepaired();
     let clients = cluster.all_clients();
     client::wait_for_all(&clients, 3).await;
-    puts(clients[0], "default", 0..60, "value").await;
+    puts(clients[0], "default", 0..60, "value", 3).await;
     repair(clients[0], &[]);
     let before = proved(clients[0]);
     assert!(before.iter().all(Option::is_some));
