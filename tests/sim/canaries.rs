@@ -20,13 +20,14 @@ const SEEDS_MAX: u64 = 500;
 
 /// The guarantee that each canary breaks, and a seed that shows it. `None` means that no seed shows the
 /// canary at present. For these there are scenarios written by hand
-/// (`a_power_cut_takes_nothing_that_was_read`, `f04_an_old_write_that_comes_after_the_purge_is_not_taken`).
+/// (`a_power_cut_takes_nothing_that_was_read`, `f04_an_old_write_that_comes_after_the_purge_is_not_taken`,
+/// `a_node_that_lost_its_disk_does_not_say_that_a_key_is_missing`).
 const CANARIES: [(Canary, &str, Option<u64>); 26] = [
-    (Canary::AckBeforeSync, "G1", Some(75)),
+    (Canary::AckBeforeSync, "G1", Some(8)),
     (Canary::UnsyncedRead, "G3", None),
     (Canary::NotFoundWins, "G2", Some(92)),
-    (Canary::WriteBackOff, "G3", Some(155)),
-    (Canary::SupersededIgnored, "G4", Some(59)),
+    (Canary::WriteBackOff, "G3", Some(402)),
+    (Canary::SupersededIgnored, "G4", Some(200)),
     (Canary::ClockBoundForgotten, "F13", Some(98)),
     (Canary::DotTwice, "G1", Some(1)),
     (Canary::TombstoneDropped, "G5", Some(3)),
@@ -35,18 +36,18 @@ const CANARIES: [(Canary, &str, Option<u64>); 26] = [
     (Canary::DeadlineIgnored, "G8", Some(3)),
     (Canary::SiblingForgotten, "G1", Some(1)),
     (Canary::VotesIgnored, "F23", Some(35)),
-    (Canary::StaleMap, "F23", Some(35)),
+    (Canary::StaleMap, "F23", Some(12)),
     (Canary::BytesLeaked, "G9", Some(1)),
     (Canary::HintDropped, "G7", Some(0)),
     (Canary::KeyspaceIdReused, "G8", Some(0)),
     (Canary::SessionForgotten, "G3", Some(45)),
     (Canary::PurgedUnasked, "G5", Some(57)),
-    (Canary::PurgedAtOnce, "G5", Some(58)),
+    (Canary::PurgedAtOnce, "G5", Some(29)),
     (Canary::PurgedBlindly, "G5", Some(29)),
     (Canary::HintNeverTooOld, "G5", None),
     (Canary::ExchangeOneWay, "G7", Some(7)),
     (Canary::RecordForgotten, "G7", Some(7)),
-    (Canary::LostDiskAnswers, "G2", Some(133)),
+    (Canary::LostDiskAnswers, "G2", None),
     (Canary::ExpiryForgotten, "G5", Some(30)),
 ];
 

@@ -385,3 +385,46 @@ fn named_writes_succeed_between_distant_nodes() {
     cluster.run_clients();
     assert_eq!(check(&cluster.recorder.ops()), Vec::new());
 }
+
+/// A write is on n1 and n3. Then n3 loses its disk. If n3 answered reads before its refill, it would agree with n2 that the key
+/// does not exist (G2). With the planted bug the checker finds this.
+#[test]
+fn a_node_that_lost_its_disk_does_not_say_that_a_key_is_missing() {
+    let canaries = if has_canaries() { vec![None, Some(Canary::LostDiskAnswers)] } else { vec![None] };
+    for canary in canaries {
+        let weather = Weather { latency_min: 1, latency_max: 5, random_order: false, tick_ms: 1 };
+        let mut cluster = Cluster::new(Setup { canary, ..Setup::plain(7, &[0, 0, 0], weather) });
+        cluster.until_ready(10_000);
+        let space = cluster.setup.spaces[0].clone();
+        let put = Ask { node: 0, space, key: "k".into(), timeout_ms: 500, level: None };
+        let get = Ask { node: 1, ..put.clone() };
+        let patience = Duration::from_millis(200);
+
+        // By then each node has noted the disks of the others.
+        (0..3_000).for_each(|_| _ = cluster.step());
+        cluster.crash(1, 1, false);
+        let (names, recorder) = (cluster.node_names(), cluster.recorder.clone());
+        cluster.client("writer", async move {
+            assert!(Client::new(0, &names, patience, recorder).put(&put).await);
+        });
+        cluster.run_clients();
+        cluster.crash(2, 1, false);
+        cluster.lose_disk(2);
+        cluster.bounce(1);
+        cluster.bounce(2);
+        // So n2 gets no hint, and the refill takes a while.
+        cluster.sim.partition("n1", "n2");
+        cluster.sim.set_link_latency("n1", "n3", Duration::from_millis(100));
+        let (names, recorder) = (cluster.node_names(), cluster.recorder.clone());
+        cluster.client("reader", async move {
+            let mut client = Client::new(1, &names, patience, recorder);
+            for _ in 0..200 {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+                client.get(&get).await;
+            }
+        });
+        cluster.run_clients();
+        let found = check(&cluster.recorder.ops());
+        assert_eq!(found.iter().any(|finding| finding.rule == "G2"), canary.is_some(), "{found:?}");
+    }
+}
