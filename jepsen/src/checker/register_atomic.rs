@@ -4,9 +4,8 @@
 //! If each version has one write, [`super::zones`] decides this quickly and names the two versions that
 //! contradict each other. Otherwise a search decides ([`super::wgl`]).
 //!
-//! G3 has an exception while a replica is silent: a write that had to be stamped again may be seen as two versions of one
-//! value. So `stamped` identifies versions by value and stamp. `plain` uses the value alone. Then a value may occur only once in
-//! the life of the register, and deletions need the search.
+//! `plain` identifies a version by its value. So it also finds a write that was seen with two stamps, with another one
+//! between. But with it deletions need the search. `stamped` identifies versions by value and stamp.
 //!
 //! Two kinds of reads need the search too:
 //!
@@ -39,8 +38,7 @@ pub struct RegisterAtomic {
 }
 
 impl RegisterAtomic {
-    /// Identifies versions by their values. This is for modes that never stamp a write again, and for
-    /// histories without stamps.
+    /// Identifies versions by their values. Then each write must take effect once, whatever its stamps are.
     pub fn plain() -> Self {
         Self { by_stamp: false, limit: Duration::from_secs(60) }
     }

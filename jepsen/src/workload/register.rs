@@ -180,7 +180,9 @@ impl Workload for Register {
         let mut all: Vec<Box<dyn Checker>> = vec![Box::new(NeverFromNowhere), Box::new(Convergence)];
         match self.model {
             Model::Atomic => {
-                all.push(Box::new(RegisterAtomic::stamped()));
+                // Only their stamps tell deletions apart.
+                let atomic = if self.deletes { RegisterAtomic::stamped() } else { RegisterAtomic::plain() };
+                all.push(Box::new(atomic));
                 all.push(Box::new(Stamps));
                 all.push(Box::new(Monotonic));
             }
