@@ -31,7 +31,7 @@ pub struct KeyReading {
     /// The hints of this node, if it is a fallback.
     pub own_hints: Option<Arc<Hints>>,
     /// Whether the own copy counts only when its stamp is final. A get of fewer than a majority does not wait for that,
-    /// because it must also work on a node that is cut off.
+    /// because it must also work on a node that is cut off. Other replicas always wait.
     pub is_atomic: bool,
 }
 

@@ -9,8 +9,8 @@
 //! - Otherwise the version gets a new stamp above all that the answers name. That one is final.
 //!
 //! A version that a get has returned must not get a new stamp, or clients would see the write twice. A get returns only what
-//! at least half of the replicas have stored (`read.rs`, rules 5 and 13). The coordinator shows its own copy to no get during
-//! the trial. So with three replicas, one that has not stored the version proves that no get has returned it.
+//! at least half of the replicas have stored (`read.rs`, rules 5 and 13). The coordinator shows its own copy to no get of a
+//! majority during the trial. So with three replicas, one that has not stored the version proves that no get has returned it.
 //! The put still waits a moment for the third replica, because its answer may save the second round.
 //!
 //! With more replicas, the answers of a majority may not prove that. Then the put must wait for the other answers. To avoid
