@@ -3,7 +3,7 @@
 //! A client repeats a write if it got no answer, perhaps through another node. So before a coordinator makes
 //! a new version, it asks the other replicas which outcome they remember for the request id.
 //!
-//! Rules. The first six each have a script in `scripts/recall_*.txt`, and the last two have tests below:
+//! Rules. The first six each have a script in `scripts/recall_*.txt`, and the last one has a test below:
 //! 1. The first outcome that a replica remembers is the answer.
 //! 2. The write is new if enough replicas remember nothing. Enough means: any `w` replicas that acknowledged
 //!    an earlier attempt have one in common with those that answered. More than half of the replicas are
@@ -19,10 +19,6 @@
 //!    since, and that is sent again just then, is applied twice.
 //! 7. The first attempt of a write needs no question. The client says when it has sent it, and sends no other attempt
 //!    until [`RECALL_VALID`] is over. So within that time nobody else can have carried out the write.
-//! 8. An earlier attempt of an `lww` write may have failed while its stamp was on trial (`put/trial.rs`). If another
-//!    version has won, that one may be older than this write. So all replicas are asked ([`Inquiry`]). If a majority has never
-//!    acknowledged or stored the write, no client has seen it, and it is made anew. Otherwise it is acknowledged if there is a *witness*:
-//!    a replica that has done so, except its coordinator while the stamp is undecided. Without a witness the write fails.
 //!
 //! While the owners of a partition change, there are two lists of home replicas. Then the driver runs one machine for
 //! each list, and the write is new only if both say so. The coordinator may be a home replica of one list only.
@@ -37,41 +33,6 @@ use crate::types::time::{ClockReading, Mono};
 pub fn alone_until(first_sent: ClockReading, process: Nonce, now: Mono) -> Option<Mono> {
     let until = first_sent.at + RECALL_VALID;
     (first_sent.process == process && first_sent.at <= now && now < until).then_some(until)
-}
-
-/// What the replicas say about a repeated `lww` write against which another version has won (rule 8).
-#[derive(Debug, Clone, Copy)]
-pub struct Inquiry {
-    /// The number of home replicas.
-    pub n: usize,
-    /// How many of them have surely never acknowledged or stored the write.
-    pub unaware: usize,
-    /// Whether any replica is a witness of the write.
-    pub has_witness: bool,
-}
-
-/// What became of the earlier attempts of a write.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
-    /// One of them took effect, and was replaced by a concurrent or later write.
-    Replaced,
-    /// None of them took effect.
-    NeverApplied,
-    /// Too few replicas have answered.
-    Unknown,
-}
-
-impl Inquiry {
-    /// The result, or `None` if it depends on the `open` answers that may still come.
-    pub fn fate(self, open: usize) -> Option<Fate> {
-        if 2 * self.unaware > self.n {
-            Some(Fate::NeverApplied)
-        } else if self.has_witness && 2 * (self.unaware + open) <= self.n {
-            Some(Fate::Replaced)
-        } else {
-            (open == 0).then_some(Fate::Unknown)
-        }
-    }
 }
 
 /// What the coordinator knows when it asks the replicas whether they remember a request id.
@@ -202,17 +163,6 @@ impl Machine for Recall {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_write_that_has_lost_needs_a_witness_or_is_made_anew() {
-        let fate = |unaware, has_witness, open| Inquiry { n: 3, unaware, has_witness }.fate(open);
-        assert_eq!(fate(0, true, 1), Some(Fate::Replaced));
-        assert_eq!(fate(1, true, 1), None, "the witness may be a coordinator that has restarted");
-        assert_eq!(fate(2, true, 0), Some(Fate::NeverApplied));
-        assert_eq!(fate(1, true, 0), Some(Fate::Replaced));
-        assert_eq!(fate(0, false, 1), None);
-        assert_eq!(fate(1, false, 0), Some(Fate::Unknown));
-    }
 
     #[test]
     fn a_first_attempt_is_alone_for_a_while_on_the_node_that_it_was_meant_for() {

@@ -3,23 +3,27 @@
 //! Nearly all outcomes are in packs (`request_packs`). An outcome has a key of its own (`requests`) in two cases: a fallback
 //! has stored it together with a hint, or an older release must still be able to read the data directory.
 
-use super::request_packs::{OldPacks, Packs};
+use super::request_packs::{Maker, OldPacks, Packs};
 use super::request_periods::Periods;
 use super::requests::{self, RememberedRequest, WriteOutcome};
 use super::stored::LoadError;
 use crate::storage::{Batch, Storage, StorageError};
 use crate::types::ids::RequestId;
+use crate::types::limits::REQUEST_MEMORY;
 use crate::types::time::{Mono, WallMs};
+use crate::version::hlc::Stamp;
 
 /// Knows where the outcomes of requests are stored.
 #[derive(Debug, Default)]
 pub struct RequestMemory {
-    /// `None` as long as the stored packs were not read. Then no pack is written, because it could replace one of them.
+    /// `None` if the stored packs could not be read. Then no pack is written, because it could replace one of them.
     packs: Option<Packs>,
     /// The periods of the outcomes that have keys of their own.
     periods: Periods,
     /// How many outcomes have keys of their own.
     singles: u64,
+    /// When it was found that the stored outcomes can't be read.
+    lost_at: Option<Mono>,
 }
 
 /// One step of the deletion of old outcomes.
@@ -43,7 +47,17 @@ impl RequestMemory {
     /// Reads what is stored, after a start.
     pub fn load(storage: &dyn Storage, now: Mono) -> Result<RequestMemory, StorageError> {
         let (singles, periods) = requests::count(storage, now)?;
-        Ok(RequestMemory { packs: Some(Packs::load(storage, now)?), periods, singles })
+        Ok(RequestMemory { packs: Some(Packs::load(storage, now)?), periods, singles, lost_at: None })
+    }
+
+    /// The memory of a node that can't read what it has stored.
+    pub fn lost(now: Mono) -> RequestMemory {
+        RequestMemory { lost_at: Some(now), ..RequestMemory::default() }
+    }
+
+    /// Whether a client may still repeat a request whose outcome was lost.
+    pub fn is_incomplete(&self, now: Mono) -> bool {
+        self.lost_at.is_some_and(|at| now <= at + REQUEST_MEMORY)
     }
 
     /// The number of stored outcomes.
@@ -60,10 +74,22 @@ impl RequestMemory {
         outcomes
     }
 
+    /// Whether this node may have made this stamp for a request. Only packs say who has made a stamp.
+    pub fn may_have_made(&self, storage: &dyn Storage, id: RequestId, stamp: Stamp) -> bool {
+        self.packs.as_ref().is_none_or(|packs| packs.may_have_made(storage, id, stamp))
+    }
+
     /// Adds an outcome to the batch that stores its version. `may_pack` says whether the data directory may have packs.
-    pub fn remember(&self, request: &RememberedRequest, may_pack: bool, now: WallMs, batch: &mut Batch) {
+    pub fn remember(
+        &self,
+        request: &RememberedRequest,
+        maker: Maker,
+        may_pack: bool,
+        now: WallMs,
+        batch: &mut Batch,
+    ) {
         match self.packs.as_ref().filter(|_| may_pack) {
-            Some(packs) => packs.remember(request, batch),
+            Some(packs) => packs.remember(request, maker, batch),
             None => request.remember(now, batch),
         }
     }

@@ -9,7 +9,8 @@
 //! them end in the commit log, and never reach the engine.
 //!
 //! The stored body is the number of outcomes (1 byte), their request ids (16 bytes each), and then the outcomes, encoded with
-//! `postcard`. An outcome of the open pack is stored as a pack of one.
+//! `postcard`. After them comes the position (1 byte) of each outcome whose stamp this node has made. Older builds ignore
+//! these bytes. An outcome of the open pack is stored as a pack of one.
 //!
 //! Invariants:
 //! 1. Each outcome is stored exactly once: one batch writes a pack, and deletes the outcomes that were stored by position.
@@ -29,6 +30,7 @@ use crate::storage::{Batch, Storage, StorageError, Write, schema};
 use crate::types::ids::RequestId;
 use crate::types::limits::{REQUEST_MEMORY, REQUESTS_REMEMBERED};
 use crate::types::time::Mono;
+use crate::version::hlc::Stamp;
 
 /// The most outcomes in a pack. They take about 3 KB.
 pub const PACK_ENTRIES: u8 = 64;
@@ -38,12 +40,28 @@ const OPEN_FOR: Duration = Duration::from_secs(60);
 const NUMBER_BITS: u64 = (1 << 24) - 1;
 const _: () = assert!(8 * REQUESTS_REMEMBERED / (PACK_ENTRIES as u64) < NUMBER_BITS);
 
+/// Which node has made the stamp of an outcome.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Maker {
+    /// This node has made it, as the coordinator.
+    ThisNode,
+    /// It came from another node.
+    Other,
+}
+
 /// A request in a pack.
 #[derive(Debug, Clone, Copy)]
 struct Packed {
     id: RequestId,
     /// `None` if the outcome was found damaged.
     outcome: Option<WriteOutcome>,
+    maker: Maker,
+}
+
+impl Packed {
+    fn damaged(id: RequestId) -> Packed {
+        Packed { id, outcome: None, maker: Maker::Other }
+    }
 }
 
 /// A pack that takes no more outcomes.
@@ -85,7 +103,7 @@ impl Packs {
         packs.index = index.into_iter().collect();
         read_all(storage, schema::OPEN_PACK_TAG, |_, entries| {
             // Even an outcome of which nothing is left keeps its position. Otherwise the next one would replace a sound one.
-            packs.push(entries.first().copied().unwrap_or(Packed { id: RequestId(0), outcome: None }), now);
+            packs.push(entries.first().copied().unwrap_or(Packed::damaged(RequestId(0))), now);
         })?;
         Ok(packs)
     }
@@ -96,13 +114,13 @@ impl Packs {
     }
 
     /// Adds an outcome to the batch that stores its version. A batch takes only one.
-    pub fn remember(&self, request: &RememberedRequest, batch: &mut Batch) {
+    pub fn remember(&self, request: &RememberedRequest, maker: Maker, batch: &mut Batch) {
         let position = u8::try_from(self.open.len()).ok().filter(|position| *position < PACK_ENTRIES);
         if position.is_none() {
             self.close(batch);
         }
         let key = schema::open_pack_key(position.unwrap_or(0));
-        batch.put(key, encode(&key, &[Packed { id: request.id, outcome: Some(request.outcome) }]));
+        batch.put(key, encode(&key, &[Packed { id: request.id, outcome: Some(request.outcome), maker }]));
     }
 
     /// Adds the writes that close the open pack to a batch.
@@ -140,18 +158,36 @@ impl Packs {
         self.count += 1;
     }
 
-    /// All outcomes of a request, the latest first. An error stands for one that can't be read.
-    pub fn outcomes(&self, storage: &dyn Storage, id: RequestId) -> Vec<Result<WriteOutcome, LoadError>> {
+    /// The packs in which a request may be, the latest first.
+    fn packs_with(
+        &self,
+        storage: &dyn Storage,
+        id: RequestId,
+    ) -> impl Iterator<Item = Result<Vec<Packed>, StorageError>> {
         let first = index_entry(id, 0);
         let age = |entry: &u64| self.open_number.wrapping_sub(*entry) & NUMBER_BITS;
         let ages: BTreeSet<u64> = self.index.range(first..=first | NUMBER_BITS).map(age).collect();
+        ages.into_iter().map(move |age| match age {
+            0 => Ok(self.open.clone()),
+            _ => read(storage, self.open_number.wrapping_sub(age)),
+        })
+    }
+
+    /// Whether this node has made this stamp for a request, or can't find that out because of damage.
+    pub fn may_have_made(&self, storage: &dyn Storage, id: RequestId, stamp: Stamp) -> bool {
+        let is_own = |entry: &Packed| {
+            entry
+                .outcome
+                .is_none_or(|outcome| (entry.id, outcome.stamp, entry.maker) == (id, stamp, Maker::ThisNode))
+        };
+        self.packs_with(storage, id).any(|pack| pack.map_or(true, |entries| entries.iter().any(is_own)))
+    }
+
+    /// All outcomes of a request, the latest first. An error stands for one that can't be read.
+    pub fn outcomes(&self, storage: &dyn Storage, id: RequestId) -> Vec<Result<WriteOutcome, LoadError>> {
         let damaged = || LoadError::Damaged("the outcome of an earlier attempt can't be read".into());
         let mut outcomes = Vec::new();
-        for age in ages {
-            let entries = match age {
-                0 => Ok(self.open.clone()),
-                _ => read(storage, self.open_number.wrapping_sub(age)),
-            };
+        for entries in self.packs_with(storage, id) {
             match entries {
                 // The ids in a damaged pack may be wrong. So the index decides that the request is in it.
                 Ok(entries) if !entries.is_empty() && entries.iter().all(|entry| entry.outcome.is_none()) => {
@@ -225,6 +261,8 @@ fn encode(key: &[u8], entries: &[Packed]) -> Vec<u8> {
     for entry in entries {
         body = postcard::to_extend(&entry.outcome, body).expect("a Vec takes any outcome");
     }
+    let own = (0..=u8::MAX).zip(entries).filter(|(_, entry)| entry.maker == Maker::ThisNode);
+    body.extend(own.map(|(position, _)| position));
     schema::seal(key, &body)
 }
 
@@ -232,19 +270,23 @@ fn encode(key: &[u8], entries: &[Packed]) -> Vec<u8> {
 fn decode(key: &[u8], value: &[u8]) -> Vec<Packed> {
     schema::open(key, value).ok().and_then(decode_body).unwrap_or_else(|| {
         let ids = ids_in(value.get(schema::SEAL_BYTES + 1..).unwrap_or_default());
-        ids.take(PACK_ENTRIES.into()).map(|id| Packed { id, outcome: None }).collect()
+        ids.take(PACK_ENTRIES.into()).map(Packed::damaged).collect()
     })
 }
 
 fn decode_body(body: &[u8]) -> Option<Vec<Packed>> {
     let (count, rest) = body.split_first()?;
-    let (ids, mut outcomes) = rest.split_at_checked(usize::from(*count) * size_of::<u128>())?;
-    let entry = |id| {
-        let (outcome, rest) = postcard::take_from_bytes(outcomes).ok()?;
-        outcomes = rest;
-        Some(Packed { id, outcome })
-    };
-    ids_in(ids).map(entry).collect()
+    let (ids, mut rest) = rest.split_at_checked(usize::from(*count) * size_of::<u128>())?;
+    let mut entries = Vec::with_capacity(usize::from(*count));
+    for id in ids_in(ids) {
+        let (outcome, after) = postcard::take_from_bytes(rest).ok()?;
+        rest = after;
+        entries.push(Packed { id, outcome, maker: Maker::Other });
+    }
+    for position in rest {
+        entries.get_mut(usize::from(*position))?.maker = Maker::ThisNode;
+    }
+    Some(entries)
 }
 
 fn ids_in(bytes: &[u8]) -> impl Iterator<Item = RequestId> {

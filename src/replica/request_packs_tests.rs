@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::storage::memory::MemoryStorage;
-use crate::version::hlc::Stamp;
 
 #[derive(Default)]
 struct Replica {
@@ -17,7 +16,8 @@ impl Replica {
         let outcome = WriteOutcome { print: None, stamp: Stamp(stamp), dot: None };
         let mut batch = Batch::new();
         batch.put([b'd', id], []);
-        self.packs.remember(&RememberedRequest { id: RequestId(id.into()), outcome }, &mut batch);
+        let maker = if id.is_multiple_of(3) { Maker::ThisNode } else { Maker::Other };
+        self.packs.remember(&RememberedRequest { id: RequestId(id.into()), outcome }, maker, &mut batch);
         self.storage.write(&batch).expect("written");
         self.packs.note(&batch, self.now);
     }
@@ -104,5 +104,16 @@ fn a_request_with_a_damaged_outcome_is_not_taken_for_a_new_one() {
         let found = [3, 65, 66, 99].map(|id| replica.stamps(id));
         assert_eq!(found, [vec![None], vec![None], vec![Some(1)], vec![]]);
         replica.forget_at(61);
+    }
+}
+
+#[test]
+fn after_a_restart_a_node_knows_which_stamps_it_has_made() {
+    let mut replica = Replica::default();
+    (0..100).for_each(|id| replica.write(id, 7));
+    replica.restart();
+    for id in 0..100 {
+        let has_made = |stamp| replica.packs.may_have_made(&replica.storage, RequestId(id), Stamp(stamp));
+        assert_eq!([7, 8].map(has_made), [id.is_multiple_of(3), false], "request {id}");
     }
 }

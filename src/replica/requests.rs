@@ -73,7 +73,7 @@ pub struct RememberedRequest {
 
 impl RememberedRequest {
     /// What a replica remembers of an `lww` version whose stamp may be too low. With this it recognizes a repeated write,
-    /// but it is no witness that the write took effect (`src/quorum/recall.rs`, rule 8).
+    /// but it is no witness that the write took effect (`src/quorum/inquiry.rs`).
     pub fn as_hearsay(self) -> RememberedRequest {
         RememberedRequest { outcome: WriteOutcome { print: None, ..self.outcome }, ..self }
     }

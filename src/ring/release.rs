@@ -36,7 +36,7 @@ pub struct Brings {
     /// So the first nodes of a new cluster have them from the start, before the level of the cluster rises.
     pub request_packs: bool,
     /// Whether a replica remembers the request id of each write that it acknowledges, even if it has a newer version. Then
-    /// it can be found out that a write never took effect (`src/quorum/recall.rs`, rule 8).
+    /// it can be found out that a write never took effect (`src/quorum/inquiry.rs`).
     pub witnesses: bool,
 }
 

@@ -86,6 +86,25 @@ async fn a_retry_gets_the_first_answer_and_changes_nothing() {
     cluster.check();
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_was_replaced_gets_its_first_answer_after_all_nodes_were_killed() {
+    let mut cluster = Cluster::start(3);
+    let clients = cluster.all_clients();
+    client::wait_for_all(&clients, 3).await;
+    let first = kv(clients[0]).put(named(1, "k", "first")).await.expect("put").into_inner();
+    kv(clients[1]).put(put("k", "later")).await.expect("put");
+    cluster.kill_all();
+    cluster.start_all();
+    cluster.wait_ready();
+    client::wait_for_all(&clients, 3).await;
+    for mut kv in kvs(&cluster) {
+        let again = kv.put(named(1, "k", "first")).await.expect("put").into_inner();
+        assert_eq!(again.stamp, first.stamp);
+        assert_eq!(values(kv.get(get("k")).await.expect("get").get_ref()), ["later"]);
+    }
+    cluster.check();
+}
+
 /// The first coordinator stands still while it handles a write. Another node carries out the write, and another client
 /// replaces it. When the first coordinator wakes up, it must not make the write the newest again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -61,6 +61,41 @@ fn a_repeated_write_does_not_lose_against_one_that_was_finished_before_it() {
     assert_eq!(check(&ops), Vec::new());
 }
 
+/// The same, but the coordinator restarts, and n3 stays away for a while. So for that time nobody knows how the trial has ended.
+#[test]
+fn a_coordinator_that_has_restarted_is_no_witness_for_its_own_write() {
+    let (mut cluster, ask) = cluster(3);
+    let client = client(&cluster, 0);
+    cluster.client("client", async move {
+        let mut client = client();
+        assert!(client.put_named(&ask, &[0], false).await);
+        turmoil::partition("n1", "n2");
+        turmoil::partition("n1", "n3");
+        sleep(Duration::from_millis(20)).await;
+        assert!(client.put(&Ask { node: 1, ..ask.clone() }).await);
+        client.forget(&ask);
+        assert!(client.put_named(&ask, &[0; 20_000], false).await);
+        assert!(client.get(&ask).await);
+    });
+    let run_for = |cluster: &mut Cluster, ms| {
+        let until = cluster.now_ms() + ms;
+        while cluster.now_ms() < until {
+            cluster.step();
+        }
+    };
+    run_for(&mut cluster, 300);
+    cluster.crash(2, 1, false);
+    cluster.crash(0, 1, false);
+    cluster.bounce(0);
+    run_for(&mut cluster, 8_000);
+    assert_eq!(cluster.recorder.ops().len(), 3, "the write has ended while n3 was away");
+    cluster.bounce(2);
+    cluster.run_clients();
+    let ops = cluster.recorder.ops();
+    assert!(matches!(&ops[3].outcome, Outcome::Read(values, _) if values[0].0 == 3), "{}", ops[3]);
+    assert_eq!(check(&ops), Vec::new());
+}
+
 /// Clients write and read one key through all nodes, while n1 hears nothing from as many nodes as it can do without.
 #[test]
 fn a_busy_key_is_atomic_and_no_put_waits_for_a_silent_replica() {

@@ -270,6 +270,10 @@ pub struct FindRequest {
     /// Older nodes ignore this field.
     #[prost(bool, tag = "2")]
     pub as_witness: bool,
+    /// The stamp of the version that has won against the write, if the asked node has made that version. Otherwise 0.
+    /// The node has made its lower stamps before that one, so it need not doubt them.
+    #[prost(uint64, tag = "3")]
+    pub own_winner: u64,
 }
 /// The root of a Merkle tree (see src/antientropy/tree.rs).
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

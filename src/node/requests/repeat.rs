@@ -25,7 +25,8 @@ use super::turns::Turn;
 use crate::api::WriteDone;
 use crate::machine::Machine;
 use crate::node::store::withheld::OwnVersions;
-use crate::quorum::recall::{Effect, Event, Fate, Inquiry, Plan, Recall};
+use crate::quorum::inquiry::{self, Fate, Inquiry};
+use crate::quorum::recall::{Effect, Event, Plan, Recall};
 use crate::replica::requests::{Print, WriteOutcome};
 use crate::ring::route::Route;
 use crate::ring::transition::replicas::OwnerList;
@@ -39,7 +40,8 @@ use crate::types::ids::{NodeId, RequestId};
 use crate::types::policy::{Conflicts, Level};
 use crate::types::time::Mono;
 use crate::version::codec::ClientContext;
-use crate::version::record::Record;
+use crate::version::hlc::Stamp;
+use crate::version::record::{LwwVersion, Record};
 use crate::version::session::Floor;
 
 /// A write with a request id.
@@ -83,9 +85,14 @@ pub struct Earlier {
 
 impl IdentifiedWrite<'_> {
     /// Asks whether a replica remembers this write.
-    fn question(&self, as_witness: bool) -> BasedOn<FindRequest> {
-        let question =
-            FindRequest { keyspace: self.key.keyspace, key: self.key.key.clone(), id: self.id, as_witness };
+    fn question(&self, as_witness: bool, own_winner: Option<Stamp>) -> BasedOn<FindRequest> {
+        let question = FindRequest {
+            keyspace: self.key.keyspace,
+            key: self.key.key.clone(),
+            id: self.id,
+            as_witness,
+            own_winner,
+        };
         BasedOn { owners: self.route.owners(), question }
     }
 }
@@ -136,7 +143,7 @@ impl Coordinator {
         for node in replicas.filter(|node| *node != self.me) {
             let heard = heard.clone();
             let refusals = refusals.clone();
-            let sent = self.links.ask_then(node, named.question(false), None, move |answer| {
+            let sent = self.links.ask_then(node, named.question(false, None), None, move |answer| {
                 refusals.note(node, &answer.answer);
                 let _ = heard.send((node, answer.answer));
             });
@@ -225,35 +232,52 @@ impl Coordinator {
     fn remembers_requests(&self, route: &Route) -> bool {
         let now = self.clock.wall();
         let knows = self.committer.with_places(|places| places.remembers_requests(route.tree(), now));
-        knows && !self.refill.forgets_requests(now)
+        knows && !self.refill.forgets_requests(now) && !self.committer.has_lost_requests()
     }
 
-    /// Finds out whether an `lww` write took effect before another version won (`src/quorum/recall.rs`, rule 8).
-    async fn fate(&self, named: &IdentifiedWrite<'_>) -> Fate {
+    /// Finds out whether an `lww` write took effect before another version won (`src/quorum/inquiry.rs`).
+    async fn fate(&self, named: &IdentifiedWrite<'_>, winner: &LwwVersion) -> Fate {
         let owners = &named.route.replicas.owners.nodes;
         if named.is_sloppy || 2 * usize::from(named.w) <= owners.len() {
             // Such a write is acknowledged without a majority, and an earlier write may win against it in any case.
             return Fate::Replaced;
         }
+        let own_winner = |node| (node == winner.node).then_some(winner.stamp);
         let within = self.left(named.deadline) / 2;
         let mut answers = JoinSet::new();
-        for node in named.route.homes.iter().copied().filter(|node| *node != self.me) {
-            let (links, question) = (self.links.clone(), named.question(true));
-            answers.spawn(async move { (node, links.ask_unless_silent(node, question, within).await) });
+        for node in owners.iter().copied().filter(|node| *node != self.me) {
+            let (links, question) = (self.links.clone(), named.question(true, own_winner(node)));
+            answers.spawn(async move {
+                match links.ask_unless_silent(node, question, within).await {
+                    Ok(None) => inquiry::Event::Unaware,
+                    Ok(Some(entry)) => inquiry::Event::Witness(entry.outcome.stamp),
+                    Err(_) => inquiry::Event::Failed,
+                }
+            });
         }
-        let own = self.committer.find_witnessed(&named.key.storage_key, named.id);
-        let is_unaware = own == Ok(None) && owners.contains(&self.me) && self.remembers_requests(named.route);
-        let has_witness =
-            matches!(own, Ok(Some(outcome)) if !self.committer.is_undecided(named.id, &outcome));
-        let mut inquiry = Inquiry { n: owners.len(), unaware: is_unaware.into(), has_witness };
-        loop {
-            if let Some(fate) = inquiry.fate(answers.len()) {
-                return fate;
+        let (mut inquiry, mut effects) = (Inquiry::new(owners.len()), Vec::new());
+        if owners.contains(&self.me) {
+            inquiry.checked_step(
+                self.clock.mono(),
+                self.own_answer(named, own_winner(self.me)),
+                &mut effects,
+            );
+        }
+        while effects.is_empty() {
+            let answer = answers.join_next().await.and_then(Result::ok).unwrap_or(inquiry::Event::Failed);
+            inquiry.checked_step(self.clock.mono(), answer, &mut effects);
+        }
+        effects[0]
+    }
+
+    /// What this node itself says in an inquiry.
+    fn own_answer(&self, named: &IdentifiedWrite<'_>, own_winner: Option<Stamp>) -> inquiry::Event {
+        match self.committer.find_witnessed(&named.key.storage_key, named.id) {
+            Ok(None) if self.remembers_requests(named.route) => inquiry::Event::Unaware,
+            Ok(Some(own)) if !self.committer.is_undecided(named.id, &own, own_winner) => {
+                inquiry::Event::Witness(own.stamp)
             }
-            if let Some(Ok((node, Ok(found)))) = answers.join_next().await {
-                inquiry.has_witness |= found.is_some();
-                inquiry.unaware += usize::from(found.is_none() && owners.contains(&node));
-            }
+            _ => inquiry::Event::Failed,
         }
     }
 
@@ -296,8 +320,6 @@ impl Coordinator {
         let reading = self.key_reading(named.route, named.key.clone(), true);
         // The first attempt was stored, so the outcome is in doubt if this fails.
         let done = self.read(plan, reading, Repairs::Always).await.map_err(Failure::in_doubt)?;
-        let has_lost =
-            matches!(done.answer.as_deref(), Some(Record::Lww(winner)) if winner.request != Some(named.id));
         let in_doubt = || {
             self.unanswered(
                 named.route,
@@ -307,8 +329,11 @@ impl Coordinator {
                 named.route.homes.clone(),
             )
         };
-        if has_lost && self.committer.has_witnesses() {
-            match self.fate(named).await {
+        if let Some(Record::Lww(winner)) = done.answer.as_deref()
+            && winner.request != Some(named.id)
+            && self.committer.has_witnesses()
+        {
+            match self.fate(named, winner).await {
                 Fate::Replaced => {}
                 Fate::NeverApplied => return Ok(None),
                 Fate::Unknown => return Err(in_doubt()),

@@ -290,6 +290,9 @@ impl Replica {
         };
         match found {
             Ok(None) if self.refill.forgets_requests(self.trees.clock.wall()) => reply.refuse(refilling()),
+            Ok(None) if self.committer.has_lost_requests() => {
+                reply.refuse(PeerRefusal::new(Reason::NotServing, "the remembered requests can't be read"));
+            }
             Ok(None) if self.has_joined_lately(&key.storage_key) => {
                 reply.refuse(PeerRefusal::new(
                     Reason::JoinedLately,
@@ -297,7 +300,9 @@ impl Replica {
                 ));
             }
             Ok(None) => reply.send(None),
-            Ok(Some(outcome)) if find.as_witness && self.committer.is_undecided(find.id, &outcome) => {
+            Ok(Some(outcome))
+                if find.as_witness && self.committer.is_undecided(find.id, &outcome, find.own_winner) =>
+            {
                 reply.refuse(PeerRefusal::new(Reason::NotServing, "the stamp of the write may be too low"));
             }
             Ok(Some(outcome)) => {

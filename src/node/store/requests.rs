@@ -7,12 +7,14 @@ use super::Committer;
 use super::job::Job;
 use super::writer::{Writer, lock};
 use crate::replica::request_memory::RequestMemory;
+use crate::replica::request_packs::Maker;
 use crate::replica::requests::{self, RememberedRequest, WriteOutcome};
 use crate::replica::stored::LoadError;
 use crate::ring::release::ReleaseLevel;
 use crate::storage::Batch;
 use crate::types::error::Cause;
 use crate::types::ids::RequestId;
+use crate::version::hlc::Stamp;
 
 impl Committer {
     /// Finds the outcome of a write to the record under `storage_key`. It may not be durable yet.
@@ -38,13 +40,25 @@ impl Committer {
     }
 
     /// Whether this node has made the version of an outcome, and does not know that its stamp is high enough.
-    pub fn is_undecided(&self, id: RequestId, outcome: &WriteOutcome) -> bool {
-        self.writer().withheld.is_undecided(outcome.stamp, id)
+    /// `own_winner` is the stamp that has won against it, if this node has made that one too.
+    pub fn is_undecided(&self, id: RequestId, outcome: &WriteOutcome, own_winner: Option<Stamp>) -> bool {
+        let withheld = &self.writer().withheld;
+        if !withheld.is_before_start(outcome.stamp) {
+            return withheld.is_undecided(outcome.stamp, id);
+        }
+        // The stamps of one node only grow, so such a winner is the later write.
+        let was_replaced = own_winner.is_some_and(|winner| winner > outcome.stamp);
+        !was_replaced && self.with_requests(|memory| memory.may_have_made(self.storage(), id, outcome.stamp))
     }
 
     /// Whether each replica remembers the request ids of all writes that it acknowledges. Older releases do not.
     pub fn has_witnesses(&self) -> bool {
         self.writer().level().brings().witnesses
+    }
+
+    /// Whether a recent request may be unknown here because its outcome could not be read at the start.
+    pub fn has_lost_requests(&self) -> bool {
+        self.with_requests(|memory| memory.is_incomplete(self.writer().clock.mono()))
     }
 
     /// Gives access to the remembered requests, for reading only.
@@ -75,23 +89,15 @@ impl Writer {
         self.metrics.requests_remembered.set(memory.count());
     }
 
-    /// Reads the remembered requests, before the first job.
-    pub(super) fn load_requests(&self) {
-        match RequestMemory::load(&*self.storage, self.clock.mono()) {
-            Ok(loaded) => self.change_requests(|memory| *memory = loaded),
-            Err(error) => tracing::error!(%error, "the remembered requests can't be read"),
-        }
-    }
-
     /// The level of the data directory. It gets the level of a cluster map before that map is used.
     fn level(&self) -> ReleaseLevel {
         (*lock(&self.directory_level)).max(self.map.borrow().level)
     }
 
     /// Adds the outcome of a request to the batch that stores its version.
-    pub(super) fn remember(&self, request: &RememberedRequest, batch: &mut Batch) {
+    pub(super) fn remember(&self, request: &RememberedRequest, maker: Maker, batch: &mut Batch) {
         let level = self.level();
-        self.read_requests().remember(request, level.brings().request_packs, self.clock.wall(), batch);
+        self.read_requests().remember(request, maker, level.brings().request_packs, self.clock.wall(), batch);
     }
 
     /// Whether this outcome of a request is stored, or a later one. An older copy of the same write must not replace it: its coordinator

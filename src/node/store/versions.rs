@@ -6,6 +6,7 @@ use super::job::OnMade;
 use super::withheld::OwnVersions;
 use super::writer::{Writer, lock, mint_cause};
 use crate::replica::mint::{self, Mint, MintError, Minted};
+use crate::replica::request_packs::Maker;
 use crate::replica::stored::LoadError;
 use crate::types::error::Cause;
 use crate::types::limits::SIBLINGS_WARN;
@@ -59,7 +60,7 @@ impl Writer {
     ) -> Result<Minted, Cause> {
         // A fallback stores no record but a hint. It remembers the request together with that hint.
         if let Some(entry) = minted.entry.filter(|_| minted.change.is_some()) {
-            self.remember(&entry, &mut minted.batch);
+            self.remember(&entry, Maker::ThisNode, &mut minted.batch);
         }
         let mut batch = std::mem::take(&mut minted.batch);
         own.add(&self.withheld, &minted, || self.write_record(storage_key, &mut batch, minted.change, wrote))

@@ -4,9 +4,10 @@
 //! version waits until the write has a final stamp or has ended. Then it is given the last version of that write.
 //!
 //! If a write fails during its trial, its stamp stays *undecided*: it may be too low. A repeated write must know that
-//! (`src/quorum/recall.rs`, rule 8).
+//! (`src/quorum/inquiry.rs`).
 //!
-//! All this is only in memory. A write ends with the process of its coordinator, and gets no new stamp after that.
+//! All this is only in memory. A write ends with the process of its coordinator, and gets no new stamp after that. The
+//! next process does not know which trials had ended, so it treats all older stamps of this node as undecided.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -32,6 +33,8 @@ type Waiting = Vec<oneshot::Sender<Bytes>>;
 #[derive(Debug)]
 pub struct Withheld {
     me: NodeId,
+    /// No earlier process of this node has issued a greater stamp.
+    before_start: Stamp,
     /// A node never issues a stamp twice, so the stamp names the version.
     versions: Mutex<BTreeMap<Stamp, Waiting>>,
     undecided: Mutex<BTreeSet<(Stamp, RequestId)>>,
@@ -39,10 +42,11 @@ pub struct Withheld {
 }
 
 impl Withheld {
-    /// Nothing is withheld. `me` is this node.
-    pub fn new(me: NodeId) -> Withheld {
+    /// Nothing is withheld. `me` is this node, and `before_start` is the stored bound of its clock.
+    pub fn new(me: NodeId, before_start: Stamp) -> Withheld {
         Withheld {
             me,
+            before_start,
             versions: Mutex::default(),
             undecided: Mutex::default(),
             replacements: AtomicU64::new(0),
@@ -57,7 +61,12 @@ impl Withheld {
         self.undecided.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether this node has issued the stamp, and its trial is going on or has ended without a result.
+    /// Whether an earlier process of this node can have issued the stamp.
+    pub fn is_before_start(&self, stamp: Stamp) -> bool {
+        stamp <= self.before_start
+    }
+
+    /// Whether this process has issued the stamp, and its trial is going on or has ended without a result.
     pub fn is_undecided(&self, stamp: Stamp, id: RequestId) -> bool {
         let is_on_trial = self.versions().contains_key(&stamp);
         is_on_trial || self.undecided().contains(&(stamp, id))

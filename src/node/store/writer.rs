@@ -38,6 +38,7 @@ use crate::replica::mint::{MintError, Minter};
 use crate::replica::places::Places;
 use crate::replica::quarantine::Quarantine;
 use crate::replica::request_memory::RequestMemory;
+use crate::replica::request_packs::Maker;
 use crate::replica::requests;
 use crate::replica::stored::{self, LoadError};
 use crate::ring::layout::ClusterMap;
@@ -159,6 +160,15 @@ pub(super) struct Group {
     clock_bound: Stamp,
 }
 
+/// Reads the remembered requests. This must be done before the node answers anything, or it would take repeated requests for
+/// new ones.
+pub(super) fn load_requests(storage: &dyn Storage, now: Mono) -> RequestMemory {
+    RequestMemory::load(storage, now).unwrap_or_else(|error| {
+        tracing::error!(%error, "the remembered requests can't be read");
+        RequestMemory::lost(now)
+    })
+}
+
 impl Writer {
     /// A writer that has not carried out any job yet.
     pub fn new(parts: Parts) -> Writer {
@@ -174,9 +184,11 @@ impl Writer {
             map,
             directory_level,
         } = parts;
+        let requests = load_requests(&*storage, clock.mono());
+        metrics.requests_remembered.set(requests.count());
         Writer {
             storage,
-            withheld: Arc::new(Withheld::new(minter.node())),
+            withheld: Arc::new(Withheld::new(minter.node(), minter.clock().bound())),
             minter: Mutex::new(minter),
             forest: Mutex::new(forest),
             quarantine: Mutex::new(quarantine),
@@ -190,7 +202,7 @@ impl Writer {
             synced: watch::Sender::new(0),
             failed: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
-            requests: RwLock::default(),
+            requests: RwLock::new(requests),
             directory_level: Mutex::new(directory_level),
             group_us: AtomicU64::new(0),
             bound_at: AtomicU64::new(0),
@@ -206,7 +218,6 @@ impl Writer {
 
     /// Carries out jobs until no part of the node can hand over more, or until the node stops.
     pub fn run_thread(&self, mut jobs: mpsc::Receiver<Job>) {
-        self.load_requests();
         let mut group = Vec::new();
         while !self.is_stopping() && jobs.blocking_recv_many(&mut group, COMMIT_GROUP) > 0 {
             let began = self.clock.mono();
@@ -224,7 +235,6 @@ impl Writer {
 
     /// Does the same as [`Writer::run_thread`], but as a task, for the simulator.
     pub async fn run_task(&self, mut jobs: mpsc::Receiver<Job>) {
-        self.load_requests();
         let mut group = Vec::new();
         while !self.is_stopping() && jobs.recv_many(&mut group, COMMIT_GROUP).await > 0 {
             let Some(mut written) = self.write_group(&mut group) else { continue };
@@ -488,7 +498,7 @@ impl Writer {
                 ApplyOutcome::Changed(batch) => batch,
                 _ => Batch::new(),
             };
-            self.remember(&entry, &mut batch);
+            self.remember(&entry, Maker::Other, &mut batch);
             outcome = ApplyOutcome::Changed(batch);
         }
         match (&mut outcome, damage) {

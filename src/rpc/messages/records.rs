@@ -267,8 +267,10 @@ pub struct FindRequest {
     pub key: Key,
     /// The request id that the client gave to the write.
     pub id: RequestId,
-    /// Whether the node is asked as a witness (`src/quorum/recall.rs`, rule 8).
+    /// Whether the node is asked as a witness (`src/quorum/inquiry.rs`).
     pub as_witness: bool,
+    /// The stamp of the version that has won against the write, if the asked node has made that version.
+    pub own_winner: Option<Stamp>,
 }
 
 impl FindRequest {
@@ -280,7 +282,8 @@ impl FindRequest {
         let id =
             request_id(&find.request_id).map_err(|invalid| PeerRefusal::bad_request(invalid.to_string()))?;
         let id = id.ok_or_else(|| PeerRefusal::bad_request("request_id: is missing"))?;
-        Ok(FindRequest { keyspace, key, id, as_witness: find.as_witness })
+        let own_winner = (find.own_winner != 0).then_some(Stamp(find.own_winner));
+        Ok(FindRequest { keyspace, key, id, as_witness: find.as_witness, own_winner })
     }
 }
 
@@ -291,8 +294,11 @@ impl Question for FindRequest {
     fn context(&self) {}
 
     fn into_wire(self) -> proto::Operation {
-        let find =
-            proto::FindRequest { request_id: request_id_bytes(Some(self.id)), as_witness: self.as_witness };
+        let find = proto::FindRequest {
+            request_id: request_id_bytes(Some(self.id)),
+            as_witness: self.as_witness,
+            own_winner: self.own_winner.map_or(0, |stamp| stamp.0),
+        };
         on_key(self.keyspace, &self.key, operation::Kind::FindRequest(find))
     }
 

@@ -123,10 +123,14 @@ fn questions_about_records_arrive() {
     }
     assert_travels!(
         FindRequest,
-        FindRequest { keyspace: KEYSPACE, key: key(), id, as_witness: true },
+        FindRequest { keyspace: KEYSPACE, key: key(), id, as_witness: true, own_winner: Some(Stamp(9)) },
         Some(entry)
     );
-    assert_travels!(FindRequest, FindRequest { keyspace: KEYSPACE, key: key(), id, as_witness: false }, None);
+    assert_travels!(
+        FindRequest,
+        FindRequest { keyspace: KEYSPACE, key: key(), id, as_witness: false, own_winner: None },
+        None
+    );
     let bounds = [Bound::Unbounded, Bound::Included(vec![1]), Bound::Excluded(vec![2])];
     for (from, to) in bounds.iter().zip(bounds.iter().rev()) {
         let page = PageRequest {
@@ -361,6 +365,7 @@ fn a_question_that_makes_no_sense_is_refused_with_its_field() {
             operation::Kind::FindRequest(proto::FindRequest {
                 request_id: vec![1].into(),
                 as_witness: false,
+                own_winner: 0,
             }),
             "request_id: ",
         ),

@@ -312,7 +312,10 @@ fn operations() -> proto::Operations {
             read: false,
             final_stamp: false,
         }),
-        Kind::FindRequest(proto::FindRequest { request_id: Bytes::from_static(&[7; 16]), as_witness: false }),
+        Kind::FindRequest(proto::FindRequest {
+            request_id: Bytes::from_static(&[7; 16]),
+            ..Default::default()
+        }),
         Kind::Hints(true),
         Kind::Ping(true),
         kind_of(CompareRoots(vec![TreeRoot { tree, sum: Sum(5), items: 1 }])),

@@ -27,7 +27,7 @@ use quoral::antientropy::tree::TreeNode;
 use quoral::hinted::delivery;
 use quoral::machine::Machine;
 use quoral::quorum::page::Single;
-use quoral::quorum::{forward, put, read, recall};
+use quoral::quorum::{forward, inquiry, put, read, recall};
 use quoral::replica::heal::{self, Heal};
 use quoral::replica::pace::{self, Pace};
 use quoral::replica::scrub::Position;
@@ -125,11 +125,12 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 15] = [
+const MACHINES: [(&str, Begin); 16] = [
     ("put", quorum::put),
     ("read", quorum::read),
     ("forward", quorum::forward),
     ("recall", quorum::recall),
+    ("inquiry", quorum::inquiry),
     ("hints", background::hint),
     ("exchange", background::exchange),
     ("pass", background::pass),
@@ -182,7 +183,7 @@ fn every_machine_does_what_its_scripts_say() {
     let entries = entries.chain(folder("src/ring/transition/scripts"));
     let mut scripts: Vec<PathBuf> = entries.map(|e| e.expect("an entry").path()).collect();
     scripts.sort();
-    assert!(scripts.len() >= 86, "some scripts are missing");
+    assert!(scripts.len() >= 88, "some scripts are missing");
     for path in scripts {
         let text = std::fs::read_to_string(&path).expect("a script");
         assert!(text.starts_with("# Rule "), "{}: the first line states the rule", path.display());

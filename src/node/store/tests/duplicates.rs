@@ -2,12 +2,18 @@
 
 use bytes::Bytes;
 
+use std::ops::Bound;
+
 use super::*;
+use crate::node::store::writer::load_requests;
 use crate::replica::mint::Minted;
 use crate::replica::requests::{Print, RememberedRequest};
 use crate::ring::release::ReleaseLevel;
+use crate::storage::StorageError;
 use crate::types::ids::{Incarnation, RequestId};
+use crate::types::limits::REQUEST_MEMORY;
 use crate::types::limits::{CLOCK_SKEW_DEFAULT, PAST_REQUESTS};
+use crate::types::time::Mono;
 use crate::version::hlc::Hlc;
 
 /// One home replica of a single key.
@@ -34,7 +40,6 @@ impl Replica {
         let minter = Minter::new(NodeId(node), Incarnation(1), hlc, 0);
         let parts = writer::Parts { minter, ..samples::parts(storage.clone(), maps.subscribe()) };
         let writer = Writer::new(parts);
-        writer.load_requests();
         Replica { storage, maps, writer }
     }
 
@@ -241,8 +246,49 @@ fn outcomes_are_packed_only_when_no_older_release_can_come_back() {
     replica.maps.send_replace(Arc::new(map(1).risen_to(ReleaseLevel(3)).expect("valid")));
     replica.put(2, value("after"), Context::new());
     assert!(has_packs());
-    replica.writer.load_requests();
+    // After a restart both are known at once, before the commit thread runs.
+    replica.writer = Writer::new(samples::parts(replica.storage.clone(), replica.maps.subscribe()));
     let outcomes = |id| replica.writer.read_requests().outcomes(&*replica.writer.storage, RequestId(id));
     assert_eq!([1, 2, 3].map(|id| outcomes(id).iter().any(Result::is_ok)), [true, true, false]);
     assert_eq!(replica.writer.metrics.requests_remembered.get(), 2);
+}
+
+/// A storage of which nothing can be read.
+struct Unreadable;
+
+impl Storage for Unreadable {
+    fn get(&self, _: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        Err(StorageError::Corrupt("a page".into()))
+    }
+
+    fn scan(
+        &self,
+        _: Bound<&[u8]>,
+        _: Bound<&[u8]>,
+        _: bool,
+        _: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StorageError> {
+        Err(StorageError::Corrupt("a page".into()))
+    }
+
+    fn write(&self, _: &Batch) -> Result<(), StorageError> {
+        Ok(())
+    }
+
+    fn sync(&self) -> Result<(), StorageError> {
+        Ok(())
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        0
+    }
+}
+
+#[test]
+fn a_node_knows_that_it_has_lost_requests_for_as_long_as_they_can_be_repeated() {
+    let start = Mono(5);
+    assert!(!load_requests(&MemoryStorage::default(), start).is_incomplete(start));
+    let memory = load_requests(&Unreadable, start);
+    assert!(memory.is_incomplete(start + REQUEST_MEMORY));
+    assert!(!memory.is_incomplete(Mono(6) + REQUEST_MEMORY));
 }

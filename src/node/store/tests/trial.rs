@@ -94,10 +94,18 @@ fn a_replica_with_a_newer_version_remembers_the_request_of_a_final_write() {
     let outcome =
         WriteOutcome { print: Some(Print::of(storage_key, payload)), stamp: older.stamp, dot: None };
     let entry = RememberedRequest { id: RequestId(7), outcome };
-    node.committer.writer().load_requests();
     for (origin, remembered) in [(Origin::Write, None), (Origin::FinalWrite, Some(outcome))] {
         node.receive(&older, origin, Some(entry));
         assert_eq!(node.committer.find_request(storage_key, entry.id), Ok(remembered));
         assert!(matches!(node.get(), Shown::Now(stamp) if stamp == newer.stamp));
     }
+}
+
+/// The first version may still get another stamp, so its write must not be acknowledged by another node.
+#[test]
+fn a_later_version_of_the_same_node_does_not_decide_a_trial() {
+    let (node, own) = (Node::new(), OwnVersions::default());
+    let first = node.mint(&own).entry.expect("it has a request id");
+    let later = node.mint(&OwnVersions::default());
+    assert!(node.committer.is_undecided(ID, &first.outcome, Some(later.stamp)));
 }
