@@ -520,6 +520,12 @@ class AsyncioClientTest(unittest.IsolatedAsyncioTestCase):
                 except Overloaded as refused:
                     # On a busy machine the nodes refuse some of the requests. These were surely not applied.
                     await asyncio.sleep(refused.retry_after or 0.1)
+                except quoral.Unknown as refused:
+                    # A node may also refuse a request that another node has already tried. Each put has a key of
+                    # its own, so to repeat it does no harm.
+                    if refused.code != "RESOURCE_EXHAUSTED":
+                        raise
+                    await asyncio.sleep(0.1)
 
         await asyncio.gather(*[put(str(n)) for n in range(300)])
         self.assertEqual(len([e async for e in self.client.scan(key)]), 300)
