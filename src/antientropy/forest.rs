@@ -25,7 +25,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::tree::{RecordPrint, Region, Salt, Sum, Tree, TreeNode};
+use super::region_set::RegionSet;
+use super::tree::{REGION_BITS, RecordPrint, Region, Salt, Sum, Tree, TreeNode};
 use crate::storage::{Batch, Storage, StorageError, Write, schema};
 use crate::types::ids::TreeId;
 use crate::types::time::Mono;
@@ -117,7 +118,7 @@ pub fn key_print(storage_key: &[u8], salt: Salt) -> u64 {
 pub struct Forest {
     trees: BTreeMap<TreeId, Tree>,
     /// The regions that are stored as "in doubt".
-    in_doubt: BTreeSet<(TreeId, u8)>,
+    in_doubt: RegionSet,
     /// The regions in doubt whose sums are correct in memory, in the order of their first write since the
     /// sums were stored. Their sums will be stored later.
     to_store: VecDeque<(Mono, TreeId, u8)>,
@@ -140,13 +141,17 @@ impl Forest {
         let to = [schema::REGION_TAG + 1];
         storage.scan(Bound::Included(&from), Bound::Excluded(&to), false, &mut |key, value| {
             let Some((partition, keyspace, number)) = schema::split_region_key(key) else { return true };
+            if number >> REGION_BITS > 0 {
+                // The key is damaged, because no tree has such a region.
+                return true;
+            }
             let tree_id = TreeId { partition, keyspace };
             match StoredRegion::read(key, value) {
                 StoredRegion::Whole(region) => {
                     *forest.trees.entry(tree_id).or_default().region_mut(number) = region;
                 }
                 StoredRegion::InDoubt => {
-                    forest.in_doubt.insert((tree_id, number));
+                    forest.in_doubt.insert(tree_id, number);
                     forest.in_rebuild.insert((tree_id, number));
                 }
             }
@@ -160,7 +165,7 @@ impl Forest {
     pub fn before_write(&self, storage_key: &[u8]) -> Option<Write> {
         let (tree_id, slot) = split(storage_key)?;
         let number = Region::of_slot(slot);
-        if self.in_doubt.contains(&(tree_id, number)) {
+        if self.in_doubt.contains(tree_id, number) {
             return None;
         }
         Some(StoredRegion::InDoubt.write(schema::region_key(tree_id.partition, tree_id.keyspace, number)))
@@ -171,7 +176,7 @@ impl Forest {
     pub fn written(&mut self, now: Mono, storage_key: &[u8], change: Change) {
         let Some((tree_id, slot)) = split(storage_key) else { return };
         let number = Region::of_slot(slot);
-        if self.in_doubt.insert((tree_id, number)) {
+        if self.in_doubt.insert(tree_id, number) {
             self.to_store.push_back((now, tree_id, number));
         }
         self.check_invariants();
@@ -191,7 +196,7 @@ impl Forest {
     }
 
     fn doubt(&mut self, tree_id: TreeId, number: u8) {
-        self.in_doubt.insert((tree_id, number));
+        self.in_doubt.insert(tree_id, number);
         self.to_store.retain(|(_, p, n)| (*p, *n) != (tree_id, number));
         self.in_rebuild.insert((tree_id, number));
         if self.rebuild.as_ref().is_some_and(|rebuild| rebuild.at == (tree_id, number)) {
@@ -294,7 +299,7 @@ impl Forest {
     /// Notes that the batch of [`Forest::store`] was written. `count` is the number of regions in that batch.
     pub fn stored(&mut self, count: usize) {
         for (_, tree_id, number) in self.to_store.drain(..count) {
-            self.in_doubt.remove(&(tree_id, number));
+            self.in_doubt.remove(tree_id, number);
         }
         self.check_invariants();
     }
@@ -303,15 +308,14 @@ impl Forest {
     /// their stored regions.
     pub fn forget(&mut self, is_gone: impl Fn(TreeId) -> bool) -> Batch {
         let mut batch = Batch::new();
-        let tree_ids: BTreeSet<TreeId> =
-            self.trees.keys().chain(self.in_doubt.iter().map(|(tree_id, _)| tree_id)).copied().collect();
+        let tree_ids: BTreeSet<TreeId> = self.trees.keys().chain(self.in_doubt.trees()).copied().collect();
         for tree_id in tree_ids.into_iter().filter(|tree_id| is_gone(*tree_id)) {
             self.trees.remove(&tree_id);
-            self.in_doubt.retain(|(p, _)| *p != tree_id);
+            self.in_doubt.remove_tree(tree_id);
             self.in_rebuild.retain(|(p, _)| *p != tree_id);
             self.to_store.retain(|(_, p, _)| *p != tree_id);
             self.rebuild.take_if(|rebuild| rebuild.at.0 == tree_id);
-            for number in 0..1 << super::tree::REGION_BITS {
+            for number in 0..1 << REGION_BITS {
                 batch.delete(schema::region_key(tree_id.partition, tree_id.keyspace, number));
             }
         }
@@ -361,7 +365,7 @@ impl Forest {
             trees: self.trees.len(),
             items: self.trees.values().map(Tree::items).sum(),
             memory: self.trees.values().map(Tree::memory).sum::<usize>()
-                + self.in_doubt.len() * size_of::<(TreeId, u8)>() * 2
+                + self.in_doubt.trees().count() * size_of::<(TreeId, u64)>() * 2
                 + self.to_store.len() * size_of::<(Mono, TreeId, u8)>(),
             in_rebuild: self.in_rebuild.len(),
             in_doubt: self.in_doubt.len(),

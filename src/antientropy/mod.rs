@@ -30,5 +30,6 @@ pub mod pass;
 pub mod progress;
 pub mod proofs;
 pub mod records;
+mod region_set;
 pub mod shared;
 pub mod tree;

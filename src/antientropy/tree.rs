@@ -318,32 +318,42 @@ impl Region {
 /// A Merkle tree. It consists of the regions that are not empty, in order.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Tree {
-    regions: Vec<(u8, Region)>,
+    /// One bit for each region, which is set if `regions` has it.
+    present: u64,
+    /// The regions in the order of their numbers.
+    regions: Vec<Region>,
 }
 
+const _: () = assert!(1 << REGION_BITS <= u64::BITS, "each region has a bit");
+
 impl Tree {
+    /// Where the region with this number is in `regions`, or where it belongs, and whether it is there. Each write needs this.
+    /// A search would mostly wait for the memory, so the bits are counted instead.
+    fn place(&self, region: u8) -> (usize, bool) {
+        let bit = 1 << region;
+        ((self.present & (bit - 1)).count_ones() as usize, self.present & bit != 0)
+    }
+
     /// The region with this number, if it is not empty.
     pub fn region(&self, region: u8) -> Option<&Region> {
-        let at = self.regions.binary_search_by_key(&region, |(number, _)| *number).ok()?;
-        Some(&self.regions[at].1)
+        let (at, is_there) = self.place(region);
+        is_there.then(|| &self.regions[at])
     }
 
     /// The region with this number, so that the caller can change it. If the tree has no such region yet, an
     /// empty one is added.
     pub fn region_mut(&mut self, region: u8) -> &mut Region {
-        let at = match self.regions.binary_search_by_key(&region, |(number, _)| *number) {
-            Ok(at) => at,
-            Err(at) => {
-                self.regions.insert(at, (region, Region::default()));
-                at
-            }
-        };
-        &mut self.regions[at].1
+        let (at, is_there) = self.place(region);
+        if !is_there {
+            self.regions.insert(at, Region::default());
+            self.present |= 1 << region;
+        }
+        &mut self.regions[at]
     }
 
     /// The number of records in the tree.
     pub fn items(&self) -> u64 {
-        self.regions.iter().map(|(_, region)| region.items()).sum()
+        self.regions.iter().map(Region::items).sum()
     }
 
     /// The sum of a tree node that is not a bucket. ([`buckets`] computes the sums of buckets.)
@@ -353,7 +363,7 @@ impl Tree {
             return self
                 .regions
                 .iter()
-                .flat_map(|(_, region)| &region.sums)
+                .flat_map(|region| &region.sums)
                 .fold(Sum::default(), |a, b| a.and(*b));
         }
         let of_leaf = |leaf: usize| {
@@ -366,7 +376,7 @@ impl Tree {
 
     /// About how many bytes of memory this tree takes.
     pub fn memory(&self) -> usize {
-        let regions = self.regions.iter().map(|(_, region)| region.memory() + 8);
+        let regions = self.regions.iter().map(Region::memory);
         size_of::<Tree>() + regions.sum::<usize>()
     }
 }
@@ -436,7 +446,7 @@ mod tests {
                 });
                 prop_assert_eq!(tree.sum(node), sum, "{:?}", node);
             }
-            prop_assert!(tree.regions.iter().all(|(_, region)| region.is_sound()));
+            prop_assert!(tree.regions.iter().all(Region::is_sound));
         }
     }
 
