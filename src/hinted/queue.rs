@@ -369,9 +369,11 @@ fn look_for_key(
 ) -> Result<(Vec<Bytes>, bool), StorageError> {
     let prefix = schema::stand_in_prefix(storage_key);
     let mut hints = Vec::new();
-    storage.scan(Bound::Included(&prefix), Bound::Unbounded, false, &mut |key, _| {
+    let end = schema::prefix_end(&prefix);
+    let to = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+    storage.scan(Bound::Included(&prefix), to, false, &mut |key, _| {
         hints.extend(schema::split_stand_in_key(key));
-        key.starts_with(&prefix)
+        true
     })?;
     let mut records = Vec::new();
     let mut missing = false;

@@ -176,6 +176,7 @@ impl Core {
             clock: self.clock(),
             metrics: self.metrics.clone(),
             message_age: self.message_age,
+            mode: self.env.commit,
         };
         Reaper::new(parts, grace)
     }
@@ -198,6 +199,7 @@ impl Core {
     /// The job that deletes what dropped keyspaces have left.
     pub fn sweeper(&self) -> Sweeper {
         Sweeper {
+            mode: self.env.commit,
             map: self.maps.watch(),
             committer: self.committer.clone(),
             admission: self.admission.clone(),

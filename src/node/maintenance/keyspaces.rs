@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::node::admission::Admission;
-use crate::node::host::env::Clock;
+use crate::node::host::env::{Clock, CommitMode};
 use crate::node::store::Committer;
 use crate::replica::sweep;
 use crate::ring::layout::ClusterMap;
@@ -38,6 +38,8 @@ pub struct Sweeper {
     pub clock: Arc<dyn Clock>,
     /// The metrics.
     pub metrics: Arc<Metrics>,
+    /// Where the records are read.
+    pub mode: CommitMode,
 }
 
 impl Sweeper {
@@ -95,7 +97,10 @@ impl Sweeper {
             self.metrics.workers.running(Work::DroppedKeyspaces, before + records, 0);
             let began = self.clock.mono();
             let map = self.map.borrow().clone();
-            let found = sweep::step(self.committer.storage(), &map, &at);
+            // The storage engine may have to skip the deletes of the pass before, and clients must not wait for that.
+            let (committer, known) = (self.committer.clone(), map.clone());
+            let found = self.mode.run_apart(move || sweep::step(committer.storage(), &known, &at)).await;
+            let found = found.ok_or_else(|| Cause::Storage("the search for records has panicked".into()))?;
             let found = found.map_err(|error| Cause::Storage(error.to_string()))?;
             from = found.next;
             let count = u64::try_from(found.batch.writes.len()).unwrap_or(u64::MAX);

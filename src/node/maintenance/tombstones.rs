@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, watch};
 use crate::canary::{self, Canary};
 use crate::machine::Machine as _;
 use crate::node::admission::Admission;
-use crate::node::host::env::Clock;
+use crate::node::host::env::{Clock, CommitMode};
 use crate::node::peers::links::Links;
 use crate::node::store::Committer;
 use crate::replica::places::Condition;
@@ -145,6 +145,8 @@ pub struct ReaperParts {
     pub metrics: Arc<Metrics>,
     /// The greatest age of a message between nodes that may still be stored.
     pub message_age: Duration,
+    /// Where the index is read.
+    pub mode: CommitMode,
 }
 
 /// Purges the dead records of a node.
@@ -199,7 +201,10 @@ impl Reaper {
         let mut from = Some(schema::dead_key(WallMs(0), &[]));
         let mut gathered = Gathered::default();
         while let Some(at) = from {
-            let (lines, next) = self.lines(&at, due);
+            // The storage engine may have to skip the deletes of many purged entries, and clients must not wait for that.
+            let committer = self.parts.committer.clone();
+            let read = self.parts.mode.run_apart(move || Reaper::lines(&committer, &at, due));
+            let (lines, next) = read.await.unwrap_or_default();
             let has_read = match self.sort(lines, &mut gathered).await {
                 Ok(has_read) => has_read,
                 Err(cause) => {
@@ -228,19 +233,19 @@ impl Reaper {
     }
 
     /// Returns some entries of the index that are due, and the key at which to continue.
-    fn lines(&self, from: &[u8], due: WallMs) -> (Vec<Vec<u8>>, Option<Vec<u8>>) {
+    fn lines(committer: &Committer, from: &[u8], due: WallMs) -> (Vec<Vec<u8>>, Option<Vec<u8>>) {
         let to = schema::dead_key(WallMs(due.0.saturating_add(1)), &[]);
         let mut lines = Vec::new();
         let mut next = None;
-        let storage = self.parts.committer.storage();
-        let read = storage.scan(Bound::Included(from), Bound::Excluded(&to), false, &mut |key, _| {
-            if lines.len() == REAP_RECORDS {
-                next = Some(key.to_vec());
-                return false;
-            }
-            lines.push(key.to_vec());
-            true
-        });
+        let read =
+            committer.storage().scan(Bound::Included(from), Bound::Excluded(&to), false, &mut |key, _| {
+                if lines.len() == REAP_RECORDS {
+                    next = Some(key.to_vec());
+                    return false;
+                }
+                lines.push(key.to_vec());
+                true
+            });
         if let Err(error) = read {
             tracing::warn!(%error, "the index of dead records can't be read");
             return (Vec::new(), None);
