@@ -1,4 +1,4 @@
-//! Loads an engine and says what it took: writes a second, waits, memory, disk.
+//! Loads `sled` without the commit log, and says what it took: writes a second, waits, memory, disk.
 //!
 //! `cargo run --release --example storage_load -- DIR [KEYS] [VALUE_BYTES] [CACHE_MIB] [WRITERS]`
 //!

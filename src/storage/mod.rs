@@ -1,9 +1,8 @@
 //! Storage of one node: an ordered map from bytes to bytes, with atomic batches and an explicit sync.
 //!
-//! The trait [`Storage`] is small and synchronous, so everything above it is deterministic. There are two
-//! engines: `sled` keeps data on disk in production, `memory` keeps it in memory for the simulator and for
-//! tests. `commit_log` makes writes durable before `sled` gets them, and `disk` puts the two together. `schema` says which
-//! keys and values a node stores.
+//! The trait [`Storage`] is small and synchronous, so everything above it is deterministic. `memory` implements it for the
+//! simulator and for tests. A running node has a `commit_log`, which makes writes durable, in front of an `engine`, which keeps
+//! the data in files: `lsm` or `sled`. `disk` puts the two together. `schema` says which keys and values a node stores.
 //!
 //! A batch is visible to readers as soon as [`Storage::write`] returns, and durable after the next
 //! [`Storage::sync`]. A crash may lose the last few of the batches that were written since the last sync. It
@@ -18,11 +17,17 @@
 
 pub mod commit_log;
 pub mod disk;
+pub mod engine;
+pub mod lsm;
 pub mod memory;
 pub mod schema;
 pub mod sled;
+mod space;
 
+use std::io::{self, ErrorKind};
 use std::ops::Bound;
+use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::types::disk::DiskSpace;
@@ -100,6 +105,23 @@ pub enum StorageError {
     Corrupt(String),
 }
 
+/// Makes the error for a failed operation on the file `path`.
+fn failed_at(path: &Path) -> impl Fn(io::Error) -> StorageError + use<> {
+    let path = path.to_path_buf();
+    move |error| match error.kind() {
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => StorageError::Full,
+        _ => StorageError::Io(format!("{}: {error}", path.display())),
+    }
+}
+
+/// Locks a mutex, also if another thread has panicked with it. Such a panic stops the node, and reads go on until then.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Gets each key and value of a scan, and returns whether the scan goes on.
+pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> bool;
+
 /// A key and its value.
 pub type KeyValue = (Vec<u8>, Vec<u8>);
 
@@ -116,7 +138,7 @@ pub trait Storage: Send + Sync {
         from: Bound<&[u8]>,
         to: Bound<&[u8]>,
         reverse: bool,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+        visit: Visit<'_>,
     ) -> Result<(), StorageError>;
 
     /// Applies `batch`. Readers see the changes at once. They are durable after the next [`Storage::sync`].

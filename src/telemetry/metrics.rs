@@ -143,9 +143,9 @@ pub struct Metrics {
     pub disk_bytes: Gauge<u64, AtomicU64>,
     /// 1 while the disk is full, so that the node refuses puts; otherwise 0.
     pub disk_full: Gauge<i64>,
-    /// Bytes of the keys and values in the storage engine when they were counted last.
+    /// About how many bytes the data in the storage engine has that is neither overwritten nor deleted.
     pub live_bytes: Gauge<u64, AtomicU64>,
-    /// Compactions of the storage engine's log.
+    /// Compactions of the storage engine's files.
     pub compactions: Counter,
     /// Disk space in bytes that compactions have freed.
     pub compacted_bytes: Counter,
@@ -350,7 +350,7 @@ impl Default for Metrics {
             ),
             live_bytes: register!(
                 "live_bytes",
-                "Bytes of the data in the storage engine when it was counted last, without large values",
+                "Estimated bytes of the data in the storage engine that is neither overwritten nor deleted",
                 Gauge::default()
             ),
             compactions: register!(

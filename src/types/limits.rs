@@ -275,6 +275,10 @@ pub const SESSION_ANSWER_BYTES: usize = 32 << 20;
 /// The most client connections at a time. The limit is lower if the operating system does not let the process
 /// open as many files.
 pub const CLIENT_CONNECTIONS: usize = 10_000;
+/// How many tables the storage engine may keep open, however few files the process may have. It opens others for each read.
+pub const TABLE_FILES_MIN: usize = 128;
+/// The most tables that the storage engine keeps open. That is enough for about 100 GB.
+pub const TABLE_FILES_MAX: usize = 20_000;
 /// When a client reads nothing of an answer for this long, its call is ended.
 pub const TAKEN_WITHIN: Duration = TIMEOUT_MAX;
 /// How many bytes a get of a session reserves for its answer before it begins. So 128 such gets can run at a

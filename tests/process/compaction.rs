@@ -39,11 +39,13 @@ fn compactions(node: &Node) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: ./check runs it"]
-async fn the_log_is_compacted_while_it_is_written_to() {
+async fn both_engines_are_compacted_while_they_are_written_to() {
     let mut cluster = Cluster::made(3);
     let bootstrap = cluster.bootstrap();
-    for node in &cluster.nodes {
-        node.configure("", &format!("{bootstrap}[storage]\ncompact_bytes = 1048576\n"));
+    for (node, engine) in cluster.nodes.iter().zip(["lsm", "lsm", "sled"]) {
+        let storage =
+            format!("[storage]\nengine = \"{engine}\"\ncompact_bytes = 1048576\ncache_bytes = \"8MiB\"\n");
+        node.configure("", &format!("{bootstrap}{storage}"));
     }
     cluster.start_all();
     let clients = cluster.all_clients();
@@ -62,17 +64,16 @@ async fn the_log_is_compacted_while_it_is_written_to() {
     let mut round = 0;
     while cluster.nodes.iter().any(|node| compactions(node) == 0) {
         round += 1;
-        assert!(round <= 400, "a node does not compact its log");
+        assert!(round <= 400, "a node does not compact its files");
         write(clients[round as usize % 3], round, LEFT).await;
     }
     check(clients[0], round).await;
-    // The old log is deleted, and the gauge shows it.
+    let first_log = cluster.nodes[2].data().join("storage/db");
+    eventually(Duration::from_secs(60), || match first_log.exists() {
+        true => Err("sled still has its first log".into()),
+        false => Ok(()),
+    });
     for node in &cluster.nodes {
-        let storage = node.data().join("storage");
-        eventually(Duration::from_secs(60), || match storage.join("db").exists() {
-            true => Err(format!("{} still has its first log", node.name)),
-            false => Ok(()),
-        });
         assert!(metric(node, "quoral_compacted_bytes_total").expect("a metric") > 0);
         assert!(metric(node, "quoral_live_bytes").expect("a metric") > 0);
     }

@@ -47,7 +47,7 @@ fn files(dir: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// Flips bits in files of a directory, and returns where. Half of them are in the log of the engine, within
+/// Flips bits in files of a directory, and returns where. Half of them are in the files that have the data of the engine, within
 /// the part that is used.
 fn flip(data: &Path, draw: &mut Draw) -> Vec<String> {
     let mut all = Vec::new();
@@ -56,16 +56,18 @@ fn flip(data: &Path, draw: &mut Draw) -> Vec<String> {
         path.file_name().is_some_and(|name| name != "LOCK") && path.metadata().expect("there").len() > 0
     });
     all.sort();
-    let log = data.join("storage").join("db");
+    let of_engine: Vec<PathBuf> =
+        all.iter().filter(|path| path.starts_with(data.join("storage/db"))).cloned().collect();
     let count = 1 + draw.below(4);
     (0..count)
         .map(|_| {
-            let path = if draw.below(2) == 0 { log.clone() } else { all[draw.below(all.len())].clone() };
-            let mut bytes = fs::read(&path).expect("read");
+            let paths = if draw.below(2) == 0 { &of_engine } else { &all };
+            let path = &paths[draw.below(paths.len())];
+            let mut bytes = fs::read(path).expect("read");
             let used = bytes.iter().rposition(|byte| *byte != 0).map_or(bytes.len(), |last| last + 1);
             let at = draw.below(used);
             bytes[at] ^= 1 << draw.below(8);
-            fs::write(&path, bytes).expect("written");
+            fs::write(path, bytes).expect("written");
             format!("{} at {at}", path.strip_prefix(data).expect("in it").display())
         })
         .collect()
@@ -215,7 +217,9 @@ async fn flipped_bytes_are_never_served_and_all_ends_equal() {
     let mut cluster = Cluster::made(3);
     let more = "[repair]\ninterval_ms = 300\nscrub_interval_ms = 200\nscrub_rate_bytes = 100000000\n";
     let bootstrap = cluster.bootstrap();
-    cluster.nodes.iter().for_each(|node| node.configure("", &format!("{bootstrap}{more}")));
+    for (node, engine) in cluster.nodes.iter().zip(["lsm", "lsm", "sled"]) {
+        node.configure("", &format!("{bootstrap}{more}[storage]\nengine = \"{engine}\"\n"));
+    }
     cluster.start_all();
     client::wait_for_all(&cluster.all_clients(), 3).await;
     let (mut model, mut ends) = (Model::new(), BTreeMap::<End, u32>::new());

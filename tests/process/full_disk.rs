@@ -16,39 +16,51 @@ use crate::repair::metric;
 
 /// The directory with the small file system. This variable is set in the process that has it.
 const SMALL_DISK: &str = "QUORAL_TEST_SMALL_DISK";
+/// The storage engine of the nodes in that process.
+const ENGINE: &str = "QUORAL_TEST_ENGINE";
+const BOTH_ENGINES: &[&str] = &["lsm", "sled"];
 
-/// Runs the named test again in a process with a small file system. In that process it returns the directory,
+/// Runs the named test again for each engine, in a process with a small file system. In that process it returns the directory,
 /// and in the first one `None`.
-fn on_small_disk(test: &str, options: &str) -> Option<PathBuf> {
+fn on_small_disk(test: &str, options: &str, engines: &[&str]) -> Option<PathBuf> {
     if let Ok(dir) = std::env::var(SMALL_DISK) {
         return Some(dir.into());
     }
     let dir = tempfile::tempdir().expect("a directory");
-    let unshare = |command: &str| {
+    let unshare = |command: &str, engine: &str| {
         let mut unshare = Command::new("unshare");
         unshare.args(["-rm", "sh", "-ec", command, "sh"]).arg(dir.path()).arg(options);
         unshare.arg(std::env::current_exe().expect("this test")).arg(format!("full_disk::{test}"));
-        unshare.env(SMALL_DISK, dir.path()).output()
+        unshare.env(SMALL_DISK, dir.path()).env(ENGINE, engine).output()
     };
     let mount = "mount -t tmpfs -o \"$2\" tmpfs \"$1\"";
-    if !unshare(mount).is_ok_and(|output| output.status.success()) {
+    if !unshare(mount, "").is_ok_and(|output| output.status.success()) {
         eprintln!("SKIPPED: {test} needs `unshare -rm` and `mount`, which are not allowed here");
         return None;
     }
-    let output = unshare(&format!("{mount}; \"$3\" --exact \"$4\" --nocapture")).expect("run");
-    assert!(output.status.success(), "{}{}", String::from_utf8_lossy(&output.stdout), said(&output));
-    assert!(
-        String::from_utf8_lossy(&output.stdout).contains("1 passed"),
-        "the test did not run: {}",
-        said(&output)
-    );
+    for engine in engines {
+        let output = unshare(&format!("{mount}; \"$3\" --exact \"$4\" --nocapture"), engine).expect("run");
+        assert!(
+            output.status.success(),
+            "{engine}: {}{}",
+            String::from_utf8_lossy(&output.stdout),
+            said(&output)
+        );
+        assert!(
+            String::from_utf8_lossy(&output.stdout).contains("1 passed"),
+            "the test did not run: {}",
+            said(&output)
+        );
+    }
     None
 }
 
 /// A cluster whose nodes have their data on the small file system, and their logs elsewhere.
 fn cluster_on(disk: &Path) -> Cluster {
     let mut cluster = Cluster::made(3);
+    let engine = std::env::var(ENGINE).expect("it is set together with the disk");
     for node in &cluster.nodes {
+        node.configure("", &format!("{}[storage]\nengine = \"{engine}\"\n", cluster.bootstrap()));
         let data = disk.join(&node.name);
         fs::create_dir(&data).expect("a directory");
         std::os::unix::fs::symlink(data, node.data()).expect("linked");
@@ -113,14 +125,15 @@ fn check_full_disk(disk: &Path, fill: impl Fn(&Path), empty: impl Fn(&Path)) {
             _ => Err("it does not say that there is room".into()),
         });
         // One line for each of its four starts.
-        assert_eq!(node.log_text().matches("the disk is full").count(), 4, "{}", node.log_text());
+        assert_eq!(node.log_text().matches("the disk is full: this node").count(), 4, "{}", node.log_text());
     }
     cluster.check();
 }
 
 #[test]
 fn a_node_starts_and_serves_without_a_free_byte() {
-    let Some(disk) = on_small_disk("a_node_starts_and_serves_without_a_free_byte", "size=120m") else {
+    let Some(disk) = on_small_disk("a_node_starts_and_serves_without_a_free_byte", "size=120m", BOTH_ENGINES)
+    else {
         return;
     };
     let fill = |disk: &Path| {
@@ -132,7 +145,8 @@ fn a_node_starts_and_serves_without_a_free_byte() {
 
 #[test]
 fn a_node_starts_and_serves_without_a_free_inode() {
-    let Some(disk) = on_small_disk("a_node_starts_and_serves_without_a_free_inode", "size=1g,nr_inodes=120")
+    let Some(disk) =
+        on_small_disk("a_node_starts_and_serves_without_a_free_inode", "size=1g,nr_inodes=120", BOTH_ENGINES)
     else {
         return;
     };
@@ -147,15 +161,31 @@ fn a_node_starts_and_serves_without_a_free_inode() {
 /// values.
 #[test]
 fn a_dropped_keyspace_makes_room_on_a_full_disk() {
-    let Some(disk) = on_small_disk("a_dropped_keyspace_makes_room_on_a_full_disk", "size=120m") else {
+    let Some(disk) = on_small_disk("a_dropped_keyspace_makes_room_on_a_full_disk", "size=120m", BOTH_ENGINES)
+    else {
         return;
     };
-    let mut cluster = cluster_on(&disk);
+    fill_and_drop(&disk, 4_000, 15_000);
+}
+
+/// So many large values are on their way at once that they would use up the reserve.
+#[test]
+fn a_burst_of_large_values_leaves_room_to_drop_them() {
+    let Some(disk) = on_small_disk("a_burst_of_large_values_leaves_room_to_drop_them", "size=120m", &["lsm"])
+    else {
+        return;
+    };
+    fill_and_drop(&disk, 60, 1_000_000);
+}
+
+/// Loads more than the disk holds into a keyspace, drops that keyspace, and waits until there is room again.
+fn fill_and_drop(disk: &Path, keys: u32, value_bytes: usize) {
+    let mut cluster = cluster_on(disk);
     run(&cluster, &["keyspace", "create", "old"]).expect("created");
     let rows = cluster.dir.path().join("rows");
-    let value = "v".repeat(15_000);
+    let value = "v".repeat(value_bytes);
     let row = |n: u32| format!("{{\"key\":\"{n}\",\"value\":\"{value}\"}}\n");
-    fs::write(&rows, (0..4_000).map(row).collect::<String>()).expect("written");
+    fs::write(&rows, (0..keys).map(row).collect::<String>()).expect("written");
     let rows = rows.to_str().expect("a name");
     let refused =
         run(&cluster, &["--keyspace", "old", "load", rows, "--row-timeout", "5s"]).expect_err("full");
@@ -185,7 +215,8 @@ fn leave_free(disk: &Path, left: u64) {
 /// copying, says why, and goes on when there is room.
 #[test]
 fn a_node_copies_partitions_only_while_its_disk_has_room() {
-    let Some(disk) = on_small_disk("a_node_copies_partitions_only_while_its_disk_has_room", "size=120m")
+    let Some(disk) =
+        on_small_disk("a_node_copies_partitions_only_while_its_disk_has_room", "size=120m", &["lsm"])
     else {
         return;
     };

@@ -20,13 +20,16 @@ use crate::repair::metric;
 use crate::repair_now::links;
 use crate::semantics::siblings_keyspace;
 
-/// Nodes without hints, read repair and anti-entropy. The scrub reads all records again as often as possible.
+/// Nodes without hints, read repair and anti-entropy. The scrub reads all records again as often as possible. The third node
+/// has the engine `sled`, in which a large value is a file that can be damaged by itself.
 fn scrubbing() -> Cluster {
     let cluster = Cluster::made(3);
     let bootstrap = cluster.bootstrap();
     let more = "[hints]\nwindow_ms = 0\n[repair]\nread_repair = false\ninterval_ms = 0\n\
                 scrub_interval_ms = 200\nscrub_rate_bytes = 100000000\n";
-    cluster.nodes.iter().for_each(|node| node.configure("", &format!("{bootstrap}{more}")));
+    for (node, engine) in cluster.nodes.iter().zip(["lsm", "lsm", "sled"]) {
+        node.configure("", &format!("{bootstrap}{more}[storage]\nengine = \"{engine}\"\n"));
+    }
     cluster
 }
 
@@ -78,7 +81,7 @@ fn stop(node: &mut Node) {
 
 /// Flips one bit in every `every`th record of a stopped node. Returns how many records are damaged now.
 fn flip_records(data: &Path, every: usize) -> u64 {
-    let storage = disk::open(&data.join("storage"), 1 << 20).expect("opened");
+    let storage = disk::open(&data.join("storage"), Default::default()).expect("opened");
     let mut batch = Batch::new();
     let mut at = 0;
     let mut damaged = 0;
@@ -103,7 +106,7 @@ fn flip_records(data: &Path, every: usize) -> u64 {
 
 /// Flips the last bit of each record of a stopped node.
 fn spoil_records(data: &Path) {
-    let storage = disk::open(&data.join("storage"), 1 << 20).expect("opened");
+    let storage = disk::open(&data.join("storage"), Default::default()).expect("opened");
     let mut batch = Batch::new();
     let from = [schema::RECORD_TAG];
     let to = [schema::RECORD_TAG + 1];
@@ -301,7 +304,7 @@ async fn a_node_with_damaged_state_refuses_to_start() {
     ] {
         std::fs::remove_dir_all(&data).expect("removed");
         copy_dir(&good, &data);
-        let storage = disk::open(&data.join("storage"), 1 << 20).expect("opened");
+        let storage = disk::open(&data.join("storage"), Default::default()).expect("opened");
         let key = schema::meta_key(name);
         let mut value = storage.get(&key).expect("readable").expect("there");
         *value.last_mut().expect("not empty") ^= 1;

@@ -1,6 +1,6 @@
-//! Tests that both storage engines do what the trait `Storage` promises, also after a crash.
+//! Tests that all storage engines do what the trait `Storage` promises, also after a crash.
 //!
-//! Every case runs on `memory` and on the storage of a node, which is a commit log in front of `sled`.
+//! Every case runs on `memory` and on the storage of a node, which is a commit log in front of `lsm` or `sled`.
 //! The crash of a process is a real one: this binary starts itself as a child process, which writes and
 //! prints what it has synced until it is killed. A power cut needs root, and is tested in
 //! `storage_disk.rs`.
@@ -10,28 +10,24 @@ use std::ops::Bound;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use quoral::storage::disk::{self, DiskStorage};
+use quoral::storage::disk::{self, EngineKind};
 use quoral::storage::memory::MemoryStorage;
 use quoral::storage::{Batch, KeyValue, Storage, StorageError};
 use quoral::types::limits;
 use quoral::types::time::Mono;
 
-use crate::storage_disk::open_and_flush;
-
-const CACHE: u64 = 8 << 20;
+use crate::storage_disk::{ENGINES, open, open_and_flush};
 
 /// Longer than the values that `sled` keeps in its pages, so each such value is in a file of its own.
 pub const LARGE: usize = 20_000;
 
-pub fn on_disk(dir: &Path) -> DiskStorage {
-    disk::open(dir, CACHE).expect("it opens")
-}
-
 /// Runs a case on a new, empty storage of each engine.
-fn on_both(case: impl Fn(&dyn Storage)) {
+fn on_each(case: impl Fn(&dyn Storage)) {
     case(&MemoryStorage::new());
-    let dir = tempfile::tempdir().expect("a directory");
-    case(&on_disk(dir.path()));
+    for engine in ENGINES {
+        let dir = tempfile::tempdir().expect("a directory");
+        case(&open(dir.path(), engine));
+    }
 }
 
 fn put(storage: &dyn Storage, key: &[u8], value: &[u8]) {
@@ -67,7 +63,7 @@ fn all(storage: &dyn Storage) -> Vec<KeyValue> {
 
 #[test]
 fn puts_gets_and_deletes() {
-    on_both(|storage| {
+    on_each(|storage| {
         assert_eq!(get(storage, b"a"), None);
         put(storage, b"a", b"1");
         put(storage, b"a", b"2");
@@ -85,7 +81,7 @@ fn puts_gets_and_deletes() {
 
 #[test]
 fn the_last_write_of_a_key_in_a_batch_counts() {
-    on_both(|storage| {
+    on_each(|storage| {
         put(storage, b"old", b"0");
         let mut batch = Batch::new();
         batch.put(*b"a", *b"1");
@@ -102,7 +98,7 @@ fn the_last_write_of_a_key_in_a_batch_counts() {
 
 #[test]
 fn scans_keep_bounds_in_both_directions() {
-    on_both(|storage| {
+    on_each(|storage| {
         let keys: Vec<[u8; 2]> = (0..200u8).map(|i| [i / 16, i % 16]).collect();
         for key in &keys {
             put(storage, key, key);
@@ -142,7 +138,7 @@ fn scans_keep_bounds_in_both_directions() {
 
 #[test]
 fn scans_stop_when_told() {
-    on_both(|storage| {
+    on_each(|storage| {
         for i in 0..100u8 {
             put(storage, &[i], &[i]);
         }
@@ -163,7 +159,7 @@ fn scans_stop_when_told() {
 /// begins at `a` followed by more than four bytes `ff`. Clients choose the keys, so this must not happen.
 #[test]
 fn runs_of_ff_in_keys_are_scanned_both_ways() {
-    on_both(|storage| {
+    on_each(|storage| {
         for run in 0..12 {
             for order in [0..9u8, 9..60] {
                 // With the first 9 and 8 keys a page ends between `a` and `b`. The others split the page
@@ -191,7 +187,7 @@ fn runs_of_ff_in_keys_are_scanned_both_ways() {
 
 #[test]
 fn values_of_every_size_are_kept() {
-    on_both(|storage| {
+    on_each(|storage| {
         let sizes =
             [1, 1_000, 16_383, 16_384, 16_385, LARGE, limits::VALUE_BYTES_MAX, limits::RECORD_BYTES_MAX];
         let pattern: Vec<u8> = (0..251).collect();
@@ -223,7 +219,7 @@ fn values_of_every_size_are_kept() {
 /// When a large value is replaced, its disk space is freed.
 #[test]
 fn large_values_are_replaced_by_large_and_by_small_ones() {
-    on_both(|storage| {
+    on_each(|storage| {
         put(storage, b"a", &vec![1; LARGE]);
         put(storage, b"b", &vec![2; LARGE]);
         put(storage, b"a", &vec![3; LARGE]);
@@ -241,7 +237,7 @@ fn large_values_are_replaced_by_large_and_by_small_ones() {
         assert_eq!(all(storage), [(b"a".to_vec(), b"small".to_vec())]);
     });
     let dir = tempfile::tempdir().expect("a directory");
-    let storage = on_disk(dir.path());
+    let storage = open(dir.path(), EngineKind::Sled);
     for round in 0..10u8 {
         put(&storage, b"a", &vec![round; LARGE]);
         storage.sync().expect("synced");
@@ -253,7 +249,7 @@ fn large_values_are_replaced_by_large_and_by_small_ones() {
 
 #[test]
 fn threads_may_write_and_read_at_once() {
-    on_both(|storage| {
+    on_each(|storage| {
         std::thread::scope(|scope| {
             for thread in 0..4u8 {
                 scope.spawn(move || {
@@ -297,11 +293,16 @@ fn memory_keeps_what_was_synced_and_a_prefix_of_whole_batches() {
 }
 
 #[test]
-fn sled_keeps_all_over_a_reopen() {
+fn a_storage_keeps_its_data_and_its_engine_when_it_is_opened_again() {
+    ENGINES.into_iter().for_each(open_again);
+}
+
+fn open_again(engine: EngineKind) {
     let dir = tempfile::tempdir().expect("a directory");
     let mut expected = Vec::new();
-    for round in 0..3u8 {
-        let storage = on_disk(dir.path());
+    for (round, wanted) in (0..).zip([engine, EngineKind::Lsm, EngineKind::Sled]) {
+        let storage = open(dir.path(), wanted);
+        assert_eq!(disk::engine_in(dir.path()), Some(engine));
         assert_eq!(all(&storage), expected);
         for i in 0..100u8 {
             put(&storage, &[i], &[round, i]);
@@ -318,7 +319,7 @@ fn sled_keeps_all_over_a_reopen() {
 #[test]
 fn no_page_outgrows_the_log() {
     let dir = tempfile::tempdir().expect("a directory");
-    let storage = on_disk(dir.path());
+    let storage = open(dir.path(), EngineKind::Sled);
     let key = |i: u16| {
         // `sled` can't shorten a common prefix of more than 255 bytes.
         let mut key = vec![b'k'; 3_000];
@@ -349,21 +350,21 @@ fn no_page_outgrows_the_log() {
 #[test]
 fn one_directory_is_one_storage() {
     let dir = tempfile::tempdir().expect("a directory");
-    let _storage = on_disk(dir.path());
-    assert!(matches!(disk::open(dir.path(), CACHE), Err(StorageError::Io(_))));
+    let _storage = open(dir.path(), EngineKind::Sled);
+    assert!(matches!(disk::open(dir.path(), Default::default()), Err(StorageError::Io(_))));
 }
 
 #[test]
 fn a_newer_format_is_refused() {
     let dir = tempfile::tempdir().expect("a directory");
-    drop(on_disk(dir.path()));
+    drop(open(dir.path(), EngineKind::Sled));
     {
         let config = sled::Config::new().path(dir.path()).segment_size(4 << 20).flush_every_ms(None);
         let db = config.open().expect("opened");
         db.open_tree("quoral").expect("tree").insert("format", &[b'S', 3]).expect("written");
         db.flush().expect("flushed");
     }
-    let error = disk::open(dir.path(), CACHE).err().expect("refused");
+    let error = disk::open(dir.path(), Default::default()).err().expect("refused");
     assert!(matches!(&error, StorageError::Corrupt(what) if what.contains("format")), "{error}");
 }
 
@@ -414,16 +415,21 @@ fn child(dir: &str, from: u64) {
 /// Kills the child eight times while it writes. No acknowledged batch may be missing. Of the later batches
 /// the first few may be there, each whole.
 #[test]
-fn sled_loses_nothing_acknowledged_when_killed() {
+fn nothing_acknowledged_is_lost_in_a_kill() {
     if let Ok(dir) = std::env::var(CHILD_DIR) {
         let from = std::env::var(CHILD_FROM).expect("set with the directory").parse().expect("a number");
         return child(&dir, from);
     }
+    ENGINES.into_iter().for_each(kill_the_child);
+}
+
+fn kill_the_child(engine: EngineKind) {
     let dir = tempfile::tempdir().expect("a directory");
+    drop(open(dir.path(), engine));
     let mut next = 1;
     for round in 0..8 {
         let mut command = Command::new(std::env::current_exe().expect("this test"));
-        let this = "storage_conformance::sled_loses_nothing_acknowledged_when_killed";
+        let this = "storage_conformance::nothing_acknowledged_is_lost_in_a_kill";
         command.args(["--exact", this, "--nocapture"]);
         command.env(CHILD_DIR, dir.path()).env(CHILD_FROM, next.to_string()).stdout(Stdio::piped());
         if round % 2 == 1 {
@@ -448,7 +454,7 @@ fn sled_loses_nothing_acknowledged_when_killed() {
         }
         process.wait().expect("gone");
 
-        let storage = on_disk(dir.path());
+        let storage = open(dir.path(), engine);
         let mut last = 0;
         while get(&storage, &number_key(b"a", last + 1)).is_some() {
             last += 1;
@@ -461,9 +467,11 @@ fn sled_loses_nothing_acknowledged_when_killed() {
         }
         assert_eq!(get(&storage, b"shared"), Some(shared_value(last)), "round {round}");
         storage.close().expect("closed");
-        let files = std::fs::read_dir(dir.path().join("large")).expect("listed").count() as u64;
-        let live = last / 11 + u64::from(last.is_multiple_of(7));
-        assert_eq!(files, live, "round {round}: files of large values");
+        if engine == EngineKind::Sled {
+            let files = std::fs::read_dir(dir.path().join("large")).expect("listed").count() as u64;
+            let live = last / 11 + u64::from(last.is_multiple_of(7));
+            assert_eq!(files, live, "round {round}: files of large values");
+        }
         next = last + 1;
     }
 }

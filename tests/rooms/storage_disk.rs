@@ -16,8 +16,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 
-use quoral::storage::disk::{self, DiskStorage};
-use quoral::storage::sled::compact::CompactionStep;
+use quoral::storage::disk::{self, DiskStorage, EngineKind, Options};
+use quoral::storage::engine::CompactionStep;
 use quoral::storage::{Batch, Storage, StorageError};
 use quoral::types::time::Mono;
 
@@ -32,13 +32,20 @@ const CHILD_GROUP: &str = "QUORAL_TEST_CHILD_GROUP";
 const SLOTS: u64 = 1_500;
 const LARGE_SLOTS: u64 = 7;
 
-fn open(dir: &Path) -> DiskStorage {
-    disk::open(dir, 4 << 20).expect("storage opens")
+/// All engines that keep data on disk.
+pub const ENGINES: [EngineKind; 2] = [EngineKind::Lsm, EngineKind::Sled];
+
+/// Opens the storage in `dir`, or makes one with this engine.
+pub fn open(dir: &Path, engine: EngineKind) -> DiskStorage {
+    disk::open(dir, Options { engine, cache_bytes: 4 << 20, ..Options::default() }).expect("storage opens")
 }
 
-/// Opens a storage whose writes move from the commit log to the engine all the time, because its segments are small.
+/// Opens a storage that exists. Its writes move from the commit log to the engine all the time, because its segments are small.
 pub fn open_and_flush(dir: &Path) -> Arc<DiskStorage> {
-    let storage = Arc::new(disk::open_with(dir, 4 << 20, 64 << 10..=64 << 10).expect("storage opens"));
+    assert!(disk::engine_in(dir).is_some(), "the test has not chosen an engine");
+    let options =
+        Options { cache_bytes: 4 << 20, segment_bytes: Some(64 << 10..=64 << 10), ..Options::default() };
+    let storage = Arc::new(disk::open(dir, options).expect("storage opens"));
     let log = storage.clone();
     std::thread::spawn(move || {
         loop {
@@ -218,14 +225,14 @@ fn wanted(what: &str) -> bool {
 #[test]
 fn a_half_written_snapshot_does_not_stop_a_start() {
     let dir = tempfile::tempdir().expect("a directory");
-    let storage = open(dir.path());
+    let storage = open(dir.path(), EngineKind::Sled);
     let mut batch = Batch::new();
     batch.put(*b"a", *b"1");
     storage.write(&batch).expect("written");
     storage.sync().expect("synced");
     drop(storage);
     std::fs::write(dir.path().join("snap.7FFFFFFFFFFFFFFF.generating"), b"half").expect("planted");
-    assert_eq!(open(dir.path()).get(b"a"), Ok(Some(b"1".to_vec())));
+    assert_eq!(open(dir.path(), EngineKind::Sled).get(b"a"), Ok(Some(b"1".to_vec())));
 }
 
 /// When the disk is nearly full, values are refused, and deletes and the node's own writes still work. Values
@@ -236,6 +243,10 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
     if !wanted("fill a disk") {
         return;
     }
+    ENGINES.into_iter().for_each(fill_a_disk);
+}
+
+fn fill_a_disk(engine: EngineKind) {
     let dir = tempfile::tempdir().expect("a directory");
     let mount = dir.path().join("mount");
     std::fs::create_dir(&mount).expect("the mount point");
@@ -244,7 +255,7 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
     let filler = mount.join("filler");
     std::fs::write(&filler, vec![0; 40 << 20]).expect("filled");
     let data = mount.join("data");
-    let mut storage = open(&data);
+    let mut storage = open(&data, engine);
     let batch = |n: u64| {
         let mut batch = Batch::new();
         batch.put(n.to_be_bytes(), value(n, if n.is_multiple_of(100) { 100_000 } else { 1_000 }));
@@ -274,20 +285,20 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
         assert_eq!(storage.get(b"last"), Ok(Some(written.to_be_bytes().to_vec())), "round {round}");
         drop(storage);
         // This may free some space, because `sled` removes the unused end of its log.
-        storage = open(&data);
+        storage = open(&data, engine);
         assert_eq!(storage.get(b"last"), Ok(Some(written.to_be_bytes().to_vec())), "round {round}");
         let left = 40 - 10 * (round + 1);
         std::fs::write(&filler, vec![0; left << 20]).expect("made room");
         let next = written + 1;
         storage.write(&batch(next)).expect("there is room again");
         written = next;
-        println!("round {round}: full before batch {written}, {} MiB", storage.disk_bytes() >> 20);
+        println!("{engine}, round {round}: full before batch {written}, {} MiB", storage.disk_bytes() >> 20);
     }
     drop(storage);
     drop(disk);
 }
 
-/// When the disk becomes full at the very end of a compaction, the file that makes the new log valid can't be
+/// When the disk becomes full at the very end of a compaction of `sled`, the file that makes the new log valid can't be
 /// created. Then the old log stays in use, and the compaction succeeds later, when there is room.
 #[test]
 fn a_disk_that_is_full_at_the_end_of_a_compaction_does_no_harm() {
@@ -299,7 +310,7 @@ fn a_disk_that_is_full_at_the_end_of_a_compaction_does_no_harm() {
     std::fs::create_dir(&mount).expect("the mount point");
     run(Command::new("mount").args(["-t", "tmpfs", "-o", "size=128m,nr_inodes=200", "tmpfs"]).arg(&mount));
     let disk = Disk { dir: dir.path().to_path_buf() };
-    let storage = open(&mount.join("data"));
+    let storage = open(&mount.join("data"), EngineKind::Sled);
     let put = |n: u64| {
         let mut batch = Batch::new();
         batch.put(n.to_be_bytes(), value(n, 1_000));
@@ -347,9 +358,14 @@ fn nothing_acknowledged_is_lost_in_a_power_cut() {
     if !wanted("cut the power") {
         return;
     }
+    ENGINES.into_iter().for_each(cut_the_power);
+}
+
+fn cut_the_power(engine: EngineKind) {
     let dir = tempfile::tempdir().expect("a directory");
     let disk = Disk::new(dir.path());
     let data = disk.path().join("data");
+    drop(open(&data, engine));
     let mut last = 0;
     let rounds = [1, 40, 20_000, 7, 20_000, 20_000, 300, 20_000];
     let rounds = rounds.iter().flat_map(|group| [(*group, false), (*group, true)]).chain([(1, true); 8]);
@@ -381,10 +397,10 @@ fn nothing_acknowledged_is_lost_in_a_power_cut() {
         process.wait().expect("gone");
         disk.unmount();
         disk.mount();
-        let storage = open(&data);
+        let storage = open(&data, engine);
         last = check(&storage, acknowledged);
         println!(
-            "round {round}: sync every {group}: {acknowledged} acknowledged, {last} there, {compacted} compactions"
+            "{engine}, round {round}: sync every {group}: {acknowledged} acknowledged, {last} there, {compacted} compactions"
         );
     }
 }

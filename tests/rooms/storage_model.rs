@@ -1,15 +1,17 @@
-//! Random histories of operations. Both storage engines must do the same as a sorted map, also after the directory was
+//! Random histories of operations. All storage engines must do the same as a sorted map, also after the directory was
 //! closed and opened again.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use proptest::prelude::*;
+use quoral::storage::disk::EngineKind;
 use quoral::storage::memory::MemoryStorage;
 use quoral::storage::{Batch, KeyValue, Storage};
 use quoral::types::time::Mono;
 
-use crate::storage_conformance::{LARGE, get, on_disk, scan};
+use crate::storage_conformance::{LARGE, get, scan};
+use crate::storage_disk::{ENGINES, open};
 
 #[derive(Debug, Clone)]
 enum Op {
@@ -101,42 +103,39 @@ fn step(storage: &dyn Storage, model: &mut BTreeMap<Vec<u8>, Vec<u8>>, op: &Op) 
     }
 }
 
-/// Does the same to both engines, and compares each result with that of a sorted map.
-fn both_do_the_same(ops: &[Op]) {
-    let memory = MemoryStorage::new();
+/// Does the same to all engines, and compares each result with that of a sorted map.
+fn all_do_the_same(ops: &[Op]) {
+    let ops = [ops, &[Op::Scan(Bound::Unbounded, Bound::Unbounded, true)]].concat();
+    let (memory, mut model) = (MemoryStorage::new(), BTreeMap::new());
+    ops.iter().for_each(|op| step(&memory, &mut model, op));
+    ENGINES.into_iter().for_each(|engine| run_on_disk(engine, &ops));
+}
+
+fn run_on_disk(engine: EngineKind, ops: &[Op]) {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut disk = Some(on_disk(dir.path()));
-    let mut of_memory = BTreeMap::new();
-    let mut of_disk = BTreeMap::new();
+    let mut disk = open(dir.path(), engine);
+    let mut model = BTreeMap::new();
     for op in ops {
-        step(&memory, &mut of_memory, op);
-        if let (Op::Reopen(is_clean), Some(open)) = (op, &disk) {
-            if *is_clean {
-                open.close().expect("closed")
-            } else {
-                open.sync().expect("synced")
-            }
-            drop(disk.take());
+        if let Op::Reopen(is_clean) = op {
+            if *is_clean { disk.close() } else { disk.sync() }.expect("durable");
+            drop(disk);
+            disk = open(dir.path(), engine);
         }
-        let disk = disk.get_or_insert_with(|| on_disk(dir.path()));
         if let Op::Compact = op {
             // Begins a compaction, or continues it.
             disk.engine().compact_anyway().expect("begun");
             disk.engine().compact(Mono(0), 0).expect("a step");
         }
-        step(disk, &mut of_disk, op);
+        step(&disk, &mut model, op);
     }
-    let last = Op::Scan(Bound::Unbounded, Bound::Unbounded, true);
-    step(&memory, &mut of_memory, &last);
-    step(disk.as_ref().expect("open"), &mut of_disk, &last);
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(6))]
 
     #[test]
-    fn both_engines_are_a_sorted_map(ops in proptest::collection::vec(any_op(), 1..150)) {
-        both_do_the_same(&ops);
+    fn all_engines_are_a_sorted_map(ops in proptest::collection::vec(any_op(), 1..150)) {
+        all_do_the_same(&ops);
     }
 }
 
@@ -145,7 +144,7 @@ proptest! {
 
     #[test]
     #[ignore = "long: ./check runs it"]
-    fn both_engines_are_a_sorted_map_for_many_more_histories(ops in proptest::collection::vec(any_op(), 1..150)) {
-        both_do_the_same(&ops);
+    fn all_engines_are_a_sorted_map_for_many_more_histories(ops in proptest::collection::vec(any_op(), 1..150)) {
+        all_do_the_same(&ops);
     }
 }

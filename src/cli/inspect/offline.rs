@@ -27,7 +27,6 @@ use crate::storage::disk;
 use crate::storage::{Storage, StorageError, schema};
 use crate::types::ids::{KeyspaceId, PartitionId};
 use crate::types::key::{Key, Position};
-use crate::types::limits::CACHE_BYTES_DEFAULT;
 use crate::types::policy::Keyspace;
 use crate::types::time::WallMs;
 use crate::version::record::{Payload, Record};
@@ -71,10 +70,10 @@ impl Offline {
         })?;
         let at = dir.storage_path();
         let failed = |error: &dyn std::fmt::Display| CliError::error(format!("{}: {error}", at.display()));
-        if !disk::exists(&at) {
+        if disk::engine_in(&at).is_none() {
             return Err(failed(&"the node has not stored anything yet"));
         }
-        let storage = disk::open(&at, CACHE_BYTES_DEFAULT).map_err(|error| failed(&error))?;
+        let storage = disk::open(&at, disk::Options::default()).map_err(|error| failed(&error))?;
         let map = stored_map(&storage).map_err(|error| failed(&error))?;
         let map = map.ok_or_else(|| failed(&"the node has not stored a cluster map yet"))?;
         Ok(Offline { identity: dir.identity(), map, storage: Box::new(storage), _dir: dir })

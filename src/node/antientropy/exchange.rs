@@ -358,7 +358,7 @@ impl Talk<'_> {
         let record = Arc::new(codec::decode_record(&bytes).map_err(|_| Broken::Nonsense)?);
         schema::split_suffix(suffix).ok_or(Broken::Nonsense)?;
         let storage_key = [&schema::range_prefix(tree.partition, tree.keyspace)[..], suffix].concat();
-        if !has_room_for(committer, &storage_key, &record, bytes.len()) {
+        if !has_room_for(committer.storage(), &storage_key, &record, bytes.len()) {
             return Err(Broken::Storage("the disk is full".into()));
         }
         let digest = record.digest();

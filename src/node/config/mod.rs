@@ -51,7 +51,7 @@ struct Key {
 }
 
 /// All keys, in the order in which `config show` prints them.
-const KEYS: [Key; 36] = {
+const KEYS: [Key; 37] = {
     const fn key(
         section: &'static str,
         name: &'static str,
@@ -168,11 +168,14 @@ const KEYS: [Key; 36] = {
             "false only in tests: a later read may then return an older value",
             |c| c.repair.read_repair.to_string(),
         ),
+        key("storage", "engine", "\"lsm\" or \"sled\"; a data directory keeps its first engine", |c| {
+            quote(c.storage.engine)
+        }),
         key("storage", "cache_bytes", "memory for cached pages", |c| c.storage.cache_bytes.to_string()),
         key(
             "storage",
             "compact_bytes",
-            "bytes of the smallest log of the storage engine that is compacted; 0: never",
+            "bytes of data from which the space of deleted data is freed; 0: only on a full disk",
             |c| c.storage.compact_bytes.to_string(),
         ),
         key("runtime", "threads", "worker threads of the async runtime", |c| c.runtime.threads.to_string()),

@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use crate::storage::disk::EngineKind;
 use crate::types::ids::{ClusterId, NodeId};
 use crate::types::limits;
 use crate::types::policy::Durability;
@@ -201,9 +202,12 @@ impl Default for RepairConfig {
 /// The storage engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StorageConfig {
+    /// The engine of a new data directory.
+    pub engine: EngineKind,
     /// Memory for cached pages, in bytes.
     pub cache_bytes: u64,
-    /// The size of the smallest log that is compacted, in bytes. 0 means never.
+    /// The space of deleted data is freed only when the files of the engine have this many bytes, or when the disk is
+    /// full. 0 means only on a full disk.
     pub compact_bytes: u64,
 }
 

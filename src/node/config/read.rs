@@ -18,6 +18,7 @@ use super::parts::{
     NodeConfig, RepairConfig, RuntimeConfig, StorageConfig, UpgradeConfig,
 };
 use super::values::{Source, Values};
+use crate::storage::disk::EngineKind;
 use crate::types::ids::{ClusterId, NodeId};
 use crate::types::limits;
 use crate::types::policy::{Durability, check_name};
@@ -83,6 +84,7 @@ pub(crate) fn read(values: &mut Values, file: &Path) -> Option<Config> {
     };
     let cache = limits::CACHE_BYTES_MIN..=limits::CACHE_BYTES_MAX;
     let storage = StorageConfig {
+        engine: values.parsed("storage.engine", EngineKind::from_str).unwrap_or_default(),
         cache_bytes: values
             .number("storage.cache_bytes", cache, "bytes")
             .unwrap_or_else(memory::share_for_cache),

@@ -6,7 +6,7 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::types::limits::{CLIENT_CONNECTIONS, HTTP_CONNECTIONS};
+use crate::types::limits::{CLIENT_CONNECTIONS, HTTP_CONNECTIONS, TABLE_FILES_MAX, TABLE_FILES_MIN};
 
 /// Files for everything except connections: the storage engine, one large value for each thread that reads
 /// one, name lookups, the log, and the async runtime.
@@ -60,6 +60,13 @@ pub fn divide(limit: u64, nodes: usize) -> Result<Shares, TooFew> {
     })
 }
 
+/// How many tables the storage engine may keep open, if the process may have `limit` open files. It gets half of the reserved
+/// files, and an eighth of those that not even the greatest number of clients needs. The rest of those is for other nodes.
+pub fn for_tables(limit: u64) -> usize {
+    let unused = limit.saturating_sub(RESERVED + CLIENT_CONNECTIONS as u64);
+    usize::try_from(unused / 8).unwrap_or(usize::MAX).clamp(TABLE_FILES_MIN, TABLE_FILES_MAX)
+}
+
 /// Raises the number of files that this process may have open, as far as the system allows. Returns the new
 /// number.
 pub fn raise_limit() -> u64 {
@@ -89,6 +96,12 @@ mod tests {
             let shares = Shares { client, peer, http: HTTP_CONNECTIONS };
             assert_eq!(divide(limit, nodes), Ok(shares), "{limit} files, {nodes} nodes");
         }
+    }
+
+    #[test]
+    fn tables_take_no_files_from_clients() {
+        let limits = [1_024, 10_000, 65_536, u64::MAX];
+        assert_eq!(limits.map(for_tables), [TABLE_FILES_MIN, TABLE_FILES_MIN, 6_910, TABLE_FILES_MAX]);
     }
 
     #[test]

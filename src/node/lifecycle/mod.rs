@@ -42,6 +42,7 @@ use super::host::datadir::{DataDir, DataDirError};
 use super::host::env::Env;
 use super::store::{compactor, flusher};
 use crate::node::config::Config;
+use crate::node::host::files;
 use crate::replica::mint::stored_number;
 use crate::ring::layout::{ClusterMap, Member};
 use crate::ring::partition::Partitions;
@@ -148,7 +149,7 @@ async fn prepare(mut config: Config) -> Result<Prepared, StartError> {
     let node = config.node.id;
     let mut dir = DataDir::open(path, made, node, || DiskId(env.random()), env.clock.wall())?;
     env = env.with_mark(dir.level_mark());
-    let storage = Arc::new(disk::open(&dir.storage_path(), config.storage.cache_bytes)?);
+    let storage = Arc::new(open_storage(&dir, &config, &env)?);
     check_disk(&mut dir, &*storage, &env)?;
     let cluster = dir.identity().cluster_id;
     let map = own_map(&config, &env, &*storage, cluster).await?;
@@ -157,6 +158,17 @@ async fn prepare(mut config: Config) -> Result<Prepared, StartError> {
         tracing::info!("bootstrap.nodes has changed since the cluster was made; only its addresses are used");
     }
     Ok(Prepared { config, env, dir, storage, map })
+}
+
+/// Opens the storage of a data directory, or makes one.
+fn open_storage(dir: &DataDir, config: &Config, env: &Env) -> Result<DiskStorage, StorageError> {
+    let (path, wanted) = (dir.storage_path(), config.storage.engine);
+    if let Some(engine) = disk::engine_in(&path).filter(|engine| *engine != wanted) {
+        tracing::info!("this data directory keeps its storage engine {engine}; a new one would get {wanted}");
+    }
+    let table_files = files::for_tables(env.files);
+    let cache_bytes = config.storage.cache_bytes;
+    disk::open(&path, disk::Options { engine: wanted, cache_bytes, table_files, segment_bytes: None })
 }
 
 /// Starts a node. From here on it must be stopped properly, so that its next start knows that nothing was lost.
@@ -201,7 +213,7 @@ pub async fn run(config: Config, shutdown: impl Future<Output = ()> + Send) -> R
         }
         if let Err(error) = running.storage.close() {
             // Nothing is lost: the next start reads the log.
-            tracing::warn!(%error, "the commit log can't be emptied now, so only this release can open the data");
+            tracing::warn!(%error, "the commit log can't be emptied now, so the next start reads it");
         }
     }
     // A peer that was away has found out late that this data directory is too old. That must be stored now:

@@ -95,6 +95,7 @@ fn refusal_of(cause: Cause) -> PeerRefusal {
         Cause::Overloaded(_) => PeerRefusal::new(Reason::Overloaded, "the commit queue is full"),
         Cause::OwnersChanged(why) => PeerRefusal::new(Reason::OwnersChanged, why),
         Cause::NotServing(why) => PeerRefusal::new(Reason::NotServing, why),
+        Cause::DiskFull(_) => PeerRefusal::new(Reason::DiskFull, "the disk is full"),
         Cause::UnknownKeyspace(which) => PeerRefusal::stale_layout(format!("there is no keyspace {which}")),
         cause => PeerRefusal::storage(Failure::early(cause).problem()),
     }
@@ -145,7 +146,7 @@ impl Replica {
         // All other records can be sent again when there is room.
         let can_wait = !matches!(store.reason, StoreReason::Read | StoreReason::Repair);
         let bytes = store.record.len();
-        if can_wait && !has_room_for(&self.committer, &key.storage_key, &record, bytes) {
+        if can_wait && !has_room_for(self.committer.storage(), &key.storage_key, &record, bytes) {
             return reply.refuse(PeerRefusal::new(Reason::DiskFull, "the disk is full"));
         }
         if let StoreReason::StandIn(home) = store.reason {

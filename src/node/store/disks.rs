@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use super::Committer;
 use crate::storage::{Storage, StorageError};
 use crate::telemetry::metrics::Metrics;
 use crate::types::ids::NodeId;
@@ -22,6 +21,10 @@ const REFUSED_FOR: Duration = Duration::from_secs(1);
 /// This much more space must be free before the own disk counts as not full again. Otherwise small changes
 /// would be logged again and again.
 const ROOM_AGAIN: u64 = 4 << 20;
+
+/// A write with at least this many bytes is checked for room a second time, just before it is stored. Many writes that arrive
+/// together all find the same room, and large ones would use up the reserve.
+pub(super) const CHECKED_TWICE_BYTES: usize = 2 << 10;
 
 /// The answer of `/readyz` while the own disk is full.
 pub const READY_BUT_FULL: &str = "ready, but its disk is full: it takes no puts until there is room";
@@ -74,8 +77,7 @@ impl Disks {
 
 /// Whether the own disk has room for a record from another node. There is always room for a record without a
 /// value, such as a delete, and for one that is not larger than the record that it replaces.
-pub fn has_room_for(committer: &Committer, storage_key: &[u8], record: &Record, bytes: usize) -> bool {
-    let storage = committer.storage();
+pub fn has_room_for(storage: &dyn Storage, storage_key: &[u8], record: &Record, bytes: usize) -> bool {
     let is_full = || storage.check_room(bytes as u64) == Err(StorageError::Full);
     let replaced = || storage.get(storage_key).ok().flatten().map_or(0, |stored| stored.len());
     !record.has_value() || !is_full() || bytes <= replaced()

@@ -2,12 +2,14 @@
 
 use std::sync::atomic::Ordering;
 
+use super::disks::CHECKED_TWICE_BYTES;
 use super::job::OnMade;
 use super::withheld::OwnVersions;
 use super::writer::{Writer, lock, mint_cause};
 use crate::replica::mint::{self, Mint, MintError, Minted};
 use crate::replica::request_packs::Maker;
 use crate::replica::stored::LoadError;
+use crate::storage::StorageError;
 use crate::types::error::Cause;
 use crate::types::limits::SIBLINGS_WARN;
 use crate::types::policy::Durability;
@@ -22,6 +24,10 @@ impl Writer {
         on_made: OnMade,
         wrote: &mut bool,
     ) -> Result<Minted, Cause> {
+        let bytes = write.payload.bytes();
+        if bytes >= CHECKED_TWICE_BYTES && self.storage.check_room(bytes as u64) == Err(StorageError::Full) {
+            return Err(self.disk_full());
+        }
         // Requests need the minter too, so it is not locked while the record is read.
         let now = self.clock.wall();
         let minted = mint::replaced_by(&*self.storage, write)

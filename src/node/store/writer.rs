@@ -26,6 +26,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use tokio::sync::{Notify, mpsc, watch};
 
+use super::disks::{CHECKED_TWICE_BYTES, has_room_for};
 use super::job::{Done, Incoming, Job, Origin, dropped_keyspace, refuse, refuse_all, stamp_of};
 use super::withheld::Withheld;
 use crate::antientropy::forest::{Forest, Health, STORE_AFTER};
@@ -452,6 +453,12 @@ impl Writer {
             return Ok(ApplyOutcome::TooOld);
         }
         let is_write = matches!(origin, Origin::Write | Origin::FinalWrite);
+        if is_write
+            && bytes.len() >= CHECKED_TWICE_BYTES
+            && !has_room_for(&*self.storage, storage_key, record, bytes.len())
+        {
+            return Err(self.disk_full());
+        }
         let applied =
             apply::apply(&*self.storage, storage_key, record, bytes, is_write, &self.read_requests());
         if let Err(LoadError::Damaged(_)) = &applied {
@@ -517,6 +524,14 @@ impl Writer {
             _ => {}
         }
         Ok(outcome)
+    }
+
+    /// Why a value is refused when this node has no room for it.
+    pub(super) fn disk_full(&self) -> Cause {
+        let me = lock(&self.minter).node();
+        Cause::DiskFull(
+            self.map.borrow().member(me).map_or_else(|| me.to_string(), |member| member.name.clone()),
+        )
     }
 
     /// Writes a batch. Its keys count as unsynced before readers can see them.

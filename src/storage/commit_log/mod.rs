@@ -1,6 +1,6 @@
 //! A commit log in front of a storage engine. It makes writes durable, and the engine gets them later.
 //!
-//! Why: an engine such as `sled` needs many writes to the disk, and much work of its threads, to make a small batch
+//! Why: an engine needs many writes to the disk, or a new file, to make a small batch
 //! durable. The log needs one write at its end and one sync, for any number of batches. The engine then gets only the last
 //! write of each key, in the order of the keys, and is synced once for some ten thousand writes. This is how most databases
 //! do it (Gray and Reuter, "Transaction Processing", chapter 9: write-ahead logging).
@@ -20,7 +20,7 @@
 //!    always has all writes since the first one that it has, and to repeat them leads to the newest state.
 //! 4. While the log has writes, the engine knows with which segment it begins. So a missing segment is noticed. Older
 //!    releases refuse the engine's files then, because they would not see these writes. After a clean stop
-//!    ([`Logged::close`]) the log is empty, and they can open the files again.
+//!    ([`Logged::close`]) the log is empty, and they can open the files of `sled` again.
 //! 5. If the disk is full, a batch is refused before anything of it is written. The log then makes do with the files that it
 //!    has: it moves everything to the engine, and begins again at the start of its last file. If the engine has no room
 //!    either, the writes stay in the log and in memory until it has.
@@ -37,12 +37,13 @@ use std::fs::File;
 use std::ops::{Bound, RangeInclusive};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use self::files::{Log, MARK};
 use self::segment::Segment;
-use self::tables::{Chunk, Entry, Table, Tables};
-use super::{Batch, Storage, StorageError, Write, is_empty_range};
+use self::tables::{Chunk, Table, Tables};
+use super::engine::{Engine, Entry};
+use super::{Batch, Storage, StorageError, Visit, failed_at, is_empty_range, lock};
 use crate::types::disk::DiskSpace;
 
 /// The size of the first segment of the log, in bytes. A small file is made quickly, so a new node soon takes writes.
@@ -61,22 +62,6 @@ const HELP_ENTRIES: usize = 4;
 /// How many free segments are kept to be used again.
 const FREE_SEGMENTS: usize = 1;
 
-/// What the log needs of the engine behind it.
-pub trait Engine: Storage {
-    /// Returns an error if the engine could never take this batch.
-    fn check(&self, batch: &Batch) -> Result<(), StorageError>;
-
-    /// Does the same as [`Storage::check_room`], when writes of `waiting` bytes are still on their way to the engine.
-    fn check_room_behind(&self, waiting: u64, bytes: u64) -> Result<(), StorageError>;
-
-    /// Stores with which segment the log begins, or `None` if it has no writes that the engine does not have. Releases that
-    /// do not know the log must refuse the engine's files while there is one. This is durable after the next sync.
-    fn note_log(&self, first_segment: Option<u64>) -> Result<(), StorageError>;
-
-    /// What was last stored by [`Engine::note_log`].
-    fn log_start(&self) -> Option<u64>;
-}
-
 /// What [`Logged::flush`] has done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FlushStep {
@@ -87,8 +72,8 @@ pub enum FlushStep {
 }
 
 /// A storage engine with a commit log in front of it.
-pub struct Logged<E> {
-    engine: E,
+pub struct Logged<E: ?Sized> {
+    engine: Box<E>,
     dir: PathBuf,
     /// The sizes of the first segment and of the largest ones.
     segment_bytes: RangeInclusive<u64>,
@@ -102,17 +87,11 @@ pub struct Logged<E> {
     failed: OnceLock<StorageError>,
 }
 
-/// Locks a mutex. A panic of another thread leaves nothing half done that a later user could not cope with: after a failure
-/// the storage takes no more writes.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-impl<E: Engine> Logged<E> {
+impl<E: Engine + ?Sized> Logged<E> {
     /// Puts the log in the folder `dir` in front of `engine`. The folder is made with the first write. The tables take up to
     /// about `memory_bytes` bytes of memory.
-    pub fn open(engine: E, dir: PathBuf, memory_bytes: u64) -> Result<Logged<E>, StorageError> {
-        let part = engine.disk_space().map_or(LAST_SEGMENT_BYTES, |disk| disk.size / SEGMENT_PART);
+    pub fn open(engine: Box<E>, dir: PathBuf, memory_bytes: u64) -> Result<Logged<E>, StorageError> {
+        let part = engine.space().map_or(LAST_SEGMENT_BYTES, |disk| disk.size / SEGMENT_PART);
         let last = part.min(memory_bytes / 3).clamp(1 << 20, LAST_SEGMENT_BYTES);
         Logged::open_with(engine, dir, FIRST_SEGMENT_BYTES.min(last)..=last)
     }
@@ -120,7 +99,7 @@ impl<E: Engine> Logged<E> {
     /// Does the same as [`Logged::open`]. The first segment has `segment_bytes.start()` bytes. The next ones are larger, up to
     /// `segment_bytes.end()` bytes.
     pub fn open_with(
-        engine: E,
+        engine: Box<E>,
         dir: PathBuf,
         segment_bytes: RangeInclusive<u64>,
     ) -> Result<Logged<E>, StorageError> {
@@ -173,7 +152,7 @@ impl<E: Engine> Logged<E> {
             None => {
                 let bytes = self.next_bytes(log);
                 if !log.live.is_empty() {
-                    self.engine.check_room(bytes)?;
+                    self.engine.check_room_behind(0, bytes)?;
                 }
                 Segment::create(self.new_path(log), bytes)?
             }
@@ -207,7 +186,7 @@ impl<E: Engine> Logged<E> {
         }
         let parent = self.dir.parent().unwrap_or(Path::new("."));
         let made = std::fs::create_dir_all(&self.dir).and_then(|()| File::open(parent)?.sync_all());
-        made.map_err(|error| segment::from_io(&self.dir)(error))
+        made.map_err(failed_at(&self.dir))
     }
 
     /// Makes a segment ahead of time if the next one will soon be needed, because that takes a while.
@@ -221,7 +200,7 @@ impl<E: Engine> Logged<E> {
             return Ok(());
         }
         let bytes = self.next_bytes(&log);
-        self.engine.check_room(bytes)?;
+        self.engine.check_room_behind(0, bytes)?;
         let path = self.new_path(&mut log);
         // This waits for the disk, so it is done without the lock.
         drop(log);
@@ -308,7 +287,7 @@ impl<E: Engine> Logged<E> {
             return Ok(FlushStep::More);
         }
         let first_needed = self.read_tables().active.first_segment;
-        self.give_to_engine(|engine| engine.note_log(Some(first_needed)).and_then(|()| engine.sync()))?;
+        self.give_to_engine(|engine| engine.persist(Some(first_needed)))?;
         self.change_tables().frozen = None;
         *flushed = None;
         self.moved.store(0, Ordering::Relaxed);
@@ -329,12 +308,7 @@ impl<E: Engine> Logged<E> {
                 break;
             }
             bytes += entry.value().map_or(0, <[u8]>::len);
-            let key = entry.key();
-            let write = match entry.value() {
-                Some(value) => Write::Put(key.to_vec(), value.to_vec()),
-                None => Write::Delete(key.to_vec()),
-            };
-            self.give_to_engine(|engine| engine.write(&Batch { writes: vec![write] }))?;
+            self.give_to_engine(|engine| engine.store(&entry))?;
             *flushed = Some(entry);
             self.moved.fetch_add(1, Ordering::Relaxed);
         }
@@ -384,8 +358,7 @@ impl<E: Engine> Logged<E> {
         }
         if self.engine.log_start().is_none() {
             // The segment is there already. So the engine never knows of one that a crash has kept from being made.
-            self.engine.note_log(log.live.first().map(|first| first.number))?;
-            self.engine.sync()?;
+            self.engine.persist(log.live.first().map(|first| first.number))?;
             let mark = File::options().write(true).create(true).truncate(false).open(self.dir.join(MARK));
             log.mark = mark.ok();
         }
@@ -398,7 +371,7 @@ impl<E: Engine> Logged<E> {
             // The last free space of the disk is for the engine, which needs it to free more. A log that is empty must take
             // the batch nevertheless.
             let is_empty = before == 0 && last.is_empty();
-            let grown = if is_empty { Ok(()) } else { self.engine.check_room(missing) };
+            let grown = if is_empty { Ok(()) } else { self.engine.check_room_behind(0, missing) };
             if let Err(error) = grown.and_then(|()| last.grow(missing)) {
                 buffer.truncate(before);
                 return Err(error);
@@ -438,7 +411,7 @@ impl<E: Engine> Logged<E> {
             drop(log);
             // This waits for the disk, so it is done without the lock.
             oldest.name_as(0)?;
-            let is_small = oldest.room() < next_bytes && self.engine.check_room(next_bytes).is_ok();
+            let is_small = oldest.room() < next_bytes && self.engine.check_room_behind(0, next_bytes).is_ok();
             let is_replaced = is_small || oldest.room() > 2 * self.segment_bytes.end();
             let mut log = lock(&self.log);
             if log.free.len() < FREE_SEGMENTS && !is_replaced {
@@ -459,18 +432,18 @@ impl<E: Engine> Logged<E> {
             return Err(StorageError::Io("something is still being written".into()));
         }
         match self.engine.log_start() {
-            Some(_) => self.engine.note_log(None).and_then(|()| self.engine.sync()),
+            Some(_) => self.engine.persist(None),
             None => Ok(()),
         }
     }
 }
 
-impl<E: Engine> Storage for Logged<E> {
+impl<E: Engine + ?Sized> Storage for Logged<E> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
         let written = self.read_tables().get(key).map(|entry| entry.value().map(<[u8]>::to_vec));
         match written {
             Some(written) => Ok(written),
-            None => self.engine.get(key),
+            None => self.engine.read(key),
         }
     }
 
@@ -479,7 +452,7 @@ impl<E: Engine> Storage for Logged<E> {
         from: Bound<&[u8]>,
         to: Bound<&[u8]>,
         reverse: bool,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+        visit: Visit<'_>,
     ) -> Result<(), StorageError> {
         let mut from = from.map(<[u8]>::to_vec);
         let mut to = to.map(<[u8]>::to_vec);
@@ -495,7 +468,7 @@ impl<E: Engine> Storage for Logged<E> {
                 Some(last) => (as_slice(&from), Bound::Included(&last[..])),
             };
             let mut waiting = entries.into_iter().peekable();
-            self.engine.scan(part_from, part_to, reverse, &mut |key, value| {
+            self.engine.read_range(part_from, part_to, reverse, &mut |key, value| {
                 let comes_first = |waiting: &[u8]| if reverse { waiting > key } else { waiting < key };
                 while goes_on && let Some(entry) = waiting.next_if(|entry| comes_first(entry.key())) {
                     goes_on = entry.value().is_none_or(|value| visit(entry.key(), value));
@@ -567,11 +540,11 @@ impl<E: Engine> Storage for Logged<E> {
     }
 
     fn disk_bytes(&self) -> u64 {
-        self.engine.disk_bytes() + lock(&self.log).bytes()
+        self.engine.file_bytes() + lock(&self.log).bytes()
     }
 
     fn disk_space(&self) -> Option<DiskSpace> {
-        self.engine.disk_space()
+        self.engine.space()
     }
 }
 

@@ -29,14 +29,13 @@
 
 use std::fs::File;
 use std::hash::{BuildHasher as _, RandomState};
-use std::io::ErrorKind;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use memchr::memmem;
 use rustix::fs::FallocateFlags;
 
-use crate::storage::{Batch, StorageError, Write};
+use crate::storage::{Batch, StorageError, Write, failed_at};
 
 const MARKER: [u8; 2] = [b'L', 1];
 /// Marker and version, number, id, and a checksum of these.
@@ -50,15 +49,6 @@ const ID_POSITION: usize = 4 + 4;
 const GROW_BYTES: u64 = 1 << 20;
 /// How many zeros are written at a time.
 const ZEROS: usize = 256 << 10;
-
-/// The error for a failed operation on a file of the log.
-pub(super) fn from_io(path: &Path) -> impl Fn(std::io::Error) -> StorageError + use<> {
-    let path = path.to_path_buf();
-    move |error| match error.kind() {
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => StorageError::Full,
-        _ => StorageError::Io(format!("{}: {error}", path.display())),
-    }
-}
 
 /// One file of the log.
 pub(super) struct Segment {
@@ -79,7 +69,7 @@ pub(super) struct Segment {
 impl Segment {
     /// Makes a free segment with room for `bytes` bytes. Its name is durable when this returns.
     pub fn create(path: PathBuf, bytes: u64) -> Result<Segment, StorageError> {
-        let failed = from_io(&path);
+        let failed = failed_at(&path);
         // The file gets its name when it is complete. So a crash leaves no segment without a header.
         let unfinished = path.with_extension("new");
         let made = File::options().read(true).write(true).create(true).truncate(true).open(&unfinished);
@@ -110,9 +100,9 @@ impl Segment {
         let mut at = from;
         while at < to {
             let some = usize::try_from(to - at).map_or(zeros.len(), |left| left.min(zeros.len()));
-            self.file.write_all_at(&zeros[..some], at).map_err(from_io(&self.path))?;
+            self.file.write_all_at(&zeros[..some], at).map_err(failed_at(&self.path))?;
             // Without this, another segment would wait until the disk has taken all of it.
-            self.file.sync_data().map_err(from_io(&self.path))?;
+            self.file.sync_data().map_err(failed_at(&self.path))?;
             at += some as u64;
         }
         Ok(())
@@ -120,7 +110,7 @@ impl Segment {
 
     /// Opens a segment. Returns it with the batches in it. `mark` is what the file `synced` has.
     pub fn open(path: PathBuf, mark: &[u8]) -> Result<(Segment, Vec<Batch>), StorageError> {
-        let failed = from_io(&path);
+        let failed = failed_at(&path);
         let file = File::options().read(true).write(true).open(&path).map_err(&failed)?;
         // After a kill the file may have records that are not on stable storage. Readers are about to see them.
         file.sync_data().map_err(&failed)?;
@@ -177,7 +167,7 @@ impl Segment {
         let mut header = [&MARKER[..], &number.to_be_bytes(), &id.to_be_bytes()].concat();
         header.extend_from_slice(&crc32fast::hash(&header).to_be_bytes());
         let written = self.file.write_all_at(&header, 0).and_then(|()| self.file.sync_data());
-        written.map_err(from_io(&self.path))?;
+        written.map_err(failed_at(&self.path))?;
         (self.number, self.id, self.end, self.synced) = (number, id, FIRST, FIRST);
         Ok(())
     }
@@ -196,7 +186,7 @@ impl Segment {
             Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {
                 self.zero(self.len, self.len + more)?;
             }
-            Err(error) => return Err(from_io(&self.path)(error.into())),
+            Err(error) => return Err(failed_at(&self.path)(error.into())),
         }
         self.len += more;
         Ok(())
@@ -224,7 +214,7 @@ impl Segment {
 
     /// Writes encoded records to the segment, and syncs it.
     pub fn append(&mut self, records: &[u8]) -> Result<(), StorageError> {
-        self.file.write_all_at(records, self.end).map_err(from_io(&self.path))?;
+        self.file.write_all_at(records, self.end).map_err(failed_at(&self.path))?;
         self.end += records.len() as u64;
         self.sync()
     }
@@ -251,7 +241,7 @@ impl Segment {
     }
 
     fn sync(&mut self) -> Result<(), StorageError> {
-        self.file.sync_data().map_err(from_io(&self.path))?;
+        self.file.sync_data().map_err(failed_at(&self.path))?;
         self.synced = self.end;
         Ok(())
     }
@@ -291,7 +281,7 @@ impl Segment {
     /// Deletes the file. The segment must be free.
     pub fn remove(self) -> Result<(), StorageError> {
         assert_eq!(self.number, 0, "a segment is deleted that the next start would read");
-        std::fs::remove_file(&self.path).map_err(from_io(&self.path))
+        std::fs::remove_file(&self.path).map_err(failed_at(&self.path))
     }
 }
 

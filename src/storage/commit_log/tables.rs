@@ -13,63 +13,36 @@ use std::hash::{Hash, Hasher};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
-use crate::storage::{Batch, Write};
+use crate::storage::Batch;
+use crate::storage::engine::Entry;
 
 /// How many entries a scan copies at a time.
 const CHUNK: usize = 64;
 /// About how many bytes an entry takes in memory besides its key and value.
 const ENTRY_BYTES: usize = 128;
 
-/// What was last written to a key. A clone is cheap. Two entries are equal if their keys are.
-#[derive(Clone)]
-pub(super) struct Entry {
-    /// The key, and then the value.
-    bytes: Bytes,
-    key_bytes: u32,
-    is_deleted: bool,
-}
+/// An entry in a hash table. Two are equal if their keys are.
+struct ByKey(Entry);
 
-impl Entry {
-    fn new(write: &Write) -> Entry {
-        let bytes = match write {
-            Write::Put(key, value) => Bytes::from([&key[..], value].concat()),
-            Write::Delete(key) => Bytes::copy_from_slice(key),
-        };
-        let key_bytes = u32::try_from(write.key().len()).expect("keys are shorter than 4 GiB");
-        Entry { bytes, key_bytes, is_deleted: matches!(write, Write::Delete(_)) }
-    }
-
-    pub fn key(&self) -> &[u8] {
-        &self.bytes[..self.key_bytes as usize]
-    }
-
-    /// The value; `None` if the key was deleted.
-    pub fn value(&self) -> Option<&[u8]> {
-        (!self.is_deleted).then(|| &self.bytes[self.key_bytes as usize..])
-    }
-}
-
-impl Borrow<[u8]> for Entry {
+impl Borrow<[u8]> for ByKey {
     fn borrow(&self) -> &[u8] {
-        self.key()
+        self.0.key()
     }
 }
 
-impl Hash for Entry {
+impl Hash for ByKey {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        self.key().hash(hasher);
+        self.0.key().hash(hasher);
     }
 }
 
-impl PartialEq for Entry {
-    fn eq(&self, other: &Entry) -> bool {
-        self.key() == other.key()
+impl PartialEq for ByKey {
+    fn eq(&self, other: &ByKey) -> bool {
+        self.0.key() == other.0.key()
     }
 }
 
-impl Eq for Entry {}
+impl Eq for ByKey {}
 
 /// A key that is quick to compare. The order is that of its bytes.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -91,7 +64,7 @@ impl OrderedKey {
 /// The last writes to some keys.
 #[derive(Default)]
 pub(super) struct Table {
-    entries: HashSet<Entry, foldhash::fast::RandomState>,
+    entries: HashSet<ByKey, foldhash::fast::RandomState>,
     /// The keys of all entries.
     order: BTreeSet<OrderedKey>,
     /// About how much memory the table takes.
@@ -112,9 +85,9 @@ impl Table {
     pub fn apply(&mut self, batch: &Batch) {
         for write in &batch.writes {
             let entry = Entry::new(write);
-            self.bytes += entry.bytes.len();
-            match self.entries.replace(entry) {
-                Some(before) => self.bytes -= before.bytes.len(),
+            self.bytes += entry.bytes();
+            match self.entries.replace(ByKey(entry)) {
+                Some(before) => self.bytes -= before.0.bytes(),
                 None => {
                     self.order.insert(OrderedKey::new(write.key()));
                     self.bytes += ENTRY_BYTES + write.key().len();
@@ -134,7 +107,7 @@ impl Table {
     /// The entries between the bounds, in the order of their keys.
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> impl DoubleEndedIterator<Item = &Entry> {
         let keys = self.order.range((from.map(OrderedKey::new), to.map(OrderedKey::new)));
-        keys.map(|key| self.entries.get(&*key.bytes).expect("no entry is ever removed from a table"))
+        keys.map(|key| &self.entries.get(&*key.bytes).expect("no entry is ever removed from a table").0)
     }
 
     /// The first `most` entries that follow the entry `after`.
@@ -162,7 +135,7 @@ impl Tables {
     /// What was last written to `key`; `None` if neither table has the key.
     pub fn get(&self, key: &[u8]) -> Option<&Entry> {
         let found = self.active.entries.get(key);
-        found.or_else(|| self.frozen.as_ref()?.entries.get(key))
+        found.or_else(|| self.frozen.as_ref()?.entries.get(key)).map(|found| &found.0)
     }
 
     /// The first entries between the bounds, or the last ones if `reverse` is set.
@@ -176,7 +149,7 @@ impl Tables {
         }
         // The sort is stable. So if both tables have a key, the entry of the active one is first, and is kept.
         entries.sort_by(|a, b| if reverse { b.key().cmp(a.key()) } else { a.key().cmp(b.key()) });
-        entries.dedup();
+        entries.dedup_by(|a, b| a.key() == b.key());
         Chunk {
             has_more: entries.len() >= CHUNK,
             entries: entries.into_iter().take(CHUNK).cloned().collect(),

@@ -7,50 +7,31 @@ use super::*;
 use crate::storage::KeyValue;
 use crate::storage::memory::MemoryStorage;
 
-/// An engine that survives its log. It also has what was noted of the log, and what of that is synced.
+/// An engine that survives its log. The second field is the start of the log, as it was made durable.
 #[derive(Clone, Default)]
-struct Shared(Arc<MemoryStorage>, Arc<Mutex<(Option<u64>, Option<u64>)>>);
+struct Shared(Arc<MemoryStorage>, Arc<Mutex<Option<u64>>>);
 
 impl Shared {
     fn crash(&self, seed: u64) {
         self.0.crash_with(seed);
-        let mut start = lock(&self.1);
-        start.0 = start.1;
-    }
-}
-
-impl Storage for Shared {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        self.0.get(key)
-    }
-
-    fn scan(
-        &self,
-        from: Bound<&[u8]>,
-        to: Bound<&[u8]>,
-        reverse: bool,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
-    ) -> Result<(), StorageError> {
-        self.0.scan(from, to, reverse, visit)
-    }
-
-    fn write(&self, batch: &Batch) -> Result<(), StorageError> {
-        self.0.write(batch)
-    }
-
-    fn sync(&self) -> Result<(), StorageError> {
-        self.0.sync()?;
-        let mut start = lock(&self.1);
-        start.1 = start.0;
-        Ok(())
-    }
-
-    fn disk_bytes(&self) -> u64 {
-        self.0.disk_bytes()
     }
 }
 
 impl Engine for Shared {
+    fn read(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        self.0.get(key)
+    }
+
+    fn read_range(
+        &self,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        reverse: bool,
+        visit: Visit<'_>,
+    ) -> Result<(), StorageError> {
+        self.0.scan(from, to, reverse, visit)
+    }
+
     fn check(&self, _: &Batch) -> Result<(), StorageError> {
         Ok(())
     }
@@ -59,13 +40,26 @@ impl Engine for Shared {
         self.0.check_room(waiting + bytes)
     }
 
-    fn note_log(&self, first_segment: Option<u64>) -> Result<(), StorageError> {
-        lock(&self.1).0 = first_segment;
+    fn store(&self, entry: &Entry) -> Result<(), StorageError> {
+        self.0.write(&entry.to_batch())
+    }
+
+    fn persist(&self, log_start: Option<u64>) -> Result<(), StorageError> {
+        self.0.sync()?;
+        *lock(&self.1) = log_start;
         Ok(())
     }
 
     fn log_start(&self) -> Option<u64> {
-        lock(&self.1).0
+        *lock(&self.1)
+    }
+
+    fn file_bytes(&self) -> u64 {
+        self.0.disk_bytes()
+    }
+
+    fn space(&self) -> Option<DiskSpace> {
+        None
     }
 }
 
@@ -73,7 +67,7 @@ impl Engine for Shared {
 const SMALL: u64 = 2_000;
 
 fn open(engine: &Shared, dir: &Path) -> Result<Logged<Shared>, StorageError> {
-    Logged::open_with(engine.clone(), dir.join("log"), SMALL..=4 * SMALL)
+    Logged::open_with(Box::new(engine.clone()), dir.join("log"), SMALL..=4 * SMALL)
 }
 
 fn all(storage: &dyn Storage, reverse: bool) -> Vec<KeyValue> {
@@ -282,7 +276,7 @@ fn nothing_of_a_closed_log_comes_back() {
     put(&storage, 1);
     storage.close().expect("closed");
     drop(storage);
-    put(&engine, 2);
+    put(&*engine.0, 2);
     let storage = open(&engine, home.path()).expect("opened");
     assert_eq!(storage.get(b"k"), Ok(Some(vec![2])));
     put(&storage, 3);

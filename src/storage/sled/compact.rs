@@ -4,7 +4,7 @@
 //! When the log is much larger than the data in it, a compaction copies all entries to a new database beside
 //! the old one, and then uses the new one. Reads and writes continue meanwhile.
 //!
-//! [`SledStorage::compact`] makes one small step, and the caller rests between two steps. At the end of a
+//! [`DiskEngine::compact`] makes one small step, and the caller rests between two steps. At the end of a
 //! step the copied data is synced, so the device never gets much at once. Before the new database is used, it
 //! is compared with the old one, entry by entry.
 //!
@@ -30,7 +30,8 @@ use super::files::from_io;
 use super::generations;
 use super::phase::{Content, Count, LEAST_BYTES_FULL, Phase, State};
 use super::{SledStorage, Writer};
-use crate::storage::{StorageError, commit_log};
+use crate::storage::StorageError;
+use crate::storage::engine::{CompactionStep, DiskEngine, Engine as _};
 use crate::types::time::Mono;
 
 /// How many entries one step of a compaction counts. Meanwhile it holds no lock.
@@ -39,28 +40,14 @@ const COUNT_ENTRIES: usize = 1_024;
 /// writes must wait.
 const COPY_ENTRIES: usize = 128;
 
-/// What one step of a compaction has done.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CompactionStep {
-    /// There is nothing to do for now.
-    Idle,
-    /// There is more to do, so the caller should make another step.
-    More,
-    /// The compaction has ended, and the new database is in use. The numbers are the size of the log in bytes
-    /// before and after.
-    Compacted(u64, u64),
-}
-
-impl SledStorage {
+impl DiskEngine for SledStorage {
     /// The size of all keys and values in bytes, from the last count. For a large value, only its pointer is
     /// counted.
-    pub fn live_bytes(&self) -> u64 {
+    fn live_bytes(&self) -> u64 {
         self.live_bytes.load(Ordering::Relaxed)
     }
 
-    /// Begins a compaction even if it is not worth the work. Does nothing if a compaction is already going
-    /// on.
-    pub fn compact_anyway(&self) -> Result<(), StorageError> {
+    fn compact_anyway(&self) -> Result<(), StorageError> {
         let mut state = self.compaction.lock().unwrap_or_else(PoisonError::into_inner);
         let engine = self.engine();
         engine.check_failed()?;
@@ -71,24 +58,10 @@ impl SledStorage {
         self.begin(&mut state).inspect_err(|_| self.give_up(&mut state))
     }
 
-    /// Checks that the disk has room for a compaction that writes `needed` bytes. A compaction may use the
-    /// reserved space, because it frees more than it takes.
-    fn check_fits(&self, needed: u64) -> Result<(), StorageError> {
-        let free = self.room()?.free;
-        let needed = needed + NEW_LOG_BYTES;
-        if free >= needed {
-            return Ok(());
-        }
-        if !self.engine().has_room(0, 0)? {
-            return Err(StorageError::Full);
-        }
-        Err(StorageError::Io(format!("{free} bytes are free, a compaction needs about {needed}")))
-    }
-
     /// Makes one step: counts the data if that is due, and compacts a log of at least `least` bytes if it is
     /// much larger than the data. An error ends a compaction that was under way; the storage continues to
     /// work.
-    pub fn compact(&self, now: Mono, least: u64) -> Result<CompactionStep, StorageError> {
+    fn compact(&self, now: Mono, least: u64) -> Result<CompactionStep, StorageError> {
         let mut state = self.compaction.lock().unwrap_or_else(PoisonError::into_inner);
         self.engine().check_failed()?;
         let stepped = self.step(&mut state, now, least);
@@ -101,6 +74,22 @@ impl SledStorage {
             self.give_up(&mut state);
         }
         stepped
+    }
+}
+
+impl SledStorage {
+    /// Checks that the disk has room for a compaction that writes `needed` bytes. A compaction may use the
+    /// reserved space, because it frees more than it takes.
+    fn check_fits(&self, needed: u64) -> Result<(), StorageError> {
+        let free = self.room()?.disk.free;
+        let needed = needed + NEW_LOG_BYTES;
+        if free >= needed {
+            return Ok(());
+        }
+        if !self.engine().has_room(0, 0)? {
+            return Err(StorageError::Full);
+        }
+        Err(StorageError::Io(format!("{free} bytes are free, a compaction needs about {needed}")))
     }
 
     fn step(&self, state: &mut State, now: Mono, least: u64) -> Result<CompactionStep, StorageError> {
@@ -173,7 +162,7 @@ impl SledStorage {
         let folder = generations::folder(&self.dir, state.number + 1);
         let engine = Arc::new(Engine::open(&folder, self.cache_bytes)?);
         let mut writer = self.writer();
-        engine.note_log(commit_log::Engine::log_start(self))?;
+        engine.note_log(self.log_start())?;
         let before = writer.copy.replace(Copy::new(engine));
         assert!(before.is_none(), "two compactions would write to one folder");
         state.phase = Phase::Copying;

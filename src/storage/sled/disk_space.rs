@@ -16,7 +16,6 @@
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt as _;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use rustix::fs::FallocateFlags;
 use rustix::io::{Errno, retry_on_intr};
@@ -24,11 +23,7 @@ use rustix::io::{Errno, retry_on_intr};
 use super::files::from_io;
 use super::log_check::SEGMENT_BYTES;
 use crate::storage::StorageError;
-
-/// How many bytes of the disk are reserved for deletes and the node's own state. On a small disk, the reserve
-/// is only `1 / RESERVE_PART` of the disk.
-const RESERVE_BYTES: u64 = 32 << 20;
-const RESERVE_PART: u64 = 16;
+use crate::storage::space::{AMPLE_BYTES, Allowance, Room};
 
 /// How many bytes after the end of the log are allocated to it in advance. On a small disk, that is only `1 /
 /// AHEAD_PART` of the disk, but at least two segments.
@@ -47,64 +42,14 @@ pub(super) const NEW_LOG_BYTES: u64 = LEAST_BYTES + MISSING_BYTES;
 const _: () =
     assert!(LEAST_BYTES + MISSING_BYTES < AHEAD_BYTES, "after each check there is room for a write");
 
-/// With this many free bytes, a disk is far from full.
-pub(super) const AMPLE_BYTES: u64 = 1 << 30;
-/// How many checks may be left out after one that has found ample room.
-const SKIPPED_CHECKS: u32 = 16;
-
-/// Saves most checks of the free space while there is ample room. A check takes two system calls, which cost about as much
-/// as the write that it is made for.
-#[derive(Debug, Default)]
-pub(super) struct Allowance(AtomicU32);
-
-impl Allowance {
-    /// Whether the check for one small write may be left out.
-    pub fn take(&self) -> bool {
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok()
-    }
-
-    /// Notes what a check has found.
-    pub fn renew(&self, is_ample: bool) {
-        self.0.store(if is_ample { SKIPPED_CHECKS } else { 0 }, Ordering::Relaxed);
-    }
+/// How many bytes after the end of a log should be allocated to it in advance.
+fn wanted_ahead(room: &Room) -> u64 {
+    AHEAD_BYTES.min((room.disk.size / AHEAD_PART).max(2 * SEGMENT_BYTES as u64))
 }
 
-/// How much free space a disk has, and how much of it is reserved.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Room {
-    /// The number of free bytes.
-    pub free: u64,
-    /// The reserve: how many bytes the values of clients must leave free.
-    pub reserve: u64,
-    /// How many bytes after the end of a log should be allocated to it in advance.
-    ahead: u64,
-    /// Whether a new file can be created. A disk can have free bytes and no free inode.
-    pub has_files: bool,
-}
-
-impl Room {
-    /// The free space of the disk that `file` is on.
-    pub fn of(file: &File) -> Result<Room, StorageError> {
-        let stat = rustix::fs::fstatvfs(file).map_err(|error| from_io(error.into()))?;
-        let size = stat.f_blocks.saturating_mul(stat.f_frsize);
-        Ok(Room {
-            free: stat.f_bavail.saturating_mul(stat.f_frsize),
-            reserve: RESERVE_BYTES.min(size / RESERVE_PART),
-            ahead: AHEAD_BYTES.min((size / AHEAD_PART).max(2 * SEGMENT_BYTES as u64)),
-            // Some file systems do not limit the number of inodes, and report 0.
-            has_files: stat.f_files == 0 || stat.f_favail > 0,
-        })
-    }
-
-    /// Whether the disk has room for `bytes` more bytes without using the reserve.
-    pub fn has(&self, bytes: u64) -> bool {
-        self.has_files && self.free >= self.reserve.saturating_add(bytes)
-    }
-
-    /// How many bytes must still be allocated to the log, so that enough space after its end is allocated.
-    pub fn missing(&self, log: &File) -> Result<u64, StorageError> {
-        allocated(log).map(|(ahead, _)| self.ahead.saturating_sub(ahead))
-    }
+/// How many bytes must still be allocated to the log, so that enough space after its end is allocated.
+pub(super) fn missing(room: &Room, log: &File) -> Result<u64, StorageError> {
+    allocated(log).map(|(ahead, _)| wanted_ahead(room).saturating_sub(ahead))
 }
 
 /// Checks that the disk has room for the next write to the log, and allocates more if needed. `write_out`
@@ -116,9 +61,9 @@ pub(super) fn check_log(
     write_out: impl FnOnce() -> Result<u64, StorageError>,
 ) -> Result<(), StorageError> {
     let room = Room::of(log)?;
-    let missing = room.missing(log)?;
+    let missing = missing(&room, log)?;
     allowance.renew(missing <= MISSING_BYTES && room.has(AMPLE_BYTES));
-    if missing <= MISSING_BYTES || (room.has(missing) && allocate(log, room.ahead)?) {
+    if missing <= MISSING_BYTES || (room.has(missing) && allocate(log, wanted_ahead(&room))?) {
         return Ok(());
     }
     // The data that is still in memory will use the allocated space too. So it is written to the file first,
@@ -146,7 +91,7 @@ fn allocate(log: &File, bytes: u64) -> Result<bool, StorageError> {
     match retry_on_intr(|| rustix::fs::fallocate(log, FallocateFlags::KEEP_SIZE, end, bytes)) {
         Ok(()) => Ok(true),
         Err(Errno::NOSPC | Errno::DQUOT) => Ok(false),
-        Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(Room::of(log)?.free >= bytes),
+        Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(Room::of(log)?.disk.free >= bytes),
         Err(error) => Err(from_io(error.into())),
     }
 }
@@ -164,25 +109,7 @@ fn has_room(ahead: u64, end: u64, written: u64) -> bool {
 mod tests {
     use super::*;
 
-    #[test]
-    fn only_a_few_checks_are_left_out_and_none_when_room_is_short() {
-        let allowance = Allowance::default();
-        assert!(!allowance.take());
-        allowance.renew(true);
-        assert_eq!((0..100).filter(|_| allowance.take()).count(), SKIPPED_CHECKS as usize);
-        allowance.renew(true);
-        allowance.renew(false);
-        assert!(!allowance.take());
-    }
-
     const MIB: u64 = 1 << 20;
-
-    #[test]
-    fn values_leave_a_reserve() {
-        let room = Room { free: 40 * MIB, reserve: 32 * MIB, ahead: 0, has_files: true };
-        assert!(room.has(8 * MIB) && !room.has(8 * MIB + 1));
-        assert!(!Room { has_files: false, ..room }.has(0), "no inode is left");
-    }
 
     #[test]
     fn blocks_are_allocated_behind_the_end() {

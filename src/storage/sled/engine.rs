@@ -17,11 +17,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Once, OnceLock};
 use std::time::Duration;
 
-use super::disk_space::{self, AMPLE_BYTES, Allowance, Room};
+use super::disk_space;
 use super::files::{from_io, named, sync_tree};
 use super::large::INLINE_BYTES_MAX;
 use super::log_check::{self, SEGMENT_BYTES, Tide};
 use crate::storage::StorageError;
+use crate::storage::space::{AMPLE_BYTES, Allowance, Room};
 
 /// When a database is closed, this is how often the code checks whether `sled` has released the lock of its
 /// files. The second number is the time between two checks.
@@ -207,7 +208,7 @@ impl Engine {
             return Ok(true);
         }
         let room = Room::of(&self.log)?;
-        let needed = waiting.saturating_add(bytes).saturating_add(room.missing(&self.log)?);
+        let needed = waiting.saturating_add(bytes).saturating_add(disk_space::missing(&room, &self.log)?);
         self.value_allowance.renew(room.has(needed.saturating_add(AMPLE_BYTES)));
         Ok(room.has(needed))
     }

@@ -1,4 +1,4 @@
-//! Storage in the embedded database `sled` 0.34: the engine that keeps data on disk.
+//! Storage in the embedded database `sled` 0.34: one of the two engines that keep data on disk.
 //!
 //! No file outside this folder names `sled`. [`SledStorage`] implements the trait [`Storage`]; `engine`
 //! opens, syncs and closes one database; `compact` copies the data to a new, smaller one.
@@ -38,7 +38,8 @@
 //!
 //! Caveat: it does not notice when one of `sled`'s own threads has died. A sync then waits forever.
 
-pub mod compact;
+mod behind_log;
+mod compact;
 mod copy;
 mod disk_space;
 mod engine;
@@ -58,15 +59,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use self::copy::Copy;
-use self::disk_space::Room;
 use self::engine::{Engine, caught};
 use self::files::{from_io, named, sync_tree};
 use self::large::{INLINE_BYTES_MAX, LargeValues, Pointer};
 use self::log_check::SEGMENT_BYTES;
 use self::phase::{Content, State};
 use self::values::{StoredValue, StoredWrite, decode, encode_inline, encode_pointer, stuff, unstuff};
-use super::commit_log;
-use super::{Batch, Storage, StorageError, Write, is_empty_range, schema};
+use super::engine::Engine as _;
+use super::space::Room;
+use super::{Batch, Storage, StorageError, Visit, Write, is_empty_range, schema};
 use crate::types::disk::DiskSpace;
 use crate::types::limits::{PARTITION_KEY_BYTES, SORT_KEY_BYTES};
 
@@ -119,9 +120,11 @@ struct Writer {
 }
 
 impl SledStorage {
-    /// Whether the directory `dir` has a database already.
+    /// Whether the directory `dir` has a database, or what is left of one.
     pub fn exists(dir: &Path) -> bool {
-        generations::newest(dir).is_ok_and(|newest| Engine::exists(&generations::folder(dir, newest)))
+        generations::newest(dir).is_ok_and(|newest| {
+            Engine::exists(&generations::folder(dir, newest)) || generations::check(dir, newest).is_err()
+        })
     }
 
     /// Opens the database in `dir`, or makes one. Its cache holds `cache_bytes` bytes of pages.
@@ -349,7 +352,7 @@ impl Storage for SledStorage {
         from: Bound<&[u8]>,
         to: Bound<&[u8]>,
         reverse: bool,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+        visit: Visit<'_>,
     ) -> Result<(), StorageError> {
         if is_empty_range(from, to) {
             return Ok(());
@@ -414,7 +417,7 @@ impl Storage for SledStorage {
     }
 
     fn check_room(&self, bytes: u64) -> Result<(), StorageError> {
-        commit_log::Engine::check_room_behind(self, 0, bytes)
+        self.check_room_behind(0, bytes)
     }
 
     fn sync(&self) -> Result<(), StorageError> {
@@ -433,49 +436,11 @@ impl Storage for SledStorage {
     }
 
     fn disk_space(&self) -> Option<DiskSpace> {
-        let stat = rustix::fs::fstatvfs(&self.dir_handle).ok()?;
-        // Some free blocks are only for the administrator.
-        let size = stat.f_blocks.saturating_sub(stat.f_bfree.saturating_sub(stat.f_bavail));
-        let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
-        Some(DiskSpace { size: bytes(size), free: bytes(stat.f_bavail) })
+        self.room().ok().map(|room| room.disk)
     }
 
     fn disk_bytes(&self) -> u64 {
         self.engine().log_bytes() + self.second_log_bytes.load(Ordering::Relaxed) + self.large.bytes()
-    }
-}
-
-impl commit_log::Engine for SledStorage {
-    fn check(&self, batch: &Batch) -> Result<(), StorageError> {
-        batch.writes.iter().try_for_each(|write| check_key(write.key()))?;
-        let engine = self.engine();
-        engine.check_failed()?;
-        batch.writes.iter().try_for_each(|write| SledStorage::check_readable(&engine, write.key()))
-    }
-
-    fn check_room_behind(&self, waiting: u64, bytes: u64) -> Result<(), StorageError> {
-        // The engine reuses the space of deleted entries before its log grows. Large values always need space
-        // for new files.
-        let is_inline = bytes <= INLINE_BYTES_MAX as u64;
-        let fits_the_log =
-            || Ok(is_inline && self.unused_bytes.load(Ordering::Relaxed) > self.room()?.reserve + waiting);
-        let fits = self.engine().has_room(waiting, bytes)? || fits_the_log()?;
-        if fits { Ok(()) } else { Err(StorageError::Full) }
-    }
-
-    fn note_log(&self, first_segment: Option<u64>) -> Result<(), StorageError> {
-        // A compaction may be making a copy, which replaces the engine later.
-        let writer = self.writer();
-        if let Some(copy) = &writer.copy {
-            copy.engine.note_log(first_segment)?;
-        }
-        self.engine().note_log(first_segment)?;
-        self.log_start.store(first_segment.unwrap_or(0), Ordering::Relaxed);
-        Ok(())
-    }
-
-    fn log_start(&self) -> Option<u64> {
-        Some(self.log_start.load(Ordering::Relaxed)).filter(|number| *number > 0)
     }
 }
 

@@ -354,7 +354,7 @@ fn hex(bytes: &[u8]) -> String {
 
 /// Damages the record of a partition key in a data directory. Returns the damaged bytes.
 fn flip_last_byte(data: &Path, key: &[u8]) -> Vec<u8> {
-    let storage = disk::open(&data.join("storage"), 1 << 20).expect("opened");
+    let storage = disk::open(&data.join("storage"), Default::default()).expect("opened");
     let mut found = None;
     let visit = &mut |storage_key: &[u8], value: &[u8]| {
         let split = schema::split_record_key(storage_key);

@@ -128,7 +128,11 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
         clock: ClockConfig { max_skew_ms: SKEW_MS },
         hints: setup.upkeep.hints(),
         repair: setup.upkeep.repair(),
-        storage: StorageConfig { cache_bytes: limits::CACHE_BYTES_DEFAULT, compact_bytes: 0 },
+        storage: StorageConfig {
+            engine: Default::default(),
+            cache_bytes: limits::CACHE_BYTES_DEFAULT,
+            compact_bytes: 0,
+        },
         runtime: RuntimeConfig { threads: 1 },
         upgrade: UpgradeConfig { settle_ms: 0 },
         log: LogConfig { level: "info".into() },

@@ -1,0 +1,118 @@
+//! What a storage engine must do. The commit log in front of it makes writes durable, so an engine need not be quick at that.
+
+use std::ops::Bound;
+
+use bytes::Bytes;
+
+use super::{Batch, StorageError, Visit, Write};
+use crate::types::disk::DiskSpace;
+use crate::types::time::Mono;
+
+/// What was last written to a key. A clone is cheap.
+#[derive(Clone)]
+pub struct Entry {
+    /// The key, and then the value.
+    bytes: Bytes,
+    key_bytes: u32,
+    is_deleted: bool,
+}
+
+impl Entry {
+    /// Copies a write.
+    pub fn new(write: &Write) -> Entry {
+        let bytes = match write {
+            Write::Put(key, value) => Bytes::from([&key[..], value].concat()),
+            Write::Delete(key) => Bytes::copy_from_slice(key),
+        };
+        let key_bytes = u32::try_from(write.key().len()).expect("keys are shorter than 4 GiB");
+        Entry { bytes, key_bytes, is_deleted: matches!(write, Write::Delete(_)) }
+    }
+
+    /// The key that was written.
+    pub fn key(&self) -> &[u8] {
+        &self.bytes[..self.key_bytes as usize]
+    }
+
+    /// The value; `None` if the key was deleted.
+    pub fn value(&self) -> Option<&[u8]> {
+        (!self.is_deleted).then(|| &self.bytes[self.key_bytes as usize..])
+    }
+
+    /// The bytes of the key and the value together.
+    pub fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// A batch that has only this write.
+    pub fn to_batch(&self) -> Batch {
+        let write = match self.value() {
+            Some(value) => Write::Put(self.key().to_vec(), value.to_vec()),
+            None => Write::Delete(self.key().to_vec()),
+        };
+        Batch { writes: vec![write] }
+    }
+}
+
+/// What the commit log needs of the engine behind it.
+pub trait Engine: Send + Sync {
+    /// The value of `key`; `None` if the engine does not have the key.
+    fn read(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError>;
+
+    /// Does what [`super::Storage::scan`] does.
+    fn read_range(
+        &self,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        reverse: bool,
+        visit: Visit<'_>,
+    ) -> Result<(), StorageError>;
+
+    /// Returns an error if the engine could not store this batch later. The log asks before it takes a batch.
+    fn check(&self, batch: &Batch) -> Result<(), StorageError>;
+
+    /// Does what [`super::Storage::check_room`] does, when writes of `waiting` bytes are still on their way to the engine.
+    fn check_room_behind(&self, waiting: u64, bytes: u64) -> Result<(), StorageError>;
+
+    /// Takes one entry. Between two calls of [`Engine::persist`] that succeed, each key is greater than the one before. Readers
+    /// need not see the entry before the next such call, because the log still has it.
+    fn store(&self, entry: &Entry) -> Result<(), StorageError>;
+
+    /// Makes all stored entries durable, and then the number of the first segment that the log still needs. `None` says that
+    /// the log has no writes that the engine lacks. After [`StorageError::Full`] this may be called again.
+    fn persist(&self, log_start: Option<u64>) -> Result<(), StorageError>;
+
+    /// The last `log_start` that was made durable. An engine may keep the number before instead of `None`.
+    fn log_start(&self) -> Option<u64>;
+
+    /// How many bytes the files of the engine take.
+    fn file_bytes(&self) -> u64;
+
+    /// The space on the disk; `None` if it is not known.
+    fn space(&self) -> Option<DiskSpace>;
+}
+
+/// What one step of a compaction has done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CompactionStep {
+    /// There is nothing to do for now.
+    Idle,
+    /// There is more to do, so the caller should make another step.
+    More,
+    /// The compaction does not keep up with the writes, so the caller should make another step without a rest.
+    Behind,
+    /// A compaction has ended. The numbers are the bytes of its files before and after.
+    Compacted(u64, u64),
+}
+
+/// An engine that keeps its data in files. These must be compacted, or overwritten and deleted data would fill the disk.
+pub trait DiskEngine: Engine {
+    /// Makes one small step of a compaction, if one is due. The space of deleted data is left alone while the files have
+    /// less than `least` bytes and the disk is not full. After an error the engine continues to work.
+    fn compact(&self, now: Mono, least: u64) -> Result<CompactionStep, StorageError>;
+
+    /// Begins a compaction even if it is not worth the work. Does nothing if one is already going on.
+    fn compact_anyway(&self) -> Result<(), StorageError>;
+
+    /// About how many bytes the keys and values have that are neither overwritten nor deleted.
+    fn live_bytes(&self) -> u64;
+}
