@@ -327,8 +327,8 @@ pub struct Tree {
 const _: () = assert!(1 << REGION_BITS <= u64::BITS, "each region has a bit");
 
 impl Tree {
-    /// Where the region with this number is in `regions`, or where it belongs, and whether it is there. Each write needs this.
-    /// A search would mostly wait for the memory, so the bits are counted instead.
+    /// Returns the position of a region in `regions`, and whether the region exists. The position is the number of set bits
+    /// below the region's own. Each write needs it, and a binary search would be slower because of cache misses.
     fn place(&self, region: u8) -> (usize, bool) {
         let bit = 1 << region;
         ((self.present & (bit - 1)).count_ones() as usize, self.present & bit != 0)

@@ -77,8 +77,8 @@ pub trait Engine: Send + Sync {
     /// need not see the entry before the next such call, because the log still has it.
     fn store(&self, entry: &Entry) -> Result<(), StorageError>;
 
-    /// Makes all stored entries durable, and then the number of the first segment that the log still needs. `None` says that
-    /// the log has no writes that the engine lacks. After [`StorageError::Full`] this may be called again.
+    /// Makes all stored entries durable. After them it stores `log_start`, the number of the first segment that the log still
+    /// needs. `None` means that the engine has all writes of the log. After [`StorageError::Full`] the caller may try again.
     fn persist(&self, log_start: Option<u64>) -> Result<(), StorageError>;
 
     /// The last `log_start` that was made durable. An engine may keep the number before instead of `None`.

@@ -114,7 +114,8 @@ fn failed_at(path: &Path) -> impl Fn(io::Error) -> StorageError + use<> {
     }
 }
 
-/// Locks a mutex, also if another thread has panicked with it. Such a panic stops the node, and reads go on until then.
+/// Locks a mutex, even if another thread has panicked while it held the lock. Such a panic stops the node. Reads must still
+/// work until then.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

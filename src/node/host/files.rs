@@ -60,8 +60,8 @@ pub fn divide(limit: u64, nodes: usize) -> Result<Shares, TooFew> {
     })
 }
 
-/// How many tables the storage engine may keep open, if the process may have `limit` open files. It gets half of the reserved
-/// files, and an eighth of those that not even the greatest number of clients needs. The rest of those is for other nodes.
+/// How many tables the storage engine may keep open, if the process may have `limit` open files. It always gets half of the
+/// reserved files. If files are left after the greatest number of clients, it may use an eighth of them instead.
 pub fn for_tables(limit: u64) -> usize {
     let unused = limit.saturating_sub(RESERVED + CLIENT_CONNECTIONS as u64);
     usize::try_from(unused / 8).unwrap_or(usize::MAX).clamp(TABLE_FILES_MIN, TABLE_FILES_MAX)

@@ -24,7 +24,7 @@ use crate::storage::StorageError;
 use crate::storage::engine::CompactionStep;
 use crate::types::time::Mono;
 
-/// How long tables stay where they are after their merge has met damage. A disk may be able to read them again later.
+/// A merge that could not read a block is tried again within this time, because the disk may be able to read it later.
 const RETRY_AFTER: Duration = Duration::from_mins(10);
 
 /// Runs one merge after the other.
@@ -37,9 +37,9 @@ pub(super) struct Compaction {
     trimmed_at: Option<u64>,
     /// A key among so many deletes that scans are slow. The deletes are merged downwards until they are gone.
     pub in_the_way: Option<Vec<u8>>,
-    /// Upper tables whose merge has met a damaged block. They are left where they are, so that other merges go on.
+    /// The upper tables of merges that have failed because of a damaged block. They are not chosen again, so other merges can run.
     stuck: BTreeSet<u64>,
-    /// A level in which a merge of fresh tables has met a damaged block. Fresh tables then go to a level above it.
+    /// A level in which a merge of fresh tables has found a damaged block. Fresh tables then go to a level above it.
     damaged_level: Option<usize>,
     /// When the two fields above are forgotten.
     retry_at: Mono,
@@ -147,7 +147,7 @@ impl Compaction {
         levels.fresh.iter().any(|table| self.stuck.contains(&table.id()))
     }
 
-    /// From time to time, lets the merges that have met damage be tried again.
+    /// Forgets the failed merges from time to time, so that they are tried again.
     pub fn retry_if_due(&mut self, now: Mono) {
         if now >= self.retry_at {
             self.stuck.clear();
@@ -223,7 +223,7 @@ impl Job {
             let written = written.collect::<Result<Vec<_>, _>>()?;
             written_bytes = size_of(&written).bytes;
             tree.change(|levels| {
-                // Only a job changes the sorted levels, so the positions are still right.
+                // Nothing else changes the sorted levels during a merge, so the positions are still right.
                 levels.sorted[self.into].splice(lower.clone(), written);
                 if !has_more {
                     self.upper.iter().for_each(|table| levels.replace(table, None));

@@ -18,7 +18,7 @@ use std::iter::Sum;
 pub(super) const LEVELS: usize = 6;
 /// The level with the oldest items.
 pub(super) const LAST: usize = LEVELS - 1;
-/// How many times as large a level is as the one above it.
+/// Each level is this many times as large as the level above it.
 const GROWTH: u64 = 8;
 /// A smaller level would only cost one more merge for each item.
 const LEVEL_TABLES_MIN: u64 = 4;

@@ -22,7 +22,7 @@ pub(super) struct Disk {
     folder: File,
     spare: PathBuf,
     has_spare: AtomicBool,
-    /// The size of the tables that a merge writes. One step of it writes about two of them at most.
+    /// The size in bytes of the tables that a merge writes. One step of a merge usually writes one or two tables.
     pub table_bytes: u64,
 }
 

@@ -19,7 +19,7 @@ use crate::storage::{StorageError, failed_at, lock};
 pub(super) struct Tree {
     pub folder: Folder,
     current: RwLock<Arc<Levels>>,
-    /// Is held during a change.
+    /// This lock allows only one change at a time.
     changing: Mutex<()>,
     /// The folder, locked against other processes.
     _locked: File,
