@@ -128,6 +128,8 @@ impl Keyspace {
 ///
 /// In a session, the request first waits for the session's earlier requests. It is sent with the session's
 /// token, and the token in the answer replaces the old one.
+///
+/// The future of a gRPC call has over 2 KiB. The callers box it, or it would be copied into each future around it.
 async fn send<T, F, Fut>(
     keyspace: &Keyspace,
     op: Op,
@@ -252,11 +254,11 @@ impl Put {
     async fn send_as_call(self) -> Result<Written, Error> {
         let send_attempt = |attempt: Attempt, session| {
             let message = self.message(&attempt, session);
-            async move {
+            Box::pin(async move {
                 let answer = attempt.kv().put(message).await?;
                 attempt.endpoint.note_clock(attempt.connection_number, answer.get_ref().clock);
                 Ok(answer)
-            }
+            })
         };
         let key = &self.message.key;
         let sent = send(&self.keyspace, self.op(), key, self.timeout, send_attempt, |answer| &answer.session);
@@ -291,11 +293,11 @@ impl Delete {
     async fn send_as_call(self) -> Result<Written, Error> {
         let send_attempt = |attempt: Attempt, session| {
             let message = self.message(&attempt, session);
-            async move {
+            Box::pin(async move {
                 let answer = attempt.kv().delete(message).await?;
                 attempt.endpoint.note_clock(attempt.connection_number, answer.get_ref().clock);
                 Ok(answer)
-            }
+            })
         };
         let key = &self.message.key;
         let sent = send(&self.keyspace, self.op(), key, self.timeout, send_attempt, |answer| &answer.session);
@@ -347,7 +349,7 @@ impl Get {
     async fn send_as_call(self) -> Result<Found, Error> {
         let send_attempt = |attempt: Attempt, session| {
             let message = self.message(&attempt, session);
-            async move { attempt.kv().get(message).await }
+            Box::pin(async move { attempt.kv().get(message).await })
         };
         let key = &self.message.key;
         let sent = send(&self.keyspace, self.op(), key, self.timeout, send_attempt, |answer| &answer.session);

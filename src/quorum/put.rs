@@ -51,7 +51,7 @@ use super::tally::{Tally, Verdict, are_distinct};
 use crate::canary::{self, Canary};
 use crate::machine::Machine;
 use crate::types::error::{Applied, Cause, Failure};
-use crate::types::ids::NodeId;
+use crate::types::ids::{NodeId, Nodes};
 use crate::types::time::Mono;
 use crate::version::hlc::Stamp;
 
@@ -64,7 +64,8 @@ pub enum Answer {
     Superseded(Stamp),
     /// The replica surely did not store the version.
     Refused,
-    /// The connection to the replica broke. It is unknown whether the version was stored.
+    /// The connection to the replica broke, or the replica is silent and the client has its answer. It is unknown whether the
+    /// version was stored.
     Lost,
 }
 
@@ -272,8 +273,8 @@ impl Put {
         }
     }
 
-    fn unreachable(&self) -> Vec<NodeId> {
-        let reachable: Vec<NodeId> = self.reachable().collect();
+    fn unreachable(&self) -> Nodes {
+        let reachable: Nodes = self.reachable().collect();
         self.homes.iter().map(|h| h.0).filter(|n| !reachable.contains(n)).collect()
     }
 
@@ -342,7 +343,7 @@ impl Put {
             self.trial = None;
         }
         let round = self.round;
-        for to in self.reachable().filter(|n| *n != self.plan.me).collect::<Vec<_>>() {
+        for to in self.reachable().filter(|n| *n != self.plan.me).collect::<Nodes>() {
             effects.push(Effect::Send { to, round });
         }
         if self.plan.fallbacks.first() == Some(&self.plan.me) {

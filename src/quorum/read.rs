@@ -40,11 +40,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use smallvec::SmallVec;
+
 use super::tally::are_distinct;
 use crate::canary::{self, Canary};
 use crate::machine::Machine;
 use crate::types::error::{Applied, Cause, Failure};
-use crate::types::ids::{LayoutVersion, NodeId};
+use crate::types::ids::{LayoutVersion, NodeId, Nodes};
 use crate::types::time::Mono;
 
 /// An answer of a replica to a read, and how several answers are merged into one.
@@ -176,7 +178,7 @@ enum Widening {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Read<A: Readable> {
     plan: Plan<A::Floor>,
-    asked: Vec<NodeId>,
+    asked: Nodes,
     answers: BTreeMap<NodeId, A>,
     failed: BTreeSet<NodeId>,
     /// The merge of all answers so far.
@@ -205,7 +207,7 @@ impl<A: Readable> Read<A> {
         assert!(are_distinct(plan.candidates.iter().copied()), "the answer of one replica would count twice");
         Read {
             plan,
-            asked: Vec::new(),
+            asked: Nodes::new(),
             answers: BTreeMap::new(),
             failed: BTreeSet::new(),
             merged: None,
@@ -324,7 +326,7 @@ impl<A: Readable> Read<A> {
     /// Merges the answers so far, and sends each replica what it lacks. Returns false if they can't be
     /// merged.
     fn merge(&mut self, effects: &mut Vec<Effect<A>>) -> bool {
-        let answers: Vec<&A> = self.answers.values().collect();
+        let answers: SmallVec<[&A; 5]> = self.answers.values().collect();
         let Some(merged) = A::merge(&answers) else { return false };
         if self.merged.as_ref() != Some(&merged) {
             self.generation += 1;

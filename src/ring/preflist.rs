@@ -8,6 +8,8 @@
 //! Invariants:
 //! 1. The home replicas and the fallbacks are all members, each exactly once.
 
+use smallvec::SmallVec;
+
 use super::layout::ClusterMap;
 use super::transition::tables::Owners;
 use crate::types::ids::{NodeId, PartitionId};
@@ -64,12 +66,15 @@ pub fn replicas(map: &ClusterMap, keyspace: &Keyspace, partition: PartitionId) -
 }
 
 /// The home replicas of `partition`, as indexes into the list of members.
-fn indexes(map: &ClusterMap, keyspace: &Keyspace, partition: PartitionId) -> Vec<u16> {
+fn indexes(map: &ClusterMap, keyspace: &Keyspace, partition: PartitionId) -> SmallVec<[u16; 8]> {
     if let Owners::First(lists) = &map.layout.owners {
         let owners = lists.get(usize::from(partition.0)).into_iter().flatten();
         return owners.take(keyspace.n.into()).copied().collect();
     }
-    map.layout.owners.assignment(keyspace, partition).map_or_else(Vec::new, |found| found.serving())
+    map.layout
+        .owners
+        .assignment(keyspace, partition)
+        .map_or_else(SmallVec::new, |found| found.serving().into())
 }
 
 /// The home replicas and fallbacks of `partition`.

@@ -4,6 +4,11 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+
+/// A short list of nodes, such as the replicas of a key. Each request makes several of them, so up to five nodes need no
+/// allocation.
+pub type Nodes = SmallVec<[NodeId; 5]>;
 
 /// The error for a text that should be an id but can't be parsed as one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

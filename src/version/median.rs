@@ -34,6 +34,8 @@
 
 use std::collections::BTreeMap;
 
+use smallvec::SmallVec;
+
 use crate::types::ids::NodeId;
 use crate::types::time::{Mono, WallMs};
 
@@ -150,7 +152,8 @@ impl Median {
     /// node believes its own clock.
     fn standard(&self, own: WallMs, at: Mono) -> Option<i64> {
         let up = ms(at.0 / 1_000);
-        let peers: Vec<&Heard> = self.recent(at).collect();
+        // Each request reads the clock several times. In a small cluster these lists need no allocation.
+        let peers: SmallVec<[&Heard; 8]> = self.recent(at).collect();
         match peers[..] {
             [] => None,
             [_] if self.knows_time => None,
@@ -158,7 +161,7 @@ impl Median {
             _ => {
                 let clock =
                     |peer: &&Heard| up.saturating_add(peer.mono_ahead()).saturating_add(peer.wall_offset);
-                let mut clocks: Vec<i64> = peers.iter().map(clock).collect();
+                let mut clocks: SmallVec<[i64; 9]> = peers.iter().map(clock).collect();
                 clocks.push(ms(own.0));
                 clocks.sort_unstable();
                 Some(clocks[(clocks.len() - 1) / 2])

@@ -3,9 +3,10 @@
 //! The client gets its answer as soon as the machine says so. Most reads are finished then. If a replica that was asked has
 //! not answered yet, the read goes on in a task of its own, because the late answer may show that a repair is needed.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use smallvec::SmallVec;
 
 use super::Coordinator;
 use super::inbox::{Inbox, InboxSender, inbox};
@@ -99,7 +100,7 @@ struct ReadTask<R: Reading> {
     /// When one more replica is asked.
     hedge: Option<Mono>,
     /// The replicas that have not answered yet, and when they were asked.
-    silent: BTreeMap<NodeId, Mono>,
+    silent: SmallVec<[(NodeId, Mono); 2]>,
     is_finished: bool,
 }
 
@@ -125,7 +126,7 @@ impl Coordinator {
             own: None,
             deadline: None,
             hedge: None,
-            silent: BTreeMap::new(),
+            silent: SmallVec::new(),
             is_finished: false,
         };
         let mut effects = Vec::new();
@@ -147,7 +148,7 @@ impl Coordinator {
 
     /// Whether one more replica may be asked, by the budget for that. The silent ones are avoided for a
     /// while.
-    fn may_hedge(&self, silent: &BTreeMap<NodeId, Mono>) -> bool {
+    fn may_hedge(&self, silent: &[(NodeId, Mono)]) -> bool {
         let now = self.clock.mono();
         let mut choice = self.choice();
         silent.iter().for_each(|(node, asked_at)| choice.silent(now, *node, *asked_at));
@@ -175,7 +176,7 @@ impl<R: Reading> ReadTask<R> {
     /// Passes an event to the machine, and carries out its effects. Returns the answer for the client, if that is one of them.
     fn step(&mut self, event: Event<R::Answer>, effects: &mut Vec<Effect<R::Answer>>) -> Option<Done<R>> {
         if let Event::Answered(node, _) | Event::Failed(node) = &event {
-            self.silent.remove(node);
+            self.silent.retain(|(other, _)| other != node);
         }
         let now = self.coordinator.clock.mono();
         self.machine.checked_step(now, event, effects);
@@ -186,7 +187,8 @@ impl<R: Reading> ReadTask<R> {
                 Effect::ArmHedge(at) => self.hedge = Some(at),
                 Effect::Fetch(node) if node == self.coordinator.me => self.fetch_own(),
                 Effect::Fetch(node) => {
-                    self.silent.insert(node, now);
+                    self.silent.retain(|(other, _)| *other != node);
+                    self.silent.push((node, now));
                     self.fetch(node, self.own.clone());
                 }
                 Effect::Repair(node, number, _) if !self.repairs => {
