@@ -20,12 +20,16 @@ pub struct Entry {
 impl Entry {
     /// Copies a write.
     pub fn new(write: &Write) -> Entry {
-        let bytes = match write {
-            Write::Put(key, value) => Bytes::from([&key[..], value].concat()),
-            Write::Delete(key) => Bytes::copy_from_slice(key),
-        };
-        let key_bytes = u32::try_from(write.key().len()).expect("keys are shorter than 4 GiB");
-        Entry { bytes, key_bytes, is_deleted: matches!(write, Write::Delete(_)) }
+        match write {
+            Write::Put(key, value) => Entry::with_value(key, value),
+            Write::Delete(key) => Entry { is_deleted: true, ..Entry::with_value(key, &[]) },
+        }
+    }
+
+    /// Copies a key and its value.
+    pub fn with_value(key: &[u8], value: &[u8]) -> Entry {
+        let key_bytes = u32::try_from(key.len()).expect("keys are shorter than 4 GiB");
+        Entry { bytes: Bytes::from([key, value].concat()), key_bytes, is_deleted: false }
     }
 
     /// The key that was written.

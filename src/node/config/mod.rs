@@ -171,7 +171,7 @@ const KEYS: [Key; 37] = {
         key("storage", "engine", "\"lsm\" or \"sled\"; a data directory keeps its first engine", |c| {
             quote(c.storage.engine)
         }),
-        key("storage", "cache_bytes", "memory for cached pages", |c| c.storage.cache_bytes.to_string()),
+        key("storage", "cache_bytes", "memory for cached data", |c| c.storage.cache_bytes.to_string()),
         key(
             "storage",
             "compact_bytes",

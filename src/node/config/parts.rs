@@ -204,7 +204,7 @@ impl Default for RepairConfig {
 pub struct StorageConfig {
     /// The engine of a new data directory.
     pub engine: EngineKind,
-    /// Memory for cached pages, in bytes.
+    /// Memory for cached data, in bytes.
     pub cache_bytes: u64,
     /// The space of deleted data is freed only when the files of the engine have this many bytes, or when the disk is
     /// full. 0 means only on a full disk.

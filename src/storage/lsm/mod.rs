@@ -8,6 +8,7 @@
 //! | --- | --- |
 //! | `table` | one table; the crate `lsm_tree`, on which `fjall` is built, reads and writes these files |
 //! | `levels`, `merge` | all tables at one moment, and how they are read |
+//! | `rows` | the cache of values that were read lately |
 //! | `tree`, `manifest` | how the tables change so that a crash does no harm |
 //! | `plan`, `compaction` | what is merged next, and the steps of a merge |
 //! | `room`, `trim` | a full disk |
@@ -27,6 +28,7 @@ mod manifest;
 mod merge;
 mod plan;
 mod room;
+mod rows;
 mod table;
 mod tree;
 mod trim;
@@ -40,6 +42,7 @@ use self::compaction::Compaction;
 use self::levels::size_of;
 use self::plan::{FRESH_DUE, Reason};
 use self::room::Disk;
+use self::rows::Rows;
 use self::table::{Index, Item, KEY_BYTES_MAX};
 use self::tree::Tree;
 use super::engine::{CompactionStep, DiskEngine, Engine, Entry};
@@ -58,11 +61,14 @@ const FRESH_BEHIND: usize = FRESH_DUE + FRESH_DUE / 2;
 const FRESH_SLOW: usize = 3 * FRESH_DUE;
 /// With this many fresh tables the commit log waits until they are merged, because gets and scans would be too slow.
 const FRESH_MAX: usize = 8 * FRESH_DUE;
+/// The row cache gets one of this many parts of the memory for caches. The blocks of the tables get the others.
+const ROW_CACHE_PART: u64 = 3;
 
 /// The engine in a directory.
 pub struct Lsm {
     tree: Tree,
     disk: Disk,
+    rows: Rows,
     /// The entries of the next fresh table.
     next_table: Mutex<Vec<Entry>>,
     compaction: Mutex<Compaction>,
@@ -85,9 +91,11 @@ impl Lsm {
     /// damaged. It needs no free space, unless the engine is new.
     pub fn open(dir: &Path, cache_bytes: u64, open_files: usize) -> Result<Lsm, StorageError> {
         let folder = dir.join(FOLDER);
+        let row_bytes = cache_bytes / ROW_CACHE_PART;
         Ok(Lsm {
-            tree: Tree::open(&folder, cache_bytes, open_files)?,
+            tree: Tree::open(&folder, cache_bytes - row_bytes, open_files)?,
             disk: Disk::of(&folder)?,
+            rows: Rows::new(row_bytes),
             next_table: Mutex::default(),
             compaction: Mutex::default(),
             in_the_way: Mutex::default(),
@@ -131,7 +139,8 @@ impl Lsm {
 
 impl Engine for Lsm {
     fn read(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        Ok(self.tree.levels().get(key)?.and_then(|(item, _)| item.value().map(<[u8]>::to_vec)))
+        let read = || Ok(self.tree.levels().get(key)?.and_then(|(item, _)| item.value().map(<[u8]>::to_vec)));
+        self.rows.get(key, read)
     }
 
     fn read_range(
@@ -199,6 +208,7 @@ impl Engine for Lsm {
                 levels.log_start = log_start;
             })
         })?;
+        self.rows.update(&entries);
         entries.clear();
         Ok(())
     }

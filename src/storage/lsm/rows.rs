@@ -1,0 +1,135 @@
+//! The *row cache*: the values of keys that were read lately.
+//!
+//! To find a key in the tables, a get asks a filter in each of them, and searches an index and a block. That takes long even
+//! if all of this is in memory. The row cache finds the value with one search in a hash table. Each write reads its key
+//! first, so it helps writes too.
+//!
+//! Invariant: when [`Rows::update`] has returned, the cache has no older value of these keys, and will not get one.
+
+use std::hash::BuildHasher as _;
+use std::sync::PoisonError;
+use std::sync::RwLock;
+
+use foldhash::quality::RandomState;
+use quick_cache::Weighter;
+use quick_cache::sync::Cache;
+
+use crate::storage::StorageError;
+use crate::storage::engine::Entry;
+
+/// A larger entry is not cached here. It fills a block of its own, so the cache of blocks serves it well.
+const ROW_BYTES_MAX: usize = 4 << 10;
+/// About how many bytes the cache needs for an entry, besides its key and value.
+const OVERHEAD_BYTES: u64 = 160;
+
+/// Weighs an entry by the memory that it takes.
+#[derive(Clone)]
+struct ByBytes;
+
+impl Weighter<u64, Entry> for ByBytes {
+    fn weight(&self, _: &u64, entry: &Entry) -> u64 {
+        entry.bytes() as u64 + OVERHEAD_BYTES
+    }
+}
+
+/// The row cache of one engine.
+pub(super) struct Rows {
+    /// The entries by the hashes of their keys. Two keys with the same hash push each other out.
+    cache: Cache<u64, Entry, ByBytes>,
+    hasher: RandomState,
+    /// How many updates have begun. A value that was read before an update may be outdated, so it is not cached.
+    updates: RwLock<u64>,
+}
+
+impl Rows {
+    /// Makes a cache that takes about `bytes` bytes of memory.
+    pub fn new(bytes: u64) -> Rows {
+        let entries = usize::try_from(bytes / (2 * OVERHEAD_BYTES)).unwrap_or(usize::MAX);
+        Rows {
+            cache: Cache::with_weighter(entries, bytes, ByBytes),
+            hasher: RandomState::default(),
+            updates: RwLock::default(),
+        }
+    }
+
+    /// Returns the value of `key`. If it is not cached, calls `read`, which must look into the newest tables.
+    pub fn get(
+        &self,
+        key: &[u8],
+        read: impl FnOnce() -> Result<Option<Vec<u8>>, StorageError>,
+    ) -> Result<Option<Vec<u8>>, StorageError> {
+        let hash = self.hasher.hash_one(key);
+        if let Some(entry) = self.cache.get(&hash).filter(|entry| entry.key() == key) {
+            return Ok(entry.value().map(<[u8]>::to_vec));
+        }
+        let updates = || self.updates.read().unwrap_or_else(PoisonError::into_inner);
+        let updates_before = *updates();
+        let found = read()?;
+        if let Some(value) = found.as_ref().filter(|value| key.len() + value.len() <= ROW_BYTES_MAX) {
+            // The lock is held during the insert. So an update that begins later finds the entry, and replaces it.
+            let updates_now = updates();
+            if *updates_now == updates_before {
+                self.cache.insert(hash, Entry::with_value(key, value));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Replaces the cached values of these keys. Readers must already find the new entries in the tables. Only one update may
+    /// run at a time.
+    pub fn update(&self, entries: &[Entry]) {
+        *self.updates.write().unwrap_or_else(PoisonError::into_inner) += 1;
+        for entry in entries {
+            let hash = self.hasher.hash_one(entry.key());
+            if entry.value().is_some() && entry.bytes() <= ROW_BYTES_MAX {
+                // The error only says that the key is not cached.
+                let _ = self.cache.replace(hash, entry.clone(), true);
+            } else {
+                self.cache.remove(&hash);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::Write;
+
+    /// Gets the key `k` from tables that have `stored`.
+    fn get(rows: &Rows, stored: Option<&[u8]>) -> Option<Vec<u8>> {
+        rows.get(b"k", || Ok(stored.map(<[u8]>::to_vec))).expect("the read does not fail")
+    }
+
+    #[test]
+    fn a_value_that_was_read_is_not_read_again_and_follows_updates() {
+        let rows = Rows::new(1 << 20);
+        get(&rows, Some(b"old"));
+        assert_eq!(get(&rows, None), Some(b"old".to_vec()));
+        rows.update(&[Entry::with_value(b"k", b"new")]);
+        assert_eq!(get(&rows, None), Some(b"new".to_vec()));
+    }
+
+    #[test]
+    fn a_delete_or_a_large_value_removes_the_cached_one() {
+        let large = vec![7; ROW_BYTES_MAX];
+        for entry in [Entry::new(&Write::Delete(b"k".to_vec())), Entry::with_value(b"k", &large)] {
+            let rows = Rows::new(1 << 20);
+            get(&rows, Some(b"old"));
+            rows.update(std::slice::from_ref(&entry));
+            assert_eq!(get(&rows, entry.value()).as_deref(), entry.value());
+            assert_eq!(get(&rows, None), None, "nothing is cached now");
+        }
+    }
+
+    #[test]
+    fn a_value_that_was_replaced_during_its_read_is_not_cached() {
+        let rows = Rows::new(1 << 20);
+        let slow_read = || {
+            rows.update(&[Entry::with_value(b"k", b"new")]);
+            Ok(Some(b"old".to_vec()))
+        };
+        rows.get(b"k", slow_read).expect("the read does not fail");
+        assert_eq!(get(&rows, Some(b"new")), Some(b"new".to_vec()));
+    }
+}
