@@ -10,6 +10,8 @@
 //! 4. If a replica is silent for longer than 99 % of its answers take, another one is asked too (a *hedge*,
 //!    after Dean and Barroso 2013). Hedges have a budget, to which each read adds a fraction of a hedge. So
 //!    when all replicas are slow, hedges can't multiply the load.
+//! 5. Reads that begin within a moment form a *burst*, and ask the same replica. Then their questions share one message,
+//!    and so do the answers. The requests of a burst count in the score only when the burst is over.
 //!
 //! Invariants:
 //! 1. For each request, the number of waiting requests of its replica goes up once and down once.
@@ -34,6 +36,11 @@ const HALF_LIFE_US: f64 = 1_000_000.0;
 const UNKNOWN_US: f64 = 100.0;
 /// Scores that differ by less than about this factor count as equal.
 const ABOUT_EQUAL: f64 = 1.5;
+/// A burst ends this long after its first read. That is about the time in which a node begins the reads that have arrived
+/// together.
+const BURST: Duration = Duration::from_micros(500);
+/// A burst also ends with this many reads. If its replica stands still, each of them needs a hedge.
+const BURST_READS: u32 = HEDGES_AT_ONCE / 4;
 /// The usual latency is calculated from the answers of the last 10 to 20 seconds. This is the shorter time,
 /// in microseconds.
 const WINDOW_US: u64 = 10_000_000;
@@ -54,6 +61,9 @@ struct Peer {
     average_us: f64,
     /// The number of this node's requests that the replica has not answered yet.
     waiting: u32,
+    /// When the last burst of reads from this replica ends, and how many reads it has.
+    burst_ends: Mono,
+    burst_reads: u32,
     /// When the replica last answered, or was last found to be silent for long.
     heard: Mono,
     /// The latencies of the replica in the current window of time and in the one before, in microseconds.
@@ -68,6 +78,8 @@ impl Peer {
         Peer {
             average_us: UNKNOWN_US,
             waiting: 0,
+            burst_ends: now,
+            burst_reads: 0,
             heard: now,
             latencies: [histogram(), histogram()],
             window_since: now,
@@ -75,11 +87,16 @@ impl Peer {
         }
     }
 
+    /// How many reads of the present burst ask this replica.
+    fn burst(&self, now: Mono) -> u32 {
+        if now < self.burst_ends && self.burst_reads < BURST_READS { self.burst_reads } else { 0 }
+    }
+
     /// The score of the replica. A replica with a lower score will probably answer sooner.
     #[allow(clippy::cast_precision_loss, reason = "microseconds, far below 2^52")]
     fn score(&self, now: Mono) -> f64 {
         let idle = now.micros_since(self.heard) as f64 / HALF_LIFE_US;
-        let waiting = f64::from(self.waiting) + 1.0;
+        let waiting = f64::from(self.waiting.saturating_sub(self.burst(now))) + 1.0;
         // While requests wait at the replica, its average latency must not improve with time, because the
         // replica may be stuck.
         let average = if self.waiting == 0 { self.average_us * 0.5f64.powf(idle) } else { self.average_us };
@@ -135,11 +152,12 @@ impl Choice {
         }
         self.turn = self.turn.wrapping_add(1);
         replicas.rotate_left(self.turn % replicas.len());
-        let score = |node: &NodeId| self.peers.get(node).map_or(UNKNOWN_US, |peer| peer.score(now));
         replicas.sort_by_cached_key(|node| {
+            let peer = self.peers.get(node);
             #[allow(clippy::cast_possible_truncation, reason = "a logarithm of at most 40 or so")]
-            let class = score(node).log(ABOUT_EQUAL).floor() as i32;
-            class
+            let class = peer.map_or(UNKNOWN_US, |peer| peer.score(now)).log(ABOUT_EQUAL).floor() as i32;
+            let needs_new_message = peer.is_none_or(|peer| peer.burst(now) == 0);
+            (class, needs_new_message)
         });
     }
 
@@ -166,7 +184,13 @@ impl Choice {
 
     /// Must be called when a replica is sent a read.
     pub fn asked(&mut self, now: Mono, node: NodeId) {
-        self.peers.entry(node).or_insert_with(|| Peer::new(now)).waiting += 1;
+        let peer = self.peers.entry(node).or_insert_with(|| Peer::new(now));
+        if peer.burst(now) == 0 {
+            peer.burst_ends = now + BURST;
+            peer.burst_reads = 0;
+        }
+        peer.burst_reads += 1;
+        peer.waiting += 1;
     }
 
     /// Must be called when a replica has answered, or when the connection to it broke.
@@ -229,6 +253,36 @@ mod tests {
         let mut choice = Choice::default();
         let [a, b] = reads(&mut choice, 0, 1_000, |_| 500);
         assert!(a.abs_diff(b) < 100, "{a} and {b}");
+    }
+
+    #[test]
+    fn the_reads_of_a_burst_ask_one_replica_and_the_next_burst_asks_the_other() {
+        let mut choice = Choice::default();
+        reads(&mut choice, 0, 100, |_| 1_000);
+        let mut burst = |began: Mono| {
+            [0, 100, 200, 300].map(|us| {
+                let now = began + Duration::from_micros(us);
+                let mut order = [A, B];
+                choice.order(now, &mut order);
+                choice.asked(now, order[0]);
+                order[0]
+            })
+        };
+        let bursts = [burst(Mono(101_000)), burst(Mono(101_000) + BURST)];
+        assert!(bursts == [[A; 4], [B; 4]] || bursts == [[B; 4], [A; 4]], "{bursts:?}");
+    }
+
+    #[test]
+    fn very_many_reads_at_one_moment_are_shared() {
+        let mut choice = Choice::default();
+        let mut asked = [0, 0];
+        for _ in 0..4 * BURST_READS {
+            let mut order = [A, B];
+            choice.order(Mono(0), &mut order);
+            choice.asked(Mono(0), order[0]);
+            asked[usize::from(order[0] == B)] += 1;
+        }
+        assert!(asked.iter().all(|reads| *reads >= BURST_READS), "{asked:?}");
     }
 
     #[test]
