@@ -270,3 +270,18 @@ async fn a_retry_is_known_by_nodes_that_got_the_write_by_a_hint() {
         assert_eq!(values(&found), ["second"], "k{number}: the retry is applied over a later write");
     }
 }
+
+/// A node asks no other replica about a first attempt, and does not read its record. It must still notice a second copy of it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_first_attempt_that_arrives_twice_at_one_node_is_applied_once() {
+    let cluster = Cluster::start(3);
+    client::wait_for_all(&cluster.all_clients(), 3).await;
+    let mut kv = kvs(&cluster).remove(0);
+    let first_sent = kv.put(named(1, "other", "v")).await.expect("put").into_inner().clock;
+    assert!(first_sent.is_some(), "the answer tells the clock of the node");
+    let request = proto::PutRequest { first_sent, ..named(2, "k", "v") };
+    // Both are sent at once, because a request counts as a first attempt only for a moment.
+    let mut other = kv.clone();
+    let (first, again) = tokio::join!(kv.put(request.clone()), other.put(request));
+    assert_eq!(first.expect("put").get_ref().stamp, again.expect("put").get_ref().stamp);
+}

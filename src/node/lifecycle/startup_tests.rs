@@ -61,9 +61,11 @@ async fn a_node_stops_when_any_of_its_long_lived_tasks_panics() {
 async fn stops_when_it_panics(name: String) {
     let (_dir, mut running) = start_one().await;
     if name == "commit" {
-        // This is a thread, not a task. It panics in a job that it is given.
+        // This is a thread, not a task. It refuses a job with too long a key, and the function that gets the result panics.
+        let mut batch = Batch::new();
+        batch.delete(vec![0; 1 << 20]);
         let committer = &running.node.service().coordinator.committer;
-        committer.submit(Job::Write(Batch::new(), Box::new(|_| panic!("planted in commit"))));
+        committer.submit(Job::Write(batch, Box::new(|_| panic!("planted in commit"))));
     } else {
         running.node.tasks().planted.panic_in(&name);
     }

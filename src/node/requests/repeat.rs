@@ -106,7 +106,8 @@ impl Coordinator {
     }
 
     /// Finds the outcome of an earlier attempt; `None` if there was none. `is_first` says that no other attempt was
-    /// sent yet. Then the other replicas need not be asked.
+    /// sent yet. Then the other replicas need not be asked, and the record need not be read. The node still looks among the
+    /// ids that it remembers, because the same message may have arrived twice.
     ///
     /// A version of `own_versions` comes from this same attempt, which begins again. So this node's own copy of it
     /// says nothing. But if another replica has it, another node may have completed the write meanwhile.
@@ -117,7 +118,10 @@ impl Coordinator {
         own_versions: &OwnVersions,
     ) -> Result<Option<Earlier>, Failure> {
         let id = named.id;
-        let own = self.committer.find_request(&named.key.storage_key, id);
+        let own = match is_first {
+            true => self.committer.find_remembered(id),
+            false => self.committer.find_request(&named.key.storage_key, id),
+        };
         let own = own.map_err(|error| Failure::early(Cause::Storage(error.to_string())))?;
         let own = own.filter(|outcome| !own_versions.contains(outcome.stamp));
         let found = match own {

@@ -22,12 +22,32 @@ use crate::types::time::{Mono, WallMs};
 use crate::version::hlc::Stamp;
 use crate::version::record::Record;
 
-/// Receives the result of a job. It is called exactly once.
+/// Receives the result of a job. It is called exactly once, unless the node has stopped. It must not block, because it may
+/// run on the async runtime or on the commit thread.
 pub type Done<T> = Box<dyn FnOnce(Result<T, Cause>) + Send>;
 
 /// Receives a new version as soon as other nodes may have it, which can be before it is durable here. It is called at most
 /// once, and before the result.
 pub type OnMade = Box<dyn FnOnce(Minted) + Send>;
+
+/// The new versions of a group that other nodes may have before they are durable here.
+#[derive(Default)]
+pub(super) struct EarlyVersions(Vec<(Minted, OnMade)>);
+
+impl EarlyVersions {
+    pub fn add(&mut self, minted: Minted, on_made: OnMade) {
+        self.0.push((minted, on_made));
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Gives each version to the put that waits for it.
+    pub fn announce(self) {
+        self.0.into_iter().for_each(|(minted, on_made)| on_made(minted));
+    }
+}
 
 /// A job for the commit thread. The last part of each one receives its result.
 pub enum Job {

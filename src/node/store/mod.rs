@@ -3,7 +3,7 @@
 //! A write takes this way:
 //! 1. Any part of the node hands a [`Job`] to the [`Committer`], for example "make a new version" or "merge
 //!    this record". The jobs wait in a queue.
-//! 2. The commit thread takes all jobs that wait, as one *group*. It carries them out one after the other,
+//! 2. The commit thread gets all jobs that wait, as one *group* ([`groups`]). It carries them out one after the other,
 //!    and syncs the storage once for all of them. `writer.rs` does this, and has the invariants. [`versions`] has
 //!    the part that makes new versions.
 //! 3. Then each job is acknowledged. So many small writes share the cost of one sync.
@@ -31,6 +31,7 @@ pub mod compactor;
 pub mod damage;
 pub mod disks;
 pub mod flusher;
+pub mod groups;
 pub mod interval;
 pub mod job;
 pub mod page;
@@ -79,11 +80,7 @@ impl Committer {
         let (queue, jobs) = mpsc::channel(COMMIT_QUEUE);
         let writer = Arc::new(Writer::new(parts));
         writer.show_waiting();
-        let worker = writer.clone();
-        match mode {
-            CommitMode::Thread => tasks.thread("commit", move || worker.run_thread(jobs))?,
-            CommitMode::Inline => tasks.spawn("commit", async move { worker.run_task(jobs).await }),
-        }
+        groups::start(writer.clone(), jobs, mode, tasks)?;
         Ok(Committer { writer, queue })
     }
 
@@ -110,7 +107,7 @@ impl Committer {
     /// Ends the commit thread. When this returns, nothing is written to the storage any more, and all jobs are refused.
     pub async fn stop(&self) {
         self.writer.stopping.store(true, Ordering::Release);
-        // This wakes the thread. It is the last job, or is refused because the thread has ended.
+        // This wakes the task that forms the groups. It is in the last group, or is refused after that group.
         let _ = self.write_patiently(Batch::new()).await;
     }
 

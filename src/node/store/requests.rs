@@ -19,11 +19,16 @@ use crate::version::hlc::Stamp;
 impl Committer {
     /// Finds the outcome of a write to the record under `storage_key`. It may not be durable yet.
     pub fn find_request(&self, storage_key: &[u8], id: RequestId) -> Result<Option<WriteOutcome>, LoadError> {
-        let outcomes = self.with_requests(|memory| memory.outcomes(self.storage(), id));
-        match outcomes.into_iter().next() {
-            Some(latest) => latest.map(Some),
+        match self.find_remembered(id)? {
             None => requests::find_in_record(self.storage(), storage_key, id),
+            remembered => Ok(remembered),
         }
+    }
+
+    /// Does the same as [`Committer::find_request`], but does not read the record. It finds each write that this node has
+    /// coordinated in the last minutes.
+    pub fn find_remembered(&self, id: RequestId) -> Result<Option<WriteOutcome>, LoadError> {
+        self.with_requests(|memory| memory.outcomes(self.storage(), id)).into_iter().next().transpose()
     }
 
     /// Does the same as [`Committer::find_request`] for an `lww` write, but leaves out what this node has only heard of.

@@ -3,6 +3,7 @@
 mod copies;
 mod duplicates;
 mod early;
+mod groups;
 mod page;
 mod trial;
 
@@ -100,7 +101,7 @@ fn a_damaged_record_leaves_the_tree_and_comes_back_with_its_healing() {
     };
     let run = |job: Job| {
         let group = writer.write_group(&mut vec![job]).expect("not failed");
-        writer.sync_group(group);
+        writer.sync(group).acknowledge();
     };
     let apply = |record: Record, fresh| {
         let bytes = codec::encode_record(&record).into();
@@ -174,7 +175,7 @@ fn a_new_write_replaces_a_damaged_only_copy_and_no_other() {
                 Box::new(move |done| drop(send.send(done))),
             );
             let group = writer.write_group(&mut vec![job]).expect("not failed");
-            writer.sync_group(group);
+            writer.sync(group).acknowledge();
             receive.recv().expect("answered")
         };
         let first = write().expect("minted");
@@ -209,7 +210,7 @@ fn a_late_write_of_a_dropped_keyspace_is_refused() {
     let outcomes = Arc::new(Mutex::new(Vec::new()));
     let run = |keyspace| {
         let group = writer.write_group(&mut jobs(keyspace, &outcomes)).expect("not failed");
-        writer.sync_group(group);
+        writer.sync(group).acknowledge();
         (std::mem::take(&mut *lock(&outcomes)), storage.disk_bytes())
     };
     assert_eq!(run(2).0, [None, None]);
@@ -272,7 +273,7 @@ fn an_old_hint_is_refused_once_something_was_purged() {
         apply(b"deleted", value(), None),
     ];
     let group = writer.write_group(&mut jobs).expect("not failed");
-    writer.sync_group(group);
+    writer.sync(group).acknowledge();
     let outcomes = lock(&outcomes);
     assert!(matches!(outcomes[0], ApplyOutcome::Changed(_)), "nothing was purged yet: {outcomes:?}");
     assert_eq!(outcomes[2], ApplyOutcome::Unchanged, "the tombstone is still there");

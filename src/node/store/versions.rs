@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 
 use super::disks::CHECKED_TWICE_BYTES;
-use super::job::OnMade;
 use super::withheld::OwnVersions;
 use super::writer::{Writer, lock, mint_cause};
 use crate::replica::mint::{self, Mint, MintError, Minted};
@@ -17,13 +16,7 @@ use crate::version::hlc::Stamp;
 
 impl Writer {
     /// Makes a new version and writes it. It is not synced yet.
-    pub(super) fn mint(
-        &self,
-        write: &Mint,
-        own: &OwnVersions,
-        on_made: OnMade,
-        wrote: &mut bool,
-    ) -> Result<Minted, Cause> {
+    pub(super) fn mint(&self, write: &Mint, own: &OwnVersions, wrote: &mut bool) -> Result<Minted, Cause> {
         let bytes = write.payload.bytes();
         if bytes >= CHECKED_TWICE_BYTES && self.storage.check_room(bytes as u64) == Err(StorageError::Full) {
             return Err(self.disk_full());
@@ -32,17 +25,11 @@ impl Writer {
         let now = self.clock.wall();
         let minted = mint::replaced_by(&*self.storage, write)
             .and_then(|old| mint::mint_onto(old, &mut lock(&self.minter), now, write));
-        let minted = match minted {
-            Err(MintError::Load(LoadError::Damaged(why))) => {
-                self.mint_onto_damaged(why, write, own, wrote)?
-            }
-            Err(error) => return Err(mint_cause(error)),
-            Ok(minted) => self.write_minted(&write.storage_key, minted, own, wrote)?,
-        };
-        if self.may_leave_early(write, &minted) {
-            on_made(minted.clone());
+        match minted {
+            Err(MintError::Load(LoadError::Damaged(why))) => self.mint_onto_damaged(why, write, own, wrote),
+            Err(error) => Err(mint_cause(error)),
+            Ok(minted) => self.write_minted(&write.storage_key, minted, own, wrote),
         }
-        Ok(minted)
     }
 
     /// Whether other nodes may have a new version before it is durable here. A crash can take it from this node alone.
@@ -50,7 +37,7 @@ impl Writer {
     ///
     /// A stamp is not used again if it is below a durable bound of the clock. A dot (the name of a sibling) is not used
     /// again if its incarnation is durable, because after a crash the node takes a greater one.
-    fn may_leave_early(&self, write: &Mint, minted: &Minted) -> bool {
+    pub(super) fn may_leave_early(&self, write: &Mint, minted: &Minted) -> bool {
         self.durability == Durability::Always
             && !write.stands_in
             && minted.stamp < Stamp(self.synced_bound.load(Ordering::Relaxed))

@@ -19,15 +19,15 @@
 //! 6. While the owners of partitions change, a write is made only if this node still counts as an owner when its turn
 //!    comes (`src/node/store/places.rs`). So nothing is acknowledged that another node has not copied.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::hash::BuildHasher as _;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, watch};
 
 use super::disks::{CHECKED_TWICE_BYTES, has_room_for};
-use super::job::{Done, Incoming, Job, Origin, dropped_keyspace, refuse, refuse_all, stamp_of};
+use super::job::{Done, EarlyVersions, Incoming, Job, Origin, dropped_keyspace, refuse, stamp_of};
 use super::withheld::Withheld;
 use crate::antientropy::forest::{Forest, Health, STORE_AFTER};
 use crate::canary::{self, Canary};
@@ -49,7 +49,7 @@ use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::telemetry::metrics::Metrics;
 use crate::tombstone::due::DeadRecord;
 use crate::types::error::{Cause, Invalid};
-use crate::types::limits::{COMMIT_GROUP, REBUILD_RECORDS, STORE_REGIONS};
+use crate::types::limits::{REBUILD_RECORDS, STORE_REGIONS};
 use crate::types::policy::Durability;
 use crate::types::time::{Mono, WallMs};
 use crate::version::hlc::Stamp;
@@ -85,7 +85,7 @@ pub struct Unsynced {
     /// The number of the group that is in progress.
     pub group: u64,
     /// Fingerprints of the keys.
-    pub keys: BTreeSet<u64>,
+    pub keys: HashSet<u64, foldhash::fast::FixedState>,
 }
 
 /// The state of the commit thread. Readers share it.
@@ -110,7 +110,7 @@ pub struct Writer {
     pub(super) synced: watch::Sender<u64>,
     /// Whether a write or a sync has failed.
     pub(super) failed: AtomicBool,
-    /// Whether the node stops, so that no further group may begin.
+    /// Whether the node stops.
     pub(super) stopping: AtomicBool,
     /// Knows where the outcomes of requests are stored.
     pub(super) requests: RwLock<RequestMemory>,
@@ -155,10 +155,26 @@ type Acknowledge = Box<dyn FnOnce(Result<(), Cause>) + Send>;
 /// Jobs that were carried out together, and wait for their sync.
 pub(super) struct Group {
     number: u64,
-    acknowledge: Vec<Acknowledge>,
-    wrote: bool,
+    pub acknowledge: Vec<Acknowledge>,
+    /// The new versions that other nodes may have before the sync.
+    pub early: EarlyVersions,
+    pub wrote: bool,
     /// The bound of the clock that was last written.
     clock_bound: Stamp,
+}
+
+/// The jobs of a group after its sync.
+#[must_use = "the jobs wait for their results"]
+pub(super) struct Results {
+    acknowledge: Vec<Acknowledge>,
+    synced: Result<(), Cause>,
+}
+
+impl Results {
+    /// Gives each job its result.
+    pub fn acknowledge(self) {
+        self.acknowledge.into_iter().for_each(|done| done(self.synced.clone()));
+    }
 }
 
 /// Reads the remembered requests. This must be done before the node answers anything, or it would take repeated requests for
@@ -217,38 +233,9 @@ impl Writer {
         }
     }
 
-    /// Carries out jobs until no part of the node can hand over more, or until the node stops.
-    pub fn run_thread(&self, mut jobs: mpsc::Receiver<Job>) {
-        let mut group = Vec::new();
-        while !self.is_stopping() && jobs.blocking_recv_many(&mut group, COMMIT_GROUP) > 0 {
-            let began = self.clock.mono();
-            if let Some(written) = self.write_group(&mut group) {
-                self.sync_group(written);
-            }
-            self.group_us.store(self.clock.mono().micros_since(began), Ordering::Relaxed);
-        }
-        refuse_all(jobs);
-    }
-
-    fn is_stopping(&self) -> bool {
+    /// Whether the node stops, so that no further group may begin.
+    pub(super) fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::Acquire)
-    }
-
-    /// Does the same as [`Writer::run_thread`], but as a task, for the simulator.
-    pub async fn run_task(&self, mut jobs: mpsc::Receiver<Job>) {
-        let mut group = Vec::new();
-        while !self.is_stopping() && jobs.recv_many(&mut group, COMMIT_GROUP).await > 0 {
-            let Some(mut written) = self.write_group(&mut group) else { continue };
-            if canary::is_on(Canary::AckBeforeSync) {
-                written.acknowledge.drain(..).for_each(|done| done(Ok(())));
-            }
-            let wait = self.storage.sync_takes();
-            if written.wrote && !wait.is_zero() {
-                tokio::time::sleep(wait).await;
-            }
-            self.sync_group(written);
-        }
-        refuse_all(jobs);
     }
 
     /// Carries out the jobs that wait. Returns `None` if the storage has failed before.
@@ -266,6 +253,7 @@ impl Writer {
             unsynced.group
         };
         let mut acknowledge = Vec::with_capacity(jobs.len());
+        let mut early = EarlyVersions::default();
         let mut wrote = false;
         if let Err(cause) = self.follow_stamps(jobs, &mut wrote) {
             jobs.drain(..).for_each(|job| refuse(job, cause.clone()));
@@ -275,11 +263,11 @@ impl Writer {
         for job in jobs.drain(..) {
             match dropped_keyspace(&job, &map) {
                 Some(id) => refuse(job, Cause::UnknownKeyspace(format!("id {id}, dropped"))),
-                None => acknowledge.extend(self.run_job(job, &mut wrote)),
+                None => acknowledge.extend(self.run_job(job, &mut early, &mut wrote)),
             }
         }
         let clock_bound = lock(&self.minter).clock().bound();
-        Some(Group { number, acknowledge, wrote, clock_bound })
+        Some(Group { number, acknowledge, early, wrote, clock_bound })
     }
 
     /// Keeps invariant 4: sets the clock forward to the stamps of these jobs, and writes its new bound.
@@ -294,9 +282,9 @@ impl Writer {
         self.write(&bound, wrote).inspect_err(|_| lock(&self.minter).forget_leases())
     }
 
-    /// Syncs a group, and acknowledges its jobs.
-    pub(super) fn sync_group(&self, group: Group) {
-        let Group { number, acknowledge, wrote, clock_bound } = group;
+    /// Syncs a group. Early versions that were not taken from it are never announced.
+    pub(super) fn sync(&self, group: Group) -> Results {
+        let Group { number, acknowledge, wrote, clock_bound, .. } = group;
         assert!(number > *self.synced.borrow(), "groups are synced in the order in which they were written");
         let result = if wrote && self.durability == Durability::Always {
             self.storage.sync().map_err(|error| Cause::InDoubt(error.to_string()))
@@ -320,18 +308,24 @@ impl Writer {
             }
         }
         self.synced.send_replace(number);
-        acknowledge.into_iter().for_each(|done: Acknowledge| done(result.clone()));
+        Results { acknowledge, synced: result }
     }
 
     /// Carries out one job. Returns the function that acknowledges it, which must be called after the sync.
-    fn run_job(&self, job: Job, wrote: &mut bool) -> Option<Acknowledge> {
+    fn run_job(&self, job: Job, early: &mut EarlyVersions, wrote: &mut bool) -> Option<Acknowledge> {
         match job {
             Job::Mint(write, .., done) if write.until.is_some_and(|until| self.clock.mono() >= until) => {
                 done(Err(Cause::NotBegun));
                 None
             }
             Job::Mint(write, own, on_made, done) => {
-                once_synced(self.mint(&write, &own, on_made, wrote), done)
+                let minted = self.mint(&write, &own, wrote);
+                if let Some(minted) =
+                    minted.as_ref().ok().filter(|minted| self.may_leave_early(&write, minted))
+                {
+                    early.add(minted.clone(), on_made);
+                }
+                once_synced(minted, done)
             }
             Job::Apply(incoming, done) => once_synced(self.apply(&incoming, wrote), done),
             Job::Page(page, from, done) => once_synced(self.store_page(&page, from, wrote), done),
@@ -346,7 +340,7 @@ impl Writer {
             Job::If(condition, job) => {
                 let checked = lock(&self.places).check(condition);
                 match checked {
-                    Ok(()) => self.run_job(*job, wrote),
+                    Ok(()) => self.run_job(*job, early, wrote),
                     Err(refusal) => {
                         // Only if the asking node is behind is there a newer map that it could wait for.
                         let cause = match refusal {

@@ -47,7 +47,7 @@ impl Replica {
         let (send, receive) = std::sync::mpsc::channel();
         let job = job(Box::new(move |done| drop(send.send(done))));
         let group = self.writer.write_group(&mut vec![job]).expect("not failed");
-        self.writer.sync_group(group);
+        self.writer.sync(group).acknowledge();
         receive.recv().expect("answered").expect("done")
     }
 

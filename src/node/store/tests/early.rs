@@ -1,6 +1,7 @@
 //! Tests of versions that leave the node before they are durable.
 
 use super::*;
+use crate::node::store::writer::Group;
 use crate::replica::mint::{Minted, stored_number};
 
 type Heard = Arc<Mutex<Vec<Minted>>>;
@@ -22,6 +23,13 @@ fn mint(conflicts: Conflicts) -> (Job, Heard, Heard) {
     (Job::Mint(Mint { storage_key, conflicts, ..mint }, OwnVersions::default(), on_made, done), made, stored)
 }
 
+/// Carries out a job, and announces its version if that may leave early. The job is not synced yet.
+fn write_and_announce(writer: &Writer, job: Job) -> Group {
+    let mut group = writer.write_group(&mut vec![job]).expect("not failed");
+    std::mem::take(&mut group.early).announce();
+    group
+}
+
 /// A crash may take a version from the node that made it, when others have it already. So its name must never be given
 /// to another version.
 #[test]
@@ -34,14 +42,14 @@ fn a_version_leaves_early_only_if_its_name_is_never_used_again() {
         (Conflicts::Siblings, true, "the incarnation of its dot is durable"),
     ] {
         let (job, made, stored) = mint(conflicts);
-        let group = writer.write_group(&mut vec![job]).expect("not failed");
+        let group = write_and_announce(&writer, job);
         assert_eq!((count(&made), count(&stored)), (usize::from(leaves_early), 0), "{why}");
-        writer.sync_group(group);
+        writer.sync(group).acknowledge();
         assert_eq!((count(&made), count(&stored)), (usize::from(leaves_early), 1), "{why}");
     }
 
     let (job, made, _) = mint(Conflicts::Lww);
-    let _never_synced = writer.write_group(&mut vec![job]).expect("not failed");
+    let _never_synced = write_and_announce(&writer, job);
     storage.crash_with(1);
     let bound = stored_number(&*storage, schema::META_CLOCK_BOUND).expect("readable");
     let lost = lock(&made)[0].stamp;
@@ -52,7 +60,7 @@ fn a_version_leaves_early_only_if_its_name_is_never_used_again() {
 #[test]
 fn a_sibling_waits_for_its_sync_if_its_incarnation_is_new() {
     let (_storage, _maps, writer) = halted(map(3));
-    let run = |job| writer.sync_group(writer.write_group(&mut vec![job]).expect("not failed"));
+    let run = |job| writer.sync(write_and_announce(&writer, job)).acknowledge();
     let (job, _, stored) = mint(Conflicts::Siblings);
     run(job);
     let mut later = lock(&stored)[0].dot.expect("a sibling");

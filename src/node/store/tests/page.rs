@@ -51,7 +51,7 @@ fn store(writer: &Writer, page: IncomingPage, is_synced: bool) -> Option<Result<
     let job = Job::Page(Arc::new(page), 0, Box::new(move |done| drop(send.send(done.map(|part| part.new)))));
     let group = writer.write_group(&mut vec![job]).expect("not failed");
     if is_synced {
-        writer.sync_group(group);
+        writer.sync(group).acknowledge();
     }
     receive.try_recv().ok()
 }

@@ -31,7 +31,7 @@ impl Node {
         let (send, receive) = std::sync::mpsc::channel();
         let mut jobs = vec![job(Box::new(move |done| drop(send.send(done))))];
         let writer = self.committer.writer();
-        writer.sync_group(writer.write_group(&mut jobs).expect("not failed"));
+        writer.sync(writer.write_group(&mut jobs).expect("not failed")).acknowledge();
         receive.recv().expect("answered").expect("done")
     }
 

@@ -1,0 +1,75 @@
+//! Tests of the task that forms groups, with a real commit thread. The runtime of these tests has one thread. So the task has
+//! its turn only when the test waits.
+
+use super::*;
+
+fn started() -> (Arc<MemoryStorage>, Committer) {
+    let storage = Arc::new(MemoryStorage::default());
+    let parts = samples::parts(storage.clone(), watch::channel(Arc::new(map(3))).1);
+    (storage, Committer::start(parts, CommitMode::Thread, &Tasks::default()).expect("a thread"))
+}
+
+fn key(number: usize) -> Vec<u8> {
+    format!("~{number}").into_bytes()
+}
+
+/// Hands over `count` writes at once. The receiver gets the number and the result of each.
+fn submit(committer: &Committer, count: usize) -> mpsc::UnboundedReceiver<(usize, Result<(), Cause>)> {
+    let (send, results) = mpsc::unbounded_channel();
+    for number in 0..count {
+        let mut batch = Batch::new();
+        batch.put(key(number), Vec::new());
+        let send = send.clone();
+        committer.submit(Job::Write(batch, Box::new(move |result| drop(send.send((number, result))))));
+    }
+    results
+}
+
+#[tokio::test]
+async fn jobs_that_come_together_share_a_sync_and_are_acknowledged_in_order() {
+    let (storage, committer) = started();
+    for (count, syncs) in [(1, 1), (COMMIT_GROUP, 1), (3 * COMMIT_GROUP + 1, 4)] {
+        let syncs_before = storage.syncs();
+        let mut results = submit(&committer, count);
+        for number in 0..count {
+            assert_eq!(results.recv().await, Some((number, Ok(()))));
+        }
+        assert_eq!(storage.syncs() - syncs_before, syncs, "{count} jobs");
+    }
+}
+
+#[tokio::test]
+async fn a_version_is_announced_before_its_sync_has_ended() {
+    let (_storage, committer) = started();
+    let Some(Job::Mint(write, ..)) = jobs(1, &Arc::default()).into_iter().next() else { panic!("a mint") };
+    // Only a stamp below the durable bound of the clock may leave early.
+    committer.writer().synced_bound.store(u64::MAX, Ordering::Relaxed);
+
+    // The commit thread can't end a sync while this is borrowed.
+    let sync_is_held = committer.writer().synced.borrow();
+    let ((on_made, made), (done, mut stored)) = (oneshot::channel(), oneshot::channel());
+    let on_made = Box::new(move |minted| drop(on_made.send(minted)));
+    let done = Box::new(move |result| drop(done.send(result)));
+    committer.submit(Job::Mint(write, OwnVersions::default(), on_made, done));
+    let made = tokio::time::timeout(Duration::from_secs(30), made).await.expect("it is announced early");
+    assert!(stored.try_recv().is_err());
+    drop(sync_is_held);
+    assert_eq!(stored.await.expect("a result").expect("stored").stamp, made.expect("a version").stamp);
+}
+
+#[tokio::test]
+async fn after_a_stop_each_job_is_durable_or_was_refused() {
+    let (storage, committer) = started();
+    let count = 5 * COMMIT_GROUP;
+    let mut results = submit(&committer, count);
+    assert_eq!(results.recv().await, Some((0, Ok(()))));
+    committer.stop().await;
+    assert_eq!(storage.unsynced(), 0);
+    let mut refused = 0;
+    for _ in 1..count {
+        let (number, result) = results.try_recv().expect("each job has its result when the stop has ended");
+        assert_eq!(storage.get(&key(number)).expect("readable").is_some(), result.is_ok(), "job {number}");
+        refused += usize::from(result.is_err());
+    }
+    assert!(refused > 0, "no group may begin after the stop");
+}
