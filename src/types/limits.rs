@@ -192,6 +192,10 @@ pub const CLOCK_SKEW_DEFAULT: Duration = Duration::from_millis(500);
 pub const CLOCK_LEASE: Duration = Duration::from_millis(200);
 /// How long a home replica may be silent in a sloppy write, until a fallback takes the write in its place.
 pub const STAND_IN_AFTER: Duration = Duration::from_millis(150);
+/// When a put has lasted this long and its client has the answer, a silent replica gets its hint. The connection to such a
+/// replica breaks only after a second. If all puts waited for that, thousands of hints would be written at the same moment,
+/// and clients would have to wait behind them.
+pub const HINT_SILENT_AFTER: Duration = Duration::from_millis(200);
 /// How long nodes remember a write by its request id, so that a retry is applied only once.
 pub const REQUEST_MEMORY: Duration = Duration::from_secs(600);
 /// How many request ids a node remembers. When there are more, it refuses writes with a request id. Each

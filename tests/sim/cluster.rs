@@ -191,6 +191,14 @@ impl Cluster {
         done
     }
 
+    /// Runs for this many simulated milliseconds.
+    pub fn run_for(&mut self, ms: u64) {
+        let until = self.now_ms() + ms;
+        while self.now_ms() < until {
+            self.step();
+        }
+    }
+
     /// Runs until all clients have finished.
     pub fn run_clients(&mut self) {
         while !self.step() {}

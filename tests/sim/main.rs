@@ -17,6 +17,7 @@ mod cluster;
 mod cost;
 mod deletes;
 mod draw;
+mod hints;
 mod history;
 mod keyspaces;
 mod layouts;

@@ -77,17 +77,11 @@ fn a_coordinator_that_has_restarted_is_no_witness_for_its_own_write() {
         assert!(client.put_named(&ask, &[0; 20_000], false).await);
         assert!(client.get(&ask).await);
     });
-    let run_for = |cluster: &mut Cluster, ms| {
-        let until = cluster.now_ms() + ms;
-        while cluster.now_ms() < until {
-            cluster.step();
-        }
-    };
-    run_for(&mut cluster, 300);
+    cluster.run_for(300);
     cluster.crash(2, 1, false);
     cluster.crash(0, 1, false);
     cluster.bounce(0);
-    run_for(&mut cluster, 8_000);
+    cluster.run_for(8_000);
     assert_eq!(cluster.recorder.ops().len(), 3, "the write has ended while n3 was away");
     cluster.bounce(2);
     cluster.run_clients();

@@ -2,7 +2,7 @@
 //!
 //! A put runs in a task of its own. The client gets its answer as soon as the machine says so. The task goes
 //! on until each replica has answered or the deadline has passed, because replicas that have not answered by
-//! then get a hint.
+//! then get a hint. A replica that answers nothing at all gets its hint earlier ([`HINT_SILENT_AFTER`]).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,6 +26,7 @@ use crate::rpc::messages::records::{Store, StoreAnswer, StoreReason};
 use crate::storage::schema::StoredKey;
 use crate::types::error::{Applied, Cause, Failure};
 use crate::types::ids::NodeId;
+use crate::types::limits::HINT_SILENT_AFTER;
 use crate::types::policy::Level;
 use crate::types::time::Mono;
 use crate::version::codec;
@@ -128,6 +129,7 @@ impl PutTask {
         let mut minted = None::<Minted>;
         let mut deadline = None;
         let mut stand_in = None;
+        let mut silence_check = coordinator.clock.mono() + HINT_SILENT_AFTER;
         let mut is_storing = false;
         let mut newer_maps = VecDeque::new();
         let mut next = Some(Event::Start);
@@ -195,7 +197,7 @@ impl PutTask {
                 next = Some(plan.map_or(refused, |plan| Event::MapChanged(Box::new(plan))));
                 continue;
             }
-            let alarm = deadline.into_iter().chain(stand_in).min();
+            let alarm = deadline.into_iter().chain(stand_in).chain([silence_check]).min();
             next = Some(match incoming.next(&*coordinator.clock, alarm).await {
                 Some(PutMessage::Event(event)) => event,
                 Some(PutMessage::NewerMap(node, round)) => {
@@ -225,11 +227,26 @@ impl PutTask {
                 None if alarm == deadline || deadline.is_some_and(|at| at <= coordinator.clock.mono()) => {
                     Event::Deadline
                 }
-                None => {
+                None if alarm == stand_in => {
                     stand_in = None;
                     Event::StandInDue
                 }
+                None => {
+                    silence_check = coordinator.clock.mono() + HINT_SILENT_AFTER;
+                    if reply.is_none() {
+                        self.give_up_on_silent(machine.round());
+                    }
+                    continue;
+                }
             });
+        }
+    }
+
+    /// Treats silent home replicas as if their connections had broken. The client must have its answer already, because silence
+    /// never makes a request fail.
+    fn give_up_on_silent(&self, round: u8) {
+        for from in self.route.homes.iter().copied().filter(|node| self.coordinator.links.is_silent(*node)) {
+            self.events.send(PutMessage::Event(Event::Answered { from, round, answer: Answer::Lost }));
         }
     }
 
