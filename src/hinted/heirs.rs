@@ -54,9 +54,9 @@ pub fn hint_action(map: &ClusterMap, me: NodeId, storage_key: &[u8]) -> HintActi
 pub struct HandedOn {
     /// The batch that deletes the old hint and writes the new ones.
     pub batch: Batch,
-    /// The target and the bytes of each new hint. If the batch can't be written, the caller must subtract
+    /// The target, the sequence number and the bytes of each new hint. If the batch can't be written, the caller must subtract
     /// these hints from the counts.
-    pub counted: Vec<(NodeId, u64)>,
+    pub counted: Vec<(NodeId, u64, u64)>,
 }
 
 impl Book {
@@ -75,10 +75,10 @@ impl Book {
             match self.add_of(now, at, *heir, &hint.storage_key, &hint.record, hint.stands_in) {
                 Ok(new) => {
                     handed_on.batch.writes.extend(new.batch.writes);
-                    handed_on.counted.push((*heir, new.bytes));
+                    handed_on.counted.push((*heir, new.seq, new.bytes));
                 }
                 Err(why) => {
-                    handed_on.counted.iter().for_each(|(heir, bytes)| self.strike(*heir, 1, *bytes));
+                    handed_on.counted.iter().for_each(|(heir, seq, bytes)| self.strike(*heir, *seq, *bytes));
                     return Err(why);
                 }
             }
@@ -159,7 +159,7 @@ mod tests {
 
         let handed_on = book.hand_on(later, GONE, &hint, &[NodeId(2), NodeId(4)]).expect("there is room");
         storage.write(&handed_on.batch).expect("written");
-        book.strike(GONE, 1, hint.bytes);
+        book.strike(GONE, hint.seq, hint.bytes);
         assert_eq!((pages(GONE), book.accounts()[&GONE].bytes), (vec![], 0));
         for heir in [NodeId(2), NodeId(4)] {
             let theirs = pages(heir);

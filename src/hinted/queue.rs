@@ -14,8 +14,10 @@
 //! 1. The counted sizes are never smaller than what is stored. A hint is counted before it is written, and
 //!    subtracted after it was deleted.
 //! 2. No hint is stored past a limit, and the refusal says which limit it was.
+//! 3. The [`Book`] knows the sequence number of each stored hint, which takes about 20 bytes of memory for each. So nobody has
+//!    to search the storage for the first one. Such a search would have to skip all hints that were deleted lately.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
@@ -94,6 +96,8 @@ pub enum NoHint {
 pub struct NewHint {
     /// The node that the hint is for.
     pub target: NodeId,
+    /// The sequence number of the hint.
+    pub seq: u64,
     /// The batch that stores the hint.
     pub batch: Batch,
     /// The size of the hint in the log, in bytes.
@@ -143,6 +147,8 @@ struct Body<'a> {
 pub struct Book {
     limits: Limits,
     accounts: BTreeMap<NodeId, Account>,
+    /// For each target, the sequence numbers of the hints that its account counts.
+    counted: BTreeMap<NodeId, BTreeSet<u64>>,
     missed: BTreeMap<NodeId, Missed>,
     /// The size of the disk in bytes; `None` if it is not known.
     disk: Option<u64>,
@@ -168,7 +174,7 @@ impl Book {
         let accounts = BTreeMap::new();
         let missed = BTreeMap::new();
         let disk = storage.disk_space().map(|disk| disk.size);
-        let mut book = Book { limits, accounts, missed, disk, last: 0 };
+        let mut book = Book { limits, accounts, counted: BTreeMap::new(), missed, disk, last: 0 };
         let (from, to) = schema::hint_range(None);
         storage.scan(Bound::Included(&from), Bound::Excluded(&to), false, &mut |key, value| {
             if let Some((target, seq)) = schema::split_hint_key(key) {
@@ -176,6 +182,7 @@ impl Book {
                 account.hints += 1;
                 account.bytes += length(key.len() + value.len());
                 account.since = account.since.or(Some(kept_at(seq)));
+                book.counted.entry(target).or_default().insert(seq);
                 book.last = book.last.max(seq);
             }
             true
@@ -275,19 +282,27 @@ impl Book {
         account.hints += 1;
         account.bytes += bytes;
         account.since.get_or_insert(now);
+        self.counted.entry(target).or_default().insert(seq);
         self.last = seq;
         let mut batch = Batch::new();
         batch.put(key, value);
         if stands_in {
             batch.put(schema::stand_in_key(storage_key, target, seq), Vec::new());
         }
-        Ok(NewHint { target, batch, bytes })
+        Ok(NewHint { target, seq, batch, bytes })
     }
 
-    /// Subtracts hints from the counts, because they were deleted or could not be written.
-    pub fn strike(&mut self, target: NodeId, hints: u64, bytes: u64) {
-        if let Some(account) = self.accounts.get_mut(&target) {
-            account.hints = account.hints.saturating_sub(hints);
+    /// The sequence number of the first hint for `target` that follows the number `after`. It may not be written yet.
+    pub fn next_after(&self, target: NodeId, after: u64) -> Option<u64> {
+        self.counted.get(&target)?.range((Bound::Excluded(after), Bound::Unbounded)).next().copied()
+    }
+
+    /// Subtracts the hint with the number `seq` from the counts, because it was deleted or could not be written. A second call
+    /// for the same hint does nothing.
+    pub fn strike(&mut self, target: NodeId, seq: u64, bytes: u64) {
+        let was_counted = self.counted.get_mut(&target).is_some_and(|counted| counted.remove(&seq));
+        if let Some(account) = self.accounts.get_mut(&target).filter(|_| was_counted) {
+            account.hints = account.hints.saturating_sub(1);
             account.bytes = account.bytes.saturating_sub(bytes);
         }
     }
@@ -431,17 +446,6 @@ pub fn page(
         true
     })?;
     Ok(page)
-}
-
-/// The sequence number of the oldest hint for `target`.
-pub fn oldest(storage: &dyn Storage, target: NodeId) -> Result<Option<u64>, StorageError> {
-    let (from, to) = schema::hint_range(Some(target));
-    let mut oldest = None;
-    storage.scan(Bound::Included(&from), Bound::Excluded(&to), false, &mut |key, _| {
-        oldest = schema::split_hint_key(key).map(|(_, seq)| seq);
-        oldest.is_none()
-    })?;
-    Ok(oldest)
 }
 
 #[cfg(test)]

@@ -22,6 +22,13 @@ fn add(book: &mut Book, storage: &MemoryStorage, now: WallMs, target: NodeId) ->
     Ok(new)
 }
 
+/// Subtracts the oldest hints of a target, which have `bytes` bytes each.
+fn strike_oldest(book: &mut Book, target: NodeId, hints: u64, bytes: u64) {
+    for _ in 0..hints {
+        book.strike(target, book.next_after(target, 0).expect("a hint"), bytes);
+    }
+}
+
 fn all(storage: &MemoryStorage, target: NodeId) -> Vec<Hint> {
     page(storage, target, 0, 1_000, u64::MAX).expect("readable").hints
 }
@@ -55,10 +62,21 @@ fn hints_come_back_in_order_page_by_page_and_survive_a_restart() {
     assert_eq!(again.last(), book.last());
     assert_eq!(again.accounts()[&A].bytes, book.accounts()[&A].bytes);
     assert_eq!(again.accounts()[&A].hints, 5);
-    assert_eq!(oldest(&storage, A), Ok(Some(hints[0].seq)));
-    storage.write(&forget(A, &hints[0])).expect("written");
-    assert_eq!(oldest(&storage, A), Ok(Some(hints[1].seq)));
-    assert_eq!(oldest(&storage, NodeId(3)), Ok(None));
+    assert_eq!(again.next_after(A, 0), Some(hints[0].seq));
+}
+
+#[test]
+fn the_book_knows_the_next_hint_and_subtracts_each_one_once() {
+    let storage = MemoryStorage::default();
+    let mut book = Book::load(&storage, limits()).expect("readable");
+    let [first, second, third] = [(); 3].map(|()| add(&mut book, &storage, NOW, A).expect("kept"));
+    for _ in 0..2 {
+        book.strike(A, second.seq, second.bytes);
+    }
+    assert_eq!((book.accounts()[&A].hints, book.bytes()), (2, first.bytes + third.bytes));
+    let next = [0, first.seq, third.seq].map(|after| book.next_after(A, after));
+    assert_eq!(next, [Some(first.seq), Some(third.seq), None]);
+    assert_eq!(book.next_after(B, 0), None);
 }
 
 #[test]
@@ -75,11 +93,11 @@ fn f26_past_each_limit_no_hint_is_kept_and_it_says_which() {
         add(&mut book, &storage, NOW, B).expect("kept");
     }
     assert_eq!(add(&mut book, &storage, NOW, B), Err(NoHint::TotalBytes));
-    book.strike(A, 1, one);
+    strike_oldest(&mut book, A, 1, one);
     assert!(add(&mut book, &storage, NOW, A).is_ok(), "what was delivered makes room");
-    book.strike(B, of_b, of_b * one);
+    strike_oldest(&mut book, B, of_b, one);
     assert!(book.add(later(60), B, b"dkey", b"record", false).is_ok());
-    book.strike(B, 1, one);
+    strike_oldest(&mut book, B, 1, one);
     assert_eq!(book.add(later(61), B, b"dkey", b"record", false), Err(NoHint::Window), "away for too long");
     book.all_delivered(B);
     assert!(book.add(later(61), B, b"dkey", b"record", false).is_ok(), "it was here");
@@ -120,7 +138,7 @@ fn f26_what_has_no_hint_is_counted_and_told_once() {
     assert!(!book.missed_one(A, NoHint::TotalBytes), "a hint is left");
     book.delivered(Mono(5), A);
     assert_eq!((book.accounts()[&A].delivered, book.accounts()[&A].hints), (1, 1));
-    book.strike(A, 1, one);
+    strike_oldest(&mut book, A, 1, one);
     book.all_delivered(A);
     assert!(book.missed_one(A, NoHint::TotalBytes), "it was home since");
     assert_eq!((book.missed()[&A].hints, book.missed()[&A].why), (6, NoHint::TotalBytes));

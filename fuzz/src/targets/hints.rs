@@ -16,7 +16,6 @@ pub fn run(data: &[u8]) {
     storage.write(&batch).expect("memory has no limit");
     let page = queue::page(&storage, target, 0, 10, 1_000).expect("memory can be read");
     assert_eq!(page.hints.len() + page.damaged.len(), 1, "a hint is either read or reported as damaged");
-    assert_eq!(queue::oldest(&storage, target), Ok(Some(7)));
     for hint in page.hints {
         let _ = (schema::split_record_key(&hint.storage_key), codec::decode_record(&hint.record));
     }

@@ -185,8 +185,7 @@ impl Runner {
     }
 
     fn load(&mut self, after: u64) {
-        let storage = self.hints.committer.storage();
-        let page = queue::page(storage, self.target, after, HINT_PAGE_ITEMS, HINT_PAGE_BYTES);
+        let page = self.hints.page(self.target, after, HINT_PAGE_ITEMS, HINT_PAGE_BYTES);
         let page = page.unwrap_or_else(|error| {
             tracing::error!(target = %self.target, %error, "hints can't be read");
             queue::HintPage::default()

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 
 use super::{Hints, bytes_only};
 use crate::hinted::heirs::{HintAction, hint_action};
-use crate::hinted::queue::{self, Hint};
+use crate::hinted::queue::Hint;
 use crate::node::store::job::{Incoming, Job, Origin};
 use crate::replica::sweep;
 use crate::storage::Batch;
@@ -27,8 +27,7 @@ type Share = (Hint, Vec<NodeId>);
 
 impl Hints {
     /// Hands on the hints for `target`, which is no member of the cluster. Some hints may have to wait, and
-    /// stay. Meanwhile the delivery to this target must not load or send any, because a hint could be
-    /// subtracted from the count twice.
+    /// stay. Meanwhile the delivery to this target must not load or send any, or a hint could be handled twice.
     pub(crate) async fn hand_on(self: &Arc<Hints>, target: NodeId) -> Result<(), Cause> {
         let mut after = 0;
         let mut handed_on = 0;
@@ -41,7 +40,7 @@ impl Hints {
                 return Ok(());
             }
             let bytes = u64::try_from(SWEEP_BYTES).unwrap_or(u64::MAX);
-            let page = queue::page(self.committer.storage(), target, after, SWEEP_RECORDS, bytes);
+            let page = self.page(target, after, SWEEP_RECORDS, bytes);
             let page = page.map_err(|error| Cause::Storage(error.to_string()))?;
             let last = page.hints.iter().map(|hint| hint.seq).chain(page.damaged.iter().map(|(seq, _)| *seq));
             after = last.max().unwrap_or(after);
@@ -150,8 +149,8 @@ impl Hints {
             let written = Box::new(move |written: Result<(), Cause>| {
                 let mut book = hints.book();
                 match written {
-                    Ok(()) => book.strike(target, 1, hint.bytes),
-                    Err(_) => counted.iter().for_each(|(heir, bytes)| book.strike(*heir, 1, *bytes)),
+                    Ok(()) => book.strike(target, hint.seq, hint.bytes),
+                    Err(_) => counted.iter().for_each(|(heir, seq, bytes)| book.strike(*heir, *seq, *bytes)),
                 }
                 hints.show(&book);
                 let _ = send.send(written.is_ok());
@@ -173,6 +172,7 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
+    use crate::hinted::queue;
     use crate::node::config::HintsConfig;
     use crate::node::host::env::{Clock, CommitMode, SystemClock};
     use crate::node::host::tasks::Tasks;
@@ -204,6 +204,23 @@ mod tests {
         let metrics = Arc::default();
         let hints = Hints::load(ME, &config, &**storage, committer, clock, metrics, maps.subscribe());
         Arc::new(hints.expect("readable"))
+    }
+
+    /// Otherwise the look for new hints, which happens each second, would have to skip all hints that were deleted lately.
+    #[tokio::test]
+    async fn a_page_begins_behind_the_hints_that_were_deleted() {
+        let storage: Arc<dyn Storage> = Arc::new(MemoryStorage::default());
+        let hints = hints(&storage, &watch::Sender::new(Arc::new(map(5))));
+        let page = || hints.page(GONE, 0, 10, u64::MAX).expect("readable").hints;
+        (0..3).for_each(|turn| hints.keep(GONE, &storage_key(turn, 1), &"record".into()));
+        hints.committer.write(Batch::new()).await.expect("the hints are written before it");
+        let kept = page();
+        assert_eq!(kept.len(), 3);
+        for (deleted, hint) in (1..).zip(&kept) {
+            // The hint stays in the storage here, so a page that reads too far back finds it.
+            hints.book().strike(GONE, hint.seq, hint.bytes);
+            assert_eq!(page(), kept[deleted..]);
+        }
     }
 
     /// After the hints are handed on, each key is stored on all its home replicas or in their hints, and on

@@ -8,9 +8,8 @@
 //! - [`delivery`] sends the hints, with one task for each other node.
 //! - [`departed`] gives the hints for a node that has left the cluster to the nodes that have its keys now.
 //!
-//! Caveat: the hints for one target must be deleted by one task only. If two tasks deleted the same hint, it
-//! would be subtracted twice. So the task of [`delivery`] also calls [`departed`], and only while it sends
-//! nothing itself.
+//! Caveat: only one task may work on the hints for one target, or a hint could be handed on twice. So the task of [`delivery`]
+//! also calls [`departed`], and only while it sends nothing itself.
 
 pub mod delivery;
 pub mod departed;
@@ -28,7 +27,7 @@ use super::store::job::Job;
 use crate::canary::{self, Canary};
 use crate::hinted::delivery::Pace;
 use crate::hinted::kept::KeptHints;
-use crate::hinted::queue::{self, Book, Hint, Limits, NoHint};
+use crate::hinted::queue::{self, Book, Hint, HintPage, Limits, NoHint};
 use crate::node::config::HintsConfig;
 use crate::replica::requests::RememberedRequest;
 use crate::replica::stored::LoadError;
@@ -166,7 +165,7 @@ impl Hints {
             entry.remember(now, &mut new.batch);
         }
         let hints = self.clone();
-        let bytes = new.bytes;
+        let (seq, bytes) = (new.seq, new.bytes);
         let written = Box::new(move |written: Result<(), Cause>| {
             match &written {
                 Ok(()) => {
@@ -175,7 +174,7 @@ impl Hints {
                 }
                 Err(cause) => {
                     hints.metrics.hint_refused(NotKept::WriteFailed);
-                    hints.book().strike(target, 1, bytes);
+                    hints.book().strike(target, seq, bytes);
                     tracing::debug!(%target, ?cause, "a hint could not be written");
                 }
             }
@@ -221,12 +220,23 @@ impl Hints {
         !canary::is_on(Canary::HintNeverTooOld) && self.book().is_too_old(self.clock.wall(), at)
     }
 
+    /// Reads the next hints for `target` that follow the sequence number `after`: up to `items` hints, and about `bytes` bytes.
+    /// It skips the deleted hints before them without reading the storage.
+    pub(super) fn page(
+        &self,
+        target: NodeId,
+        after: u64,
+        items: usize,
+        bytes: u64,
+    ) -> Result<HintPage, StorageError> {
+        let Some(first) = self.book().next_after(target, after) else { return Ok(HintPage::default()) };
+        queue::page(self.committer.storage(), target, first - 1, items, bytes)
+    }
+
     /// For each target, which hints are kept, and how many writes have no hint.
-    pub fn kept(&self) -> Result<Vec<KeptHints>, StorageError> {
-        let (accounts, missed, last) = {
-            let book = self.book();
-            (book.accounts().clone(), book.missed().clone(), book.last())
-        };
+    pub fn kept(&self) -> Vec<KeptHints> {
+        let book = self.book();
+        let (accounts, missed, last) = (book.accounts(), book.missed(), book.last());
         let now = self.clock.mono();
         let waiting = accounts.iter().filter(|(_, account)| account.hints > 0).map(|(target, _)| *target);
         let targets: BTreeSet<NodeId> = waiting.chain(missed.keys().copied()).collect();
@@ -235,11 +245,7 @@ impl Hints {
             let account = accounts.get(&target).copied().unwrap_or_default();
             let per_second = account.rate.per_second(now);
             let missed = missed.get(&target).copied();
-            let oldest = match account.hints {
-                0 => last + 1,
-                // If the hints are counted but not written yet, they will get numbers up to the last one.
-                _ => queue::oldest(self.committer.storage(), target)?.unwrap_or(last),
-            };
+            let oldest = book.next_after(target, 0).unwrap_or(last + 1);
             kept.push(KeptHints {
                 target,
                 hints: account.hints,
@@ -253,18 +259,18 @@ impl Hints {
                 refusal: missed.map(|missed| missed.why.to_string()).unwrap_or_default(),
             });
         }
-        Ok(kept)
+        kept
     }
 
     /// Deletes the hints for `target` that belong to dropped keyspaces. Meanwhile the delivery to this target
-    /// must not load or send any, because a hint could be subtracted from the count twice.
+    /// must not load or send any, or a hint could be handled twice.
     pub(super) async fn forget_dropped(self: &Arc<Hints>, target: NodeId) -> Result<(), Cause> {
         let mut after = 0;
         loop {
             // First the deletions that are in the queue must be done. Otherwise the page would still have
             // those hints.
             self.committer.write(Batch::new()).await?;
-            let page = queue::page(self.committer.storage(), target, after, HINT_PAGE_ITEMS, HINT_PAGE_BYTES);
+            let page = self.page(target, after, HINT_PAGE_ITEMS, HINT_PAGE_BYTES);
             let page = page.map_err(|error| Cause::Storage(error.to_string()))?;
             let last = page.hints.iter().map(|hint| hint.seq).chain(page.damaged.iter().map(|(seq, _)| *seq));
             after = last.max().unwrap_or(after);
@@ -286,12 +292,12 @@ impl Hints {
     /// Deletes a hint.
     pub(crate) fn forget(self: &Arc<Hints>, target: NodeId, hint: &Hint) {
         let hints = self.clone();
-        let bytes = hint.bytes;
+        let (seq, bytes) = (hint.seq, hint.bytes);
         let done = Box::new(move |deleted: Result<(), _>| {
             // If the hint could not be deleted, it is loaded again later.
             if deleted.is_ok() {
                 let mut book = hints.book();
-                book.strike(target, 1, bytes);
+                book.strike(target, seq, bytes);
                 hints.show(&book);
             }
         });

@@ -296,7 +296,7 @@ impl ClusterHandler for NodeService {
             let asked: Vec<_> = others
                 .map(|holder| (holder, self.coordinator.links.ask(holder, AskHints, ANSWER_WITHIN)))
                 .collect();
-            let mut kept = vec![(self.me(), self.coordinator.hints.kept().ok())];
+            let mut kept = vec![(self.me(), Some(self.coordinator.hints.kept()))];
             for (holder, answer) in asked {
                 kept.push((holder, answer.await.ok()));
             }

@@ -219,10 +219,7 @@ impl Peers {
             Asked::Copies(question, reply) => reply.send(replica.copies(&question)),
             Asked::HoldDead(question, reply) => replica.hold_dead(from, question, reply),
             Asked::PurgeDead(question, reply) => replica.purge_dead(from, question, reply),
-            Asked::Hints(reply) => {
-                let kept = replica.hints.kept();
-                reply.finish(kept.map_err(|error| PeerRefusal::storage(error.to_string())));
-            }
+            Asked::Hints(reply) => reply.send(replica.hints.kept()),
             Asked::RunRepair(run, reply) => reply.finish(self.runs.answer(&run)),
             Asked::Standing(reply) => reply.send(self.standing.report(&self.maps.current())),
             Asked::Disk(reply) => reply.send(self.standing.disk.report()),

@@ -60,13 +60,7 @@ impl OwnWorkers {
 
     fn hints(&self, mut status: WorkStatus) -> WorkStatus {
         let coordinator = &self.coordinator;
-        let Ok(mut kept) = coordinator.hints.kept() else {
-            return WorkStatus {
-                state: WorkState::Waiting,
-                reason: "the hints can't be read".into(),
-                ..status
-            };
-        };
+        let mut kept = coordinator.hints.kept();
         kept.retain(|kept| kept.hints > 0);
         status.left = kept.iter().map(|kept| kept.hints).sum();
         status.done = kept.iter().map(|kept| kept.delivered).sum();
