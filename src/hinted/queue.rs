@@ -16,6 +16,9 @@
 //! 2. No hint is stored past a limit, and the refusal says which limit it was.
 //! 3. The [`Book`] knows the sequence number of each stored hint, which takes about 20 bytes of memory for each. So nobody has
 //!    to search the storage for the first one. Such a search would have to skip all hints that were deleted lately.
+//!    After a failed sync the book may lack a stored hint. But then the node stops, and the next start finds the hint.
+//!
+//! Caveat: if one old hint stays while many later ones are deleted, each page that begins with it must still skip them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
