@@ -34,6 +34,8 @@
 //!     count, because the nodes that gave them may have deleted their copies since. A trial goes on with the new home replicas.
 //! 14. A put with `2 w > n` and without fallbacks gets a new stamp only if no get can have returned the first one. While that
 //!     is unknown, it waits. If it can't be found out, the put fails with `applied = MAYBE`.
+//! 15. When the client has its answer, the put no longer waits for a replica that answers nothing at all. So that replica gets
+//!     its hint early. Before the client has its answer, the put keeps waiting, because the replica may only be slow.
 //!
 //! Invariants:
 //! 1. There is one `Reply` and one `Finished`.
@@ -64,8 +66,7 @@ pub enum Answer {
     Superseded(Stamp),
     /// The replica surely did not store the version.
     Refused,
-    /// The connection to the replica broke, or the replica is silent and the client has its answer. It is unknown whether the
-    /// version was stored.
+    /// The connection to the replica broke. It is unknown whether the version was stored.
     Lost,
 }
 
@@ -93,6 +94,8 @@ pub enum Event {
     /// The time that the effect `ArmStandIn` has set has come: the put no longer waits for silent home replicas, and
     /// fallbacks may take their place.
     StandInDue,
+    /// This replica has answered no question at all for a while (`src/quorum/silence.rs`).
+    Silent(NodeId),
     /// There is a newer map, and these are its home replicas. The driver must not send this event while the
     /// coordinator stores its own copy. But it sends it if the storing was refused because of the newer map.
     MapChanged(Box<Plan>),
@@ -536,6 +539,10 @@ impl Machine for Put {
                     self.settle(now, effects);
                 }
             }
+            Event::Silent(node) if self.replied => {
+                self.answered(now, node, self.round, Answer::Lost, effects)
+            }
+            Event::Silent(_) => {}
             Event::MapChanged(plan) => self.map_changed(now, *plan, effects),
             Event::Deadline => {
                 // Even if the coordinator's own copy is not stored yet, the commit thread may still store it.

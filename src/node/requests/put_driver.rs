@@ -233,20 +233,17 @@ impl PutTask {
                 }
                 None => {
                     silence_check = coordinator.clock.mono() + HINT_SILENT_AFTER;
-                    if reply.is_none() {
-                        self.give_up_on_silent(machine.round());
-                    }
+                    self.report_silent();
                     continue;
                 }
             });
         }
     }
 
-    /// Treats silent home replicas as if their connections had broken. The client must have its answer already, because silence
-    /// never makes a request fail.
-    fn give_up_on_silent(&self, round: u8) {
-        for from in self.route.homes.iter().copied().filter(|node| self.coordinator.links.is_silent(*node)) {
-            self.events.send(PutMessage::Event(Event::Answered { from, round, answer: Answer::Lost }));
+    /// Tells the state machine which home replicas are silent.
+    fn report_silent(&self) {
+        for node in self.route.homes.iter().copied().filter(|node| self.coordinator.links.is_silent(*node)) {
+            self.events.send(PutMessage::Event(Event::Silent(node)));
         }
     }
 

@@ -40,6 +40,7 @@ fn put_event(words: &[&str]) -> put::Event {
         ["store-failed"] => put::Event::StoreFailed(Cause::Storage("full".into())),
         ["store-in-doubt"] => put::Event::StoreFailed(Cause::InDoubt("a sync failed".into())),
         ["stand-in-due"] => put::Event::StandInDue,
+        ["silent", silent] => put::Event::Silent(node(silent)),
         ["deadline"] => put::Event::Deadline,
         ["map-changed", ..] => put::Event::MapChanged(Box::new(put_plan(words))),
         ["acked", from, ..] => answered(from, put::Answer::Acked),
