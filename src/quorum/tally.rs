@@ -9,9 +9,7 @@
 //! 2. The verdict is `Met` if each set has as many acknowledgements as it needs, and `Impossible` if some set
 //!    can't get them any more.
 
-use smallvec::{SmallVec, smallvec};
-
-use crate::types::ids::{NodeId, Nodes};
+use crate::types::ids::NodeId;
 
 /// Whether a request has enough acknowledgements, or can still get them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +39,7 @@ impl Set {
 
 /// Whether no node occurs twice.
 pub fn are_distinct(nodes: impl Iterator<Item = NodeId>) -> bool {
-    let mut sorted: Nodes = nodes.collect();
+    let mut sorted: Vec<NodeId> = nodes.collect();
     sorted.sort_unstable();
     sorted.windows(2).all(|pair| pair[0] != pair[1])
 }
@@ -49,15 +47,15 @@ pub fn are_distinct(nodes: impl Iterator<Item = NodeId>) -> bool {
 /// The acknowledgements and failures of one request.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Tally {
-    sets: SmallVec<[Set; 1]>,
-    acks: Nodes,
-    failures: Nodes,
+    sets: Vec<Set>,
+    acks: Vec<NodeId>,
+    failures: Vec<NodeId>,
 }
 
 impl Tally {
     /// Makes a tally for one set of replicas. It needs acknowledgements from `needed` of the `members`.
     pub fn new(members: Vec<NodeId>, needed: u8) -> Tally {
-        Tally { sets: smallvec![Set::new(members, needed)], acks: Nodes::new(), failures: Nodes::new() }
+        Tally { sets: vec![Set::new(members, needed)], acks: Vec::new(), failures: Vec::new() }
     }
 
     /// Adds another set of replicas. The request then also needs acknowledgements from `needed` of these
