@@ -10,8 +10,9 @@
 //! 4. If a replica is silent for longer than 99 % of its answers take, another one is asked too (a *hedge*,
 //!    after Dean and Barroso 2013). Hedges have a budget, to which each read adds a fraction of a hedge. So
 //!    when all replicas are slow, hedges can't multiply the load.
-//! 5. Reads that begin within a moment form a *burst*, and ask the same replica. Then their questions share one message,
-//!    and so do the answers. The requests of a burst count in the score only when the burst is over.
+//! 5. Reads that begin almost at the same time form a *burst*. They ask the same replica, so that their questions and their
+//!    answers each fit into one message. During the burst these reads do not count as waiting in rule 1. Otherwise each of
+//!    them would send the next one to another replica.
 //!
 //! Invariants:
 //! 1. For each request, the number of waiting requests of its replica goes up once and down once.
@@ -39,7 +40,8 @@ const ABOUT_EQUAL: f64 = 1.5;
 /// A burst ends this long after its first read. That is about the time in which a node begins the reads that have arrived
 /// together.
 const BURST: Duration = Duration::from_micros(500);
-/// A burst also ends with this many reads. If its replica stands still, each of them needs a hedge.
+/// A burst also ends with this many reads. If the replica stands still, each of these reads must also ask another one, and
+/// the budget for that is limited.
 const BURST_READS: u32 = HEDGES_AT_ONCE / 4;
 /// The usual latency is calculated from the answers of the last 10 to 20 seconds. This is the shorter time,
 /// in microseconds.

@@ -206,7 +206,7 @@ mod tests {
         Arc::new(hints.expect("readable"))
     }
 
-    /// Otherwise the look for new hints, which happens each second, would have to skip all hints that were deleted lately.
+    /// A node looks for new hints each second. That would take long if it had to skip all hints that were deleted lately.
     #[tokio::test]
     async fn a_page_begins_behind_the_hints_that_were_deleted() {
         let storage: Arc<dyn Storage> = Arc::new(MemoryStorage::default());

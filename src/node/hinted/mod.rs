@@ -8,8 +8,8 @@
 //! - [`delivery`] sends the hints, with one task for each other node.
 //! - [`departed`] gives the hints for a node that has left the cluster to the nodes that have its keys now.
 //!
-//! Caveat: only one task may work on the hints for one target, or a hint could be handed on twice. So the task of [`delivery`]
-//! also calls [`departed`], and only while it sends nothing itself.
+//! Caveat: only one task may work on the hints for one target, or a hint could be handed on twice. So the task that delivers
+//! them ([`delivery`]) also hands them on when the target has left ([`departed`]). It never does both at the same time.
 
 pub mod delivery;
 pub mod departed;
@@ -220,8 +220,8 @@ impl Hints {
         !canary::is_on(Canary::HintNeverTooOld) && self.book().is_too_old(self.clock.wall(), at)
     }
 
-    /// Reads the next hints for `target` that follow the sequence number `after`: up to `items` hints, and about `bytes` bytes.
-    /// It skips the deleted hints before them without reading the storage.
+    /// Reads a page of the hints for `target`. It begins after the sequence number `after`, and has at most `items` hints and
+    /// about `bytes` bytes. The read starts at the first hint that still exists, so earlier deleted hints cost no time.
     pub(super) fn page(
         &self,
         target: NodeId,

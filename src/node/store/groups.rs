@@ -26,8 +26,8 @@ use crate::node::host::env::CommitMode;
 use crate::node::host::tasks::Tasks;
 use crate::types::limits::COMMIT_GROUP;
 
-/// So many jobs are worth a sync of their own. If the task finds them waiting, it hands them over at once, even while the commit
-/// thread still syncs the group before. So on a busy node the thread seldom has to wait for the task.
+/// When at least this many jobs wait, the task hands them to the commit thread at once, even if the thread still syncs the
+/// previous group. So on a busy node the thread seldom has to wait for work.
 const LARGE_GROUP: usize = 64;
 
 /// What the commit thread tells the task about a group.
@@ -48,7 +48,8 @@ pub(super) fn start(
     match mode {
         CommitMode::Inline => tasks.spawn("commit", commit_inline(writer, jobs)),
         CommitMode::Thread => {
-            // These channels need no limit, because the thread has at most two groups.
+            // These channels need no size limit. The task gives the commit thread at most two groups at a time, and the thread
+            // sends at most two reports about each.
             let (to_thread, groups) = mpsc::unbounded_channel();
             let (to_task, reports) = mpsc::unbounded_channel();
             let thread_writer = writer.clone();
@@ -114,7 +115,7 @@ fn commit(
     }
 }
 
-/// Does the work of the task and of the thread, for the simulator.
+/// Forms, writes and syncs the groups in one task. The simulator uses this, because a thread would make its runs differ.
 async fn commit_inline(writer: Arc<Writer>, mut jobs: mpsc::Receiver<Job>) {
     let mut waiting = Vec::new();
     while !writer.is_stopping() && jobs.recv_many(&mut waiting, COMMIT_GROUP).await > 0 {
@@ -123,6 +124,7 @@ async fn commit_inline(writer: Arc<Writer>, mut jobs: mpsc::Receiver<Job>) {
         if canary::is_on(Canary::AckBeforeSync) {
             group.acknowledge.drain(..).for_each(|done| done(Ok(())));
         }
+        // A simulated disk says how long its sync takes. Other tasks run during this time, as they do with a real disk.
         let wait = writer.storage.sync_takes();
         if group.wrote && !wait.is_zero() {
             tokio::time::sleep(wait).await;

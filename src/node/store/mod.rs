@@ -107,7 +107,7 @@ impl Committer {
     /// Ends the commit thread. When this returns, nothing is written to the storage any more, and all jobs are refused.
     pub async fn stop(&self) {
         self.writer.stopping.store(true, Ordering::Release);
-        // This wakes the task that forms the groups. It is in the last group, or is refused after that group.
+        // This empty write wakes the task that forms the groups. It gets its result only when the last group has ended.
         let _ = self.write_patiently(Batch::new()).await;
     }
 

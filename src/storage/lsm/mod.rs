@@ -61,7 +61,7 @@ const FRESH_BEHIND: usize = FRESH_DUE + FRESH_DUE / 2;
 const FRESH_SLOW: usize = 3 * FRESH_DUE;
 /// With this many fresh tables the commit log waits until they are merged, because gets and scans would be too slow.
 const FRESH_MAX: usize = 8 * FRESH_DUE;
-/// The row cache gets one of this many parts of the memory for caches. The blocks of the tables get the others.
+/// The memory for caches is divided by this number to get the size of the row cache. The cache for blocks gets the rest.
 const ROW_CACHE_PART: u64 = 3;
 
 /// The engine in a directory.

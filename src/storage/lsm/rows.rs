@@ -17,7 +17,8 @@ use quick_cache::sync::Cache;
 use crate::storage::StorageError;
 use crate::storage::engine::Entry;
 
-/// A larger entry is not cached here. It fills a block of its own, so the cache of blocks serves it well.
+/// The most bytes that a key and its value may have in the row cache. A larger value fills a whole block of a table, and the
+/// engine has another cache for blocks.
 const ROW_BYTES_MAX: usize = 4 << 10;
 /// About how many bytes the cache needs for an entry, besides its key and value.
 const OVERHEAD_BYTES: u64 = 160;
