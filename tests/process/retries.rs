@@ -216,6 +216,23 @@ async fn the_command_line_can_repeat_a_write_under_its_request_id() {
     cluster.check();
 }
 
+/// Finds `count` numbers, from `from` on, whose keys `k<number>` have the first node as their first home replica. That node
+/// coordinates their named writes itself. It would forward those of other keys.
+async fn coordinated_by_first_node(cluster: &Cluster, from: u128, count: usize) -> Vec<u128> {
+    let mut admin = proto::cluster_client::ClusterClient::new(client::channel(cluster.all_clients()[0]));
+    let mut numbers = Vec::new();
+    let mut number = from;
+    while numbers.len() < count {
+        let request = proto::ExplainRequest { key: bytes(format!("k{number}")), ..Default::default() };
+        let replicas = admin.explain(request).await.expect("explained").into_inner().replicas;
+        if replicas[0].name == cluster.nodes[0].name {
+            numbers.push(number);
+        }
+        number += 1;
+    }
+    numbers
+}
+
 /// A hint delivers only the version, not the list of remembered request ids. Still, the node that gets the
 /// hint knows the request id, even after another write has replaced the version.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -227,7 +244,7 @@ async fn a_retry_is_known_by_nodes_that_got_the_write_by_a_hint() {
     // outcome is unknown.
     let mut carried_out = Vec::new();
     for round in 0..40_u128 {
-        let numbers = (100 * round..100 * round + 60).collect();
+        let numbers = coordinated_by_first_node(&cluster, 1_000 * round, 60).await;
         let sent = client::for_each(numbers, 60, |number| {
             let mut kv = kv(clients[0]);
             let put = named(number, &format!("k{number}"), "first");
@@ -235,7 +252,9 @@ async fn a_retry_is_known_by_nodes_that_got_the_write_by_a_hint() {
         });
         let (_, others) = cluster.nodes.split_at_mut(1);
         let die = async {
-            tokio::time::sleep(Duration::from_millis(5 + u64::try_from(round).expect("small"))).await;
+            // Each round kills later. The steps grow, because on a busy machine the writes take long to arrive.
+            let delay_ms = 5 + round + round * round / 8;
+            tokio::time::sleep(Duration::from_millis(u64::try_from(delay_ms).expect("small"))).await;
             others.iter().for_each(|node| node.signal(Signal::KILL));
             others.iter_mut().for_each(|node| node.kill());
         };
