@@ -14,7 +14,7 @@ use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 pub const BINARY: &str = env!("CARGO_BIN_EXE_quoral");
 /// The longest time until all nodes of a cluster are ready.
@@ -127,6 +127,13 @@ impl Node {
 
     pub fn signal(&self, signal: Signal) {
         kill_process(self.pid(), signal).unwrap_or_else(|e| panic!("{}: {e}", self.name));
+    }
+
+    /// Stops the process with SIGSTOP, and waits until it stands still. Some of its threads can run on after the signal was sent.
+    pub fn freeze(&self) {
+        self.signal(Signal::STOP);
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        waitid(WaitId::Pid(self.pid()), options).unwrap_or_else(|e| panic!("{}: {e}", self.name));
     }
 
     /// Kills the process with SIGKILL, and waits until it has ended.

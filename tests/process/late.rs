@@ -32,7 +32,7 @@ async fn a_write_that_was_given_up_is_not_applied_later() {
         let stranger = clients[others[0]];
         kv(stranger).put(put(&*key, "before")).await.expect("all nodes run");
         let before: Vec<u64> = cluster.nodes.iter().map(late_operations).collect();
-        asleep.signal(Signal::STOP);
+        asleep.freeze();
         let old = proto::PutRequest { timeout_ms: 300, ..put(&*key, "given up") };
         let given_up = kv(stranger).put(old).await.expect_err("the home replica is stopped");
         assert_eq!(given_up.code(), Code::DeadlineExceeded, "{given_up:?}");
