@@ -26,15 +26,18 @@ use bytes::Bytes;
 use h2::server::SendResponse;
 use h2::{Ping, PingPong, Reason, RecvStream, SendStream};
 use http_body::{Body as _, Frame, SizeHint};
+use smallvec::SmallVec;
 use tokio::time::{Instant, Sleep};
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
+use tonic::metadata::MetadataMap;
 use tonic::transport::server::Connected as _;
 use tower::Service;
 
 use super::convert;
+use super::direct::{DirectAnswer, DirectCall, DirectCalls, HEAD_BYTES, Method};
 use crate::api::HeldBytes;
 use crate::frontend::admission::{AdmittedCall, CallAdmission, ClientBytes};
 use crate::net::transport::Connection;
@@ -78,39 +81,59 @@ pub struct KeepAlive {
     pub timeout: Duration,
 }
 
+/// What answers the calls of clients.
+pub struct Services<S, D> {
+    /// Answers any call.
+    pub all: S,
+    /// Answers the calls that need not go through `all` (see [`super::direct`]).
+    pub direct: D,
+}
+
+/// A gRPC service as tonic makes it.
+pub trait GrpcService:
+    Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send>
+    + Clone
+    + Send
+    + Sync
+    + 'static
+{
+}
+
+impl<S> GrpcService for S where
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send>
+        + Clone
+        + Send
+        + Sync
+        + 'static
+{
+}
+
 /// Serves the client connections that the stream `incoming` delivers, until that stream ends.
-pub async fn serve<S, C>(
-    mut connections: C,
-    service: S,
+pub async fn serve(
+    mut connections: impl Stream<Item = io::Result<Connection>> + Unpin,
+    services: Services<impl GrpcService, impl DirectCalls>,
     call_admission: Arc<CallAdmission>,
     keep_alive: KeepAlive,
-) where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
-    S::Future: Send,
-    C: Stream<Item = io::Result<Connection>> + Unpin,
-{
+) {
+    let services = Arc::new(services);
     while let Some(connection) = connections.next().await {
         let Ok(connection) = connection else { continue };
-        let service = service.clone();
+        let services = services.clone();
         let call_admission = call_admission.clone();
         tokio::spawn(async move {
-            if let Err(error) = serve_one(connection, service, call_admission, keep_alive).await {
+            if let Err(error) = serve_one(connection, services, call_admission, keep_alive).await {
                 tracing::debug!(%error, "a client's connection ended");
             }
         });
     }
 }
 
-async fn serve_one<S>(
+async fn serve_one(
     connection: Connection,
-    service: S,
+    services: Arc<Services<impl GrpcService, impl DirectCalls>>,
     call_admission: Arc<CallAdmission>,
     keep_alive: KeepAlive,
-) -> Result<(), h2::Error>
-where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
-    S::Future: Send,
-{
+) -> Result<(), h2::Error> {
     let info = connection.connect_info();
     let handshake = h2::server::Builder::new()
         .initial_window_size(STREAM_WINDOW)
@@ -135,7 +158,7 @@ where
                     let (request, respond) = call?;
                     match call_admission.let_in(info.peer, request.uri().path()) {
                         Ok(entered) => {
-                            tokio::spawn(answer(service.clone(), request, respond, entered));
+                            tokio::spawn(answer(services.clone(), request, respond, entered));
                         }
                         Err(_) => refused.push(respond),
                     }
@@ -195,42 +218,115 @@ impl Pulse {
 }
 
 /// Runs one call of a client, and sends the answer.
-async fn answer<S>(
-    mut service: S,
-    request: Request<RecvStream>,
+async fn answer(
+    services: Arc<Services<impl GrpcService, impl DirectCalls>>,
+    mut request: Request<RecvStream>,
     mut respond: SendResponse<Bytes>,
     entered: Arc<AdmittedCall>,
-) where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
-{
-    let is_here = Arc::new(AtomicBool::new(request.body().is_end_stream()));
+) {
     // This time limit is only for messages that have not arrived. When the message is complete, the handler
     // itself ends the call in time.
     let is_stream = request.uri().path() == "/quoral.v1.Kv/Session";
-    let time_to_arrive = (!is_stream).then(|| convert::time_to_arrive(request.headers()));
-    let late = async {
-        // Most messages arrive with their headers, and need no timer.
-        match time_to_arrive.filter(|_| !is_here.load(Ordering::Relaxed)) {
-            Some(time) => tokio::time::sleep(time).await,
-            None => std::future::pending().await,
+    let arrive_by = (!is_stream).then(|| Instant::now() + convert::time_to_arrive(request.headers()));
+    let mut read_ahead = ReadAhead::new();
+    let mut call = None;
+    if let Some(method) = Method::of(request.uri().path(), request.headers()) {
+        call = tokio::select! {
+            biased;
+            call = read_direct(method, request.body_mut(), &mut read_ahead) => call,
+            () = sleep_until(arrive_by) => return refuse_late(respond),
+        };
+    }
+    let Some(call) = call else {
+        // This future is large. In a box it does not make the tasks of direct calls large too.
+        let service = services.all.clone();
+        return Box::pin(answer_by_tonic(service, request, read_ahead, arrive_by, respond, entered)).await;
+    };
+    // An error in this function means that the client has cancelled the call or closed the connection. That needs no report.
+    let _ = request.body_mut().flow_control().release_capacity(read_ahead[0].len());
+    drop(read_ahead);
+    let metadata = MetadataMap::from_headers(std::mem::take(request.headers_mut()));
+    let answer = tokio::select! {
+        biased;
+        _ = poll_fn(|cx| respond.poll_reset(cx)) => return,
+        answer = services.direct.run(call, &metadata, &entered) => answer,
+    };
+    let _ = match answer {
+        Ok(answer) => send_direct(answer, respond).await,
+        Err(status) => respond.send_response(status.into_http::<()>(), true).map(drop),
+    };
+}
+
+/// The first pieces of the body of a call, which were read to see whether it is a direct call.
+type ReadAhead = SmallVec<[Bytes; 2]>;
+
+/// Reads the message of a direct call. Returns `None` as soon as it is clear that the call is not one: its first piece is not a
+/// whole message, or more follows. All pieces that were read are added to `read_ahead`.
+async fn read_direct(
+    method: Method,
+    stream: &mut RecvStream,
+    read_ahead: &mut ReadAhead,
+) -> Option<DirectCall> {
+    let mut call = None;
+    // The stream returns its error again when tonic reads it.
+    while let Some(piece) = stream.data().await.transpose().ok()? {
+        // Many clients end a body with an empty piece.
+        if !piece.is_empty() {
+            call = read_ahead.is_empty().then(|| method.decode(&piece)).flatten();
+            read_ahead.push(piece);
+            call.as_ref()?;
         }
+    }
+    call.filter(|_| stream.is_end_stream())
+}
+
+/// Waits until a time. Without one it waits for ever.
+async fn sleep_until(time: Option<Instant>) {
+    match time {
+        Some(time) => tokio::time::sleep_until(time).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Refuses a call whose message has not arrived in time.
+fn refuse_late(mut respond: SendResponse<Bytes>) {
+    let refused = convert::status(&Failure::early(Cause::NotArrived));
+    let _ = respond.send_response(refused.into_http::<()>(), true);
+}
+
+/// Sends the answer to a direct call, as fast as the client reads it.
+async fn send_direct(answer: DirectAnswer, mut respond: SendResponse<Bytes>) -> Result<(), h2::Error> {
+    let DirectAnswer { body, held: _held } = answer;
+    let mut stream = respond.send_response(DirectAnswer::headers(), false)?;
+    send_data(body, &mut stream).await?;
+    stream.send_trailers(DirectAnswer::trailers())
+}
+
+/// Runs a call that is not a direct one, and sends the answer.
+async fn answer_by_tonic(
+    mut service: impl GrpcService,
+    request: Request<RecvStream>,
+    read_ahead: ReadAhead,
+    arrive_by: Option<Instant>,
+    mut respond: SendResponse<Bytes>,
+    entered: Arc<AdmittedCall>,
+) {
+    let is_here = Arc::new(AtomicBool::new(request.body().is_end_stream()));
+    let late = async {
+        sleep_until(arrive_by.filter(|_| !is_here.load(Ordering::Relaxed))).await;
         if is_here.load(Ordering::Relaxed) {
             std::future::pending::<()>().await;
         }
     };
     let mut request =
-        request.map(|stream| Body::new(Incoming::new(stream, entered.clone(), is_here.clone())));
+        request.map(|stream| Body::new(Incoming::new(stream, read_ahead, entered.clone(), is_here.clone())));
     request.extensions_mut().insert(entered.clone());
     let Ok(()) = poll_fn(|cx| service.poll_ready(cx)).await;
     let mut response = tokio::select! {
         biased;
         _ = poll_fn(|cx| respond.poll_reset(cx)) => return,
         Ok(response) = service.call(request) => response,
-        () = late => {
-            let refused = convert::status(&Failure::early(Cause::NotArrived));
-            let _ = respond.send_response(refused.into_http::<()>(), true);
-            return;
-        }
+        () = late => return refuse_late(respond),
     };
     let _held = response.extensions_mut().remove::<HeldBytes>();
     let (head, body) = response.into_parts();
@@ -293,6 +389,8 @@ async fn send_data(mut data: Bytes, stream: &mut SendStream<Bytes>) -> Result<()
 /// The body of a call, as it arrives from the client.
 struct Incoming {
     stream: RecvStream,
+    /// What was already read from `stream`, and was not passed on yet.
+    read_ahead: ReadAhead,
     entered: Arc<AdmittedCall>,
     frames: Frames,
     /// Holds the count of the bytes of the message that is arriving.
@@ -301,11 +399,10 @@ struct Incoming {
     is_here: Arc<AtomicBool>,
 }
 
-/// Finds where the messages of a call begin and end. In gRPC each message follows a head of 5 bytes: a flag
-/// and the length of the message.
+/// Finds where the messages of a call begin and end.
 #[derive(Debug, Default)]
 struct Frames {
-    head: [u8; 5],
+    head: [u8; HEAD_BYTES],
     /// How many bytes of the current head have arrived.
     have: usize,
     /// How many bytes of the current message have not arrived yet.
@@ -327,10 +424,10 @@ impl Frames {
             if data.is_empty() {
                 return None;
             }
-            let more = data.len().min(5 - self.have);
+            let more = data.len().min(HEAD_BYTES - self.have);
             self.head[self.have..self.have + more].copy_from_slice(&data[..more]);
             (self.have, data) = (self.have + more, &data[more..]);
-            if self.have == 5 {
+            if self.have == HEAD_BYTES {
                 let [_, length @ ..] = self.head;
                 self.left = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
                 (self.have, begun) = (0, Some(self.left));
@@ -340,8 +437,13 @@ impl Frames {
 }
 
 impl Incoming {
-    fn new(stream: RecvStream, entered: Arc<AdmittedCall>, is_here: Arc<AtomicBool>) -> Incoming {
-        Incoming { stream, entered, frames: Frames::default(), arriving: None, is_here }
+    fn new(
+        stream: RecvStream,
+        read_ahead: ReadAhead,
+        entered: Arc<AdmittedCall>,
+        is_here: Arc<AtomicBool>,
+    ) -> Incoming {
+        Incoming { stream, read_ahead, entered, frames: Frames::default(), arriving: None, is_here }
     }
 
     /// Counts the bytes of the message that is arriving, if there is one.
@@ -369,7 +471,11 @@ impl http_body::Body for Incoming {
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let broken = |error: h2::Error| Status::from_error(error.into());
         let this = &mut *self;
-        if let Some(data) = ready!(this.stream.poll_data(cx)) {
+        let data = match this.read_ahead.is_empty() {
+            true => ready!(this.stream.poll_data(cx)),
+            false => Some(Ok(this.read_ahead.remove(0))),
+        };
+        if let Some(data) = data {
             let data = data.map_err(broken)?;
             this.count(&data)?;
             // The data has been read, so the client may send the same number of bytes again.
@@ -383,7 +489,7 @@ impl http_body::Body for Incoming {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.stream.is_end_stream()
+        self.read_ahead.is_empty() && self.stream.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {

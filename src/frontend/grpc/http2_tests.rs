@@ -6,6 +6,7 @@ use tokio::sync::watch;
 use tower::service_fn;
 
 use super::*;
+use crate::proto;
 use crate::types::limits::TIMEOUT_MAX;
 
 const ALIVE: KeepAlive = KeepAlive { interval: Duration::from_secs(10), timeout: Duration::from_secs(10) };
@@ -39,8 +40,35 @@ fn start_raw(limit: usize) -> (DuplexStream, watch::Sender<bool>, watch::Sender<
         }
     });
     let call_admission = Arc::new(CallAdmission::new(limit, 1 << 20));
-    tokio::spawn(serve(tokio_stream::iter([Ok(connection)]), echo, call_admission, ALIVE));
+    let services = Services { all: echo, direct: Direct { gate: gate.clone(), begun: begun.clone() } };
+    tokio::spawn(serve(tokio_stream::iter([Ok(connection)]), services, call_admission, ALIVE));
     (here, gate, begun)
+}
+
+/// Answers a direct get with its key as the context, and refuses other direct calls. It waits and counts like the test service.
+struct Direct {
+    gate: watch::Sender<bool>,
+    begun: watch::Sender<usize>,
+}
+
+impl DirectCalls for Direct {
+    async fn run(
+        &self,
+        call: DirectCall,
+        _: &MetadataMap,
+        _: &Arc<AdmittedCall>,
+    ) -> Result<DirectAnswer, Status> {
+        self.begun.send_modify(|count| *count += 1);
+        let _gone = Gone(self.begun.clone());
+        self.gate.subscribe().wait_for(|open| *open).await.expect("it lives");
+        let DirectCall::Get(get) = call else { return Err(Status::not_found("not a get")) };
+        DirectAnswer::new(&proto::GetResponse { context: get.key, ..Default::default() }, None)
+    }
+}
+
+/// A message as the body of a call.
+fn body_of(message: &impl prost::Message) -> Bytes {
+    DirectAnswer::new(message, None).expect("it is small").body
 }
 
 struct Gone(watch::Sender<usize>);
@@ -91,12 +119,66 @@ async fn what_is_past_the_limit_is_refused_while_the_rest_waits() {
 
 #[tokio::test]
 async fn a_call_that_is_taken_back_ends() {
-    let (client, _gate, begun) = start(1).await;
-    let (response, mut stream) = call(&client, Bytes::new()).await;
-    begun.subscribe().wait_for(|begun| *begun == 1).await.expect("it lives");
-    stream.send_reset(Reason::CANCEL);
-    drop(response);
-    begun.subscribe().wait_for(|begun| *begun == 0).await.expect("it lives");
+    for sent in [Bytes::new(), body_of(&proto::GetRequest::default())] {
+        let (client, _gate, begun) = start(1).await;
+        let (response, mut stream) = call(&client, sent).await;
+        begun.subscribe().wait_for(|begun| *begun == 1).await.expect("it lives");
+        stream.send_reset(Reason::CANCEL);
+        drop(response);
+        begun.subscribe().wait_for(|begun| *begun == 0).await.expect("it lives");
+    }
+}
+
+/// Sends a call in these pieces. Returns the body of the answer, and the gRPC status if there is one.
+async fn exchange(
+    client: &SendRequest<Bytes>,
+    method: &str,
+    pieces: &[&[u8]],
+) -> (Bytes, Option<tonic::Code>) {
+    let request = Request::post(format!("http://node/quoral.v1.Kv/{method}")).body(()).expect("well-formed");
+    let mut client = client.clone().ready().await.expect("it takes calls");
+    let (response, mut stream) = client.send_request(request, false).expect("it is open");
+    for (number, piece) in pieces.iter().enumerate() {
+        // With paused time this ends when the node has handled everything that was sent so far.
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        stream.send_data(Bytes::copy_from_slice(piece), number + 1 == pieces.len()).expect("it is open");
+    }
+    let (head, mut body) = response.await.expect("an answer").into_parts();
+    let mut all = Vec::new();
+    while let Some(data) = body.data().await {
+        let data = data.expect("no error");
+        body.flow_control().release_capacity(data.len()).expect("as much as came");
+        all.extend(data);
+    }
+    let last = body.trailers().await.expect("no error").unwrap_or(head.headers);
+    (all.into(), Status::from_header_map(&last).map(|status| status.code()))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_whole_message_is_answered_directly_and_all_others_reach_the_service_unchanged() {
+    let (client, gate, _) = start(10).await;
+    gate.send_replace(true);
+    let get = body_of(&proto::GetRequest { key: "key".into(), ..Default::default() });
+    let found = body_of(&proto::GetResponse { context: "key".into(), ..Default::default() });
+    for pieces in [&[&get[..]][..], &[&get, &[]]] {
+        assert_eq!(exchange(&client, "Get", pieces).await, (found.clone(), Some(tonic::Code::Ok)));
+    }
+    let delete = body_of(&proto::DeleteRequest::default());
+    assert_eq!(exchange(&client, "Delete", &[&delete]).await, (Bytes::new(), Some(tonic::Code::NotFound)));
+    for pieces in [&[&get[..6]][..], &[&get[..2], &get[2..6], &get[6..]], &[&get, &get]] {
+        assert_eq!(exchange(&client, "Get", pieces).await, (pieces.concat().into(), None));
+    }
+}
+
+/// If the room of a direct call were not given back, the connection would stop when its window is used up.
+#[tokio::test(start_paused = true)]
+async fn direct_calls_go_on_after_a_whole_window() {
+    let (client, gate, _) = start(10).await;
+    gate.send_replace(true);
+    let put = body_of(&proto::PutRequest { value: vec![7; 16_000].into(), ..Default::default() });
+    for _ in 0..CONNECTION_WINDOW as usize / 16_000 + 10 {
+        exchange(&client, "Put", &[&put]).await;
+    }
 }
 
 #[tokio::test]
@@ -147,7 +229,14 @@ async fn what_is_not_taken_for_long_is_given_up() {
 #[tokio::test(start_paused = true)]
 async fn a_call_whose_message_does_not_come_ends_at_its_time() {
     let (client, _gate, begun) = start(1).await;
-    for (timeout, ends) in [(Some("500m"), Duration::from_millis(500)), (None, TIMEOUT_MAX)] {
+    let whole = body_of(&proto::PutRequest::default());
+    let half_second = Duration::from_millis(500);
+    for (timeout, sent, ends) in [
+        (Some("500m"), None, half_second),
+        (None, None, TIMEOUT_MAX),
+        (Some("500m"), Some(whole.slice(..2)), half_second),
+        (Some("500m"), Some(whole), half_second),
+    ] {
         let mut request = Request::post("http://node/quoral.v1.Kv/Put");
         if let Some(timeout) = timeout {
             request = request.header("grpc-timeout", timeout);
@@ -155,7 +244,11 @@ async fn a_call_whose_message_does_not_come_ends_at_its_time() {
         let mut client = client.clone().ready().await.expect("it takes calls");
         let began = Instant::now();
         let request = request.body(()).expect("well-formed");
-        let (response, _open) = client.send_request(request, false).expect("it is open");
+        let (response, mut open) = client.send_request(request, false).expect("it is open");
+        if let Some(sent) = sent {
+            tokio::time::sleep(half_second / 2).await;
+            open.send_data(sent, false).expect("it is open");
+        }
         let response = response.await.expect("an answer");
         assert_eq!(code(&response), Some(&b"4"[..]), "{response:?}");
         let took = began.elapsed();

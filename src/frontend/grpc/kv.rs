@@ -6,13 +6,15 @@ use std::task::{Context, Poll};
 
 use futures_core::Stream;
 use tokio::sync::{mpsc, watch};
+use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::batch;
 use super::convert;
+use super::direct::{DirectAnswer, DirectCall, DirectCalls};
 use super::session::{self, Answers};
 use crate::api::batch::ItemDone;
-use crate::api::{HeldBytes, KvHandler, ScanEntry, ScanPage, ScanRequest};
+use crate::api::{HeldBytes, KvHandler, ScanEntry, ScanPage, ScanRequest, WriteDone, WriteRequest};
 use crate::frontend::admission::{AdmittedCall, hold};
 use crate::proto::{self, kv_server::Kv};
 use crate::types::error::Failure;
@@ -61,6 +63,50 @@ impl<H: KvHandler> KvService<H> {
 
     fn hold(&self, call: Option<&Arc<AdmittedCall>>, bytes: usize) -> Result<HeldBytes, Failure> {
         hold(&*self.node, call, bytes)
+    }
+
+    /// Runs a put or a delete, if its message was valid.
+    async fn write(&self, request: Result<WriteRequest, Failure>) -> Result<WriteDone, Status> {
+        let done = self.node.write(request.map_err(|f| convert::status(&f))?).await;
+        done.map_err(|f| convert::status(&f))
+    }
+
+    /// Runs a get. What it has found counts as unread bytes of the client until the second result is dropped.
+    async fn read(
+        &self,
+        message: proto::GetRequest,
+        metadata: &MetadataMap,
+        call: Option<&Arc<AdmittedCall>>,
+    ) -> Result<(proto::GetResponse, HeldBytes), Status> {
+        let request = convert::get_request(message, metadata).map_err(|f| convert::status(&f))?;
+        let done = self.node.get(request).await.map_err(|f| convert::status(&f))?;
+        let held = self.hold(call, done.bytes()).map_err(|f| convert::status(&f))?;
+        Ok((convert::get_response(done), held))
+    }
+}
+
+impl<H: KvHandler> DirectCalls for KvService<H> {
+    async fn run(
+        &self,
+        call: DirectCall,
+        metadata: &MetadataMap,
+        admitted: &Arc<AdmittedCall>,
+    ) -> Result<DirectAnswer, Status> {
+        match call {
+            DirectCall::Put(message) => {
+                let done =
+                    self.write(convert::put_request(message, metadata, self.node.value_limit())).await?;
+                DirectAnswer::new(&convert::put_response(done), None)
+            }
+            DirectCall::Get(message) => {
+                let (response, held) = self.read(message, metadata, Some(admitted)).await?;
+                DirectAnswer::new(&response, Some(held))
+            }
+            DirectCall::Delete(message) => {
+                let done = self.write(convert::delete_request(message, metadata)).await?;
+                DirectAnswer::new(&convert::delete_response(done), None)
+            }
+        }
     }
 }
 
@@ -115,18 +161,14 @@ async fn send_pages<H: KvHandler>(
 impl<H: KvHandler> Kv for KvService<H> {
     async fn put(&self, request: Request<proto::PutRequest>) -> Result<Response<proto::PutResponse>, Status> {
         let (metadata, _, message) = request.into_parts();
-        let request = convert::put_request(message, &metadata, self.node.value_limit());
-        let done = self.node.write(request.map_err(|f| convert::status(&f))?).await;
-        done.map(|done| Response::new(convert::put_response(done))).map_err(|f| convert::status(&f))
+        let done = self.write(convert::put_request(message, &metadata, self.node.value_limit())).await?;
+        Ok(Response::new(convert::put_response(done)))
     }
 
     async fn get(&self, request: Request<proto::GetRequest>) -> Result<Response<proto::GetResponse>, Status> {
         let (metadata, extensions, message) = request.into_parts();
-        let request = convert::get_request(message, &metadata);
-        let done = self.node.get(request.map_err(|f| convert::status(&f))?).await;
-        let done = done.map_err(|f| convert::status(&f))?;
-        let held = self.hold(extensions.get(), done.bytes()).map_err(|f| convert::status(&f))?;
-        let mut response = Response::new(convert::get_response(done));
+        let (response, held) = self.read(message, &metadata, extensions.get()).await?;
+        let mut response = Response::new(response);
         response.extensions_mut().insert(held);
         Ok(response)
     }
@@ -136,9 +178,8 @@ impl<H: KvHandler> Kv for KvService<H> {
         request: Request<proto::DeleteRequest>,
     ) -> Result<Response<proto::DeleteResponse>, Status> {
         let (metadata, _, message) = request.into_parts();
-        let request = convert::delete_request(message, &metadata);
-        let done = self.node.write(request.map_err(|f| convert::status(&f))?).await;
-        done.map(|done| Response::new(convert::delete_response(done))).map_err(|f| convert::status(&f))
+        let done = self.write(convert::delete_request(message, &metadata)).await?;
+        Ok(Response::new(convert::delete_response(done)))
     }
 
     type ScanStream = Pin<Box<dyn Stream<Item = Result<proto::ScanResponse, Status>> + Send>>;

@@ -2,12 +2,14 @@
 //!
 //! [`convert`] checks each message against the limits and turns it into a request of `api`. It also turns
 //! results back into messages. [`reports`] encodes what nodes tell about themselves. [`kv`] and [`cluster`] are
-//! the two services. [`batch`] and [`session`] carry many requests in one call. [`http2`] serves the connections, and [`malformed`] gives the errors for
-//! messages that can't be decoded.
+//! the two services. [`batch`] and [`session`] carry many requests in one call. [`http2`] serves the connections, and
+//! [`direct`] is a shorter way for small puts, gets and deletes. [`malformed`] gives the errors for messages that can't be
+//! decoded.
 
 pub mod batch;
 pub mod cluster;
 pub mod convert;
+pub mod direct;
 pub mod http2;
 pub mod kv;
 pub mod malformed;

@@ -13,7 +13,8 @@ use tower::util::MapResponse;
 
 use super::error::StartError;
 use crate::frontend::admission::CallAdmission;
-use crate::frontend::grpc::http2::{self, KeepAlive};
+use crate::frontend::grpc::http2::{self, KeepAlive, Services};
+use crate::frontend::grpc::kv::KvService;
 use crate::frontend::grpc::{malformed, server};
 use crate::frontend::http::health::{HttpState, serve_http};
 use crate::net::connections::BoundedListener;
@@ -128,8 +129,11 @@ pub async fn serve(
         .add_service(server::health(peer_health));
     let (connections, accept) = ports.client.into_stream();
     tasks.spawn("client connections", accept);
-    let routes = MapResponse::new(routes, malformed::as_invalid);
-    tasks.spawn("client server", http2::serve(connections, routes, handlers.call_admission, CLIENTS_ALIVE));
+    let services = Services {
+        all: MapResponse::new(routes, malformed::as_invalid),
+        direct: KvService::new(handlers.clients),
+    };
+    tasks.spawn("client server", http2::serve(connections, services, handlers.call_admission, CLIENTS_ALIVE));
     let (connections, accept) = ports.peer.into_stream();
     tasks.spawn("peer connections", accept);
     tasks.spawn("peer server", async move {
