@@ -9,7 +9,7 @@
 //! 2. The verdict is `Met` if each set has as many acknowledgements as it needs, and `Impossible` if some set
 //!    can't get them any more.
 
-use crate::types::ids::NodeId;
+use crate::types::ids::{NodeId, Nodes};
 
 /// Whether a request has enough acknowledgements, or can still get them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +39,7 @@ impl Set {
 
 /// Whether no node occurs twice.
 pub fn are_distinct(nodes: impl Iterator<Item = NodeId>) -> bool {
-    let mut sorted: Vec<NodeId> = nodes.collect();
+    let mut sorted: Nodes = nodes.collect();
     sorted.sort_unstable();
     sorted.windows(2).all(|pair| pair[0] != pair[1])
 }

@@ -54,6 +54,11 @@ pub fn homes(map: &ClusterMap, keyspace: &Keyspace, partition: PartitionId) -> V
     indexes(map, keyspace, partition).into_iter().map(id).collect()
 }
 
+/// Whether `node` is one of the [`homes`] of `partition`.
+pub fn is_home(map: &ClusterMap, keyspace: &Keyspace, partition: PartitionId, node: NodeId) -> bool {
+    indexes(map, keyspace, partition).iter().any(|index| map.layout.members[usize::from(*index)].id == node)
+}
+
 /// All nodes that own `partition` or copy it. Replicas compare their records with each other, and all of them must
 /// agree to a purge.
 pub fn replicas(map: &ClusterMap, keyspace: &Keyspace, partition: PartitionId) -> Vec<NodeId> {

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use super::maps::Maps;
 use crate::ring::layout::ClusterMap;
-use crate::ring::preflist::{homes, replicas};
+use crate::ring::preflist::{homes, is_home, replicas};
 use crate::rpc::messages::{PeerRefusal, Reason};
 use crate::rpc::service::Sender;
 use crate::storage::schema::StoredKey;
@@ -158,7 +158,7 @@ impl Ownership {
         partition: PartitionId,
     ) -> Result<(), PeerRefusal> {
         check_owners(from, map, keyspace, partition)?;
-        match homes(map, keyspace, partition).contains(&self.me) {
+        match is_home(map, keyspace, partition, self.me) {
             true => Ok(()),
             false => Err(PeerRefusal::stale_layout(format!("partition {partition} is not this node's"))),
         }
