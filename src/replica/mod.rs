@@ -13,7 +13,8 @@
 //!   once. [`duplicates`] uses this to remove late copies of replaced writes.
 //! - [`scrub`] reads everything to find damaged records, at the speed that [`pace`] allows. [`quarantine`]
 //!   sets a damaged record aside, and [`heal`] decides when it can be restored from the other replicas.
-//! - [`request_memory`] finds the outcomes of requests. Most of them are stored in [`request_packs`].
+//! - [`request_memory`] finds the outcomes of requests. Most of them are stored in [`request_packs`], and
+//!   [`request_index`] says in which one.
 //! - [`places`] knows of which partitions this node may use its copy.
 //! - [`transfer`] reads a page of a tree for a node that copies all of it.
 //! - [`sweep`] finds the records of dropped keyspaces.
@@ -43,6 +44,7 @@ pub mod pace;
 pub mod places;
 pub mod quarantine;
 pub mod refill;
+pub mod request_index;
 pub mod request_memory;
 pub mod request_packs;
 pub mod request_periods;

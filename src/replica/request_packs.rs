@@ -20,10 +20,10 @@
 //!    whose id itself is damaged is unknown after the next restart.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hasher as _};
 use std::ops::Bound;
 use std::time::Duration;
 
+use super::request_index::{NUMBER_BITS, RequestIndex};
 use super::requests::{RememberedRequest, WriteOutcome};
 use super::stored::LoadError;
 use crate::storage::{Batch, Storage, StorageError, Write, schema};
@@ -36,8 +36,6 @@ use crate::version::hlc::Stamp;
 pub const PACK_ENTRIES: u8 = 64;
 /// A pack that is not full after this time is closed nevertheless, because only closed packs are forgotten.
 const OPEN_FOR: Duration = Duration::from_secs(60);
-/// These bits of an entry of the index are the lowest bits of the pack's number. The others are a hash of the request id.
-const NUMBER_BITS: u64 = (1 << 24) - 1;
 const _: () = assert!(8 * REQUESTS_REMEMBERED / (PACK_ENTRIES as u64) < NUMBER_BITS);
 
 /// Which node has made the stamp of an outcome.
@@ -78,8 +76,7 @@ pub struct OldPacks(Vec<(u64, Vec<Packed>)>);
 /// What a node knows about its packs.
 #[derive(Debug, Default)]
 pub struct Packs {
-    /// Says in which packs a request may be, see [`NUMBER_BITS`].
-    index: BTreeSet<u64>,
+    index: RequestIndex,
     closed: BTreeMap<u64, ClosedPack>,
     open: Vec<Packed>,
     open_number: u64,
@@ -92,15 +89,13 @@ impl Packs {
     /// Reads all stored packs after a start. They are treated as if they were written at `now`.
     pub fn load(storage: &dyn Storage, now: Mono) -> Result<Packs, StorageError> {
         let mut packs = Packs::default();
-        let mut index = Vec::new();
         read_all(storage, schema::PACK_TAG, |key, entries| {
             let Some(number) = schema::split_pack_key(key) else { return };
-            index.extend(entries.iter().map(|entry| index_entry(entry.id, number)));
+            entries.iter().for_each(|entry| packs.index.insert(entry.id, number));
+            packs.count += entries.len();
             packs.closed.insert(number, ClosedPack { closed_at: now, entries: entries.len() });
             packs.open_number = number.saturating_add(1);
         })?;
-        packs.count = index.len();
-        packs.index = index.into_iter().collect();
         read_all(storage, schema::OPEN_PACK_TAG, |_, entries| {
             // Even an outcome of which nothing is left keeps its position. Otherwise the next one would replace a sound one.
             packs.push(entries.first().copied().unwrap_or(Packed::damaged(RequestId(0))), now);
@@ -152,7 +147,7 @@ impl Packs {
     }
 
     fn push(&mut self, entry: Packed, now: Mono) {
-        self.index.insert(index_entry(entry.id, self.open_number));
+        self.index.insert(entry.id, self.open_number);
         self.open.push(entry);
         self.opened_at.get_or_insert(now);
         self.count += 1;
@@ -164,9 +159,8 @@ impl Packs {
         storage: &dyn Storage,
         id: RequestId,
     ) -> impl Iterator<Item = Result<Vec<Packed>, StorageError>> {
-        let first = index_entry(id, 0);
-        let age = |entry: &u64| self.open_number.wrapping_sub(*entry) & NUMBER_BITS;
-        let ages: BTreeSet<u64> = self.index.range(first..=first | NUMBER_BITS).map(age).collect();
+        let age = |number: u64| self.open_number.wrapping_sub(number) & NUMBER_BITS;
+        let ages: BTreeSet<u64> = self.index.numbers(id).map(age).collect();
         ages.into_iter().map(move |age| match age {
             0 => Ok(self.open.clone()),
             _ => read(storage, self.open_number.wrapping_sub(age)),
@@ -223,17 +217,10 @@ impl Packs {
         for (number, entries) in old.0 {
             self.count -= self.closed.remove(&number).map_or(0, |pack| pack.entries);
             for entry in entries {
-                self.index.remove(&index_entry(entry.id, number));
+                self.index.remove(entry.id, number);
             }
         }
     }
-}
-
-/// The entry of the index which says that a request is in the pack with this number.
-fn index_entry(id: RequestId, number: u64) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    hasher.write_u128(id.0);
-    hasher.finish() & !NUMBER_BITS | number & NUMBER_BITS
 }
 
 /// The entries of a closed pack. A pack that was deleted has none.

@@ -81,7 +81,8 @@ fn outcomes_stay_for_ten_minutes_and_then_leave_nothing_behind() {
     replica.forget_at(601);
     assert_eq!((replica.stamps(0), replica.stamps(69), replica.packs.count()), (vec![], vec![Some(1)], 6));
     replica.forget_at(662);
-    assert_eq!((replica.packs.count(), replica.packs.index.len()), (0, 0));
+    assert_eq!(replica.packs.count(), 0);
+    assert!((0..70).all(|id| replica.packs.index.numbers(RequestId(id)).next().is_none()));
     replica.restart();
     assert_eq!(replica.packs.count(), 0);
 }
