@@ -7,7 +7,8 @@
 //!    record for a key that had none gets no mark.
 //! 3. If this node's record is damaged, an incoming record does not replace it (`replica::quarantine`),
 //!    because it may have fewer versions than the damaged record had. A record from a repair or a hint is
-//!    kept beside the damaged one. A new write is refused.
+//!    kept beside the damaged one. A new write is refused. There is one exception: if the stamp cache knows that
+//!    the incoming version is newer than the damaged one, nothing can be lost by replacing it.
 
 use super::duplicates;
 use super::quarantine;
@@ -17,7 +18,7 @@ use crate::canary::{self, Canary};
 use crate::storage::{Batch, Storage};
 use crate::version::codec;
 use crate::version::hlc::Stamp;
-use crate::version::record::{Change, Record};
+use crate::version::record::{Change, Digest, LwwOrder, Record};
 
 /// What the caller must do with a record that another node sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,10 +60,12 @@ impl ApplyResult {
 
 /// Merges `incoming` into the record under `key`. `bytes` is its encoded form. `fresh` says that a
 /// coordinator has just stamped this write; otherwise it comes from a repair or a hint. `memory` has the
-/// outcomes of earlier requests.
+/// outcomes of earlier requests. `cached` is the stored version, if the stamp cache knows it. A newer version then
+/// replaces it, and the storage is not read.
 pub fn apply(
     storage: &dyn Storage,
     key: &[u8],
+    cached: Option<LwwOrder>,
     incoming: &Record,
     bytes: &[u8],
     fresh: bool,
@@ -71,16 +74,20 @@ pub fn apply(
     let forever = (!fresh && canary::is_on(Canary::ExpiryForgotten)).then(|| without_expiry(incoming));
     let (incoming, bytes) =
         forever.as_ref().map_or((incoming, bytes), |(record, bytes)| (record, &bytes[..]));
+    let replace = |before| {
+        let change = Change { before, after: Some(incoming.digest()), dead_since: incoming.dead_since() };
+        ApplyResult::sound(ApplyOutcome::Changed(batch(key, None, bytes)), Some(change))
+    };
+    if let (Some(mine), Record::Lww(theirs)) = (cached, incoming)
+        && mine < theirs.order()
+    {
+        return Ok(replace(Some(Digest::of_lww(mine))));
+    }
     let mut old = match stored::place(storage, key)? {
         Slot::Sound(old) => old,
         Slot::Damaged(damage) if fresh => return Err(LoadError::Damaged(damage.why)),
         Slot::Damaged(damage) => return apply_to_damaged(key, incoming, damage),
-        Slot::Nothing => {
-            let after = Some(incoming.digest());
-            let dead_since = incoming.dead_since();
-            let change = Change { before: None, after, dead_since };
-            return Ok(ApplyResult::sound(ApplyOutcome::Changed(batch(key, None, bytes)), Some(change)));
-        }
+        Slot::Nothing => return Ok(replace(None)),
     };
     if let (Record::Lww(mine), Record::Lww(theirs), true) = (&old.record, incoming, fresh)
         && mine.order() > theirs.order()
@@ -192,8 +199,8 @@ mod tests {
 
     fn apply_and_write(storage: &MemoryStorage, stamp: u64, fresh: bool) -> ApplyResult {
         let (record, bytes) = lww(stamp);
-        let applied =
-            apply(storage, b"dkey", &record, &bytes, fresh, &RequestMemory::default()).expect("readable");
+        let applied = apply(storage, b"dkey", None, &record, &bytes, fresh, &RequestMemory::default())
+            .expect("readable");
         if let ApplyOutcome::Changed(batch) = &applied.outcome {
             storage.write(batch).expect("written");
         }
@@ -231,7 +238,7 @@ mod tests {
         for half in [0..SIBLINGS_MAX, SIBLINGS_MAX..2 * SIBLINGS_MAX] {
             let record = Record::Siblings(half.map(sibling).collect());
             let bytes = codec::encode_record(&record);
-            let applied = apply(&storage, b"dkey", &record, &bytes, false, &RequestMemory::default())
+            let applied = apply(&storage, b"dkey", None, &record, &bytes, false, &RequestMemory::default())
                 .expect("readable");
             let ApplyOutcome::Changed(batch) = applied.outcome else { panic!("it is new") };
             storage.write(&batch).expect("written");
@@ -251,7 +258,7 @@ mod tests {
         assert!(matches!(stored::load(&storage, b"dkey"), Err(LoadError::Damaged(_))));
         let (record, bytes) = lww(5);
         assert!(matches!(
-            apply(&storage, b"dkey", &record, &bytes, true, &RequestMemory::default()),
+            apply(&storage, b"dkey", None, &record, &bytes, true, &RequestMemory::default()),
             Err(LoadError::Damaged(_))
         ));
         let damage = apply_and_write(&storage, 5, false).damage.expect("found now");

@@ -28,7 +28,7 @@ use crate::types::time::{Mono, WallMs};
 use crate::version::codec;
 use crate::version::dvv::{Actor, Context, Dot};
 use crate::version::hlc::{Hlc, Stamp};
-use crate::version::record::{Change, Digest, LwwVersion, Payload, Record, Sibling};
+use crate::version::record::{Change, Digest, LwwOrder, LwwVersion, Payload, Record, Sibling, Summary};
 
 /// Issues the dots (unique names) and stamps for all new versions that a node makes.
 #[derive(Debug, Clone)]
@@ -274,13 +274,20 @@ pub fn mint_onto(
     write: &Mint,
 ) -> Result<Minted, MintError> {
     let minted = match write.conflicts {
-        Conflicts::Lww => mint_lww(minter, now, write, old),
+        Conflicts::Lww => Ok(mint_lww(minter, now, write, old.map(|old| old.record.summary()))),
         Conflicts::Siblings => mint_sibling(minter, now, write, old),
     };
     if minted.is_err() {
         minter.forget_leases();
     }
     minted
+}
+
+/// Makes a new version of an `lww` record whose stored version is known, so that the record need not be read.
+pub fn mint_above(stored: LwwOrder, minter: &mut Minter, now: WallMs, write: &Mint) -> Minted {
+    assert_eq!(write.conflicts, Conflicts::Lww, "a new sibling needs the whole record");
+    let (stamp, _) = stored;
+    mint_lww(minter, now, write, Some(Summary { digest: Digest::of_lww(stored), stamp }))
 }
 
 fn expires_at(now: WallMs, ttl_ms: Option<u64>) -> Option<WallMs> {
@@ -318,15 +325,10 @@ fn finish(mut batch: Batch, write: &Mint, made: &Made<'_>) -> Minted {
     Minted { batch, record: bytes.into(), stamp, dot, versions: record.versions(), change, entry }
 }
 
-fn mint_lww(
-    minter: &mut Minter,
-    now: WallMs,
-    write: &Mint,
-    old: Option<stored::Stored>,
-) -> Result<Minted, MintError> {
+fn mint_lww(minter: &mut Minter, now: WallMs, write: &Mint, old: Option<Summary>) -> Minted {
     let mut batch = Batch::new();
-    let before = old.as_ref().map(|old| old.record.digest());
-    let floor = old.map_or(Stamp::default(), |old| old.record.stamp()).max(write.above);
+    let before = old.map(|old| old.digest);
+    let floor = old.map_or(Stamp::default(), |old| old.stamp).max(write.above);
     let stamp = minter.stamp(now, floor, &mut batch);
     let record = Record::Lww(LwwVersion {
         stamp,
@@ -336,7 +338,7 @@ fn mint_lww(
         request: write.request.map(|(id, _)| id),
     });
     assert!(stamp >= floor, "a new version must not lose against the one that it replaces");
-    Ok(finish(batch, write, &Made { stamp, dot: None, line: None, before, record: &record }))
+    finish(batch, write, &Made { stamp, dot: None, line: None, before, record: &record })
 }
 
 fn mint_sibling(

@@ -366,7 +366,7 @@ mod tests {
         for stamp in [5, 3] {
             let record = lww(stamp);
             let applied =
-                apply::apply(&storage, &key, &record, &codec::encode_record(&record), false, &memory);
+                apply::apply(&storage, &key, None, &record, &codec::encode_record(&record), false, &memory);
             let applied = applied.expect("readable");
             if let ApplyOutcome::Changed(batch) = &applied.outcome {
                 storage.write(batch).expect("written");
@@ -374,7 +374,8 @@ mod tests {
             assert_eq!((applied.outcome != ApplyOutcome::Unchanged, applied.change), (stamp == 5, None));
             assert!(matches!(stored::load(&storage, &key), Err(LoadError::Damaged(_))), "still");
         }
-        let fresh = apply::apply(&storage, &key, &lww(9), &codec::encode_record(&lww(9)), true, &memory);
+        let fresh =
+            apply::apply(&storage, &key, None, &lww(9), &codec::encode_record(&lww(9)), true, &memory);
         assert!(matches!(fresh, Err(LoadError::Damaged(_))), "it would count in a write quorum: {fresh:?}");
         // If a replica has only an older version, the restored record still has the newer one.
         let Healing::Restored(_, change) = healed(&storage, &key, &[lww(4)]) else { panic!("not restored") };

@@ -13,7 +13,7 @@ use crate::storage::schema;
 use crate::storage::{Storage, StorageError};
 use crate::types::ids::{Birth, Incarnation};
 use crate::version::codec::{self, BadBytes};
-use crate::version::record::Record;
+use crate::version::record::{LwwOrder, Record};
 
 /// The local mark of a record. It says that this node has issued the dots (unique names of versions) of this
 /// line for the key, up to `counter`.
@@ -88,6 +88,15 @@ pub fn encode(key: &[u8], line: Option<Line>, record_bytes: &[u8]) -> Vec<u8> {
 pub fn split<'a>(key: &[u8], value: &'a [u8]) -> Result<(Option<Line>, &'a [u8]), LoadError> {
     let body = schema::open(key, value).map_err(|damaged| LoadError::Damaged(damaged.to_string()))?;
     split_body(body)
+}
+
+/// The stamp and the node of the version in a value that was just encoded. Its checksum is not tested. Returns `None` if the
+/// value is not a sound `lww` record.
+pub fn lww_order(value: &[u8]) -> Option<LwwOrder> {
+    match split_body(value.get(schema::SEAL_BYTES..)?) {
+        Ok((None, bytes)) => codec::lww_order(bytes),
+        _ => None,
+    }
 }
 
 /// Does the same as [`split`] for a body whose checksum is right.

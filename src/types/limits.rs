@@ -407,6 +407,8 @@ pub const COMPACT_BYTES_DEFAULT: u64 = 64 << 20;
 /// The largest storage cache that can be configured, in bytes. No machine has that much memory. The limit
 /// catches typing errors.
 pub const CACHE_BYTES_MAX: u64 = 1 << 44;
+/// The largest stamp cache that can be configured, in bytes. That is room for more than ten billion keys.
+pub const STAMP_CACHE_BYTES_MAX: u64 = 256 << 30;
 /// The most threads of the async runtime. Measurements show that one thread is as fast as many, and leaves
 /// more CPU time to the disk.
 pub const RUNTIME_THREADS_MAX: usize = 64;

@@ -10,7 +10,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::dvv::Context;
-use super::record::Record;
+use super::record::{LwwOrder, Record};
 use crate::types::error::Invalid;
 use crate::types::key::Position;
 use crate::types::limits;
@@ -91,6 +91,14 @@ pub fn decode_record(bytes: &[u8]) -> Result<Record, BadBytes> {
         Some(problem) => Err(BadBytes::Invariant(problem)),
         None => Ok(record),
     }
+}
+
+/// Reads only the stamp and the node of an encoded record. Returns `None` if it is not an `lww` record.
+pub fn lww_order(bytes: &[u8]) -> Option<LwwOrder> {
+    /// How `postcard` encodes the first variant of [`Record`]. The fields of the version follow in their order.
+    const LWW: u8 = 0;
+    let [RECORD_MARKER, FORMAT_VERSION, LWW, version @ ..] = bytes else { return None };
+    postcard::take_from_bytes(version).ok().map(|(order, _)| order)
 }
 
 /// The content of a client's context. A `siblings` keyspace uses the dots, an `lww` keyspace the stamp.

@@ -51,6 +51,9 @@ pub struct LwwVersion {
     pub request: Option<RequestId>,
 }
 
+/// The stamp and the node of an `lww` version. Of two versions, the one with the greater order wins.
+pub type LwwOrder = (Stamp, NodeId);
+
 /// One version of a `siblings` record.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Sibling {
@@ -83,6 +86,19 @@ pub enum Record {
 /// expired version whose value was removed has the same digest as before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Digest(pub [u8; 16]);
+
+impl Digest {
+    /// The digest of a record that has this `lww` version.
+    pub fn of_lww((stamp, node): LwwOrder) -> Digest {
+        Digest::of(blake3::Hasher::new().update(&stamp.0.to_be_bytes()).update(&node.0.to_be_bytes()))
+    }
+
+    fn of(hasher: &blake3::Hasher) -> Digest {
+        let mut digest = [0; 16];
+        digest.copy_from_slice(&hasher.finalize().as_bytes()[..16]);
+        Digest(digest)
+    }
+}
 
 /// A short description of a record, which is sent when the record itself is not needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -175,7 +191,7 @@ impl Sibling {
 
 impl LwwVersion {
     /// The values by which two `lww` versions are compared. The version with the greater ones wins.
-    pub fn order(&self) -> (Stamp, NodeId) {
+    pub fn order(&self) -> LwwOrder {
         (self.stamp, self.node)
     }
 }
@@ -268,30 +284,24 @@ impl Record {
     /// The hash of the names of all versions. If a version has a request id, its past is hashed too: it shows
     /// which other copies of the same write have been merged.
     pub fn digest(&self) -> Digest {
+        let set = match self {
+            Record::Lww(version) => return Digest::of_lww(version.order()),
+            Record::Siblings(set) => set,
+        };
         let mut hasher = blake3::Hasher::new();
-        match self {
-            Record::Lww(v) => {
-                hasher.update(&v.stamp.0.to_be_bytes()).update(&v.node.0.to_be_bytes());
-            }
-            Record::Siblings(set) => {
-                for Sibling { dot, past, request, .. } in set {
-                    hasher.update(&dot.actor.node.0.to_be_bytes());
-                    hasher.update(&dot.actor.incarnation.0.to_be_bytes());
-                    hasher.update(&dot.actor.birth.0.to_be_bytes());
-                    hasher.update(&dot.counter.to_be_bytes());
-                    if let Some(request) = request {
-                        hasher.update(&request.0.to_be_bytes());
-                        // Encoding can't fail: a Vec grows as needed, and serializing a context never returns
-                        // an error.
-                        let past = postcard::to_extend(past, Vec::new()).expect("a Vec takes any context");
-                        hasher.update(&past);
-                    }
-                }
+        for Sibling { dot, past, request, .. } in set {
+            hasher.update(&dot.actor.node.0.to_be_bytes());
+            hasher.update(&dot.actor.incarnation.0.to_be_bytes());
+            hasher.update(&dot.actor.birth.0.to_be_bytes());
+            hasher.update(&dot.counter.to_be_bytes());
+            if let Some(request) = request {
+                hasher.update(&request.0.to_be_bytes());
+                // Encoding can't fail: a Vec grows as needed, and serializing a context never returns an error.
+                let past = postcard::to_extend(past, Vec::new()).expect("a Vec takes any context");
+                hasher.update(&past);
             }
         }
-        let mut digest = [0; 16];
-        digest.copy_from_slice(&hasher.finalize().as_bytes()[..16]);
-        Digest(digest)
+        Digest::of(&hasher)
     }
 
     /// The time from which on readers get nothing from this record, because every version is deleted or

@@ -43,7 +43,7 @@ pub fn run(data: &[u8]) {
         let storage = MemoryStorage::new();
         put(&storage, &storage_key, sealed.clone());
         if let Ok(apply::ApplyResult { outcome: apply::ApplyOutcome::Changed(batch), .. }) =
-            apply::apply(&storage, &storage_key, &incoming, other, fresh, &RequestMemory::default())
+            apply::apply(&storage, &storage_key, None, &incoming, other, fresh, &RequestMemory::default())
         {
             storage.write(&batch).expect("memory has no limit");
             assert!(stored::load(&storage, &storage_key).is_ok(), "a merged record can be read");

@@ -51,7 +51,7 @@ struct Key {
 }
 
 /// All keys, in the order in which `config show` prints them.
-const KEYS: [Key; 37] = {
+const KEYS: [Key; 38] = {
     const fn key(
         section: &'static str,
         name: &'static str,
@@ -172,6 +172,9 @@ const KEYS: [Key; 37] = {
             quote(c.storage.engine)
         }),
         key("storage", "cache_bytes", "memory for cached data", |c| c.storage.cache_bytes.to_string()),
+        key("storage", "stamp_cache_bytes", "memory that saves puts a read; about 24 bytes for a key", |c| {
+            c.storage.stamp_cache_bytes.to_string()
+        }),
         key(
             "storage",
             "compact_bytes",

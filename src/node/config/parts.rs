@@ -206,6 +206,8 @@ pub struct StorageConfig {
     pub engine: EngineKind,
     /// Memory for cached data, in bytes.
     pub cache_bytes: u64,
+    /// The most memory for the stamps of `lww` records that were written lately, in bytes.
+    pub stamp_cache_bytes: u64,
     /// The space of deleted data is freed only when the files of the engine have this many bytes, or when the disk is
     /// full. 0 means only on a full disk.
     pub compact_bytes: u64,

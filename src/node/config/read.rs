@@ -83,11 +83,14 @@ pub(crate) fn read(values: &mut Values, file: &Path) -> Option<Config> {
         read_repair: values.flag("repair.read_repair").unwrap_or(usual.read_repair),
     };
     let cache = limits::CACHE_BYTES_MIN..=limits::CACHE_BYTES_MAX;
+    let cache_bytes =
+        values.number("storage.cache_bytes", cache, "bytes").unwrap_or_else(memory::share_for_cache);
     let storage = StorageConfig {
         engine: values.parsed("storage.engine", EngineKind::from_str).unwrap_or_default(),
-        cache_bytes: values
-            .number("storage.cache_bytes", cache, "bytes")
-            .unwrap_or_else(memory::share_for_cache),
+        cache_bytes,
+        stamp_cache_bytes: values
+            .number("storage.stamp_cache_bytes", 0..=limits::STAMP_CACHE_BYTES_MAX, "bytes")
+            .unwrap_or(2 * cache_bytes.min(limits::CACHE_BYTES_SHARE_MAX)),
         compact_bytes: values
             .number("storage.compact_bytes", 0..=limits::CACHE_BYTES_MAX, "bytes")
             .unwrap_or(limits::COMPACT_BYTES_DEFAULT),

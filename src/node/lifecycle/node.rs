@@ -58,6 +58,7 @@ use crate::replica::mint::{Minter, stored_number};
 use crate::replica::places::Places;
 use crate::replica::quarantine::Quarantine;
 use crate::replica::refill::Refill;
+use crate::replica::stamp_cache::StampCache;
 use crate::ring::layout::ClusterMap;
 use crate::ring::release::ReleaseLevel;
 use crate::storage::{Batch, Storage, StorageError, schema};
@@ -527,6 +528,7 @@ fn start_committer(
         forest,
         quarantine,
         places,
+        stamps: StampCache::new(config.storage.stamp_cache_bytes),
         durability,
         clock,
         metrics: metrics.clone(),

@@ -6,7 +6,10 @@
 //!    then on the record *waits* to be healed.
 //! 3. The healer asks the other replicas for the record, and has it restored from their answers.
 //!
-//! A new write replaces a damaged record only if this node has the only replica and the keyspace is `lww`.
+//! As long as nobody has noticed the damage, a newer `lww` version may replace the record without reading it
+//! (`src/replica/stamp_cache.rs`). Nothing is lost by that.
+//!
+//! After that, a new write replaces the record only if this node has the only replica and the keyspace is `lww`.
 //! The new version has a greater stamp than all that this node has made or acknowledged, so it replaces
 //! whatever the record was. In all other cases the damaged record may be the only copy of a version, or of
 //! siblings. Then the write is refused on this replica.
@@ -91,6 +94,8 @@ impl Committer {
 
 impl Writer {
     pub(super) fn suspect(&self, storage_key: &[u8]) {
+        // A Merkle tree that is rebuilt leaves out a damaged record. So the next write must not take its digest out of the tree.
+        lock(&self.stamps).forget(storage_key);
         if lock(&self.quarantine).waiting().contains(storage_key) {
             return;
         }

@@ -10,6 +10,7 @@ use crate::node::host::env::SystemClock;
 use crate::replica::mint::Minter;
 use crate::replica::places::Places;
 use crate::replica::quarantine::Quarantine;
+use crate::replica::stamp_cache::StampCache;
 use crate::ring::layout::ClusterMap;
 use crate::ring::release::ReleaseLevel;
 use crate::storage::Storage;
@@ -31,6 +32,7 @@ pub fn parts(storage: Arc<dyn Storage>, map: watch::Receiver<Arc<ClusterMap>>) -
         forest: Forest::default(),
         quarantine: Quarantine::default(),
         places,
+        stamps: StampCache::new(1 << 20),
         durability: Durability::Always,
         clock: Arc::new(SystemClock::default()),
         metrics: Arc::default(),

@@ -5,6 +5,7 @@ mod duplicates;
 mod early;
 mod groups;
 mod page;
+mod stamps;
 mod trial;
 
 use std::sync::Mutex;
@@ -130,6 +131,8 @@ fn a_damaged_record_leaves_the_tree_and_comes_back_with_its_healing() {
     let mut batch = Batch::new();
     batch.put(storage_key.clone(), &b"junk"[..]);
     storage.write(&batch).expect("written");
+    // After a restart the stamp of the damaged record is not known.
+    lock(&writer.stamps).forget(&storage_key);
     assert!(matches!(apply(lww(9), true), Err(Cause::Storage(_))), "a fresh write");
     assert_eq!(lock(&writer.suspects).len(), 1);
     apply(lww(4), false).expect("a repair");
@@ -182,6 +185,8 @@ fn a_new_write_replaces_a_damaged_only_copy_and_no_other() {
         let mut batch = Batch::new();
         batch.put(mint.storage_key.clone(), &b"junk"[..]);
         storage.write(&batch).expect("written");
+        // After a restart the stamp of the damaged record is not known.
+        lock(&writer.stamps).forget(&mint.storage_key);
         let second = write();
         assert_eq!(second.is_ok(), is_replaced, "{nodes} {conflicts}: {second:?}");
         let found = stored::load(&*storage, &mint.storage_key);

@@ -11,20 +11,30 @@ use crate::replica::stored::LoadError;
 use crate::storage::StorageError;
 use crate::types::error::Cause;
 use crate::types::limits::SIBLINGS_WARN;
-use crate::types::policy::Durability;
+use crate::types::policy::{Conflicts, Durability};
 use crate::version::hlc::Stamp;
+use crate::version::record::LwwOrder;
 
 impl Writer {
+    /// The `lww` version that is stored under a key, if the stamp cache knows it.
+    pub(super) fn cached_version(&self, storage_key: &[u8]) -> Option<LwwOrder> {
+        lock(&self.stamps).get(storage_key)
+    }
+
     /// Makes a new version and writes it. It is not synced yet.
     pub(super) fn mint(&self, write: &Mint, own: &OwnVersions, wrote: &mut bool) -> Result<Minted, Cause> {
         let bytes = write.payload.bytes();
         if bytes >= CHECKED_TWICE_BYTES && self.storage.check_room(bytes as u64) == Err(StorageError::Full) {
             return Err(self.disk_full());
         }
-        // Requests need the minter too, so it is not locked while the record is read.
         let now = self.clock.wall();
-        let minted = mint::replaced_by(&*self.storage, write)
-            .and_then(|old| mint::mint_onto(old, &mut lock(&self.minter), now, write));
+        let may_use_cache = write.conflicts == Conflicts::Lww && !write.stands_in;
+        let minted = match may_use_cache.then(|| self.cached_version(&write.storage_key)).flatten() {
+            Some(stored) => Ok(mint::mint_above(stored, &mut lock(&self.minter), now, write)),
+            // Requests need the minter too, so it is not locked while the record is read.
+            None => mint::replaced_by(&*self.storage, write)
+                .and_then(|old| mint::mint_onto(old, &mut lock(&self.minter), now, write)),
+        };
         match minted {
             Err(MintError::Load(LoadError::Damaged(why))) => self.mint_onto_damaged(why, write, own, wrote),
             Err(error) => Err(mint_cause(error)),

@@ -41,6 +41,7 @@ use crate::replica::quarantine::Quarantine;
 use crate::replica::request_memory::RequestMemory;
 use crate::replica::request_packs::Maker;
 use crate::replica::requests;
+use crate::replica::stamp_cache::StampCache;
 use crate::replica::stored::{self, LoadError};
 use crate::ring::layout::ClusterMap;
 use crate::ring::release::ReleaseLevel;
@@ -67,6 +68,8 @@ pub struct Parts {
     pub quarantine: Quarantine,
     /// The copies of all places.
     pub places: Places,
+    /// The stamps of the versions that were written lately. It must be empty.
+    pub stamps: StampCache,
     /// Whether writes are synced before they are acknowledged.
     pub durability: Durability,
     /// The clock of the node.
@@ -95,6 +98,7 @@ pub struct Writer {
     pub(super) forest: Mutex<Forest>,
     pub(super) quarantine: Mutex<Quarantine>,
     pub(super) places: Mutex<Places>,
+    pub(super) stamps: Mutex<StampCache>,
     /// Wakes the task that does what the places want.
     pub(super) places_due: Notify,
     /// Records that can't be read and are not yet set aside.
@@ -195,6 +199,7 @@ impl Writer {
             forest,
             quarantine,
             places,
+            stamps,
             durability,
             clock,
             metrics,
@@ -210,6 +215,7 @@ impl Writer {
             forest: Mutex::new(forest),
             quarantine: Mutex::new(quarantine),
             places: Mutex::new(places),
+            stamps: Mutex::new(stamps),
             places_due: Notify::new(),
             suspects: Mutex::default(),
             suspected: Notify::new(),
@@ -453,8 +459,9 @@ impl Writer {
         {
             return Err(self.disk_full());
         }
+        let cached = self.cached_version(storage_key);
         let applied =
-            apply::apply(&*self.storage, storage_key, record, bytes, is_write, &self.read_requests());
+            apply::apply(&*self.storage, storage_key, cached, record, bytes, is_write, &self.read_requests());
         if let Err(LoadError::Damaged(_)) = &applied {
             self.suspect(storage_key);
             self.version_came(storage_key);
@@ -545,6 +552,7 @@ impl Writer {
             }
         });
         if written.is_ok() {
+            lock(&self.stamps).note(batch);
             self.change_requests(|memory| memory.note(batch, growth, self.clock.mono()));
         }
         written

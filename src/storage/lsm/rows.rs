@@ -1,8 +1,8 @@
-//! The *row cache*: the values of keys that were read lately.
+//! The *row cache*: the values of keys that were used lately.
 //!
 //! To find a key in the tables, a get asks a filter in each of them, and searches an index and a block. That takes long even
-//! if all of this is in memory. The row cache finds the value with one search in a hash table. Each write reads its key
-//! first, so it helps writes too.
+//! if all of this is in memory. The row cache finds the value with one search in a hash table. It also helps the writes
+//! that must read their key first.
 //!
 //! Invariant: when [`Rows::update`] has returned, the cache has no older value of these keys, and will not get one.
 
@@ -76,17 +76,18 @@ impl Rows {
         Ok(found)
     }
 
-    /// Replaces the cached values of these keys. Readers must already find the new entries in the tables. Only one update may
-    /// run at a time.
+    /// Replaces the cached values of these keys. The other keys are added while the cache has free room, because what was just
+    /// written is often read soon. Readers must already find the new entries in the tables. Only one update may run at a time.
     pub fn update(&self, entries: &[Entry]) {
         *self.updates.write().unwrap_or_else(PoisonError::into_inner) += 1;
+        let mut room = self.cache.capacity().saturating_sub(self.cache.weight());
         for entry in entries {
             let hash = self.hasher.hash_one(entry.key());
-            if entry.value().is_some() && entry.bytes() <= ROW_BYTES_MAX {
-                // The error only says that the key is not cached.
-                let _ = self.cache.replace(hash, entry.clone(), true);
-            } else {
+            if entry.value().is_none() || entry.bytes() > ROW_BYTES_MAX {
                 self.cache.remove(&hash);
+            } else if self.cache.replace(hash, entry.clone(), true).is_err() && room > 0 {
+                room = room.saturating_sub(ByBytes.weight(&hash, entry));
+                self.cache.insert(hash, entry.clone());
             }
         }
     }
@@ -109,6 +110,17 @@ mod tests {
         assert_eq!(get(&rows, None), Some(b"old".to_vec()));
         rows.update(&[Entry::with_value(b"k", b"new")]);
         assert_eq!(get(&rows, None), Some(b"new".to_vec()));
+    }
+
+    #[test]
+    fn written_values_are_cached_but_many_of_them_do_not_push_out_what_was_read() {
+        let rows = Rows::new(1 << 20);
+        get(&rows, Some(b"read"));
+        let written = |number: u32| Entry::with_value(&number.to_be_bytes(), b"written");
+        rows.update(&(0..50_000).map(written).collect::<Vec<_>>());
+        let cached = |number| rows.get(written(number).key(), || Ok(None)).expect("the read does not fail");
+        assert_eq!([0, 49_999].map(cached), [Some(b"written".to_vec()), None]);
+        assert_eq!(get(&rows, None), Some(b"read".to_vec()));
     }
 
     #[test]

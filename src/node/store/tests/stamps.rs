@@ -1,0 +1,138 @@
+//! The commit thread must store the same with the stamp cache as without it.
+
+use std::sync::Arc;
+
+use proptest::prelude::*;
+
+use super::{halted, jobs, map};
+use crate::antientropy::tree::{RecordPrint, Sum};
+use crate::node::store::job::{Incoming, Job, Origin};
+use crate::node::store::withheld::OwnVersions;
+use crate::node::store::writer::{Writer, lock};
+use crate::replica::apply::ApplyOutcome;
+use crate::replica::mint::Mint;
+use crate::replica::stamp_cache::StampCache;
+use crate::replica::stored;
+use crate::storage::memory::MemoryStorage;
+use crate::storage::{Batch, Storage as _, schema};
+use crate::tombstone::due::DeadRecord;
+use crate::types::error::Cause;
+use crate::types::ids::{KeyspaceId, NodeId, PartitionId, TreeId};
+use crate::types::key::Key;
+use crate::version::codec;
+use crate::version::hlc::Stamp;
+use crate::version::record::{LwwVersion, Payload, Record};
+
+const TREE: TreeId = TreeId { partition: PartitionId(3), keyspace: KeyspaceId(1) };
+
+/// A commit thread that writes one key.
+struct Node {
+    storage: Arc<MemoryStorage>,
+    writer: Writer,
+    key: Vec<u8>,
+}
+
+impl Node {
+    fn new(cache_bytes: u64) -> Node {
+        let (storage, _maps, writer) = halted(map(3));
+        *lock(&writer.stamps) = StampCache::new(cache_bytes);
+        let key = Key::new(&b"key"[..], &b""[..]).expect("a valid key");
+        Node { storage, writer, key: schema::record_key(TREE.partition, TREE.keyspace, &key) }
+    }
+
+    fn run(&self, job: Job) {
+        let group = self.writer.write_group(&mut vec![job]).expect("not failed");
+        self.writer.sync(group).acknowledge();
+    }
+
+    fn apply(&self, stamp: u64, node: u64, origin: Origin) -> Result<ApplyOutcome, Cause> {
+        let (stamp, node, payload) = (Stamp(stamp), NodeId(node), Payload::Tombstone);
+        let record = Record::Lww(LwwVersion { stamp, node, payload, expires_at: None, request: None });
+        let bytes = codec::encode_record(&record).into();
+        let (storage_key, record) = (self.key.clone(), Arc::new(record));
+        let incoming = Incoming { storage_key, bytes, record, origin, old_hint: None, entry: None };
+        let (send, receive) = std::sync::mpsc::channel();
+        self.run(Job::Apply(incoming, Box::new(move |done| drop(send.send(done)))));
+        receive.recv().expect("answered")
+    }
+
+    fn mint(&self) {
+        let Some(Job::Mint(mint, ..)) = jobs(1, &Arc::default()).into_iter().next() else { panic!("a mint") };
+        let mint = Mint { storage_key: self.key.clone(), ..mint };
+        self.run(Job::Mint(mint, OwnVersions::default(), Box::new(drop), Box::new(drop)));
+    }
+
+    fn record(&self) -> Option<Record> {
+        stored::load(&*self.storage, &self.key).expect("readable").map(|stored| stored.record)
+    }
+
+    fn purge(&self) {
+        let dead =
+            self.record().map(|record| DeadRecord { storage_key: self.key.clone(), digest: record.digest() });
+        self.run(Job::Purge(Vec::from_iter(dead), Box::new(drop)));
+    }
+
+    fn damage(&self) {
+        let mut batch = Batch::new();
+        batch.put(self.key.clone(), &b"junk"[..]);
+        self.storage.write(&batch).expect("written");
+    }
+
+    /// Checks that the Merkle tree has exactly the stored record.
+    fn check_tree(&self) {
+        self.run(Job::Tend(false, Box::new(drop)));
+        let print = self.record().map(|record| RecordPrint::of(&self.key, record.digest()));
+        let expected = print.map_or((Sum::default(), 0), |print| (Sum::default().plus(print), 1));
+        assert_eq!(lock(&self.writer.forest).root(TREE), Some(expected));
+    }
+}
+
+proptest! {
+    /// `None` stands for a purge.
+    #[test]
+    fn the_cache_changes_no_answer_and_no_record(
+        steps in prop::collection::vec(
+            prop::option::of((
+                1..6_u64,
+                2..4_u64,
+                prop::sample::select(vec![Origin::Write, Origin::FinalWrite, Origin::Read, Origin::Copy]),
+            )),
+            1..12,
+        ),
+    ) {
+        let [with, without] = [1 << 20, 0].map(Node::new);
+        for step in steps {
+            match step {
+                Some((stamp, node, origin)) => {
+                    prop_assert_eq!(with.apply(stamp, node, origin), without.apply(stamp, node, origin));
+                }
+                None => [&with, &without].into_iter().for_each(Node::purge),
+            }
+            prop_assert_eq!(with.record(), without.record());
+            with.check_tree();
+        }
+    }
+}
+
+/// The damage shows that the record is not read.
+#[test]
+fn a_newer_version_replaces_a_cached_one_without_reading_it() {
+    let node = Node::new(1 << 20);
+    let far_ahead = u64::MAX >> 1;
+    node.apply(5, 2, Origin::Write).expect("applied");
+    node.damage();
+    node.apply(far_ahead, 2, Origin::Write).expect("applied");
+    node.damage();
+    node.mint();
+    assert!(node.record().is_some_and(|record| record.stamp() > Stamp(far_ahead)));
+    node.check_tree();
+}
+
+#[test]
+fn a_record_that_is_known_to_be_damaged_is_not_replaced() {
+    let node = Node::new(1 << 20);
+    node.apply(5, 2, Origin::Write).expect("applied");
+    node.damage();
+    assert!(node.apply(4, 2, Origin::Write).is_err(), "an older version must read the record");
+    assert!(node.apply(6, 2, Origin::Write).is_err());
+}

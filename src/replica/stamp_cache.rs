@@ -1,0 +1,194 @@
+//! The *stamp cache*: remembers which `lww` version is stored under each key that was written lately.
+//!
+//! A new `lww` version replaces the stored one completely. A replica needs only the stamp and the node of the stored version:
+//! they say whether the new one wins, and they are the digest that leaves the Merkle tree. To read the record for that is
+//! the largest cost of a put when the data does not fit into memory. This cache has the answer in about 24 bytes, so it holds
+//! more than ten times as many keys as a cache of whole records. The idea is that of Bitcask's key directory (Sheehy and Smith
+//! 2010), but this cache need not have every key.
+//!
+//! Invariants:
+//! 1. If the cache has a key, that version is the one that was last written to the storage. So each batch that is written must
+//!    be passed to [`StampCache::note`].
+//! 2. A write is never refused or skipped because of the cache. If the new version does not win, the record is read.
+//!
+//! Caveats:
+//! - The cache is empty after a start, and only writes fill it.
+//! - It has a hash in place of each key. The chance that a search finds the entry of another key is less than 1 in 2^68.
+
+use std::collections::HashMap;
+
+use super::stored;
+use crate::storage::{Batch, Write, schema};
+use crate::types::ids::NodeId;
+use crate::version::hlc::Stamp;
+use crate::version::record::LwwOrder;
+
+/// The most keys in one shard. That is what a hash table with 4 096 places holds. A table of this size grows within
+/// microseconds, while a single large one would stop all writes for a long time.
+const SHARD_KEYS: usize = 3_584;
+/// The memory of a full shard, in bytes. The hash table needs one byte of its own for each place.
+const SHARD_BYTES: u64 = 4_096 * (size_of::<(KeyHash, Cached)>() as u64 + 1);
+
+/// A part of the hash of a storage key. Another part chooses the shard.
+type KeyHash = [u8; 10];
+type Shard = HashMap<KeyHash, Cached, foldhash::fast::FixedState>;
+
+/// A stored version. The fields have no padding between them.
+#[derive(Debug, Clone, Copy)]
+struct Cached {
+    /// The stamp, with its highest byte first.
+    stamp: [u8; 8],
+    /// The position of the node in [`StampCache::nodes`].
+    node: u16,
+}
+
+/// The stamp cache of one node.
+#[derive(Debug)]
+pub struct StampCache {
+    shards: Vec<Shard>,
+    /// The nodes that have made the cached versions.
+    nodes: Vec<NodeId>,
+}
+
+impl StampCache {
+    /// Makes an empty cache. It grows with the number of keys, up to about `bytes` bytes. With 0 it keeps nothing.
+    pub fn new(bytes: u64) -> StampCache {
+        let shards = (0..bytes.div_ceil(SHARD_BYTES)).map(|_| Shard::default()).collect();
+        StampCache { shards, nodes: Vec::new() }
+    }
+
+    /// The number of the shard for a key, and the hash under which the key is found there.
+    fn locate(&self, storage_key: &[u8]) -> Option<(usize, KeyHash)> {
+        let hash = blake3::hash(storage_key);
+        let (number, rest) = hash.as_bytes().split_first_chunk()?;
+        let number = (u32::from_be_bytes(*number) as usize).checked_rem(self.shards.len())?;
+        Some((number, *rest.first_chunk()?))
+    }
+
+    /// The `lww` version that is stored under a key. Returns `None` if the cache does not know it.
+    pub fn get(&self, storage_key: &[u8]) -> Option<LwwOrder> {
+        let (number, hash) = self.locate(storage_key)?;
+        let Cached { stamp, node } = *self.shards[number].get(&hash)?;
+        Some((Stamp(u64::from_be_bytes(stamp)), self.nodes[usize::from(node)]))
+    }
+
+    /// Notes the records that a batch has written or deleted.
+    pub fn note(&mut self, batch: &Batch) {
+        for write in batch.writes.iter().filter(|write| write.key().first() == Some(&schema::RECORD_TAG)) {
+            let order = match write {
+                Write::Put(_, value) => stored::lww_order(value),
+                Write::Delete(_) => None,
+            };
+            match order.and_then(|order| self.cached(order)) {
+                Some(cached) => self.insert(write.key(), cached),
+                None => self.forget(write.key()),
+            }
+        }
+    }
+
+    /// Forgets a key, so that the next write reads its record.
+    pub fn forget(&mut self, storage_key: &[u8]) {
+        if let Some((number, hash)) = self.locate(storage_key) {
+            self.shards[number].remove(&hash);
+        }
+    }
+
+    /// The short form of a version. Returns `None` if the list of nodes is full.
+    fn cached(&mut self, (stamp, node): LwwOrder) -> Option<Cached> {
+        let known = self.nodes.iter().position(|known| *known == node);
+        let position = u16::try_from(known.unwrap_or(self.nodes.len())).ok()?;
+        if known.is_none() {
+            self.nodes.push(node);
+        }
+        Some(Cached { stamp: stamp.0.to_be_bytes(), node: position })
+    }
+
+    fn insert(&mut self, storage_key: &[u8], cached: Cached) {
+        let Some((number, hash)) = self.locate(storage_key) else { return };
+        let shard = &mut self.shards[number];
+        if let Some(before) = shard.get_mut(&hash) {
+            *before = cached;
+            return;
+        }
+        // Removed keys leave marks in a hash table, so it can be full before it has `SHARD_KEYS` keys.
+        if shard.len() == shard.capacity() && shard.len() > SHARD_KEYS / 2 {
+            make_room(shard);
+        }
+        shard.insert(hash, cached);
+    }
+}
+
+/// Drops the keys with the oldest stamps from a full shard, so that an eighth of it is free.
+fn make_room(shard: &mut Shard) {
+    let mut entries: Vec<_> = shard.drain().collect();
+    entries.sort_unstable_by_key(|(hash, cached)| (cached.stamp, *hash));
+    shard.extend(entries.into_iter().rev().take(SHARD_KEYS / 8 * 7));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::version::codec;
+    use crate::version::record::{LwwVersion, Payload, Record};
+
+    fn key(number: u64) -> Vec<u8> {
+        [&[schema::RECORD_TAG][..], &number.to_be_bytes()].concat()
+    }
+
+    fn lww(key: &[u8], (stamp, node): LwwOrder) -> Write {
+        let payload = Payload::Value("value".into());
+        let record = Record::Lww(LwwVersion { stamp, node, payload, expires_at: None, request: None });
+        Write::Put(key.to_vec(), stored::encode(key, None, &codec::encode_record(&record)))
+    }
+
+    fn note(cache: &mut StampCache, write: Write) {
+        cache.note(&Batch { writes: vec![write] });
+    }
+
+    #[test]
+    fn the_cache_has_the_version_that_was_written_last() {
+        let mut cache = StampCache::new(1 << 20);
+        for order in [(Stamp(5), NodeId(1)), (Stamp(u64::MAX), NodeId(u64::MAX)), (Stamp(0), NodeId(1))] {
+            note(&mut cache, lww(&key(1), order));
+            assert_eq!([1, 2].map(|number| cache.get(&key(number))), [Some(order), None]);
+        }
+    }
+
+    #[test]
+    fn a_key_is_forgotten_when_anything_else_is_written_to_it() {
+        let (key, order) = (key(1), (Stamp(5), NodeId(1)));
+        let Write::Put(_, value) = lww(&key, order) else { unreachable!("it is a put") };
+        let record = stored::decode(&key, &value).expect("it was just encoded").record;
+        let set_aside = |since| Write::Put(key.clone(), stored::encode_set_aside(&key, since));
+        for other in [Write::Delete(key.clone()), set_aside(None), set_aside(Some(&record))] {
+            let mut cache = StampCache::new(1 << 20);
+            note(&mut cache, lww(&key, order));
+            note(&mut cache, other.clone());
+            assert_eq!(cache.get(&key), None, "{other:?}");
+        }
+    }
+
+    #[test]
+    fn a_full_cache_drops_the_oldest_versions_and_does_not_grow() {
+        let mut cache = StampCache::new(SHARD_BYTES);
+        let keys = 5 * SHARD_KEYS as u64;
+        for number in 0..keys {
+            note(&mut cache, lww(&key(number), (Stamp(number), NodeId(1))));
+            if number % 3 == 0 {
+                cache.forget(&key(number / 6 * 6));
+            }
+            assert!(cache.shards[0].capacity() <= SHARD_KEYS, "after {number} keys");
+        }
+        for number in (keys - SHARD_KEYS as u64 / 2..keys).filter(|number| number % 6 != 0) {
+            assert_eq!(cache.get(&key(number)), Some((Stamp(number), NodeId(1))));
+        }
+        assert_eq!(cache.get(&key(1)), None);
+    }
+
+    #[test]
+    fn a_cache_without_memory_keeps_nothing() {
+        let mut cache = StampCache::new(0);
+        note(&mut cache, lww(&key(1), (Stamp(5), NodeId(1))));
+        assert_eq!(cache.get(&key(1)), None);
+    }
+}
