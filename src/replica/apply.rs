@@ -7,8 +7,8 @@
 //!    record for a key that had none gets no mark.
 //! 3. If this node's record is damaged, an incoming record does not replace it (`replica::quarantine`),
 //!    because it may have fewer versions than the damaged record had. A record from a repair or a hint is
-//!    kept beside the damaged one. A new write is refused. There is one exception: if the stamp cache knows that
-//!    the incoming version is newer than the damaged one, nothing can be lost by replacing it.
+//!    kept beside the damaged one. A new write is refused. There is one exception, while nobody has noticed the damage: if the
+//!    stamp cache knows that the incoming version is newer, that version replaces the record. Nothing is lost by that.
 
 use super::duplicates;
 use super::quarantine;
@@ -80,6 +80,7 @@ pub fn apply(
     };
     if let (Some(mine), Record::Lww(theirs)) = (cached, incoming)
         && mine < theirs.order()
+        && !canary::is_on(Canary::TombstoneDropped)
     {
         return Ok(replace(Some(Digest::of_lww(mine))));
     }

@@ -3,10 +3,11 @@
 //! A busy node remembers millions of request ids, and adds and removes one with each write. So an entry has only 8 bytes: a
 //! hash of the id, and the lowest bits of the pack's number. Two ids can have the same hash. Then a pack is read in vain.
 //!
-//! The entries are in hash tables, because each step of a search in such a large tree would wait for the memory. There are many
-//! small tables, so that none takes long to grow.
+//! The entries are in hash tables. A B-tree with millions of entries was slower, because each step of a search missed the
+//! processor's cache. There are many small tables, so that none takes long to grow. With their free places they take 12 to 24
+//! bytes for each entry.
 
-use std::hash::{DefaultHasher, Hasher as _};
+use std::hash::{BuildHasher as _, RandomState};
 
 use hashbrown::HashTable;
 
@@ -21,24 +22,34 @@ const SHARDS: usize = 1_024;
 #[derive(Debug)]
 pub struct RequestIndex {
     shards: Vec<HashTable<u64>>,
+    /// It has a random key, so that no client can choose ids that all go to one table.
+    hasher: RandomState,
 }
 
 impl Default for RequestIndex {
     fn default() -> RequestIndex {
-        RequestIndex { shards: vec![HashTable::new(); SHARDS] }
+        RequestIndex { shards: vec![HashTable::new(); SHARDS], hasher: RandomState::new() }
     }
 }
 
 impl RequestIndex {
     /// Notes that the pack with this number has one more outcome of a request.
     pub fn insert(&mut self, id: RequestId, number: u64) {
-        let entry = entry(id, number);
-        self.shards[shard(entry)].insert_unique(place(&entry), entry, place);
+        let entry = self.entry(id, number);
+        let table = &mut self.shards[shard(entry)];
+        if table.len() == table.capacity() {
+            // Removed entries leave marks, which fill a table too. The table itself would then double its size, although it
+            // has no more entries than before.
+            let mut fitting = HashTable::with_capacity(table.len() + table.len() / 8 + 1);
+            table.drain().for_each(|entry| _ = fitting.insert_unique(place(&entry), entry, place));
+            *table = fitting;
+        }
+        table.insert_unique(place(&entry), entry, place);
     }
 
-    /// Takes back one call of [`RequestIndex::insert`].
+    /// Removes one entry that [`RequestIndex::insert`] has added.
     pub fn remove(&mut self, id: RequestId, number: u64) {
-        let entry = entry(id, number);
+        let entry = self.entry(id, number);
         let table = &mut self.shards[shard(entry)];
         if let Ok(found) = table.find_entry(place(&entry), |other| *other == entry) {
             found.remove();
@@ -50,16 +61,14 @@ impl RequestIndex {
 
     /// The numbers of the packs in which a request may be, in any order. Only their [`NUMBER_BITS`] are known.
     pub fn numbers(&self, id: RequestId) -> impl Iterator<Item = u64> {
-        let wanted = entry(id, 0);
+        let wanted = self.entry(id, 0);
         let near = self.shards[shard(wanted)].iter_hash(place(&wanted));
         near.filter(move |entry| *entry & !NUMBER_BITS == wanted).map(|entry| entry & NUMBER_BITS)
     }
-}
 
-fn entry(id: RequestId, number: u64) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    hasher.write_u128(id.0);
-    hasher.finish() & !NUMBER_BITS | number & NUMBER_BITS
+    fn entry(&self, id: RequestId, number: u64) -> u64 {
+        self.hasher.hash_one(id.0) & !NUMBER_BITS | number & NUMBER_BITS
+    }
 }
 
 /// The hash of the request id in an entry.
@@ -97,13 +106,26 @@ mod tests {
         assert_eq!(numbers(&index, 7), [3, 5]);
     }
 
+    /// With 80 entries, a table of 128 places is more than half full.
+    #[test]
+    fn the_index_does_not_grow_while_as_many_requests_are_forgotten_as_added() {
+        let mut index = RequestIndex::default();
+        let kept = 80 * SHARDS as u128;
+        for id in 0..8 * kept {
+            index.insert(RequestId(id), 0);
+            index.remove(RequestId(id.wrapping_sub(kept)), 0);
+        }
+        let bytes: usize = index.shards.iter().map(HashTable::allocation_size).sum();
+        assert!(bytes < 24 * kept as usize, "{bytes} bytes for {kept} entries");
+    }
+
     #[test]
     fn the_memory_is_given_back_when_the_requests_are_forgotten() {
         let mut index = RequestIndex::default();
         let ids = 0..50_000_u32;
         ids.clone().for_each(|id| index.insert(RequestId(id.into()), (id / 64).into()));
         for id in ids {
-            assert_eq!(numbers(&index, id.into()), [u64::from(id / 64)]);
+            assert!(numbers(&index, id.into()).contains(&u64::from(id / 64)));
             index.remove(RequestId(id.into()), (id / 64).into());
         }
         assert!(index.shards.iter().all(|table| table.capacity() < 4));

@@ -1,10 +1,10 @@
 //! The *stamp cache*: remembers which `lww` version is stored under each key that was written lately.
 //!
-//! A new `lww` version replaces the stored one completely. A replica needs only the stamp and the node of the stored version:
-//! they say whether the new one wins, and they are the digest that leaves the Merkle tree. To read the record for that is
-//! the largest cost of a put when the data does not fit into memory. This cache has the answer in about 24 bytes, so it holds
-//! more than ten times as many keys as a cache of whole records. The idea is that of Bitcask's key directory (Sheehy and Smith
-//! 2010), but this cache need not have every key.
+//! A new `lww` version replaces the stored one completely. A replica needs only the stamp and the node of the stored version.
+//! They say whether the new version wins. The old digest, which must be removed from the Merkle tree, is computed from them too.
+//! To read the whole record for that is the largest cost of a put when the data does not fit into memory. This cache has the
+//! answer in 24 to 48 bytes, so it holds many more keys than a cache of whole records. The idea is that of Bitcask's key
+//! directory (Sheehy and Smith 2010), but this cache need not have every key.
 //!
 //! Invariants:
 //! 1. If the cache has a key, that version is the one that was last written to the storage. So each batch that is written must
@@ -48,18 +48,20 @@ pub struct StampCache {
     shards: Vec<Shard>,
     /// The nodes that have made the cached versions.
     nodes: Vec<NodeId>,
+    /// A random key for the hash function, so that nobody can choose two storage keys with the same hash.
+    secret: [u8; blake3::KEY_LEN],
 }
 
 impl StampCache {
     /// Makes an empty cache. It grows with the number of keys, up to about `bytes` bytes. With 0 it keeps nothing.
     pub fn new(bytes: u64) -> StampCache {
         let shards = (0..bytes.div_ceil(SHARD_BYTES)).map(|_| Shard::default()).collect();
-        StampCache { shards, nodes: Vec::new() }
+        StampCache { shards, nodes: Vec::new(), secret: rand::random() }
     }
 
     /// The number of the shard for a key, and the hash under which the key is found there.
     fn locate(&self, storage_key: &[u8]) -> Option<(usize, KeyHash)> {
-        let hash = blake3::hash(storage_key);
+        let hash = blake3::keyed_hash(&self.secret, storage_key);
         let (number, rest) = hash.as_bytes().split_first_chunk()?;
         let number = (u32::from_be_bytes(*number) as usize).checked_rem(self.shards.len())?;
         Some((number, *rest.first_chunk()?))
@@ -110,15 +112,15 @@ impl StampCache {
             *before = cached;
             return;
         }
-        // Removed keys leave marks in a hash table, so it can be full before it has `SHARD_KEYS` keys.
-        if shard.len() == shard.capacity() && shard.len() > SHARD_KEYS / 2 {
+        // Removed keys leave marks in a hash table, so it can be full before it has `SHARD_KEYS` keys. It must not grow then.
+        if shard.len() == shard.capacity() && shard.len() >= SHARD_KEYS / 2 {
             make_room(shard);
         }
         shard.insert(hash, cached);
     }
 }
 
-/// Drops the keys with the oldest stamps from a full shard, so that an eighth of it is free.
+/// Clears the marks of removed keys. Drops the keys with the oldest stamps until there is room for an eighth of [`SHARD_KEYS`].
 fn make_room(shard: &mut Shard) {
     let mut entries: Vec<_> = shard.drain().collect();
     entries.sort_unstable_by_key(|(hash, cached)| (cached.stamp, *hash));

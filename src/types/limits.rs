@@ -199,7 +199,7 @@ pub const HINT_SILENT_AFTER: Duration = Duration::from_millis(200);
 /// How long nodes remember a write by its request id, so that a retry is applied only once.
 pub const REQUEST_MEMORY: Duration = Duration::from_secs(600);
 /// How many request ids a node remembers. When there are more, it refuses writes with a request id. Each
-/// request id takes about 15 bytes of memory, and 45 bytes in the storage engine. This is room for 48 000 writes a second,
+/// request id takes 12 to 24 bytes of memory, and 45 bytes in the storage engine. This is room for 48 000 writes a second,
 /// or half as many in the ten minutes after a restart.
 pub const REQUESTS_REMEMBERED: u64 = 30_000_000;
 /// How many request ids a version keeps of the writes that it replaced (the latest ones). With them, a late

@@ -63,12 +63,12 @@ fn assert_near(request: Request, committed: f64) {
 
 #[test]
 fn a_put_needs_as_many_allocations_as_before() {
-    assert_near(Request::Put, 244.0);
+    assert_near(Request::Put, 227.0);
 }
 
 #[test]
 fn a_get_needs_as_many_allocations_as_before() {
-    assert_near(Request::Get, 154.0);
+    assert_near(Request::Get, 137.0);
 }
 
 /// `QUORAL_REQUESTS=put:100` sends a hundred puts.

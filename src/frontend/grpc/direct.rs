@@ -1,8 +1,8 @@
 //! *Direct calls*: puts, gets and deletes that are decoded and answered without tonic's server code.
 //!
 //! That code can handle every kind of gRPC call, so it makes several buffers, maps and boxed futures for each one. A small call
-//! needs none of them, because its message arrives in one piece. Every other call goes to tonic: one whose message comes in
-//! several pieces, is compressed, or can't be decoded. So there is only one place that finds and reports such errors.
+//! needs none of them, because its message arrives in one HTTP/2 frame. Every other call goes to tonic: one whose message comes
+//! in several frames, is compressed, or can't be decoded. So there is only one place that finds and reports such errors.
 
 use std::sync::Arc;
 

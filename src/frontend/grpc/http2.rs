@@ -242,7 +242,7 @@ async fn answer(
         let service = services.all.clone();
         return Box::pin(answer_by_tonic(service, request, read_ahead, arrive_by, respond, entered)).await;
     };
-    // An error in this function means that the client has cancelled the call or closed the connection. That needs no report.
+    // The errors of h2 are ignored here. They mean that the client has cancelled the call or closed the connection.
     let _ = request.body_mut().flow_control().release_capacity(read_ahead[0].len());
     drop(read_ahead);
     let metadata = MetadataMap::from_headers(std::mem::take(request.headers_mut()));
@@ -257,7 +257,7 @@ async fn answer(
     };
 }
 
-/// The first pieces of the body of a call, which were read to see whether it is a direct call.
+/// The first pieces (HTTP/2 data frames) of the body of a call. They were read to see whether it is a direct call.
 type ReadAhead = SmallVec<[Bytes; 2]>;
 
 /// Reads the message of a direct call. Returns `None` as soon as it is clear that the call is not one: its first piece is not a

@@ -170,14 +170,19 @@ async fn a_whole_message_is_answered_directly_and_all_others_reach_the_service_u
     }
 }
 
-/// If the room of a direct call were not given back, the connection would stop when its window is used up.
+/// Together these calls are larger than the flow-control window of the connection. So the last ones arrive only if the node
+/// lets the client send more while the first ones wait.
 #[tokio::test(start_paused = true)]
-async fn direct_calls_go_on_after_a_whole_window() {
-    let (client, gate, _) = start(10).await;
-    gate.send_replace(true);
-    let put = body_of(&proto::PutRequest { value: vec![7; 16_000].into(), ..Default::default() });
-    for _ in 0..CONNECTION_WINDOW as usize / 16_000 + 10 {
-        exchange(&client, "Put", &[&put]).await;
+async fn direct_calls_that_wait_do_not_block_their_connection() {
+    let calls = CONNECTION_WINDOW as usize / 16_000 + 10;
+    let (client, _gate, begun) = start(calls).await;
+    let get = body_of(&proto::GetRequest { key: vec![7; 16_000].into(), ..Default::default() });
+    let mut waiting = Vec::new();
+    for count in 1..=calls {
+        waiting.push(call(&client, get.clone()).await);
+        let mut begun = begun.subscribe();
+        let has_begun = tokio::time::timeout(TIMEOUT_MAX, begun.wait_for(|begun| *begun == count)).await;
+        assert!(has_begun.is_ok(), "call {count}");
     }
 }
 

@@ -172,7 +172,7 @@ const KEYS: [Key; 38] = {
             quote(c.storage.engine)
         }),
         key("storage", "cache_bytes", "memory for cached data", |c| c.storage.cache_bytes.to_string()),
-        key("storage", "stamp_cache_bytes", "memory that saves puts a read; about 24 bytes for a key", |c| {
+        key("storage", "stamp_cache_bytes", "memory for stamps, so that a put needs no read; 0: off", |c| {
             c.storage.stamp_cache_bytes.to_string()
         }),
         key(

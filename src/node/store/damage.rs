@@ -9,7 +9,7 @@
 //! As long as nobody has noticed the damage, a newer `lww` version may replace the record without reading it
 //! (`src/replica/stamp_cache.rs`). Nothing is lost by that.
 //!
-//! After that, a new write replaces the record only if this node has the only replica and the keyspace is `lww`.
+//! Once the damage is known, a new write replaces the record only if this node has the only replica and the keyspace is `lww`.
 //! The new version has a greater stamp than all that this node has made or acknowledged, so it replaces
 //! whatever the record was. In all other cases the damaged record may be the only copy of a version, or of
 //! siblings. Then the write is refused on this replica.
@@ -94,7 +94,8 @@ impl Committer {
 
 impl Writer {
     pub(super) fn suspect(&self, storage_key: &[u8]) {
-        // A Merkle tree that is rebuilt leaves out a damaged record. So the next write must not take its digest out of the tree.
+        // A Merkle tree that is rebuilt leaves out a damaged record. A write that trusted the cache would then remove a digest
+        // from the tree that is not in it.
         lock(&self.stamps).forget(storage_key);
         if lock(&self.quarantine).waiting().contains(storage_key) {
             return;

@@ -8,7 +8,7 @@
 //! | --- | --- |
 //! | `table` | one table; the crate `lsm_tree`, on which `fjall` is built, reads and writes these files |
 //! | `levels`, `merge` | all tables at one moment, and how they are read |
-//! | `rows` | the cache of values that were read lately |
+//! | `rows` | the cache of values that were used lately |
 //! | `tree`, `manifest` | how the tables change so that a crash does no harm |
 //! | `plan`, `compaction` | what is merged next, and the steps of a merge |
 //! | `room`, `trim` | a full disk |

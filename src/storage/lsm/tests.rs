@@ -20,6 +20,11 @@ fn open(dir: &Path) -> Result<Lsm, StorageError> {
     Ok(engine)
 }
 
+/// Each read of this engine looks into the tables, so it finds their damage.
+fn open_without_row_cache(dir: &Path) -> Lsm {
+    Lsm { rows: Rows::new(0), ..open(dir).expect("opened") }
+}
+
 fn key(number: u32) -> Vec<u8> {
     format!("key {number:05}").into_bytes()
 }
@@ -275,7 +280,7 @@ fn damage_is_an_error_and_never_a_wrong_answer() {
 #[test]
 fn a_damaged_table_stops_only_the_merges_that_need_it() {
     let dir = tempfile::tempdir().expect("a directory");
-    let engine = open(dir.path()).expect("opened");
+    let engine = open_without_row_cache(dir.path());
     let mut model = Model::new();
     add(&engine, &mut model, values(0..2_000, 0));
     compact(&engine, Reason::Room);
@@ -314,7 +319,7 @@ fn writes_are_refused_when_damage_lets_the_fresh_tables_pile_up() {
 #[test]
 fn fresh_tables_are_merged_above_a_damaged_level() {
     let dir = tempfile::tempdir().expect("a directory");
-    let engine = open(dir.path()).expect("opened");
+    let engine = open_without_row_cache(dir.path());
     let mut model = Model::new();
     add(&engine, &mut model, values(0..10, 0));
     compact(&engine, Reason::Room);

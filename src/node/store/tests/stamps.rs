@@ -114,7 +114,7 @@ proptest! {
     }
 }
 
-/// The damage shows that the record is not read.
+/// The record is damaged on purpose, so a read of it would fail.
 #[test]
 fn a_newer_version_replaces_a_cached_one_without_reading_it() {
     let node = Node::new(1 << 20);
@@ -135,4 +135,15 @@ fn a_record_that_is_known_to_be_damaged_is_not_replaced() {
     node.damage();
     assert!(node.apply(4, 2, Origin::Write).is_err(), "an older version must read the record");
     assert!(node.apply(6, 2, Origin::Write).is_err());
+}
+
+#[test]
+fn a_record_that_a_rebuilt_tree_has_left_out_is_not_replaced() {
+    let node = Node::new(1 << 20);
+    node.apply(5, 2, Origin::Write).expect("applied");
+    node.damage();
+    lock(&node.writer.forest).written_blindly(&node.key);
+    node.run(Job::Tend(false, Box::new(drop)));
+    assert!(node.apply(6, 2, Origin::Write).is_err());
+    assert_eq!(lock(&node.writer.forest).root(TREE), Some((Sum::default(), 0)));
 }
