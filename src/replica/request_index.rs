@@ -22,7 +22,7 @@ const SHARDS: usize = 1_024;
 #[derive(Debug)]
 pub struct RequestIndex {
     shards: Vec<HashTable<u64>>,
-    /// It has a random key, so that no client can choose ids that all go to one table.
+    /// Hashes request ids with a random secret. So no client can choose ids that all go to the same table.
     hasher: RandomState,
 }
 
@@ -38,8 +38,8 @@ impl RequestIndex {
         let entry = self.entry(id, number);
         let table = &mut self.shards[shard(entry)];
         if table.len() == table.capacity() {
-            // Removed entries leave marks, which fill a table too. The table itself would then double its size, although it
-            // has no more entries than before.
+            // A hash table can't always use the place of a removed entry again. So it gets full and doubles its size, even if
+            // the number of entries stays the same. A new table of the right size avoids that.
             let mut fitting = HashTable::with_capacity(table.len() + table.len() / 8 + 1);
             table.drain().for_each(|entry| _ = fitting.insert_unique(place(&entry), entry, place));
             *table = fitting;

@@ -2,9 +2,11 @@
 //!
 //! A new `lww` version replaces the stored one completely. A replica needs only the stamp and the node of the stored version.
 //! They say whether the new version wins. The old digest, which must be removed from the Merkle tree, is computed from them too.
-//! To read the whole record for that is the largest cost of a put when the data does not fit into memory. This cache has the
-//! answer in 24 to 48 bytes, so it holds many more keys than a cache of whole records. The idea is that of Bitcask's key
+//! To read the whole record for that is slow when the data does not fit into memory. This cache needs only 24 to 48
+//! bytes for a key, so it holds many more keys than a cache of whole records. The idea is that of Bitcask's key
 //! directory (Sheehy and Smith 2010), but this cache need not have every key.
+//!
+//! The cache consists of many small hash tables, the *shards*. The hash of a key decides which shard has it.
 //!
 //! Invariants:
 //! 1. If the cache has a key, that version is the one that was last written to the storage. So each batch that is written must
@@ -29,7 +31,7 @@ const SHARD_KEYS: usize = 3_584;
 /// The memory of a full shard, in bytes. The hash table needs one byte of its own for each place.
 const SHARD_BYTES: u64 = 4_096 * (size_of::<(KeyHash, Cached)>() as u64 + 1);
 
-/// A part of the hash of a storage key. Another part chooses the shard.
+/// Ten bytes of the hash of a storage key. A shard stores them in place of the key.
 type KeyHash = [u8; 10];
 type Shard = HashMap<KeyHash, Cached, foldhash::fast::FixedState>;
 
@@ -112,7 +114,8 @@ impl StampCache {
             *before = cached;
             return;
         }
-        // Removed keys leave marks in a hash table, so it can be full before it has `SHARD_KEYS` keys. It must not grow then.
+        // A hash table can't always use the place of a removed key again. So a shard of the largest size can be full with
+        // fewer than `SHARD_KEYS` keys. It must not grow then either.
         if shard.len() == shard.capacity() && shard.len() >= SHARD_KEYS / 2 {
             make_room(shard);
         }
@@ -120,7 +123,8 @@ impl StampCache {
     }
 }
 
-/// Clears the marks of removed keys. Drops the keys with the oldest stamps until there is room for an eighth of [`SHARD_KEYS`].
+/// Empties a full shard, and puts its keys back, the newest stamps first. At most seven eighths of [`SHARD_KEYS`] are put back,
+/// so there is room for new keys.
 fn make_room(shard: &mut Shard) {
     let mut entries: Vec<_> = shard.drain().collect();
     entries.sort_unstable_by_key(|(hash, cached)| (cached.stamp, *hash));

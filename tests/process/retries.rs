@@ -217,7 +217,7 @@ async fn the_command_line_can_repeat_a_write_under_its_request_id() {
 }
 
 /// Finds `count` numbers, from `from` on, whose keys `k<number>` have the first node as their first home replica. That node
-/// coordinates their named writes itself. It would forward those of other keys.
+/// coordinates writes with a request id for these keys. For other keys it would forward the write to another node.
 async fn coordinated_by_first_node(cluster: &Cluster, from: u128, count: usize) -> Vec<u128> {
     let mut admin = proto::cluster_client::ClusterClient::new(client::channel(cluster.all_clients()[0]));
     let mut numbers = Vec::new();

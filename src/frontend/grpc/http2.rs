@@ -238,7 +238,7 @@ async fn answer(
         };
     }
     let Some(call) = call else {
-        // This future is large. In a box it does not make the tasks of direct calls large too.
+        // The future of `answer_by_tonic` is large. Without the box, the task of each direct call would have room for it too.
         let service = services.all.clone();
         return Box::pin(answer_by_tonic(service, request, read_ahead, arrive_by, respond, entered)).await;
     };

@@ -251,6 +251,7 @@ async fn a_call_whose_message_does_not_come_ends_at_its_time() {
         let request = request.body(()).expect("well-formed");
         let (response, mut open) = client.send_request(request, false).expect("it is open");
         if let Some(sent) = sent {
+            // The time is paused, so this takes no real time. Data that comes late must not extend the time of the call.
             tokio::time::sleep(half_second / 2).await;
             open.send_data(sent, false).expect("it is open");
         }

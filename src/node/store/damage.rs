@@ -94,8 +94,8 @@ impl Committer {
 
 impl Writer {
     pub(super) fn suspect(&self, storage_key: &[u8]) {
-        // A Merkle tree that is rebuilt leaves out a damaged record. A write that trusted the cache would then remove a digest
-        // from the tree that is not in it.
+        // A Merkle tree that is rebuilt leaves out a damaged record. A write that trusted the cache would then try to remove the
+        // old digest from the tree, although the tree does not have it.
         lock(&self.stamps).forget(storage_key);
         if lock(&self.quarantine).waiting().contains(storage_key) {
             return;
