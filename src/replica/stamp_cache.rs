@@ -1,4 +1,4 @@
-//! The *stamp cache*: remembers which `lww` version is stored under each key that was written lately.
+//! The *stamp cache*: remembers which `lww` version is stored under each key.
 //!
 //! A new `lww` version replaces the stored one completely. A replica needs only the stamp and the node of the stored version.
 //! They say whether the new version wins. The old digest, which must be removed from the Merkle tree, is computed from them too.
@@ -12,12 +12,14 @@
 //! 1. If the cache has a key, that version is the one that was last written to the storage. So each batch that is written must
 //!    be passed to [`StampCache::note`].
 //! 2. A write is never refused or skipped because of the cache. If the new version does not win, the record is read.
+//! 3. A version that the load has read is not added if its key was written or forgotten since the read began. So the load can
+//!    run beside the writes.
 //!
 //! Caveats:
-//! - The cache is empty after a start, and only writes fill it.
+//! - The cache is empty after a start, until [`super::stamp_load`] has read the stored records.
 //! - It has a hash in place of each key. The chance that a search finds the entry of another key is less than 1 in 2^68.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use super::stored;
 use crate::storage::{Batch, Write, schema};
@@ -30,6 +32,8 @@ use crate::version::record::LwwOrder;
 const SHARD_KEYS: usize = 3_584;
 /// The memory of a full shard, in bytes. The hash table needs one byte of its own for each place.
 const SHARD_BYTES: u64 = 4_096 * (size_of::<(KeyHash, Cached)>() as u64 + 1);
+/// The most changed keys that are remembered during one step of the load. With more, the result of that step is dropped.
+const CHANGED_KEYS_MAX: usize = 1 << 16;
 
 /// Ten bytes of the hash of a storage key. A shard stores them in place of the key.
 type KeyHash = [u8; 10];
@@ -52,13 +56,20 @@ pub struct StampCache {
     nodes: Vec<NodeId>,
     /// A random key for the hash function, so that nobody can choose two storage keys with the same hash.
     secret: [u8; blake3::KEY_LEN],
+    /// The keys that have changed since a step of the load began to read. `None` if no step may add its result.
+    changed: Option<HashSet<KeyHash, foldhash::fast::FixedState>>,
 }
 
 impl StampCache {
     /// Makes an empty cache. It grows with the number of keys, up to about `bytes` bytes. With 0 it keeps nothing.
     pub fn new(bytes: u64) -> StampCache {
         let shards = (0..bytes.div_ceil(SHARD_BYTES)).map(|_| Shard::default()).collect();
-        StampCache { shards, nodes: Vec::new(), secret: rand::random() }
+        StampCache { shards, nodes: Vec::new(), secret: rand::random(), changed: None }
+    }
+
+    /// About how many bytes the cache takes when it is full.
+    pub fn most_bytes(&self) -> u64 {
+        self.shards.len() as u64 * SHARD_BYTES
     }
 
     /// The number of the shard for a key, and the hash under which the key is found there.
@@ -83,17 +94,42 @@ impl StampCache {
                 Write::Put(_, value) => stored::lww_order(value),
                 Write::Delete(_) => None,
             };
-            match order.and_then(|order| self.cached(order)) {
-                Some(cached) => self.insert(write.key(), cached),
-                None => self.forget(write.key()),
-            }
+            self.change(write.key(), order);
         }
     }
 
     /// Forgets a key, so that the next write reads its record.
     pub fn forget(&mut self, storage_key: &[u8]) {
-        if let Some((number, hash)) = self.locate(storage_key) {
-            self.shards[number].remove(&hash);
+        self.change(storage_key, None);
+    }
+
+    /// Notes that a step of the load is about to read the storage. Only one step may run at a time.
+    pub fn begin_step(&mut self) {
+        self.changed = Some(HashSet::default());
+    }
+
+    /// Adds the versions that were read since [`StampCache::begin_step`], except those that may be outdated.
+    pub fn end_step(&mut self, versions: &[(Vec<u8>, LwwOrder)]) {
+        let Some(changed) = self.changed.take() else { return };
+        for (storage_key, order) in versions {
+            if let Some((number, hash)) = self.locate(storage_key).filter(|(_, hash)| !changed.contains(hash))
+                && let Some(cached) = self.cached(*order)
+            {
+                insert(&mut self.shards[number], hash, cached);
+            }
+        }
+    }
+
+    /// Notes the version that is stored under a key now. With `None` the key is forgotten.
+    fn change(&mut self, storage_key: &[u8], order: Option<LwwOrder>) {
+        let Some((number, hash)) = self.locate(storage_key) else { return };
+        self.changed.take_if(|changed| changed.len() >= CHANGED_KEYS_MAX);
+        if let Some(changed) = &mut self.changed {
+            changed.insert(hash);
+        }
+        match order.and_then(|order| self.cached(order)) {
+            Some(cached) => insert(&mut self.shards[number], hash, cached),
+            None => _ = self.shards[number].remove(&hash),
         }
     }
 
@@ -106,21 +142,19 @@ impl StampCache {
         }
         Some(Cached { stamp: stamp.0.to_be_bytes(), node: position })
     }
+}
 
-    fn insert(&mut self, storage_key: &[u8], cached: Cached) {
-        let Some((number, hash)) = self.locate(storage_key) else { return };
-        let shard = &mut self.shards[number];
-        if let Some(before) = shard.get_mut(&hash) {
-            *before = cached;
-            return;
-        }
-        // A hash table can't always use the place of a removed key again. So a shard of the largest size can be full with
-        // fewer than `SHARD_KEYS` keys. It must not grow then either.
-        if shard.len() == shard.capacity() && shard.len() >= SHARD_KEYS / 2 {
-            make_room(shard);
-        }
-        shard.insert(hash, cached);
+fn insert(shard: &mut Shard, hash: KeyHash, cached: Cached) {
+    if let Some(before) = shard.get_mut(&hash) {
+        *before = cached;
+        return;
     }
+    // A hash table can't always use the place of a removed key again. So a shard of the largest size can be full with
+    // fewer than `SHARD_KEYS` keys. It must not grow then either.
+    if shard.len() == shard.capacity() && shard.len() >= SHARD_KEYS / 2 {
+        make_room(shard);
+    }
+    shard.insert(hash, cached);
 }
 
 /// Empties a full shard, and puts its keys back, the newest stamps first. At most seven eighths of [`SHARD_KEYS`] are put back,
@@ -172,6 +206,29 @@ mod tests {
             note(&mut cache, other.clone());
             assert_eq!(cache.get(&key), None, "{other:?}");
         }
+    }
+
+    #[test]
+    fn a_loaded_version_is_not_added_if_its_key_has_changed_during_the_read() {
+        let [old, new] = [5, 6].map(|stamp| (Stamp(stamp), NodeId(1)));
+        let mut cache = StampCache::new(1 << 20);
+        cache.begin_step();
+        note(&mut cache, lww(&key(1), new));
+        note(&mut cache, Write::Delete(key(2)));
+        cache.forget(&key(3));
+        cache.end_step(&[1, 2, 3, 4].map(|number| (key(number), old)));
+        assert_eq!([1, 2, 3, 4].map(|number| cache.get(&key(number))), [Some(new), None, None, Some(old)]);
+    }
+
+    #[test]
+    fn a_step_of_the_load_adds_nothing_if_too_many_keys_have_changed() {
+        let mut cache = StampCache::new(1 << 20);
+        cache.begin_step();
+        let last = CHANGED_KEYS_MAX as u64;
+        (0..=last).for_each(|number| cache.forget(&key(number)));
+        let read = [0, last, last + 1].map(|number| (key(number), (Stamp(5), NodeId(1))));
+        cache.end_step(&read);
+        assert_eq!(read.map(|(key, _)| cache.get(&key)), [None; 3]);
     }
 
     #[test]

@@ -68,7 +68,7 @@ pub struct Parts {
     pub quarantine: Quarantine,
     /// The copies of all places.
     pub places: Places,
-    /// The stamps of the versions that were written lately. It must be empty.
+    /// The stamp cache. It must be empty.
     pub stamps: StampCache,
     /// Whether writes are synced before they are acknowledged.
     pub durability: Durability,

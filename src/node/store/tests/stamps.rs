@@ -1,17 +1,23 @@
 //! The commit thread must store the same with the stamp cache as without it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use proptest::prelude::*;
+use tokio::sync::watch;
 
 use super::{halted, jobs, map};
 use crate::antientropy::tree::{RecordPrint, Sum};
+use crate::node::host::env::CommitMode;
+use crate::node::host::tasks::Tasks;
 use crate::node::store::job::{Incoming, Job, Origin};
 use crate::node::store::withheld::OwnVersions;
 use crate::node::store::writer::{Writer, lock};
+use crate::node::store::{Committer, samples, stamps};
 use crate::replica::apply::ApplyOutcome;
 use crate::replica::mint::Mint;
 use crate::replica::stamp_cache::StampCache;
+use crate::replica::stamp_load::{StampLoad, StampStep};
 use crate::replica::stored;
 use crate::storage::memory::MemoryStorage;
 use crate::storage::{Batch, Storage as _, schema};
@@ -72,6 +78,14 @@ impl Node {
         self.run(Job::Purge(Vec::from_iter(dead), Box::new(drop)));
     }
 
+    /// Empties the cache, as a restart does, and reads the storage for the load. Returns what was read.
+    fn begin_load(&self) -> StampStep {
+        let mut cache = lock(&self.writer.stamps);
+        *cache = StampCache::new(cache.most_bytes());
+        cache.begin_step();
+        StampLoad::begin(cache.most_bytes()).expect("a cache").step(&*self.storage).expect("readable")
+    }
+
     fn damage(&self) {
         let mut batch = Batch::new();
         batch.put(self.key.clone(), &b"junk"[..]);
@@ -88,7 +102,7 @@ impl Node {
 }
 
 proptest! {
-    /// `None` stands for a purge.
+    /// `None` stands for a purge. At some time the cache is emptied and loaded again, while the writes go on.
     #[test]
     fn the_cache_changes_no_answer_and_no_record(
         steps in prop::collection::vec(
@@ -99,9 +113,18 @@ proptest! {
             )),
             1..12,
         ),
+        load_begins in 0..8_usize,
+        load_takes in 0..3_usize,
     ) {
         let [with, without] = [1 << 20, 0].map(Node::new);
-        for step in steps {
+        let mut loaded = StampStep::default();
+        for (number, step) in steps.into_iter().enumerate() {
+            if number == load_begins {
+                loaded = with.begin_load();
+            }
+            if number == load_begins + load_takes {
+                lock(&with.writer.stamps).end_step(&loaded.versions);
+            }
             match step {
                 Some((stamp, node, origin)) => {
                     prop_assert_eq!(with.apply(stamp, node, origin), without.apply(stamp, node, origin));
@@ -126,6 +149,22 @@ fn a_newer_version_replaces_a_cached_one_without_reading_it() {
     node.mint();
     assert!(node.record().is_some_and(|record| record.stamp() > Stamp(far_ahead)));
     node.check_tree();
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_start_the_task_loads_the_stamps_of_the_stored_records() {
+    let node = Node::new(0);
+    node.apply(5, 2, Origin::Write).expect("applied");
+    let maps = watch::Sender::new(Arc::new(map(3)));
+    let parts = samples::parts(node.storage.clone(), maps.subscribe());
+    let committer = Committer::start(parts, CommitMode::Inline, &Tasks::default()).expect("started");
+    assert_eq!(committer.writer().cached_version(&node.key), None);
+    // The clock is paused, so the time is over as soon as the task has nothing more to do.
+    let ended =
+        tokio::time::timeout(Duration::from_secs(1), stamps::load(committer.clone(), CommitMode::Inline))
+            .await;
+    assert!(ended.is_err(), "a task that ends would stop the node");
+    assert_eq!(committer.writer().cached_version(&node.key), Some((Stamp(5), NodeId(2))));
 }
 
 #[test]
