@@ -12,11 +12,18 @@ use crate::cluster::{Cluster, Setup, Weather};
 const WEATHER: Weather = Weather { latency_min: 1, latency_max: 1, random_order: false, tick_ms: 1 };
 /// The counted number may differ from the committed one by 5 %.
 const SLACK: f64 = 0.05;
+/// The requests use this many keys in turn.
+const KEYS: u64 = 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Request {
     Put,
+    /// A put with a request id. This client does not route it, so for most keys it is forwarded to another node.
+    NamedPut,
+    /// A get of a key that does not exist.
     Get,
+    /// A get of a key that has a value.
+    FoundGet,
 }
 
 /// Sends requests to a new cluster, one after the other. Returns how many allocations they needed.
@@ -32,13 +39,16 @@ fn send(request: Request, count: u64) -> u64 {
             let ask = Ask {
                 node: 0,
                 space: space.clone(),
-                key: format!("k{}", number % 10),
+                key: format!("k{}", number % KEYS),
                 timeout_ms: 2_000,
                 level: None,
             };
             let is_done = match request {
                 Request::Put => client.put(&ask).await,
-                Request::Get => client.get(&ask).await,
+                Request::NamedPut => client.put_named(&ask, &[0], false).await,
+                // Each key is written once, before its first get.
+                Request::FoundGet if number < KEYS => client.put(&ask).await,
+                Request::Get | Request::FoundGet => client.get(&ask).await,
             };
             assert!(is_done, "{request:?} {number} failed");
         }
@@ -64,18 +74,26 @@ fn assert_near(request: Request, committed: f64) {
 #[test]
 fn a_put_needs_as_many_allocations_as_before() {
     assert_near(Request::Put, 227.0);
+    assert_near(Request::NamedPut, 415.0);
 }
 
 #[test]
 fn a_get_needs_as_many_allocations_as_before() {
     assert_near(Request::Get, 137.0);
+    assert_near(Request::FoundGet, 156.0);
 }
 
 /// `QUORAL_REQUESTS=put:100` sends a hundred puts.
 #[test]
 fn some_requests() {
     let text = std::env::var("QUORAL_REQUESTS").unwrap_or("get:1".into());
-    let (request, count) = text.split_once(':').expect("put:COUNT or get:COUNT");
-    let request = if request == "put" { Request::Put } else { Request::Get };
+    let (request, count) = text.split_once(':').expect("REQUEST:COUNT");
+    let request = match request {
+        "put" => Request::Put,
+        "named_put" => Request::NamedPut,
+        "get" => Request::Get,
+        "found_get" => Request::FoundGet,
+        other => panic!("{other} is no kind of request"),
+    };
     send(request, count.parse().expect("a number"));
 }
