@@ -7,7 +7,7 @@
 //! - [`mint`] makes a new version on the node that coordinates the write.
 //! - [`apply`] merges a record that another node sent into the record that is stored here.
 //! - [`stamp_cache`] knows the stamps of stored `lww` versions, so that most writes need not read the old record.
-//!   [`stamp_load`] fills it after a start.
+//!   [`stamp_warm_up`] fills it after a start.
 //! - [`copied`] remembers which copies have arrived lately.
 //! - [`fetch`] reads one record, and [`scan`] a page of a partition. [`stored`] is the format in which
 //!   records are stored.
@@ -54,7 +54,7 @@ pub mod requests;
 pub mod scan;
 pub mod scrub;
 pub mod stamp_cache;
-pub mod stamp_load;
+pub mod stamp_warm_up;
 pub mod stored;
 pub mod sweep;
 pub mod transfer;

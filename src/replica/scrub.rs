@@ -142,6 +142,7 @@ fn leap(at: &[u8]) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
     use crate::storage::memory::MemoryStorage;
+    use crate::storage::samples::torn;
     use crate::types::ids::{KeyspaceId, NodeId, PartitionId};
     use crate::types::key::Key;
     use crate::version::codec;
@@ -210,42 +211,6 @@ mod tests {
         assert!(steps > 2, "in steps: {steps}");
     }
 
-    /// A storage for tests that returns an error for the keys between two given ones.
-    struct Torn(MemoryStorage, Vec<u8>, Vec<u8>);
-
-    impl Storage for Torn {
-        fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-            self.0.get(key)
-        }
-
-        fn scan(
-            &self,
-            from: Bound<&[u8]>,
-            to: Bound<&[u8]>,
-            reverse: bool,
-            visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
-        ) -> Result<(), StorageError> {
-            let mut torn = false;
-            self.0.scan(from, to, reverse, &mut |key, value| {
-                torn = key >= &self.1[..] && key < &self.2[..];
-                !torn && visit(key, value)
-            })?;
-            if torn { Err(StorageError::Corrupt("torn".into())) } else { Ok(()) }
-        }
-
-        fn write(&self, batch: &Batch) -> Result<(), StorageError> {
-            self.0.write(batch)
-        }
-
-        fn sync(&self) -> Result<(), StorageError> {
-            self.0.sync()
-        }
-
-        fn disk_bytes(&self) -> u64 {
-            0
-        }
-    }
-
     #[test]
     fn what_the_engine_can_not_read_is_leapt_over() {
         let storage = MemoryStorage::default();
@@ -253,13 +218,13 @@ mod tests {
         keys.sort();
         let from = keys[1_000].clone();
         let to = keys[1_020].clone();
-        let (all, _) = pass(&Torn(storage, from, to));
+        let (all, _) = pass(&torn(storage, from, to));
         assert_eq!(all.unreadable.as_deref(), Some("torn"));
         // The scrub skips whole regions of a Merkle tree. So the records that it skips are in at most two of
         // the 64 regions.
         assert!((1_900..1_980).contains(&all.entries), "{} of 2 000", all.entries);
-        let everything = Torn(MemoryStorage::default(), Vec::new(), vec![0xff; 8]);
-        record(&everything.0, "k", false);
+        let everything = torn(MemoryStorage::default(), Vec::new(), vec![0xff; 8]);
+        record(&everything.storage, "k", false);
         assert_eq!(pass(&everything).0.entries, 0);
     }
 

@@ -12,11 +12,11 @@
 //! 1. If the cache has a key, that version is the one that was last written to the storage. So each batch that is written must
 //!    be passed to [`StampCache::note`].
 //! 2. A write is never refused or skipped because of the cache. If the new version does not win, the record is read.
-//! 3. A version that the load has read is not added if its key was written or forgotten since the read began. So the load can
+//! 3. A version that the warm-up has read is not added if its key was written or forgotten since the read began. So the warm-up can
 //!    run beside the writes.
 //!
 //! Caveats:
-//! - The cache is empty after a start, until [`super::stamp_load`] has read the stored records.
+//! - The cache is empty after a start, until [`super::stamp_warm_up`] has read the stored records.
 //! - It has a hash in place of each key. The chance that a search finds the entry of another key is less than 1 in 2^68.
 
 use std::collections::{HashMap, HashSet};
@@ -32,7 +32,7 @@ use crate::version::record::LwwOrder;
 const SHARD_KEYS: usize = 3_584;
 /// The memory of a full shard, in bytes. The hash table needs one byte of its own for each place.
 const SHARD_BYTES: u64 = 4_096 * (size_of::<(KeyHash, Cached)>() as u64 + 1);
-/// The most changed keys that are remembered during one step of the load. With more, the result of that step is dropped.
+/// The most changed keys that are remembered during one step of the warm-up. With more, the result of that step is dropped.
 const CHANGED_KEYS_MAX: usize = 1 << 16;
 
 /// Ten bytes of the hash of a storage key. A shard stores them in place of the key.
@@ -56,7 +56,7 @@ pub struct StampCache {
     nodes: Vec<NodeId>,
     /// A random key for the hash function, so that nobody can choose two storage keys with the same hash.
     secret: [u8; blake3::KEY_LEN],
-    /// The keys that have changed since a step of the load began to read. `None` if no step may add its result.
+    /// The keys that have changed since a step of the warm-up began to read. `None` if no step may add its result.
     changed: Option<HashSet<KeyHash, foldhash::fast::FixedState>>,
 }
 
@@ -103,7 +103,7 @@ impl StampCache {
         self.change(storage_key, None);
     }
 
-    /// Notes that a step of the load is about to read the storage. Only one step may run at a time.
+    /// Notes that a step of the warm-up is about to read the storage. Only one step may run at a time.
     pub fn begin_step(&mut self) {
         self.changed = Some(HashSet::default());
     }
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loaded_version_is_not_added_if_its_key_has_changed_during_the_read() {
+    fn a_version_of_the_warm_up_is_not_added_if_its_key_has_changed_during_the_read() {
         let [old, new] = [5, 6].map(|stamp| (Stamp(stamp), NodeId(1)));
         let mut cache = StampCache::new(1 << 20);
         cache.begin_step();
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_of_the_load_adds_nothing_if_too_many_keys_have_changed() {
+    fn a_step_of_the_warm_up_adds_nothing_if_too_many_keys_have_changed() {
         let mut cache = StampCache::new(1 << 20);
         cache.begin_step();
         let last = CHANGED_KEYS_MAX as u64;

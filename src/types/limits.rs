@@ -392,16 +392,16 @@ pub const REQUESTS_IN_FLIGHT_MAX: usize = 65_536;
 /// The greatest clock skew that can be configured. If clocks could differ by more than a minute, the stamp of
 /// a version would say little about when it was written.
 pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
-/// The storage cache, in bytes of pages as they are stored, where the size of the memory does not decide. With this cache,
-/// a node with a million keys and 100-byte values uses about 220 MiB of memory for its storage.
+/// The storage cache in bytes, where the size of the memory does not decide. With this cache and the engine `sled`, a node
+/// with a million keys and 100-byte values uses about 220 MiB of memory for its storage.
 pub const CACHE_BYTES_DEFAULT: u64 = 24 << 20;
-/// The largest storage cache that a node takes unless it is configured. In memory the pages take two to three times as much.
+/// The largest storage cache that a node takes unless it is configured. With `sled` it takes two to three times as much memory.
 pub const CACHE_BYTES_SHARE_MAX: u64 = 128 << 20;
 /// Unless the storage cache is configured, it takes this part of the memory that the process may use.
 pub const CACHE_PART: u64 = 32;
 /// The smallest storage cache. This size has room for a few pages of the indexes of the largest records.
 pub const CACHE_BYTES_MIN: u64 = 1 << 20;
-/// The log of the storage engine is compacted only when it is larger than this number of bytes, unless the
+/// The space of deleted data is freed only when the files of the storage engine have more bytes than this, unless the
 /// configuration sets another size.
 pub const COMPACT_BYTES_DEFAULT: u64 = 64 << 20;
 /// The largest storage cache that can be configured, in bytes. No machine has that much memory. The limit

@@ -68,7 +68,7 @@ pub struct Worker {
 const LANE: u64 = 1 << 32;
 /// One of this many values is large.
 const LARGE_EVERY: u64 = 16;
-/// The size of a large value in bytes. It is so large that the storage engine stores it in a file of its own,
+/// The size of a large value in bytes. It is so large that the engine `sled` stores it in a file of its own,
 /// and that a full disk is noticed soon.
 const LARGE: usize = 20_000;
 /// How long it may take to create or drop a keyspace.

@@ -7,8 +7,8 @@ use super::plan::{Plan, Task};
 use super::workload::Operation;
 use crate::cli::request::client_level;
 
-/// Routes requests as the Rust client does: each put and get goes to a node that stores its key. But a request that fails is
-/// not sent again, so that each error counts.
+/// Sends requests with the Rust client. A gRPC call goes to a node that stores its key, while a stream stays with one node. A
+/// request that fails is not sent again, so that each error counts.
 #[derive(Debug, Clone)]
 pub struct Way {
     /// The keyspace of the measurement.

@@ -51,7 +51,7 @@ use crate::node::service::standing::OwnStanding;
 use crate::node::service::workers::OwnWorkers;
 use crate::node::store::interval::sync_at_intervals;
 use crate::node::store::writer::Parts;
-use crate::node::store::{Committer, stamps, trees};
+use crate::node::store::{Committer, trees, warm_up};
 use crate::rebalance::position;
 use crate::replica::last_purge;
 use crate::replica::mint::{Minter, stored_number};
@@ -326,7 +326,7 @@ impl Node {
         node.tasks.spawn("healer", scrubber.clone().heal());
         node.tasks.spawn("scrubber", scrubber.scrub());
         node.tasks.spawn("trees", trees::tend(core.committer.clone(), core.metrics.clone()));
-        node.tasks.spawn("stamp cache", stamps::load(core.committer.clone(), core.env.commit));
+        node.tasks.spawn("stamp cache", warm_up::run(core.committer.clone(), core.env.commit));
         let report = report::run(node.service.clone(), core.clock.clone(), core.metrics.clone());
         node.tasks.spawn("report", report);
         if config.node.durability == Durability::Interval {

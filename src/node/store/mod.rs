@@ -16,7 +16,7 @@
 //! - [`page`] stores many records that another node has sent together.
 //! - [`places`] follows the cluster map, and knows of which partitions this node may use its copy.
 //! - [`requests`] remembers the outcomes of writes with a request id, and forgets old ones.
-//! - [`stamps`] fills the stamp cache after a start.
+//! - [`warm_up`] fills the stamp cache after a start.
 //! - [`trees`] stores and rebuilds the Merkle trees.
 //! - [`disks`] knows which disks are full.
 //! - [`flusher`] moves writes from the commit log to the storage engine.
@@ -41,9 +41,9 @@ pub mod requests;
 #[cfg(test)]
 pub mod samples;
 pub mod shown;
-pub mod stamps;
 pub mod trees;
 pub mod versions;
+pub mod warm_up;
 pub mod withheld;
 pub mod writer;
 

@@ -1,6 +1,6 @@
 //! The commit thread must store the same with the stamp cache as without it.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use proptest::prelude::*;
@@ -13,13 +13,14 @@ use crate::node::host::tasks::Tasks;
 use crate::node::store::job::{Incoming, Job, Origin};
 use crate::node::store::withheld::OwnVersions;
 use crate::node::store::writer::{Writer, lock};
-use crate::node::store::{Committer, samples, stamps};
+use crate::node::store::{Committer, samples, warm_up};
 use crate::replica::apply::ApplyOutcome;
 use crate::replica::mint::Mint;
 use crate::replica::stamp_cache::StampCache;
-use crate::replica::stamp_load::{StampLoad, StampStep};
+use crate::replica::stamp_warm_up::{WarmUp, WarmUpStep};
 use crate::replica::stored;
 use crate::storage::memory::MemoryStorage;
+use crate::storage::samples::Watched;
 use crate::storage::{Batch, Storage as _, schema};
 use crate::tombstone::due::DeadRecord;
 use crate::types::error::Cause;
@@ -78,12 +79,12 @@ impl Node {
         self.run(Job::Purge(Vec::from_iter(dead), Box::new(drop)));
     }
 
-    /// Empties the cache, as a restart does, and reads the storage for the load. Returns what was read.
-    fn begin_load(&self) -> StampStep {
+    /// Empties the cache, as a restart does, and reads the storage for the warm-up. Returns what was read.
+    fn begin_warm_up(&self) -> WarmUpStep {
         let mut cache = lock(&self.writer.stamps);
         *cache = StampCache::new(cache.most_bytes());
         cache.begin_step();
-        StampLoad::begin(cache.most_bytes()).expect("a cache").step(&*self.storage).expect("readable")
+        WarmUp::begin(cache.most_bytes()).expect("a cache").step(&*self.storage)
     }
 
     fn damage(&self) {
@@ -102,7 +103,7 @@ impl Node {
 }
 
 proptest! {
-    /// `None` stands for a purge. At some time the cache is emptied and loaded again, while the writes go on.
+    /// `None` stands for a purge. At some time the cache is emptied and warmed up again, while the writes go on.
     #[test]
     fn the_cache_changes_no_answer_and_no_record(
         steps in prop::collection::vec(
@@ -113,17 +114,17 @@ proptest! {
             )),
             1..12,
         ),
-        load_begins in 0..8_usize,
-        load_takes in 0..3_usize,
+        warm_up_begins in 0..8_usize,
+        warm_up_takes in 0..3_usize,
     ) {
         let [with, without] = [1 << 20, 0].map(Node::new);
-        let mut loaded = StampStep::default();
+        let mut read = WarmUpStep::default();
         for (number, step) in steps.into_iter().enumerate() {
-            if number == load_begins {
-                loaded = with.begin_load();
+            if number == warm_up_begins {
+                read = with.begin_warm_up();
             }
-            if number == load_begins + load_takes {
-                lock(&with.writer.stamps).end_step(&loaded.versions);
+            if number == warm_up_begins + warm_up_takes {
+                lock(&with.writer.stamps).end_step(&read.versions);
             }
             match step {
                 Some((stamp, node, origin)) => {
@@ -151,20 +152,42 @@ fn a_newer_version_replaces_a_cached_one_without_reading_it() {
     node.check_tree();
 }
 
+/// The first record is deleted just after the warm-up has read it.
 #[tokio::test(start_paused = true)]
-async fn after_a_start_the_task_loads_the_stamps_of_the_stored_records() {
-    let node = Node::new(0);
-    node.apply(5, 2, Origin::Write).expect("applied");
+async fn after_a_start_the_cache_gets_the_stamps_of_all_records_that_are_still_stored() {
+    let (stamp, node, payload) = (Stamp(5), NodeId(2), Payload::Tombstone);
+    let record = Record::Lww(LwwVersion { stamp, node, payload, expires_at: None, request: None });
+    let key = |number: u32| Key::new(number.to_string(), "").expect("a valid key");
+    let keys = Vec::from_iter((0..2_000).map(|n| schema::record_key(TREE.partition, TREE.keyspace, &key(n))));
+    let (storage, mut records) = (MemoryStorage::default(), Batch::new());
+    for key in &keys {
+        records.put(key.clone(), stored::encode(key, None, &codec::encode_record(&record)));
+    }
+    storage.write(&records).expect("written");
+
+    let running = Arc::new(OnceLock::<Committer>::new());
+    let (deleter, first) = (running.clone(), keys[0].clone());
+    let on_key = move |key: &[u8]| {
+        if key == first {
+            let mut batch = Batch::new();
+            batch.delete(key);
+            deleter.get().expect("started").writer().write(&batch, &mut false).expect("deleted");
+        }
+        Ok(())
+    };
     let maps = watch::Sender::new(Arc::new(map(3)));
-    let parts = samples::parts(node.storage.clone(), maps.subscribe());
+    let parts = samples::parts(Arc::new(Watched { storage, on_key }), maps.subscribe());
     let committer = Committer::start(parts, CommitMode::Inline, &Tasks::default()).expect("started");
-    assert_eq!(committer.writer().cached_version(&node.key), None);
+    let committer = running.get_or_init(|| committer);
+
     // The clock is paused, so the time is over as soon as the task has nothing more to do.
-    let ended =
-        tokio::time::timeout(Duration::from_secs(1), stamps::load(committer.clone(), CommitMode::Inline))
-            .await;
-    assert!(ended.is_err(), "a task that ends would stop the node");
-    assert_eq!(committer.writer().cached_version(&node.key), Some((Stamp(5), NodeId(2))));
+    let task = warm_up::run(committer.clone(), CommitMode::Inline);
+    assert!(
+        tokio::time::timeout(Duration::from_secs(1), task).await.is_err(),
+        "a task that ends stops the node"
+    );
+    assert_eq!(committer.writer().cached_version(&keys[0]), None);
+    assert!(keys[1..].iter().all(|key| committer.writer().cached_version(key) == Some((stamp, node))));
 }
 
 #[test]
