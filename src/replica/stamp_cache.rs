@@ -1,4 +1,4 @@
-//! The *stamp cache*: remembers which `lww` version is stored under each key.
+//! The *stamp cache* remembers which `lww` version is stored under a key. It may not have room for all keys.
 //!
 //! A new `lww` version replaces the stored one completely. A replica needs only the stamp and the node of the stored version.
 //! They say whether the new version wins. The old digest, which must be removed from the Merkle tree, is computed from them too.
@@ -12,8 +12,8 @@
 //! 1. If the cache has a key, that version is the one that was last written to the storage. So each batch that is written must
 //!    be passed to [`StampCache::note`].
 //! 2. A write is never refused or skipped because of the cache. If the new version does not win, the record is read.
-//! 3. A version that the warm-up has read is not added if its key was written or forgotten since the read began. So the warm-up can
-//!    run beside the writes.
+//! 3. A version that the warm-up has read is not added if its key was written or forgotten since the read began. So the
+//!    warm-up can run at the same time as the writes.
 //!
 //! Caveats:
 //! - The cache is empty after a start, until [`super::stamp_warm_up`] has read the stored records.

@@ -1,7 +1,8 @@
 //! The *warm-up* reads the stored records after a start, to fill the stamp cache.
 //!
 //! Without it, the first put of each key after a start would have to read the old record. A node with millions of keys would
-//! be slow for hours. It is much cheaper to read all records once, in the order in which they are stored.
+//! stay slow until most of them were written again. It is much cheaper to read all records once, in the order in which they
+//! are stored.
 //!
 //! Rules:
 //! 1. A damaged record is left out. So a write to its key still reads the record, and finds the damage.

@@ -11,8 +11,8 @@
 //!
 //! - A read may find nothing at all after a deletion, because the tombstone was purged. If the zones find an
 //!   anomaly and there is such a read, the search decides, and the read may match any deletion.
-//! - A read may find a tombstone, whose stamp clients are not told. Then the checker lets a deletion take effect twice
-//!   between its invocation and its completion, because it can't tell two versions of one deletion apart.
+//! - A read may find a tombstone. Clients are not told its stamp, so the checker can't know which deletion has made it.
+//!   In this case the checker lets a deletion take effect twice between its invocation and its completion.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

@@ -238,7 +238,8 @@ async fn answer(
         };
     }
     let Some(call) = call else {
-        // The future of `answer_by_tonic` is large. Without the box, the task of each direct call would have room for it too.
+        // The future of `answer_by_tonic` is large, so it is put in a box. Otherwise the task of each direct call would
+        // reserve memory for it, although a direct call does not use it.
         let service = services.all.clone();
         return Box::pin(answer_by_tonic(service, request, read_ahead, arrive_by, respond, entered)).await;
     };

@@ -10,7 +10,7 @@ use super::writer::lock;
 use crate::node::host::env::CommitMode;
 use crate::replica::stamp_warm_up::{WarmUp, WarmUpStep};
 
-/// The pause between two steps. It is longer than a usual step takes, so requests get most of the processor time.
+/// The pause between two steps. It leaves processor time and the disk to the requests of clients.
 const REST: Duration = Duration::from_millis(2);
 
 /// Fills the stamp cache from the stored records. Then it waits for ever, because the tasks of a node must not end.

@@ -103,7 +103,8 @@ impl Node {
 }
 
 proptest! {
-    /// `None` stands for a purge. At some time the cache is emptied and warmed up again, while the writes go on.
+    /// Each step writes a version of the key. A step that is `None` purges its tombstone instead. At a random step the test
+    /// empties the cache, and fills it again from the storage while the other steps go on.
     #[test]
     fn the_cache_changes_no_answer_and_no_record(
         steps in prop::collection::vec(
