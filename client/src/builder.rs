@@ -70,8 +70,10 @@ impl Builder {
     /// Limits the load that retries add.
     ///
     /// `share` is the number of retries that each request adds to the budget, 0.1 by default. `burst` is the
-    /// largest number that can be saved up, 100 by default. The burst is used when a node dies while many
-    /// requests are on their way to it.
+    /// largest number that can be saved up, 100 by default.
+    ///
+    /// The budget does not hold back the requests whose node has died. After a broken connection each request may go
+    /// to another node once for free, unless all others are unreachable too.
     pub fn retry_budget(mut self, share: f64, burst: u32) -> Builder {
         self.budget = Budget::new(share, burst);
         self

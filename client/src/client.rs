@@ -321,6 +321,7 @@ impl Client {
         let mut tries = Tries::default();
         let mut failed = FailedAttempts::default();
         let mut lost_an_answer = false;
+        let mut had_broken_connection = false;
         let mut attempts = 0;
         let began = Instant::now();
         let alone_left = || match op {
@@ -375,10 +376,12 @@ impl Client {
                 time_total,
                 has_untried_endpoint,
                 lost_an_answer,
+                had_broken_connection,
                 alone_left: alone_left(),
                 random: rand::random(),
             };
             let decision = decide(&self.settings().retries, &request, &error);
+            had_broken_connection |= error.reached == Reached::Connection;
             failed.add(error);
             if !has_untried_endpoint {
                 // All endpoints have been tried, so the next attempt begins a new round.

@@ -10,7 +10,10 @@
 //! 3. A retry that costs a node work is paid for from the [`Budget`]. In the long run retries add a fixed
 //!    share to the number of requests and no more, so they can't make an overload much worse. After a refused
 //!    connection the retry is free, since no node did any work.
-//! 4. A request is not sent again if a node refused its content, for example an invalid field or an unknown
+//! 4. The first retry after a broken connection is free too, if another endpoint may work. When a node dies, a
+//!    busy client has more requests on their way to it than the budget could pay for, and their load only moves.
+//!    If the connections to all nodes break, the budget must pay.
+//! 5. A request is not sent again if a node refused its content, for example an invalid field or an unknown
 //!    keyspace.
 
 use std::time::Duration;
@@ -81,6 +84,8 @@ pub struct RequestState {
     pub has_untried_endpoint: bool,
     /// Whether in this round a connection broke or an answer did not come.
     pub lost_an_answer: bool,
+    /// Whether the connection of an earlier attempt broke, in any round.
+    pub had_broken_connection: bool,
     /// For how long no other attempt may follow one whose answer was lost.
     pub alone_left: Duration,
     /// A new random number between 0 and 1, which decides the length of the pause.
@@ -137,7 +142,12 @@ pub fn decide(policy: &RetryPolicy, request: &RequestState, error: &Error) -> De
     if request.time_left <= after + ATTEMPT_MIN.min(request.time_total / 4) {
         return Decision::Stop;
     }
-    Decision::Again { after, costs: error.reached != Reached::Nobody }
+    let costs = match error.reached {
+        Reached::Nobody => false,
+        Reached::Connection => request.had_broken_connection || !request.has_untried_endpoint,
+        Reached::Node => true,
+    };
+    Decision::Again { after, costs }
 }
 
 /// A budget counts in thousandths of a retry.

@@ -23,6 +23,7 @@ fn after_first_attempt(op: Op) -> RequestState {
         time_total: Duration::from_secs(1),
         has_untried_endpoint: true,
         lost_an_answer: false,
+        had_broken_connection: false,
         alone_left: Duration::ZERO,
         random: 0.5,
     }
@@ -77,7 +78,7 @@ fn a_write_in_doubt_is_sent_again_only_with_a_request_id() {
     };
     for op in [Op::Read, Op::NamedWrite] {
         for error in errors_in_doubt(op) {
-            assert_eq!(first_retry(op, &error), Some(Retry { pause_ms: 50, costs: true }), "{error:?}");
+            assert_eq!(first_retry(op, &error).map(|retry| retry.pause_ms), Some(50), "{error:?}");
         }
     }
     for error in errors_in_doubt(Op::Write) {
@@ -90,7 +91,7 @@ fn a_write_in_doubt_is_sent_again_only_with_a_request_id() {
 fn no_attempt_follows_a_lost_one_too_soon() {
     let soon = RequestState { alone_left: Duration::from_millis(70), ..after_first_attempt(Op::NamedWrite) };
     let lost = Error::no_answer("a:1", Op::NamedWrite);
-    let later = Decision::Again { after: Duration::from_millis(70), costs: true };
+    let later = Decision::Again { after: Duration::from_millis(70), costs: false };
     assert_eq!(decide(&POLICY, &soon, &lost), later);
     let refused = node_error(Code::Unavailable, proto::Applied::No, 0, Op::NamedWrite);
     let at_once = Decision::Again { after: Duration::from_millis(50), costs: true };
@@ -117,6 +118,21 @@ fn after_a_refused_connection_the_next_endpoint_is_tried_at_once_and_for_free() 
         let all_tried = RequestState { has_untried_endpoint: false, ..after_first_attempt(op) };
         let later = Decision::Again { after: Duration::from_millis(50), costs: false };
         assert_eq!(decide(&POLICY, &all_tried, &refused), later, "there is a pause between rounds");
+    }
+}
+
+#[test]
+fn a_request_leaves_a_broken_connection_once_for_free() {
+    for op in [Op::Read, Op::NamedWrite] {
+        let broken = Error::from_status("a:1", &Status::unavailable("broken pipe"), op);
+        let costs = |request| match decide(&POLICY, &request, &broken) {
+            Decision::Again { costs, .. } => costs,
+            Decision::Stop => panic!("the request may be sent again"),
+        };
+        let first = after_first_attempt(op);
+        assert!(!costs(first));
+        assert!(costs(RequestState { had_broken_connection: true, ..first }), "it is the second time");
+        assert!(costs(RequestState { has_untried_endpoint: false, ..first }), "no other node may work");
     }
 }
 

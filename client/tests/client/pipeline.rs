@@ -163,3 +163,23 @@ async fn requests_leave_a_node_that_stands_still_beyond_the_budget() {
         assert_eq!(found.expect("the working node answers").attempts, 2);
     }
 }
+
+/// The default budget pays for 100 retries at once.
+#[tokio::test(flavor = "multi_thread")]
+async fn all_requests_leave_a_node_that_dies_even_if_they_are_more_than_the_budget() {
+    let (mut dying, working) = (nodes(1).await, nodes(1).await);
+    lock(&dying.0).stalls_streams = true;
+    let endpoints = [&dying, &working].map(|(_, nodes)| nodes[0].address.to_string());
+    let client = Client::builder().endpoints(endpoints).routing(false).in_order(true).hedge_after(None);
+    let client = client.timeout(Duration::from_secs(60)).connect_lazy().expect("addresses");
+    let (pipeline, keys) = (client.pipeline(), client.keyspace("default"));
+    keys.put("k", "v").unnamed().await.expect("this call connects to the first node");
+    let mut stuck = join_all((0..500).map(|number| pipeline.put(keys.put(format!("k{number}"), "v"))));
+    // Without this, tokio would let only the first requests begin.
+    assert!(tokio::task::unconstrained(&mut stuck).now_or_never().is_none());
+    dying.1[0].kill();
+    let attempts: Vec<u32> = stuck.await.into_iter().flatten().map(|done| done.attempts).collect();
+    assert_eq!(attempts.len(), 500, "the other puts have failed");
+    assert_eq!(attempts, [2; 500]);
+    assert_eq!(lock(&working.0).rows.len(), 500);
+}

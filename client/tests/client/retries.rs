@@ -143,6 +143,16 @@ async fn the_budget_limits_retries_when_everything_fails() {
     assert!((200..=200 + 10 + 20 + 2).contains(&all), "{all} for 200 requests");
 }
 
+/// To the client, an error without details looks like a broken connection. A proxy in front of overloaded nodes may send such errors.
+#[tokio::test]
+async fn a_request_gets_at_most_one_free_retry_when_all_connections_break() {
+    let (shared, nodes) = nodes(3).await;
+    set_faults(&shared, |op| (op == "get").then(|| Fault::Before(Status::unavailable("reset"))));
+    let keys = keys(builder(&nodes).streams(false).routing(false).retry_budget(0.0, 0));
+    let error = keys.get("k").await.expect_err("all connections break");
+    assert_eq!((error.reached, error.attempts, arrived(&shared, "get")), (Reached::Connection, 2, 2));
+}
+
 #[tokio::test]
 async fn retries_end_at_the_deadline() {
     let (shared, nodes) = nodes(2).await;
@@ -192,7 +202,7 @@ async fn a_dead_endpoint_uses_up_no_budget() {
     nodes[0].kill();
     nodes[1].kill();
     for _ in 0..20 {
-        // For each dead node one request may find its connection broken, which costs a retry. Later
+        // A request may find two connections broken, and the second one costs a retry. Later
         // connections are refused, which costs nothing.
         keys.get("k").await.expect("one node is up");
     }

@@ -29,6 +29,16 @@ def attempts(
     return Attempts(deadline, reads=reads, repeatable=repeatable, endpoints=endpoints)
 
 
+def is_retried_without_budget(
+    request: Attempts, endpoint: int, failure: FailedAttempt, endpoints: Endpoints
+) -> bool:
+    budget = Budget(0.0)
+    while budget.take(0.0):
+        pass
+    endpoints.failed(endpoint, 0.0)
+    return request.failed(0.0, endpoint, failure, 0.5, budget, endpoints) is not None
+
+
 class BudgetTest(unittest.TestCase):
     def test_it_runs_out_and_fills_again(self) -> None:
         budget = Budget(0.0)
@@ -93,7 +103,7 @@ class AttemptsTest(unittest.TestCase):
     def after(
         self, request: Attempts, failure: FailedAttempt, now: float = 0.0, chance: float = 0.5
     ) -> Optional[float]:
-        return request.failed(now, 0, failure, chance, Budget(now))
+        return request.failed(now, 0, failure, chance, Budget(now), Endpoints(3))
 
     def test_which_failures_are_retried(self) -> None:
         for failure, without_id, with_id in [
@@ -132,13 +142,19 @@ class AttemptsTest(unittest.TestCase):
         self.assertLessEqual(attempts().attempt_timeout(10.0), 0.0)
 
     def test_the_budget_stops_retries_that_load_the_cluster(self) -> None:
-        budget = Budget(0.0)
-        while budget.take(0.0):
-            pass
-        self.assertIsNone(attempts().failed(0.0, 0, TOO_FEW, 0.5, budget))
-        self.assertIsNotNone(
-            attempts().failed(0.0, 0, REFUSED, 0.5, budget), "an attempt that was not sent costs nothing"
+        for failure in (TOLD, BUSY, SILENT):
+            self.assertFalse(is_retried_without_budget(attempts(), 0, failure, Endpoints(3)), failure)
+        self.assertTrue(
+            is_retried_without_budget(attempts(), 0, REFUSED, Endpoints(3)),
+            "an attempt that was not sent costs nothing",
         )
+
+    def test_a_request_leaves_a_dead_node_once_without_the_budget(self) -> None:
+        request, endpoints = attempts(), Endpoints(3)
+        self.assertTrue(is_retried_without_budget(request, 0, LOST, endpoints))
+        self.assertFalse(is_retried_without_budget(request, 1, LOST, endpoints), "its second broken connection")
+        self.assertFalse(is_retried_without_budget(attempts(), 2, LOST, endpoints), "all have failed lately")
+        self.assertFalse(is_retried_without_budget(attempts(endpoints=1), 0, LOST, Endpoints(1)))
 
     def test_a_request_that_may_have_been_applied_stays_so(self) -> None:
         request = attempts()
@@ -173,7 +189,7 @@ class AttemptsTest(unittest.TestCase):
         request = attempts()
         seen: List[Set[int]] = []
         for endpoint in (2, 0, 1):
-            request.failed(0.0, endpoint, TOO_FEW, 0.5, Budget(0.0))
+            request.failed(0.0, endpoint, TOO_FEW, 0.5, Budget(0.0), Endpoints(3))
             seen.append(set(request.tried))
         self.assertEqual(seen, [{2}, {0, 2}, set()])
 
@@ -241,6 +257,18 @@ class Scripted:
 
 
 DONE = kv_pb2.PutResponse(w=2, acks=2)
+
+
+class FailoverTest(unittest.TestCase):
+    def test_more_requests_leave_a_dead_node_than_the_budget_pays_for(self) -> None:
+        script = Scripted([])
+        puts = [script.core.put(types.Put("k", "v"), script.now + 5) for _ in range(300)]
+        calls = [put.send(None) for put in puts]
+        lost = [(put, call) for put, call in zip(puts, calls) if call.endpoint == 0]
+        self.assertGreater(len(lost), decide.BUDGET_MAX)
+        for put, call in lost:
+            put.send((call, LOST))
+            self.assertNotEqual(put.send(None).endpoint, 0, "after a pause the put goes to another node")
 
 
 class HedgeTest(unittest.TestCase):

@@ -187,7 +187,9 @@ class Core:
                 self._notice_newer_layout(answer, now)
                 if another_node_may_help(answer):
                     self._endpoints.failed(call.endpoint, now)
-                wait = attempts.failed(now, call.endpoint, answer, self._random_share(), self._budget)
+                wait = attempts.failed(
+                    now, call.endpoint, answer, self._random_share(), self._budget, self._endpoints
+                )
             if wait is not None:
                 ended = (yield Wait(wait)) if wait > 0 else None
             elif attempts.in_progress and another_node_may_help(answer):

@@ -9,7 +9,8 @@ from 0 to 1, so tests can choose them.
    was unreachable, overloaded or too slow.
 4. If an overloaded node names a delay, the client waits at least that long.
 5. Retries that load the cluster are limited by a budget, so that clients don't make an outage worse. An
-   attempt that never reached a node costs nothing.
+   attempt that never reached a node costs nothing. Nor does the first retry after a broken connection, if another
+   endpoint has not failed lately: then the load only moves.
 6. Once one attempt may have been applied, the request counts as "may have been applied".
 7. A get, put or delete does not wait for a node that is silent: after `HEDGE_AFTER` another node is asked too, if
    rule 2 allows it and more than half of the budget is left. The rest is for retries. If only that one node is
@@ -76,6 +77,11 @@ class FailedAttempt:
     retry_after: Optional[float] = None
     #: False if the request never left this machine, because there was no connection.
     sent: bool = True
+
+    @property
+    def is_broken_connection(self) -> bool:
+        """Whether the connection broke while the attempt waited for its answer."""
+        return self.sent and self.details is None and self.code == "UNAVAILABLE"
 
 
 class Budget:
@@ -275,7 +281,13 @@ class Attempts:
         return share
 
     def failed(
-        self, now: float, endpoint: int, failure: FailedAttempt, random_share: float, budget: Budget
+        self,
+        now: float,
+        endpoint: int,
+        failure: FailedAttempt,
+        random_share: float,
+        budget: Budget,
+        endpoints: Endpoints,
     ) -> Optional[float]:
         """Records a failed attempt. Returns the seconds to wait before the next one; None means stop.
 
@@ -298,9 +310,21 @@ class Attempts:
             wait = max(wait, self.alone_until - now)
         if now + wait >= self.deadline:
             return None
-        if failure.sent and not budget.take(now):
+        if failure.sent and not self._is_failover(now, endpoints) and not budget.take(now):
             return None
         return wait
+
+    def _is_failover(self, now: float, endpoints: Endpoints) -> bool:
+        """Whether the last failure is the first broken connection of this request, and another endpoint may work.
+
+        When a node dies, a busy client has more requests on their way to it than the budget could pay for.
+        """
+        *earlier, last = self.failures
+        return (
+            last.is_broken_connection
+            and not any(failure.is_broken_connection for failure in earlier)
+            and endpoints.has_healthy(now, self.tried)
+        )
 
     def applied(self) -> Applied:
         """Whether the request, with all its attempts, may have changed anything."""
