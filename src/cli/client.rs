@@ -175,25 +175,6 @@ impl Client {
         }
     }
 
-    /// One stream for many requests to each endpoint that can be reached now. Failed requests are not sent
-    /// again. Fails if no endpoint can be reached.
-    pub async fn pipelines(&self) -> Result<Vec<quoral_client::Pipeline>, CliError> {
-        let mut pipelines = Vec::new();
-        let mut last = None;
-        for endpoint in self.endpoints.iter() {
-            let endpoint = std::slice::from_ref(endpoint);
-            let client = builder(endpoint, self.timeout).routing(false).retries(RetryPolicy::NEVER);
-            match client.connect().await {
-                Ok(client) => pipelines.push(client.pipeline()),
-                Err(error) => last = Some(error),
-            }
-        }
-        match last {
-            Some(error) if pipelines.is_empty() => Err(error.into()),
-            _ => Ok(pipelines),
-        }
-    }
-
     /// Sends one request of the `Kv` service. After an error it tries the next endpoint, if `op` allows that.
     ///
     /// ```ignore

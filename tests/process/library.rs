@@ -10,7 +10,7 @@ use futures_util::TryStreamExt as _;
 use quoral_client::{Applied, Builder, Client, Code, Error, Keyspace, Level, NewKeyspace, Outcome};
 
 use crate::client::{for_each, wait_for_all};
-use crate::cluster::{BINARY, Cluster, free_ports, http_get};
+use crate::cluster::{BINARY, Cluster, cli, free_ports, http_get, said};
 
 #[path = "../../client/examples/cart/main.rs"]
 mod cart;
@@ -29,6 +29,17 @@ fn builder(endpoints: &[SocketAddr]) -> Builder {
 
 async fn connect(endpoints: &[SocketAddr]) -> Client {
     builder(endpoints).connect().await.expect("a cluster")
+}
+
+/// Waits until the cluster has told the client the addresses of all nodes.
+async fn await_all_addresses(client: &Client, clients: &[SocketAddr]) {
+    let all: BTreeSet<String> = clients.iter().map(ToString::to_string).collect();
+    let end = Instant::now() + Duration::from_secs(20);
+    // Gossip brings the address of a node a little later than the node itself.
+    while client.endpoints().into_iter().collect::<BTreeSet<_>>() != all {
+        assert!(Instant::now() < end, "it knows {:?}", client.endpoints());
+        client.refresh().await.expect("the cluster answers");
+    }
 }
 
 /// How many requests the nodes have forwarded to a home replica.
@@ -51,13 +62,8 @@ async fn the_client_finds_every_node_and_asks_home_replicas() {
     let (mut cluster, clients) = three().await;
     // On a busy machine an answer may take so long that the client would also ask another node.
     let client = builder(&clients[..1]).hedge_after(None).connect().await.expect("a cluster");
-    let all: BTreeSet<String> = clients.iter().map(ToString::to_string).collect();
+    await_all_addresses(&client, &clients).await;
     let end = Instant::now() + Duration::from_secs(20);
-    // Gossip brings the address of a node a little later than the node itself.
-    while client.endpoints().into_iter().collect::<BTreeSet<_>>() != all {
-        assert!(Instant::now() < end, "it knows {:?}", client.endpoints());
-        client.refresh().await.expect("the cluster answers");
-    }
     let keys = client.keyspace("default");
     let mut round = 0;
     loop {
@@ -72,6 +78,25 @@ async fn the_client_finds_every_node_and_asks_home_replicas() {
         }
         assert!(Instant::now() < end, "writes are still forwarded");
         round += 1;
+    }
+    cluster.check();
+}
+
+/// A node that is not the first home replica of a key forwards its puts. That would be two puts in three if `bench` chose the
+/// nodes without regard to the keys.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bench_sends_its_puts_to_the_first_home_replica_also_on_streams() {
+    let (mut cluster, clients) = three().await;
+    let client = connect(&clients[..1]).await;
+    await_all_addresses(&client, &clients).await;
+    for way in [&[][..], &["--stream"]] {
+        let before = forwarded(&cluster);
+        let bench = ["bench", "--workload", "put", "--ops", "600", "--warmup", "0", "--concurrency", "2"];
+        let (output, _) = cli(&clients, &[&bench[..], way].concat());
+        assert!(output.status.success(), "{}", said(&output));
+        // The first puts do not wait until the connections to all nodes are open.
+        let forwarded = forwarded(&cluster) - before;
+        assert!(forwarded < 200.0, "{forwarded} of 600 puts were forwarded with {way:?}");
     }
     cluster.check();
 }

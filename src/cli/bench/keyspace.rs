@@ -82,7 +82,7 @@ impl BenchKeyspace {
         note(format!("bench: deleting {} rows from keyspace {:?}", thousands(rows as u64), self.keyspace));
         // Unlike the requests of the measurement, these are sent again if they fail.
         let client = routed(&global.endpoints, global.timeout())?;
-        let ways = [Way::calls(client.keyspace(&*self.keyspace))];
+        let ways = [Way { keyspace: client.keyspace(&*self.keyspace), stream: None }];
         match run::delete_written(plan, &ways).await {
             0 => Ok(()),
             failed => Err(CliError::new(

@@ -58,9 +58,8 @@ Without --rate, the number of requests in flight is always --concurrency. With
 --rate, requests are sent on schedule, and the latency of each request counts
 from when it was due.
 
-Each request goes to a node that stores its key, as with Quoral's clients. With
---stream the requests go to all endpoints in turn. A request that fails is not
-sent again.
+Each request goes to a node that stores its key, as with Quoral's clients. A
+request that fails is not sent again.
 
 The requests use a new keyspace, which is dropped at the end. With --keyspace
 they use that keyspace, and the written rows are deleted at the end; their
@@ -125,7 +124,7 @@ pub struct BenchArgs {
     /// A number, one, quorum or all.
     #[arg(long, value_name = "W")]
     w: Option<Level>,
-    /// Send all requests of a connection on one stream; costs less CPU.
+    /// Send the requests on one stream to each node; costs less CPU.
     ///
     /// A busy node then lets requests wait instead of refusing them.
     #[arg(long)]
@@ -200,12 +199,9 @@ impl BenchArgs {
         target.prepare(global).await?;
         let mut ways: Vec<Way> = Vec::new();
         for _ in 0..plan.connections {
-            if self.stream {
-                let pipelines = client.pipelines().await?.into_iter();
-                ways.extend(pipelines.map(|pipeline| Way::stream(pipeline, &plan.keyspace)));
-            } else {
-                ways.push(Way::calls(client.loader().await?.keyspace(&*plan.keyspace)));
-            }
+            let loader = client.loader().await?;
+            let keyspace = loader.keyspace(&*plan.keyspace);
+            ways.push(Way { keyspace, stream: self.stream.then(|| loader.pipeline()) });
         }
         if plan.preload {
             note(format!("bench: writing {} keys", thousands(self.keys.into())));

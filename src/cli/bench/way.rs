@@ -7,27 +7,17 @@ use super::plan::{Plan, Task};
 use super::workload::Operation;
 use crate::cli::request::client_level;
 
-/// Sends requests with the Rust client. A gRPC call goes to a node that stores its key, while a stream stays with one node. A
-/// request that fails is not sent again, so that each error counts.
+/// Sends requests with the Rust client, each to a node that stores its key. A request that fails is not sent again, so that each
+/// error counts.
 #[derive(Debug, Clone)]
 pub struct Way {
     /// The keyspace of the measurement.
-    keyspace: Keyspace,
-    /// The stream on which all requests are sent. `None` if each one is a separate gRPC call.
-    stream: Option<Pipeline>,
+    pub keyspace: Keyspace,
+    /// The streams on which all requests are sent, one to each node. `None` if each request is a separate gRPC call.
+    pub stream: Option<Pipeline>,
 }
 
 impl Way {
-    /// Sends each request as a separate gRPC call.
-    pub fn calls(keyspace: Keyspace) -> Way {
-        Way { keyspace, stream: None }
-    }
-
-    /// Sends all requests on one stream.
-    pub fn stream(pipeline: Pipeline, keyspace: &str) -> Way {
-        Way { keyspace: pipeline.keyspace(keyspace), stream: Some(pipeline) }
-    }
-
     /// Sends one request of the measurement. Returns whether a read has found something; for a write it is true.
     pub async fn carry_out(&self, plan: &Plan, task: Task) -> Result<bool, Code> {
         match task.operation {
