@@ -122,7 +122,12 @@ impl Client {
     }
 
     fn kv(&self, ask: &Ask) -> KvClient<Channel> {
-        KvClient::new(self.channels[ask.node].clone())
+        self.kv_of(ask.node)
+    }
+
+    /// The gRPC client of the node with this index. Requests that are sent with it are not recorded.
+    pub fn kv_of(&self, node: usize) -> KvClient<Channel> {
+        KvClient::new(self.channels[node].clone())
     }
 
     fn put_message(&self, ask: &Ask, value: Value, context: Bytes) -> proto::PutRequest {

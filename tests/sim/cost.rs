@@ -6,6 +6,9 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use quoral::proto::{GetRequest, PutRequest};
+
 use crate::client::{Ask, Client};
 use crate::cluster::{Cluster, Setup, Weather};
 
@@ -14,6 +17,8 @@ const WEATHER: Weather = Weather { latency_min: 1, latency_max: 1, random_order:
 const SLACK: f64 = 0.05;
 /// The requests use this many keys in turn.
 const KEYS: u64 = 10;
+/// The size of a large value.
+const LARGE_BYTES: usize = 64 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Request {
@@ -62,25 +67,63 @@ fn allocations(request: Request) -> f64 {
     (send(request, many) - send(request, few)) as f64 / (many - few) as f64
 }
 
-fn assert_near(request: Request, committed: f64) {
-    let counted = allocations(request);
+fn assert_near(what: &str, counted: f64, committed: f64) {
     assert!(
         (counted / committed - 1.0).abs() <= SLACK,
-        "a {request:?} needs {counted:.1} allocations, and {committed} are committed. If there is a good reason for that, \
+        "{what}: {counted:.1} were counted, and {committed} are committed. If there is a good reason for that, \
          change the number here, and say so in the commit"
     );
 }
 
+fn assert_allocations(request: Request, committed: f64) {
+    assert_near(&format!("allocations of a {request:?}"), allocations(request), committed);
+}
+
 #[test]
 fn a_put_needs_as_many_allocations_as_before() {
-    assert_near(Request::Put, 227.0);
-    assert_near(Request::NamedPut, 415.0);
+    assert_allocations(Request::Put, 227.0);
+    assert_allocations(Request::NamedPut, 415.0);
 }
 
 #[test]
 fn a_get_needs_as_many_allocations_as_before() {
-    assert_near(Request::Get, 137.0);
-    assert_near(Request::FoundGet, 156.0);
+    assert_allocations(Request::Get, 137.0);
+    assert_allocations(Request::FoundGet, 156.0);
+}
+
+/// Writes a large value and reads it, each as often as given. Returns how many bytes were allocated.
+fn bytes_for_large_values(puts: u64, gets: u64) -> u64 {
+    let mut cluster = Cluster::new(Setup::plain(1, &[0, 0, 0], WEATHER));
+    cluster.until_ready(10_000);
+    let names = cluster.node_names();
+    let recorder = cluster.recorder.clone();
+    let keyspace = cluster.setup.spaces[0].name.clone();
+    cluster.client("client", async move {
+        let mut kv = Client::new(1, &names, Duration::ZERO, recorder).kv_of(0);
+        let (key, value) = (Bytes::from("k"), Bytes::from(vec![7; LARGE_BYTES]));
+        let get = GetRequest { keyspace: keyspace.clone(), key: key.clone(), ..Default::default() };
+        let put = PutRequest { keyspace, key, value, ..Default::default() };
+        for _ in 0..puts {
+            kv.put(put.clone()).await.expect("a put");
+        }
+        for _ in 0..gets {
+            let found = kv.get(get.clone()).await.expect("a get").into_inner();
+            assert_eq!(found.siblings.len(), 1);
+        }
+    });
+    allocation_counter::measure(|| cluster.run_clients()).bytes_total
+}
+
+/// Copies are counted as the bytes that are allocated, divided by the size of the value. That includes the copies of the client, and
+/// of the simulated network and storage. The second replica of a get sends only the answer that it has the same version. If it sent
+/// its value, a get would need 13 copies.
+#[test]
+fn a_large_value_is_copied_as_often_as_before() {
+    let (few, many) = (10, 50);
+    let base = bytes_for_large_values(few, few);
+    let copies = |bytes: u64| (bytes - base) as f64 / (many - few) as f64 / LARGE_BYTES as f64;
+    assert_near("copies of a large put", copies(bytes_for_large_values(many, few)), 21.9);
+    assert_near("copies of a large get", copies(bytes_for_large_values(few, many)), 9.5);
 }
 
 /// `QUORAL_REQUESTS=put:100` sends a hundred puts.
