@@ -61,6 +61,10 @@ const SEND_BUFFER: usize = 16 << 10;
 /// are ignored.
 const REFUSED_STREAMS: usize = 4 * STREAMS as usize;
 const REFUSED_FOR: Duration = Duration::from_secs(5);
+/// The most calls of a connection that may be cancelled before this node has seen them. With more, the connection is
+/// closed as a flood ("rapid reset", CVE-2023-44487). An honest client cancels all its calls at once when this node was slow and
+/// other nodes have answered, so the default of h2, which is 20, is too low.
+const CANCELLED_UNREAD: usize = STREAMS as usize;
 /// The most frames that a connection may send in its life for calls that are no longer remembered. If there
 /// are more, the connection is closed.
 const STRAY_FRAMES: usize = 1 << 20;
@@ -142,6 +146,7 @@ async fn serve_one(
         .max_header_list_size(HEADERS_BYTES)
         .max_send_buffer_size(SEND_BUFFER)
         .max_concurrent_reset_streams(REFUSED_STREAMS)
+        .max_pending_accept_reset_streams(CANCELLED_UNREAD)
         .reset_stream_duration(REFUSED_FOR)
         .max_local_error_reset_streams(Some(STRAY_FRAMES))
         .data_frame_budget(FRAMES_BUDGET)

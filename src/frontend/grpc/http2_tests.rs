@@ -14,17 +14,17 @@ const ALIVE: KeepAlive = KeepAlive { interval: Duration::from_secs(10), timeout:
 /// Serves one client with a test service that sends back what it receives. The service answers only while
 /// `gate` is open, and counts its calls in progress in `begun`.
 async fn start(limit: usize) -> (SendRequest<Bytes>, watch::Sender<bool>, watch::Sender<usize>) {
-    let (here, gate, begun) = start_raw(limit);
+    let (here, gate, begun) = start_raw(limit, 1 << 16);
     let (client, connection) = h2::client::handshake(here).await.expect("a connection");
     tokio::spawn(connection);
     (client.ready().await.expect("it takes calls"), gate, begun)
 }
 
-/// Serves one client in the same way, but the client has not sent anything yet.
-fn start_raw(limit: usize) -> (DuplexStream, watch::Sender<bool>, watch::Sender<usize>) {
+/// Serves one client in the same way, but the client has not sent anything yet. The connection holds at most `unread_bytes`.
+fn start_raw(limit: usize, unread_bytes: usize) -> (DuplexStream, watch::Sender<bool>, watch::Sender<usize>) {
     let gate = watch::Sender::new(false);
     let begun = watch::Sender::new(0_usize);
-    let (here, there) = tokio::io::duplex(1 << 16);
+    let (here, there) = tokio::io::duplex(unread_bytes);
     let peer = ([127, 0, 0, 1], 1).into();
     let connection = Connection::new(there, peer);
     let opened = gate.clone();
@@ -294,7 +294,7 @@ async fn messages_that_do_not_end_are_bounded() {
 
 #[tokio::test(start_paused = true)]
 async fn a_connection_that_says_nothing_is_closed() {
-    let (mut here, _gate, _begun) = start_raw(1);
+    let (mut here, _gate, _begun) = start_raw(1, 1 << 16);
     let began = Instant::now();
     let mut said = Vec::new();
     here.read_to_end(&mut said).await.expect("it is closed");
@@ -307,15 +307,17 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-/// A client may send the message of a call before it has received the refusal. Many such messages must not
-/// end the connection.
-#[tokio::test]
-async fn late_messages_of_refused_calls_are_passed_over() {
-    const CALLS: u32 = 4_000;
-    let (here, _gate, _begun) = start_raw(0);
-    let (mut read, mut write) = tokio::io::split(here);
+/// The frame that begins a call. Calls are counted from 0.
+fn begin_frame(call: u32) -> Vec<u8> {
+    let headers = [&[0x83, 0x86, 0x04, 17][..], b"/quoral.v1.Kv/Put", &[0x01, 4], b"node"];
+    frame(1, 4, 2 * call + 1, &headers.concat())
+}
+
+/// Begins a connection, and sends these bytes and then a ping. Returns the kinds of all frames that come back, up to the answer
+/// to the ping or the end of the connection.
+async fn answers_to(connection: DuplexStream, writes: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
+    let (mut read, mut write) = tokio::io::split(connection);
     let reader = tokio::spawn(async move {
-        // Collects the kinds of all frames, up to the answer to a ping.
         let mut kinds = Vec::new();
         loop {
             let mut head = [0; 9];
@@ -330,20 +332,35 @@ async fn late_messages_of_refused_calls_are_passed_over() {
             }
         }
     });
-    let mut block = vec![0x83, 0x86, 0x04, 17];
-    block.extend(b"/quoral.v1.Kv/Put");
-    block.extend([0x01, 4]);
-    block.extend(b"node");
-    write.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.expect("open");
-    write.write_all(&frame(4, 0, 0, &[])).await.expect("open");
-    for call in 0..CALLS {
-        write.write_all(&frame(1, 4, 2 * call + 1, &block)).await.expect("open");
+    let beginning = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(4, 0, 0, &[])];
+    for bytes in beginning.into_iter().chain(writes).chain([frame(6, 0, 0, &[7; 8])]) {
+        write.write_all(&bytes).await.expect("open");
     }
-    for call in 0..CALLS {
-        write.write_all(&frame(0, 1, 2 * call + 1, &[0, 0, 0, 0, 1, 7])).await.expect("open");
+    reader.await.expect("no panic")
+}
+
+/// A client cancels all its calls to a slow node when other nodes have answered them. The node may then read a call and its
+/// cancellation together.
+#[tokio::test]
+async fn a_client_may_cancel_all_its_calls_before_the_node_has_read_them() {
+    let cancelled = |call| [begin_frame(call), frame(3, 0, 2 * call + 1, &8_u32.to_be_bytes())];
+    for (calls, last_kind, meaning) in
+        [(STREAMS, 6, "the ping is answered"), (STREAMS + 1, 7, "a flood ends the connection")]
+    {
+        let (here, _gate, _begun) = start_raw(10, 1 << 20);
+        let kinds = answers_to(here, [(0..calls).flat_map(cancelled).flatten().collect()]).await;
+        assert_eq!(kinds.last(), Some(&last_kind), "{meaning}");
     }
-    write.write_all(&frame(6, 0, 0, &[7; 8])).await.expect("open");
-    let kinds = reader.await.expect("no panic");
+}
+
+/// A client may send the message of a call before it has received the refusal. Many such messages must not
+/// end the connection.
+#[tokio::test]
+async fn late_messages_of_refused_calls_are_passed_over() {
+    const CALLS: u32 = 4_000;
+    let (here, _gate, _begun) = start_raw(0, 1 << 16);
+    let messages = (0..CALLS).map(|call| frame(0, 1, 2 * call + 1, &[0, 0, 0, 0, 1, 7]));
+    let kinds = answers_to(here, (0..CALLS).map(begin_frame).chain(messages)).await;
     assert_eq!(kinds.last(), Some(&6), "the connection lives");
     assert_eq!(kinds.iter().filter(|kind| **kind == 1).count(), CALLS as usize, "each has an answer");
     assert!(!kinds.contains(&7), "nothing says that it ends");
