@@ -72,7 +72,7 @@ impl Builder {
     /// `share` is the number of retries that each request adds to the budget, 0.1 by default. `burst` is the
     /// largest number that can be saved up, 100 by default.
     ///
-    /// The budget does not hold back the requests whose node has died. After a broken connection each request may go
+    /// The budget does not hold back the requests whose node dies or stops. Each of them may go
     /// to another node once for free, unless all others are unreachable too.
     pub fn retry_budget(mut self, share: f64, burst: u32) -> Builder {
         self.budget = Budget::new(share, burst);

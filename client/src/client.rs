@@ -24,7 +24,7 @@ use crate::op::Op;
 use crate::proto::cluster_client::ClusterClient;
 use crate::proto::kv_client::KvClient;
 use crate::proto::{self, session_request, session_response};
-use crate::retry::{Budget, Decision, RequestState, RetryPolicy, decide};
+use crate::retry::{Budget, Decision, RequestState, RetryPolicy, decide, is_node_gone};
 use crate::route::{Candidate, Health, RoutingKey, RoutingTable, pick};
 use crate::streams::{self, StreamError, Streams};
 
@@ -321,7 +321,7 @@ impl Client {
         let mut tries = Tries::default();
         let mut failed = FailedAttempts::default();
         let mut lost_an_answer = false;
-        let mut had_broken_connection = false;
+        let mut has_failed_over = false;
         let mut attempts = 0;
         let began = Instant::now();
         let alone_left = || match op {
@@ -376,12 +376,12 @@ impl Client {
                 time_total,
                 has_untried_endpoint,
                 lost_an_answer,
-                had_broken_connection,
+                has_failed_over,
                 alone_left: alone_left(),
                 random: rand::random(),
             };
             let decision = decide(&self.settings().retries, &request, &error);
-            had_broken_connection |= error.reached == Reached::Connection;
+            has_failed_over |= is_node_gone(&error);
             failed.add(error);
             if !has_untried_endpoint {
                 // All endpoints have been tried, so the next attempt begins a new round.

@@ -47,7 +47,7 @@
 //! Retries are limited so that they don't make an overload worse:
 //!
 //! - The pauses between attempts are random and grow, and an overloaded node can ask for a longer one.
-//! - A budget limits retries to a tenth of all requests in the long run. A request whose connection broke may go to
+//! - A budget limits retries to a tenth of all requests in the long run. A request whose node dies or stops may go to
 //!   another node once without it.
 //! - All attempts together end at the request's deadline, 5 seconds after its start by default.
 //!

@@ -10,9 +10,9 @@
 //! 3. A retry that costs a node work is paid for from the [`Budget`]. In the long run retries add a fixed
 //!    share to the number of requests and no more, so they can't make an overload much worse. After a refused
 //!    connection the retry is free, since no node did any work.
-//! 4. The first retry after a broken connection is free too, if another endpoint may work. When a node dies, a
-//!    busy client has more requests on their way to it than the budget could pay for, and their load only moves.
-//!    If the connections to all nodes break, the budget must pay.
+//! 4. One retry of each request is free too if its node [has gone away](is_node_gone), and another endpoint may work.
+//!    A busy client has more requests on their way to that node than the budget could pay for, and their load only
+//!    moves to other nodes.
 //! 5. A request is not sent again if a node refused its content, for example an invalid field or an unknown
 //!    keyspace.
 
@@ -84,8 +84,8 @@ pub struct RequestState {
     pub has_untried_endpoint: bool,
     /// Whether in this round a connection broke or an answer did not come.
     pub lost_an_answer: bool,
-    /// Whether the connection of an earlier attempt broke, in any round.
-    pub had_broken_connection: bool,
+    /// Whether the node of an earlier attempt [had gone away](is_node_gone), in any round.
+    pub has_failed_over: bool,
     /// For how long no other attempt may follow one whose answer was lost.
     pub alone_left: Duration,
     /// A new random number between 0 and 1, which decides the length of the pause.
@@ -122,6 +122,16 @@ fn may_repeat(op: Op, error: &Error) -> bool {
     }
 }
 
+/// Whether the error shows that the node has gone away: its connection broke, or it refused the request without asking any
+/// replica, as it does while it starts or stops.
+pub fn is_node_gone(error: &Error) -> bool {
+    match error.reached {
+        Reached::Nobody => false,
+        Reached::Connection => true,
+        Reached::Node => error.code == Code::Unavailable && error.required == 0,
+    }
+}
+
 /// Decides what to do after an attempt has failed with `error`.
 pub fn decide(policy: &RetryPolicy, request: &RequestState, error: &Error) -> Decision {
     let all_have_refused = !request.has_untried_endpoint && !request.lost_an_answer;
@@ -142,11 +152,8 @@ pub fn decide(policy: &RetryPolicy, request: &RequestState, error: &Error) -> De
     if request.time_left <= after + ATTEMPT_MIN.min(request.time_total / 4) {
         return Decision::Stop;
     }
-    let costs = match error.reached {
-        Reached::Nobody => false,
-        Reached::Connection => request.had_broken_connection || !request.has_untried_endpoint,
-        Reached::Node => true,
-    };
+    let is_free_failover = is_node_gone(error) && request.has_untried_endpoint && !request.has_failed_over;
+    let costs = error.reached != Reached::Nobody && !is_free_failover;
     Decision::Again { after, costs }
 }
 

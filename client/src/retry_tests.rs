@@ -23,7 +23,7 @@ fn after_first_attempt(op: Op) -> RequestState {
         time_total: Duration::from_secs(1),
         has_untried_endpoint: true,
         lost_an_answer: false,
-        had_broken_connection: false,
+        has_failed_over: false,
         alone_left: Duration::ZERO,
         random: 0.5,
     }
@@ -31,7 +31,7 @@ fn after_first_attempt(op: Op) -> RequestState {
 
 /// Makes the error of a node, with the delay that the node asks for. 0 means no delay.
 fn node_error(code: Code, applied: proto::Applied, retry_delay_ms: u64, op: Op) -> Error {
-    let failure = proto::Failure { applied: applied.into(), ..Default::default() };
+    let failure = proto::Failure { applied: applied.into(), required: 2, ..Default::default() };
     let error = proto::RequestError {
         code: code as u32,
         message: "no".into(),
@@ -122,18 +122,23 @@ fn after_a_refused_connection_the_next_endpoint_is_tried_at_once_and_for_free() 
 }
 
 #[test]
-fn a_request_leaves_a_broken_connection_once_for_free() {
-    for op in [Op::Read, Op::NamedWrite] {
-        let broken = Error::from_status("a:1", &Status::unavailable("broken pipe"), op);
-        let costs = |request| match decide(&POLICY, &request, &broken) {
+fn a_request_leaves_a_node_that_has_gone_away_once_for_free() {
+    let op = Op::NamedWrite;
+    let broken = Error::from_status("a:1", &Status::unavailable("broken pipe"), op);
+    let stopping = Error { required: 0, ..node_error(Code::Unavailable, proto::Applied::No, 0, op) };
+    for error in [broken, stopping] {
+        let costs = |request| match decide(&POLICY, &request, &error) {
             Decision::Again { costs, .. } => costs,
             Decision::Stop => panic!("the request may be sent again"),
         };
         let first = after_first_attempt(op);
         assert!(!costs(first));
-        assert!(costs(RequestState { had_broken_connection: true, ..first }), "it is the second time");
+        assert!(costs(RequestState { has_failed_over: true, ..first }), "it is the second time");
         assert!(costs(RequestState { has_untried_endpoint: false, ..first }), "no other node may work");
     }
+    let overloaded =
+        Error { required: 0, ..node_error(Code::ResourceExhausted, proto::Applied::No, 200, op) };
+    assert!(!is_node_gone(&overloaded));
 }
 
 #[test]

@@ -18,7 +18,8 @@ MAYBE = Applied.MAYBE
 REFUSED = FailedAttempt("UNAVAILABLE", "failed to connect to all addresses", NO, sent=False)
 TOO_FEW = FailedAttempt("UNAVAILABLE", "too few replicas", NO)
 LOST = FailedAttempt("UNAVAILABLE", "connection reset", MAYBE)
-TOLD = FailedAttempt("UNAVAILABLE", "too few replicas", NO, Details())
+TOLD = FailedAttempt("UNAVAILABLE", "too few replicas", NO, Details(required=2))
+STOPPING = FailedAttempt("UNAVAILABLE", "this node is stopping", NO, Details())
 SILENT = FailedAttempt("DEADLINE_EXCEEDED", "", MAYBE)
 BUSY = FailedAttempt("RESOURCE_EXHAUSTED", "busy", NO, retry_after=0.1)
 
@@ -149,12 +150,13 @@ class AttemptsTest(unittest.TestCase):
             "an attempt that was not sent costs nothing",
         )
 
-    def test_a_request_leaves_a_dead_node_once_without_the_budget(self) -> None:
-        request, endpoints = attempts(), Endpoints(3)
-        self.assertTrue(is_retried_without_budget(request, 0, LOST, endpoints))
-        self.assertFalse(is_retried_without_budget(request, 1, LOST, endpoints), "its second broken connection")
-        self.assertFalse(is_retried_without_budget(attempts(), 2, LOST, endpoints), "all have failed lately")
-        self.assertFalse(is_retried_without_budget(attempts(endpoints=1), 0, LOST, Endpoints(1)))
+    def test_a_request_leaves_a_node_that_has_gone_away_once_without_the_budget(self) -> None:
+        for failure in (LOST, STOPPING):
+            request, endpoints = attempts(), Endpoints(3)
+            self.assertTrue(is_retried_without_budget(request, 0, failure, endpoints))
+            self.assertFalse(is_retried_without_budget(request, 1, failure, endpoints), "the second time")
+            self.assertFalse(is_retried_without_budget(attempts(), 2, failure, endpoints), "all have failed")
+            self.assertFalse(is_retried_without_budget(attempts(endpoints=1), 0, failure, Endpoints(1)))
 
     def test_a_request_that_may_have_been_applied_stays_so(self) -> None:
         request = attempts()

@@ -9,8 +9,8 @@ from 0 to 1, so tests can choose them.
    was unreachable, overloaded or too slow.
 4. If an overloaded node names a delay, the client waits at least that long.
 5. Retries that load the cluster are limited by a budget, so that clients don't make an outage worse. An
-   attempt that never reached a node costs nothing. Nor does the first retry after a broken connection, if another
-   endpoint has not failed lately: then the load only moves.
+   attempt that never reached a node costs nothing. One retry of each request is free too if its node has gone away,
+   and another endpoint has not failed lately: then the load only moves.
 6. Once one attempt may have been applied, the request counts as "may have been applied".
 7. A get, put or delete does not wait for a node that is silent: after `HEDGE_AFTER` another node is asked too, if
    rule 2 allows it and more than half of the budget is left. The rest is for retries. If only that one node is
@@ -79,9 +79,10 @@ class FailedAttempt:
     sent: bool = True
 
     @property
-    def is_broken_connection(self) -> bool:
-        """Whether the connection broke while the attempt waited for its answer."""
-        return self.sent and self.details is None and self.code == "UNAVAILABLE"
+    def is_node_gone(self) -> bool:
+        """Whether the node has gone away: its connection broke, or it refused the request without asking any replica, as
+        it does while it starts or stops."""
+        return self.sent and self.code == "UNAVAILABLE" and (self.details is None or self.details.required == 0)
 
 
 class Budget:
@@ -315,14 +316,14 @@ class Attempts:
         return wait
 
     def _is_failover(self, now: float, endpoints: Endpoints) -> bool:
-        """Whether the last failure is the first broken connection of this request, and another endpoint may work.
+        """Whether the node has gone away, for the first time in this request, and another endpoint may work.
 
         When a node dies, a busy client has more requests on their way to it than the budget could pay for.
         """
         *earlier, last = self.failures
         return (
-            last.is_broken_connection
-            and not any(failure.is_broken_connection for failure in earlier)
+            last.is_node_gone
+            and not any(failure.is_node_gone for failure in earlier)
             and endpoints.has_healthy(now, self.tried)
         )
 
