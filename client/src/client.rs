@@ -19,7 +19,7 @@ use tonic::{Response, Status};
 
 use crate::endpoint::Endpoint;
 use crate::error::{AttemptError, Error, FailedAttempts, Reached};
-use crate::hedge::{Hedged, hedge};
+use crate::hedge::{Hedged, Silence, hedge};
 use crate::op::Op;
 use crate::proto::cluster_client::ClusterClient;
 use crate::proto::kv_client::KvClient;
@@ -331,6 +331,8 @@ impl Client {
         let send = &send;
         loop {
             let endpoint = self.choose_endpoint(op, key, turn, &tries);
+            let sent = Instant::now();
+            endpoint.note_chosen(sent);
             tries.add(&endpoint);
             attempts += 1;
             let alone_since = (op == Op::NamedWrite && attempts == 1).then_some(began);
@@ -343,17 +345,11 @@ impl Client {
                 self.settings().hedge_after.filter(|_| is_repeatable).map(|after| after.max(alone_left()));
             let second = || {
                 let other = self.choose_endpoint(op, key, turn, &tries);
-                let is_useful =
-                    !Arc::ptr_eq(&other, &endpoint) && other.health(Instant::now()) == Health::Healthy;
-                // If one node answers nothing while another one works, the cluster is not overloaded: the load only moves.
-                // A busy client has more requests on their way to that node than its budget could pay for.
-                let is_free = !endpoint.has_answered_since(began) && other.has_answered_since(began);
-                if !is_useful || !(is_free || lock(&self.shared.budget).spend_on_hedge()) {
-                    return None;
-                }
+                self.allow_hedge(&endpoint, &other, sent, patience.unwrap_or_default())?;
+                other.note_chosen(Instant::now());
                 tries.add(&other);
                 attempts += 1;
-                Some(async move { self.attempt(&other, op, deadline, None, send).await })
+                Ok(async move { self.attempt(&other, op, deadline, None, send).await })
             };
             let Hedged { outcome, other_error, is_first_silent } = hedge(first, patience, second).await;
             if is_first_silent {
@@ -396,6 +392,26 @@ impl Client {
         }
     }
 
+    /// Decides whether a request that was `sent` to the `first` endpoint may go to the `other` one too, and takes that from the budget
+    /// if necessary. Otherwise returns the time after which to decide again.
+    fn allow_hedge(
+        &self,
+        first: &Endpoint,
+        other: &Endpoint,
+        sent: Instant,
+        patience: Duration,
+    ) -> Result<(), Duration> {
+        let now = Instant::now();
+        let since = first.answered_at().map_or(sent, |at| at.max(sent));
+        let silence =
+            Silence { patience, length: now - since, has_other_answered: other.answered_at() > Some(since) };
+        let is_useful = other.address != first.address && other.health(now) == Health::Healthy;
+        if is_useful && (silence.is_hedge_free() || lock(&self.shared.budget).spend_on_hedge()) {
+            return Ok(());
+        }
+        Err(silence.next_decision())
+    }
+
     /// Chooses the endpoint for the next attempt.
     fn choose_endpoint(
         &self,
@@ -429,9 +445,7 @@ impl Client {
             }
         }
         // There is always a candidate, because the endpoints that the user named are never removed.
-        let chosen = &endpoints[pick(&candidates, turn).unwrap_or(0)];
-        chosen.note_chosen(now);
-        chosen.clone()
+        endpoints[pick(&candidates, turn).unwrap_or(0)].clone()
     }
 
     /// Whether an endpoint is left that was tried less often than another and is not known to be unreachable.

@@ -162,9 +162,9 @@ impl Endpoint {
         }
     }
 
-    /// Whether the node has answered any request after this time.
-    pub fn has_answered_since(&self, time: Instant) -> bool {
-        self.state().answered_at.is_some_and(|at| at > time)
+    /// When the node last answered any request.
+    pub fn answered_at(&self) -> Option<Instant> {
+        self.state().answered_at
     }
 
     /// Notes that the node answered a request.

@@ -29,23 +29,55 @@ impl<T> Hedged<T> {
     }
 }
 
+/// What the client knows about a node for whose answer a request has waited too long.
+#[derive(Debug, Clone, Copy)]
+pub struct Silence {
+    /// How long a request waits before it may be sent to a second node.
+    pub patience: Duration,
+    /// For how long the node has answered no request at all, counted from the start of this attempt at the earliest.
+    pub length: Duration,
+    /// Whether the second node has answered any request in that time.
+    pub has_other_answered: bool,
+}
+
+impl Silence {
+    /// Whether a hedge costs nothing from the retry budget. If one node answers nothing while another one works, the cluster is not
+    /// overloaded: the load only moves. A busy client has more requests on their way to that node than its budget could pay for.
+    pub fn is_hedge_free(&self) -> bool {
+        self.length >= self.patience && self.has_other_answered
+    }
+
+    /// When to decide again, if there is no hedge now. The node may have stopped just after its last answer. Then the request
+    /// must not wait until the connection breaks.
+    pub fn next_decision(&self) -> Duration {
+        let rest = self.patience.saturating_sub(self.length);
+        if rest.is_zero() { self.patience } else { rest }.max(Duration::from_millis(1))
+    }
+}
+
 /// Waits for the first of two attempts. If it takes longer than `patience`, calls `second`, and waits for the attempt
-/// that this returns as well. Without `patience` there is no second attempt.
+/// that this returns as well. If `second` returns a time instead, it is called again after that time. Without `patience` there is no
+/// second attempt.
 pub async fn hedge<T, S>(
     first: impl Future<Output = Result<T, Error>>,
     patience: Option<Duration>,
-    second: impl FnOnce() -> Option<S>,
+    mut second: impl FnMut() -> Result<S, Duration>,
 ) -> Hedged<T>
 where
     S: Future<Output = Result<T, Error>>,
 {
-    let Some(patience) = patience else { return Hedged::of_one(first.await) };
+    let Some(mut wait) = patience else { return Hedged::of_one(first.await) };
     let mut first = pin!(first);
-    if let Either::Left((outcome, _)) = select(first.as_mut(), pin!(sleep(patience))).await {
-        return Hedged::of_one(outcome);
-    }
-    // The second attempt is seldom needed. It is boxed, so that it takes no room in the future of each request.
-    let Some(second) = second().map(Box::pin) else { return Hedged::of_one(first.await) };
+    let second = loop {
+        if let Either::Left((outcome, _)) = select(first.as_mut(), pin!(sleep(wait))).await {
+            return Hedged::of_one(outcome);
+        }
+        match second() {
+            // The second attempt is seldom needed. It is boxed, so that it takes no room in the future of each request.
+            Ok(second) => break Box::pin(second),
+            Err(later) => wait = later,
+        }
+    };
     match select(first, second).await {
         Either::Left((Ok(answer), _)) => Hedged::of_one(Ok(answer)),
         Either::Right((Ok(answer), _)) => {
@@ -78,23 +110,44 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_node_that_answers_soon_is_the_only_one() {
-        let second = || -> Option<Ready<Result<i32, Error>>> { panic!("the first node has answered") };
+        let second =
+            || -> Result<Ready<Result<i32, Error>>, Duration> { panic!("the first node has answered") };
         assert_eq!(hedge(after(99, Ok(1)), PATIENCE, second).await.outcome.expect("answered"), 1);
         assert_eq!(hedge(after(9_000, Ok(1)), None, second).await.outcome.expect("answered"), 1);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_second_node_answers_for_a_silent_one() {
-        let hedged = hedge(pending(), PATIENCE, || Some(ready(Ok(2)))).await;
+        let hedged = hedge(pending(), PATIENCE, || Ok(ready(Ok(2)))).await;
         assert_eq!((hedged.outcome.expect("answered"), hedged.is_first_silent), (2, true));
-        let hedged = hedge(after(200, Ok(1)), PATIENCE, || Some(after(200, Ok(2)))).await;
+        let hedged = hedge(after(200, Ok(1)), PATIENCE, || Ok(after(200, Ok(2)))).await;
         assert_eq!(
             (hedged.outcome.expect("answered"), hedged.is_first_silent),
             (1, false),
             "it was only slow"
         );
-        let nobody = || None::<Ready<Result<i32, Error>>>;
+        let nobody = || Err::<Ready<Result<i32, Error>>, _>(Duration::from_millis(30));
         assert_eq!(hedge(after(200, Ok(1)), PATIENCE, nobody).await.outcome.expect("answered"), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hedge_that_was_put_off_is_sent_later() {
+        let began = tokio::time::Instant::now();
+        let mut decisions = [Err(Duration::from_millis(30)), Ok(ready(Ok(2)))].into_iter();
+        let hedged = hedge(pending(), PATIENCE, || decisions.next().expect("two decisions")).await;
+        assert_eq!((hedged.outcome.expect("answered"), began.elapsed().as_millis()), (2, 130));
+    }
+
+    #[test]
+    fn a_hedge_is_free_when_only_one_node_was_silent_for_the_whole_patience() {
+        let decide = |length_ms, has_other_answered| {
+            let (patience, length) = (Duration::from_millis(100), Duration::from_millis(length_ms));
+            let silence = Silence { patience, length, has_other_answered };
+            (silence.is_hedge_free(), silence.next_decision().as_millis())
+        };
+        assert_eq!(decide(70, true), (false, 30), "the node may be slow, or may have stopped 70 ms ago");
+        assert_eq!(decide(100, true), (true, 100));
+        assert_eq!(decide(500, false), (false, 100), "all nodes are silent");
     }
 
     #[tokio::test(start_paused = true)]
@@ -102,12 +155,12 @@ mod tests {
         for (first_ms, second_ms) in [(200, 300), (500, 100)] {
             let outcome = |ms, other| if ms < other { Err(failed("no")) } else { Ok(ms) };
             let first = after(first_ms, outcome(first_ms, second_ms + 100));
-            let second = || Some(after(second_ms, outcome(second_ms + 100, first_ms)));
+            let second = || Ok(after(second_ms, outcome(second_ms + 100, first_ms)));
             let hedged = hedge(first, PATIENCE, second).await;
             assert!(hedged.outcome.is_ok() && hedged.other_error.is_some());
         }
         let both =
-            hedge(after(150, Err::<i32, _>(failed("a"))), PATIENCE, || Some(ready(Err(failed("b"))))).await;
+            hedge(after(150, Err::<i32, _>(failed("a"))), PATIENCE, || Ok(ready(Err(failed("b"))))).await;
         assert!(both.outcome.is_err() && both.other_error.is_some());
     }
 }

@@ -183,3 +183,23 @@ async fn all_requests_leave_a_node_that_dies_even_if_they_are_more_than_the_budg
     assert_eq!(attempts, [2; 500]);
     assert_eq!(lock(&working.0).rows.len(), 500);
 }
+
+/// The node has answered another request after these were sent. So when they have waited for the usual time, the node itself has not
+/// been silent for that long yet.
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_leave_a_node_that_falls_silent_after_they_were_sent() {
+    let (frozen, working) = (nodes(1).await, nodes(1).await);
+    lock(&frozen.0).stalls_streams = true;
+    let endpoints = [&frozen, &working].map(|(_, nodes)| nodes[0].address.to_string());
+    let client = Client::builder().endpoints(endpoints).routing(false).in_order(true).retry_budget(0.0, 2);
+    let client = client.hedge_after(Some(Duration::from_millis(200))).timeout(Duration::from_secs(20));
+    let keys = client.connect_lazy().expect("addresses").keyspace("default");
+    keys.put("k", "v").unnamed().await.expect("this call connects to the first node");
+    let mut stuck = join_all((0..20).map(|_| keys.get("k").into_future()));
+    assert!((&mut stuck).now_or_never().is_none());
+    keys.put("k", "v").unnamed().await.expect("this call is the last one that the first node answers");
+    // The budget pays for one hedge, whose answer shows that the second node works.
+    for found in stuck.await {
+        assert_eq!(found.expect("the working node answers").attempts, 2);
+    }
+}

@@ -362,6 +362,17 @@ class HedgeTest(unittest.TestCase):
         endpoints.answered(0, 0.99)
         self.assertFalse(attempts.may_hedge(1.0, endpoints, budget), "the node answers other requests")
 
+    def test_a_request_leaves_a_node_that_falls_silent_after_it_was_sent(self) -> None:
+        script = Scripted([SILENT, DONE])
+        while script.core._budget.take(script.now):
+            pass
+        # Node 2 gets the put. It answers one more request after 20 ms, and node 1 one after 30 ms.
+        script.core._endpoints.answered(2, script.now + 0.02)
+        script.core._endpoints.answered(1, script.now + 0.03)
+        script.put()
+        self.assertEqual(script.asked, [2, 0])
+        self.assertAlmostEqual(script.asked_at[1], 100.02 + decide.HEDGE_AFTER, delta=0.002)
+
     def test_without_another_healthy_node_there_is_no_hedge(self) -> None:
         script = Scripted([After(0.2, DONE)], endpoints=1)
         script.put()

@@ -166,11 +166,15 @@ class Core:
                         self._set_first_sent(message, endpoint, attempts, began)
                 attempts.in_progress.append(endpoint)
                 ended = yield Call(endpoint, method, message, limit, attempts.patience(now))
-                if ended is None:
+                while ended is None:
                     with self._lock:
-                        if attempts.may_hedge(self._clock(), self._endpoints, self._budget):
-                            continue
-                    ended = yield Wait(None)
+                        now = self._clock()
+                        if attempts.may_hedge(now, self._endpoints, self._budget):
+                            break
+                        later = attempts.next_hedge_decision(now, self._endpoints)
+                    ended = yield Wait(later)
+                if ended is None:
+                    continue
             call, answer = ended
             now = self._clock()
             if not isinstance(answer, FailedAttempt):

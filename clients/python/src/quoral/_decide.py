@@ -21,6 +21,7 @@ from 0 to 1, so tests can choose them.
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 from typing import Dict, List, Optional, Sequence, Set, Tuple
 
@@ -180,6 +181,10 @@ class Endpoints:
         answering = {other for other, at in self._answered_at.items() if at > since}
         return bool(answering) and endpoint not in answering
 
+    def answered_at(self, endpoint: int) -> float:
+        """When the endpoint last answered a request."""
+        return self._answered_at.get(endpoint, -math.inf)
+
     def answered(self, endpoint: int, now: float) -> None:
         """Notes an answer of the endpoint, and forgets its failures."""
         self._answered_at[endpoint] = now
@@ -260,6 +265,17 @@ class Attempts:
             and endpoints.has_healthy(now, self.endpoints_to_avoid())
             and (endpoints.is_silent_alone(self.in_progress[0], now - HEDGE_AFTER) or budget.take_for_hedge(now))
         )
+
+    def next_hedge_decision(self, now: float, endpoints: Endpoints) -> Optional[float]:
+        """Seconds after which to decide again, if there is no hedge now; None means never.
+
+        The node may have stopped just after its last answer. Then the request must not wait until the connection breaks.
+        """
+        if len(self.in_progress) != 1:
+            return None
+        rest = endpoints.answered_at(self.in_progress[0]) + HEDGE_AFTER - now
+        # The extra millisecond makes sure that the node has been silent for long enough by then.
+        return rest + 0.001 if rest > 0 else HEDGE_AFTER
 
     def endpoints_to_avoid(self) -> Set[int]:
         """Endpoints that the next attempt should not use, because they have failed or are being asked."""
