@@ -31,17 +31,6 @@ async fn connect(endpoints: &[SocketAddr]) -> Client {
     builder(endpoints).connect().await.expect("a cluster")
 }
 
-/// Waits until the cluster has told the client the addresses of all nodes.
-async fn await_all_addresses(client: &Client, clients: &[SocketAddr]) {
-    let all: BTreeSet<String> = clients.iter().map(ToString::to_string).collect();
-    let end = Instant::now() + Duration::from_secs(20);
-    // Gossip brings the address of a node a little later than the node itself.
-    while client.endpoints().into_iter().collect::<BTreeSet<_>>() != all {
-        assert!(Instant::now() < end, "it knows {:?}", client.endpoints());
-        client.refresh().await.expect("the cluster answers");
-    }
-}
-
 /// How many requests the nodes have forwarded to a home replica.
 fn forwarded(cluster: &Cluster) -> f64 {
     let of = |node: &crate::cluster::Node| {
@@ -62,8 +51,13 @@ async fn the_client_finds_every_node_and_asks_home_replicas() {
     let (mut cluster, clients) = three().await;
     // On a busy machine an answer may take so long that the client would also ask another node.
     let client = builder(&clients[..1]).hedge_after(None).connect().await.expect("a cluster");
-    await_all_addresses(&client, &clients).await;
+    let all: BTreeSet<String> = clients.iter().map(ToString::to_string).collect();
     let end = Instant::now() + Duration::from_secs(20);
+    // Gossip brings the address of a node a little later than the node itself.
+    while client.endpoints().into_iter().collect::<BTreeSet<_>>() != all {
+        assert!(Instant::now() < end, "it knows {:?}", client.endpoints());
+        client.refresh().await.expect("the cluster answers");
+    }
     let keys = client.keyspace("default");
     let mut round = 0;
     loop {
@@ -87,12 +81,20 @@ async fn the_client_finds_every_node_and_asks_home_replicas() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bench_sends_its_puts_to_the_first_home_replica_also_on_streams() {
     let (mut cluster, clients) = three().await;
-    let client = connect(&clients[..1]).await;
-    await_all_addresses(&client, &clients).await;
+    // `bench` asks the first node for the addresses of the others, which gossip brings a little later.
+    let end = Instant::now() + Duration::from_secs(20);
+    loop {
+        let client = builder(&clients[..1]).connect_lazy().expect("an address");
+        client.refresh().await.expect("the first node answers");
+        if client.endpoints().len() == clients.len() {
+            break;
+        }
+        assert!(Instant::now() < end, "it knows {:?}", client.endpoints());
+    }
     for way in [&[][..], &["--stream"]] {
         let before = forwarded(&cluster);
         let bench = ["bench", "--workload", "put", "--ops", "600", "--warmup", "0", "--concurrency", "2"];
-        let (output, _) = cli(&clients, &[&bench[..], way].concat());
+        let (output, _) = cli(&clients[..1], &[&bench[..], way].concat());
         assert!(output.status.success(), "{}", said(&output));
         // The first puts do not wait until the connections to all nodes are open.
         let forwarded = forwarded(&cluster) - before;
