@@ -72,8 +72,8 @@ impl Builder {
     /// `share` is the number of retries that each request adds to the budget, 0.1 by default. `burst` is the
     /// largest number that can be saved up, 100 by default.
     ///
-    /// The budget does not hold back the requests whose node dies or stops. Each of them may go
-    /// to another node once for free, unless all others are unreachable too.
+    /// If a node dies or shuts down, each of its requests may be sent to another node once without using the budget. This does
+    /// not hold if all other nodes are unreachable too.
     pub fn retry_budget(mut self, share: f64, burst: u32) -> Builder {
         self.budget = Budget::new(share, burst);
         self
@@ -102,6 +102,7 @@ impl Builder {
     ///
     /// So a node that stands still delays a request only a little. This is done for reads and for writes with a
     /// request id. It uses up the retry budget, unless the first node answers nothing at all while the second one does.
+    /// If the budget is too low or no other node is healthy, the request goes on waiting, and checks this again later.
     pub fn hedge_after(mut self, silence: Option<Duration>) -> Builder {
         self.settings.hedge_after = silence;
         self

@@ -24,7 +24,7 @@ use crate::op::Op;
 use crate::proto::cluster_client::ClusterClient;
 use crate::proto::kv_client::KvClient;
 use crate::proto::{self, session_request, session_response};
-use crate::retry::{Budget, Decision, RequestState, RetryPolicy, decide, is_node_gone};
+use crate::retry::{Budget, Decision, RequestState, RetryPolicy, decide, has_time_for_attempt, is_node_gone};
 use crate::route::{Candidate, Health, RoutingKey, RoutingTable, pick};
 use crate::streams::{self, StreamError, Streams};
 
@@ -344,6 +344,10 @@ impl Client {
             let patience =
                 self.settings().hedge_after.filter(|_| is_repeatable).map(|after| after.max(alone_left()));
             let second = || {
+                if !has_time_for_attempt(deadline.saturating_duration_since(Instant::now()), time_total) {
+                    // The first attempt ends before this time is over.
+                    return Err(time_total);
+                }
                 let other = self.choose_endpoint(op, key, turn, &tries);
                 self.allow_hedge(&endpoint, &other, sent, patience.unwrap_or_default())?;
                 other.note_chosen(Instant::now());
@@ -392,8 +396,8 @@ impl Client {
         }
     }
 
-    /// Decides whether a request that was `sent` to the `first` endpoint may go to the `other` one too, and takes that from the budget
-    /// if necessary. Otherwise returns the time after which to decide again.
+    /// Decides whether a request that was `sent` to the `first` endpoint may go to the `other` one too. If the hedge is not free,
+    /// this takes one retry from the budget. If there may be no hedge now, the error is the time after which to decide again.
     fn allow_hedge(
         &self,
         first: &Endpoint,

@@ -47,7 +47,7 @@ impl Silence {
         self.length >= self.patience && self.has_other_answered
     }
 
-    /// When to decide again, if there is no hedge now. The node may have stopped just after its last answer. Then the request
+    /// When to decide again, if there is no hedge now. The node may have frozen just after its last answer. Then the request
     /// must not wait until the connection breaks.
     pub fn next_decision(&self) -> Duration {
         let rest = self.patience.saturating_sub(self.length);
@@ -145,7 +145,7 @@ mod tests {
             let silence = Silence { patience, length, has_other_answered };
             (silence.is_hedge_free(), silence.next_decision().as_millis())
         };
-        assert_eq!(decide(70, true), (false, 30), "the node may be slow, or may have stopped 70 ms ago");
+        assert_eq!(decide(70, true), (false, 30), "the node may be slow, or may have frozen 70 ms ago");
         assert_eq!(decide(100, true), (true, 100));
         assert_eq!(decide(500, false), (false, 100), "all nodes are silent");
     }

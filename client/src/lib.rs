@@ -47,8 +47,8 @@
 //! Retries are limited so that they don't make an overload worse:
 //!
 //! - The pauses between attempts are random and grow, and an overloaded node can ask for a longer one.
-//! - A budget limits retries to a tenth of all requests in the long run. A request whose node dies or stops may go to
-//!   another node once without it.
+//! - A budget limits retries to a tenth of all requests in the long run. In addition, each request may be sent to another node
+//!   once if its own node dies or shuts down.
 //! - All attempts together end at the request's deadline, 5 seconds after its start by default.
 //!
 //! [`Builder`] changes these settings, and [`RetryPolicy::NEVER`] turns retries off.

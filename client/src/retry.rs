@@ -7,12 +7,12 @@
 //! 1. An [`Op::Write`] is sent again only if the error says that it was surely not applied. Reads, and writes
 //!    with a request id, are also sent again when an answer was lost.
 //! 2. No attempt begins when there is too little time left for an answer.
-//! 3. A retry that costs a node work is paid for from the [`Budget`]. In the long run retries add a fixed
+//! 3. A retry that costs a node work is paid for from the [`Budget`]. In the long run such retries add a fixed
 //!    share to the number of requests and no more, so they can't make an overload much worse. After a refused
 //!    connection the retry is free, since no node did any work.
-//! 4. One retry of each request is free too if its node [has gone away](is_node_gone), and another endpoint may work.
-//!    A busy client has more requests on their way to that node than the budget could pay for, and their load only
-//!    moves to other nodes.
+//! 4. There is one exception to that share. Each request has one free retry if its node [has gone away](is_node_gone),
+//!    and another endpoint may work. A busy client has more requests on their way to that node than the budget could
+//!    pay for, and their load only moves to other nodes.
 //! 5. A request is not sent again if a node refused its content, for example an invalid field or an unknown
 //!    keyspace.
 
@@ -68,6 +68,11 @@ impl RetryPolicy {
 /// would be unknown whether a write was applied that could have failed with a clear "not applied".
 const ATTEMPT_MIN: Duration = Duration::from_millis(50);
 
+/// Whether another attempt may begin, for a request that had `time_total` at its start.
+pub fn has_time_for_attempt(time_left: Duration, time_total: Duration) -> bool {
+    time_left > ATTEMPT_MIN.min(time_total / 4)
+}
+
 /// The state of a request after a failed attempt.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestState {
@@ -122,8 +127,9 @@ fn may_repeat(op: Op, error: &Error) -> bool {
     }
 }
 
-/// Whether the error shows that the node has gone away: its connection broke, or it refused the request without asking any
-/// replica, as it does while it starts or stops.
+/// Whether the node seems to have gone away: its connection broke, it did not answer in time, or it refused the request without
+/// asking any replica. A node does the last while it starts or shuts down. It also does so when disks are full, and the client
+/// can't tell these cases apart. Such a refusal costs a node very little.
 pub fn is_node_gone(error: &Error) -> bool {
     match error.reached {
         Reached::Nobody => false,
@@ -149,7 +155,7 @@ pub fn decide(policy: &RetryPolicy, request: &RequestState, error: &Error) -> De
         None => jitter,
     };
     let after = if error.reached == Reached::Connection { after.max(request.alone_left) } else { after };
-    if request.time_left <= after + ATTEMPT_MIN.min(request.time_total / 4) {
+    if !has_time_for_attempt(request.time_left.saturating_sub(after), request.time_total) {
         return Decision::Stop;
     }
     let is_free_failover = is_node_gone(error) && request.has_untried_endpoint && !request.has_failed_over;

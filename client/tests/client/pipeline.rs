@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::fake::{Fault, Node, Shared, lock, set_faults, shared, unavailable, unsure};
 use futures_util::FutureExt as _;
-use futures_util::future::{join_all, select_all};
+use futures_util::future::{join, join_all, select_all};
 use quoral_client::{Applied, Client, Code, Keyspace, Pipeline};
 
 /// Fake nodes that share their data.
@@ -191,15 +191,17 @@ async fn requests_leave_a_node_that_falls_silent_after_they_were_sent() {
     let (frozen, working) = (nodes(1).await, nodes(1).await);
     lock(&frozen.0).stalls_streams = true;
     let endpoints = [&frozen, &working].map(|(_, nodes)| nodes[0].address.to_string());
-    let client = Client::builder().endpoints(endpoints).routing(false).in_order(true).retry_budget(0.0, 2);
+    let client = Client::builder().endpoints(endpoints).routing(false).in_order(true).retry_budget(1.0, 2);
     let client = client.hedge_after(Some(Duration::from_millis(200))).timeout(Duration::from_secs(20));
     let keys = client.connect_lazy().expect("addresses").keyspace("default");
     keys.put("k", "v").unnamed().await.expect("this call connects to the first node");
     let mut stuck = join_all((0..20).map(|_| keys.get("k").into_future()));
     assert!((&mut stuck).now_or_never().is_none());
     keys.put("k", "v").unnamed().await.expect("this call is the last one that the first node answers");
-    // The budget pays for one hedge, whose answer shows that the second node works.
-    for found in stuck.await {
+    // This request adds one hedge to the budget. The answer to that hedge shows that the second node works.
+    let (stuck, last) = join(stuck, keys.get("k").into_future()).await;
+    last.expect("the working node answers");
+    for found in stuck {
         assert_eq!(found.expect("the working node answers").attempts, 2);
     }
 }

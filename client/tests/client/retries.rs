@@ -179,6 +179,16 @@ async fn a_write_to_a_silent_node_ends_in_doubt_at_its_deadline() {
     assert_eq!((error.applied, error.reached), (Applied::Maybe, Reached::Connection));
 }
 
+/// A second node could not answer in the remaining time. If it applied the write, the caller would not learn that.
+#[tokio::test]
+async fn no_hedge_begins_just_before_the_deadline() {
+    let (shared, nodes) = nodes(2).await;
+    lock(&shared).stalls_streams = true;
+    let builder = builder(&nodes).routing(false).hedge_after(Some(Duration::from_millis(260)));
+    let error = keys(builder).put("k", "v").timeout(Duration::from_millis(300)).await.expect_err("no answer");
+    assert_eq!(error.attempts, 1);
+}
+
 /// The deadline is too short for the client to notice that the connection to the silent node is dead.
 #[tokio::test]
 async fn another_node_answers_for_a_silent_one() {

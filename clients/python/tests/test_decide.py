@@ -5,6 +5,7 @@ from __future__ import annotations
 import unittest
 from dataclasses import dataclass
 from typing import Any, Callable, List, Optional, Set, Tuple
+from unittest import mock
 
 from quoral import Applied, NotFound, Overloaded, Unavailable, Unknown, types
 from quoral import _decide as decide
@@ -85,6 +86,12 @@ class EndpointsTest(unittest.TestCase):
         endpoints.answered(1, 0.0)
         self.assertIn(1, [endpoints.pick(2.5, set()) for _ in range(3)])
 
+    def test_requests_that_fail_together_count_as_one_failure(self) -> None:
+        endpoints = Endpoints(1)
+        for _ in range(100):
+            endpoints.failed(0, 0.0)
+        self.assertTrue(endpoints.has_healthy(decide.AVOID_FIRST, set()))
+
     def test_if_all_failed_the_first_to_recover_is_used(self) -> None:
         endpoints = Endpoints(2)
         endpoints.failed(0, 0.1)
@@ -143,7 +150,7 @@ class AttemptsTest(unittest.TestCase):
         self.assertLessEqual(attempts().attempt_timeout(10.0), 0.0)
 
     def test_the_budget_stops_retries_that_load_the_cluster(self) -> None:
-        for failure in (TOLD, BUSY, SILENT):
+        for failure in (TOLD, BUSY):
             self.assertFalse(is_retried_without_budget(attempts(), 0, failure, Endpoints(3)), failure)
         self.assertTrue(
             is_retried_without_budget(attempts(), 0, REFUSED, Endpoints(3)),
@@ -151,7 +158,7 @@ class AttemptsTest(unittest.TestCase):
         )
 
     def test_a_request_leaves_a_node_that_has_gone_away_once_without_the_budget(self) -> None:
-        for failure in (LOST, STOPPING):
+        for failure in (LOST, SILENT, STOPPING):
             request, endpoints = attempts(), Endpoints(3)
             self.assertTrue(is_retried_without_budget(request, 0, failure, endpoints))
             self.assertFalse(is_retried_without_budget(request, 1, failure, endpoints), "the second time")
@@ -234,7 +241,7 @@ class Scripted:
                     self.now += effect.patience
                     ended = None
                     continue
-                self.now = next_end
+                self.now = max(self.now, next_end)
                 first = next(call for call in in_progress if call[0] == next_end)
                 in_progress.remove(first)
                 ended = first[1:]
@@ -339,8 +346,35 @@ class HedgeTest(unittest.TestCase):
         final = FailedAttempt("NOT_FOUND", "no keyspace", NO)
         script = Scripted([SILENT, final])
         with self.assertRaises(NotFound):
-            script.put()
+            script.run(script.core.get(types.Get("k"), script.now + 5))
         self.assertLess(script.now, 100.2, "no other node can help")
+
+    def test_a_write_does_not_fail_while_the_first_node_may_apply_it(self) -> None:
+        final = FailedAttempt("NOT_FOUND", "no keyspace", NO)
+        self.assertEqual(Scripted([After(0.2, DONE), final]).put().acks, 2)
+        with self.assertRaises(NotFound):
+            Scripted([After(0.2, final), final]).put()
+        with self.assertRaises(Unknown):
+            Scripted([SILENT, final]).put()
+
+    def test_a_write_stays_in_doubt_if_its_time_ends_just_after_a_hedge_was_allowed(self) -> None:
+        # The clock jumps to the deadline when the client has decided to ask a second node.
+        script = Scripted([SILENT])
+        take_for_hedge = script.core._budget.take_for_hedge
+
+        def take_slowly(now: float) -> bool:
+            script.now += 5.0
+            return take_for_hedge(now)
+
+        with mock.patch.object(script.core._budget, "take_for_hedge", take_slowly), self.assertRaises(Unknown):
+            script.put()
+        self.assertEqual(len(script.asked), 1)
+
+    def test_no_hedge_begins_just_before_the_deadline(self) -> None:
+        script = Scripted([SILENT, DONE], timeout=decide.HEDGE_AFTER + 0.01)
+        with self.assertRaises(Unknown):
+            script.put()
+        self.assertEqual(len(script.asked), 1)
 
     def test_hedges_take_from_the_budget_of_retries(self) -> None:
         script = Scripted([After(0.1, DONE)])

@@ -155,6 +155,10 @@ class Core:
             if ended is None:
                 now = self._clock()
                 limit = attempts.attempt_timeout(now)
+                if limit <= 0 and attempts.in_progress:
+                    # The call in progress may still be applied, so its outcome decides. It ends at the deadline too.
+                    ended = yield Wait(None)
+                    continue
                 if limit <= 0:
                     if attempts.failures:
                         raise wire.error_of(attempts.failure_to_report(), attempts.applied(), keyspace)
@@ -196,8 +200,8 @@ class Core:
                 )
             if wait is not None:
                 ended = (yield Wait(wait)) if wait > 0 else None
-            elif attempts.in_progress and another_node_may_help(answer):
-                # There is no other attempt, but the node that was silent may still answer.
+            elif attempts.in_progress and (another_node_may_help(answer) or not reads):
+                # There is no other attempt, but the node that was silent may still answer, or apply the write.
                 ended = yield Wait(None)
             else:
                 raise wire.error_of(attempts.failure_to_report(), attempts.applied(), keyspace)

@@ -11,10 +11,11 @@ from 0 to 1, so tests can choose them.
 5. Retries that load the cluster are limited by a budget, so that clients don't make an outage worse. An
    attempt that never reached a node costs nothing. One retry of each request is free too if its node has gone away,
    and another endpoint has not failed lately: then the load only moves.
-6. Once one attempt may have been applied, the request counts as "may have been applied".
+6. Once one attempt may have been applied, the request counts as "may have been applied". A write does not fail while
+   one of its attempts is in progress.
 7. A get, put or delete does not wait for a node that is silent: after `HEDGE_AFTER` another node is asked too, if
    rule 2 allows it and more than half of the budget is left. The rest is for retries. If only that one node is
-   silent, this costs nothing. At most two nodes are asked at the same time.
+   silent, this costs nothing. If no other node may be asked yet, this is decided again later. At most two nodes are asked at the same time.
 8. The first attempt of a write may tell the node that it is the only one. Then no other attempt begins within
    `ALONE`, unless the node has answered or was never reached.
 """
@@ -49,6 +50,8 @@ NODE_SHARE = 0.9
 
 #: If a node is silent for this many seconds, another one is asked as well.
 HEDGE_AFTER = 0.075
+#: Another node is only asked if more than this many seconds are left for its answer.
+HEDGE_TIME_MIN = 0.02
 #: For this many seconds after a write began, the client keeps its promise that the first attempt is the only one.
 #: docs/protocol.md sets this value, under "Request ids".
 ALONE = 0.075
@@ -81,9 +84,11 @@ class FailedAttempt:
 
     @property
     def is_node_gone(self) -> bool:
-        """Whether the node has gone away: its connection broke, or it refused the request without asking any replica, as
-        it does while it starts or stops."""
-        return self.sent and self.code == "UNAVAILABLE" and (self.details is None or self.details.required == 0)
+        """Whether the node seems to have gone away: its connection broke, it did not answer in time, or it refused the
+        request without asking any replica. A node does the last while it starts or shuts down."""
+        if self.details is None:
+            return self.sent and self.code in ("UNAVAILABLE", "DEADLINE_EXCEEDED")
+        return self.code == "UNAVAILABLE" and self.details.required == 0
 
 
 class Budget:
@@ -192,10 +197,12 @@ class Endpoints:
         self._avoided_until.pop(endpoint, None)
 
     def failed(self, endpoint: int, now: float) -> None:
-        """Makes the endpoint a last resort for a while."""
+        """Makes the endpoint a last resort for a while. Further failures in that time don't make it longer, because
+        all requests on a broken connection fail together."""
         failures = self._failures.get(endpoint, 0)
-        self._failures[endpoint] = failures + 1
-        self._avoided_until[endpoint] = now + min(AVOID_MAX, AVOID_FIRST * 2.0 ** min(failures, 16))
+        if failures == 0 or self._is_healthy(endpoint, now):
+            self._failures[endpoint] = failures + 1
+            self._avoided_until[endpoint] = now + min(AVOID_MAX, AVOID_FIRST * 2.0 ** min(failures, 16))
         # The connection may have broken, and there may be another node behind the next one.
         self._clocks.pop(endpoint, None)
 
@@ -262,6 +269,7 @@ class Attempts:
         """
         return (
             len(self.in_progress) == 1
+            and self.deadline - now > HEDGE_TIME_MIN
             and endpoints.has_healthy(now, self.endpoints_to_avoid())
             and (endpoints.is_silent_alone(self.in_progress[0], now - HEDGE_AFTER) or budget.take_for_hedge(now))
         )
@@ -269,7 +277,7 @@ class Attempts:
     def next_hedge_decision(self, now: float, endpoints: Endpoints) -> Optional[float]:
         """Seconds after which to decide again, if there is no hedge now; None means never.
 
-        The node may have stopped just after its last answer. Then the request must not wait until the connection breaks.
+        The node may have frozen just after its last answer. Then the request must not wait until the connection breaks.
         """
         if len(self.in_progress) != 1:
             return None
