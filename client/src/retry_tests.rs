@@ -78,7 +78,9 @@ fn a_write_in_doubt_is_sent_again_only_with_a_request_id() {
     };
     for op in [Op::Read, Op::NamedWrite] {
         for error in errors_in_doubt(op) {
-            assert_eq!(first_retry(op, &error).map(|retry| retry.pause_ms), Some(50), "{error:?}");
+            // The first retry after a lost answer is free. A retry after the error of a node is not.
+            let costs = error.reached == Reached::Node;
+            assert_eq!(first_retry(op, &error), Some(Retry { pause_ms: 50, costs }), "{error:?}");
         }
     }
     for error in errors_in_doubt(Op::Write) {
