@@ -102,7 +102,8 @@ impl Builder {
     ///
     /// So a node that stands still delays a request only a little. This is done for reads and for writes with a
     /// request id. It uses up the retry budget, unless the first node answers nothing at all while the second one does.
-    /// If the budget is too low or no other node is healthy, the request goes on waiting, and checks this again later.
+    /// If the budget is too low or no other node is healthy, the request keeps waiting for the first node. The client then
+    /// checks from time to time whether a second node may be asked.
     pub fn hedge_after(mut self, silence: Option<Duration>) -> Builder {
         self.settings.hedge_after = silence;
         self

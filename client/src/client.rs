@@ -345,7 +345,7 @@ impl Client {
                 self.settings().hedge_after.filter(|_| is_repeatable).map(|after| after.max(alone_left()));
             let second = || {
                 if !has_time_for_attempt(deadline.saturating_duration_since(Instant::now()), time_total) {
-                    // The first attempt ends before this time is over.
+                    // It is too late for a hedge. With this wait, the request ends before the next decision.
                     return Err(time_total);
                 }
                 let other = self.choose_endpoint(op, key, turn, &tries);

@@ -29,7 +29,7 @@ impl<T> Hedged<T> {
     }
 }
 
-/// What the client knows about a node for whose answer a request has waited too long.
+/// A request has waited too long for a node. This is what the client knows about that node.
 #[derive(Debug, Clone, Copy)]
 pub struct Silence {
     /// How long a request waits before it may be sent to a second node.
@@ -41,8 +41,10 @@ pub struct Silence {
 }
 
 impl Silence {
-    /// Whether a hedge costs nothing from the retry budget. If one node answers nothing while another one works, the cluster is not
-    /// overloaded: the load only moves. A busy client has more requests on their way to that node than its budget could pay for.
+    /// Whether the request may be sent to the second node without using the retry budget.
+    ///
+    /// That is allowed if only the first node is silent, because then the cluster is not overloaded. The budget would be too small
+    /// for this case: hundreds of requests may be waiting for the silent node.
     pub fn is_hedge_free(&self) -> bool {
         self.length >= self.patience && self.has_other_answered
     }

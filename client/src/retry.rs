@@ -11,8 +11,8 @@
 //!    share to the number of requests and no more, so they can't make an overload much worse. After a refused
 //!    connection the retry is free, since no node did any work.
 //! 4. There is one exception to that share. Each request has one free retry if its node [has gone away](is_node_gone),
-//!    and another endpoint may work. A busy client has more requests on their way to that node than the budget could
-//!    pay for, and their load only moves to other nodes.
+//!    and another endpoint may work. The budget would be too small for this case, because hundreds of requests may
+//!    fail together. These retries add little load, because the other nodes only do the work of the missing one.
 //! 5. A request is not sent again if a node refused its content, for example an invalid field or an unknown
 //!    keyspace.
 

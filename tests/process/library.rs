@@ -81,7 +81,7 @@ async fn the_client_finds_every_node_and_asks_home_replicas() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bench_sends_its_puts_to_the_first_home_replica_also_on_streams() {
     let (mut cluster, clients) = three().await;
-    // `bench` asks the first node for the addresses of the others, which gossip brings a little later.
+    // `bench` asks the first node for the addresses of all nodes. So the test waits until that node has learned them by gossip.
     let end = Instant::now() + Duration::from_secs(20);
     loop {
         let client = builder(&clients[..1]).connect_lazy().expect("an address");

@@ -125,7 +125,7 @@ impl Client {
         self.kv_of(ask.node)
     }
 
-    /// The gRPC client of the node with this index. Requests that are sent with it are not recorded.
+    /// Returns a gRPC client that talks to the node with this index. Its requests do not appear in the history that the checkers judge.
     pub fn kv_of(&self, node: usize) -> KvClient<Channel> {
         KvClient::new(self.channels[node].clone())
     }

@@ -184,8 +184,8 @@ async fn all_requests_leave_a_node_that_dies_even_if_they_are_more_than_the_budg
     assert_eq!(lock(&working.0).rows.len(), 500);
 }
 
-/// The node has answered another request after these were sent. So when they have waited for the usual time, the node itself has not
-/// been silent for that long yet.
+/// The first node gets 20 requests, answers one later request, and then stays silent. When the 20 requests have waited for 200 ms,
+/// the node has been silent for less than that. So their hedges are not free yet, and the client must decide again later.
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_leave_a_node_that_falls_silent_after_they_were_sent() {
     let (frozen, working) = (nodes(1).await, nodes(1).await);

@@ -20,7 +20,8 @@ async fn start(limit: usize) -> (SendRequest<Bytes>, watch::Sender<bool>, watch:
     (client.ready().await.expect("it takes calls"), gate, begun)
 }
 
-/// Serves one client in the same way, but the client has not sent anything yet. The connection holds at most `unread_bytes`.
+/// Starts the same server as [`start`], and returns the client's end of a new connection. A write to that connection waits while
+/// `unread_bytes` were written and not read yet.
 fn start_raw(limit: usize, unread_bytes: usize) -> (DuplexStream, watch::Sender<bool>, watch::Sender<usize>) {
     let gate = watch::Sender::new(false);
     let begun = watch::Sender::new(0_usize);
@@ -313,8 +314,8 @@ fn begin_frame(call: u32) -> Vec<u8> {
     frame(1, 4, 2 * call + 1, &headers.concat())
 }
 
-/// Begins a connection, and sends these bytes and then a ping. Returns the kinds of all frames that come back, up to the answer
-/// to the ping or the end of the connection.
+/// Acts as an HTTP/2 client: sends the greeting, then the bytes of `writes`, and then a ping. Returns the type of each frame that
+/// the server sends, until the server answers the ping or closes the connection.
 async fn answers_to(connection: DuplexStream, writes: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
     let (mut read, mut write) = tokio::io::split(connection);
     let reader = tokio::spawn(async move {

@@ -15,7 +15,8 @@ from 0 to 1, so tests can choose them.
    one of its attempts is in progress.
 7. A get, put or delete does not wait for a node that is silent: after `HEDGE_AFTER` another node is asked too, if
    rule 2 allows it and more than half of the budget is left. The rest is for retries. If only that one node is
-   silent, this costs nothing. If no other node may be asked yet, this is decided again later. At most two nodes are asked at the same time.
+   silent, this costs nothing. If no other node may be asked yet, the client checks again later.
+   At most two nodes are asked at the same time.
 8. The first attempt of a write may tell the node that it is the only one. Then no other attempt begins within
    `ALONE`, unless the node has answered or was never reached.
 """
