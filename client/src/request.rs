@@ -20,13 +20,16 @@ use crate::op::Op;
 use crate::proto::{self, session_request, session_response};
 use crate::route::RoutingKey;
 use crate::streams::wrong_kind_of_answer;
-use crate::values::{Context, Found, Key, Level, Written};
+use crate::values::{Context, Found, Key, Level, Stamp, Written};
 
 /// A request with more bytes gets a call of its own, so that the small ones on the stream need not wait for it.
 const STREAMED_BYTES_MAX: usize = 16 << 10;
 
 /// The future that a request becomes when it is awaited.
 pub type Answer<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
+
+/// Makes the result of a request from the node's message and the number of attempts.
+type Convert<Message, T> = fn(Message, u32) -> T;
 
 /// The id of one write. The cluster applies a write once, however often it arrives with the same id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -251,7 +254,7 @@ impl Put {
         proto::PutRequest { timeout_ms, session, first_sent, ..self.message.clone() }
     }
 
-    async fn send_as_call(self) -> Result<Written, Error> {
+    async fn send_as_call<T>(self, convert: Convert<proto::PutResponse, T>) -> Result<T, Error> {
         let send_attempt = |attempt: Attempt, session| {
             let message = self.message(&attempt, session);
             Box::pin(async move {
@@ -263,7 +266,7 @@ impl Put {
         let key = &self.message.key;
         let sent = send(&self.keyspace, self.op(), key, self.timeout, send_attempt, |answer| &answer.session);
         let Answered { answer, attempts } = sent.await?;
-        Ok(Written::from_put(answer, attempts))
+        Ok(convert(answer, attempts))
     }
 }
 
@@ -290,7 +293,7 @@ impl Delete {
         proto::DeleteRequest { timeout_ms, session, first_sent, ..self.message.clone() }
     }
 
-    async fn send_as_call(self) -> Result<Written, Error> {
+    async fn send_as_call<T>(self, convert: Convert<proto::DeleteResponse, T>) -> Result<T, Error> {
         let send_attempt = |attempt: Attempt, session| {
             let message = self.message(&attempt, session);
             Box::pin(async move {
@@ -302,7 +305,7 @@ impl Delete {
         let key = &self.message.key;
         let sent = send(&self.keyspace, self.op(), key, self.timeout, send_attempt, |answer| &answer.session);
         let Answered { answer, attempts } = sent.await?;
-        Ok(Written::from_delete(answer, attempts))
+        Ok(convert(answer, attempts))
     }
 }
 
@@ -336,6 +339,28 @@ impl Get {
         self
     }
 
+    /// Like awaiting the get, but the answer also has the stamp of the key's tombstone: that of the delete, or
+    /// of the put whose value has expired.
+    ///
+    /// There is no stamp if the key has a value, if it was never written, if its tombstone is purged, or if the
+    /// node runs a release that does not send it.
+    ///
+    /// ```no_run
+    /// # async fn f(profiles: quoral_client::Keyspace) -> Result<(), quoral_client::Error> {
+    /// if let (_, Some(stamp)) = profiles.get("user:7").with_tombstone_stamp().await? {
+    ///     println!("deleted at {:?}", stamp.time());
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use = "a get is sent when it is awaited"]
+    pub fn with_tombstone_stamp(self) -> Answer<(Found, Option<Stamp>)> {
+        self.send(|answer, attempts| {
+            let stamp = (answer.tombstone_stamp > 0).then_some(Stamp(answer.tombstone_stamp));
+            (Found::new(answer, attempts), stamp)
+        })
+    }
+
     pub(crate) fn op(&self) -> Op {
         Op::Read
     }
@@ -346,7 +371,7 @@ impl Get {
         proto::GetRequest { timeout_ms, session, ..self.message.clone() }
     }
 
-    async fn send_as_call(self) -> Result<Found, Error> {
+    async fn send_as_call<T>(self, convert: Convert<proto::GetResponse, T>) -> Result<T, Error> {
         let send_attempt = |attempt: Attempt, session| {
             let message = self.message(&attempt, session);
             Box::pin(async move { attempt.kv().get(message).await })
@@ -354,12 +379,12 @@ impl Get {
         let key = &self.message.key;
         let sent = send(&self.keyspace, self.op(), key, self.timeout, send_attempt, |answer| &answer.session);
         let Answered { answer, attempts } = sent.await?;
-        Ok(Found::new(answer, attempts))
+        Ok(convert(answer, attempts))
     }
 }
 
 macro_rules! sent_when_awaited {
-    ($($request:ident => $answer:ident::$new:ident),*) => {$(
+    ($($request:ident, $response:ident => $answer:ident::$new:ident;)*) => {$(
         impl $request {
             /// Whether the request goes on the client's stream. When a stream ends, all requests on it lose their
             /// answers. So only those go on it that can be sent again.
@@ -372,15 +397,22 @@ macro_rules! sent_when_awaited {
                     && self.message.encoded_len() <= STREAMED_BYTES_MAX
             }
 
-            async fn send_on_stream(self) -> Result<$answer, Error> {
+            async fn send_on_stream<T>(self, convert: Convert<proto::$response, T>) -> Result<T, Error> {
                 let client = &self.keyspace.client;
                 let request = |attempt: &Attempt| session_request::Request::$request(self.message(attempt, None));
                 let send = |attempt: Attempt| attempt.on_stream_or_call(client.streams(), request);
                 let key = RoutingKey { keyspace: self.keyspace.name(), partition_key: &self.message.key };
                 let sent = client.send_request(self.op(), Some(key), client.deadline(self.timeout), send).await?;
                 match sent.answer {
-                    session_response::Outcome::$request(answer) => Ok($answer::$new(answer, sent.attempts)),
+                    session_response::Outcome::$request(answer) => Ok(convert(answer, sent.attempts)),
                     _ => Err(wrong_kind_of_answer()),
+                }
+            }
+
+            fn send<T: 'static>(self, convert: Convert<proto::$response, T>) -> Answer<T> {
+                match self.is_streamed() {
+                    true => Box::pin(self.send_on_stream(convert)),
+                    false => Box::pin(self.send_as_call(convert)),
                 }
             }
         }
@@ -389,10 +421,14 @@ macro_rules! sent_when_awaited {
             type Output = Result<$answer, Error>;
             type IntoFuture = Answer<$answer>;
             fn into_future(self) -> Answer<$answer> {
-                if self.is_streamed() { Box::pin(self.send_on_stream()) } else { Box::pin(self.send_as_call()) }
+                self.send($answer::$new)
             }
         }
     )*};
 }
 
-sent_when_awaited!(Put => Written::from_put, Delete => Written::from_delete, Get => Found::new);
+sent_when_awaited! {
+    Put, PutResponse => Written::from_put;
+    Delete, DeleteResponse => Written::from_delete;
+    Get, GetResponse => Found::new;
+}

@@ -8,6 +8,7 @@ use crate::types::ids::RequestId;
 use crate::types::key::Key;
 use crate::types::policy::Level;
 use crate::types::time::ClockReading;
+use crate::version::hlc::Stamp;
 use crate::version::record::{Live, Payload};
 
 /// The request of a client to put or delete a key.
@@ -84,6 +85,8 @@ pub struct GetDone {
     /// The values of the key. There are several if concurrent writes made siblings, and none if the key was
     /// not found.
     pub siblings: Vec<Live>,
+    /// The greatest stamp of the key's versions, if all of them are tombstones or have expired.
+    pub tombstone_stamp: Option<Stamp>,
     /// The context that covers all versions of the key, including tombstones. Empty if the key has no
     /// version.
     pub context: Bytes,

@@ -213,6 +213,43 @@ async fn a_batch_has_an_outcome_for_each_item() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_get_tells_the_stamp_of_a_tombstone() {
+    let (mut cluster, clients) = three().await;
+    for streams in [true, false] {
+        let client = builder(&clients).streams(streams).connect().await.expect("a cluster");
+        let keys = client.keyspace("default");
+        let key = format!("streams:{streams}");
+        let get = async || {
+            let (found, tombstone) = keys.get(&key).with_tombstone_stamp().await.expect("a get");
+            (found.siblings.len(), tombstone)
+        };
+        assert_eq!(get().await, (0, None), "never written");
+        keys.put(&key, "1").await.expect("a put");
+        assert_eq!(get().await, (1, None));
+        let deleted = keys.delete(&key).await.expect("a delete");
+        assert_eq!(get().await, (0, Some(deleted.stamp)));
+        let put = keys.put(&key, "2").ttl(Duration::from_millis(1)).await.expect("a put");
+        let end = Instant::now() + Duration::from_secs(20);
+        while get().await != (0, Some(put.stamp)) {
+            assert!(Instant::now() < end, "an expired value is a tombstone: {:?}", get().await);
+        }
+    }
+
+    let client = connect(&clients).await;
+    client.ensure_keyspace(NewKeyspace::siblings("carts")).await.expect("a keyspace");
+    let carts = client.keyspace("carts");
+    let bread = carts.put("cart", "bread").await.expect("a put");
+    let milk = carts.put("cart", "milk").await.expect("a put");
+    let first = carts.delete("cart").context(bread.context).await.expect("a delete");
+    let (found, tombstone) = carts.get("cart").with_tombstone_stamp().await.expect("a get");
+    assert_eq!((found.siblings.len(), tombstone), (1, None), "a value beside a tombstone");
+    let second = carts.delete("cart").context(milk.context).await.expect("a delete");
+    let (found, tombstone) = carts.get("cart").with_tombstone_stamp().await.expect("a get");
+    assert_eq!((found.siblings.len(), tombstone), (0, Some(first.stamp.max(second.stamp))));
+    cluster.check();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_cart_of_the_dynamo_paper_has_what_both_devices_added() {
     let items = cart::run(Path::new(BINARY), free_ports(40)).await.expect("the example runs");
     assert_eq!(items, ["bread", "eggs", "milk"].map(String::from).into());

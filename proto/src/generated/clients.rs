@@ -254,6 +254,10 @@ pub struct GetResponse {
     /// As in PutResponse.
     #[prost(bytes = "bytes", tag = "7")]
     pub session: ::prost::bytes::Bytes,
+    /// If the key has no value but a tombstone: the stamp of the delete, or of the put whose value has expired. Of
+    /// several tombstones the greatest stamp. 0 if the key has a value, was never written, or its tombstone is purged.
+    #[prost(uint64, tag = "8")]
+    pub tombstone_stamp: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ScanRequest {

@@ -369,6 +369,7 @@ pub fn get_response(done: GetDone) -> proto::GetResponse {
         replies: done.replies,
         sloppy: done.sloppy,
         session: done.session,
+        tombstone_stamp: done.tombstone_stamp.map_or(0, |stamp| stamp.0),
     }
 }
 

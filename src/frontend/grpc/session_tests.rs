@@ -68,9 +68,15 @@ impl KvHandler for Fake {
             self.run(key).await;
             let length = std::str::from_utf8(key).ok().and_then(|text| text.parse().ok()).unwrap_or(0);
             let live = Live { value: vec![0; length].into(), stamp: Stamp(1), expires_at: None };
-            let siblings = vec![live];
-            let context = Bytes::new();
-            Ok(GetDone { siblings, context, r: 2, replies: 2, sloppy: false, session: Bytes::new() })
+            Ok(GetDone {
+                siblings: vec![live],
+                tombstone_stamp: None,
+                context: Bytes::new(),
+                r: 2,
+                replies: 2,
+                sloppy: false,
+                session: Bytes::new(),
+            })
         })
     }
 

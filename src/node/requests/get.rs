@@ -65,8 +65,10 @@ impl Coordinator {
         // many of one list hold the result.
         let is_unknown = done.sloppy || route.replicas.second.is_some();
         let holders = if is_unknown { 0 } else { done.holders };
+        let siblings = record.map(|record| record.live(now)).unwrap_or_default();
         Ok(GetDone {
-            siblings: record.map(|record| record.live(now)).unwrap_or_default(),
+            tombstone_stamp: record.filter(|_| siblings.is_empty()).map(Record::stamp),
+            siblings,
             context: record.map(|record| context_of(record, tag)).unwrap_or_default(),
             r: r.into(),
             replies: done.replies,

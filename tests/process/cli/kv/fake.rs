@@ -247,6 +247,7 @@ impl Kv for Fake {
                 replies: 2,
                 sloppy: false,
                 session: Bytes::new(),
+                tombstone_stamp: 0,
             })
         })
     }

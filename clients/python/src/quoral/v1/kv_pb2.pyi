@@ -149,7 +149,7 @@ class Sibling(_message.Message):
     def __init__(self, value: _Optional[bytes] = ..., stamp: _Optional[int] = ..., expires_at_ms: _Optional[int] = ...) -> None: ...
 
 class GetResponse(_message.Message):
-    __slots__ = ("found", "siblings", "context", "r", "replies", "sloppy", "session")
+    __slots__ = ("found", "siblings", "context", "r", "replies", "sloppy", "session", "tombstone_stamp")
     FOUND_FIELD_NUMBER: _ClassVar[int]
     SIBLINGS_FIELD_NUMBER: _ClassVar[int]
     CONTEXT_FIELD_NUMBER: _ClassVar[int]
@@ -157,6 +157,7 @@ class GetResponse(_message.Message):
     REPLIES_FIELD_NUMBER: _ClassVar[int]
     SLOPPY_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
+    TOMBSTONE_STAMP_FIELD_NUMBER: _ClassVar[int]
     found: bool
     siblings: _containers.RepeatedCompositeFieldContainer[Sibling]
     context: bytes
@@ -164,7 +165,8 @@ class GetResponse(_message.Message):
     replies: int
     sloppy: bool
     session: bytes
-    def __init__(self, found: bool = ..., siblings: _Optional[_Iterable[_Union[Sibling, _Mapping]]] = ..., context: _Optional[bytes] = ..., r: _Optional[int] = ..., replies: _Optional[int] = ..., sloppy: bool = ..., session: _Optional[bytes] = ...) -> None: ...
+    tombstone_stamp: int
+    def __init__(self, found: bool = ..., siblings: _Optional[_Iterable[_Union[Sibling, _Mapping]]] = ..., context: _Optional[bytes] = ..., r: _Optional[int] = ..., replies: _Optional[int] = ..., sloppy: bool = ..., session: _Optional[bytes] = ..., tombstone_stamp: _Optional[int] = ...) -> None: ...
 
 class ScanRequest(_message.Message):
     __slots__ = ("keyspace", "key", "prefix", "start", "end", "limit", "reverse", "cursor", "r", "r_level", "timeout_ms")
