@@ -1,25 +1,16 @@
 //! Quoral: a Dynamo-style leaderless quorum key-value database.
+//!
+//! These modules are the inside of the server. They are public only for its tests, examples and fuzz targets, and any
+//! release may change them. Programs use the crate `quoral-client`, gRPC or the command line, which stay compatible.
 
 #![forbid(unsafe_code)]
 
-// Layer 0: the vocabulary that all modules share.
-pub mod canary;
-pub mod machine;
-pub mod types;
-// Layer 1: versions of a key, and which nodes store it.
-pub mod ring;
-pub mod version;
-// Layer 2: protocols between nodes, and the storage engines.
-pub mod gossip;
-pub mod quorum;
-pub mod storage;
-// Layer 3: what one node does with its own records.
-pub mod antientropy;
-pub mod hinted;
-pub mod rebalance;
-pub mod replica;
-pub mod telemetry;
-pub mod tombstone;
+// Layers 0 to 3, whose root is `src/core.rs`.
+pub use quoral_core::{
+    antientropy, canary, gossip, hinted, machine, quorum, rebalance, replica, ring, storage, telemetry,
+    tombstone, types, version,
+};
+
 // Layer 4: requests, and messages on the network.
 pub mod api;
 pub mod frontend;

@@ -62,8 +62,9 @@ const CONFINED: [(&str, &[&str]); 8] = [
 const NODE_FILES: usize = 6;
 
 /// First parts of a path that make it one of the repository's, so that it must exist.
-const TOP: [&str; 24] = [
+const TOP: [&str; 25] = [
     "src",
+    "core",
     "client",
     "tests",
     "docs",
@@ -148,10 +149,10 @@ fn layer(room: &str) -> Option<u8> {
     LAYERS.iter().find(|(name, _)| *name == room).map(|(_, layer)| *layer)
 }
 
-/// The room of a source file; none for `lib.rs` and `main.rs`, which stand above all.
+/// The room of a source file; none for the roots of crates, which stand above all.
 fn room_of(file: &str) -> Option<&str> {
     let name = file.strip_prefix("src/")?.split('/').next()?.trim_end_matches(".rs");
-    (name != "lib" && name != "main").then_some(name)
+    (!["lib", "core", "main"].contains(&name)).then_some(name)
 }
 
 /// The room that a path leads to, if it leaves the file's own.
@@ -198,6 +199,19 @@ fn check_confined(file: &str, text: &str) -> Vec<String> {
         }
     }
     findings
+}
+
+/// The log lines of `quoral-core` whose target would begin with that crate's name, where operators' filters miss them.
+fn check_log_targets(file: &str, text: &str) -> Vec<String> {
+    if room_of(file).and_then(layer).is_none_or(|layer| layer > 3) {
+        return Vec::new();
+    }
+    let module = file.trim_start_matches("src/").trim_end_matches(".rs").trim_end_matches("/mod");
+    let target = format!("target: \"quoral::{}\"", module.replace('/', "::"));
+    let calls = ["error!(", "warn!(", "info!(", "debug!(", "trace!("].iter();
+    let arguments = calls.flat_map(|call| text.split(call).skip(1));
+    let without = arguments.filter(|arguments| !arguments.trim_start().starts_with(&target));
+    without.map(|_| format!("{file}: a log line does not begin with {target}")).collect()
 }
 
 fn check_shape(file: &str, text: &str) -> Vec<String> {
@@ -328,6 +342,13 @@ fn folders_of_the_node_import_lower_ones_only() {
 #[test]
 fn confined_names_stay_in_their_files() {
     assert_tidy(sources().iter().flat_map(|(f, t)| check_confined(f, t)).collect());
+}
+
+#[test]
+fn log_targets_begin_with_the_name_of_the_program() {
+    assert_tidy(sources().iter().flat_map(|(f, t)| check_log_targets(f, t)).collect());
+    assert_eq!(check_log_targets("src/ring/a.rs", "tracing::warn!(\"x\")").len(), 1);
+    assert_eq!(check_log_targets("src/ring/a.rs", "warn!(target: \"quoral::ring::a\", \"x\")").len(), 0);
 }
 
 #[test]

@@ -220,7 +220,11 @@ impl Refill {
         heard.map = heard.map.max(map);
         if replaced && state.stored.is_none() && !state.is_told {
             state.is_told = true;
-            tracing::warn!(by = %peer, "this data directory replaces one that is lost: it is refilled");
+            tracing::warn!(
+                target: "quoral::replica::refill",
+                by = %peer,
+                "this data directory replaces one that is lost: it is refilled"
+            );
         }
         let is_filling = state.is_filling();
         self.is_filling.store(is_filling, Ordering::Release);

@@ -51,7 +51,6 @@ pub mod placement;
 pub mod preflist;
 pub mod release;
 pub mod route;
-#[cfg(test)]
 pub mod samples;
 pub mod served;
 mod share;

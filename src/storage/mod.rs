@@ -20,7 +20,6 @@ pub mod disk;
 pub mod engine;
 pub mod lsm;
 pub mod memory;
-#[cfg(test)]
 pub mod samples;
 pub mod schema;
 pub mod sled;

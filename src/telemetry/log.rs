@@ -48,8 +48,8 @@ impl Log {
             PANICS.inc();
             let trace = Backtrace::capture();
             match trace.status() {
-                BacktraceStatus::Captured => tracing::error!("{panic}\n{trace}"),
-                _ => tracing::error!("{panic}"),
+                BacktraceStatus::Captured => tracing::error!(target: "quoral::telemetry::log", "{panic}\n{trace}"),
+                _ => tracing::error!(target: "quoral::telemetry::log", "{panic}"),
             }
             // A panic in the main thread ends the process.
             if std::thread::current().name() == Some("main") {

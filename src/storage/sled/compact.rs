@@ -250,6 +250,7 @@ impl SledStorage {
         self.second_log_bytes.store(0, Ordering::Relaxed);
         if let Err(error) = generations::remove_others(&self.dir, state.number) {
             tracing::warn!(
+                target: "quoral::storage::sled::compact",
                 %error,
                 "the files of a failed compaction can't be removed now; the next start removes them"
             );

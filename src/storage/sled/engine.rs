@@ -281,6 +281,7 @@ fn open_on_full_disk(folder: &Path, cache_bytes: u64) -> Result<sled::Db, Storag
         match opened {
             Err(error) => {
                 tracing::warn!(
+                    target: "quoral::storage::sled::engine",
                     at = %memory.display(),
                     %error,
                     "a full disk: the storage can't be opened with the help of this folder"
