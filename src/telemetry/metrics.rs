@@ -95,6 +95,9 @@ pub struct Metrics {
     /// How far the stamps of new versions are ahead of the time, in milliseconds. It is above 0 after a clock
     /// in the cluster was ahead by that much.
     pub stamps_ahead: Gauge<u64, AtomicU64>,
+    /// Stamps that were refused as too far ahead. Only those from clients can be: a node follows every stamp of
+    /// another node.
+    pub clock_skew_refusals: Counter,
     /// Hints stored for replicas that did not acknowledge a write.
     pub hints_stored: Counter,
     /// Hints that were not stored, by the reason: a limit, or the disk.
@@ -259,6 +262,11 @@ impl Default for Metrics {
                 "Milliseconds by which timestamps of new versions are ahead of the time, because a clock was \
                  wrong once",
                 Gauge::default()
+            ),
+            clock_skew_refusals: register!(
+                "clock_skew_refusals",
+                "Timestamps that were refused because they were too far ahead of this node's clock",
+                Counter::default()
             ),
             hints_stored: register!(
                 "hints_stored",

@@ -196,7 +196,10 @@ impl Coordinator {
     fn check_stamp(&self, stamp: Stamp) -> Result<(), Failure> {
         let now = self.clock.wall();
         let checked = self.committer.with_minter(|minter| minter.clock().check(now, stamp));
-        checked.map_err(|too_far| Invalid::new("context", too_far.to_string()).into())
+        checked.map_err(|too_far| {
+            self.metrics.clock_skew_refusals.inc();
+            Invalid::new("context", too_far.to_string()).into()
+        })
     }
 
     /// The failure of a write that no home replica has answered. `silent` are the nodes that were asked.
