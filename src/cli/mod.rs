@@ -112,6 +112,11 @@ enum Verb {
     Man(manual::ManArgs),
 }
 
+/// All verbs and options as clap knows them. A test compares them with those that releases have offered.
+pub fn command() -> clap::Command {
+    Cli::command()
+}
+
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().collect();
