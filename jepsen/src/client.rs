@@ -45,6 +45,8 @@ pub struct Wrote {
 pub struct Found {
     /// The concurrent values, each with its stamp.
     pub siblings: Vec<(Bytes, u64)>,
+    /// The stamp of the tombstone, if there is no value. Gets in a batch don't have it.
+    pub tombstone: Option<u64>,
     /// The context that covers these values.
     pub context: Bytes,
     /// When the first of the values expires, in milliseconds since 1970. `None` if none does.
@@ -217,8 +219,8 @@ impl Client {
         let (keys, session) = self.keys(node, params);
         let get = keys.get(params.key.as_str()).timeout(params.timeout + PATIENCE);
         let answer = match params.level {
-            Some(r) => get.r(r).await,
-            None => get.await,
+            Some(r) => get.r(r).with_tombstone_stamp().await,
+            None => get.with_tombstone_stamp().await,
         };
         read_answer(answer, token(session).await)
     }
@@ -280,7 +282,7 @@ impl Client {
                     Status::Wrote(write_answer(Ok(written.clone()), Bytes::new()))
                 }
                 Some(Ok(Outcome::Found(found))) => {
-                    Status::Found(read_answer(Ok(found.clone()), Bytes::new()))
+                    Status::Found(read_answer(Ok((found.clone(), None)), Bytes::new()))
                 }
                 Some(Err(error)) => failed(items[at].1.is_some(), error),
                 None => Status::Missing,
@@ -331,14 +333,18 @@ fn write_answer(answer: Result<Written, Error>, session: Bytes) -> Answer<Wrote>
     }
 }
 
-fn read_answer(answer: Result<quoral_client::Found, Error>, session: Bytes) -> Answer<Found> {
+fn read_answer(
+    answer: Result<(quoral_client::Found, Option<Stamp>), Error>,
+    session: Bytes,
+) -> Answer<Found> {
     match answer {
-        Ok(found) => {
+        Ok((found, tombstone)) => {
             let expires = found.siblings.iter().filter_map(|sibling| sibling.expires_at).min();
             let since = expires.and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok());
             let siblings = found.siblings.into_iter().map(|sibling| (sibling.value, sibling.stamp.0));
             Answer::Ok(Found {
                 siblings: siblings.collect(),
+                tombstone: tombstone.map(|stamp| stamp.0),
                 context: found.context.into(),
                 expires: since.and_then(|since| u64::try_from(since.as_millis()).ok()),
                 session,

@@ -22,7 +22,7 @@ use pair::list;
 
 /// The canaries of all checkers.
 pub fn canaries() -> Vec<Canary> {
-    [registers(), clients(), collections(), causes(), measures(), modes::all()]
+    [registers(), repeats(), clients(), collections(), causes(), measures(), modes::all()]
         .into_iter()
         .flatten()
         .collect()
@@ -77,6 +77,38 @@ fn registers() -> Vec<Canary> {
             let kind = if bad { Kind::Fail } else { Kind::Info };
             draft.invoke(1, "write", 0, 1_i64).complete(1, kind, 1_i64, &[]).done(2, "read", 0, 1_i64, &[]);
         }),
+    ]
+}
+
+/// A write is read, another one replaces it, and then it is read again with a greater stamp.
+fn repeats() -> Vec<Canary> {
+    let twice = |f: &'static str, value: Edn, outcome: Kind| {
+        move |draft: &mut Draft, bad: bool| {
+            draft.done(1, "write", 0, 1_i64, &stamp(5)).invoke(1, f, 0, value.clone());
+            draft.done(3, "read", 0, value.clone(), &stamp(6)).done(2, "write", 0, 3_i64, &stamp(7));
+            let (last, seen) = if bad { (value.clone(), 8) } else { (Edn::Int(3), 7) };
+            draft.done(3, "read", 0, last, &stamp(seen));
+            draft.complete(1, outcome, value.clone(), &stamp(if bad { 8 } else { 6 }));
+        }
+    };
+    let canary =
+        |why, f, value, outcome| Canary::new(RegisterAtomic::stamped(), why, twice(f, value, outcome));
+    vec![
+        canary("a put took effect twice", "write", Edn::Int(2), Kind::Ok),
+        canary("a put without an answer took effect twice", "write", Edn::Int(2), Kind::Info),
+        canary("a delete took effect twice", "delete", Edn::Nil, Kind::Ok),
+        canary("a delete without an answer took effect twice", "delete", Edn::Nil, Kind::Info),
+        Canary::new(
+            RegisterAtomic::stamped(),
+            "a delete took effect twice, and only the stamps show that it was not another delete",
+            |draft, bad| {
+                draft.done(1, "write", 0, 1_i64, &stamp(4));
+                draft.invoke(1, "delete", 0, Edn::Nil).invoke(4, "delete", 0, Edn::Nil);
+                draft.done(3, "read", 0, Edn::Nil, &stamp(if bad { 6 } else { 5 }));
+                draft.done(2, "write", 0, 3_i64, &stamp(7)).done(3, "read", 0, Edn::Nil, &stamp(8));
+                draft.ok(1, Edn::Nil, &stamp(8)).ok(4, Edn::Nil, &stamp(5));
+            },
+        ),
     ]
 }
 

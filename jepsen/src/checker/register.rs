@@ -3,12 +3,14 @@
 //! Each write makes a version. If all values are unique, the value identifies the version. Deletions all
 //! leave `nil`, and can be distinguished by their stamps only.
 //!
-//! A write that had to be stamped again makes several versions of the same value. The last of them has the
-//! greatest stamp, and that stamp is acknowledged. So an acknowledged write may have made any version of its
-//! value with a stamp up to the acknowledged one. A write with an unknown outcome may have made any version
-//! of its value.
+//! In an atomic register reads see only one stamp of each write ([`Naming::Stamped`]): the acknowledged one, or
+//! any one if the outcome is unknown.
+//!
+//! With smaller quorums a read may also see a stamp that the write gave up for a greater one. There an
+//! acknowledged write may have made any version of its value with a stamp up to the acknowledged one, and a write
+//! with an unknown outcome any version of its value.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Display, Formatter};
 
 use super::value::Val;
@@ -58,11 +60,6 @@ impl RegOp {
         self.end != u64::MAX
     }
 
-    /// Whether this is a read that found a tombstone. Clients are not told a tombstone's stamp.
-    pub(super) fn found_untold(&self) -> bool {
-        !self.write && self.sure() && self.value == Val::Nil && self.stamp.is_none()
-    }
-
     /// Whether this is a read that found nothing, not even a tombstone.
     pub(super) fn found_nothing(&self) -> bool {
         !self.write && self.value == Val::Nil && self.stamp == Some(0)
@@ -90,7 +87,7 @@ pub(super) fn registers(history: &History) -> BTreeMap<u64, Vec<RegOp>> {
 pub(super) enum Naming {
     /// The value alone.
     Plain,
-    /// The value and the stamp.
+    /// The value and the stamp. Each write makes at most one version.
     Stamped,
     /// The value, and for `nil` also the stamp.
     Tombs,
@@ -201,15 +198,14 @@ impl Births {
     }
 }
 
-/// All versions that were acknowledged or read. Reads that do not tell which version they found are left out.
+/// All versions that were acknowledged or read.
 pub(super) fn versions_of(ops: &[RegOp], naming: Naming) -> Vec<Evidence> {
     let births = Births::by_value(ops);
     let mut versions: BTreeMap<Version, Evidence> = BTreeMap::new();
     let nothing =
         Evidence { version: Version::NOTHING, born: Some(0), acked: 0, first_end: 0, last_begin: 0 };
     versions.insert(Version::NOTHING, nothing);
-    let untold = |op: &&RegOp| naming == Naming::Stamped && op.found_untold();
-    for op in ops.iter().filter(|op| op.sure() && !untold(op)) {
+    for op in ops.iter().filter(|op| op.sure()) {
         let version = Version::of(op, naming);
         let evidence = versions.entry(version).or_insert_with_key(|version| Evidence {
             version: version.clone(),
@@ -228,6 +224,9 @@ pub(super) fn versions_of(ops: &[RegOp], naming: Naming) -> Vec<Evidence> {
         evidence.first_end = evidence.first_end.min(op.end);
         evidence.last_begin = evidence.last_begin.max(op.begin);
     }
+    if naming == Naming::Stamped {
+        assign_unknown_writes(ops, versions.values_mut().filter(|evidence| evidence.acked == u64::MAX));
+    }
     for evidence in versions.values_mut() {
         // The write belongs to its version too, even if its end is unknown.
         evidence.last_begin = evidence.last_begin.max(evidence.born.unwrap_or(0));
@@ -235,9 +234,26 @@ pub(super) fn versions_of(ops: &[RegOp], naming: Naming) -> Vec<Evidence> {
     versions.into_values().collect()
 }
 
-/// Whether all stamps are known, except those of tombstones that were read, which clients are never told.
+/// Gives each version that was read but never acknowledged its own write with an unknown outcome. If none is
+/// left, nobody can have made the version.
+///
+/// The version that was read first gets the write that began first. Such writes have no end, so no other
+/// assignment explains more.
+fn assign_unknown_writes<'a>(ops: &[RegOp], unacknowledged: impl Iterator<Item = &'a mut Evidence>) {
+    let mut beginnings: BTreeMap<&Val, VecDeque<u64>> = BTreeMap::new();
+    for op in ops.iter().filter(|op| op.write && !op.sure()) {
+        beginnings.entry(&op.value).or_default().push_back(op.begin);
+    }
+    let mut unacknowledged: Vec<&mut Evidence> = unacknowledged.collect();
+    unacknowledged.sort_unstable_by_key(|evidence| evidence.first_end);
+    for evidence in unacknowledged {
+        evidence.born = beginnings.get_mut(&evidence.version.value).and_then(VecDeque::pop_front);
+    }
+}
+
+/// Whether each answer has a stamp.
 pub(super) fn told(ops: &[RegOp]) -> bool {
-    ops.iter().all(|op| !op.sure() || op.stamp.is_some() || op.found_untold())
+    ops.iter().all(|op| !op.sure() || op.stamp.is_some())
 }
 
 /// Whether no two writes made the same version, so that each version has one write.

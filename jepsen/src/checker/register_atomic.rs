@@ -4,15 +4,17 @@
 //! If each version has one write, [`super::zones`] decides this quickly and names the two versions that
 //! contradict each other. Otherwise a search decides ([`super::wgl`]).
 //!
-//! `plain` identifies a version by its value. So it also finds a write that was seen with two stamps, with another one
-//! between. But with it deletions need the search. `stamped` identifies versions by value and stamp.
+//! Each write takes effect at most once. `plain` identifies a version by its value, so it can't tell which
+//! deletion a read has found. `stamped` identifies a version by value and stamp. It relies on the promise that
+//! a write gets a second stamp only if no get can have returned the first one, and reports a write that was seen
+//! with two. That promise has exceptions for writes that a client sends again, so a workload with these checkers
+//! must send each write once.
 //!
-//! Two kinds of reads need the search too:
+//! If the zones find an anomaly, the search has the last word in two cases:
 //!
-//! - A read may find nothing at all after a deletion, because the tombstone was purged. If the zones find an
-//!   anomaly and there is such a read, the search decides, and the read may match any deletion.
-//! - A read may find a tombstone. Clients are not told its stamp, so the checker can't know which deletion has made it.
-//!   In this case the checker lets a deletion take effect twice between its invocation and its completion.
+//! - A read found nothing at all after a deletion. The tombstone may have been purged, so the read may match any
+//!   deletion.
+//! - A key has several deletions. Two nodes can issue the same stamp, so one tombstone may stand for two of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -68,7 +70,8 @@ impl Checker for RegisterAtomic {
             let mut found = Vec::new();
             if unique(ops, naming) {
                 found = zones(&versions_of(ops, naming));
-                if found.is_empty() || !any_purged(ops) {
+                let deletions = ops.iter().filter(|op| op.write && op.value == Val::Nil).count();
+                if found.is_empty() || (deletions < 2 && !any_purged(ops)) {
                     by_zones += 1;
                     for (text, events) in found {
                         findings.wrong(Some(*key), events, || text);
@@ -127,7 +130,8 @@ pub(super) fn zones(versions: &[Evidence]) -> Vec<(String, Vec<u64>)> {
 /// An anomaly if this version was read before a write could have made it.
 pub(super) fn unborn(version: &Evidence) -> Option<(String, Vec<u64>)> {
     let text = match version.born {
-        None => format!("nobody wrote what was read: {version}"),
+        None if version.version.stamp == 0 => format!("nobody wrote what was read: {version}"),
+        None => format!("nobody wrote what was read, or a write was seen with two stamps: {version}"),
         Some(born) if born > version.first_end => format!("read before it was written: {version}"),
         Some(_) => return None,
     };
@@ -172,8 +176,6 @@ fn steps(ops: &[RegOp], naming: Naming) -> Steps {
     let mut steps = Steps { list: Vec::new(), names: Vec::new(), nil: vec![true] };
     let deletions = tombstones(ops);
     let is_stamped = naming == Naming::Stamped;
-    let is_untold = is_stamped && ops.iter().any(RegOp::found_untold);
-    let purged = |op: &RegOp| is_stamped && (op.found_untold() || purged(op, 0, &deletions));
     let read: BTreeSet<Version> =
         ops.iter().filter(|op| !op.write).map(|op| Version::of(op, naming)).collect();
     let mut add = |version: Version, begin, end, act: fn(u32) -> Act| {
@@ -185,38 +187,29 @@ fn steps(ops: &[RegOp], naming: Naming) -> Steps {
         steps.list.push(Step { begin, end, act: act(id) });
         steps.names.push(version);
     };
-    let mut any_purged = false;
     for op in ops.iter().filter(|op| op.sure()) {
-        let purged = purged(op);
-        any_purged |= purged;
-        let act = match (op.write, purged) {
+        let act = match (op.write, is_stamped && purged(op, 0, &deletions)) {
             (true, _) => Act::Write,
             (false, true) => |_| Act::ReadNil,
             (false, false) => Act::Read,
         };
         add(Version::of(op, naming), op.begin, op.end, act);
-        if is_untold && op.write && op.value == Val::Nil {
-            // This is the possible second effect of the deletion. If there was none, the search can place
-            // this step directly before the other one, where it changes nothing.
-            add(Version { value: Val::Nil, stamp: -1 }, op.begin, op.end, Act::Write);
-        }
     }
-    if naming == Naming::Stamped {
-        // A version that was read but never acknowledged must have been made by one of the writes that may
-        // have made it.
-        for version in versions_of(ops, naming) {
-            if let Some(born) = version.born.filter(|born| version.acked == u64::MAX && *born > 0) {
+    if is_stamped {
+        // Values are unique, so it is known which put has made a version that was read but never acknowledged.
+        // For tombstones the search must find that out.
+        for version in versions_of(ops, naming).into_iter().filter(|own| own.version.value != Val::Nil) {
+            if let Some(born) = version.born.filter(|_| version.acked == u64::MAX) {
                 add(version.version, born, u64::MAX, Act::Write);
             }
         }
     }
     for op in ops.iter().filter(|op| op.write && !op.sure()) {
-        let purged = any_purged && op.value == Val::Nil;
-        let seen = naming == Naming::Plain && read.contains(&Version::of(op, naming));
-        if purged || seen {
-            // Only reads after a purge can have seen this tombstone. It gets a version of its own.
-            let stamp = if purged { -1 } else { 0 };
-            add(Version { value: op.value.clone(), stamp }, op.begin, u64::MAX, Act::Write);
+        let version = Version::of(op, naming);
+        if is_stamped && op.value == Val::Nil {
+            add(version, op.begin, u64::MAX, |_| Act::WriteNil);
+        } else if !is_stamped && read.contains(&version) {
+            add(version, op.begin, u64::MAX, Act::Write);
         }
     }
     steps
@@ -227,23 +220,34 @@ mod tests {
     use super::*;
     use crate::checker::{Draft, Valid};
     use crate::edn::Edn;
+    use crate::history::Kind;
 
     fn stamp(stamp: i64) -> [(&'static str, Edn); 1] {
         [("stamp", Edn::Int(stamp))]
     }
 
+    fn valid(draft: &Draft) -> Valid {
+        RegisterAtomic::stamped().check(&draft.history()).valid
+    }
+
     #[test]
-    fn a_value_stamped_again_is_another_version() {
+    fn a_value_stamped_again_must_not_have_been_read() {
         let mut draft = Draft::new();
         draft.invoke(1, "write", 0, 1_i64).invoke(2, "write", 0, 2_i64);
         draft.done(3, "read", 0, 1_i64, &stamp(4)).done(3, "read", 0, 2_i64, &stamp(5));
         draft.done(3, "read", 0, 1_i64, &stamp(9)).ok(1, 1_i64, &stamp(9));
-        assert_eq!(RegisterAtomic::stamped().check(&draft.history()).valid, Valid::Yes);
         assert_eq!(RegisterAtomic::plain().check(&draft.history()).valid, Valid::No);
-        // The acknowledged stamp is the greatest of this write, so no write can have made this version.
-        draft.done(3, "read", 0, 1_i64, &stamp(10));
         let verdict = RegisterAtomic::stamped().check(&draft.history());
-        assert!(verdict.anomalies[0].text.starts_with("nobody wrote what was read: 1 at stamp 10"));
+        let text = "nobody wrote what was read, or a write was seen with two stamps: 1 at stamp 4";
+        assert!(verdict.anomalies[0].text.starts_with(text), "{verdict:?}");
+    }
+
+    #[test]
+    fn a_read_has_no_greater_stamp_than_the_acknowledged_one() {
+        let mut draft = Draft::new();
+        draft.done(1, "write", 0, 1_i64, &stamp(9)).done(3, "read", 0, 1_i64, &stamp(9));
+        assert_eq!(valid(&draft), Valid::Yes);
+        assert_eq!(valid(draft.done(3, "read", 0, 1_i64, &stamp(10))), Valid::No);
     }
 
     #[test]
@@ -262,29 +266,51 @@ mod tests {
     }
 
     #[test]
-    fn tombstones_that_are_read_tell_no_stamps() {
+    fn a_deletion_takes_effect_once_even_if_reads_lack_the_stamps_of_tombstones() {
         let mut draft = Draft::new();
-        draft.done(1, "delete", 0, Edn::Nil, &stamp(5)).done(2, "read", 0, Edn::Nil, &[]);
-        // This write was stamped again: a read saw stamp 7, and stamp 9 was acknowledged.
-        draft.invoke(1, "write", 0, 1_i64).done(3, "read", 0, 1_i64, &stamp(7));
-        draft.done(2, "write", 0, 2_i64, &stamp(8)).done(3, "read", 0, 2_i64, &stamp(8));
-        draft.ok(1, 1_i64, &stamp(9)).done(3, "read", 0, 1_i64, &stamp(9));
-        assert_eq!(RegisterAtomic::stamped().check(&draft.history()).valid, Valid::Yes);
-        // This deletion was stamped again.
+        draft.done(1, "write", 0, 1_i64, &stamp(5));
         draft.invoke(1, "delete", 0, Edn::Nil).done(3, "read", 0, Edn::Nil, &[]);
-        draft.done(2, "write", 0, 3_i64, &stamp(11)).done(3, "read", 0, Edn::Nil, &[]);
-        draft.ok(1, Edn::Nil, &stamp(12));
-        assert_eq!(RegisterAtomic::stamped().check(&draft.history()).valid, Valid::Yes);
-        // The deleted value comes back.
-        draft.done(3, "read", 0, 3_i64, &stamp(11));
-        assert_eq!(RegisterAtomic::stamped().check(&draft.history()).valid, Valid::No);
+        draft.done(2, "write", 0, 3_i64, &stamp(11));
+        assert_eq!(valid(draft.clone().ok(1, Edn::Nil, &stamp(6))), Valid::Yes);
+        draft.done(3, "read", 0, Edn::Nil, &[]).ok(1, Edn::Nil, &stamp(12));
+        assert_eq!(valid(&draft), Valid::No);
+    }
+
+    #[test]
+    fn two_deletions_may_have_the_same_stamp() {
+        let judge = |second: Option<Kind>| {
+            let mut draft = Draft::new();
+            draft.invoke(1, "delete", 0, Edn::Nil).invoke(2, "write", 0, 1_i64);
+            if second.is_some() {
+                draft.invoke(4, "delete", 0, Edn::Nil);
+            }
+            draft.done(3, "read", 0, Edn::Nil, &stamp(5)).done(3, "read", 0, 1_i64, &stamp(5));
+            draft.done(3, "read", 0, Edn::Nil, &stamp(5)).ok(1, Edn::Nil, &stamp(5)).ok(2, 1_i64, &stamp(5));
+            if let Some(outcome) = second {
+                draft.complete(4, outcome, Edn::Nil, &stamp(5));
+            }
+            valid(&draft)
+        };
+        assert_eq!([judge(Some(Kind::Ok)), judge(Some(Kind::Info))], [Valid::Yes; 2]);
+        assert_eq!([judge(Some(Kind::Fail)), judge(None)], [Valid::No; 2]);
+    }
+
+    #[test]
+    fn a_purged_tombstone_and_its_stamp_need_only_one_deletion() {
+        let mut draft = Draft::new();
+        draft.done(1, "write", 0, 1_i64, &stamp(4)).lost(2, "delete", 0, Edn::Nil, &[]);
+        // Replicas purge one after the other, so a later read can still find the tombstone.
+        draft.done(1, "read", 0, Edn::Nil, &stamp(0)).done(1, "read", 0, Edn::Nil, &stamp(5));
+        assert_eq!(valid(&draft), Valid::Yes);
+        draft.done(1, "write", 0, 2_i64, &stamp(6)).done(1, "read", 0, Edn::Nil, &stamp(0));
+        assert_eq!(valid(&draft), Valid::No);
     }
 
     #[test]
     fn a_deletion_takes_effect_in_its_own_time_only() {
         let mut draft = Draft::new();
-        draft.done(1, "delete", 0, Edn::Nil, &stamp(5)).done(2, "read", 0, Edn::Nil, &[]);
-        draft.done(1, "write", 0, 1_i64, &stamp(6)).done(2, "read", 0, Edn::Nil, &[]);
+        draft.done(1, "delete", 0, Edn::Nil, &stamp(5)).done(2, "read", 0, Edn::Nil, &stamp(5));
+        draft.done(1, "write", 0, 1_i64, &stamp(6)).done(2, "read", 0, Edn::Nil, &stamp(5));
         assert_eq!(RegisterAtomic::stamped().check(&draft.history()).valid, Valid::No);
     }
 

@@ -18,6 +18,8 @@
 //!   later do whatever this one could have done.
 //! - Writes with an unknown outcome have no end, so they never have to be placed. The caller leaves out those
 //!   that no read needs.
+//! - A deletion with an unknown stamp is placed only directly before a read that needs it. All such deletions that
+//!   could be next are alike, so only the first is tried.
 //!
 //! If the search reaches its deadline or remembers too many sets, the result is undecided.
 
@@ -33,6 +35,8 @@ pub(super) enum Act {
     Read(u32),
     /// Reads any version that is `nil`.
     ReadNil,
+    /// Makes any one version that is `nil` the current one. The step must have no end.
+    WriteNil,
 }
 
 /// An operation, as the search sees it.
@@ -84,10 +88,8 @@ pub(super) fn search(steps: &[Step], nil: &[bool], deadline: Instant) -> Answer 
             search.frames.pop();
             continue;
         };
-        search.take(choice);
-        if let Act::Write(version) = steps[choice].act {
-            search.state = version;
-        }
+        search.take(choice.step);
+        search.state = choice.version;
         if !search.descend() && search.sure_left == 0 {
             return Answer::Yes;
         }
@@ -99,7 +101,14 @@ struct Frame {
     taken: usize,
     state: u32,
     /// The writes that remain to be tried, the best one last.
-    choices: Vec<usize>,
+    choices: Vec<Choice>,
+}
+
+/// A write that can be next, and the version that it would make.
+#[derive(Debug, Clone, Copy)]
+struct Choice {
+    step: usize,
+    version: u32,
 }
 
 /// The operations of a version that are not placed yet.
@@ -112,9 +121,10 @@ struct Left {
 struct Search<'a> {
     steps: &'a [Step],
     nil: &'a [bool],
-    /// The remaining operations of each version, and the number of remaining reads of any `nil`.
+    /// The remaining operations of each version, and the numbers of remaining reads and writes of any `nil`.
     left: Vec<Left>,
     nil_reads: u32,
+    nil_writes: u32,
     /// A linked ring of the remaining events in the order of their times: invocations (`2 i`) and completions
     /// (`2 i + 1`) of step `i`. The head of the ring comes last.
     next: Vec<usize>,
@@ -152,11 +162,13 @@ impl<'a> Search<'a> {
         prev[head] = last;
         let mut left = vec![Left::default(); nil.len()];
         let mut nil_reads = 0;
+        let mut nil_writes = 0;
         for step in steps {
             match step.act {
                 Act::Read(version) => left[version as usize].reads += 1,
                 Act::Write(version) => left[version as usize].writes += 1,
                 Act::ReadNil => nil_reads += 1,
+                Act::WriteNil => nil_writes += 1,
             }
         }
         let sure_left = steps.iter().filter(|step| step.end != u64::MAX).count();
@@ -165,6 +177,7 @@ impl<'a> Search<'a> {
             nil,
             left,
             nil_reads,
+            nil_writes,
             next,
             prev,
             taken: Vec::new(),
@@ -188,10 +201,11 @@ impl<'a> Search<'a> {
         self.take_all(|search, step| match step.act {
             Act::Read(version) => version == search.state,
             Act::ReadNil => search.nil.get(search.state as usize).is_some_and(|nil| *nil),
-            Act::Write(_) => false,
+            Act::Write(_) | Act::WriteNil => false,
         });
         let before = self.taken.len();
-        let stuck = self.left.get(self.state as usize).is_some_and(|own| own.reads > 0 && own.writes == 0);
+        let stuck = self.left.get(self.state as usize).is_some_and(|own| own.reads > 0 && own.writes == 0)
+            && !(self.nil_writes > 0 && self.nil[self.state as usize]);
         if !stuck {
             self.take_all(|search, step| matches!(step.act, Act::Write(version) if !search.wanted(version)));
         }
@@ -238,23 +252,35 @@ impl<'a> Search<'a> {
 
     /// The writes that can be next: for each version the one that ends first. Also the step whose completion
     /// blocks all others.
-    fn choices(&self) -> (Vec<usize>, usize) {
+    fn choices(&self) -> (Vec<Choice>, usize) {
         let head = 2 * self.steps.len();
-        let mut choices: Vec<usize> = Vec::new();
+        let mut choices: Vec<Choice> = Vec::new();
+        let mut deletion = None;
+        let mut tombstones: Vec<u32> = Vec::new();
         let mut entry = self.next[head];
         while entry != head && entry.is_multiple_of(2) {
-            if matches!(self.steps[entry / 2].act, Act::Write(_)) {
-                choices.push(entry / 2);
+            let step = entry / 2;
+            match self.steps[step].act {
+                Act::Write(version) => choices.push(Choice { step, version }),
+                Act::WriteNil => deletion = deletion.or(Some(step)),
+                Act::Read(version) if self.nil[version as usize] => tombstones.push(version),
+                // The tombstone that explains this read may be one that a later read names. Version 0 stands
+                // for all others.
+                Act::ReadNil if self.nil_writes > 0 => {
+                    let named = (0..).zip(self.nil).zip(&self.left);
+                    let needed = named.filter(|((_, nil), left)| **nil && left.reads > 0);
+                    tombstones.extend(needed.map(|((version, _), _)| version).chain([0]));
+                }
+                Act::Read(_) | Act::ReadNil => {}
             }
             entry = self.next[entry];
         }
-        let version = |at: &usize| match self.steps[*at].act {
-            Act::Write(version) => version,
-            Act::Read(_) | Act::ReadNil => HIDDEN,
-        };
-        choices.sort_unstable_by_key(|at| (version(at), self.steps[*at].end));
-        choices.dedup_by_key(|at| version(at));
-        choices.sort_unstable_by_key(|at| std::cmp::Reverse(self.steps[*at].end));
+        if let Some(step) = deletion {
+            choices.extend(tombstones.into_iter().map(|version| Choice { step, version }));
+        }
+        choices.sort_unstable_by_key(|choice| (choice.version, self.steps[choice.step].end));
+        choices.dedup_by_key(|choice| choice.version);
+        choices.sort_unstable_by_key(|choice| std::cmp::Reverse(self.steps[choice.step].end));
         (choices, entry / 2)
     }
 
@@ -268,6 +294,7 @@ impl<'a> Search<'a> {
             Act::Read(version) => self.left[version as usize].reads -= 1,
             Act::Write(version) => self.left[version as usize].writes -= 1,
             Act::ReadNil => self.nil_reads -= 1,
+            Act::WriteNil => self.nil_writes -= 1,
         }
         self.hash ^= mixed(at);
         self.taken.push(at);
@@ -281,6 +308,7 @@ impl<'a> Search<'a> {
                 Act::Read(version) => self.left[version as usize].reads += 1,
                 Act::Write(version) => self.left[version as usize].writes += 1,
                 Act::ReadNil => self.nil_reads += 1,
+                Act::WriteNil => self.nil_writes += 1,
             }
             self.hash ^= mixed(at);
             if self.steps[at].end != u64::MAX {

@@ -103,10 +103,10 @@ impl Register {
 pub fn read_fields(answer: &Answer<Found>) -> (Edn, Option<(&'static str, Edn)>) {
     let Answer::Ok(found) = answer else { return (Edn::Nil, None) };
     let Some((value, stamp)) = found.siblings.first() else {
-        // The context is empty if there never was a value: then the stamp is 0. Else there is a tombstone,
-        // and clients are not told its stamp.
-        let stamp = found.context.is_empty().then(|| ("stamp", Edn::from(0_u64)));
-        return (Edn::Nil, stamp);
+        // An empty context means that there is not even a tombstone: then the stamp is 0. A node of an older
+        // release sends a tombstone's context without its stamp.
+        let stamp = found.tombstone.or(found.context.is_empty().then_some(0));
+        return (Edn::Nil, stamp.map(|stamp| ("stamp", Edn::from(stamp))));
     };
     // 0 stands for everything that is not a number. Nobody writes 0, so the checkers report it.
     (Edn::from(number(value).unwrap_or(0)), Some(("stamp", Edn::from(*stamp))))
@@ -151,8 +151,8 @@ impl Workload for Register {
     fn settings(&self) -> Settings {
         let keys = match (self.many_keys, self.deletes) {
             (true, _) => Keys::new(100, 10, 100),
-            // All deletions look the same in a history, so the checker must search. That is quick for short
-            // keys only.
+            // A read after a purge fits any deletion, so the checker must search. That is quick for short keys
+            // only.
             (_, true) => Keys::new(8, 20, 60),
             _ => Keys::new(5, 50, 500),
         };

@@ -20,7 +20,8 @@ enum Style {
     Deletes,
     /// Writes and deletions. Stamps distinguish the deletions.
     Tombs,
-    /// Writes and deletions with stamps. Some writes are stamped twice, and some tombstones are purged.
+    /// Writes and deletions with stamps. Some reads have a wrong stamp, some writes have the same one, and
+    /// some tombstones are purged.
     Stamps,
 }
 
@@ -51,7 +52,8 @@ fn register_of(rng: &mut StdRng, style: Style, most: usize) -> History {
             let gone = purge && state.0 == Edn::Nil;
             op.extra = vec![("stamp", Edn::from(if gone { 0 } else { state.1 }))];
         } else {
-            stamp += 2;
+            let is_tie = style == Style::Stamps && stamp > 0 && rng.random_bool(0.2);
+            stamp += if is_tie { 0 } else { 2 };
             *state = (op.value.clone(), stamp);
             op.extra = vec![("stamp", Edn::from(stamp))];
         }
@@ -103,66 +105,44 @@ fn may_be_purged(read: &Operation, ops: &[Operation]) -> bool {
 struct Orders<'a> {
     ops: &'a [Operation],
     stamped: bool,
-    /// With stamps: more versions that the writes may have made, and the earliest time for each. Each is made
-    /// at most once.
-    births: Vec<(State, u64)>,
 }
 
-impl<'a> Orders<'a> {
-    fn of(ops: &'a [Operation], stamped: bool) -> Self {
-        let mut births = Vec::new();
-        let reads: Vec<State> = ops.iter().filter(|op| op.f == "read").map(version).collect();
-        let writes = || ops.iter().filter(|op| op.f != "read");
-        let acked = |state: &State| writes().any(|op| op.outcome == Kind::Ok && version(op) == *state);
-        for (at, state) in reads.iter().enumerate() {
-            if !stamped || reads[..at].contains(state) || acked(state) || *state == (Edn::Nil, 0) {
-                continue;
-            }
-            let may = |op: &&Operation| {
-                op.input == state.0 && op.number("stamp").is_none_or(|stamp| stamp >= state.1)
-            };
-            if let Some(born) = writes().filter(may).map(|op| op.begin).min() {
-                births.push((state.clone(), born));
-            }
+impl Orders<'_> {
+    /// The versions of which an operation may have made or read one.
+    fn versions(&self, op: &Operation) -> Vec<State> {
+        let (value, stamp) = version(op);
+        if !self.stamped {
+            return vec![(value, 0)];
         }
-        for op in writes().filter(|op| stamped && op.f == "delete" && op.outcome == Kind::Info) {
-            births.push(((Edn::Nil, -1), op.begin));
+        if op.outcome == Kind::Ok {
+            return vec![(value, stamp)];
         }
-        Self { ops, stamped, births }
+        // The write has any stamp that was read, or another one.
+        let read = self.ops.iter().filter(|op| op.f == "read").map(version);
+        read.filter(|own| own.0 == value && *own != (Edn::Nil, 0)).chain([(value.clone(), -1)]).collect()
     }
 
-    fn any(&self, done: u32, born: u32, state: &State) -> bool {
+    fn any(&self, done: u32, state: &State) -> bool {
         let open = |at: usize| done & (1 << at) == 0;
         let sure = |at: &usize| self.ops[*at].outcome == Kind::Ok;
         let waiting: Vec<usize> = (0..self.ops.len()).filter(|at| open(*at)).collect();
         let Some(limit) = waiting.iter().filter(|at| sure(at)).map(|at| self.ops[*at].end).min() else {
             return true;
         };
-        for (at, (version, since)) in self.births.iter().enumerate() {
-            if born & (1 << at) == 0 && *since < limit && self.any(done, born | (1 << at), version) {
-                return true;
-            }
-        }
         waiting.into_iter().filter(|at| self.ops[*at].begin < limit).any(|at| {
             let op = &self.ops[at];
-            let mut own = version(op);
-            if !self.stamped {
-                own.1 = 0;
-            } else if op.f != "read" && op.outcome != Kind::Ok {
-                // With stamps, this write is represented by the versions in `births`.
-                return false;
-            }
             let purged = self.stamped && may_be_purged(op, self.ops) && state.0 == Edn::Nil;
-            let fits = op.f != "read" || own == *state || purged;
-            let next = if op.f == "read" { state.clone() } else { own };
-            fits && self.any(done | (1 << at), born, &next)
+            self.versions(op).iter().any(|own| match op.f.as_str() {
+                "read" => (own == state || purged) && self.any(done | (1 << at), state),
+                _ => self.any(done | (1 << at), own),
+            })
         })
     }
 }
 
 fn brute_atomic(history: &History, stamped: bool) -> bool {
     let ops = history.operations();
-    Orders::of(&ops, stamped).any(0, 0, &(Edn::Nil, 0))
+    Orders { ops: &ops, stamped }.any(0, &(Edn::Nil, 0))
 }
 
 fn searched(history: &History, naming: Naming) -> bool {
@@ -216,7 +196,10 @@ fn the_search_of_deletions_agrees_with_all_orders() {
 fn atomic_versions_agree_with_all_orders_of_their_births() {
     agree(
         6000,
-        |rng| register(rng, Style::Stamps),
+        |rng| {
+            let most = rng.random_range(7..=10);
+            register_of(rng, Style::Stamps, most)
+        },
         |history| {
             vec![
                 ("brute", brute_atomic(history, true)),
