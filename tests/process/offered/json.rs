@@ -1,0 +1,297 @@
+//! Observes the JSON fields and the exit codes of the command line, by running each verb that prints JSON.
+//!
+//! Verbs for keys and keyspaces ask a real node, and those with `--data-dir` read its directory. Verbs that show the state of a
+//! cluster ask the real node and a [`Mock`]. A field is seen only if a command here makes it appear with a value other than null.
+
+use std::ffi::OsStr;
+use std::io::{BufRead as _, BufReader};
+use std::net::SocketAddr;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
+use std::time::Duration;
+
+use quoral::storage::{Batch, Storage as _, disk, schema};
+use quoral::types::ids::{KeyspaceId, PartitionId};
+use quoral::types::key::Key;
+use rustix::process::Signal;
+use serde_json::Value;
+
+use super::mock::Mock;
+use super::{Facts, assert_still_offered};
+use crate::cluster::{BINARY, Cluster, run, said, wait_for_end};
+
+const ENDS_WITHIN: Duration = Duration::from_secs(30);
+
+/// A key of text, and one of bytes that are not UTF-8. JSON has the parts of the second under other names.
+const KEYS: [&str; 2] = ["key --sort sort", "0xff --sort 0xff"];
+/// Rows with these keys.
+const ROWS: &str = r#"{"key":"key","sort":"sort","value":"text","expires_at_ms":99999999999999}
+{"key_b64":"/w==","sort_b64":"/w==","value_b64":"/w=="}
+"#;
+
+/// Adds the path and the type of each value in `value`. The paths are those of jq, after `path`.
+pub fn add_paths(facts: &mut Facts, path: &str, value: &Value) {
+    let kind = match value {
+        Value::Null => return,
+        Value::Bool(_) => "boolean",
+        Value::Number(number) if number.is_f64() => "float",
+        Value::Number(_) => "integer",
+        Value::String(_) => "string",
+        Value::Array(values) => {
+            values.iter().for_each(|value| add_paths(facts, &format!("{path}[]"), value));
+            "array"
+        }
+        Value::Object(fields) => {
+            fields.iter().for_each(|(name, value)| add_paths(facts, &format!("{path}.{name}"), value));
+            "object"
+        }
+    };
+    if path.contains('.') {
+        facts.insert(format!("{path}: {kind}"));
+    }
+}
+
+fn parse(output: &Output) -> Vec<Value> {
+    let values = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
+    let values: Vec<Value> = values.collect::<Result<_, _>>().unwrap_or_default();
+    assert!(!values.is_empty(), "no JSON: {}", said(output));
+    values
+}
+
+/// The lines that a command prints with `-o json`.
+pub fn answers(arguments: &[&str]) -> Vec<Value> {
+    parse(&run(&[arguments, &["-o", "json"]].concat(), ENDS_WITHIN).0)
+}
+
+/// Runs commands, and collects what they show.
+#[derive(Default)]
+struct Observer {
+    /// The option that says where commands go: `--endpoints` or `--data-dir`, with its value.
+    target: String,
+    fields: Facts,
+    exit_codes: Facts,
+}
+
+impl Observer {
+    fn ask(&mut self, address: SocketAddr) {
+        self.target = format!("--endpoints={address}");
+    }
+
+    /// The word `0xff` stands for that byte.
+    fn run(&self, line: &str) -> Output {
+        let words = shlex::split(line).expect("a command line");
+        let words = words.iter().map(|word| if word == "0xff" { &[0xff] } else { word.as_bytes() });
+        let mut command = Command::new(BINARY);
+        command.args(words.map(OsStr::from_bytes)).arg(&self.target).env_clear().stdin(Stdio::null());
+        // The output is short enough for the buffers of the pipes.
+        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("quoral starts");
+        if wait_for_end(&mut child, ENDS_WITHIN).is_none() {
+            child.kill().expect("killed");
+        }
+        let output = child.wait_with_output().expect("its output");
+        assert!(output.status.code().is_some(), "`quoral {line}` did not end: {}", said(&output));
+        output
+    }
+
+    /// Notes the fields of a command's answer, and returns its first line.
+    fn json(&mut self, verb: &str, arguments: &str) -> Value {
+        let mut lines = parse(&self.run(&format!("{verb} {arguments} -o json")));
+        assert!(lines.iter().all(|line| line.get("error").is_none()), "{verb} {arguments}: {lines:?}");
+        let offline = if self.target.starts_with("--data-dir") { " --data-dir" } else { "" };
+        lines.iter().for_each(|line| add_paths(&mut self.fields, &format!("{verb}{offline} "), line));
+        lines.swap_remove(0)
+    }
+
+    fn exit(&mut self, situation: &str, line: &str) {
+        let code = self.run(line).status.code().expect("no signal");
+        self.exit_codes.insert(format!("{situation}: {code}"));
+    }
+
+    /// Notes the exit code of a command that fails, and the fields and the gRPC code of its error.
+    fn error(&mut self, situation: &str, line: &str) {
+        self.exit(situation, line);
+        let error = parse(&self.run(&format!("{line} -o json"))).swap_remove(0);
+        add_paths(&mut self.fields, "(error) ", &error);
+        self.fields
+            .insert(format!("(error) {situation}: code {}, applied {}", error["code"], error["applied"]));
+    }
+
+    fn keyspaces(&mut self) {
+        self.json("keyspace create", "brief --ttl 1h");
+        self.json("keyspace update", "brief --ttl 2h");
+        self.json("keyspace show", "brief");
+        self.json("keyspace list", "");
+        self.error("keyspace create, the name is taken", "keyspace create brief --conflicts siblings");
+        self.error("keyspace update, another map version", "keyspace update brief --ttl 3h --if-version 999");
+        self.error("keyspace drop, without --yes", "keyspace drop brief");
+        self.json("keyspace drop", "brief --yes");
+        self.error("keyspace show, no such keyspace", "keyspace show brief");
+        self.error("get, no such keyspace", "get key --keyspace brief");
+        self.error("cluster commit, another map version", "cluster commit --version 999");
+    }
+
+    fn keys(&mut self, folder: &Path) {
+        for key in KEYS {
+            self.json("put", &format!("{key} value"));
+            self.json("del", key);
+        }
+        let rows = folder.join("rows");
+        std::fs::write(&rows, ROWS).expect("written");
+        self.json("load", &format!("{rows:?}"));
+        for key in KEYS {
+            for verb in ["get", "explain", "inspect record", "inspect preflist"] {
+                self.json(verb, key);
+            }
+        }
+        for (verb, arguments) in [("scan", ""), ("scan", "--limit 1"), ("dump", "")] {
+            self.json(verb, arguments);
+        }
+        // The past of the second version is a range of dots, and that of the fourth is a single dot.
+        self.json("keyspace create", "carts --conflicts siblings");
+        self.json("put", "cart 1 --keyspace carts");
+        self.json("put", "cart 2 --keyspace carts");
+        let context = self.json("put", "cart 3 --keyspace carts --blind")["context"].take();
+        self.json("put", &format!("cart 4 --keyspace carts --context {context}"));
+
+        self.exit("put, done", "put other value");
+        self.exit("get, found", "get other");
+        self.exit("get, not found", "get nothing");
+        self.exit("get -o json, not found", "get nothing -o json");
+        self.exit("get, several siblings", "get cart --keyspace carts");
+        self.exit("get --all, several siblings", "get cart --keyspace carts --all");
+        self.exit("get -o json, several siblings", "get cart --keyspace carts -o json");
+        self.exit("del, not found", "del nothing");
+        self.exit("inspect record, not found", "inspect record never");
+        self.error("put, an empty key", "put '' value");
+        self.error("load, no such file", &format!("load {:?}", folder.join("nothing")));
+        self.error("any verb, an unknown option", "status --no-such-option");
+        self.exit("any verb, --help", "status --help");
+    }
+
+    fn bench(&mut self) {
+        // Together these workloads have each kind of operation.
+        for workload in ["mixed", "a", "e --rate 100000", "f"] {
+            self.json(
+                "bench",
+                &format!("--workload {workload} --ops 200 --keys 4 --warmup 0 --value-bytes 1"),
+            );
+        }
+    }
+
+    /// The verbs that only show the state of a cluster.
+    fn state(&mut self) {
+        self.json("status", "--partitions");
+        self.json("inspect layout", "--partitions");
+        for verb in ["hints list", "workers", "transfers", "cluster plan"] {
+            self.json(verb, "");
+        }
+        self.json("workers run", "scrub");
+    }
+
+    fn mocked(&mut self) {
+        let mock = Mock::start(&["Put"]);
+        self.ask(mock.address);
+        self.state();
+        self.json("repair", "");
+        for verb in ["join", "leave", "remove"] {
+            self.json(&format!("cluster {verb}"), "*");
+        }
+        for verb in ["replace", "weight", "zone", "replicas"] {
+            self.json(&format!("cluster {verb}"), "* 2");
+        }
+        self.json("cluster clear", "");
+        self.json("cluster abort", "");
+        self.exit("status, some keys can't be read or written", "status");
+        self.exit("repair, some replicas can't be compared", "repair");
+        self.exit("workers, no node answers", "workers");
+        self.exit("put, the answer is lost", "put key value --blind");
+
+        // `cluster commit` waits until no change is in progress.
+        let mock = Mock::start(&["PlanResponse.change"]);
+        self.ask(mock.address);
+        self.json("cluster commit", "--version 1");
+    }
+
+    fn offline(&mut self, data: &Path) {
+        self.target = format!("--data-dir={}", data.display());
+        self.json("inspect layout", "--partitions");
+        self.json("inspect record", "cart --keyspace carts");
+        let partitions = KEYS.map(|key| {
+            self.json("inspect preflist", key);
+            self.json("inspect record", key)["partition"].as_u64().expect("a partition")
+        });
+        damage(data, partitions);
+        for (key, partition) in KEYS.iter().zip(partitions) {
+            self.json("inspect record", key);
+            self.json("inspect partition", &partition.to_string());
+        }
+        self.exit("inspect record --data-dir, damaged", &format!("inspect record {}", KEYS[0]));
+        self.exit("give-up, without --yes", &format!("give-up {}", KEYS[0]));
+        self.json("give-up", "--all --yes");
+        self.json("inspect quarantine", "");
+        self.exit("give-up, a record is refused", "give-up --all --yes");
+        self.exit("inspect quarantine, a record waits", "inspect quarantine");
+    }
+}
+
+/// Damages the records of [`KEYS`] in the keyspace `default`, whose id is 1. Also stores damaged records of an unknown keyspace, and
+/// damaged entries of the quarantine.
+fn damage(data: &Path, partitions: [u64; 2]) {
+    let keys = [Key::new(b"key".to_vec(), b"sort".to_vec()), Key::new(vec![0xff], vec![0xff])];
+    let mut batch = Batch::new();
+    for (key, partition) in keys.into_iter().zip(partitions) {
+        let key = key.expect("a valid key");
+        let partition = PartitionId(partition.try_into().expect("a partition"));
+        let unknown = schema::record_key(partition, KeyspaceId(999), &key);
+        batch.put(schema::record_key(partition, KeyspaceId(1), &key), b"damaged".to_vec());
+        batch.put(schema::quarantine_key(&unknown), b"damaged".to_vec());
+        batch.put(unknown, b"damaged".to_vec());
+    }
+    let storage = disk::open(&data.join("storage"), Default::default()).expect("opened");
+    storage.write(&batch).and_then(|()| storage.sync()).expect("written");
+}
+
+/// The second answer of `status --watch`, which is the first one with rates.
+fn watched_status() -> Value {
+    let mock = Mock::start(&[]);
+    let mut child = Command::new(BINARY)
+        .args(["status", "--watch", "-o", "json", "--endpoints", &mock.address.to_string()])
+        .env_clear()
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("quoral starts");
+    let line = BufReader::new(child.stdout.take().expect("piped")).lines().nth(1);
+    child.kill().and_then(|()| child.wait()).expect("it ends");
+    serde_json::from_str(&line.expect("two lines").expect("text")).expect("JSON")
+}
+
+#[test]
+fn json_fields_and_exit_codes_stay() {
+    let watched = std::thread::spawn(watched_status);
+    let mut cluster = Cluster::start(1);
+    let node = &mut cluster.nodes[0];
+    let mut observer = Observer::default();
+    observer.ask(node.client);
+    // The fields of `config show` are the configuration keys, which have their own list.
+    observer.json("config check", &format!("{:?}", node.config));
+    observer.error("config check, a wrong file", &format!("config check {:?}", node.log));
+    observer.keyspaces();
+    observer.keys(&node.dir);
+    observer.bench();
+    observer.state();
+    observer.json("inspect partition", "0");
+    observer.exit("status, all is well", "status");
+    observer.exit("hints wait, no hints", "hints wait");
+
+    node.signal(Signal::TERM);
+    let code = node.ended(ENDS_WITHIN).and_then(|status| status.code()).expect("the node stops");
+    observer.exit_codes.insert(format!("serve, stopped by SIGTERM: {code}"));
+    observer.error("put, no node runs", "put key value --blind");
+    observer.offline(&node.data());
+    observer.mocked();
+    add_paths(&mut observer.fields, "status --watch ", &watched.join().expect("no panic"));
+
+    assert_still_offered("json", &observer.fields);
+    assert_still_offered("exit-codes", &observer.exit_codes);
+}
