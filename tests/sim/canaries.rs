@@ -1,55 +1,25 @@
-//! Canaries: bugs that are planted in the node (`src/canary.rs`). The swarm must find each of them, and the
+//! Canaries: bugs that are planted in the node (`src/canary.rs`). The checkers must find each of them, and the
 //! finding must come from the checker of the guarantee that the bug breaks. Otherwise one checker could hide
 //! that another one misses something (F29).
 //!
-//! `canaries_are_found` begins with a seed that is known to find each canary. After a change of the product,
-//! this seed may stand for another scenario. Then the test runs the seeds from 0 to 499 until one finds the
-//! canary, and prints it. The long test does this for all canaries. `QUORAL_SIM_CANARY=<name>,<name>` chooses some
-//! of them, in both tests.
+//! `canaries_are_found` plays a script for each canary ([`scripts`]), with the bug and without it. The long test
+//! shows that the swarm finds the bugs too, without being told how. `QUORAL_SIM_CANARY=<name>,<name>` chooses
+//! some of them, in both tests.
 //!
 //! Without this variable each test starts a process of its own for each canary, as many at a time as the machine has cores.
 
+mod scripts;
+
 use quoral::canary::Canary;
 
+use self::scripts::{Script, script};
 use crate::draw::{Draw, Habit, draw};
 use crate::processes::run_each;
+use crate::script::{play, seeds};
 use crate::swarm;
 
 /// If none of this many seeds finds a canary, the checks have a gap.
 const SEEDS_MAX: u64 = 500;
-
-/// The guarantee that each canary breaks, and a seed that shows it. `None` means that no seed shows the
-/// canary at present. For these there are scenarios written by hand
-/// (`a_power_cut_takes_nothing_that_was_read`, `f04_an_old_write_that_comes_after_the_purge_is_not_taken`,
-/// `a_node_that_lost_its_disk_does_not_say_that_a_key_is_missing`).
-const CANARIES: [(Canary, &str, Option<u64>); 26] = [
-    (Canary::AckBeforeSync, "G1", Some(8)),
-    (Canary::UnsyncedRead, "G3", None),
-    (Canary::NotFoundWins, "G2", Some(92)),
-    (Canary::WriteBackOff, "G3", Some(402)),
-    (Canary::SupersededIgnored, "G4", Some(200)),
-    (Canary::ClockBoundForgotten, "F13", Some(98)),
-    (Canary::DotTwice, "G1", Some(1)),
-    (Canary::TombstoneDropped, "G5", Some(3)),
-    (Canary::ForwardRetried, "G8", Some(5)),
-    (Canary::FailureSaidNo, "G8", Some(1)),
-    (Canary::DeadlineIgnored, "G8", Some(3)),
-    (Canary::SiblingForgotten, "G1", Some(1)),
-    (Canary::VotesIgnored, "F23", Some(35)),
-    (Canary::StaleMap, "F23", Some(12)),
-    (Canary::BytesLeaked, "G9", Some(1)),
-    (Canary::HintDropped, "G7", Some(0)),
-    (Canary::KeyspaceIdReused, "G8", Some(0)),
-    (Canary::SessionForgotten, "G3", Some(45)),
-    (Canary::PurgedUnasked, "G5", Some(57)),
-    (Canary::PurgedAtOnce, "G5", Some(29)),
-    (Canary::PurgedBlindly, "G5", Some(29)),
-    (Canary::HintNeverTooOld, "G5", None),
-    (Canary::ExchangeOneWay, "G7", Some(7)),
-    (Canary::RecordForgotten, "G7", Some(7)),
-    (Canary::LostDiskAnswers, "G2", None),
-    (Canary::ExpiryForgotten, "G5", Some(30)),
-];
 
 /// Runs a seed with a planted bug. Returns the first finding under the given guarantee.
 fn finds(canary: Canary, rule: &str, seed: u64) -> Option<String> {
@@ -81,7 +51,7 @@ fn is_shared_out(test: &str) -> bool {
     if std::env::var_os(CHOICE).is_some() {
         return false;
     }
-    let names = CANARIES.iter().map(|(canary, ..)| format!("{canary:?}"));
+    let names = Canary::ALL.iter().map(|canary| format!("{canary:?}"));
     let failed = run_each(test, CHOICE, names.collect());
     assert!(failed.is_empty(), "the output above says why these were not found: {failed:?}");
     true
@@ -116,31 +86,23 @@ fn first_find(canary: Canary, rule: &str) -> Option<(u64, String)> {
     (0..SEEDS_MAX).filter(may).find_map(|seed| finds(canary, rule, seed).map(|found| (seed, found)))
 }
 
-/// Each canary is found.
+/// Each script is clean without its canary, and breaks the expected guarantee with it.
 #[test]
-#[ignore = "long: ./check runs it"]
 fn canaries_are_found() {
-    assert!(Canary::ALL.iter().all(|canary| CANARIES.iter().any(|(known, ..)| known == canary)));
     if !has_canaries() || is_shared_out("canaries::canaries_are_found") {
         return;
     }
-    let mut moved = Vec::new();
-    for (canary, rule, seed) in CANARIES.into_iter().filter(|(canary, ..)| is_wanted(*canary)) {
-        let Some(seed) = seed else { continue };
-        match finds(canary, rule, seed) {
-            Some(found) => println!("{canary:?}, seed {seed}: {found}"),
-            None => moved.push((canary, rule)),
+    for canary in Canary::ALL.into_iter().filter(|canary| is_wanted(*canary)) {
+        let Script { rule, world, steps } = script(canary);
+        for seed in seeds() {
+            assert_eq!(play(world, steps, seed, None), [], "without {canary:?}, seed {seed}");
+            let wrong = play(world, steps, seed, Some(canary));
+            let found = wrong.iter().find(|finding| finding.rule == rule);
+            let found =
+                found.unwrap_or_else(|| panic!("{canary:?}, seed {seed}: no breach of {rule} in {wrong:?}"));
+            println!("{canary:?}, seed {seed}: {found}");
         }
     }
-    println!("their seeds stand for other scenarios now: {moved:?}");
-    let mut lost = Vec::new();
-    for (canary, rule) in moved {
-        match first_find(canary, rule) {
-            Some((seed, found)) => println!("{canary:?}, seed {seed}: {found}"),
-            None => lost.push((canary, rule)),
-        }
-    }
-    assert_eq!(lost, Vec::new(), "none of {SEEDS_MAX} seeds finds these");
 }
 
 /// Each canary is found within 500 seeds. This takes long: see docs/testing.md.
@@ -151,8 +113,8 @@ fn canaries_are_found_within_500_seeds() {
         return;
     }
     let mut lost = Vec::new();
-    for (canary, rule, _) in CANARIES.into_iter().filter(|(canary, ..)| is_wanted(*canary)) {
-        match first_find(canary, rule) {
+    for canary in Canary::ALL.into_iter().filter(|canary| is_wanted(*canary)) {
+        match first_find(canary, script(canary).rule) {
             Some((seed, found)) => println!("{canary:?}: found by seed {seed}: {found}"),
             None => {
                 println!("{canary:?}: not found within {SEEDS_MAX} seeds");

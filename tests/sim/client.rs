@@ -171,6 +171,12 @@ impl Client {
         self.session = has.then(Bytes::new);
     }
 
+    /// Continues with the contexts of another client, and with its session token if it has one.
+    pub fn take_over(&mut self, other: &Client) {
+        self.seen = other.seen.clone();
+        self.session = other.session.clone().or(self.session.take());
+    }
+
     /// Forgets the context of a key.
     pub fn forget(&mut self, ask: &Ask) {
         self.seen.remove(&place(ask));

@@ -17,6 +17,8 @@ use quoral::canary;
 use quoral::hinted::queue::Hint;
 use quoral::ring::layout::ClusterMap;
 use quoral::storage::{Storage, schema};
+use quoral::telemetry::finished::{RequestOutcome, Verb};
+use quoral::telemetry::metrics::RequestLabels;
 use quoral::types::ids::NodeId;
 use quoral::types::limits;
 use turmoil::Sim;
@@ -25,6 +27,7 @@ pub use self::hosts::Host;
 use self::hosts::{add_host, config, first_map};
 pub use self::setup::{Setup, Weather};
 use crate::check::Finding;
+use crate::check::bytes::AnswerWatch;
 use crate::check::honest::Gauge;
 use crate::check::lives::{self, LifeWatch};
 use crate::check::state::{HintWatch, MapWatch};
@@ -37,9 +40,7 @@ use crate::upkeep::APART_MS;
 const SIMULATION_MAX: Duration = Duration::from_secs(300);
 
 /// Time between two looks at the hints and gauges.
-const SAMPLE_MS: u64 = 20;
-/// More bytes than any get returns here. A node sends a single answer even if it is above the limit.
-pub const ANSWER_BYTES: usize = 400;
+pub const SAMPLE_MS: u64 = 20;
 
 /// The cluster and its simulation.
 pub struct Cluster {
@@ -60,8 +61,7 @@ pub struct Cluster {
     up: Vec<bool>,
     gauges: BTreeMap<String, Gauge>,
     map_watch: MapWatch,
-    /// Most bytes of answers in progress: those of one get, or of a whole batch.
-    pub answer_bytes: usize,
+    answer_watches: BTreeMap<NodeId, AnswerWatch>,
     /// Which keyspace each node knew at each time, for the keyspace that is created again and again.
     pub life_watch: LifeWatch,
     hint_watch: HintWatch,
@@ -104,6 +104,9 @@ pub fn mix(seed: u64, a: u64, b: u64) -> u64 {
 }
 
 impl Cluster {
+    /// With this seed a crash loses all unsynced data: the hash of `MemoryStorage` maps it to 0.
+    pub const LOSES_ALL: u64 = 0x9e37_79b9_7f4a_7c15_u64.wrapping_neg();
+
     /// Starts all nodes at once.
     pub fn new(setup: Setup) -> Cluster {
         let turn = take_turn();
@@ -144,7 +147,7 @@ impl Cluster {
             up,
             gauges,
             map_watch: MapWatch::default(),
-            answer_bytes: ANSWER_BYTES,
+            answer_watches: BTreeMap::new(),
             life_watch: LifeWatch::default(),
             hint_watch: HintWatch::default(),
             newest_map: None,
@@ -239,7 +242,9 @@ impl Cluster {
         }
         self.sim.crash(name);
         self.hosts[host].ready.store(false, Ordering::Relaxed);
+        let unsynced = self.hosts[host].storage.unsynced();
         let lost = self.hosts[host].storage.crash_with(seed);
+        assert!(seed != Cluster::LOSES_ALL || lost == unsynced, "{lost} of {unsynced} batches are lost");
         self.hint_watch.forget(self.hosts[host].id);
         self.recorder.note(self.now_ms(), &format!("n{} crash silent={silent} lost={lost}", host + 1));
         self.up[host] = false;
@@ -318,7 +323,10 @@ impl Cluster {
             let admission = &coordinator.admission;
             let (requests, bytes) = admission.limits();
             counts.push((format!("{}: requests", host.name), admission.requests(), 2 * requests));
-            let bytes = bytes.max(self.answer_bytes);
+            let bound = |watch: &AnswerWatch| {
+                watch.bound(bytes, self.recorder.most_items(), self.recorder.value_bytes())
+            };
+            let bytes = self.answer_watches.get(&host.id).map_or(bytes, bound);
             counts.push((format!("{}: bytes of requests", host.name), admission.bytes(), bytes));
             let unsynced = usize::from(coordinator.committer.any_unsynced_group().is_some());
             counts.push((format!("{}: groups that wait for a sync", host.name), unsynced, 1));
@@ -346,11 +354,19 @@ impl Cluster {
         services.map(|service| service.coordinator.hints.count()).sum()
     }
 
-    /// Looks at each node's cluster map, and every `SAMPLE_MS` also at all hints and gauges.
+    /// Looks at each node's answers and cluster map, and every `SAMPLE_MS` also at all hints and gauges.
     fn watch(&mut self) {
         let mut lives = Vec::new();
         for (node, host) in self.hosts.iter().enumerate() {
-            let Some(map) = host.service().map(|service| service.maps.current()) else { continue };
+            let Some(service) = host.service() else { continue };
+            // No request here comes near the default limit, and the tests of cost would count this work.
+            if self.setup.bytes_limit < limits::BYTES_IN_FLIGHT {
+                let coordinator = &service.coordinator;
+                let gets = RequestLabels { verb: Verb::Get, outcome: RequestOutcome::Ok };
+                let gets = coordinator.metrics.requests.get(&gets).map_or(0, |counter| counter.get());
+                self.answer_watches.entry(host.id).or_default().saw(gets, coordinator.admission.usual_get());
+            }
+            let map = service.maps.current();
             self.seen_wrong.extend(self.map_watch.saw(host.id, map.version));
             lives.push((node, map.version, map.keyspace(lives::NAME).map(|keyspace| keyspace.id)));
             if self.newest_map.as_ref().is_none_or(|newest| newest.version < map.version) {
@@ -384,6 +400,10 @@ impl Cluster {
     fn sample(&mut self) {
         for (name, count, limit) in self.counts() {
             let gauge = self.gauges.entry(name.clone()).or_insert(Gauge { name, most: 0, limit, left: 0 });
+            // The bound for bytes grows with the requests. That must not excuse an earlier excess.
+            if gauge.most <= gauge.limit {
+                gauge.limit = gauge.limit.max(limit);
+            }
             gauge.most = gauge.most.max(count);
         }
     }

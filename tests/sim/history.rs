@@ -234,6 +234,8 @@ pub struct History {
     notes: Vec<(u64, String)>,
     seq: Seq,
     next_value: Value,
+    /// The number of items in the largest batch.
+    batch_items: usize,
 }
 
 /// The history, shared by all clients. Cheap to clone.
@@ -271,7 +273,19 @@ impl Recorder {
 
     /// Records that an operation is an item of a batch.
     pub fn in_batch(&self, number: usize, batch: usize, place: usize) {
-        self.lock().ops[number].batch = Some((batch, place));
+        let mut history = self.lock();
+        history.ops[number].batch = Some((batch, place));
+        history.batch_items = history.batch_items.max(place + 1);
+    }
+
+    /// The most items that any call has had so far. A call that is no batch has one.
+    pub fn most_items(&self) -> usize {
+        self.lock().batch_items.max(1)
+    }
+
+    /// The bytes of the longest value so far. Values are written as decimal numbers.
+    pub fn value_bytes(&self) -> usize {
+        self.lock().next_value.max(1).ilog10() as usize + 1
     }
 
     /// Records which node made the version of a write that is about to end.

@@ -26,8 +26,10 @@ mod nemesis;
 mod net;
 mod owners;
 mod processes;
+mod regressions;
 mod repairs;
 mod scenarios;
+mod script;
 mod story;
 mod swarm;
 mod too_new;
@@ -50,7 +52,7 @@ impl Drop for Replay {
     }
 }
 
-/// The variable that says which seeds the swarm runs.
+/// The variable that says which seeds the swarm and the scripts run.
 const SEEDS: &str = "QUORAL_SIM_SEEDS";
 
 /// The seeds in the environment variable `QUORAL_SIM_SEEDS`, if it is set.
@@ -58,12 +60,6 @@ fn seeds() -> Option<Range<u64>> {
     let text = std::env::var(SEEDS).ok()?;
     let parsed = text.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
     Some(parsed.unwrap_or_else(|| panic!("QUORAL_SIM_SEEDS: must be two numbers as in 0..100, not {text:?}")))
-}
-
-/// Seeds that once found a fault. They are kept in `tests/sim/regressions`.
-fn regressions() -> Vec<u64> {
-    let lines = include_str!("regressions").lines().map(|line| line.split('#').next().unwrap_or(line).trim());
-    lines.filter(|line| !line.is_empty()).map(|line| line.parse().expect("a seed")).collect()
 }
 
 /// The command that runs a seed again.
@@ -94,12 +90,12 @@ fn play(seed: u64) -> Result<swarm::Report, String> {
     Err(format!("{head}\n{list}\n\nThe events around the first:\n{story}\n"))
 }
 
-/// Many scenarios, each drawn from its seed: the seeds in `QUORAL_SIM_SEEDS`, or else a few seeds and those
-/// that once failed, each in a process of its own.
+/// Many scenarios, each drawn from its seed: the seeds in `QUORAL_SIM_SEEDS`, or else a few seeds, each in a
+/// process of its own.
 #[test]
 fn swarm() {
     let Some(seeds) = seeds() else {
-        let seeds = (0..6).chain(regressions()).map(|seed| format!("{seed}..{}", seed + 1));
+        let seeds = (0..6).map(|seed| format!("{seed}..{}", seed + 1));
         let failed = processes::run_each("swarm", SEEDS, seeds.collect());
         assert!(failed.is_empty(), "the output above says what is wrong with these seeds: {failed:?}");
         return;

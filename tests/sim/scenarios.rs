@@ -309,8 +309,7 @@ fn a_power_cut_takes_nothing_that_was_read() {
             assert!(!write.await.expect("no panic"), "and so does the write");
         });
         cluster.run_clients();
-        // With this seed the power cut removes the unsynced write.
-        cluster.crash(home, 3, true);
+        cluster.crash(home, Cluster::LOSES_ALL, true);
         cluster.mend(home);
         cluster.bounce(home);
         cluster.until_ready(10_000);

@@ -12,7 +12,7 @@ use quoral::types::ids::NodeId;
 use quoral::types::key::Position;
 use quoral::types::time::WallMs;
 
-use crate::check::honest::Gauge;
+use crate::check::honest::{Gauge, Span};
 use crate::check::state::{f23_one_map, g5_purged, g7_converges, holding};
 use crate::check::{Finding, READER, check_with, g5_expired_stays_expired, honest, lives};
 use crate::client::{Ask, Client};
@@ -23,7 +23,7 @@ use crate::history::{Op, Outcome, Space, digest};
 use crate::nemesis::Plan;
 use crate::story::story;
 use crate::upkeep::{APART_MS, BRIEF, Purge};
-use crate::workload::{BATCH_MOST, add_client, cold_keys, keys};
+use crate::workload::{add_client, cold_keys, keys};
 
 /// The longest allowed time, in milliseconds, from the repair until a write through every node has reached
 /// all replicas.
@@ -57,9 +57,6 @@ pub fn run(seed: u64, canary: Option<Canary>) -> Report {
     let draw = draw(seed, canary);
     let nodes = draw.setup.zones.len();
     let mut cluster = Cluster::new(draw.setup.clone());
-    if draw.more.batches {
-        cluster.answer_bytes *= BATCH_MOST;
-    }
     cluster.until_ready(10_000);
     let begin = cluster.now_ms();
     let mut plan = Plan::draw(seed, draw.mix, nodes, draw.clients, begin + 200, begin + draw.chaos_ms);
@@ -84,19 +81,10 @@ pub fn run(seed: u64, canary: Option<Canary>) -> Report {
     }
     wrong.extend(calm(&mut cluster, &draw, patience));
     let ops = cluster.recorder.ops();
-    let maps = cluster.maps();
-    let newest = maps.iter().map(|(_, map)| map).max_by_key(|map| map.version);
-    let newest = &newest.unwrap_or(&cluster.first_map).clone();
-    let upkeep = &draw.setup.upkeep;
-    let (reborn, others): (Vec<Op>, Vec<Op>) =
-        ops.iter().cloned().partition(|op| op.space.name == lives::NAME);
-    let (brief, others): (Vec<Op>, Vec<Op>) = others.into_iter().partition(|op| op.space.name == BRIEF);
-    wrong.extend(check_with(&others, upkeep));
-    wrong.extend(g5_expired_stays_expired(&brief));
-    wrong.extend(cluster.life_watch.check(&reborn, upkeep));
-    wrong.extend(lives::f23_changes(newest, &cluster.recorder.changes(), &reborn_space(seed, nodes)));
-    wrong.extend(honest::g8_deadlines(&ops, &spans, draw.clients));
-    let has_hints = upkeep.window_ms.is_none();
+    let changes = cluster.recorder.changes();
+    wrong.extend(judge(&mut cluster, &spans, draw.clients));
+    wrong.extend(lives::f23_changes(&cluster.newest_map(), &changes, &reborn_space(seed, nodes)));
+    let has_hints = draw.setup.upkeep.window_ms.is_none();
     if has_hints
         && draw.mix.is_of_the_network_only()
         && draw.setup.sync_ms < 50
@@ -104,12 +92,7 @@ pub fn run(seed: u64, canary: Option<Canary>) -> Report {
     {
         wrong.extend(honest::g6_writable(&ops, &spans, &plan.cuts(nodes), nodes));
     }
-    wrong.extend(honest::f13_stamps_grow(&ops, |op| coordinator(&cluster, newest, op)));
-    wrong.extend(cluster.missing().into_iter().map(|text| Finding::new("recovery", text)));
-    wrong.extend(honest::g9_bounded(&at_rest(&mut cluster)));
-    wrong.append(&mut cluster.seen_wrong);
-    wrong.extend(f23_one_map(&maps, &cluster.recorder.creations()));
-    wrong.extend(differences(&cluster));
+    let reborn: Vec<Op> = ops.iter().filter(|op| op.space.name == lives::NAME).cloned().collect();
     let trace = cluster.recorder.trace();
     let (many, placed) = cluster.life_watch.count(&reborn);
     let before = in_chaos;
@@ -119,6 +102,29 @@ pub fn run(seed: u64, canary: Option<Canary>) -> Report {
     let summary = summary(seed, &draw, &ops, recovery_ms, cluster.now_ms(), &digest(&trace), &lives);
     let story = story(&wrong, &ops, &cluster.recorder.notes());
     Report { wrong, story, recovery_ms, simulated_ms: cluster.now_ms(), nodes, trace, summary }
+}
+
+/// What the checkers find in a cluster that has come to rest. In `spans`, the clients with numbers below
+/// `clients` may have got no answer.
+pub fn judge(cluster: &mut Cluster, spans: &[Span], clients: usize) -> Vec<Finding> {
+    let ops = cluster.recorder.ops();
+    let maps = cluster.maps();
+    let newest = &cluster.newest_map();
+    let upkeep = &cluster.setup.upkeep;
+    let (reborn, others): (Vec<Op>, Vec<Op>) =
+        ops.iter().cloned().partition(|op| op.space.name == lives::NAME);
+    let (brief, others): (Vec<Op>, Vec<Op>) = others.into_iter().partition(|op| op.space.name == BRIEF);
+    let mut wrong = check_with(&others, upkeep);
+    wrong.extend(g5_expired_stays_expired(&brief));
+    wrong.extend(cluster.life_watch.check(&reborn, upkeep));
+    wrong.extend(honest::g8_deadlines(&ops, spans, clients));
+    wrong.extend(honest::f13_stamps_grow(&ops, |op| coordinator(cluster, newest, op)));
+    wrong.extend(cluster.missing().into_iter().map(|text| Finding::new("recovery", text)));
+    wrong.extend(honest::g9_bounded(&at_rest(cluster)));
+    wrong.append(&mut cluster.seen_wrong);
+    wrong.extend(f23_one_map(&maps, &cluster.recorder.creations()));
+    wrong.extend(differences(cluster));
+    wrong
 }
 
 /// All gauges when no request is in progress. Background jobs run all the time, so a gauge counts as back at
@@ -136,7 +142,7 @@ fn at_rest(cluster: &mut Cluster) -> Vec<Gauge> {
 }
 
 /// The differences between the stores of the nodes, according to the newest map.
-fn differences(cluster: &Cluster) -> Vec<Finding> {
+pub fn differences(cluster: &Cluster) -> Vec<Finding> {
     let maps = cluster.maps();
     let newest = maps.iter().map(|(_, map)| map).max_by_key(|map| map.version).unwrap_or(&cluster.first_map);
     let holdings: Vec<_> = cluster.hosts.iter().map(|host| (host.id, holding(&*host.storage))).collect();
@@ -152,7 +158,11 @@ const EQUAL_MS: u64 = 60_000;
 const PURGED_MS: u64 = 30_000;
 
 /// Runs until a check finds nothing, but at most for `most_ms`. Returns what the check finds then.
-fn wait_for(cluster: &mut Cluster, most_ms: u64, check: impl Fn(&Cluster) -> Vec<Finding>) -> Vec<Finding> {
+pub fn wait_for(
+    cluster: &mut Cluster,
+    most_ms: u64,
+    check: impl Fn(&Cluster) -> Vec<Finding>,
+) -> Vec<Finding> {
     let until = cluster.now_ms() + most_ms;
     loop {
         let found = check(cluster);

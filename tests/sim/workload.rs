@@ -37,7 +37,7 @@ pub fn cold_keys(draw: &Draw) -> Vec<String> {
 }
 
 /// Most items of a batch.
-pub const BATCH_MOST: usize = 8;
+const BATCH_MOST: usize = 8;
 /// The probability that a client does one of the additional things of its scenario.
 const MORE: f64 = 0.35;
 

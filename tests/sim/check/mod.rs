@@ -15,7 +15,7 @@
 //! | [`state::HintWatch`] | a hint is deleted only when its target holds the write, or what replaced it |
 //! | [`honest::g8_honest`] | a write that was refused is never read, and nothing is applied twice |
 //! | [`honest::g8_deadlines`] | every request ends at its deadline |
-//! | [`honest::g9_bounded`] | no gauge passes its limit, and all are back at zero in the end |
+//! | [`honest::g9_bounded`] | no gauge passes its limit (for bytes see [`bytes`]), and all are back at zero in the end |
 //! | [`honest::f13_stamps_grow`] | the stamps of one coordinator grow, also over restarts |
 //! | [`state::MapWatch`] | no node goes back to an older cluster map |
 //! | [`state::f23_one_map`] | all nodes hold one cluster map, with every keyspace whose creation succeeded |
@@ -32,6 +32,7 @@
 //!
 //! A write whose outcome is unknown may take effect at any time after its beginning, or never.
 
+pub mod bytes;
 pub mod guarantees;
 pub mod honest;
 pub mod lives;

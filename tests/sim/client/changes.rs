@@ -45,6 +45,12 @@ impl Client {
         }
     }
 
+    /// Asks for the plan of the cluster. For that the node fetches the cluster maps of the others.
+    pub async fn show_plan(&self, node: usize) {
+        let mut cluster = ClusterClient::new(self.channels[node].clone());
+        cluster.plan(proto::PlanRequest::default()).await.expect("the node shows its plan");
+    }
+
     async fn ask_for(
         &self,
         node: usize,
