@@ -425,7 +425,7 @@ fn at_most_one_value_is_decided_by_three() {
 }
 
 #[test]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 fn at_most_one_value_is_decided_by_five() {
     holds::<5>(CRASH, 24_000);
 }

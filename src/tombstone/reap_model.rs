@@ -307,7 +307,7 @@ const ONE_READ: Budget = Budget { old: 0, new: 0, reads: 1, has_hint: false };
 const ONE_HINT: Budget = Budget { old: 0, new: 0, reads: 0, has_hint: true };
 
 #[test]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 fn f01_nothing_that_can_happen_brings_a_deleted_value_back() {
     let holds_in = |world: Budget| {
         let states = explore(Canary::None, world);

@@ -38,7 +38,7 @@ fn compactions(node: &Node) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 async fn both_engines_are_compacted_while_they_are_written_to() {
     let mut cluster = Cluster::made(3);
     let bootstrap = cluster.bootstrap();

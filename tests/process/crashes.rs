@@ -79,7 +79,7 @@ async fn one_node_is_killed_under_load_and_nothing_is_lost() {
 
 /// With more nodes than replicas, some requests reach a node that must forward them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 async fn one_node_of_five_is_killed_under_load_and_nothing_is_lost() {
     kill_one_of(5).await;
 }
@@ -148,7 +148,7 @@ async fn all_nodes_are_killed_at_once_and_nothing_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 async fn with_two_dead_nodes_requests_are_refused_at_once() {
     let mut cluster = Cluster::start(3);
     let first = cluster.clients(&[0]);

@@ -209,7 +209,7 @@ async fn replace_disk(cluster: &mut Cluster, at: usize, model: &Model, what: &st
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 async fn flipped_bytes_are_never_served_and_all_ends_equal() {
     let rounds = setting("QUORAL_FLIP_ROUNDS", 4);
     let seed = setting("QUORAL_FLIP_SEED", 20_261_122);

@@ -173,7 +173,7 @@ fn wait_swept(node: &Node, at_least: u64) {
 /// The records of a dropped keyspace are deleted from every disk, also from that of a node that was down. A
 /// keyspace that is created later under the same name is empty.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 async fn a_dropped_keyspace_is_gone_from_every_disk() {
     let mut cluster = Cluster::start(3);
     let clients = cluster.all_clients();

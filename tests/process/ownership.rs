@@ -93,7 +93,7 @@ async fn a_lost_disk_is_noticed_when_the_whole_cluster_starts() {
 
 /// F12: a copy of a data directory must not run at the same time as the original.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 async fn f12_a_copy_beside_the_original_is_refused() {
     let mut cluster = Cluster::start(3);
     kv(cluster.nodes[0].client).put(put("k", "v")).await.expect("put");
@@ -270,7 +270,7 @@ async fn f12_a_copy_of_a_running_node_names_no_version_twice() {
 }
 
 #[test]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 fn unequal_bootstrap_lists_refuse_each_other() {
     let mut cluster = Cluster::made(3);
     // The list of the third node has a fourth node.

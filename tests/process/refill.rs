@@ -79,7 +79,7 @@ pub fn lose_disk(cluster: &mut Cluster, node: usize) {
 /// Two nodes have the writes. One of them loses its disk, and reads ask it together with the third node,
 /// which never had them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 async fn f18_a_lost_disk_is_refilled_while_every_read_is_right() {
     const KEYS: u32 = 2_000;
     let mut cluster = slowly_refilled(60_000);
@@ -177,7 +177,7 @@ async fn f18_a_lost_disk_is_refilled_while_every_read_is_right() {
 
 /// Clients read and write at quorum all the time. No read is older than what its client has seen.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 async fn a_lost_disk_causes_no_stale_reads_at_quorum() {
     let mut cluster = slowly_refilled(300_000);
     cluster.start_all();
@@ -231,7 +231,7 @@ async fn a_lost_disk_causes_no_stale_reads_at_quorum() {
 
 /// F05: a tombstone is not purged while one of its replicas is being refilled.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 async fn f05_nothing_is_purged_while_a_replica_is_refilled() {
     let mut cluster = Cluster::made(3);
     let impatient = |rate: u64| {

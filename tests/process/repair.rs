@@ -32,7 +32,7 @@ async fn held_by(node: &Node, key: &str) -> Option<Vec<bytes::Bytes>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 async fn f29_a_node_that_was_away_gets_what_it_missed_from_anti_entropy_alone() {
     let mut cluster = alone_repairing(3);
     cluster.start_all();

@@ -243,7 +243,7 @@ impl Parted {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 async fn anti_entropy_alone_sends_at_most_three_times_what_differs() {
     let mut parted = Parted::new(&format!("{NO_HINTS}{NO_READ_REPAIR}"), false).await;
     parted.meet();
@@ -257,7 +257,7 @@ async fn anti_entropy_alone_sends_at_most_three_times_what_differs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 async fn hints_alone_send_at_most_three_times_what_differs() {
     let mut parted = Parted::new(NO_READ_REPAIR, true).await;
     parted.meet();
@@ -272,7 +272,7 @@ async fn hints_alone_send_at_most_three_times_what_differs() {
 
 /// Every key is read once from all replicas. The bytes of the reads themselves do not count as repair.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 async fn reads_alone_send_at_most_three_times_what_differs() {
     let mut parted = Parted::new(&format!("{NO_HINTS}{NO_SCHEDULE}"), false).await;
     parted.meet();

@@ -82,7 +82,7 @@ fn proved(at: SocketAddr) -> Vec<Option<u64>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 async fn repair_heals_what_it_is_asked_for_and_nothing_else() {
     let mut cluster = unrepaired();
     let clients = cluster.all_clients();
@@ -155,7 +155,7 @@ async fn repair_heals_what_it_is_asked_for_and_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 async fn repair_names_the_nodes_that_it_can_not_compare() {
     let mut cluster = unrepaired();
     let clients = cluster.all_clients();

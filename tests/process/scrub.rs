@@ -170,7 +170,7 @@ fn offline(node: &Node, arguments: &[&str]) -> (i32, Value) {
 
 /// A tree with damaged records does not count as equal, and `repair` reports this.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 async fn repair_reports_damaged_records() {
     let mut cluster = scrubbing();
     cluster.start_all();

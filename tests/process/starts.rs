@@ -77,7 +77,7 @@ async fn a_node_that_is_stopped_under_load_empties_its_commit_log() {
 
 /// Kubernetes starts a node only when the one before it is ready.
 #[tokio::test]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 async fn the_nodes_of_a_new_cluster_are_started_one_after_the_other() {
     let mut cluster = Cluster::made(3);
     for at in 0..2 {

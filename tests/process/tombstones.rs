@@ -92,7 +92,7 @@ async fn deleted_and_expired_keys_are_purged_everywhere_and_can_be_written_again
 /// F01, F02: a replica with live copies is down for longer than the grace. The tombstones of these keys wait
 /// for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 async fn f02_a_replica_that_was_away_longer_than_the_grace_brings_nothing_back() {
     let mut cluster = impatient(3, "read_repair = false\n");
     cluster.start_all();

@@ -1,19 +1,17 @@
 //! Upgrades to a newer release: old and new nodes in one cluster, data directories of older releases, and old releases
 //! that meet newer data.
-//!
-//! The older release is built from the history of this repository, at the commit [`OLD_RELEASE`]. If that can't be done,
-//! the tests that need it say `SKIPPED:`. With `QUORAL_REQUIRE_OLD_RELEASE=1` they fail instead.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use quoral::node::config::Config;
 use quoral::node::lifecycle::bootstrap_map;
 use quoral::proto::{self, operation::Kind, peer_client::PeerClient};
+use quoral::ring::release::ReleaseLevel;
 use rustix::process::Signal;
 use serde_json::Value;
 use tokio::sync::mpsc;
@@ -21,93 +19,12 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::client::{MARGIN, channel};
 use crate::cluster::{BINARY, Cluster, Node, cli, copy_dir, eventually, free_ports, said};
-use crate::load::{Load, Plan, missing};
+use crate::load::{Load, Plan, Report, missing};
+use crate::releases::{LEVEL_1, RELEASE_0_1, binary_of, run};
 
-/// The last commit whose release has level 1 (`src/ring/release.rs`).
-const OLD_RELEASE: &str = "9e8b8580f3ed17f87df74f736979a50b5b18c7af";
 const WITHIN: Duration = Duration::from_secs(60);
 /// How long all nodes must run the newer release before the level rises.
 const SETTLE: &str = "[upgrade]\nsettle_ms = 1000\n";
-
-/// Runs a command, which must succeed. If it does not, returns the last lines of what it has said.
-fn run(command: &mut Command) -> Result<(), String> {
-    let output = command.stdin(Stdio::null()).output().map_err(|error| format!("{command:?}: {error}"))?;
-    let said = said(&output);
-    let lines: Vec<&str> = said.lines().collect();
-    let last = lines[lines.len().saturating_sub(12)..].join("\n");
-    if output.status.success() { Ok(()) } else { Err(format!("{command:?} has failed:\n{last}")) }
-}
-
-/// Links the files of a directory into another one, as far as `is_wanted` accepts the name. Links take no space.
-fn link_dir(from: &Path, to: &Path, is_wanted: &dyn Fn(&str) -> bool) -> std::io::Result<()> {
-    fs::create_dir_all(to)?;
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        let target = to.join(entry.file_name());
-        if !entry.file_name().to_str().is_some_and(is_wanted) {
-            continue;
-        }
-        if entry.file_type()?.is_dir() {
-            link_dir(&entry.path(), &target, &|_| true)?;
-        } else if !target.exists() {
-            fs::hard_link(entry.path(), &target).or_else(|_| fs::copy(entry.path(), &target).map(drop))?;
-        }
-    }
-    Ok(())
-}
-
-/// Builds the older release, and returns its binary.
-///
-/// It gets a target directory of its own, because otherwise its binary would take the place of the present one. The
-/// dependencies are linked into it. The build of a test has the same features for them as this test, so that cargo takes
-/// them as they are.
-fn build_old_release() -> Result<PathBuf, String> {
-    let repository = env!("CARGO_MANIFEST_DIR");
-    let commit = format!("{OLD_RELEASE}^{{commit}}");
-    run(Command::new("git").args(["-C", repository, "cat-file", "-e", &commit]))?;
-    let built = Path::new(BINARY).parent().ok_or("the binary has no folder")?;
-    let home = built.with_file_name(format!("old-release-{}", &OLD_RELEASE[..7]));
-    let (source, target) = (home.join("source"), home.join("target"));
-    let profile = target.join(built.file_name().ok_or("the folder has no name")?);
-    let binary = profile.join("quoral");
-    if binary.exists() {
-        return Ok(binary);
-    }
-    let problem = |error: std::io::Error| error.to_string();
-    fs::create_dir_all(&source).map_err(problem)?;
-    let archive = home.join("source.tar");
-    run(Command::new("git").args(["-C", repository, "archive", "-o"]).arg(&archive).arg(OLD_RELEASE))?;
-    run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&source))?;
-    // The older release has crates of the same names as this one, and Cargo could mistake one for the other. So the files
-    // of these crates are not copied, nor any file that a build writes again.
-    let is_library = |name: &str| name.starts_with("lib") && !name.starts_with("libquoral");
-    let is_foreign = |name: &str| !name.starts_with("quoral");
-    link_dir(&built.join("deps"), &profile.join("deps"), &is_library).map_err(problem)?;
-    link_dir(&built.join("build"), &profile.join("build"), &is_foreign).map_err(problem)?;
-    link_dir(&built.join(".fingerprint"), &profile.join(".fingerprint"), &is_foreign).map_err(problem)?;
-    let mut build = Command::new(std::env::var("CARGO").unwrap_or_else(|_| "cargo".into()));
-    build.current_dir(&source).args(["test", "--no-run", "--locked", "--test", "tidy"]);
-    if built.ends_with("release") {
-        build.arg("--release");
-    }
-    // The source lies below this repository, and cargo would join the flags of both.
-    let flags = std::env::var("RUSTFLAGS").unwrap_or_else(|_| "--cfg tokio_unstable".into());
-    run(build.env("CARGO_TARGET_DIR", &target).env("RUSTFLAGS", flags))?;
-    if binary.exists() { Ok(binary) } else { Err(format!("there is no {}", binary.display())) }
-}
-
-/// The binary of the older release. `None` if it can't be built here.
-fn old_release() -> Option<PathBuf> {
-    match build_old_release() {
-        Ok(binary) => Some(binary),
-        Err(problem) => {
-            let is_required = std::env::var_os("QUORAL_REQUIRE_OLD_RELEASE").is_some();
-            assert!(!is_required, "the older release can't be built: {problem}");
-            println!("SKIPPED: the older release can't be built: {problem}");
-            None
-        }
-    }
-}
 
 /// All files below a directory, with their content.
 fn content(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -154,42 +71,49 @@ fn assert_refused(node: &mut Node, binary: &Path, bootstrap: &str, text: &str) {
     assert!(before == content(&node.data()), "the data directory has changed");
 }
 
-/// Three nodes get a newer release one by one while clients read and write. One of them goes back in between. When all run
-/// the newer release, the level rises, and from then on the old release is refused.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: ./check runs it"]
-async fn a_cluster_is_upgraded_while_it_serves() {
-    let Some(old) = old_release() else { return };
+fn wait_for_level(all: &[SocketAddr], level: u32) {
+    eventually(WITHIN, || {
+        let levels: Vec<Value> = all.iter().map(|at| json(&[*at], &["status"])).collect::<Result<_, _>>()?;
+        let has_it = |status: &Value| status["release_level"] == level && status["upgrade"].is_null();
+        if levels.iter().all(has_it) { Ok(()) } else { Err(format!("{levels:?}")) }
+    });
+}
+
+/// Three nodes get this release one by one while clients read and write. One of them goes back in between. When all run this
+/// release, the cluster has the newest level.
+async fn upgrade(old: &Path, old_level: u32) -> (Cluster, Report) {
     let new = Path::new(BINARY);
     let mut cluster = Cluster::made(3);
     let bootstrap = cluster.bootstrap();
     let all = cluster.all_clients();
-    cluster.nodes.iter_mut().for_each(|node| restart(node, &old, "", &bootstrap));
+    // A release that knows levels begins at the lowest one.
+    let settle = if old_level > 1 { SETTLE } else { "" };
+    cluster.nodes.iter_mut().for_each(|node| restart(node, old, settle, &bootstrap));
     cluster.wait_ready();
+    if old_level > 1 {
+        wait_for_level(&all, old_level);
+    }
     let deadline = Duration::from_secs(2);
     let load =
         Load::start(Plan { endpoints: all.clone(), writers: 8, readers: 4, deadline, name: "a".into() });
     load.wait_for(200).await;
 
-    for (at, binary) in [(0, new), (1, new), (1, &*old), (1, new), (2, new)] {
-        let more = if binary == new { SETTLE } else { "" };
+    let newest = ReleaseLevel::NEWEST.0;
+    for (at, binary) in [(0, new), (1, new), (1, old), (1, new), (2, new)] {
+        let more = if binary == new { SETTLE } else { settle };
         restart(&mut cluster.nodes[at], binary, more, &bootstrap);
         cluster.nodes[at].wait_ready();
         load.wait_for(200).await;
-        if at < 2 {
+        if at < 2 && old_level < newest {
             eventually(WITHIN, || {
                 let status = json(&all[..1], &["status"])?;
-                assert_eq!(status["release_level"], 1, "{status}");
+                assert_eq!(status["release_level"], old_level, "{status}");
                 let waits = status["upgrade"].as_str().unwrap_or_default();
                 if waits.contains("n3 must follow") { Ok(()) } else { Err(status.to_string()) }
             });
         }
     }
-    eventually(WITHIN, || {
-        let levels: Vec<Value> = all.iter().map(|at| json(&[*at], &["status"])).collect::<Result<_, _>>()?;
-        let is_new = |status: &Value| status["release_level"] == 3 && status["upgrade"].is_null();
-        if levels.iter().all(is_new) { Ok(()) } else { Err(format!("{levels:?}")) }
-    });
+    wait_for_level(&all, newest);
     load.wait_for(200).await;
     let report = load.stop().await;
     println!(
@@ -204,6 +128,33 @@ async fn a_cluster_is_upgraded_while_it_serves() {
     assert!(report.missed.is_empty(), "reads that missed acknowledged writes: {:#?}", report.missed);
     assert_eq!(report.unknown + report.refused, 0, "two nodes suffice for each write: {:?}", report.errors);
     assert!(report.slowest <= deadline + MARGIN + report.machine_stall, "{:?}", report.slowest);
+    (cluster, report)
+}
+
+async fn assert_nothing_is_missing(cluster: &mut Cluster, report: &Report) {
+    for node in &cluster.nodes {
+        let missing = missing(node.client, &report.acknowledged, 2).await;
+        assert!(missing.is_empty(), "through {}: {missing:#?}", node.name);
+    }
+    cluster.check();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: ./check full runs it"]
+async fn a_cluster_of_the_first_release_is_upgraded_while_it_serves() {
+    let Some(old) = binary_of(RELEASE_0_1) else { return };
+    let (mut cluster, report) = upgrade(&old, 3).await;
+    assert_nothing_is_missing(&mut cluster, &report).await;
+}
+
+/// When the level has risen, the old release is refused.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: ./check full runs it"]
+async fn a_cluster_is_upgraded_while_it_serves() {
+    let Some(old) = binary_of(LEVEL_1) else { return };
+    let (mut cluster, report) = upgrade(&old, 1).await;
+    let new = Path::new(BINARY);
+    let bootstrap = cluster.bootstrap();
 
     let node = &mut cluster.nodes[2];
     node.signal(Signal::TERM);
@@ -219,12 +170,7 @@ async fn a_cluster_is_upgraded_while_it_serves() {
         false => Err(newcomer.log_tail(20)),
     });
     assert!(!newcomer.data().exists(), "the cluster can't take this release, so nothing is stored");
-
-    for node in &cluster.nodes {
-        let missing = missing(node.client, &report.acknowledged, 2).await;
-        assert!(missing.is_empty(), "through {}: {missing:#?}", node.name);
-    }
-    cluster.check();
+    assert_nothing_is_missing(&mut cluster, &report).await;
 }
 
 /// A release that is older than the data says so, and changes nothing. Here this release is the older one.
@@ -374,7 +320,7 @@ fn write_fixtures(old: &Path) {
 #[test]
 fn data_directories_of_the_older_release_open() {
     if std::env::var_os("QUORAL_WRITE_FIXTURES").is_some() {
-        write_fixtures(&old_release().expect("the older release"));
+        write_fixtures(&binary_of(LEVEL_1).expect("the older release"));
     }
     let dir = tempfile::tempdir().expect("a directory");
     run(Command::new("tar").arg("-xzf").arg(FIXTURES).arg("-C").arg(dir.path())).expect("unpacked");

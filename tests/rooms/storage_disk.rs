@@ -3,14 +3,13 @@
 //! After a power cut everything acknowledged must be there. Of the later batches the first few may be there,
 //! each whole. The disk is a file system in a file. For a power cut it is told to drop everything that is not
 //! on stable storage, also names and sizes of files. This needs root, loop devices, and `xfs_io` or
-//! `python3`, so these tests run only on request:
-//!
-//! `QUORAL_DISK_FAULTS=1 cargo test --release --test rooms storage_disk -- --nocapture`
+//! `python3`. A full disk needs only `unshare -rm`. Where the machine does not allow that, a test says `SKIPPED`, and with
+//! `QUORAL_DISK_FAULTS=1` it fails instead.
 //!
 //! This binary starts itself as a child process, which prints what it has synced until the power is cut. In
 //! some runs it syncs often, in others so rarely that `sled` reuses parts of its log in between.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -21,6 +20,7 @@ use quoral::storage::engine::CompactionStep;
 use quoral::storage::{Batch, Storage, StorageError};
 use quoral::types::time::Mono;
 
+const OWN_MOUNTS: &str = "QUORAL_TEST_OWN_MOUNTS";
 const CHILD_DIR: &str = "QUORAL_TEST_CHILD_DIR";
 /// This environment variable makes the child compact all the time.
 const CHILD_COMPACTS: &str = "QUORAL_TEST_CHILD_COMPACTS";
@@ -213,12 +213,38 @@ fn start(dir: &Path, from: u64, group: u64, compacts: bool) -> Child {
         .expect("started")
 }
 
-fn wanted(what: &str) -> bool {
-    let wanted = std::env::var("QUORAL_DISK_FAULTS").is_ok();
-    if !wanted {
-        eprintln!("SKIPPED: set QUORAL_DISK_FAULTS=1, as root, to {what}");
+/// Commands that succeed where a test can make its kind of disk in the directory `$1`.
+const CAN_FILL: &str = r#"mount -t tmpfs tmpfs "$1""#;
+const CAN_CUT: &str = r#"command -v xfs_io || command -v python3
+    truncate -s 8M "$1/image"; mkfs.ext4 -q -F "$1/image"; mkdir "$1/mount"; mount -o loop "$1/image" "$1/mount""#;
+
+/// Runs the calling test again in a mount namespace, so that no mount outlives it. Returns true only in there.
+fn in_own_mounts(probe: &str) -> bool {
+    if std::env::var_os(OWN_MOUNTS).is_some() {
+        return true;
     }
-    wanted
+    let test = std::thread::current().name().expect("the harness names the thread").to_string();
+    let unshare = || {
+        let mut unshare = Command::new("unshare");
+        // In a user namespace even root may not use loop devices.
+        unshare.arg(if rustix::process::geteuid().is_root() { "-m" } else { "-rm" });
+        unshare
+    };
+    let dir = tempfile::tempdir().expect("a directory");
+    let probed = unshare().args(["sh", "-ec", probe, "sh"]).arg(dir.path()).output();
+    if !probed.as_ref().is_ok_and(|output| output.status.success()) {
+        assert!(std::env::var_os("QUORAL_DISK_FAULTS").is_none(), "required, but {probed:?}");
+        // The test harness would hide what `eprintln!` writes.
+        let _ = writeln!(std::io::stderr(), "SKIPPED: {test} may not mount its disk here");
+        return false;
+    }
+    let mut again = unshare();
+    again.arg(std::env::current_exe().expect("this test")).env(OWN_MOUNTS, "1");
+    let output = again.args(["--exact", &test, "--include-ignored", "--nocapture"]).output().expect("run");
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(output.status.success() && said.contains("1 passed"), "{said}");
+    print!("{said}");
+    false
 }
 
 /// A crash while `sled` writes its snapshot leaves a part of one. `sled` alone would refuse to open then.
@@ -240,7 +266,7 @@ fn a_half_written_snapshot_does_not_stop_a_start() {
 /// disk.
 #[test]
 fn a_full_disk_refuses_writes_until_there_is_room() {
-    if !wanted("fill a disk") {
+    if !in_own_mounts(CAN_FILL) {
         return;
     }
     ENGINES.into_iter().for_each(fill_a_disk);
@@ -302,7 +328,7 @@ fn fill_a_disk(engine: EngineKind) {
 /// created. Then the old log stays in use, and the compaction succeeds later, when there is room.
 #[test]
 fn a_disk_that_is_full_at_the_end_of_a_compaction_does_no_harm() {
-    if !wanted("use up the files of a disk") {
+    if !in_own_mounts(CAN_FILL) {
         return;
     }
     let dir = tempfile::tempdir().expect("a directory");
@@ -355,21 +381,43 @@ fn nothing_acknowledged_is_lost_in_a_power_cut() {
         let number = |name| std::env::var(name).expect("set").parse().expect("a number");
         return child(Path::new(&dir), number(CHILD_FROM), number(CHILD_GROUP));
     }
-    if !wanted("cut the power") {
+    if !in_own_mounts(CAN_CUT) {
         return;
     }
-    ENGINES.into_iter().for_each(cut_the_power);
+    for engine in ENGINES {
+        cut_the_power(engine, [(40, false), (7, true)]);
+    }
 }
 
-fn cut_the_power(engine: EngineKind) {
+/// With rare syncs `sled` reuses parts of its log between two of them.
+fn cut_the_power_often(engine: EngineKind) {
+    if in_own_mounts(CAN_CUT) {
+        let groups = [1, 40, 20_000, 7, 20_000, 20_000, 300, 20_000];
+        let rounds = groups.into_iter().flat_map(|group| [(group, false), (group, true)]);
+        cut_the_power(engine, rounds.chain([(1, true); 8]));
+    }
+}
+
+#[test]
+#[ignore = "long: ./check full runs it"]
+fn lsm_loses_nothing_in_many_power_cuts() {
+    cut_the_power_often(EngineKind::Lsm);
+}
+
+#[test]
+#[ignore = "long: ./check full runs it"]
+fn sled_loses_nothing_in_many_power_cuts() {
+    cut_the_power_often(EngineKind::Sled);
+}
+
+/// Each round says how many batches share a sync, and whether the engine compacts meanwhile.
+fn cut_the_power(engine: EngineKind, rounds: impl IntoIterator<Item = (u64, bool)>) {
     let dir = tempfile::tempdir().expect("a directory");
     let disk = Disk::new(dir.path());
     let data = disk.path().join("data");
     drop(open(&data, engine));
     let mut last = 0;
-    let rounds = [1, 40, 20_000, 7, 20_000, 20_000, 300, 20_000];
-    let rounds = rounds.iter().flat_map(|group| [(*group, false), (*group, true)]).chain([(1, true); 8]);
-    for (round, (group, compacts)) in rounds.enumerate() {
+    for (round, (group, compacts)) in rounds.into_iter().enumerate() {
         let mut process = start(&data, last + 1, group, compacts);
         let mut lines = BufReader::new(process.stdout.take().expect("piped")).lines();
         let goal = if group < 1_000 { last + 2_000 + 10 * group } else { last + 1 };

@@ -143,7 +143,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    #[ignore = "long: ./check runs it"]
+    #[ignore = "long: ./check full runs it"]
     fn all_engines_are_a_sorted_map_for_many_more_histories(ops in proptest::collection::vec(any_op(), 1..150)) {
         all_do_the_same(&ops);
     }

@@ -148,7 +148,7 @@ fn a_node_joins_and_another_one_leaves_under_load() {
 /// Only one replica has the records, so each read must write one back. While a node joins, many of these write-backs meet
 /// new owners. Then the read begins again, and the client does not notice it.
 #[test]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 fn a_write_back_that_meets_new_owners_fails_no_read() {
     let alone = 2;
     // The nodes learn of a new map at different times.
@@ -280,7 +280,7 @@ fn step_for(cluster: &mut Cluster, ms: u64) {
 
 /// A node joins and another one leaves, while nodes crash and are cut off. No acknowledged write is lost.
 #[test]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 fn changes_of_the_owners_survive_faults() {
     for seed in seeds() {
         // A node can crash after a failed write and before it has kept hints for it. Then only anti-entropy makes the
@@ -316,7 +316,7 @@ fn seeds() -> std::ops::Range<u64> {
 /// A node joins. Meanwhile one of the four nodes loses its disk and begins anew on an empty one. No acknowledged write is
 /// lost.
 #[test]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 fn a_disk_is_lost_in_the_middle_of_a_change() {
     for seed in seeds() {
         let mut cluster = Cluster::new(Setup::plain(seed, &[0, 0, 0], WEATHER));

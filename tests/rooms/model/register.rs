@@ -563,7 +563,7 @@ fn canary_an_own_copy_that_counts_before_its_sync_is_lost_in_a_crash() {
 }
 
 #[test]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 fn an_lww_key_is_an_atomic_register_for_longer_histories() {
     assert_sound(SOUND, 8, 1_000_000);
     assert_sound(Setup { begins_late: true, ..SOUND }, 9, 100_000);

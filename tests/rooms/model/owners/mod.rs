@@ -146,7 +146,7 @@ fn three_replicas_of_which_one_is_replaced() {
 }
 
 #[test]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 fn one_replica_becomes_three_while_a_node_seems_dead_and_a_value_is_deleted() {
     let grows = Setup {
         owners: &[&[0], &[0, 1, 2], &[0]],

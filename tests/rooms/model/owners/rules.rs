@@ -156,7 +156,7 @@ fn rule_15_a_refill_ends_after_all_requests_that_count_on_the_lost_disk() {
 
 /// A new owner gets a value by a hint, while the old owners know nothing of it and purge the tombstone.
 #[test]
-#[ignore = "long: ./check runs it"]
+#[ignore = "long: ./check full runs it"]
 fn rule_16_new_owners_join_when_they_have_copied_the_data() {
     let setup = Setup {
         owners: &[&[0, 1], &[0, 2]],
