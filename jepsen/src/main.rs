@@ -364,8 +364,9 @@ fn binary(given: Option<&Path>) -> Result<PathBuf, String> {
     let dir = own.parent().unwrap_or(Path::new("."));
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["build", "--quiet", "-p", "quoral", "--bin", "quoral"]);
-    if dir.ends_with("release") {
-        cargo.arg("--release");
+    // The folder of each profile but `dev` has the name of the profile.
+    if let Some(profile) = dir.file_name().filter(|name| *name != "debug") {
+        cargo.arg("--profile").arg(profile);
     }
     // Cargo runs in the directory of this program's sources, so the binary is never older than these sources.
     match cargo.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).status() {
