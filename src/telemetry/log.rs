@@ -48,7 +48,9 @@ impl Log {
             PANICS.inc();
             let trace = Backtrace::capture();
             match trace.status() {
-                BacktraceStatus::Captured => tracing::error!(target: "quoral::telemetry::log", "{panic}\n{trace}"),
+                BacktraceStatus::Captured => {
+                    tracing::error!(target: "quoral::telemetry::log", "{panic}\n{trace}")
+                }
                 _ => tracing::error!(target: "quoral::telemetry::log", "{panic}"),
             }
             // A panic in the main thread ends the process.

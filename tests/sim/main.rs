@@ -139,6 +139,9 @@ fn swarm() {
 /// The same seed gives the same trace, including the faults. Another seed gives another trace.
 #[test]
 fn a_seed_decides_everything() {
+    if !processes::is_apart() {
+        return;
+    }
     let play = |seed| play(seed).unwrap_or_else(|wrong| panic!("{wrong}"));
     let one = play(1_000);
     let again = play(1_000);

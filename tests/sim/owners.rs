@@ -124,6 +124,9 @@ fn converge(cluster: &mut Cluster, within_ms: u64) {
 
 #[test]
 fn a_node_joins_and_another_one_leaves_under_load() {
+    if !crate::processes::is_apart() {
+        return;
+    }
     let mut cluster = Cluster::new(Setup::plain(1, &[0, 0, 0], WEATHER));
     cluster.until_ready(10_000);
     for number in 0..4 {
@@ -354,6 +357,9 @@ async fn ask(node: String, change: Change, if_version: Option<u64>) -> Result<u6
 /// A keyspace gets one replica, and then three again. No request fails, and nothing is lost.
 #[test]
 fn the_number_of_replicas_changes_under_load() {
+    if !crate::processes::is_apart() {
+        return;
+    }
     let mut cluster = Cluster::new(Setup::plain(4, &[0, 0, 0], WEATHER));
     cluster.until_ready(10_000);
     for number in 0..4 {

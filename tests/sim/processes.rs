@@ -4,6 +4,17 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::thread;
 
+/// Runs the calling test in a process of its own, so that the others need not wait for its turn. Returns true in that process.
+pub fn is_apart() -> bool {
+    const APART: &str = "QUORAL_TEST_APART";
+    if std::env::var_os(APART).is_some() {
+        return true;
+    }
+    let test = thread::current().name().expect("the harness names the thread").to_string();
+    assert!(run_each(&test, APART, vec!["1".into()]).is_empty(), "the output above says what is wrong");
+    false
+}
+
 /// Runs the test `test` of this program once for each value, in a process of its own which has the value in the environment
 /// variable `variable`. As many run at a time as the machine has cores. Returns the values with which the test failed.
 pub fn run_each(test: &str, variable: &str, values: Vec<String>) -> Vec<String> {
