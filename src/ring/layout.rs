@@ -91,7 +91,8 @@ pub struct ClusterMap {
     pub keyspaces: Vec<Keyspace>,
     /// The id that the next new keyspace will get.
     pub next_keyspace: KeyspaceId,
-    /// Ids of nodes that may never be members again.
+    /// Ids of nodes that may never be members again. One entry is no node, but the founding id
+    /// (`src/ring/founding.rs`).
     pub banned: BTreeSet<NodeId>,
     /// A number from the node that proposed this version. If two nodes propose the same change at the same time, this
     /// number shows which of the two proposals was decided. It also names the node (`src/ring/history.rs`). In version 1
@@ -331,6 +332,9 @@ impl ClusterMap {
         }
         if next.next_keyspace < self.next_keyspace || !next.banned.is_superset(&self.banned) {
             return refuse("map", "would use keyspace ids again, or lift a ban".into());
+        }
+        if !self.may_become(next) {
+            return refuse("map", "would change the founding id of the cluster".into());
         }
         if !self.may_change_owners(next) {
             return refuse("map.layout", "changes owners by more than one step".into());

@@ -41,6 +41,7 @@ pub mod candidacy;
 pub mod decree;
 mod flow;
 mod format;
+pub mod founding;
 pub mod history;
 pub mod joining;
 pub mod keyspaces;

@@ -63,6 +63,11 @@ hex_id!(
     ClusterId, u128, 32, "a cluster id"
 );
 hex_id!(
+    /// One founding of a cluster. The id is random, so it tells apart two clusters that were made from equal
+    /// bootstrap lists, and therefore have the same [`ClusterId`].
+    FoundingId, u64, 16, "a founding id"
+);
+hex_id!(
     /// A data directory. The id is random and is made together with the directory, so a node that starts with
     /// an empty directory (because it lost its disk, for example) has a new one.
     DiskId, u64, 16, "a disk id"
