@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::client::{Answered, Attempt};
+use crate::attempt::Attempt;
+use crate::client::Answered;
 use crate::error::Error;
 use crate::item::{Item, Outcome};
 use crate::keyspace::Keyspace;
@@ -104,7 +105,7 @@ impl Batch {
         let request = proto::BatchRequest { items, ..Default::default() };
         let send = |attempt: Attempt| {
             let request = proto::BatchRequest { timeout_ms: attempt.timeout_ms(), ..request.clone() };
-            async move { attempt.kv().batch(request).await }
+            async move { attempt.kv().batch(attempt.request(request)).await }
         };
         // The batch goes to a home replica of its first item.
         let key = self.items.first().map(Item::routing_key);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::client::{Client, Settings};
 use crate::endpoint::Endpoint;
 use crate::error::Error;
+use crate::identity::KnownCluster;
 use crate::retry::{Budget, RetryPolicy};
 
 /// Makes a [`Client`] with settings other than the defaults. It begins with [`Client::builder`].
@@ -25,6 +26,8 @@ pub struct Builder {
     endpoints: Vec<String>,
     settings: Settings,
     budget: Budget,
+    /// `None` gives each client that is made from a clone of this builder a memory of its own.
+    known_cluster: Option<KnownCluster>,
 }
 
 impl Default for Builder {
@@ -42,6 +45,7 @@ impl Default for Builder {
                 hedge_after: Some(Duration::from_millis(75)),
             },
             budget: Budget::new(0.1, 100),
+            known_cluster: None,
         }
     }
 }
@@ -134,6 +138,13 @@ impl Builder {
         self
     }
 
+    /// Lets the client share its memory of the cluster with other clients. All of them stay in the cluster that one of them
+    /// reaches first. By default each client has a memory of its own.
+    pub fn known_cluster(mut self, known: KnownCluster) -> Builder {
+        self.known_cluster = Some(known);
+        self
+    }
+
     /// Makes a client that connects when it is first used.
     ///
     /// Fails with `INVALID_ARGUMENT` if there is no endpoint or one of them is not `host:port`.
@@ -148,7 +159,7 @@ impl Builder {
         if endpoints.is_empty() {
             return Err(Error::invalid("endpoints: must have at least one host:port"));
         }
-        Ok(Client::new(self.settings, self.budget, endpoints))
+        Ok(Client::new(self.settings, self.budget, self.known_cluster.unwrap_or_default(), endpoints))
     }
 
     /// Makes a client and waits until a node has answered it, for up to [`Builder::timeout`].

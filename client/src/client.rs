@@ -6,30 +6,32 @@
 //!    caller more than a timeout.
 //! 2. The routing table is refreshed in the background. No request waits for it.
 //! 3. The endpoints that the user named are never removed, so there is always an endpoint to try.
+//! 4. A request is sent only on a connection whose node belongs to the client's cluster, as far as the node tells. The
+//!    exception is a client that has one endpoint and no cluster yet, because it has nothing to mix up.
 
 use std::future::Future;
+use std::mem::take;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
+use futures_util::future::{OptionFuture, join};
 use tokio::time::{Instant, sleep, timeout_at};
-use tonic::transport::Channel;
 use tonic::{Response, Status};
 
+use crate::attempt::Attempt;
+use crate::connection::Connection;
 use crate::endpoint::Endpoint;
 use crate::error::{AttemptError, Error, FailedAttempts, Reached};
 use crate::hedge::{Hedged, Silence, hedge};
+use crate::identity::KnownCluster;
 use crate::op::Op;
-use crate::proto::cluster_client::ClusterClient;
-use crate::proto::kv_client::KvClient;
-use crate::proto::{self, session_request, session_response};
+use crate::proto;
 use crate::retry::{Budget, Decision, RequestState, RetryPolicy, decide, has_time_for_attempt, is_node_gone};
 use crate::route::{Candidate, Health, RoutingKey, RoutingTable, pick};
-use crate::streams::{self, StreamError, Streams};
+use crate::streams::Streams;
 
-/// The largest message that the servers send or take.
-const MESSAGE_BYTES_MAX: usize = 1 << 30;
 /// How long a complete routing table is used before it is refreshed.
 const TABLE_LIFETIME: Duration = Duration::from_secs(30);
 /// How long a routing table is used if some nodes are missing in it. Each further incomplete table is used
@@ -69,6 +71,7 @@ pub struct Client {
 #[derive(Debug)]
 struct Shared {
     settings: Settings,
+    known_cluster: KnownCluster,
     budget: Mutex<Budget>,
     streams: Streams,
     endpoints: RwLock<Arc<[Arc<Endpoint>]>>,
@@ -120,99 +123,21 @@ impl Tries {
     }
 }
 
-/// One attempt to send a request: the connection to use, and the time for the answer. [`Client::call`] makes
-/// it.
-pub struct Attempt {
-    /// The connection to the chosen node.
-    pub channel: Channel,
-    /// The time that the node should be given for its answer. It is a little less than the request has left.
-    pub timeout: Duration,
-    pub(crate) endpoint: Arc<Endpoint>,
-    /// A number that distinguishes this connection from others to the same address.
-    pub(crate) connection_number: u64,
-    /// When the request began, if this is its only attempt for [`ALONE`].
-    alone_since: Option<Instant>,
-}
-
-impl Attempt {
-    /// [`Attempt::timeout`] in milliseconds, for the field `timeout_ms` of a request. At least 1, since 0
-    /// would mean the server's default.
-    pub fn timeout_ms(&self) -> u64 {
-        millis(self.timeout).max(1)
-    }
-
-    /// When the request began, by the clock of the node. `None` if it is unknown, or if there was another attempt.
-    pub(crate) fn first_sent(&self) -> Option<proto::ClockReading> {
-        self.endpoint.clock_at(self.connection_number, self.alone_since?)
-    }
-
-    /// Sends the request that `request` makes on the stream to the chosen node.
-    pub(crate) async fn on_stream(
-        self,
-        streams: &Streams,
-        request: impl FnOnce(&Attempt) -> session_request::Request,
-    ) -> Result<Response<session_response::Outcome>, StreamError> {
-        let stream = streams.to(&self.endpoint, self.connection_number, || self.kv());
-        Ok(self.answered(stream.send(request(&self)).await?))
-    }
-
-    /// Does the same as [`Attempt::on_stream`], but makes a call if the stream is crowded or not allowed. So slow requests
-    /// hold up no others, and an overloaded node can refuse what is too much.
-    pub(crate) async fn on_stream_or_call(
-        self,
-        streams: &Streams,
-        request: impl Fn(&Attempt) -> session_request::Request,
-    ) -> Result<Response<session_response::Outcome>, StreamError> {
-        let stream = streams.to(&self.endpoint, self.connection_number, || self.kv());
-        match stream.send_unless_crowded(request(&self)).await {
-            Ok(Some(outcome)) => return Ok(self.answered(outcome)),
-            Err(error) if !error.forbids_streams() => return Err(error),
-            Ok(None) | Err(_) => {}
-        }
-        let outcome = Box::pin(streams::call(self.kv(), request(&self))).await;
-        Ok(self.answered(outcome.map_err(StreamError::Call)?))
-    }
-
-    /// Notes the clock of the node that an answer has brought.
-    fn answered(&self, outcome: session_response::Outcome) -> Response<session_response::Outcome> {
-        let clock = match &outcome {
-            session_response::Outcome::Put(put) => put.clock,
-            session_response::Outcome::Delete(delete) => delete.clock,
-            _ => None,
-        };
-        self.endpoint.note_clock(self.connection_number, clock);
-        Response::new(outcome)
-    }
-
-    /// The generated client of the `Kv` service, on this connection.
-    pub fn kv(&self) -> KvClient<Channel> {
-        KvClient::new(self.channel.clone())
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX)
-    }
-
-    /// The generated client of the `Cluster` service, on this connection.
-    pub fn cluster(&self) -> ClusterClient<Channel> {
-        ClusterClient::new(self.channel.clone())
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX)
-    }
-}
-
-/// A duration in whole milliseconds, as messages carry it.
-pub(crate) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Client {
     /// Makes a client. `endpoints` must not be empty.
-    pub(crate) fn new(settings: Settings, budget: Budget, endpoints: Vec<Arc<Endpoint>>) -> Client {
+    pub(crate) fn new(
+        settings: Settings,
+        budget: Budget,
+        known_cluster: KnownCluster,
+        endpoints: Vec<Arc<Endpoint>>,
+    ) -> Client {
         let shared = Shared {
             settings,
+            known_cluster,
             budget: Mutex::new(budget),
             endpoints: RwLock::new(endpoints.into()),
             streams: Streams::default(),
@@ -228,6 +153,11 @@ impl Client {
     /// The addresses of all nodes that the client knows now, as `host:port`.
     pub fn endpoints(&self) -> Vec<String> {
         self.known_endpoints().iter().map(|endpoint| endpoint.address.to_string()).collect()
+    }
+
+    /// The cluster in which this client stays.
+    pub fn known_cluster(&self) -> &KnownCluster {
+        &self.shared.known_cluster
     }
 
     /// Asks the cluster now which nodes there are and which of them own which partitions.
@@ -253,7 +183,7 @@ impl Client {
     /// let request = proto::ExplainRequest { keyspace: "carts".into(), key, ..Default::default() };
     /// let answer = client.call(Op::Read, |attempt| {
     ///     let request = request.clone();
-    ///     async move { attempt.cluster().explain(request).await }
+    ///     async move { attempt.cluster().explain(attempt.request(request)).await }
     /// });
     /// println!("partition {}", answer.await?.partition);
     /// # Ok(())
@@ -366,7 +296,9 @@ impl Client {
             if let Some(error) = other_error {
                 failed.add(error);
             }
-            self.note_layout_version(error.layout_version);
+            if error.is_other_cluster() || error.layout_version > self.table().layout_version {
+                self.refresh_soon();
+            }
             let has_untried_endpoint = self.has_untried_endpoint(&tries);
             lost_an_answer |= error.reached == Reached::Connection;
             let request = RequestState {
@@ -476,35 +408,69 @@ impl Client {
         F: Fn(Attempt) -> Fut,
         Fut: Future<Output = Result<Response<T>, E>>,
     {
-        let connection = endpoint.connection(deadline).await?;
-        let time_left = deadline.saturating_duration_since(Instant::now());
-        if time_left.is_zero() {
-            return Err(Error::not_begun("the deadline passed before the request could be sent"));
-        }
-        let attempt = Attempt {
-            channel: connection.channel.clone(),
-            timeout: time_left - (time_left / 4).min(self.settings().answer_margin),
-            endpoint: endpoint.clone(),
-            connection_number: connection.number,
-            alone_since,
-        };
-        let error = match timeout_at(deadline, send(attempt)).await {
-            Ok(Ok(answer)) => {
-                endpoint.note_success();
-                return Ok(answer.into_inner());
+        let mut may_reconnect = true;
+        loop {
+            let connection = endpoint.connection(deadline).await?;
+            let mut check = self.check(endpoint, &connection, deadline);
+            if let Some(check) = check.take_if(|_| self.could_mix_up_clusters()) {
+                match check.await {
+                    Ok(()) => {}
+                    Err(error) if connection.was_closed(&error) && take(&mut may_reconnect) => continue,
+                    Err(error) => {
+                        endpoint.note_failure(&connection, &error);
+                        return Err(error);
+                    }
+                }
             }
-            Ok(Err(error)) => error.into_error(&endpoint.address, op),
-            Err(_) => Error::no_answer(&endpoint.address, op),
-        };
-        endpoint.note_failure(&connection, &error);
-        Err(error)
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            if time_left.is_zero() {
+                return Err(Error::not_begun("the deadline passed before the request could be sent"));
+            }
+            let attempt = Attempt {
+                channel: connection.channel.clone(),
+                timeout: time_left - (time_left / 4).min(self.settings().answer_margin),
+                endpoint: endpoint.clone(),
+                connection_number: connection.number,
+                alone_since,
+                known_cluster: self.known_cluster().clone(),
+            };
+            let sent = pin!(timeout_at(deadline, send(attempt)));
+            // A check that is left runs beside the request. If it fails, the next request makes a new connection.
+            let error = match join(OptionFuture::from(check), sent).await.1 {
+                Ok(Ok(answer)) => {
+                    endpoint.note_success();
+                    return Ok(answer.into_inner());
+                }
+                Ok(Err(error)) => error.into_error(&endpoint.address, op),
+                Err(_) => Error::no_answer(&endpoint.address, op),
+            };
+            if !(connection.was_closed(&error) && take(&mut may_reconnect)) {
+                endpoint.note_failure(&connection, &error);
+                return Err(error);
+            }
+        }
     }
 
-    /// Refreshes the table soon if a node has a newer layout than the table.
-    fn note_layout_version(&self, version: u64) {
-        if version <= self.table().layout_version {
-            return;
+    /// The check that the node behind a connection belongs to the client's cluster, or `None` if it has passed already.
+    /// It is boxed, so that it takes no room in the future of each request.
+    fn check<'a>(
+        &'a self,
+        endpoint: &'a Endpoint,
+        connection: &'a Connection,
+        deadline: Instant,
+    ) -> Option<Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>> {
+        if connection.is_checked() {
+            return None;
         }
+        Some(Box::pin(connection.check(self.known_cluster(), &endpoint.address, deadline)))
+    }
+
+    fn could_mix_up_clusters(&self) -> bool {
+        self.known_cluster().id().is_some() || self.known_endpoints().len() > 1
+    }
+
+    /// Refreshes the table before its time is over, because an error has shown that it is out of date.
+    fn refresh_soon(&self) {
         let mut next_refresh = lock(&self.shared.next_refresh);
         // A refresh that is due soon is left as it is: it was postponed because one is running or has just
         // failed.
@@ -540,9 +506,10 @@ impl Client {
         self.postpone_refresh();
         let fetch = |attempt: Attempt| async move {
             let mut cluster = attempt.cluster();
-            let status = cluster.status(proto::StatusRequest {}).await?.into_inner();
-            let layout = cluster.layout(proto::LayoutRequest {}).await?.into_inner();
-            let keyspaces = cluster.list_keyspaces(proto::ListKeyspacesRequest {}).await?.into_inner();
+            let status = cluster.status(attempt.request(proto::StatusRequest {})).await?.into_inner();
+            let layout = cluster.layout(attempt.request(proto::LayoutRequest {})).await?.into_inner();
+            let keyspaces =
+                cluster.list_keyspaces(attempt.request(proto::ListKeyspacesRequest {})).await?.into_inner();
             Ok::<_, Status>(Response::new(RoutingTable::new(status, layout, keyspaces)))
         };
         // A refresh is a request, and a request may begin a refresh. Such a recursive future must be boxed.

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::client::{Attempt, Client, millis};
+use crate::attempt::{Attempt, millis};
+use crate::client::Client;
 use crate::endpoint::Endpoint;
 use crate::error::{Code, Error};
+use crate::identity::KnownCluster;
 use crate::op::Op;
 use crate::proto::cluster_client::ClusterClient;
 use crate::proto::{self, KeyspaceInfo, StatusResponse};
@@ -95,14 +97,16 @@ impl NewKeyspace {
 impl Client {
     /// The cluster as one node sees it: the nodes, whether they are up, what they own, and their disks.
     pub async fn status(&self) -> Result<StatusResponse, Error> {
-        self.call(Op::Read, |attempt| async move { attempt.cluster().status(proto::StatusRequest {}).await })
-            .await
+        self.call(Op::Read, |attempt| async move {
+            attempt.cluster().status(attempt.request(proto::StatusRequest {})).await
+        })
+        .await
     }
 
     /// All keyspaces with their policies.
     pub async fn keyspaces(&self) -> Result<Vec<KeyspaceInfo>, Error> {
         let list = |attempt: Attempt| async move {
-            attempt.cluster().list_keyspaces(proto::ListKeyspacesRequest {}).await
+            attempt.cluster().list_keyspaces(attempt.request(proto::ListKeyspacesRequest {})).await
         };
         Ok(self.call(Op::Read, list).await?.keyspaces)
     }
@@ -115,7 +119,7 @@ impl Client {
         let deadline = self.deadline(None);
         let send = |attempt: Attempt| {
             let request = new.0.clone();
-            async move { attempt.cluster().create_keyspace(request).await }
+            async move { attempt.cluster().create_keyspace(attempt.request(request)).await }
         };
         let created = self.send_request(Op::Write, None, deadline, send).await?.answer;
         self.wait_until_known(&new.0.name, deadline).await;
@@ -153,7 +157,8 @@ impl Client {
             let _ = self.refresh().await;
         }
         for endpoint in self.known_endpoints().iter() {
-            wait_until_node_knows(endpoint, name, deadline.min(Instant::now() + KNOWN_WITHIN)).await;
+            let deadline = deadline.min(Instant::now() + KNOWN_WITHIN);
+            wait_until_node_knows(endpoint, self.known_cluster(), name, deadline).await;
         }
         if self.settings().routing {
             // The routing table needs the new keyspace's number of replicas.
@@ -164,12 +169,21 @@ impl Client {
 
 /// Asks one node again and again whether it knows a keyspace. Gives up at the deadline, or when the node does
 /// not answer.
-async fn wait_until_node_knows(endpoint: &Arc<Endpoint>, name: &str, deadline: Instant) {
+async fn wait_until_node_knows(
+    endpoint: &Arc<Endpoint>,
+    known: &KnownCluster,
+    name: &str,
+    deadline: Instant,
+) {
     while let Ok(connection) = endpoint.connection(deadline).await {
-        let mut cluster = ClusterClient::new(connection.channel);
-        let list = timeout_at(deadline, cluster.list_keyspaces(proto::ListKeyspacesRequest {})).await;
-        let Ok(Ok(list)) = list else { return };
-        let is_known = list.get_ref().keyspaces.iter().any(|info| info.name == name);
+        let mut cluster = ClusterClient::new(connection.channel.clone());
+        let list = cluster.list_keyspaces(known.request(proto::ListKeyspacesRequest {}));
+        let is_known = match timeout_at(deadline, list).await {
+            Ok(Ok(list)) => list.get_ref().keyspaces.iter().any(|info| info.name == name),
+            // The node has closed the connection, and may take a new one.
+            Ok(Err(_)) if !connection.is_usable() => false,
+            _ => return,
+        };
         if is_known || Instant::now() >= deadline {
             return;
         }

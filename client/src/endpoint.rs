@@ -9,19 +9,17 @@
 //! 2. When several requests fail on one broken connection, only the first failure counts. A newer connection
 //!    is not closed because of the old one.
 
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
-use tonic::transport::{self, Channel};
+use tonic::transport;
 
+use crate::connection::{CONNECT_TIMEOUT, Connection};
 use crate::error::{Code, Error, Reached, message_with_causes};
 use crate::proto::ClockReading;
 use crate::route::Health;
 
-/// The longest time to wait for one connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A connection that is silent for this long gets an HTTP/2 ping, and is closed if the answer takes as long
 /// again. So a node that stopped without closing its connections is noticed within a second.
 const KEEP_ALIVE: Duration = Duration::from_millis(450);
@@ -55,7 +53,7 @@ pub struct Endpoint {
 
 #[derive(Debug, Default)]
 struct State {
-    channel: Option<Channel>,
+    connection: Option<Connection>,
     /// The number of the newest connection.
     connection_number: u64,
     /// What the last failure showed. After `avoid_until` the endpoint counts as healthy again.
@@ -94,15 +92,6 @@ impl State {
     }
 }
 
-/// One connection to an endpoint.
-#[derive(Debug, Clone)]
-pub struct Connection {
-    /// The HTTP/2 connection. Many requests share it.
-    pub channel: Channel,
-    /// A number that distinguishes this connection from earlier and later ones to the same endpoint.
-    pub number: u64,
-}
-
 /// Checks an endpoint's name and returns its `host:port`.
 fn parse_address(name: &str) -> Result<&str, Error> {
     let address = name.strip_prefix("http://").unwrap_or(name).trim_end_matches('/');
@@ -120,13 +109,11 @@ impl Endpoint {
         let address = parse_address(name)?.to_owned();
         let transport = transport::Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| Error::invalid(format!("endpoint {name:?}: {error}")))?
-            .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEP_ALIVE)
             .keep_alive_timeout(KEEP_ALIVE)
             .keep_alive_while_idle(true)
             .initial_stream_window_size(Some(STREAM_WINDOW_BYTES))
-            .initial_connection_window_size(Some(CONNECTION_WINDOW_BYTES))
-            .connect_timeout(CONNECT_TIMEOUT);
+            .initial_connection_window_size(Some(CONNECTION_WINDOW_BYTES));
         Ok(Endpoint {
             address: address.into(),
             is_configured,
@@ -150,7 +137,7 @@ impl Endpoint {
 
     /// Whether a connection to the endpoint is open.
     pub fn is_connected(&self) -> bool {
-        self.state().channel.is_some()
+        self.state().connection.as_ref().is_some_and(Connection::is_usable)
     }
 
     /// Notes that a request is about to be sent to this endpoint. If the endpoint failed before, other
@@ -220,9 +207,7 @@ impl Endpoint {
             // Another request has reported this connection already, and there may be a new one by now.
             Reached::Connection | Reached::Nobody if state.connection_number != connection.number => {}
             Reached::Connection | Reached::Nobody => {
-                // The next request makes a new connection. That is faster than to wait for tonic to reconnect
-                // this one.
-                state.channel = None;
+                state.connection = None;
                 state.connection_number += 1;
                 state.count_failure(Health::Unreachable, now);
             }
@@ -255,8 +240,8 @@ impl Endpoint {
         {
             return Err(last.error.clone());
         }
-        let outcome = match timeout_at(deadline, self.connect()).await {
-            Ok(Ok(channel)) => Ok(channel),
+        let outcome = match timeout_at(deadline, Connection::open(self.transport.clone())).await {
+            Ok(Ok(connection)) => Ok(connection),
             Ok(Err(error)) => {
                 let cause = std::error::Error::source(&error);
                 let message = message_with_causes("can't connect", cause).unwrap_or_default();
@@ -266,10 +251,11 @@ impl Endpoint {
         };
         let mut state = self.state();
         match outcome {
-            Ok(channel) => {
+            Ok(mut connection) => {
                 state.connection_number += 1;
-                state.channel = Some(channel.clone());
-                Ok(Connection { channel, number: state.connection_number })
+                connection.number = state.connection_number;
+                state.connection = Some(connection.clone());
+                Ok(connection)
             }
             Err(error) => {
                 let now = Instant::now();
@@ -280,16 +266,8 @@ impl Endpoint {
         }
     }
 
-    /// Makes a connection. The future is boxed, because the body of an async function is otherwise compiled again in
-    /// each crate that uses it. With this one that would be all of HTTP/2.
-    fn connect(&self) -> Pin<Box<dyn Future<Output = Result<Channel, transport::Error>> + Send + '_>> {
-        Box::pin(self.transport.connect())
-    }
-
     fn open_connection(&self) -> Option<Connection> {
-        let state = self.state();
-        let channel = state.channel.clone()?;
-        Some(Connection { channel, number: state.connection_number })
+        self.state().connection.clone().filter(Connection::is_usable)
     }
 
     /// Begins to connect in the background, unless a connection is open or being made, or the endpoint is

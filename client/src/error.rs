@@ -18,6 +18,9 @@ use tonic::Status;
 use crate::op::Op;
 use crate::proto;
 
+/// The key of the metadata in which a call names its cluster. A node that refuses the call names its own one there.
+pub(crate) const CLUSTER_KEY: &str = "quoral-cluster";
+
 /// With these words the servers end the error message of a request that was surely not applied.
 const NOTHING_APPLIED: &str = "; nothing was applied";
 /// This text is added to the error message of a write that may have been applied. The servers use the same
@@ -36,7 +39,7 @@ pub enum Applied {
 /// How far an attempt to send a request came. The further it came, the more useful its error is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reached {
-    /// No connection could be made, or none was tried. Nothing was sent.
+    /// No connection could be made, none was tried, or the node belongs to another cluster. No node took the request.
     Nobody,
     /// There was a connection, but it broke or no answer came in time.
     Connection,
@@ -73,6 +76,7 @@ pub struct Error {
     /// The number of attempts, including those that could not connect. 0 if the request failed before the
     /// first attempt.
     pub attempts: u32,
+    pub(crate) is_other_cluster: bool,
 }
 
 impl Error {
@@ -89,6 +93,7 @@ impl Error {
             silent: Vec::new(),
             retry_after: None,
             attempts: 0,
+            is_other_cluster: false,
         }
     }
 
@@ -100,6 +105,15 @@ impl Error {
     /// Makes the error for a request that was not sent because no connection could be made.
     pub(crate) fn unreachable(message: impl Into<String>) -> Error {
         Error::new(Code::Unavailable, message)
+    }
+
+    /// Makes the error for a request that was not sent, because the node at `address` belongs to another cluster.
+    pub(crate) fn other_cluster(address: &str, theirs: &str, ours: &str) -> Error {
+        let (theirs, ours) = (theirs.escape_debug(), ours.escape_debug());
+        let message = format!(
+            "{address}: this node belongs to cluster {theirs}, but the client belongs to cluster {ours}; nothing was sent"
+        );
+        Error { is_other_cluster: true, ..Error::unreachable(message) }
     }
 
     /// Makes the error for a request whose deadline passed before anything was sent.
@@ -121,7 +135,9 @@ impl Error {
     /// Makes the error from the gRPC status with which a request to `address` ended.
     pub(crate) fn from_status(address: &str, status: &Status, op: Op) -> Error {
         let Details { failure, retry_after } = Details::of(status);
-        let reached = reached(status, failure.is_some());
+        let is_refused = failure.as_ref().is_some_and(|failure| failure.applied() == proto::Applied::No);
+        let is_other_cluster = is_refused && status.metadata().contains_key(CLUSTER_KEY);
+        let reached = if is_other_cluster { Reached::Nobody } else { reached(status, failure.is_some()) };
         let applied = match &failure {
             _ if op == Op::Read => Applied::No,
             Some(failure) if failure.applied() == proto::Applied::No => Applied::No,
@@ -144,6 +160,7 @@ impl Error {
             applied,
             reached,
             retry_after,
+            is_other_cluster,
             required: failure.required,
             received: failure.received,
             alive: failure.alive,
@@ -195,6 +212,17 @@ impl Error {
     /// Whether the request surely changed nothing: [`Error::applied`] is [`Applied::No`].
     pub fn surely_not_applied(&self) -> bool {
         self.applied == Applied::No
+    }
+
+    /// Whether the client reached a node of another cluster, and got no answer from a node of its own one. The message names
+    /// both clusters. If the cluster was made anew on purpose, a new client can use it.
+    pub fn is_other_cluster(&self) -> bool {
+        self.is_other_cluster
+    }
+
+    /// Orders errors by how much they tell the caller. A node of another cluster tells more than a connection that fails.
+    fn usefulness(&self) -> (bool, bool, Reached) {
+        (self.reached == Reached::Node, self.is_other_cluster, self.reached)
     }
 }
 
@@ -325,7 +353,7 @@ impl FailedAttempts {
     /// Adds the error of one more attempt.
     pub fn add(&mut self, error: Error) {
         self.may_be_applied |= error.applied == Applied::Maybe;
-        if self.most_telling.as_ref().is_none_or(|known| error.reached >= known.reached) {
+        if self.most_telling.as_ref().is_none_or(|known| error.usefulness() >= known.usefulness()) {
             self.most_telling = Some(error);
         }
     }

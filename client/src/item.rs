@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::client::Attempt;
+use crate::attempt::Attempt;
 use crate::copies::Copies;
 use crate::op::Op;
 use crate::proto::{self, batch_item, session_request};

@@ -32,6 +32,9 @@
 //! replica that is up. It also learns the addresses of nodes that it was not given. If these addresses can't
 //! be reached from the client's network, the given ones are used.
 //!
+//! A client stays in the cluster that it reaches first. If a node of another cluster gets one of the addresses, the client
+//! goes on through the other nodes. If none of them is left, requests fail with [`Error::is_other_cluster`].
+//!
 //! # Errors and retries
 //!
 //! [`Error::applied`] says whether a write that failed was surely not applied, or may have been.
@@ -83,14 +86,17 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+mod attempt;
 mod batch;
 mod builder;
 mod client;
 mod cluster;
+mod connection;
 mod copies;
 mod endpoint;
 mod error;
 mod hedge;
+mod identity;
 mod item;
 mod keyspace;
 mod op;
@@ -110,11 +116,13 @@ mod values;
 #[doc = include_str!("../../docs/clients.md")]
 struct Examples;
 
+pub use attempt::Attempt;
 pub use batch::Batch;
 pub use builder::Builder;
-pub use client::{Attempt, Client};
+pub use client::Client;
 pub use cluster::NewKeyspace;
 pub use error::{Applied, Code, Conflict, Error, Reached};
+pub use identity::KnownCluster;
 pub use item::{Item, Outcome};
 pub use keyspace::Keyspace;
 pub use op::Op;

@@ -8,7 +8,8 @@
 
 use std::sync::Arc;
 
-use crate::client::{Answered, Attempt, Client};
+use crate::attempt::Attempt;
+use crate::client::{Answered, Client};
 use crate::error::Error;
 use crate::item::{Item, Outcome};
 use crate::keyspace::Keyspace;

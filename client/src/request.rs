@@ -12,7 +12,8 @@ use bytes::Bytes;
 use prost::Message as _;
 use tonic::{Response, Status};
 
-use crate::client::{Answered, Attempt, millis};
+use crate::attempt::{Attempt, millis};
+use crate::client::Answered;
 use crate::copies::Copies;
 use crate::error::Error;
 use crate::keyspace::Keyspace;
@@ -258,7 +259,7 @@ impl Put {
         let send_attempt = |attempt: Attempt, session| {
             let message = self.message(&attempt, session);
             Box::pin(async move {
-                let answer = attempt.kv().put(message).await?;
+                let answer = attempt.kv().put(attempt.request(message)).await?;
                 attempt.endpoint.note_clock(attempt.connection_number, answer.get_ref().clock);
                 Ok(answer)
             })
@@ -297,7 +298,7 @@ impl Delete {
         let send_attempt = |attempt: Attempt, session| {
             let message = self.message(&attempt, session);
             Box::pin(async move {
-                let answer = attempt.kv().delete(message).await?;
+                let answer = attempt.kv().delete(attempt.request(message)).await?;
                 attempt.endpoint.note_clock(attempt.connection_number, answer.get_ref().clock);
                 Ok(answer)
             })
@@ -374,7 +375,7 @@ impl Get {
     async fn send_as_call<T>(self, convert: Convert<proto::GetResponse, T>) -> Result<T, Error> {
         let send_attempt = |attempt: Attempt, session| {
             let message = self.message(&attempt, session);
-            Box::pin(async move { attempt.kv().get(message).await })
+            Box::pin(async move { attempt.kv().get(attempt.request(message)).await })
         };
         let key = &self.message.key;
         let sent = send(&self.keyspace, self.op(), key, self.timeout, send_attempt, |answer| &answer.session);

@@ -120,7 +120,8 @@ fn may_repeat(op: Op, error: &Error) -> bool {
     let is_overloaded = error.code == Code::ResourceExhausted && error.retry_after.is_some();
     match error.reached {
         Reached::Nobody => true,
-        Reached::Connection => op != Op::Write,
+        // The connection may have broken while the client checked the node's cluster, before the request was sent.
+        Reached::Connection => op != Op::Write || error.applied == Applied::No,
         Reached::Node if is_overloaded => op != Op::Write || error.applied == Applied::No,
         Reached::Node if is_refusal(error.code) => false,
         Reached::Node if op == Op::Write => error.code == Code::Unavailable && error.applied == Applied::No,

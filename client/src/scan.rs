@@ -14,7 +14,7 @@ use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Response, Status, Streaming};
 
-use crate::client::Attempt;
+use crate::attempt::Attempt;
 use crate::error::Error;
 use crate::keyspace::Keyspace;
 use crate::op::Op;
@@ -201,7 +201,7 @@ impl Pages {
         let send = |attempt: Attempt| {
             let message = proto::ScanRequest { timeout_ms: attempt.timeout_ms(), ..message.clone() };
             async move {
-                let mut stream = attempt.kv().scan(message).await?.into_inner();
+                let mut stream = attempt.kv().scan(attempt.request(message)).await?.into_inner();
                 // The attempt includes the first page, so an error before it is handled like that of any
                 // request.
                 let first = stream.message().await?;

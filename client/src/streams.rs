@@ -21,6 +21,7 @@ use tonic::{Code, Status};
 
 use crate::endpoint::Endpoint;
 use crate::error::{AttemptError, Error};
+use crate::identity::KnownCluster;
 use crate::op::Op;
 use crate::proto::kv_client::KvClient;
 use crate::proto::{self, SessionRequest, SessionResponse, session_request, session_response};
@@ -45,6 +46,7 @@ impl Streams {
         &self,
         endpoint: &Endpoint,
         connection_number: u64,
+        cluster: &KnownCluster,
         kv: impl FnOnce() -> KvClient<Channel>,
     ) -> Arc<NodeStream> {
         let mut streams = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -55,7 +57,7 @@ impl Streams {
         }
         // Otherwise the streams of nodes that have left the cluster would be kept for ever.
         streams.retain(|_, stream| stream.is_open());
-        let stream = Arc::new(NodeStream::open(kv(), connection_number));
+        let stream = Arc::new(NodeStream::open(kv(), cluster.clone(), connection_number));
         streams.insert(endpoint.address.clone(), stream.clone());
         stream
     }
@@ -88,13 +90,14 @@ impl StreamError {
 /// Sends a request that was meant for a stream as a call of its own.
 pub async fn call(
     mut kv: KvClient<Channel>,
+    cluster: &KnownCluster,
     request: session_request::Request,
 ) -> Result<session_response::Outcome, Status> {
     use {session_request::Request, session_response::Outcome};
     Ok(match request {
-        Request::Put(put) => Outcome::Put(kv.put(put).await?.into_inner()),
-        Request::Get(get) => Outcome::Get(kv.get(get).await?.into_inner()),
-        Request::Delete(delete) => Outcome::Delete(kv.delete(delete).await?.into_inner()),
+        Request::Put(put) => Outcome::Put(kv.put(cluster.request(put)).await?.into_inner()),
+        Request::Get(get) => Outcome::Get(kv.get(cluster.request(get)).await?.into_inner()),
+        Request::Delete(delete) => Outcome::Delete(kv.delete(cluster.request(delete)).await?.into_inner()),
     })
 }
 
@@ -191,7 +194,7 @@ impl Drop for CloseOnDrop {
 
 impl NodeStream {
     /// Opens a stream, and spawns the task that reads its answers.
-    fn open(mut kv: KvClient<Channel>, connection_number: u64) -> NodeStream {
+    fn open(mut kv: KvClient<Channel>, cluster: KnownCluster, connection_number: u64) -> NodeStream {
         let (outgoing, requests) = mpsc::channel::<SessionRequest>(OUTGOING_MAX);
         let free_slots = Semaphore::new(IN_FLIGHT_MAX);
         let shared = Arc::new(Shared { in_flight: Mutex::default(), free_slots });
@@ -200,7 +203,7 @@ impl NodeStream {
             let requests = stream::unfold(requests, |mut requests| async move {
                 requests.recv().await.map(|request| (request, requests))
             });
-            let status = match kv.session(requests).await {
+            let status = match kv.session(cluster.request(requests)).await {
                 Ok(answers) => {
                     let mut answers = answers.into_inner();
                     loop {

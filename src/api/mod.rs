@@ -278,6 +278,8 @@ pub trait ClusterHandler: Send + Sync + 'static {
     fn silent_newcomers<'a>(&'a self, map: &'a ClusterMap) -> BoxFuture<'a, BTreeSet<NodeId>>;
     /// Returns the current cluster map.
     fn map(&self) -> Arc<ClusterMap>;
+    /// Whether the node has not begun to take requests yet.
+    fn is_starting(&self) -> bool;
     /// Returns the newest cluster map that this node can get from the others.
     fn newest_map(&self) -> BoxFuture<'_, Arc<ClusterMap>>;
     /// Creates a keyspace. Returns it together with the version of the cluster map that has it.

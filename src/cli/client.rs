@@ -12,12 +12,13 @@
 //! 4. The endpoints are tried again from the first one only if a connection broke in the last round. If all
 //!    of them answered or refused the connection, the call ends. Every attempt after the first has enough
 //!    time for an answer.
+//! 5. All clients of one command share a [`KnownCluster`], so the whole command stays in one cluster.
 
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quoral_client::{Attempt, RetryPolicy};
+use quoral_client::{Attempt, KnownCluster, RetryPolicy};
 use tokio::time::Instant;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -30,14 +31,21 @@ use crate::proto::kv_client::KvClient;
 use crate::types::error::Applied;
 use crate::types::limits;
 
-/// When the caller stops waiting. Used as an interceptor of the generated clients, it also sends the time
-/// that is left to the server.
+/// When the caller stops waiting.
 #[derive(Debug, Clone, Copy)]
 pub struct Deadline(Instant);
 
-impl Interceptor for Deadline {
+/// An interceptor of the generated clients. It tells the node the time that is left, and the client's cluster.
+#[derive(Debug, Clone)]
+pub struct Metadata {
+    deadline: Deadline,
+    known_cluster: KnownCluster,
+}
+
+impl Interceptor for Metadata {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        request.set_timeout(self.left());
+        request.set_timeout(self.deadline.left());
+        self.known_cluster.add_to(request.metadata_mut());
         Ok(request)
     }
 }
@@ -56,9 +64,9 @@ impl Deadline {
 }
 
 /// The generated client of the `Kv` service, with a deadline.
-pub type Kv = KvClient<InterceptedService<Channel, Deadline>>;
+pub type Kv = KvClient<InterceptedService<Channel, Metadata>>;
 /// The generated client of the `Cluster` service, with a deadline.
-pub type Cluster = ClusterClient<InterceptedService<Channel, Deadline>>;
+pub type Cluster = ClusterClient<InterceptedService<Channel, Metadata>>;
 
 /// The retries of a verb: a request is tried again until every endpoint has refused it.
 const RETRIES: RetryPolicy = RetryPolicy {
@@ -89,8 +97,9 @@ pub struct Client {
 }
 
 /// A `quoral-client` with the retries of a command line. It connects when it is first used.
-fn builder(endpoints: &[String], timeout: Duration) -> quoral_client::Builder {
+fn builder(endpoints: &[String], timeout: Duration, known: &KnownCluster) -> quoral_client::Builder {
     quoral_client::Client::builder()
+        .known_cluster(known.clone())
         .streams(false)
         .endpoints(endpoints)
         .timeout(timeout)
@@ -104,14 +113,22 @@ fn bad_endpoints(error: &quoral_client::Error) -> CliError {
 
 /// A client that learns the nodes of the cluster and sends each request to a home replica of its key. Verbs
 /// that send many requests use it.
-pub fn routed(endpoints: &[String], timeout: Duration) -> Result<quoral_client::Client, CliError> {
-    builder(endpoints, timeout).connect_lazy().map_err(|error| bad_endpoints(&error))
+pub fn routed(
+    endpoints: &[String],
+    timeout: Duration,
+    known: &KnownCluster,
+) -> Result<quoral_client::Client, CliError> {
+    builder(endpoints, timeout, known).connect_lazy().map_err(|error| bad_endpoints(&error))
 }
 
 impl Client {
     /// Makes a client of `endpoints` (each is `host:port`), which connects when it is first used. `timeout`
     /// limits each call.
-    pub fn connect(endpoints: &[String], timeout: Duration) -> Result<Client, CliError> {
+    pub fn connect(
+        endpoints: &[String],
+        timeout: Duration,
+        known: &KnownCluster,
+    ) -> Result<Client, CliError> {
         let has_port = |name: &str| {
             name.rsplit_once(':').is_some_and(|(h, p)| !h.is_empty() && p.parse::<u16>().is_ok())
         };
@@ -123,7 +140,7 @@ impl Client {
         if endpoints.is_empty() {
             return Err(CliError::usage("--endpoints: must have at least one host:port"));
         }
-        let inner = builder(endpoints, timeout).routing(false).in_order(true).connect_lazy();
+        let inner = builder(endpoints, timeout, known).routing(false).in_order(true).connect_lazy();
         let inner = inner.map_err(|error| bad_endpoints(&error))?;
         Ok(Client { inner, endpoints: endpoints.into(), timeout })
     }
@@ -141,15 +158,15 @@ impl Client {
     /// A `Kv` client on the first endpoint that can be reached, with a deadline of [`Client::timeout`] from
     /// now. It is meant for streams, and for callers that retry by themselves.
     pub async fn kv(&self) -> Result<Kv, CliError> {
-        let deadline = Deadline::after(self.timeout);
-        Ok(kv_client(self.channel().await?, deadline))
+        let metadata = self.metadata(self.timeout);
+        Ok(kv_client(self.channel().await?, metadata))
     }
 
     /// A `Cluster` client on the first endpoint that can be reached, with the same deadline as
     /// [`Client::kv`].
     pub async fn cluster(&self) -> Result<Cluster, CliError> {
-        let deadline = Deadline::after(self.timeout);
-        Ok(cluster_client(self.channel().await?, deadline))
+        let metadata = self.metadata(self.timeout);
+        Ok(cluster_client(self.channel().await?, metadata))
     }
 
     /// The connection to the first endpoint that can be reached. It is meant for streams that set their own
@@ -161,7 +178,8 @@ impl Client {
     /// A client for a load generator. It sends each request once, to a node that stores its key. Fails if no endpoint can be
     /// reached.
     pub async fn loader(&self) -> Result<quoral_client::Client, CliError> {
-        let client = builder(&self.endpoints, self.timeout).retries(RetryPolicy::NEVER).hedge_after(None);
+        let client = builder(&self.endpoints, self.timeout, self.inner.known_cluster());
+        let client = client.retries(RetryPolicy::NEVER).hedge_after(None);
         let client = client.connect_lazy().map_err(|error| bad_endpoints(&error))?;
         let mut tries_left = self.endpoints.len();
         loop {
@@ -188,7 +206,7 @@ impl Client {
         F: Fn(Kv) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
-        self.call(op, |channel, deadline| send(kv_client(channel, deadline))).await
+        self.call(op, |channel, metadata| send(kv_client(channel, metadata))).await
     }
 
     /// Sends one request of the `Cluster` service, with the same retries as [`Client::call_kv`].
@@ -197,15 +215,19 @@ impl Client {
         F: Fn(Cluster) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
-        self.call(op, |channel, deadline| send(cluster_client(channel, deadline))).await
+        self.call(op, |channel, metadata| send(cluster_client(channel, metadata))).await
+    }
+
+    fn metadata(&self, timeout: Duration) -> Metadata {
+        Metadata { deadline: Deadline::after(timeout), known_cluster: self.inner.known_cluster().clone() }
     }
 
     async fn call<T, F, Fut>(&self, op: Op, send: F) -> Result<T, CliError>
     where
-        F: Fn(Channel, Deadline) -> Fut,
+        F: Fn(Channel, Metadata) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
-        let send = |Attempt { channel, timeout, .. }| send(channel, Deadline::after(timeout));
+        let send = |Attempt { channel, timeout, .. }| send(channel, self.metadata(timeout));
         Ok(self.inner.call_within(op.into(), self.timeout, send).await?)
     }
 }
@@ -244,15 +266,15 @@ impl Worst {
 }
 
 /// The generated `Kv` client on a channel, with the message limits of Quoral.
-pub fn kv_client(channel: Channel, deadline: Deadline) -> Kv {
-    KvClient::with_interceptor(channel, deadline)
+pub fn kv_client(channel: Channel, metadata: Metadata) -> Kv {
+    KvClient::with_interceptor(channel, metadata)
         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
         .max_encoding_message_size(limits::MESSAGE_BYTES_MAX)
 }
 
 /// The generated `Cluster` client on a channel, with the message limits of Quoral.
-pub fn cluster_client(channel: Channel, deadline: Deadline) -> Cluster {
-    ClusterClient::with_interceptor(channel, deadline)
+pub fn cluster_client(channel: Channel, metadata: Metadata) -> Cluster {
+    ClusterClient::with_interceptor(channel, metadata)
         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
         .max_encoding_message_size(limits::MESSAGE_BYTES_MAX)
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
+use quoral_client::KnownCluster;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::client::Client;
@@ -40,6 +41,9 @@ pub struct Global {
     /// Where the command line comes from.
     #[arg(skip)]
     pub caller: Caller,
+    /// The cluster that the endpoints have led to. The commands of a shell share it, unless they name other endpoints.
+    #[arg(skip)]
+    pub known_cluster: KnownCluster,
 }
 
 /// Where a command line comes from.
@@ -60,7 +64,7 @@ impl Global {
         if self.timeout().is_zero() {
             return Err(CliError::usage("--timeout: is 0, must be at least 1ms"));
         }
-        Client::connect(&self.endpoints, self.timeout())
+        Client::connect(&self.endpoints, self.timeout(), &self.known_cluster)
     }
 
     /// The name of the keyspace that the command works on.
@@ -77,9 +81,10 @@ impl Global {
     /// has found in that line.
     pub fn inherit(&mut self, shell: &Global, given: &ArgMatches) {
         let is_given = |option| given.value_source(option) == Some(ValueSource::CommandLine);
-        let Global { endpoints, keyspace, timeout, output, caller } = shell;
+        let Global { endpoints, keyspace, timeout, output, caller, known_cluster } = shell;
         if !is_given("endpoints") {
             self.endpoints.clone_from(endpoints);
+            self.known_cluster.clone_from(known_cluster);
         }
         if !is_given("keyspace") {
             self.keyspace.clone_from(keyspace);

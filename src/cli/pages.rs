@@ -11,8 +11,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quoral_client::KnownCluster;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::Streaming;
+use tonic::{Request, Streaming};
 
 use super::client::{Client, Worst};
 use super::global::Global;
@@ -30,6 +31,7 @@ const GRACE: Duration = Duration::from_millis(500);
 /// A scan in progress.
 pub struct Pages {
     clients: Vec<Client>,
+    known_cluster: KnownCluster,
     /// How many of the clients are for endpoints that the user gave. These clients come first in the list.
     given: usize,
     /// The index of the client in use.
@@ -63,11 +65,14 @@ impl Pages {
         let clients = known
             .endpoints
             .iter()
-            .map(|endpoint| Client::connect(std::slice::from_ref(endpoint), global.timeout()))
+            .map(|endpoint| {
+                Client::connect(std::slice::from_ref(endpoint), global.timeout(), &global.known_cluster)
+            })
             .collect::<Result<Vec<_>, _>>()?;
         request.timeout_ms = millis(global.timeout());
         Ok(Pages {
             clients,
+            known_cluster: global.known_cluster.clone(),
             given: global.endpoints.len(),
             at: 0,
             request,
@@ -119,7 +124,9 @@ impl Pages {
             None => {
                 let channel = self.clients[self.at].channel().await?;
                 let mut kv = KvClient::new(channel).max_decoding_message_size(limits::MESSAGE_BYTES_MAX);
-                let opened = timeout(wait, kv.scan(self.request.clone())).await.map_err(late)?;
+                let mut request = Request::new(self.request.clone());
+                self.known_cluster.add_to(request.metadata_mut());
+                let opened = timeout(wait, kv.scan(request)).await.map_err(late)?;
                 let opened = opened.map_err(|status| CliError::from_status(&status, Op::Read))?;
                 self.stream_gave = false;
                 self.stream.insert(opened.into_inner())
@@ -205,7 +212,9 @@ impl Known {
         for node in status.nodes {
             let address = node.client_address;
             // An address that can't be parsed is left out.
-            let usable = Client::connect(std::slice::from_ref(&address), global.timeout()).is_ok();
+            let usable =
+                Client::connect(std::slice::from_ref(&address), global.timeout(), &global.known_cluster)
+                    .is_ok();
             if node.state != "left" && usable && !endpoints.contains(&address) {
                 endpoints.push(address);
             }

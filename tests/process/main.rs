@@ -29,6 +29,7 @@ mod fixtures;
 mod flips;
 mod full_disk;
 mod hints;
+mod identity;
 mod keyspaces;
 mod late;
 mod library;

@@ -4,6 +4,7 @@
 #[allow(dead_code, reason = "the tests of the command line use the rest of it")]
 #[path = "../../../tests/process/cli/kv/fake.rs"]
 mod fake;
+mod identity;
 mod old_names;
 mod pipeline;
 mod retries;

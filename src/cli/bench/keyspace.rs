@@ -52,7 +52,7 @@ impl BenchKeyspace {
         if !self.is_own {
             return Ok(());
         }
-        let client = routed(&global.endpoints, CHANGED_WITHIN)?;
+        let client = routed(&global.endpoints, CHANGED_WITHIN, &global.known_cluster)?;
         for left in client.keyspaces().await?.iter().filter(|info| is_named_as_own(&info.name)) {
             let name = &left.name;
             note(format!(
@@ -81,7 +81,7 @@ impl BenchKeyspace {
         }
         note(format!("bench: deleting {} rows from keyspace {:?}", thousands(rows as u64), self.keyspace));
         // Unlike the requests of the measurement, these are sent again if they fail.
-        let client = routed(&global.endpoints, global.timeout())?;
+        let client = routed(&global.endpoints, global.timeout(), &global.known_cluster)?;
         let ways = [Way { keyspace: client.keyspace(&*self.keyspace), stream: None }];
         match run::delete_written(plan, &ways).await {
             0 => Ok(()),
@@ -100,11 +100,11 @@ impl BenchKeyspace {
         // The usual client of a command gives up as soon as each endpoint has refused. For the cleanup this
         // client is used instead, because it retries for longer.
         let client = quoral_client::Client::builder().endpoints(&global.endpoints).timeout(CHANGED_WITHIN);
-        let client = client.connect_lazy()?;
+        let client = client.known_cluster(global.known_cluster.clone()).connect_lazy()?;
         let request = proto::DropKeyspaceRequest { name: self.keyspace.clone(), if_version: None };
         let send = |attempt: quoral_client::Attempt| {
             let request = request.clone();
-            async move { attempt.cluster().drop_keyspace(request).await }
+            async move { attempt.cluster().drop_keyspace(attempt.request(request)).await }
         };
         // Nobody else has a keyspace of this name, so dropping it twice does the same as dropping it once.
         match client.call(Op::NamedWrite, send).await {

@@ -68,6 +68,12 @@ impl Service for Handle {
     async fn layout(&self, r: Request<LayoutRequest>) -> Result<Response<LayoutResponse>, Status> {
         self.answer(&r).await
     }
+    async fn identify(
+        &self,
+        _: Request<proto::IdentifyRequest>,
+    ) -> Result<Response<proto::IdentifyResponse>, Status> {
+        Ok(Response::new(proto::IdentifyResponse { cluster_id: "fake".into(), founding_id: "1".into() }))
+    }
     async fn change_nodes(
         &self,
         r: Request<proto::ChangeNodesRequest>,
@@ -158,7 +164,8 @@ fn dead() -> String {
 }
 
 fn client(endpoints: &[String], timeout_ms: u64) -> Client {
-    Client::connect(endpoints, Duration::from_millis(timeout_ms)).expect("good endpoints")
+    Client::connect(endpoints, Duration::from_millis(timeout_ms), &KnownCluster::default())
+        .expect("good endpoints")
 }
 
 async fn ask(client: &Client, op: Op) -> Result<StatusResponse, CliError> {
@@ -332,9 +339,11 @@ async fn no_attempt_begins_when_time_is_nearly_up() {
 #[test]
 fn bad_endpoints_are_named() {
     for bad in ["", "localhost", ":7400", "localhost:", "localhost:99999", "http://localhost:7400", "a b:1"] {
-        let error = Client::connect(&[bad.to_string()], Duration::from_secs(1)).expect_err(bad);
+        let error = Client::connect(&[bad.to_string()], Duration::from_secs(1), &KnownCluster::default())
+            .expect_err(bad);
         assert_eq!(error.exit, Exit::Usage);
         assert!(error.message.contains(&format!("{bad:?}")), "{error}");
     }
-    assert_eq!(Client::connect(&[], Duration::from_secs(1)).expect_err("none").exit, Exit::Usage);
+    let none = Client::connect(&[], Duration::from_secs(1), &KnownCluster::default());
+    assert_eq!(none.expect_err("none").exit, Exit::Usage);
 }

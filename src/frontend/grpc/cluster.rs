@@ -8,7 +8,7 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::{convert, plan, reports};
+use super::{convert, identity, plan, reports};
 use crate::api::{ChangeKeyspaceError, ClusterHandler, CreateKeyspaceError, NodeWorkersView};
 use crate::proto::{self, cluster_server::Cluster};
 use crate::ring::keyspaces::KeyspaceChange;
@@ -114,6 +114,13 @@ impl<H: ClusterHandler> Cluster for ClusterService<H> {
         _: Request<proto::LayoutRequest>,
     ) -> Result<Response<proto::LayoutResponse>, Status> {
         Ok(Response::new(convert::layout_response(&self.node.map())))
+    }
+
+    async fn identify(
+        &self,
+        _: Request<proto::IdentifyRequest>,
+    ) -> Result<Response<proto::IdentifyResponse>, Status> {
+        Ok(Response::new(identity::response(&self.node.map())))
     }
 
     async fn hints(&self, _: Request<proto::HintsRequest>) -> Result<Response<proto::HintsResponse>, Status> {

@@ -458,6 +458,12 @@ pub fn untimely(message: String) -> Status {
     status_with(Code::FailedPrecondition, message, detail, None)
 }
 
+/// Makes the gRPC status for a call that this node refuses, and that another node may serve.
+pub fn unavailable(message: String) -> Status {
+    let detail = failure_detail(&Failure::early(Cause::Unavailable));
+    status_with(Code::Unavailable, message, detail, None)
+}
+
 /// Makes the gRPC status for a change that failed because another user changed the same thing first.
 pub fn overtaken(message: String) -> Status {
     let detail = failure_detail(&Failure::early(Cause::Unavailable));

@@ -31,7 +31,7 @@ use tokio::time::{Instant, Sleep};
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::Status;
 use tonic::body::Body;
-use tonic::codegen::http::{Request, Response};
+use tonic::codegen::http::{HeaderMap, Request, Response};
 use tonic::metadata::MetadataMap;
 use tonic::transport::server::Connected as _;
 use tower::Service;
@@ -91,7 +91,12 @@ pub struct Services<S, D> {
     pub all: S,
     /// Answers the calls that need not go through `all` (see [`super::direct`]).
     pub direct: D,
+    /// Sees each call before either of them (see [`super::identity`]).
+    pub check: HeaderCheck,
 }
+
+/// Refuses a call because of its headers.
+pub type HeaderCheck = Box<dyn Fn(&HeaderMap) -> Result<(), Status> + Send + Sync>;
 
 /// A gRPC service as tonic makes it.
 pub trait GrpcService:
@@ -229,6 +234,10 @@ async fn answer(
     mut respond: SendResponse<Bytes>,
     entered: Arc<AdmittedCall>,
 ) {
+    if let Err(refusal) = (services.check)(request.headers()) {
+        let _ = respond.send_response(refusal.into_http::<()>(), true);
+        return;
+    }
     // This time limit is only for messages that have not arrived. When the message is complete, the handler
     // itself ends the call in time.
     let is_stream = request.uri().path() == "/quoral.v1.Kv/Session";

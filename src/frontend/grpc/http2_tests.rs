@@ -41,7 +41,8 @@ fn start_raw(limit: usize, unread_bytes: usize) -> (DuplexStream, watch::Sender<
         }
     });
     let call_admission = Arc::new(CallAdmission::new(limit, 1 << 20));
-    let services = Services { all: echo, direct: Direct { gate: gate.clone(), begun: begun.clone() } };
+    let direct = Direct { gate: gate.clone(), begun: begun.clone() };
+    let services = Services { all: echo, direct, check: Box::new(|_| Ok(())) };
     tokio::spawn(serve(tokio_stream::iter([Ok(connection)]), services, call_admission, ALIVE));
     (here, gate, begun)
 }

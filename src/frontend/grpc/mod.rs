@@ -4,13 +4,14 @@
 //! results back into messages. [`reports`] encodes what nodes tell about themselves. [`kv`] and [`cluster`] are
 //! the two services. [`batch`] and [`session`] carry many requests in one call. [`http2`] serves the connections, and
 //! [`direct`] is a shorter way for small puts, gets and deletes. [`malformed`] gives the errors for messages that can't be
-//! decoded.
+//! decoded. [`identity`] refuses calls that are meant for another cluster.
 
 pub mod batch;
 pub mod cluster;
 pub mod convert;
 pub mod direct;
 pub mod http2;
+pub mod identity;
 pub mod kv;
 pub mod malformed;
 pub mod plan;

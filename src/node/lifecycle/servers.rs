@@ -14,6 +14,7 @@ use tower::util::MapResponse;
 use super::error::StartError;
 use crate::frontend::admission::CallAdmission;
 use crate::frontend::grpc::http2::{self, KeepAlive, Services};
+use crate::frontend::grpc::identity;
 use crate::frontend::grpc::kv::KvService;
 use crate::frontend::grpc::{malformed, server};
 use crate::frontend::http::health::{HttpState, serve_http};
@@ -131,7 +132,8 @@ pub async fn serve(
     tasks.spawn("client connections", accept);
     let services = Services {
         all: MapResponse::new(routes, malformed::as_invalid),
-        direct: KvService::new(handlers.clients),
+        direct: KvService::new(handlers.clients.clone()),
+        check: Box::new(move |headers| identity::check(&*handlers.clients, headers)),
     };
     tasks.spawn("client server", http2::serve(connections, services, handlers.call_admission, CLIENTS_ALIVE));
     let (connections, accept) = ports.peer.into_stream();

@@ -365,6 +365,10 @@ impl ClusterHandler for NodeService {
         self.maps.current()
     }
 
+    fn is_starting(&self) -> bool {
+        matches!(self.coordinator.admission.serving(), Serving::Starting(_) | Serving::StandBy(_))
+    }
+
     fn newest_map(&self) -> BoxFuture<'_, Arc<ClusterMap>> {
         Box::pin(self.maps.newest(&self.coordinator.links))
     }

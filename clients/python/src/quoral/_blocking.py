@@ -50,8 +50,8 @@ class _Line:
         send = self._stubs[call.method.path]
         try:
             if call.method is not wire.SCAN:
-                return send(call.request, timeout=call.timeout)
-            pages = send(call.request, timeout=call.timeout)
+                return send(call.request, timeout=call.timeout, metadata=call.metadata)
+            pages = send(call.request, timeout=call.timeout, metadata=call.metadata)
             try:
                 return next(pages, None) or wire.SCAN.response()
             finally:

@@ -14,6 +14,7 @@ import grpc.aio
 
 from . import _wire as wire
 from ._decide import FailedAttempt
+from .errors import Applied
 
 #: gRPC's options for all channels.
 OPTIONS: Tuple[Tuple[str, int], ...] = (
@@ -67,4 +68,7 @@ def stubs(channel: Union[grpc.Channel, grpc.aio.Channel]) -> Stubs:
 def failed_attempt(error: Any) -> FailedAttempt:
     """Converts the `grpc.RpcError` of a call, which both kinds of channels raise."""
     metadata = {entry[0]: entry[1] for entry in error.trailing_metadata() or ()}
-    return wire.failed_call(error.code().name, error.details() or "", metadata.get(wire.DETAILS_KEY))
+    failure = wire.failed_call(error.code().name, error.details() or "", metadata.get(wire.DETAILS_KEY))
+    if wire.CLUSTER_KEY in metadata and failure.applied is Applied.NO:
+        return wire.other_cluster(failure.message)
+    return failure

@@ -23,6 +23,7 @@ from google.protobuf.message import Message
 from . import _check as check
 from . import _wire as wire
 from ._decide import ALONE, NODE_SHARE, Attempts, Budget, Endpoints, FailedAttempt, another_node_may_help
+from ._identity import KnownCluster, Metadata
 from ._route import REFRESH_EVERY, REFRESH_EVERY_INCOMPLETE, REFRESH_RETRY, RoutingTable
 from .errors import Applied, InvalidArgument, QuoralError, Unavailable, Unknown
 from .types import Delete, Entry, Get, Got, Item, Keyspace, Put, Written
@@ -48,6 +49,7 @@ class Call:
     timeout: float
     #: Seconds to wait; None means until a call ends.
     patience: Optional[float] = None
+    metadata: Metadata = ()
 
 
 @dataclass(frozen=True)
@@ -81,7 +83,10 @@ def parse(endpoints: Union[str, Sequence[str]]) -> List[str]:
 
 
 class Core:
-    """What all requests of one client share. Threads can use it at the same time."""
+    """What all requests of one client share. Threads can use it at the same time.
+
+    Without `known_cluster` no node is asked for its cluster, and calls don't name one.
+    """
 
     def __init__(
         self,
@@ -90,12 +95,15 @@ class Core:
         clock: Callable[[], float] = time.monotonic,
         random_share: Callable[[], float] = random.random,
         routing: bool = True,
+        known_cluster: Optional[KnownCluster] = None,
     ) -> None:
         if check.seconds("timeout", timeout) <= 0:
             raise InvalidArgument(f"timeout is {timeout}, must be above 0")
         #: Addresses of all endpoints: first the given ones, then those learnt from the cluster. An endpoint's
         #: index never changes.
         self.names = list(endpoints)
+        self._given = len(self.names)
+        self._known = known_cluster
         self._routing = routing
         self._table: Optional[RoutingTable] = None
         #: When to fetch the routing table again; None while that is being done.
@@ -151,6 +159,9 @@ class Core:
         with self._lock:
             self._budget.request(began)
         ended: Optional[Ended] = None
+        known = self._known
+        # The endpoint that has just answered a question about its cluster. It gets the next call.
+        asked: Optional[int] = None
         while True:
             if ended is None:
                 now = self._clock()
@@ -165,25 +176,41 @@ class Core:
                     raise Unavailable("the request's time was over before a node could be asked")
                 message = make(limit * NODE_SHARE)
                 with self._lock:
-                    endpoint = self._endpoints.pick(now, attempts.endpoints_to_avoid(), homes)
-                    if alone:
+                    if asked is None:
+                        endpoint = self._endpoints.pick(now, attempts.endpoints_to_avoid(), homes)
+                    else:
+                        endpoint, asked = asked, None
+                    question = known.question(endpoint, now) if known else None
+                    if alone and question is None:
                         self._set_first_sent(message, endpoint, attempts, began)
                 attempts.in_progress.append(endpoint)
-                ended = yield Call(endpoint, method, message, limit, attempts.patience(now))
-                while ended is None:
-                    with self._lock:
-                        now = self._clock()
-                        if attempts.may_hedge(now, self._endpoints, self._budget):
-                            break
-                        later = attempts.next_hedge_decision(now, self._endpoints)
-                    ended = yield Wait(later)
+                if question is None:
+                    call = Call(endpoint, method, message, limit, attempts.patience(now), self._metadata())
+                else:
+                    call = Call(endpoint, question, question.request(), limit, attempts.patience(now))
+                ended = (yield call) or (yield from self._wait_until_hedge(attempts))
                 if ended is None:
                     continue
             call, answer = ended
             now = self._clock()
+            if known and call.method is not method:
+                with self._lock:
+                    answer = known.check(call.endpoint, self.names[call.endpoint], call.method, answer, now)
+                if answer is None:
+                    was_last = attempts.in_progress[-1] == call.endpoint
+                    attempts.in_progress.remove(call.endpoint)
+                    if was_last:
+                        asked, ended = call.endpoint, None
+                    else:
+                        # Another endpoint has taken over. Its attempt may have promised to be the only one.
+                        waited = yield Wait(attempts.patience(now))
+                        ended = waited or (yield from self._wait_until_hedge(attempts))
+                    continue
             if not isinstance(answer, FailedAttempt):
                 with self._lock:
                     self._endpoints.answered(call.endpoint, now)
+                    if known:
+                        known.answered(call.endpoint, now)
                     for silent in attempts.answered(call.endpoint):
                         self._endpoints.was_silent(silent, now)
                     if alone:
@@ -193,6 +220,8 @@ class Core:
                 return answer
             with self._lock:
                 self._notice_newer_layout(answer, now)
+                if known and answer.details is None:
+                    known.doubt(call.endpoint)
                 if another_node_may_help(answer):
                     self._endpoints.failed(call.endpoint, now)
                 wait = attempts.failed(
@@ -205,6 +234,21 @@ class Core:
                 ended = yield Wait(None)
             else:
                 raise wire.error_of(attempts.failure_to_report(), attempts.applied(), keyspace)
+
+    def _wait_until_hedge(self, attempts: Attempts) -> Operation[Optional[Ended]]:
+        """Waits for a node that is silent. Returns the call that has ended, or None when another node may be asked."""
+        ended: Optional[Ended] = None
+        while ended is None:
+            with self._lock:
+                now = self._clock()
+                if attempts.may_hedge(now, self._endpoints, self._budget):
+                    break
+                later = attempts.next_hedge_decision(now, self._endpoints)
+            ended = yield Wait(later)
+        return ended
+
+    def _metadata(self) -> Metadata:
+        return self._known.metadata if self._known else ()
 
     def _set_first_sent(self, message: Any, endpoint: int, attempts: Attempts, began: float) -> None:
         """Tells the node when the write began, if this is the first attempt and the clock of the node is known. Then
@@ -231,10 +275,12 @@ class Core:
             return [usable[name] for name in [*names[first:], *names[:first]] if name in usable]
 
     def _notice_newer_layout(self, failure: FailedAttempt, now: float) -> None:
-        """Has the routing table fetched again soon if the node used a newer layout than the table's."""
-        if self._table is None or self._refresh_at is None or failure.details is None:
+        """Has the routing table fetched again soon if the node used a newer layout than the table's, or belongs
+        to another cluster."""
+        if self._table is None or self._refresh_at is None:
             return
-        if failure.details.layout_version > self._table.layout_version:
+        is_newer = failure.details is not None and failure.details.layout_version > self._table.layout_version
+        if is_newer or failure.is_other_cluster:
             self._refresh_at = min(self._refresh_at, now + REFRESH_RETRY)
 
     def refresh_is_due(self) -> bool:
@@ -259,14 +305,19 @@ class Core:
             keyspaces = yield from self.request(
                 wire.LIST, lambda _: cluster_pb2.ListKeyspacesRequest(), deadline, reads=True
             )
+            if self._known and (self._known.is_other(status.cluster_id) or self._known.is_other(layout.cluster_id)):
+                return
             table = RoutingTable(status, layout, keyspaces)
             with self._lock:
+                members = [index for index, name in enumerate(self.names) if name in table.member_addresses]
+                self._endpoints.keep_only({*range(self._given), *members})
                 self.names.extend(name for name in table.addresses if name not in self.names)
                 known = [self.names.index(name) for name in table.addresses]
                 unproved = [endpoint for endpoint in known if endpoint not in self._endpoints.usable]
             # The address that a node has inside the cluster may not work from here, so each new one is tried.
             for endpoint in unproved:
-                _, answer = yield Call(endpoint, wire.STATUS, cluster_pb2.StatusRequest(), PROBE_TIMEOUT)
+                probe = cluster_pb2.StatusRequest()
+                _, answer = yield Call(endpoint, wire.STATUS, probe, PROBE_TIMEOUT, None, self._metadata())
                 if not isinstance(answer, FailedAttempt):
                     with self._lock:
                         self._endpoints.add(endpoint)

@@ -80,8 +80,9 @@ class FailedAttempt:
     details: Optional[Details] = None
     #: Seconds to wait before the next attempt, if the node named a delay.
     retry_after: Optional[float] = None
-    #: False if the request never left this machine, because there was no connection.
+    #: False if no node took the request: there was no connection, or the node belongs to another cluster.
     sent: bool = True
+    is_other_cluster: bool = False
 
     @property
     def is_node_gone(self) -> bool:
@@ -153,6 +154,10 @@ class Endpoints:
         """Adds an endpoint that has answered from here."""
         if endpoint not in self._usable:
             self._usable.append(endpoint)
+
+    def keep_only(self, endpoints: Set[int]) -> None:
+        """Stops using all other endpoints. At least one usable endpoint must be kept."""
+        self._usable = [endpoint for endpoint in self._usable if endpoint in endpoints]
 
     def pick(self, now: float, tried: Set[int], homes: Sequence[int] = ()) -> int:
         """Returns the endpoint to ask next.
@@ -362,7 +367,8 @@ class Attempts:
         """The failure that the caller gets to see.
 
         That is the last one if it ended the request by its code. Otherwise it is the last one that agrees
-        with `applied()`, and one with details from a node is preferred.
+        with `applied()`, and one with details from a node is preferred. The next best is one at a node of
+        another cluster.
         """
         last = self.failures[-1]
         if last.code not in RETRIED:
@@ -371,4 +377,5 @@ class Attempts:
             failure for failure in self.failures if failure.applied is self.applied()
         ] or self.failures
         detailed = [failure for failure in agreeing if failure.details]
-        return (detailed or agreeing)[-1]
+        of_other_cluster = [failure for failure in agreeing if failure.is_other_cluster]
+        return (detailed or of_other_cluster or agreeing)[-1]

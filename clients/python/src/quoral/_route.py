@@ -52,6 +52,8 @@ class RoutingTable:
         self.layout_version = layout.layout_version
         #: Whether the address of every member is known.
         self.is_complete = len(reachable) == len(members)
+        #: The addresses of all nodes that have not left, including those that are down.
+        self.member_addresses = {node.client_address for node in members}
         self._addresses: Dict[str, str] = {node.node_id: node.client_address for node in reachable}
         #: Node ids by partition, in the order of the preference list.
         self._owners: List[Sequence[str]] = [list(partition.owners) for partition in layout.partitions]

@@ -20,6 +20,7 @@ from .errors import (
     Details,
     InvalidArgument,
     NotFound,
+    OtherCluster,
     Overloaded,
     QuoralError,
     Unavailable,
@@ -31,6 +32,8 @@ from .v1 import cluster_pb2, failure_pb2, kv_pb2
 LEVELS = {"one": kv_pb2.ONE, "quorum": kv_pb2.QUORUM, "all": kv_pb2.ALL}
 CODES: Dict[int, str] = {code.value[0]: code.name for code in grpc.StatusCode}
 DETAILS_KEY = "grpc-status-details-bin"
+#: The key of the metadata in which a call names its cluster. A node that refuses the call names its own one there.
+CLUSTER_KEY = "quoral-cluster"
 #: Part of gRPC's error message when there was no connection, so that nothing was sent. If a release of gRPC
 #: words it differently, the attempt counts as sent. That is the safe assumption.
 NOT_CONNECTED = "failed to connect to all addresses"
@@ -58,7 +61,10 @@ CREATE = Method(
 LIST = Method("Cluster", "ListKeyspaces", cluster_pb2.ListKeyspacesRequest, cluster_pb2.ListKeyspacesResponse)
 STATUS = Method("Cluster", "Status", cluster_pb2.StatusRequest, cluster_pb2.StatusResponse)
 LAYOUT = Method("Cluster", "Layout", cluster_pb2.LayoutRequest, cluster_pb2.LayoutResponse)
-METHODS = (PUT, GET, DELETE, BATCH, SCAN, CREATE, LIST, STATUS, LAYOUT)
+IDENTIFY = Method("Cluster", "Identify", cluster_pb2.IdentifyRequest, cluster_pb2.IdentifyResponse)
+#: `LAYOUT`, when it is called to learn the cluster of a node that lacks `IDENTIFY`.
+IDENTIFY_BY_LAYOUT = Method("Cluster", "Layout", cluster_pb2.LayoutRequest, cluster_pb2.LayoutResponse)
+METHODS = (PUT, GET, DELETE, BATCH, SCAN, CREATE, LIST, STATUS, LAYOUT, IDENTIFY)
 
 
 def milliseconds(seconds: float) -> int:
@@ -330,6 +336,11 @@ def failed_call(code: str, message: str, details: Optional[bytes]) -> FailedAtte
     return FailedAttempt(code, message, Applied.MAYBE)
 
 
+def other_cluster(message: str) -> FailedAttempt:
+    """The failure at a node of another cluster. Like a refused connection, it has cost the cluster nothing."""
+    return FailedAttempt("UNAVAILABLE", message, Applied.NO, sent=False, is_other_cluster=True)
+
+
 def failed_item(error: kv_pb2.RequestError) -> FailedAttempt:
     """Why an item of a batch failed."""
     code = CODES.get(error.code, "UNKNOWN")
@@ -345,6 +356,8 @@ def error_of(failure: FailedAttempt, applied: Applied, keyspace: str) -> QuoralE
     details = failure.details or Details()
     if applied is Applied.MAYBE:
         return Unknown(message, applied=applied, code=code, details=details)
+    if failure.is_other_cluster:
+        return OtherCluster(message, code=code)
     if code == "RESOURCE_EXHAUSTED":
         return Overloaded(message, code=code, details=details, retry_after=failure.retry_after)
     if code == "NOT_FOUND":

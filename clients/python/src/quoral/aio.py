@@ -28,6 +28,7 @@ from . import _channel as channels
 from . import _check as check
 from . import _core as core
 from . import _wire as wire
+from ._identity import KnownCluster
 from .errors import QuoralError
 from .types import Delete, Entry, Get, Got, Item, Keyspace, Level, Put, RequestId, Text, Written
 
@@ -177,6 +178,8 @@ class Client(_KeyRequests):
 
     With `routing` the client learns the other nodes in the background, and sends each request to a home
     replica of its key. Without it the client uses only the given endpoints, in turn.
+
+    The client stays in the cluster that it reaches first, even if a node of another one gets one of the addresses.
     """
 
     def __init__(
@@ -186,7 +189,7 @@ class Client(_KeyRequests):
         *,
         routing: bool = True,
     ) -> None:
-        self._core = core.Core(core.parse(endpoints), timeout, routing=routing)
+        self._core = core.Core(core.parse(endpoints), timeout, routing=routing, known_cluster=KnownCluster())
         self._token = None
         self._options = channels.options()
         self._channels: List[grpc.aio.Channel] = []
@@ -312,7 +315,8 @@ class Client(_KeyRequests):
 
     def _send(self, call: core.Call) -> Any:
         """Begins to call a node. Returns gRPC's object for the call."""
-        return self._stubs_of(call.endpoint)[call.method.path](call.request, timeout=call.timeout)
+        send = self._stubs_of(call.endpoint)[call.method.path]
+        return send(call.request, timeout=call.timeout, metadata=call.metadata)
 
     def _stubs_of(self, endpoint: int) -> channels.Stubs:
         """The functions that call an endpoint. The channel is made when they are first needed, because it

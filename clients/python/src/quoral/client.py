@@ -14,6 +14,7 @@ from . import _check as check
 from . import _core as core
 from . import _wire as wire
 from ._blocking import Runner
+from ._identity import KnownCluster
 from .errors import QuoralError
 from .types import Delete, Entry, Get, Got, Item, Keyspace, Level, Put, RequestId, Text, Written
 
@@ -159,6 +160,8 @@ class Client(_KeyRequests):
 
     With `routing` the client learns the other nodes in the background, and sends each request to a home
     replica of its key. Without it the client uses only the given endpoints, in turn.
+
+    The client stays in the cluster that it reaches first, even if a node of another one gets one of the addresses.
     """
 
     def __init__(
@@ -168,7 +171,7 @@ class Client(_KeyRequests):
         *,
         routing: bool = True,
     ) -> None:
-        self._core = core.Core(core.parse(endpoints), timeout, routing=routing)
+        self._core = core.Core(core.parse(endpoints), timeout, routing=routing, known_cluster=KnownCluster())
         self._token = None
         self._runner = Runner(self._core.names)
 

@@ -63,6 +63,13 @@ class Unavailable(QuoralError):
     """Too few nodes could be reached in time. Nothing was applied."""
 
 
+class OtherCluster(Unavailable):
+    """The client reached a node of another cluster, and no node of its own one. The message names both clusters.
+
+    A client stays in the cluster that it has reached first. If the cluster was made anew on purpose, make a new client.
+    """
+
+
 class Unknown(QuoralError):
     """The outcome is not known: the request may have been applied, or may still be applied later."""
 

@@ -45,6 +45,8 @@ pub struct State {
     pub last_get: Option<GetRequest>,
     /// The client addresses that `status` reports.
     pub told: Vec<String>,
+    /// The id that `layout` reports.
+    pub cluster_id: String,
     pub page: usize,
     /// The number of scans that have begun.
     pub scans: usize,
@@ -96,7 +98,7 @@ impl Node {
         Node::start_at(shared, "127.0.0.1:0".parse().expect("an address")).await
     }
 
-    async fn start_at(shared: &Shared, at: SocketAddr) -> Node {
+    pub async fn start_at(shared: &Shared, at: SocketAddr) -> Node {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("a runtime");
         let fake = Fake(shared.clone());
@@ -432,7 +434,14 @@ impl Cluster for Fake {
 
     async fn layout(&self, _: Request<LayoutRequest>) -> Result<Response<LayoutResponse>, Status> {
         let member = |name: &str| LayoutMember { name: name.into(), ..Default::default() };
-        Ok(Response::new(LayoutResponse { members: vec![member("n1"), member("n2")], ..Default::default() }))
+        let members = vec![member("n1"), member("n2")];
+        let cluster_id = lock(&self.0).cluster_id.clone();
+        Ok(Response::new(LayoutResponse { cluster_id, members, ..Default::default() }))
+    }
+
+    /// Like a node of release 0.1.0, a fake node lacks this call, and ignores the cluster that a call names.
+    async fn identify(&self, _: Request<IdentifyRequest>) -> Result<Response<IdentifyResponse>, Status> {
+        Err(Status::unimplemented("identify"))
     }
 
     async fn change_nodes(&self, _: Request<ChangeNodesRequest>) -> Result<Response<PlanResponse>, Status> {

@@ -5,6 +5,18 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class IdentifyRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class IdentifyResponse(_message.Message):
+    __slots__ = ("cluster_id", "founding_id")
+    CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
+    FOUNDING_ID_FIELD_NUMBER: _ClassVar[int]
+    cluster_id: str
+    founding_id: str
+    def __init__(self, cluster_id: _Optional[str] = ..., founding_id: _Optional[str] = ...) -> None: ...
+
 class ChangeNodesRequest(_message.Message):
     __slots__ = ("if_version", "leave", "remove", "replace", "weight", "zone", "replicas", "commit", "clear", "abort")
     IF_VERSION_FIELD_NUMBER: _ClassVar[int]

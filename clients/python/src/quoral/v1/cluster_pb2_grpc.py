@@ -75,6 +75,11 @@ class ClusterStub(object):
                 request_serializer=quoral_dot_v1_dot_cluster__pb2.PlanRequest.SerializeToString,
                 response_deserializer=quoral_dot_v1_dot_cluster__pb2.PlanResponse.FromString,
                 )
+        self.Identify = channel.unary_unary(
+                '/quoral.v1.Cluster/Identify',
+                request_serializer=quoral_dot_v1_dot_cluster__pb2.IdentifyRequest.SerializeToString,
+                response_deserializer=quoral_dot_v1_dot_cluster__pb2.IdentifyResponse.FromString,
+                )
 
 
 class ClusterServicer(object):
@@ -173,6 +178,14 @@ class ClusterServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Identify(self, request, context):
+        """Which cluster this node belongs to. It answers at once, without asking other nodes. A client names these ids in the
+        metadata `quoral-cluster` of its calls, so that a node of another cluster refuses them.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ClusterServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -235,6 +248,11 @@ def add_ClusterServicer_to_server(servicer, server):
                     servicer.Plan,
                     request_deserializer=quoral_dot_v1_dot_cluster__pb2.PlanRequest.FromString,
                     response_serializer=quoral_dot_v1_dot_cluster__pb2.PlanResponse.SerializeToString,
+            ),
+            'Identify': grpc.unary_unary_rpc_method_handler(
+                    servicer.Identify,
+                    request_deserializer=quoral_dot_v1_dot_cluster__pb2.IdentifyRequest.FromString,
+                    response_serializer=quoral_dot_v1_dot_cluster__pb2.IdentifyResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -448,5 +466,22 @@ class Cluster(object):
         return grpc.experimental.unary_unary(request, target, '/quoral.v1.Cluster/Plan',
             quoral_dot_v1_dot_cluster__pb2.PlanRequest.SerializeToString,
             quoral_dot_v1_dot_cluster__pb2.PlanResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def Identify(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/quoral.v1.Cluster/Identify',
+            quoral_dot_v1_dot_cluster__pb2.IdentifyRequest.SerializeToString,
+            quoral_dot_v1_dot_cluster__pb2.IdentifyResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)

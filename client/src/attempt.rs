@@ -1,0 +1,111 @@
+//! One attempt of a request: what the code that sends it gets from the client's retry loop.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tonic::transport::Channel;
+use tonic::{Request, Response};
+
+use crate::endpoint::Endpoint;
+use crate::identity::KnownCluster;
+use crate::proto::cluster_client::ClusterClient;
+use crate::proto::kv_client::KvClient;
+use crate::proto::{self, session_request, session_response};
+use crate::streams::{self, StreamError, Streams};
+
+/// The largest message that the servers send or take.
+const MESSAGE_BYTES_MAX: usize = 1 << 30;
+
+/// One attempt to send a request: the connection to use, and the time for the answer. [`Client::call`](crate::Client::call)
+/// makes it.
+pub struct Attempt {
+    /// The connection to the chosen node.
+    pub channel: Channel,
+    /// The time that the node should be given for its answer. It is a little less than the request has left.
+    pub timeout: Duration,
+    pub(crate) endpoint: Arc<Endpoint>,
+    /// A number that distinguishes this connection from others to the same address.
+    pub(crate) connection_number: u64,
+    /// When the request began, if no other attempt follows this one for a while.
+    pub(crate) alone_since: Option<Instant>,
+    pub(crate) known_cluster: KnownCluster,
+}
+
+impl Attempt {
+    /// [`Attempt::timeout`] in milliseconds, for the field `timeout_ms` of a request. At least 1, since 0
+    /// would mean the server's default.
+    pub fn timeout_ms(&self) -> u64 {
+        millis(self.timeout).max(1)
+    }
+
+    /// Wraps a message in a request that names the client's cluster, so that a node of another cluster refuses it.
+    ///
+    /// The client has checked the node behind [`Attempt::channel`] already. A bare message is therefore safe too, unless a
+    /// proxy spreads the calls of one connection over several nodes.
+    pub fn request<T>(&self, message: T) -> Request<T> {
+        self.known_cluster.request(message)
+    }
+
+    /// When the request began, by the clock of the node. `None` if it is unknown, or if there was another attempt.
+    pub(crate) fn first_sent(&self) -> Option<proto::ClockReading> {
+        self.endpoint.clock_at(self.connection_number, self.alone_since?)
+    }
+
+    /// Sends the request that `request` makes on the stream to the chosen node.
+    pub(crate) async fn on_stream(
+        self,
+        streams: &Streams,
+        request: impl FnOnce(&Attempt) -> session_request::Request,
+    ) -> Result<Response<session_response::Outcome>, StreamError> {
+        let stream = streams.to(&self.endpoint, self.connection_number, &self.known_cluster, || self.kv());
+        Ok(self.answered(stream.send(request(&self)).await?))
+    }
+
+    /// Does the same as [`Attempt::on_stream`], but makes a call if the stream is crowded or not allowed. So slow requests
+    /// hold up no others, and an overloaded node can refuse what is too much.
+    pub(crate) async fn on_stream_or_call(
+        self,
+        streams: &Streams,
+        request: impl Fn(&Attempt) -> session_request::Request,
+    ) -> Result<Response<session_response::Outcome>, StreamError> {
+        let stream = streams.to(&self.endpoint, self.connection_number, &self.known_cluster, || self.kv());
+        match stream.send_unless_crowded(request(&self)).await {
+            Ok(Some(outcome)) => return Ok(self.answered(outcome)),
+            Err(error) if !error.forbids_streams() => return Err(error),
+            Ok(None) | Err(_) => {}
+        }
+        let outcome = Box::pin(streams::call(self.kv(), &self.known_cluster, request(&self))).await;
+        Ok(self.answered(outcome.map_err(StreamError::Call)?))
+    }
+
+    /// Notes the clock of the node that an answer has brought.
+    fn answered(&self, outcome: session_response::Outcome) -> Response<session_response::Outcome> {
+        let clock = match &outcome {
+            session_response::Outcome::Put(put) => put.clock,
+            session_response::Outcome::Delete(delete) => delete.clock,
+            _ => None,
+        };
+        self.endpoint.note_clock(self.connection_number, clock);
+        Response::new(outcome)
+    }
+
+    /// The generated client of the `Kv` service, on this connection.
+    pub fn kv(&self) -> KvClient<Channel> {
+        KvClient::new(self.channel.clone())
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// The generated client of the `Cluster` service, on this connection.
+    pub fn cluster(&self) -> ClusterClient<Channel> {
+        ClusterClient::new(self.channel.clone())
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX)
+    }
+}
+
+/// A duration in whole milliseconds, as messages carry it.
+pub(crate) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,153 @@
+//! One connection to a node, and the check that this node belongs to the client's cluster.
+//!
+//! A tonic channel reconnects by itself when its socket was closed, and a node of another cluster may listen at the address
+//! by then. That node would serve calls that don't name their cluster, and a node of release 0.1.0 would serve all calls. So
+//! a channel gets one socket only, and the endpoint makes a new connection, with a new check, in its place.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use hyper_util::client::legacy::connect::HttpConnector;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout_at};
+use tonic::codegen::http::Uri;
+use tonic::codegen::{BoxFuture, Service, StdError};
+use tonic::transport::{self, Channel};
+use tonic::{Code, Status};
+
+use crate::error::{Error, Reached};
+use crate::identity::KnownCluster;
+use crate::op::Op;
+use crate::proto::cluster_client::ClusterClient;
+use crate::proto::{IdentifyRequest, IdentifyResponse, LayoutRequest};
+
+/// The longest time to wait for one connection.
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// A node that has no founding id yet is asked again after this time. Otherwise a client that was started together with its
+/// cluster would never learn that id.
+const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+/// One connection to an endpoint. Clones share it.
+#[derive(Debug, Clone)]
+pub struct Connection {
+    /// The HTTP/2 connection. Many requests share it.
+    pub channel: Channel,
+    /// A number that distinguishes this connection from earlier and later ones to the same endpoint, which sets it.
+    pub number: u64,
+    state: Arc<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Whether the channel has asked for a second socket.
+    is_closed: AtomicBool,
+    /// Whether the check has passed, and need not be repeated.
+    is_checked: AtomicBool,
+    has_failed_check: AtomicBool,
+    /// When the last check ended, and how. It is locked during a check, so all requests that wait get its outcome.
+    last_check: Mutex<Option<(Instant, Result<(), Error>)>>,
+}
+
+impl Connection {
+    /// Connects. The future is boxed, because the body of an async function is otherwise compiled again in each crate that
+    /// uses it. With this one that would be all of HTTP/2.
+    pub fn open(transport: transport::Endpoint) -> BoxFuture<Connection, transport::Error> {
+        Box::pin(async move {
+            let mut tcp = HttpConnector::new();
+            tcp.set_nodelay(true);
+            tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+            let state = Arc::<State>::default();
+            let connector = OneSocket { tcp: Some(tcp), state: state.clone() };
+            Ok(Connection { channel: transport.connect_with_connector(connector).await?, number: 0, state })
+        })
+    }
+
+    /// Whether further requests may try this connection.
+    pub fn is_usable(&self) -> bool {
+        !self.state.is_closed.load(Ordering::Acquire) && !self.state.has_failed_check.load(Ordering::Acquire)
+    }
+
+    /// Whether a call failed with `error` only because the socket had been closed. Nothing was sent then, and the node may
+    /// well take a new connection.
+    pub fn was_closed(&self, error: &Error) -> bool {
+        error.reached == Reached::Nobody && self.state.is_closed.load(Ordering::Acquire)
+    }
+
+    /// Whether [`Connection::check`] has passed, and need not be called again.
+    pub fn is_checked(&self) -> bool {
+        self.state.is_checked.load(Ordering::Acquire)
+    }
+
+    /// Fails if the node belongs to another cluster than the `known` one, or does not answer.
+    pub async fn check(&self, known: &KnownCluster, address: &str, deadline: Instant) -> Result<(), Error> {
+        let check = async {
+            let mut last = self.state.last_check.lock().await;
+            if let Some((at, outcome)) = &*last
+                && (outcome.is_err() || at.elapsed() < CHECK_AGAIN_AFTER)
+            {
+                return outcome.clone();
+            }
+            let is_final = match identify(self.channel.clone()).await {
+                Ok((node, is_final)) => known.accept(address, node).map(|()| is_final),
+                // A proxy may allow only the service `Kv`. The client can't tell the cluster then.
+                Err(status) if is_forbidden(&status) => Ok(true),
+                Err(status) => Err(Error::from_status(address, &status, Op::Read)),
+            };
+            self.state.is_checked.store(is_final == Ok(true), Ordering::Release);
+            self.state.has_failed_check.store(is_final.is_err(), Ordering::Release);
+            last.insert((Instant::now(), is_final.map(drop))).1.clone()
+        };
+        timeout_at(deadline, check).await.unwrap_or_else(|_| Err(Error::no_answer(address, Op::Read)))
+    }
+}
+
+fn is_forbidden(status: &Status) -> bool {
+    matches!(status.code(), Code::Unimplemented | Code::PermissionDenied | Code::Unauthenticated)
+}
+
+/// Returns the ids of a node, and whether they are all that it will ever tell.
+async fn identify(channel: Channel) -> Result<(IdentifyResponse, bool), Status> {
+    // The layout of a large cluster is longer than tonic's default limit.
+    let mut cluster = ClusterClient::new(channel).max_decoding_message_size(1 << 30);
+    match cluster.identify(IdentifyRequest {}).await {
+        // A node of release 0.1.0 lacks this call.
+        Err(status) if is_forbidden(&status) => {
+            let cluster_id = cluster.layout(LayoutRequest {}).await?.into_inner().cluster_id;
+            Ok((IdentifyResponse { cluster_id, ..Default::default() }, true))
+        }
+        answer => {
+            let ids = answer?.into_inner();
+            let is_final = !ids.founding_id.is_empty();
+            Ok((ids, is_final))
+        }
+    }
+}
+
+/// A connector that connects once, and fails after that.
+struct OneSocket {
+    tcp: Option<HttpConnector>,
+    state: Arc<State>,
+}
+
+impl Service<Uri> for OneSocket {
+    type Response = <HttpConnector as Service<Uri>>::Response;
+    type Error = StdError;
+    type Future = BoxFuture<Self::Response, StdError>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), StdError>> {
+        self.tcp.as_mut().map_or(Poll::Ready(Ok(())), |tcp| tcp.poll_ready(cx).map_err(Into::into))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let Some(mut tcp) = self.tcp.take() else {
+            self.state.is_closed.store(true, Ordering::Release);
+            let closed = io::Error::new(io::ErrorKind::NotConnected, "the connection was closed");
+            return Box::pin(std::future::ready(Err(closed.into())));
+        };
+        let connected = tcp.call(uri);
+        Box::pin(async move { Ok(connected.await?) })
+    }
+}
