@@ -1,16 +1,46 @@
-//! Gives each founding of a cluster a random id.
+//! Decides whether nodes with empty data directories found a new cluster, and keeps two foundings apart.
 //!
-//! The cluster id is computed from the bootstrap list, so equal lists give equal ids. The *founding id* tells such
-//! clusters apart. It is a part of the cluster map, so the members agree on it by their usual vote.
+//! **The danger.** A cluster may live on in nodes that joined later, and that are on no bootstrap list. If its first
+//! nodes, the *founders*, lose their disks, they see what they saw on the first day. So `src/ring/joining.rs`, which
+//! asks only the members of the node's own map, would let them serve an empty cluster under the same cluster id.
 //!
-//! The map has it as a banned node id with a reserved prefix. Every release passes bans on and never lifts one. So the
-//! map needs no further field, which older releases could not read.
+//! 1. A node with an empty directory never serves on the first map, which the bootstrap list makes. It fetches a later
+//!    map, or the founders decide the second map. That one has a random *founding id*, and so have all later maps.
+//! 2. A founder listens for a while before it votes on the second map. Running members greet it in that time.
+//! 3. A greeting from a node that is not on the first map, or that has a founding id, proves that the cluster exists.
+//!    After the greeting of such a *survivor* the founder does not vote, but waits for the cluster's map.
 //!
-//! Invariant: when a map has a founding id, all later maps have the same one.
+//! **What no node can know.** If no member reaches the founders while they listen, they found a second cluster. The
+//! members may be down, or look for the founders at other addresses. The remaining rules depend on no time and no
+//! address:
+//!
+//! 4. A node never takes a map of another founding. In it, the keyspace ids of the node's records mean something else.
+//! 5. A node refuses the greetings and the questions of another founding. So no record passes between the two.
+//! 6. A *claimant* is a node of another founding that takes this node for a member, but is unknown here. If the nodes of
+//!    this node's cluster have never changed, it is probably the second founding, and the node stops. It keeps its
+//!    data. At its next start it listens for [`LISTEN_FOR_CLAIMANT`], and serves only if no claimant greets it.
+//!
+//! The map has the founding id as a banned node id with a reserved prefix. Every release passes bans on and never lifts
+//! one. So the map needs no further field, which older releases could not read.
+//!
+//! Caveats: a cluster of an older release gets its founding id when its first voter runs a newer one. Until then its
+//! nodes are survivors, but no claimants, and they can't follow the rules 4 and 5 themselves.
+//!
+//! `tests/rooms/model/founding.rs` tries these rules in every order of events.
+
+use std::time::Duration;
 
 use super::layout::ClusterMap;
 use crate::types::error::Invalid;
-use crate::types::ids::{FoundingId, NodeId};
+use crate::types::ids::{FoundingId, LayoutVersion, MapVersion, NodeId};
+
+/// The version of the map that the bootstrap list makes.
+pub const FIRST_MAP: MapVersion = MapVersion(1);
+/// The version of the map with which a new cluster begins to serve.
+pub const FOUNDING_MAP: MapVersion = MapVersion(2);
+/// It is long, because the node has good reason to doubt its data, and a cluster that was founded only once never waits
+/// for it.
+pub const LISTEN_FOR_CLAIMANT: Duration = Duration::from_secs(10);
 
 /// The first 24 bits of each founding id. One in 16 million random node ids has them too. The worst that follows is
 /// that such a node can't be banned.
@@ -28,13 +58,148 @@ impl ClusterMap {
     pub fn founded(&self, random: u64) -> Result<ClusterMap, Invalid> {
         assert_eq!(self.founding(), None, "clients may have seen the founding id");
         let mut next = self.next_version()?;
-        next.banned.insert(NodeId(PREFIX | random & RANDOM));
+        next.banned.insert(NodeId(PREFIX | (random & RANDOM)));
         Ok(next)
     }
 
-    /// Whether a newer map can belong to the same founding as this one. If not, the two maps have different histories,
-    /// in which one keyspace id may stand for different keyspaces.
-    pub fn may_become(&self, newer: &ClusterMap) -> bool {
-        self.founding().is_none_or(|own| newer.founding() == Some(own))
+    /// What the rules of this file need to know about the map.
+    pub fn origin(&self) -> Origin {
+        Origin {
+            founding: self.founding(),
+            is_first_map: self.version == FIRST_MAP,
+            has_changed_nodes: self.layout.version > LayoutVersion(1),
+        }
+    }
+}
+
+/// What a node's cluster map says about the founding of its cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Origin {
+    /// See [`ClusterMap::founding`].
+    pub founding: Option<FoundingId>,
+    /// Whether nobody has decided this map: it comes from the bootstrap list.
+    pub is_first_map: bool,
+    /// Whether the members or the owners of partitions have ever changed.
+    pub has_changed_nodes: bool,
+}
+
+impl Origin {
+    /// Rule 4: whether a newer map with this founding id may take the place of this one.
+    pub fn may_become(self, newer: Option<FoundingId>) -> bool {
+        self.founding.is_none() || self.founding == newer
+    }
+
+    /// Rule 5: whether a node that names this founding id surely belongs to another founding. A node that names none may
+    /// have an empty directory, or run an older release.
+    pub fn is_foreign(self, theirs: Option<FoundingId>) -> bool {
+        self.founding.zip(theirs).is_some_and(|(own, theirs)| own != theirs)
+    }
+}
+
+/// A node that greets this one, with the right cluster id and the right node id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Caller {
+    /// Its own id.
+    pub node: NodeId,
+    /// The founding id in its map.
+    pub founding: Option<FoundingId>,
+    /// Whether the map of the greeted node has it.
+    pub is_member: bool,
+}
+
+/// What a starting node does that the members of its own map have accepted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FoundingStep {
+    /// The rules of this file have no objection.
+    Serve,
+    /// It waits for greetings (rules 2 and 6).
+    Listen,
+    /// It waits for the map of the cluster, because of this survivor (rule 3).
+    Fetch(NodeId),
+    /// It proposes the second map, and votes on it (rule 1).
+    Vote,
+    /// It ends, because of this claimant (rule 6).
+    Stop(NodeId),
+}
+
+/// What one run of a node has learnt from greetings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Founder {
+    listen: Duration,
+    had_claimant: bool,
+    survivor: Option<NodeId>,
+    claimant: Option<NodeId>,
+    votes: bool,
+}
+
+impl Founder {
+    /// `listen` is the time of rule 2. `had_claimant` says that the node has stopped because of a claimant, and has not served
+    /// since.
+    pub fn new(listen: Duration, had_claimant: bool) -> Founder {
+        Founder { listen, had_claimant, survivor: None, claimant: None, votes: false }
+    }
+
+    /// Notes a greeting, whether it is accepted or not.
+    pub fn greeted(&mut self, own: Origin, caller: Caller) {
+        if own.is_first_map && (!caller.is_member || caller.founding.is_some()) {
+            self.survivor.get_or_insert(caller.node);
+            self.votes = false;
+        }
+        if own.is_foreign(caller.founding) && !caller.is_member && !own.has_changed_nodes {
+            self.claimant.get_or_insert(caller.node);
+        }
+    }
+
+    /// `has_served` says whether the data directory has served before. `waited` is the time for which the node has
+    /// taken greetings.
+    pub fn judge(&mut self, own: Origin, has_served: bool, waited: Duration) -> FoundingStep {
+        let step = match (self.claimant, self.survivor) {
+            (Some(claimant), _) => FoundingStep::Stop(claimant),
+            _ if self.had_claimant && waited < LISTEN_FOR_CLAIMANT => FoundingStep::Listen,
+            _ if has_served || !own.is_first_map => FoundingStep::Serve,
+            (None, Some(survivor)) => FoundingStep::Fetch(survivor),
+            (None, None) if waited < self.listen => FoundingStep::Listen,
+            (None, None) => FoundingStep::Vote,
+        };
+        self.votes = step == FoundingStep::Vote;
+        step
+    }
+
+    /// Whether the node votes on the second map, although it does not serve yet.
+    pub fn votes(&self) -> bool {
+        self.votes
+    }
+
+    /// Whether a greeting has proved that the cluster is not new.
+    pub fn has_survivor(&self) -> bool {
+        self.survivor.is_some()
+    }
+
+    /// The node because of which this one must stop, also if it serves already.
+    pub fn claimant(&self) -> Option<NodeId> {
+        self.claimant
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ring::samples::map;
+
+    #[test]
+    fn a_founding_id_fits_the_oldest_format_and_never_changes() {
+        let first = map(3);
+        let [one, other] = [1, u64::MAX].map(|random| first.founded(random).expect("a next version"));
+        assert_eq!((first.founding(), one.founding()), (None, Some(FoundingId(PREFIX | 1))));
+        assert_eq!(other.founding(), Some(FoundingId(PREFIX | RANDOM)));
+        assert_eq!(first.check_next(&one), Ok(()));
+        assert_eq!(one.encode()[..2], first.encode()[..2], "releases of level 1 must read it");
+        assert_eq!(ClusterMap::decode(&one.encode()).as_ref(), Ok(&one));
+
+        let mut next = one.next_version().expect("a next version");
+        next.banned.extend([NodeId(9), NodeId(u64::MAX)]);
+        assert_eq!((next.founding(), one.check_next(&next)), (one.founding(), Ok(())));
+        next.banned.insert(NodeId(PREFIX));
+        assert!(one.check_next(&next).is_err());
     }
 }

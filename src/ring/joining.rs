@@ -9,6 +9,9 @@
 //!    directory. Two such majorities always have a node in common. So if a directory that has served is
 //!    replaced by an empty one, at least one node notices.
 //!
+//! The *other* nodes are those of the node's own cluster map. `src/ring/founding.rs` has the rules for a cluster that
+//! has outgrown its bootstrap list.
+//!
 //! **Why a part of a new cluster can't begin.** Suppose that `a` and `b`, two of three new nodes, begin
 //! without `c` and store a write. Then `a` loses its disk, `b` is away, and `c` is started for the first
 //! time. Now `a` and `c` see exactly what `a` and `b` saw at the beginning: two empty directories, and a

@@ -333,7 +333,7 @@ impl ClusterMap {
         if next.next_keyspace < self.next_keyspace || !next.banned.is_superset(&self.banned) {
             return refuse("map", "would use keyspace ids again, or lift a ban".into());
         }
-        if !self.may_become(next) {
+        if !self.origin().may_become(next.founding()) {
             return refuse("map", "would change the founding id of the cluster".into());
         }
         if !self.may_change_owners(next) {

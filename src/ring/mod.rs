@@ -16,7 +16,8 @@
 //! **Changes.** [`keyspaces`] turns the change of a keyspace into the next map to propose, or says why the
 //! change is no longer possible. [`placement`] computes the owners of all partitions. [`transition`] carries a
 //! change of the owners through while the cluster serves. [`joining`] decides when a starting node may serve, and
-//! [`candidacy`] when a new one asks to become a member.
+//! [`candidacy`] when a new one asks to become a member. [`founding`] keeps the first nodes from founding their cluster
+//! a second time.
 //! [`served`] says which partitions serve clients now. [`history`] says what the latest maps have changed.
 //!
 //! **Releases.** [`release`] says which protocol and which formats the nodes of a cluster can use, and [`upgrade`] when

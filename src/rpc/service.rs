@@ -15,7 +15,7 @@ use tokio_stream::StreamExt;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::checksum;
-use super::messages::hello::{Hello, HelloRefusal, PeerClocks, Welcome, sender_of};
+use super::messages::hello::{Hello, HelloRefusal, PeerClocks, Welcome, founding_of, sender_of};
 use super::messages::maps::{Decree, Newcomer, newcomer_of, reply_to_wire};
 use super::messages::owners::owners_of;
 use super::messages::{AnswerSlot, Asked, PeerRefusal, Reason};
@@ -24,7 +24,7 @@ use crate::proto::{self, answer, operation, peer_server::Peer, peer_server::Peer
 use crate::ring::decree::Reply;
 use crate::ring::release::{Disagreement, ReleaseLevel};
 use crate::ring::transition::owners_version::OwnersVersion;
-use crate::types::ids::{LayoutVersion, MapVersion, NodeId, Nonce};
+use crate::types::ids::{FoundingId, LayoutVersion, MapVersion, NodeId, Nonce};
 use crate::types::limits::{ENVELOPE_BYTES, ENVELOPE_OPS, LINK_OPS, MESSAGE_BYTES_MAX};
 use crate::types::time::Mono;
 use crate::version::hlc::Stamp;
@@ -34,6 +34,8 @@ use crate::version::hlc::Stamp;
 pub struct Sender {
     /// The node that has sent the question.
     pub node: NodeId,
+    /// The founding id in its cluster map. Older releases name none.
+    pub founding: Option<FoundingId>,
     /// The layout version that the question is based on.
     pub layout_version: LayoutVersion,
     /// The version of the partition's owners that the question is based on. `None` if it does not say one.
@@ -195,6 +197,7 @@ fn take_message<H: PeerHandler>(
         }
         let from = Sender {
             node: id,
+            founding: founding_of(message.founding_id),
             layout_version: LayoutVersion(message.layout_version),
             owners: owners_of(&operation),
             sent: clocks.clocks.up,
@@ -309,6 +312,7 @@ mod tests {
         let at = |seconds: u64| Mono(1 + seconds * 1_000_000);
         let from = |sent, now, until: Option<u64>| Sender {
             node: NodeId(1),
+            founding: None,
             layout_version: LayoutVersion(1),
             owners: None,
             sent: at(sent),

@@ -87,6 +87,9 @@ pub const META_DECREE: &str = "decree/";
 pub const META_PEERS: &str = "peers/";
 /// The name of an entry that exists if the cluster has admitted this data directory.
 pub const META_ADMITTED: &str = "admitted";
+/// The name of an entry that exists if the node has stopped because its cluster was founded twice, and has not served
+/// since. Older releases ignore it.
+pub const META_CLAIMANT: &str = "claimant";
 /// The name under which the id of the data directory is stored to which the engine's files belong.
 pub const META_DISK: &str = "disk";
 /// The name under which the number of starts is stored: how many times a node was started on these files.

@@ -164,6 +164,11 @@ pub const HEAL_NO_VERSION_AGAIN: Duration = Duration::from_secs(60);
 pub const SCRUB_INTERVAL_DEFAULT: Duration = Duration::from_secs(7 * 86_400);
 /// The longest pause between two scrubs (reads of everything stored, to find damage) that can be configured.
 pub const SCRUB_INTERVAL_MAX: Duration = Duration::from_secs(365 * 86_400);
+/// How long a founder with an empty data directory listens for members of an existing cluster. A member tries to connect
+/// for a second, and pauses for half a second.
+pub const FOUNDING_WAIT_DEFAULT: Duration = Duration::from_millis(1_500);
+/// The longest such time that can be configured.
+pub const FOUNDING_WAIT_MAX: Duration = Duration::from_secs(365 * 86_400);
 /// How long all nodes must have run a newer release before the cluster uses its formats. Until then, each node can still
 /// go back to the release before.
 pub const UPGRADE_SETTLE_DEFAULT: Duration = Duration::from_secs(600);

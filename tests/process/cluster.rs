@@ -58,6 +58,8 @@ pub struct Node {
     pub client: SocketAddr,
     pub peer: SocketAddr,
     pub http: SocketAddr,
+    /// 0 unless a test sets it, which saves time at each first start.
+    pub founding_wait_ms: u64,
     child: Option<Child>,
 }
 
@@ -80,6 +82,7 @@ impl Node {
             client: at(base),
             peer: at(base + 1),
             http: at(base + 2),
+            founding_wait_ms: 0,
             child: None,
         }
     }
@@ -107,10 +110,13 @@ impl Node {
     /// log.
     pub fn start_as(&mut self, mut command: Command, log: Stdio) {
         assert!(self.child.is_none(), "{} already runs", self.name);
+        // An older release would refuse the variable.
+        let wait = (command.get_program() == BINARY).then(|| self.founding_wait_ms.to_string());
         let child = command
             .args(["serve", "--stop-with-parent", "--config"])
             .arg(&self.config)
             .env_clear()
+            .envs(wait.map(|wait| ("QUORAL_BOOTSTRAP_FOUNDING_WAIT_MS", wait)))
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(log)

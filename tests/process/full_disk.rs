@@ -244,7 +244,7 @@ fn a_node_copies_partitions_only_while_its_disk_has_room() {
     let plan = || said(&cli(&members, &["cluster", "plan"]).0);
     let refused = plan();
     assert!(refused.contains("This can't be committed now: the disk of n4 would be "), "{refused}");
-    let (output, _) = cli(&members, &["cluster", "commit", "--version", "2"]);
+    let (output, _) = cli(&members, &["cluster", "commit", "--version", "3"]);
     assert!(!output.status.success() && said(&output).contains("the disk of n4 would"), "{}", said(&output));
     fs::remove_file(disk.join("filler")).expect("removed");
     // The node repeats its request, and tells that there is room.

@@ -27,6 +27,7 @@ mod docs;
 mod errors;
 mod fixtures;
 mod flips;
+mod founding;
 mod full_disk;
 mod hints;
 mod identity;

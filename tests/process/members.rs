@@ -79,9 +79,9 @@ fn nodes_join_and_leave_while_clients_write() {
     fourth.start();
     let all = cluster.all_clients();
     wait_until_staged(&all, "n4");
-    let (output, _) = cli(&all, &["cluster", "commit", "--version", "1"]);
+    let (output, _) = cli(&all, &["cluster", "commit", "--version", "2"]);
     assert_eq!(output.status.code(), Some(4), "{}", said(&output));
-    for part in ["n1 proposed map 2: n4 is staged to join", "quoral cluster plan"] {
+    for part in ["n1 proposed map 3: n4 is staged to join", "quoral cluster plan"] {
         assert!(said(&output).contains(part), "{}", said(&output));
     }
 
@@ -261,7 +261,7 @@ fn a_keyspace_gets_its_old_number_of_replicas_back() {
     assert!(output.status.success(), "{}", said(&output));
     thread::scope(|scope| {
         let endpoints = rest.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-        let commit = ["--endpoints", &endpoints, "cluster", "commit", "--version", "2"].map(str::to_owned);
+        let commit = ["--endpoints", &endpoints, "cluster", "commit", "--version", "3"].map(str::to_owned);
         let committing = scope.spawn(move || run(&commit.each_ref().map(String::as_str), WITHIN).0);
         eventually(WITHIN, || {
             let transfers = json(&rest, &["transfers"]);

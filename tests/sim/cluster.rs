@@ -109,6 +109,18 @@ impl Cluster {
 
     /// Starts all nodes at once.
     pub fn new(setup: Setup) -> Cluster {
+        // A real cluster begins with a vote. Here that would add a change of the map to each simulation.
+        let first_map = ClusterMap { level: setup.level, ..first_map(&config(0, &setup), &setup.spaces) };
+        Cluster::begin(setup, first_map)
+    }
+
+    /// Starts all nodes on the map of their bootstrap list, as real nodes do. It has only the keyspace `default`.
+    pub fn unfounded(setup: Setup) -> Cluster {
+        let first_map = quoral::node::lifecycle::bootstrap_map(&config(0, &setup)).expect("a valid list");
+        Cluster::begin(setup, first_map)
+    }
+
+    fn begin(setup: Setup, first_map: ClusterMap) -> Cluster {
         let turn = take_turn();
         assert!(canary::plant(setup.canary), "this build has no canaries: see docs/testing.md");
         let Setup { seed, weather, .. } = setup;
@@ -127,8 +139,6 @@ impl Cluster {
         }
         let mut sim = builder.build();
         let loss = Loss::default();
-        // A real cluster begins with the first level. Here that would add a change of the map to each simulation.
-        let first_map = ClusterMap { level: setup.level, ..first_map(&config(0, &setup), &setup.spaces) };
         let nodes = 0..setup.offsets.len();
         let hosts: Vec<Arc<Host>> =
             nodes.map(|index| add_host(&mut sim, index, &setup, &first_map, &loss)).collect();

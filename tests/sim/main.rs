@@ -17,6 +17,7 @@ mod cluster;
 mod cost;
 mod deletes;
 mod draw;
+mod founding;
 mod hints;
 mod history;
 mod keyspaces;

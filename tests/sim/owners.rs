@@ -26,7 +26,7 @@ const KEYS: u64 = 40;
 const LONE_KEYS: u64 = 2_000;
 const READERS: u64 = 48;
 
-fn member(index: u64) -> Member {
+pub fn member(index: u64) -> Member {
     Member {
         id: NodeId(index + 1),
         name: format!("n{}", index + 1),
@@ -69,7 +69,7 @@ fn add_client(cluster: &mut Cluster, number: usize, nodes: &'static [usize], unt
     });
 }
 
-fn step_until(cluster: &mut Cluster, what: &str, within_ms: u64, is_reached: impl Fn(&Cluster) -> bool) {
+pub fn step_until(cluster: &mut Cluster, what: &str, within_ms: u64, is_reached: impl Fn(&Cluster) -> bool) {
     let until = cluster.now_ms() + within_ms;
     while !is_reached(cluster) {
         assert!(
@@ -82,7 +82,7 @@ fn step_until(cluster: &mut Cluster, what: &str, within_ms: u64, is_reached: imp
 }
 
 /// Makes a change of the cluster's nodes, and waits until it has begun.
-fn commit(cluster: &mut Cluster, wishes: &[Wish], id: u64) -> ClusterMap {
+pub fn commit(cluster: &mut Cluster, wishes: &[Wish], id: u64) -> ClusterMap {
     for wish in wishes {
         cluster.hosts[0].edit(ClusterEdit::Stage(wish.clone()));
     }
@@ -91,7 +91,7 @@ fn commit(cluster: &mut Cluster, wishes: &[Wish], id: u64) -> ClusterMap {
     cluster.newest_map()
 }
 
-fn is_over(cluster: &Cluster) -> bool {
+pub fn is_over(cluster: &Cluster) -> bool {
     let map = cluster.newest_map();
     map.plans.change.is_none() && map.plans.staged.is_empty()
 }

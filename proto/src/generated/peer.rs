@@ -56,6 +56,9 @@ pub struct HelloRequest {
     /// the two nodes use the newest one that both speak. Releases of level 1 leave this at 0.
     #[prost(uint32, tag = "11")]
     pub release_level: u32,
+    /// The founding id in the caller's cluster map (see src/ring/founding.rs); 0 if it has none. Older releases leave it at 0.
+    #[prost(fixed64, tag = "12")]
+    pub founding_id: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HelloResponse {
@@ -131,6 +134,9 @@ pub struct Operations {
     /// From protocol 2 on: a checksum of the keys and records in this message (see src/rpc/checksum.rs).
     #[prost(fixed32, tag = "11")]
     pub checksum: u32,
+    /// As in HelloRequest. The caller may have got it after its greeting.
+    #[prost(fixed64, tag = "12")]
+    pub founding_id: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Operation {

@@ -97,6 +97,11 @@ impl Site {
         Ok(site)
     }
 
+    /// Whether the directory had no cluster before this start.
+    pub fn is_new(&self) -> bool {
+        self.nodes.iter().all(|node| node.missing.is_some())
+    }
+
     /// Writes the missing configurations. The configuration of the first node is written first.
     pub fn write_missing(&self) -> Result<(), CliError> {
         for node in &self.nodes {

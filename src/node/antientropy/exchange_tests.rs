@@ -41,6 +41,7 @@ fn exchange_parts(storage: Arc<dyn Storage>) -> ExchangeParts {
     };
     let trees = OwnTrees::new(me.node, clock.clone(), committer.clone(), Arc::default());
     let links = Links::new(LinksParts {
+        founder: crate::ring::founding::Founder::new(std::time::Duration::ZERO, false),
         me,
         env,
         clock: clock.clone(),

@@ -16,6 +16,7 @@ use super::gossip::{GossipHandle, Members};
 use crate::canary::{self, Canary};
 use crate::node::host::env::Env;
 use crate::node::host::log_pace::LogPace;
+use crate::node::peers::hello::OTHER_FOUNDING;
 use crate::node::peers::links::Links;
 use crate::node::store::Committer;
 use crate::replica::refill::Refill;
@@ -125,6 +126,9 @@ impl Maps {
         }
         if map.cluster != current.cluster {
             return Err(Cause::Storage("the new cluster map belongs to another cluster".into()));
+        }
+        if !current.origin().may_become(map.founding()) {
+            return Err(Cause::Storage(OTHER_FOUNDING.into()));
         }
         self.make_room(map.level).await?;
         let map = Arc::new(map);
@@ -241,13 +245,13 @@ impl Maps {
     }
 }
 
-/// The live node with the newest map, if that map is newer than `version`, and its address. Nodes with a link are
-/// preferred.
+/// The live node with the newest map, if that map is newer than `version`, and its address. Nodes with a link come
+/// first, because the map of any other node may belong to another founding, and would be fetched for ever.
 fn newest_elsewhere(members: &Members, links: &Links, version: MapVersion) -> Option<(NodeId, SocketAddr)> {
     let newer =
         members.peers.iter().filter(|(_, peer)| peer.liveness.is_live()).filter_map(|(node, peer)| {
             let theirs = peer.last_state.as_ref()?.report.map_version;
-            (theirs > version).then_some((theirs, links.up(*node).is_some(), *node, peer.identity.address))
+            (theirs > version).then_some((links.up(*node).is_some(), theirs, *node, peer.identity.address))
         });
     newer.max().map(|(.., node, address)| (node, address))
 }

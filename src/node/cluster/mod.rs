@@ -19,6 +19,7 @@
 //! reads and writes.
 
 pub mod decrees;
+pub mod founding;
 pub mod gossip;
 pub mod maps;
 pub mod ownership;

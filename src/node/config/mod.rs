@@ -51,7 +51,7 @@ struct Key {
 }
 
 /// All keys, in the order in which `config show` prints them.
-const KEYS: [Key; 38] = {
+const KEYS: [Key; 39] = {
     const fn key(
         section: &'static str,
         name: &'static str,
@@ -103,6 +103,12 @@ const KEYS: [Key; 38] = {
             "join",
             "instead of `nodes`: nodes of a running cluster that this node joins, as host:port",
             |c| toml::Value::from(c.bootstrap.join.clone()).to_string(),
+        ),
+        key(
+            "bootstrap",
+            "founding_wait_ms",
+            "how long a node with an empty data_dir listens for members of its cluster before it founds a new one",
+            |c| c.bootstrap.founding_wait_ms.to_string(),
         ),
         key("limits", "value_bytes", "bytes of the largest value; at most 16 MiB", |c| {
             c.limits.value_bytes.to_string()

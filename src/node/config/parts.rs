@@ -95,6 +95,8 @@ pub struct BootstrapConfig {
     pub nodes: Vec<BootstrapNode>,
     /// Nodes of a running cluster that this node joins, as `host:port`. Empty if it is one of the first nodes.
     pub join: Vec<String>,
+    /// How long a node with an empty data directory listens for members of an existing cluster before it founds one.
+    pub founding_wait_ms: u64,
 }
 
 /// One of the first nodes.

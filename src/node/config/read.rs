@@ -184,6 +184,9 @@ fn read_bootstrap(values: &mut Values) -> Option<BootstrapConfig> {
         "" => Ok(None),
         id => ClusterId::from_str(id).map(Some),
     });
+    let founding_wait_ms = values
+        .number("bootstrap.founding_wait_ms", 0..=millis(limits::FOUNDING_WAIT_MAX), "ms")
+        .unwrap_or(millis(limits::FOUNDING_WAIT_DEFAULT));
     let join = values.texts("bootstrap.join", host_port);
     let given = values.tables("bootstrap.nodes", &NODE_KEYS);
     if !join.is_empty() {
@@ -193,7 +196,14 @@ fn read_bootstrap(values: &mut Values) -> Option<BootstrapConfig> {
             values.refuse("bootstrap.join", text);
         }
         let cluster_id = cluster_id.flatten();
-        return Some(BootstrapConfig { cluster, partitions, cluster_id, nodes: Vec::new(), join });
+        return Some(BootstrapConfig {
+            cluster,
+            partitions,
+            cluster_id,
+            nodes: Vec::new(),
+            join,
+            founding_wait_ms,
+        });
     }
     if given.is_none() && values.source("bootstrap.nodes") == Source::Default {
         values.refuse("bootstrap.nodes", "is required: the list of the first nodes, including this one. A node that joins a running cluster has \
@@ -208,7 +218,8 @@ fn read_bootstrap(values: &mut Values) -> Option<BootstrapConfig> {
         }
         values.problems.append(&mut table.problems);
     }
-    complete.then_some(BootstrapConfig { cluster, partitions, cluster_id: cluster_id.flatten(), nodes, join })
+    let cluster_id = cluster_id.flatten();
+    complete.then_some(BootstrapConfig { cluster, partitions, cluster_id, nodes, join, founding_wait_ms })
 }
 
 fn read_bootstrap_node(table: &mut Values, path: &str) -> Option<BootstrapNode> {

@@ -44,6 +44,12 @@ pub enum StartError {
         "node {by} has seen newer data of this node than its directory holds: {reason}. Start this node again"
     )]
     Outlived { by: NodeId, reason: String, above: Incarnation },
+    #[error(
+        "this cluster was founded twice: node {by} has this node as a member of the other one. This node has probably \
+         lost its disk, and begun a new cluster while no other node reached it. Its data is kept, but can't be merged: \
+         see \"A cluster was founded twice\" in docs/trouble.md"
+    )]
+    FoundedTwice { by: NodeId },
     #[error("node.id: another live process at {address} has this node id; this one stops")]
     Duplicate { address: SocketAddr },
     #[error("the storage failed: {0}")]

@@ -9,15 +9,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
 use super::error::StartError;
+use super::founding;
 use super::own_address::OwnPlace;
 use crate::node::admission::Serving;
+use crate::node::cluster::maps::Maps;
 use crate::node::peers::links::{Contact, Links, Neighbour};
-use crate::replica::refill::Refill;
 use crate::ring::joining::{self, Answer, JoiningStep, STAND_BY};
 use crate::rpc::messages::hello::HelloRefusal;
 use crate::types::ids::NodeId;
@@ -37,8 +38,8 @@ pub const NOT_KNOWN: &str = "it is not known yet whether the other nodes reach t
 pub struct Joining {
     /// The other nodes.
     pub links: Arc<Links>,
-    /// Whether the disk was lost, so that this node is refilled.
-    pub refill: Arc<Refill>,
+    /// The cluster map, and whether the disk was lost.
+    pub maps: Arc<Maps>,
     /// Whether the node takes requests.
     pub serving: watch::Sender<Serving>,
     /// The health checks. Their service `""` says the same as `/readyz`.
@@ -96,8 +97,11 @@ impl Joining {
         let mut joining = joining::Joining::new(has_served);
         let mut logged = BTreeSet::new();
         let mut contacts = self.links.contacts();
+        let mut maps = self.maps.watch();
         loop {
             contacts.borrow_and_update();
+            // The map is read before its members, so that the answers are never those for an older map.
+            let map = maps.borrow_and_update().clone();
             let waited = began.elapsed();
             let others = self.links.neighbours();
             let answers: Vec<Answer> = others.iter().map(|other| answer_of(&other.contact)).collect();
@@ -105,9 +109,15 @@ impl Joining {
             if let Some(outlived) = outlived(&self.links) {
                 return Err(outlived);
             }
-            let verdict = joining.judge(waited, self.refill.is_filling(), &answers);
+            let is_not_new = self.maps.refill.is_filling() || self.links.founder().has_survivor();
+            let verdict = joining.judge(waited, is_not_new, &answers);
             match verdict {
-                JoiningStep::Serve => return Ok(()),
+                JoiningStep::Serve => {
+                    match founding::step(&self.maps, &self.links, &map, has_served, waited).await? {
+                        None => return Ok(()),
+                        Some(what) => self.tell_founding(format!("it waits for {what}")).await,
+                    }
+                }
                 JoiningStep::GiveUp => {
                     if let Some(refusal) = refusal_of(&others) {
                         return Err(refusal);
@@ -132,10 +142,19 @@ impl Joining {
                 );
                 logged = missing;
             }
-            // This returns when an answer changes or time has passed. In both cases everything is judged
-            // again.
-            let _ = timeout(TICK, contacts.changed()).await;
+            tokio::select! {
+                biased;
+                _ = contacts.changed() => {}
+                _ = maps.changed() => {}
+                () = sleep(TICK) => {}
+            }
         }
+    }
+
+    /// A node that stands by goes on doing so. It would otherwise be ready, not ready and ready within a moment.
+    async fn tell_founding(&self, why: String) {
+        let stands_by = matches!(*self.serving.borrow(), Serving::StandBy(_));
+        self.tell(if stands_by { Serving::StandBy(why) } else { Serving::Starting(why) }).await;
     }
 
     async fn tell(&self, now: Serving) {

@@ -8,7 +8,8 @@
 //!    that joins a running cluster gets its first map from there ([`newcomer`]).
 //! 3. [`node`] makes all parts of the node. [`core`] has the parts that most of the others use. [`servers`]
 //!    binds the ports and answers on them.
-//! 4. [`joining`] waits until the other nodes have accepted this one. Then the node takes requests.
+//! 4. [`joining`] waits until the other nodes have accepted this one, and [`founding`] until it is clear whether
+//!    the cluster is new. Then the node takes requests.
 //!
 //! While the node runs, [`report`] tells the other nodes about it, and this file looks for a reason why it
 //! must stop by itself ([`error`] lists them). Such a reason is for example a failed disk, or another process
@@ -23,6 +24,7 @@
 
 pub mod core;
 pub mod error;
+pub mod founding;
 pub mod joining;
 pub mod members;
 pub mod newcomer;
@@ -220,6 +222,12 @@ pub async fn run(config: Config, shutdown: impl Future<Output = ()> + Send) -> R
     // the node's clock has gone on, so the peer could not see it at the next start.
     if let Err(StartError::Outlived { above, .. }) = &result {
         renew(&running.node, &mut running.dir, *above).await?;
+    }
+    if let Err(StartError::FoundedTwice { .. }) = &result
+        && let Err(cause) =
+            running.node.service().coordinator.committer.write(founding::claimant_batch()).await
+    {
+        tracing::warn!(?cause, "at its next start this node serves until the other cluster greets it again");
     }
     result
 }

@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::core::Core;
 use super::error::StartError;
+use super::founding;
 use super::joining::{self, Joining};
 use super::members::Members;
 use super::own_address::OwnPlace;
@@ -30,6 +31,7 @@ use crate::node::admission::overload::govern;
 use crate::node::admission::{Admission, Serving};
 use crate::node::antientropy::refill::Refiller;
 use crate::node::antientropy::runs::Runs;
+use crate::node::cluster::founding::catch_up;
 use crate::node::cluster::gossip::{self, GossipHandle, Standing};
 use crate::node::cluster::maps::{Maps, stored_name};
 use crate::node::cluster::ownership::Ownership;
@@ -59,11 +61,12 @@ use crate::replica::places::Places;
 use crate::replica::quarantine::Quarantine;
 use crate::replica::refill::Refill;
 use crate::replica::stamp_cache::StampCache;
+use crate::ring::founding::FOUNDING_MAP;
 use crate::ring::layout::ClusterMap;
 use crate::ring::release::ReleaseLevel;
 use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::telemetry::metrics::Metrics;
-use crate::types::ids::{DiskId, Incarnation, MapVersion, Nonce};
+use crate::types::ids::{DiskId, Incarnation, Nonce};
 use crate::types::policy::Durability;
 use crate::types::time::WallMs;
 use crate::version::hlc::{Hlc, Stamp};
@@ -150,6 +153,7 @@ impl Node {
             metrics: metrics.clone(),
             map: map.subscribe(),
             listed,
+            founder: founding::load(config, committer.storage())?,
             refill: refill.clone(),
         });
         let (serving, serving_seen) =
@@ -317,6 +321,10 @@ impl Node {
         node.tasks.spawn("copier", copier.run());
         node.tasks.spawn("stepper", core.stepper(node.admission.subscribe()).run());
         node.tasks.spawn("upgrades", core.upgrades(config, node.admission.subscribe(), upgrade).run());
+        node.tasks.spawn(
+            "founding id",
+            catch_up(core.maps.clone(), core.links.clone(), node.admission.subscribe()),
+        );
         node.tasks.spawn("receiver", receiver.run());
         node.tasks.spawn("cluster maps", core.maps.clone().follow(core.links.clone(), gossip));
         node.tasks.spawn("sweeper", core.sweeper().run());
@@ -365,7 +373,7 @@ impl Node {
             let coordinator = &self.service.coordinator;
             let now = coordinator.clock.wall();
             let refill = coordinator.refill.begin(now);
-            if refill.is_none() && self.service.maps.current().version == MapVersion(1) {
+            if refill.is_none() && self.service.maps.current().version <= FOUNDING_MAP {
                 // This node founds a new cluster, so there is no older release to which it could go back.
                 self.service.env.raise_level(ReleaseLevel::NEWEST).await?;
                 self.committer.note_directory_level(self.service.env.directory_level());
@@ -376,6 +384,7 @@ impl Node {
             batch.put(key.clone(), schema::seal(&key, &[1]));
         }
         batch.delete(schema::meta_key(schema::META_EVIDENCE));
+        batch.delete(schema::meta_key(schema::META_CLAIMANT));
         self.committer.write(batch).await.map_err(|c| StartError::Storage(format!("{c:?}")))?;
         self.committer.tell_clock();
         self.is_admitted.store(true, Ordering::Release);
@@ -399,7 +408,7 @@ impl Node {
     fn joining(&self) -> Joining {
         Joining {
             links: self.links.clone(),
-            refill: self.service.maps.refill.clone(),
+            maps: self.service.maps.clone(),
             serving: self.serving.clone(),
             health: self.health[0].clone(),
             unreached: self.unreached.clone(),
@@ -436,10 +445,14 @@ impl Node {
     }
 
     /// The reason why this node must stop by itself, if there is one: its storage has failed, another process
-    /// with its node id is older, one of its tasks has ended, or a peer requires a new life of the data.
+    /// with its node id is older, one of its tasks has ended, a peer requires a new life of the data, or its cluster
+    /// was founded twice.
     pub fn problem(&self) -> Option<StartError> {
         if self.committer.has_failed() {
             return Some(StartError::Failed("a write or sync failed, see the log; restart the node".into()));
+        }
+        if let Some(by) = self.links.founder().claimant() {
+            return Some(StartError::FoundedTwice { by });
         }
         // A peer that was away when this node was admitted may know that the data directory is too old.
         if self.is_admitted.load(Ordering::Acquire)

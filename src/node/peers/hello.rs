@@ -1,8 +1,9 @@
 //! Decides whether another node that greets this one may ask it anything.
 //!
 //! Rules:
-//! 1. A node of another cluster is refused. So is a node that is not in the cluster map, that speaks no protocol of
-//!    this node, or whose release can't read the cluster map (`src/ring/release.rs`).
+//! 1. A node of another cluster is refused, also if it only has another founding id (`src/ring/founding.rs`). So is a
+//!    node that is not in the cluster map, that speaks no protocol of this node, or whose release can't read the cluster
+//!    map (`src/ring/release.rs`).
 //! 2. This node remembers the data directory of each other node, and how often the node was started on it. It
 //!    stores this before it accepts the other node. So it notices when a data directory was lost, or replaced
 //!    by an older copy:
@@ -29,6 +30,7 @@ use crate::node::host::log_pace::{Logged, hash};
 use crate::node::store::Committer;
 use crate::node::store::job::Job;
 use crate::replica::mint::stored_number;
+use crate::ring::founding::Caller;
 use crate::ring::layout::ClusterMap;
 use crate::ring::release::{Disagreement, ReleaseLevel, Spoken, agree};
 use crate::rpc::messages::hello::{Hello, HelloRefusal, PeerClocks, Release, Welcome};
@@ -42,6 +44,9 @@ use crate::version::hlc::Stamp;
 pub const WAS_REMOVED: &str = "was removed from this cluster for good";
 /// What a node is told that has left, but has not heard of the end of that change.
 pub const IS_NO_MEMBER: &str = "is no member of this cluster (any more)";
+/// What a node is told whose cluster has the same cluster id, but another founding id.
+pub const OTHER_FOUNDING: &str = "the two nodes belong to different clusters that were founded from equal bootstrap lists: \
+                                  see \"A cluster was founded twice\" in docs/trouble.md";
 /// What a node says that knows that it has left.
 pub const HAS_LEFT: &str = "this node has left the cluster";
 
@@ -283,6 +288,7 @@ impl Handshakes {
             return Err(HelloRefusal::for_good(format!("{} is this node's own id", hello.node)));
         }
         let map = self.map.borrow().clone();
+        self.judge_founding(&map, hello)?;
         let Some(member) = map.member(hello.node) else {
             let node = hello.node;
             if map.banned.contains(&node) {
@@ -310,6 +316,23 @@ impl Handshakes {
             replaced: false,
         };
         self.judge_disk(hello.node, &member.name, life, hello.durable_clock, hello.is_new).await
+    }
+
+    /// Notes what the greeting shows about the founding of the cluster, and refuses another founding.
+    fn judge_founding(&self, map: &ClusterMap, hello: &Hello) -> Result<(), HelloRefusal> {
+        let own = map.origin();
+        let is_member = map.member(hello.node).is_some();
+        self.links.founder().greeted(own, Caller { node: hello.node, founding: hello.founding, is_member });
+        if own.is_foreign(hello.founding) {
+            return Err(HelloRefusal::for_now(OTHER_FOUNDING));
+        }
+        // The caller must not be told that it is no member, because it would follow the advice to empty its directory.
+        if own.is_first_map && !is_member {
+            return Err(HelloRefusal::for_now(
+                "this node has only the bootstrap list, and waits for the cluster map",
+            ));
+        }
+        Ok(())
     }
 
     /// Checks rule 3: no other live process has this node id.

@@ -6,7 +6,7 @@
 //! tries at once. If the other node may be found at two addresses (`addresses.rs`), they are tried in turn.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -17,6 +17,7 @@ use crate::node::host::env::{Clock as _, ClusterClock, CommitMode, Env};
 use crate::node::host::tasks::Tasks;
 use crate::node::store::Committer;
 use crate::replica::refill::Refill;
+use crate::ring::founding::Founder;
 use crate::ring::layout::{ClusterMap, Member};
 use crate::ring::release::{Disagreement, ReleaseLevel, Spoken, agree};
 use crate::rpc::link::{self, Introduction, LinkError, PeerLink};
@@ -123,6 +124,8 @@ pub struct LinksParts {
     pub map: watch::Receiver<Arc<ClusterMap>>,
     /// The addresses in the configuration.
     pub listed: ListedAddresses,
+    /// The state before any node has greeted this one.
+    pub founder: Founder,
     /// Which trees of a lost disk are not refilled yet.
     pub refill: Arc<Refill>,
 }
@@ -137,6 +140,7 @@ pub struct Links {
     metrics: Arc<Metrics>,
     map: watch::Receiver<Arc<ClusterMap>>,
     listed: ListedAddresses,
+    founder: Mutex<Founder>,
     peers: Mutex<BTreeMap<NodeId, Peer>>,
     contacts: watch::Sender<BTreeMap<NodeId, Contact>>,
     /// The release that each other node ran when it was last connected.
@@ -151,10 +155,15 @@ pub struct Links {
 impl Introduction for Links {
     fn preamble(&self) -> Preamble {
         let clocks = self.clock.told();
+        let (layout, founding) = {
+            let map = self.map.borrow();
+            (map.layout.version, map.founding())
+        };
         Preamble {
             node: self.me.node,
             nonce: self.me.nonce,
-            layout: self.map.borrow().layout.version,
+            layout,
+            founding,
             clocks: PeerClocks {
                 hlc: self.committer.with_minter(|minter| minter.clock().last()),
                 durable: self.committer.durable_clock(),
@@ -173,7 +182,7 @@ impl Introduction for Links {
 impl Links {
     /// The links of a node before it connects to any other.
     pub fn new(parts: LinksParts) -> Arc<Links> {
-        let LinksParts { me, env, clock, committer, metrics, map, listed, refill } = parts;
+        let LinksParts { me, env, clock, committer, metrics, map, listed, founder, refill } = parts;
         Arc::new(Links {
             me,
             life: Mutex::new(me.life),
@@ -183,6 +192,7 @@ impl Links {
             metrics,
             map,
             listed,
+            founder: Mutex::new(founder),
             peers: Mutex::default(),
             contacts: watch::Sender::default(),
             releases: Mutex::default(),
@@ -306,6 +316,11 @@ impl Links {
         peers.get(&node).map(|peer| peer.channel.clone())
     }
 
+    /// What the greetings of other nodes have shown about the founding of the cluster.
+    pub fn founder(&self) -> MutexGuard<'_, Founder> {
+        self.founder.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// The current life of this node's data.
     pub fn life(&self) -> Life {
         *self.life.lock().unwrap_or_else(PoisonError::into_inner)
@@ -363,6 +378,7 @@ impl Links {
         let life = self.life();
         Hello {
             cluster: self.me.cluster,
+            founding: self.map.borrow().founding(),
             node: self.me.node,
             disk: self.me.disk,
             nonce: self.me.nonce,

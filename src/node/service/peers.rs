@@ -26,7 +26,7 @@ use crate::node::antientropy::runs::Runs;
 use crate::node::cluster::decrees::EditFailure;
 use crate::node::cluster::maps::Maps;
 use crate::node::cluster::ownership::{Ownership, Role};
-use crate::node::peers::hello::Handshakes;
+use crate::node::peers::hello::{Handshakes, OTHER_FOUNDING};
 use crate::node::rebalance::source::Source;
 use crate::node::requests::Coordinator;
 use crate::ring::decree;
@@ -276,6 +276,10 @@ impl PeerHandler for Peers {
         if !is_ping && !self.is_admitted.load(Ordering::Acquire) {
             return Err(PeerRefusal::new(Reason::NotServing, NOT_ADMITTED));
         }
+        // The greeting is not enough: one of the two nodes may have had no founding id then.
+        if self.replica.map.borrow().origin().is_foreign(from.founding) {
+            return Err(PeerRefusal::new(Reason::NotServing, OTHER_FOUNDING));
+        }
         if from.is_late(self.coordinator.message_age) {
             self.coordinator.metrics.late_operations.inc();
             let why = "its sender no longer waits for the answer, or it was on its way for too long";
@@ -304,7 +308,9 @@ impl PeerHandler for Peers {
 
     fn decree(&self, decree: Decree) -> BoxFuture<'_, Result<decree::Reply, PeerRefusal>> {
         Box::pin(async move {
-            if !self.is_admitted.load(Ordering::Acquire) {
+            if !self.is_admitted.load(Ordering::Acquire)
+                && !self.maps.is_for_founder(&self.replica.links, &decree)
+            {
                 return Err(PeerRefusal::new(Reason::NotServing, NOT_ADMITTED));
             }
             self.maps.answer_decree(decree).await

@@ -3,7 +3,9 @@
 
 use crate::proto;
 use crate::ring::release::{RELEASE, ReleaseLevel, Spoken};
-use crate::types::ids::{ClusterId, DiskId, Incarnation, LayoutVersion, MapVersion, NodeId, Nonce};
+use crate::types::ids::{
+    ClusterId, DiskId, FoundingId, Incarnation, LayoutVersion, MapVersion, NodeId, Nonce,
+};
 use crate::types::time::{Mono, WallMs};
 use crate::version::hlc::Stamp;
 use crate::version::median::Clocks;
@@ -16,6 +18,8 @@ const RELEASE_BYTES: usize = 32;
 pub struct Hello {
     /// The cluster that the greeting node belongs to.
     pub cluster: ClusterId,
+    /// The founding id in its cluster map. Older releases name none.
+    pub founding: Option<FoundingId>,
     /// The id of the greeting node.
     pub node: NodeId,
     /// The id of the node's data directory.
@@ -113,6 +117,7 @@ impl Hello {
             protocol_version: self.spoken.oldest.0,
             release_level: self.spoken.newest.0,
             cluster_id: self.cluster.to_string(),
+            founding_id: self.founding.map_or(0, |id| id.0),
             node_id: self.node.to_string(),
             disk_id: self.disk.to_string(),
             nonce: self.nonce.to_string(),
@@ -137,6 +142,7 @@ impl Hello {
         }
         Ok(Hello {
             cluster: id("cluster_id", &hello.cluster_id)?,
+            founding: founding_of(hello.founding_id),
             node: id("node_id", &hello.node_id)?,
             disk: id("disk_id", &hello.disk_id)?,
             nonce: id("nonce", &hello.nonce)?,
@@ -213,6 +219,8 @@ pub struct Preamble {
     pub nonce: Nonce,
     /// The version of the layout that the node's questions are based on.
     pub layout: LayoutVersion,
+    /// The founding id in the node's cluster map.
+    pub founding: Option<FoundingId>,
     /// The clocks of the node.
     pub clocks: PeerClocks,
 }
@@ -238,6 +246,7 @@ impl Preamble {
             nonce: self.nonce.to_string(),
             clock: hlc.0,
             layout_version: self.layout.0,
+            founding_id: self.founding.map_or(0, |id| id.0),
             operations,
             wall_ms: clocks.wall.0,
             believed_ms: clocks.believed.0,
@@ -261,6 +270,11 @@ impl PeerClocks {
         };
         PeerClocks { hlc: Stamp(message.clock), durable: Stamp(message.durable_clock), clocks }
     }
+}
+
+/// Decodes a founding id. A message has 0 for none.
+pub fn founding_of(wire: u64) -> Option<FoundingId> {
+    (wire > 0).then_some(FoundingId(wire))
 }
 
 /// The node that sends a message of questions, and the start of its process; `None` if the message does not

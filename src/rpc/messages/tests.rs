@@ -305,6 +305,7 @@ fn questions_for_operators_arrive() {
 fn a_greeting_arrives_and_one_that_makes_no_sense_is_refused() {
     let hello = Hello {
         cluster: ClusterId(1),
+        founding: Some(crate::types::ids::FoundingId(9)),
         node: NodeId(2),
         disk: DiskId(3),
         nonce: Nonce(4),

@@ -341,6 +341,7 @@ fn operations() -> proto::Operations {
         knows_time: true,
         durable_clock: 6 << 16,
         checksum: 5,
+        founding_id: 0,
     }
 }
 

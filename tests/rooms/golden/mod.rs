@@ -10,6 +10,7 @@
 //! difference before you commit it.
 
 mod background;
+mod founding;
 mod owners;
 mod quorum;
 mod rebalance;
@@ -125,7 +126,7 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 16] = [
+const MACHINES: [(&str, Begin); 17] = [
     ("put", quorum::put),
     ("read", quorum::read),
     ("forward", quorum::forward),
@@ -142,6 +143,7 @@ const MACHINES: [(&str, Begin); 16] = [
     ("transfers", rebalance::transfers),
     ("pace", rebalance::pace),
     ("agenda", rebalance::agenda),
+    ("founder", founding::founder),
 ];
 
 /// Runs a script. Returns it with the effects that the machines really asked for.
@@ -180,7 +182,7 @@ fn every_machine_does_what_its_scripts_say() {
     let entries = folder("src/quorum/scripts").chain(folder("src/hinted/scripts"));
     let entries = entries.chain(folder("src/antientropy/scripts")).chain(folder("src/tombstone/scripts"));
     let entries = entries.chain(folder("src/replica/scripts")).chain(folder("src/rebalance/scripts"));
-    let entries = entries.chain(folder("src/ring/transition/scripts"));
+    let entries = entries.chain(folder("src/ring/transition/scripts")).chain(folder("src/ring/scripts"));
     let mut scripts: Vec<PathBuf> = entries.map(|e| e.expect("an entry").path()).collect();
     scripts.sort();
     assert!(scripts.len() >= 88, "some scripts are missing");

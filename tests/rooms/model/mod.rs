@@ -8,6 +8,7 @@
 //! Each model has canaries: the same search without one of the rules must find the fault that the rule
 //! prevents.
 
+mod founding;
 mod lww;
 mod owners;
 mod register;

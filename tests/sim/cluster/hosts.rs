@@ -119,6 +119,7 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
             cluster_id: None,
             nodes: (0..count).map(node).collect(),
             join: Vec::new(),
+            founding_wait_ms: limits::FOUNDING_WAIT_DEFAULT.as_millis() as u64,
         },
         limits: LimitsConfig {
             value_bytes: limits::VALUE_BYTES_DEFAULT,
@@ -141,9 +142,9 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
     }
 }
 
-/// The cluster map that all nodes start with.
+/// The cluster map that all nodes start with. It has a founding id, so that a simulation need not begin with a vote.
 pub(super) fn first_map(config: &Config, spaces: &[Arc<Space>]) -> ClusterMap {
-    let mut map = bootstrap_map(config).expect("a valid list");
+    let mut map = bootstrap_map(config).and_then(|map| map.founded(0)).expect("a valid list");
     for space in &spaces[1..] {
         let Space { name, conflicts, n, r, w, sloppy } = (**space).clone();
         let ttl_ms = (name == BRIEF).then_some(BRIEF_TTL_MS);

@@ -1,0 +1,56 @@
+//! Gets the founding id of a cluster decided (`src/ring/founding.rs`).
+//!
+//! The founders of a new cluster do that before they serve. A cluster of an older release serves already, and may lack
+//! a majority for a long time. So it gets its id from a background task.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::maps::Maps;
+use crate::node::peers::links::Links;
+use crate::ring::founding::{FIRST_MAP, FOUNDING_MAP};
+use crate::ring::layout::ClusterMap;
+use crate::rpc::messages::maps::Decree;
+
+/// How often a cluster of an older release tries to get its id.
+const TRY_AGAIN: Duration = Duration::from_secs(1);
+
+impl Maps {
+    /// Proposes the map after `current`, which must have no founding id, with a new one. The caller looks at the map
+    /// afterwards, because the proposal of another node may win, or none.
+    pub async fn found(self: &Arc<Maps>, links: &Arc<Links>, current: &ClusterMap) {
+        let next = match current.founded(self.env.random()) {
+            Ok(next) => next,
+            Err(invalid) => return tracing::warn!(%invalid, "the cluster can't get a founding id"),
+        };
+        if let Err(failure) = self.propose_step(links, current, next).await {
+            tracing::debug!(?failure, "the founding id is not decided yet");
+        }
+    }
+
+    /// Whether a node that is not admitted yet takes this message. It must not vote on later maps, because it may have
+    /// voted on them with a disk that is lost.
+    pub fn is_for_founder(&self, links: &Links, decree: &Decree) -> bool {
+        match decree {
+            Decree::Prepare { version, .. } | Decree::Accept { version, .. } => {
+                *version == FOUNDING_MAP && links.founder().votes()
+            }
+            Decree::Learn { .. } => self.current().version == FIRST_MAP,
+        }
+    }
+}
+
+/// Gives a cluster of an older release its founding id. Like each task of a node, it never returns.
+pub async fn catch_up(maps: Arc<Maps>, links: Arc<Links>, mut admitted: watch::Receiver<bool>) {
+    if admitted.wait_for(|admitted| *admitted).await.is_ok() {
+        while let Some(map) = Some(maps.current()).filter(|map| map.founding().is_none()) {
+            if maps.leads(&links) {
+                maps.found(&links, &map).await;
+            }
+            tokio::time::sleep(TRY_AGAIN).await;
+        }
+    }
+    std::future::pending().await
+}

@@ -1,0 +1,53 @@
+//! Carries out the steps of `src/ring/founding.rs` while a node starts, and remembers a claimant until the next start.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::error::StartError;
+use crate::node::cluster::maps::Maps;
+use crate::node::config::Config;
+use crate::node::peers::links::Links;
+use crate::ring::founding::{Founder, FoundingStep};
+use crate::ring::layout::ClusterMap;
+use crate::storage::{Batch, Storage, StorageError, schema};
+
+/// The state with which a node begins.
+pub fn load(config: &Config, storage: &dyn Storage) -> Result<Founder, StorageError> {
+    let had_claimant = storage.get(&schema::meta_key(schema::META_CLAIMANT))?.is_some();
+    Ok(Founder::new(Duration::from_millis(config.bootstrap.founding_wait_ms), had_claimant))
+}
+
+/// The batch that a node stores before it stops because of a claimant.
+pub fn claimant_batch() -> Batch {
+    let key = schema::meta_key(schema::META_CLAIMANT);
+    let mut batch = Batch::new();
+    batch.put(key.clone(), schema::seal(&key, &[1]));
+    batch
+}
+
+/// Does the next step of a node that the members of `map` have accepted. Returns what the node waits for, or `None` if
+/// it may serve on this map.
+pub async fn step(
+    maps: &Arc<Maps>,
+    links: &Arc<Links>,
+    map: &ClusterMap,
+    has_served: bool,
+    waited: Duration,
+) -> Result<Option<String>, StartError> {
+    let step = links.founder().judge(map.origin(), has_served, waited);
+    let waits_for = match step {
+        FoundingStep::Serve => return Ok(None),
+        FoundingStep::Stop(by) => return Err(StartError::FoundedTwice { by }),
+        FoundingStep::Listen => "nodes that may know another past of its cluster".to_owned(),
+        FoundingStep::Fetch(survivor) => format!("the map of its cluster, which lives on in node {survivor}"),
+        FoundingStep::Vote => {
+            maps.found(links, map).await;
+            "the vote of the first nodes that founds the cluster".to_owned()
+        }
+    };
+    if maps.current().origin().is_first_map {
+        // Gossip brings a newer map too, also from nodes that the first map does not have, but later.
+        maps.newest(links).await;
+    }
+    Ok(Some(waits_for))
+}

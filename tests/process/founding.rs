@@ -1,0 +1,115 @@
+//! The first nodes of a cluster lose their disks, while the cluster lives on in nodes that have joined.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use super::cluster::{Cluster, Node, cli, eventually, free_ports, listed, said};
+use super::members::{commit, newcomer, wait_until_staged};
+
+const WITHIN: Duration = Duration::from_secs(60);
+/// On a busy machine the greeting of a member may take longer than the default. The greeting ends the wait.
+const FOUNDING_WAIT_MS: u64 = 120_000;
+
+/// Runs a command, which must succeed, and returns its stdout.
+fn ok(at: SocketAddr, command: &str) -> String {
+    let (output, _) = cli(&[at], &command.split(' ').collect::<Vec<_>>());
+    assert!(output.status.success(), "{command}: {}", said(&output));
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+/// A cluster in which every node has every key of `default`. Its second keyspace is `users`, and is empty.
+fn grown(founders: u16, joiners: u16) -> Cluster {
+    let mut cluster = Cluster::start(founders);
+    let first = cluster.nodes[0].client;
+    for number in 1..=joiners {
+        let name = format!("j{number}");
+        let mut node = newcomer(&cluster, &name, &format!("{:016x}", 0xb0 + number));
+        node.start();
+        wait_until_staged(&[first], &name);
+        cluster.nodes.push(node);
+    }
+    ok(first, &format!("cluster replicas default {}", founders + joiners));
+    commit(&[first]);
+    cluster.wait_ready();
+    ok(first, "keyspace create users");
+    ok(first, "put greeting hello --w all");
+    cluster
+}
+
+fn lose_disk(node: &mut Node) {
+    node.kill();
+    std::fs::remove_dir_all(node.data()).expect("removed");
+}
+
+/// Waits until the node has the greeting. It must never say that there is none.
+fn wait_for_greeting(node: &Node) {
+    eventually(WITHIN, || {
+        let (output, _) = cli(&[node.client], &["--timeout", "1s", "get", "greeting", "--r", "1"]);
+        assert_ne!(output.status.code(), Some(3), "{} has founded the cluster again", node.name);
+        if output.stdout == b"hello" { Ok(()) } else { Err(said(&output)) }
+    });
+}
+
+fn founders_come_back(founders: u16, joiners: u16) {
+    let mut cluster = grown(founders, joiners);
+    let founders = &mut cluster.nodes[..founders.into()];
+    founders.iter_mut().for_each(lose_disk);
+    for node in founders.iter_mut() {
+        node.founding_wait_ms = FOUNDING_WAIT_MS;
+        node.start();
+    }
+    founders.iter().for_each(wait_for_greeting);
+    cluster.check();
+}
+
+#[test]
+fn the_only_founder_gets_its_cluster_back() {
+    founders_come_back(1, 1);
+}
+
+#[test]
+#[ignore = "long: ./check full runs it"]
+fn founders_that_lose_their_disks_together_get_their_cluster_back() {
+    founders_come_back(2, 3);
+}
+
+#[test]
+fn a_second_founding_stops_and_keeps_its_records_to_itself() {
+    let mut cluster = grown(1, 1);
+    let [founder, joiner] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    joiner.kill();
+    lose_disk(founder);
+    founder.start();
+    founder.wait_ready();
+    // This keyspace gets the id that `users` has in the first founding.
+    ok(founder.client, "keyspace create orders");
+    ok(founder.client, "--keyspace orders put order paid");
+
+    joiner.start();
+    for start in 1..=2 {
+        assert_eq!(founder.ended(WITHIN).and_then(|status| status.code()), Some(1));
+        assert!(founder.log_tail(1).contains("A cluster was founded twice"), "{}", founder.log_tail(1));
+        assert_eq!(founder.log_text().matches("this node takes requests").count(), 2, "start {start}");
+        if start == 1 {
+            founder.start();
+        }
+    }
+
+    // The steps of docs/trouble.md: the directory is moved away, and can be read at another address.
+    let mut aside = Node::new(founder.dir.join("aside"), &founder.name, &founder.id, free_ports(3));
+    std::fs::rename(founder.data(), aside.data()).expect("moved");
+    let list = listed(&aside.id, &aside.name, aside.peer);
+    aside.configure("", &format!("partitions = 32\nnodes = [\n{list}]\n"));
+    aside.start();
+    founder.founding_wait_ms = FOUNDING_WAIT_MS;
+    founder.start();
+    wait_for_greeting(founder);
+    joiner.wait_ready();
+    let users = eventually(WITHIN, || {
+        let (output, _) = cli(&[joiner.client], &["--keyspace", "users", "dump"]);
+        if output.status.success() { Ok(output.stdout) } else { Err(said(&output)) }
+    });
+    assert_eq!(users, b"");
+    aside.wait_ready();
+    assert_eq!(ok(aside.client, "--keyspace orders get order"), "paid");
+}

@@ -1,0 +1,71 @@
+//! Founders agree on one founding id, and get it back when they lose their disks (`src/ring/founding.rs`).
+
+use std::collections::BTreeSet;
+
+use quoral::ring::transition::plans::Wish;
+use quoral::types::ids::FoundingId;
+
+use crate::cluster::{Cluster, Setup, Weather, mix};
+use crate::owners::{commit, is_over, member, step_until};
+
+const WEATHER: Weather = Weather { latency_min: 1, latency_max: 20, random_order: true, tick_ms: 2 };
+
+fn unfounded(seed: u64, founders: usize) -> Cluster {
+    let mut setup = Setup::plain(seed, &vec![0; founders], WEATHER);
+    setup.spaces.truncate(1);
+    Cluster::unfounded(setup)
+}
+
+/// Runs until all nodes serve. Returns each founding id with which a node has served meanwhile.
+fn served(cluster: &mut Cluster) -> BTreeSet<Option<FoundingId>> {
+    let mut seen = BTreeSet::new();
+    let until = cluster.now_ms() + 20_000;
+    loop {
+        let maps = cluster.maps();
+        seen.extend(maps.iter().map(|(_, map)| map.founding()));
+        if maps.len() == cluster.hosts.len() {
+            return seen;
+        }
+        assert!(cluster.now_ms() < until, "seed {}: only {} nodes serve", cluster.setup.seed, maps.len());
+        cluster.step();
+    }
+}
+
+/// The crash falls into the vote, which begins after 1.5 seconds.
+#[test]
+fn founders_agree_on_one_founding_id_although_one_of_them_crashes() {
+    let mut all = BTreeSet::new();
+    for seed in 0..6 {
+        let mut cluster = unfounded(seed, 3);
+        cluster.run_for(1_500 + seed * 60);
+        let mut seen: BTreeSet<_> = cluster.maps().iter().map(|(_, map)| map.founding()).collect();
+        let crashes = seed as usize % 3;
+        cluster.crash(crashes, seed, false);
+        cluster.bounce(crashes);
+        seen.extend(served(&mut cluster));
+        assert!(seen.len() == 1 && !seen.contains(&None), "seed {seed}: {seen:?}");
+        all.extend(seen);
+    }
+    assert_eq!(all.len(), 6, "equal lists give different founding ids");
+}
+
+#[test]
+fn founders_of_a_grown_cluster_that_lose_their_disks_do_not_found_it_again() {
+    for (seed, founders, nodes) in [(1, 1, 2), (2, 1, 3), (3, 2, 5)] {
+        let mut cluster = unfounded(seed, founders);
+        let first = served(&mut cluster);
+        let wishes: Vec<Wish> = (founders as u64..nodes).map(|index| Wish::Add(member(index))).collect();
+        let copying = commit(&mut cluster, &wishes, 1);
+        for _ in &wishes {
+            cluster.add_node(&copying);
+        }
+        step_until(&mut cluster, "the end of the join", 30_000, is_over);
+        for host in 0..founders {
+            cluster.crash(host, seed, false);
+            cluster.lose_disk(host);
+        }
+        cluster.run_for(mix(seed, 0, 0) % 3_000);
+        (0..founders).for_each(|host| cluster.bounce(host));
+        assert_eq!(served(&mut cluster), first, "seed {seed}");
+    }
+}
