@@ -227,6 +227,11 @@ impl Put {
         self.round
     }
 
+    /// The acknowledgements that the present round needs. A newer map can change the number (rule 13).
+    pub fn w(&self) -> u8 {
+        self.plan.w
+    }
+
     /// Whether the version may still get another stamp. Until then the coordinator must show its own copy to no get.
     pub fn is_on_trial(&self) -> bool {
         self.trial.is_some()

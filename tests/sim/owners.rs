@@ -1,7 +1,7 @@
 //! Nodes join and leave while clients read and write.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use quoral::proto::change_nodes_request::Change;
@@ -374,6 +374,37 @@ fn the_number_of_replicas_changes_under_load() {
     let ops = cluster.recorder.ops();
     assert_eq!(failed(&ops), Vec::<String>::new());
     assert_eq!(check(&ops), []);
+}
+
+/// Messages are slow, so many puts begin under one number of replicas and end under another one. Each of them is answered with
+/// the numbers under which it has ended.
+#[test]
+fn a_put_that_outlasts_a_change_of_the_number_of_replicas_succeeds() {
+    let slow = Weather { latency_min: 5, latency_max: 80, tick_ms: 5, ..WEATHER };
+    let mut cluster = Cluster::new(Setup::plain(4, &[0, 0, 0], slow));
+    cluster.until_ready(10_000);
+    let has_ended = Arc::new(AtomicBool::new(false));
+    for number in 0..12 {
+        let names = cluster.node_names();
+        let recorder = cluster.recorder.clone();
+        let has_ended = has_ended.clone();
+        cluster.client(&format!("writer{number}"), async move {
+            let mut kv = Client::new(number, &names, Duration::ZERO, recorder).kv_of(number % 3);
+            for turn in (0..).take_while(|_| !has_ended.load(Ordering::Relaxed)) {
+                let key = format!("k{number}-{turn}").into();
+                let put = proto::PutRequest { key, session: Some(Default::default()), ..Default::default() };
+                let done = kv.put(put).await.expect("a put").into_inner();
+                assert!(done.acks >= done.w, "{done:?}");
+            }
+        });
+    }
+    for (id, n, majority) in [(1, 1, 1), (2, 3, 2)] {
+        let quorum = Quorum { n, r: majority, w: majority };
+        commit(&mut cluster, &[Wish::Replicas(KeyspaceId(1), quorum)], id);
+        step_until(&mut cluster, "the new number", 60_000, is_over);
+    }
+    has_ended.store(true, Ordering::Relaxed);
+    cluster.run_clients();
 }
 
 /// A keyspace is created and written to while a node joins. The change also moves this keyspace, and all writes are there.

@@ -37,6 +37,10 @@ pub struct PutDone {
     pub done: put::Done,
     /// The version that was acknowledged.
     pub minted: Minted,
+    /// The number of owners, by the map under which the put has ended. It may have begun under another one.
+    pub n: u8,
+    /// The acknowledgements that the client's level means under that map.
+    pub w: u8,
 }
 
 /// What the client wants of a put.
@@ -175,7 +179,7 @@ impl PutTask {
                         self.own = None;
                         let done = result.map(|done| {
                             let minted = minted.clone().expect("a put is acknowledged after it was made");
-                            PutDone { done, minted }
+                            PutDone { done, minted, n: self.route.n(), w: machine.w() }
                         });
                         let reply = reply.take().expect("a put has one outcome");
                         // The client may have gone.

@@ -48,6 +48,11 @@ impl RequestSession {
         Ok(session.map(|session| RequestSession { session, key, n }))
     }
 
+    /// The same token, for a request that has ended among `n` owners. Holders are counted among these.
+    pub fn among(self, n: u8) -> RequestSession {
+        RequestSession { n, ..self }
+    }
+
     /// What the answer to the request must contain at least.
     pub fn need(&self) -> Need {
         self.session.need(self.key)

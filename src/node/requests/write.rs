@@ -249,7 +249,8 @@ impl Coordinator {
         };
         self.check_disks(route, &plan, &mint.payload)?;
         let put = self.put(plan, key, mint, route, terms, tried.own.clone()).await;
-        let PutDone { done, minted } = put.map_err(|failure| self.name_full_disks(route, failure))?;
+        let PutDone { done, minted, n, w } =
+            put.map_err(|failure| self.name_full_disks(route, failure))?;
         assert!(
             done.acks >= u32::from(w),
             "a write succeeds with fewer copies than its client has asked for"
@@ -262,7 +263,7 @@ impl Coordinator {
             let is_unknown = done.sloppy || done.is_joint;
             let holders = if is_unknown { 0 } else { done.acks };
             let wrote = Wrote { by: self.me, id, outcome, past: &seen.dots, holders };
-            token.wrote(self.clock.wall(), route.keyspace.conflicts, &wrote)
+            token.among(n).wrote(self.clock.wall(), route.keyspace.conflicts, &wrote)
         });
         Ok(WriteDone {
             context: context_of_write(seen, outcome, id),
