@@ -2,13 +2,32 @@
 //!
 //! tonic's own codec allocates two buffers of 8 KiB for each call, on both sides. Most puts and gets have a few hundred bytes,
 //! so the buffers here begin small. They grow when a message needs more.
+//!
+//! A decoded request must not take much more memory than a node counts for it:
+//! 1. The items of a batch are counted before they are decoded. An item can have 2 bytes as encoded, and takes hundreds in memory.
+//!    No other request has a repeated field.
+//! 2. Keys and values point into the buffer in which they have arrived, and keep all of it in memory. So a message that consists
+//!    mostly of unknown or overwritten fields is copied without them.
+//! 3. The requests of a session are copied, because they would share their buffer with the requests before them.
 
+use std::any::TypeId;
 use std::marker::PhantomData;
 
-use prost::Message;
-use tonic::codec::{BufferSettings, Codec};
-use tonic_prost::{ProstDecoder, ProstEncoder};
+use bytes::{Buf as _, Bytes};
+use prost::encoding::{DecodeContext, decode_key, skip_field};
+use prost::{DecodeError, Message};
+use tonic::Status;
+use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
+use tonic_prost::ProstEncoder;
 
+use crate::{BatchRequest, SessionRequest};
+
+/// The most items in a batch. The server asserts that this is its own limit.
+pub const BATCH_ITEMS: usize = 1_000;
+/// The number of the field `items` of a batch.
+const ITEMS_FIELD: u32 = 2;
+/// A message may keep this many bytes in memory that belong to none of its fields.
+const UNUSED_BYTES: usize = 16 << 10;
 /// The size with which a buffer begins, in bytes.
 const BUFFER_BYTES: usize = 512;
 /// The messages of a stream are collected up to this many bytes before they are sent, as in tonic's own codec.
@@ -27,13 +46,118 @@ impl<T: Message + 'static, U: Message + Default + 'static> Codec for SmallBuffer
     type Encode = T;
     type Decode = U;
     type Encoder = ProstEncoder<T>;
-    type Decoder = ProstDecoder<U>;
+    type Decoder = BoundedDecoder<U>;
 
     fn encoder(&mut self) -> ProstEncoder<T> {
         ProstEncoder::new(BufferSettings::new(BUFFER_BYTES, COLLECTED_BYTES))
     }
 
-    fn decoder(&mut self) -> ProstDecoder<U> {
-        ProstDecoder::new(BufferSettings::new(BUFFER_BYTES, COLLECTED_BYTES))
+    fn decoder(&mut self) -> BoundedDecoder<U> {
+        BoundedDecoder(PhantomData)
+    }
+}
+
+/// Decodes messages by the rules at the top of this file. Its errors have the codes that tonic uses for a message that is too
+/// large (`OUT_OF_RANGE`) or malformed (`INTERNAL`).
+pub struct BoundedDecoder<U>(PhantomData<U>);
+
+impl<U: Message + Default + 'static> Decoder for BoundedDecoder<U> {
+    type Item = U;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
+        decode(buffer.copy_to_bytes(buffer.remaining())).map(Some)
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        BufferSettings::new(BUFFER_BYTES, COLLECTED_BYTES)
+    }
+}
+
+fn decode<U: Message + Default + 'static>(mut bytes: Bytes) -> Result<U, Status> {
+    let malformed = |error: DecodeError| Status::internal(error.to_string());
+    if TypeId::of::<U>() == TypeId::of::<BatchRequest>() {
+        let items = count_items(&bytes).map_err(malformed)?;
+        if items > BATCH_ITEMS {
+            let problem = format!("items: is {items} items, over the limit of {BATCH_ITEMS} items");
+            return Err(Status::out_of_range(problem));
+        }
+    } else if TypeId::of::<U>() == TypeId::of::<SessionRequest>() {
+        bytes = Bytes::copy_from_slice(&bytes);
+    }
+    let length = bytes.len();
+    let message = U::decode(bytes).map_err(malformed)?;
+    if length > UNUSED_BYTES && length - UNUSED_BYTES > message.encoded_len() {
+        return U::decode(Bytes::from(message.encode_to_vec())).map_err(malformed);
+    }
+    Ok(message)
+}
+
+fn count_items(mut batch: &[u8]) -> Result<usize, DecodeError> {
+    let mut items = 0;
+    while !batch.is_empty() {
+        let (field, wire_type) = decode_key(&mut batch)?;
+        skip_field(wire_type, field, &mut batch, DecodeContext::default())?;
+        items += usize::from(field == ITEMS_FIELD);
+    }
+    Ok(items)
+}
+
+#[cfg(test)]
+mod tests {
+    use prost_types::FileDescriptorSet;
+    use prost_types::field_descriptor_proto::Label;
+
+    use super::*;
+    use crate::{BatchItem, GetRequest, session_request};
+
+    #[test]
+    fn the_items_of_a_batch_are_counted_before_they_are_decoded() {
+        let items = vec![BatchItem::default(); BATCH_ITEMS];
+        let full = BatchRequest { items, keyspace: "carts".into(), timeout_ms: 7 };
+        assert_eq!(decode(full.encode_to_vec().into()).ok(), Some(full.clone()));
+        let malformed_item = vec![0x12, 1, 0xff];
+        let over = [malformed_item, full.encode_to_vec()].concat();
+        let refusal = decode::<BatchRequest>(over.into()).expect_err("one item too many");
+        assert_eq!(refusal.message(), "items: is 1001 items, over the limit of 1000 items");
+    }
+
+    #[test]
+    fn a_small_request_does_not_keep_a_large_buffer_in_memory() {
+        let get = |key: Vec<u8>| GetRequest { key: key.into(), ..Default::default() };
+        // Of a field that comes twice, the second one counts.
+        let buffer =
+            Bytes::from([get(vec![7; 1 << 20]).encode_to_vec(), get(vec![7]).encode_to_vec()].concat());
+        let decoded: GetRequest = decode(buffer.clone()).expect("valid");
+        assert!(buffer.is_unique());
+        assert_eq!(decoded, get(vec![7]));
+
+        let request = SessionRequest { id: 1, request: Some(session_request::Request::Get(decoded)) };
+        let buffer = Bytes::from([vec![0; 1 << 20], request.encode_to_vec()].concat());
+        let decoded: SessionRequest = decode(buffer.slice(1 << 20..)).expect("valid");
+        assert!(buffer.is_unique());
+        assert_eq!(decoded, request);
+    }
+
+    /// A new repeated field of a request must be counted like the items of a batch.
+    #[test]
+    fn no_other_request_of_a_client_has_a_repeated_field() {
+        let files =
+            FileDescriptorSet::decode(&include_bytes!("generated/descriptors.bin")[..]).expect("valid").file;
+        let services = files.iter().flat_map(|file| &file.service).filter(|service| service.name() != "Peer");
+        let mut types: Vec<&str> =
+            services.flat_map(|service| &service.method).map(|call| call.input_type()).collect();
+        let mut repeated = Vec::new();
+        while let Some(name) = types.pop() {
+            let mut messages = files.iter().flat_map(|file| &file.message_type);
+            let message = messages.find(|message| name.strip_prefix(".quoral.v1.") == Some(message.name()));
+            for field in message.iter().flat_map(|message| &message.field) {
+                types.extend(field.type_name.as_deref());
+                if field.label() == Label::Repeated {
+                    repeated.push((name, field.number().unsigned_abs()));
+                }
+            }
+        }
+        assert_eq!(repeated, [(".quoral.v1.BatchRequest", ITEMS_FIELD)]);
     }
 }

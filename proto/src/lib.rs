@@ -13,6 +13,9 @@
 
 mod codec;
 
+#[cfg(feature = "server")]
+pub use codec::BATCH_ITEMS;
+
 include!("generated/clients.rs");
 
 #[cfg(feature = "server")]

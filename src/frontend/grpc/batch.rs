@@ -20,6 +20,9 @@ use crate::proto::{self, batch_item, batch_status, session_request, session_resp
 use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::limits;
 
+// The decoder counts the items of a batch, and its crate can't see the limits of the server.
+const _: () = assert!(proto::BATCH_ITEMS == limits::BATCH_ITEMS);
+
 /// A request of any kind, as the client's message contains it.
 enum Request {
     Put(proto::PutRequest),
@@ -52,26 +55,29 @@ pub fn batch_request(
     }
     Invalid::check_max("items", items.len(), limits::BATCH_ITEMS, "items")?;
     Invalid::check_max("items", bytes, limits::BATCH_BYTES, "bytes")?;
+    // The name is validated before it is copied to the items, because an invalid one may have megabytes.
+    let keyspace = convert::keyspace(keyspace);
     let one = |item: proto::BatchItem| {
         let or_batches = |of_item: &mut String, item_timeout_ms: &mut u64| {
             if of_item.is_empty() {
-                of_item.clone_from(&keyspace);
+                *of_item = keyspace.clone()?;
             }
             if *item_timeout_ms == 0 {
                 *item_timeout_ms = timeout_ms;
             }
+            Ok::<(), Invalid>(())
         };
         let request = match item.request.ok_or_else(missing)? {
             batch_item::Request::Put(mut put) => {
-                or_batches(&mut put.keyspace, &mut put.timeout_ms);
+                or_batches(&mut put.keyspace, &mut put.timeout_ms)?;
                 Request::Put(put)
             }
             batch_item::Request::Get(mut get) => {
-                or_batches(&mut get.keyspace, &mut get.timeout_ms);
+                or_batches(&mut get.keyspace, &mut get.timeout_ms)?;
                 Request::Get(get)
             }
             batch_item::Request::Delete(mut delete) => {
-                or_batches(&mut delete.keyspace, &mut delete.timeout_ms);
+                or_batches(&mut delete.keyspace, &mut delete.timeout_ms)?;
                 Request::Delete(delete)
             }
         };

@@ -34,7 +34,8 @@ const ANSWER_MARGIN: Duration = Duration::from_millis(50);
 const FAILURE_TYPE: &str = "type.googleapis.com/quoral.v1.Failure";
 const RETRY_TYPE: &str = "type.googleapis.com/google.rpc.RetryInfo";
 
-fn keyspace(name: String) -> Result<String, Invalid> {
+/// Validates the name of a request's keyspace. An empty name means the default.
+pub(super) fn keyspace(name: String) -> Result<String, Invalid> {
     if name.is_empty() {
         return Ok(DEFAULT_KEYSPACE.into());
     }
