@@ -47,9 +47,9 @@ Node k has DIR/nK/quoral.toml, DIR/nK/data and DIR/nK/log, and the ports 7400
 (clients), 7401 (peers) and 7402 (HTTP) plus 10 (k - 1). While it runs, its
 process id is in DIR/nK/pid.
 
-Ctrl-C or SIGTERM stops the cluster. Started again with the same DIR, it still
-has its data. Nodes that have left the cluster are left out. A node that dies is
-reported and not restarted. To restart it:
+Ctrl-C, SIGTERM or SIGHUP stops the cluster. Started again with the same DIR, it
+still has its data. Nodes that have left the cluster are left out. A node that
+dies is reported and not restarted. To restart it:
   quoral serve --config DIR/nK/quoral.toml")]
 pub struct DevArgs {
     /// Number of nodes. [default: 3, or as many as DIR has]

@@ -16,6 +16,7 @@ use tracing_subscriber::prelude::*;
 
 use super::global::Global;
 use super::output::{CliError, CliResult, Exit};
+use super::signals::closed_terminal;
 use crate::node::config::Config;
 use crate::node::host::owner::act_as_owner_of;
 use crate::node::lifecycle;
@@ -29,7 +30,8 @@ use crate::types::limits::BLOCKING_THREADS;
   QUORAL_LOG_LEVEL=debug quoral serve --config quoral-dev/n2/quoral.toml
 
 SIGTERM or Ctrl-C stops the node cleanly, a second signal stops it at once. No
-acknowledged write is lost either way.")]
+acknowledged write is lost either way. SIGHUP is ignored, unless the node's
+terminal was closed: then it stops cleanly too.")]
 pub struct ServeArgs {
     /// Configuration of the node. `quoral config check FILE` checks it.
     #[arg(long, value_name = "FILE")]
@@ -95,14 +97,15 @@ fn runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
     builder.worker_threads(threads).max_blocking_threads(BLOCKING_THREADS).enable_all().build()
 }
 
-/// Returns when the node must stop: at SIGTERM, at SIGINT, or when the parent process has ended. A second
-/// signal ends the process at once.
+/// Returns when the node must stop: at SIGTERM, at SIGINT, when its terminal was closed, or when the parent process
+/// has ended. A second SIGTERM or SIGINT ends the process at once.
 fn stop_signal(
     parent: Option<oneshot::Receiver<()>>,
     log: Log,
 ) -> std::io::Result<impl Future<Output = ()> + Send + 'static> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
+    let closed_terminal = closed_terminal()?;
     Ok(async move {
         let parent_gone = async {
             match parent {
@@ -115,6 +118,7 @@ fn stop_signal(
         tokio::select! {
             _ = terminate.recv() => tracing::info!("SIGTERM: stopping"),
             _ = interrupt.recv() => tracing::info!("SIGINT: stopping"),
+            () = closed_terminal => tracing::info!("SIGHUP, and the terminal is closed: stopping"),
             () = parent_gone => tracing::info!("the process that started this node has ended: stopping"),
         }
         tokio::spawn(async move {
