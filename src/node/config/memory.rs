@@ -1,18 +1,54 @@
 //! How much memory the storage cache takes if the configuration does not say it.
+//!
+//! Linux limits the memory of containers and of systemd's services by control groups (cgroups). The limit of a group also holds for
+//! all groups below it, so the lowest one between the group of this process and the root counts.
+
+use std::path::{Component, Path, PathBuf};
 
 use crate::types::limits::{CACHE_BYTES_DEFAULT, CACHE_BYTES_SHARE_MAX, CACHE_PART};
 
-/// The files in which Linux says how many bytes the processes of a container may use.
-const CONTAINER_LIMITS: [&str; 2] =
-    ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
+/// The files of a group that have limits, in bytes. The first two belong to cgroup v2: systemd's `MemoryMax=` and `MemoryHigh=`.
+const LIMIT_FILES: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
+/// Where a container usually sees its own group, in v2 and in v1. These are read even if `/proc` says nothing.
+const CONTAINER_GROUPS: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/memory"];
 
-/// A part of the memory of the machine, or of the container if that has less.
+/// A part of the memory of the machine, or of the cgroup's limit if that is less.
 pub fn share_for_cache() -> u64 {
     let machine = rustix::system::sysinfo();
     let machine = machine.totalram.saturating_mul(machine.mem_unit.into());
-    let container = CONTAINER_LIMITS.iter().find_map(|path| std::fs::read_to_string(path).ok());
-    let container = container.and_then(|limit| limit.trim().parse().ok()).unwrap_or(u64::MAX);
-    share_of(machine.min(container))
+    let read = |path: &Path| String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned();
+    share_of(machine.min(cgroup_limit(read).unwrap_or(u64::MAX)))
+}
+
+/// The lowest limit that holds for this process. `read` returns the text of a file, and an empty one if there is no such file.
+fn cgroup_limit(read: impl Fn(&Path) -> String) -> Option<u64> {
+    let groups = read(Path::new("/proc/self/cgroup"));
+    let mounts = read(Path::new("/proc/self/mountinfo"));
+    let found = mounts.lines().filter_map(|mount| own_groups(mount, &groups)).flatten();
+    let folders = found.chain(CONTAINER_GROUPS.map(PathBuf::from));
+    let files = folders.flat_map(|folder| LIMIT_FILES.map(|name| folder.join(name)));
+    // Without a limit the file says `max`, or has a huge number.
+    files.filter_map(|file| read(&file).trim().parse().ok()).min()
+}
+
+/// The folders of this process's group and of those above it, if this line of `mountinfo` is a hierarchy that limits memory. See
+/// proc_pid_mountinfo(5) and cgroups(7) for the formats.
+fn own_groups(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
+    let has_memory = |list: &str| list.split(',').any(|name| name == "memory");
+    let (place, file_system) = mount.split_once(" - ")?;
+    let is_v2 = match file_system.split(' ').collect::<Vec<_>>()[..] {
+        ["cgroup2", ..] => true,
+        ["cgroup", _, options] if has_memory(options) => false,
+        _ => return None,
+    };
+    let mut paths = place.split(' ').skip(3).map(|path| path.replace(r"\040", " ").replace(r"\134", r"\"));
+    // A container may see only a part of the hierarchy, which begins at `top`.
+    let (top, mount_point) = (paths.next()?, paths.next()?);
+    let mut lines = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
+    let (_, own) = lines.find(|(list, _)| if is_v2 { list.is_empty() } else { has_memory(list) })?;
+    let own = Path::new(own).strip_prefix(top).ok()?;
+    let is_visible = !own.components().any(|part| part == Component::ParentDir);
+    is_visible.then(|| own.ancestors().map(|group| Path::new(&mount_point).join(group)).collect())
 }
 
 fn share_of(memory: u64) -> u64 {
@@ -30,5 +66,53 @@ mod tests {
             assert_eq!(share_of(memory * mib), cache * mib, "{memory} MiB");
         }
         assert!((CACHE_BYTES_DEFAULT..=CACHE_BYTES_SHARE_MAX).contains(&share_for_cache()));
+    }
+
+    const V2: &str = "30 20 0:26 / /sys/fs/cgroup rw shared:4 - cgroup2 cgroup2 rw\n";
+    const V1: &str = "31 20 0:27 / /sys/fs/cgroup/cpu rw - cgroup cgroup rw,cpu\n\
+                      32 20 0:28 / /sys/fs/cgroup/memory rw - cgroup cgroup rw,memory\n";
+
+    /// The limit on a machine with these files below `/sys/fs/cgroup`.
+    fn limit(mounts: &str, groups: &str, files: &[(&str, &str)]) -> Option<u64> {
+        let all = [&[("/proc/self/mountinfo", mounts), ("/proc/self/cgroup", groups)], files].concat();
+        cgroup_limit(|path| {
+            let found = all.iter().find(|(name, _)| Path::new("/sys/fs/cgroup").join(name) == path);
+            found.map(|(_, text)| format!("{text}\n")).unwrap_or_default()
+        })
+    }
+
+    #[test]
+    fn the_lowest_limit_of_a_service_and_its_slices_counts() {
+        let of_service = |files| limit(V2, "0::/db.slice/quoral.service", files);
+        let (service, slice) = ("db.slice/quoral.service/memory.max", "db.slice/memory.max");
+        let cases: [(&[(&str, &str)], _); 5] = [
+            (&[(service, "max"), ("other.slice/memory.max", "1")], None),
+            (&[(service, "300"), (slice, "max")], Some(300)),
+            (&[(service, "300"), (slice, "200")], Some(200)),
+            (&[(service, "300"), ("db.slice/quoral.service/memory.high", "250")], Some(250)),
+            (&[(service, "max"), ("memory.max", "400")], Some(400)),
+        ];
+        for (files, expected) in cases {
+            assert_eq!(of_service(files), expected, "{files:?}");
+        }
+    }
+
+    #[test]
+    fn in_cgroup_v1_the_group_of_the_memory_controller_counts() {
+        let groups = "5:cpu:/other.slice\n4:memory:/db.slice/quoral.service\n0::/";
+        let files = [
+            ("memory/memory.limit_in_bytes", "9223372036854771712"),
+            ("memory/db.slice/memory.limit_in_bytes", "200"),
+            ("memory/other.slice/memory.limit_in_bytes", "1"),
+        ];
+        assert_eq!(limit(V1, groups, &files), Some(200));
+    }
+
+    #[test]
+    fn a_container_sees_only_a_part_of_the_hierarchy() {
+        let mount = r"30 20 0:26 /my\134x2dbox /sys/fs/cgroup/a\040b rw - cgroup2 cgroup2 rw";
+        let files = [("a b/quoral.service/memory.max", "200"), ("memory.max", "300")];
+        assert_eq!(limit(mount, r"0::/my\x2dbox/quoral.service", &files), Some(200));
+        assert_eq!(limit("", "", &files), Some(300), "without /proc");
     }
 }
