@@ -9,11 +9,16 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::task::JoinSet;
 use tonic::transport::server::Connected;
 
 use super::place::ConnectionPlace;
+
+/// If one address of a name does not answer for this long, the next one is tried too. RFC 8305 recommends this time.
+const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 
 /// A boxed future, which the traits in this file return.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -61,8 +66,8 @@ pub trait Network: Send + Sync + 'static {
     fn connect<'a>(&'a self, to: &'a str) -> BoxFuture<'a, io::Result<Connection>>;
     /// Opens a socket for datagrams at this address.
     fn bind(&self, at: SocketAddr) -> BoxFuture<'_, io::Result<Arc<dyn Datagrams>>>;
-    /// Looks up the addresses of `host:port`.
-    fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<SocketAddr>>;
+    /// Looks up all addresses of `host:port`, in the order that the system prefers.
+    fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>>;
 }
 
 /// The network of the operating system.
@@ -79,7 +84,7 @@ impl Network for TcpNetwork {
 
     fn connect<'a>(&'a self, to: &'a str) -> BoxFuture<'a, io::Result<Connection>> {
         Box::pin(async move {
-            let stream = tokio::net::TcpStream::connect(to).await?;
+            let stream = connect_to_any(self.resolve(to).await?).await?;
             stream.set_nodelay(true)?;
             let peer = stream.peer_addr()?;
             Ok(Connection::new(stream, peer))
@@ -93,11 +98,29 @@ impl Network for TcpNetwork {
         })
     }
 
-    fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<SocketAddr>> {
-        Box::pin(async move {
-            let none = || io::Error::new(io::ErrorKind::NotFound, format!("{name}: no address"));
-            tokio::net::lookup_host(name).await?.next().ok_or_else(none)
-        })
+    fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+        Box::pin(async move { Ok(tokio::net::lookup_host(name).await?.collect()) })
+    }
+}
+
+/// Returns the first connection that one of the addresses accepts, or the last error. The attempts overlap, because an address
+/// behind a firewall gives no answer at all, and would use up the caller's time.
+async fn connect_to_any(addresses: Vec<SocketAddr>) -> io::Result<tokio::net::TcpStream> {
+    let mut addresses = addresses.into_iter();
+    let mut attempts = JoinSet::new();
+    let mut error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    loop {
+        if let Some(address) = addresses.next() {
+            attempts.spawn(tokio::net::TcpStream::connect(address));
+        }
+        tokio::select! {
+            ended = attempts.join_next() => match ended.transpose()? {
+                Some(Ok(stream)) => return Ok(stream),
+                Some(Err(failed)) => error = failed,
+                None => return Err(error),
+            },
+            () = tokio::time::sleep(NEXT_ADDRESS_AFTER), if addresses.len() > 0 => {}
+        }
     }
 }
 
@@ -180,5 +203,36 @@ impl Connected for Connection {
     type ConnectInfo = ConnectInfo;
     fn connect_info(&self) -> ConnectInfo {
         ConnectInfo { peer: self.peer, place: self.place.clone() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::{TcpListener, TcpSocket, TcpStream};
+
+    use super::*;
+
+    fn bound() -> (TcpSocket, SocketAddr) {
+        let socket = TcpSocket::new_v4().expect("a socket");
+        socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+        let address = socket.local_addr().expect("bound");
+        (socket, address)
+    }
+
+    #[tokio::test]
+    async fn addresses_that_refuse_or_are_silent_are_passed_over() {
+        let (_not_listening, refusing) = bound();
+        // Linux does not answer while the queue of a listener is full. This queue has room for one connection.
+        let (socket, silent) = bound();
+        let _listener = socket.listen(0).expect("it listens");
+        let _queued = TcpStream::connect(silent).await.expect("the first connection");
+        let open = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = open.local_addr().expect("bound");
+
+        let connected = connect_to_any(vec![refusing, silent, address]);
+        let connected = tokio::time::timeout(Duration::from_secs(20), connected).await.expect("in time");
+        assert_eq!(connected.expect("a connection").peer_addr().ok(), Some(address));
+        let refused = connect_to_any(vec![refusing, refusing]).await.expect_err("nobody listens");
+        assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
     }
 }

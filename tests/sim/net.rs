@@ -73,8 +73,8 @@ impl Network for SimNetwork {
         })
     }
 
-    fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<SocketAddr>> {
-        Box::pin(async move { address(name) })
+    fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+        Box::pin(async move { Ok(vec![address(name)?]) })
     }
 }
 

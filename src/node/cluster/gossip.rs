@@ -28,7 +28,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info, warn};
 
-use super::speaker::{Command, Speaker, look_up};
+use super::speaker::{Command, Speaker, can_send, look_up};
 use crate::gossip::digest::NodeReport;
 use crate::gossip::identity::Identity;
 use crate::gossip::membership::{Effect, Event, Liveness, Membership, Peer};
@@ -157,7 +157,7 @@ pub async fn start(
     bind: SocketAddr,
     seeds: Vec<String>,
 ) -> io::Result<(GossipHandle, impl Future<Output = ()> + Send + 'static)> {
-    let found = match speaker.identity(&network).await {
+    let found = match speaker.identity(&network, bind).await {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => return Err(error),
         found => found,
     };
@@ -169,7 +169,7 @@ pub async fn start(
     let driver = async move {
         let identity = match found {
             Ok(identity) => Some(identity),
-            Err(error) => speaker.wait_for_identity(&network, &*clock, error, &mut orders).await,
+            Err(error) => speaker.wait_for_identity(&network, bind, &*clock, error, &mut orders).await,
         };
         // The node stops before any other node knows it.
         let Some(identity) = identity else { return std::future::pending().await };
@@ -179,8 +179,9 @@ pub async fn start(
             machine,
             clock,
             socket,
+            bind,
             network,
-            seeds: seeds.into_iter().map(|name| (name, None)).collect(),
+            seeds: seeds.into_iter().map(|name| (name, Vec::new())).collect(),
             members: members_out,
             standing: Standing::Active,
             alarm: None,
@@ -209,13 +210,14 @@ struct Driver {
     machine: Membership,
     clock: Arc<dyn Clock>,
     socket: Arc<dyn Datagrams>,
+    bind: SocketAddr,
     network: Arc<dyn Network>,
-    /// The names of the seeds, and the last known address of each.
-    seeds: Vec<(String, Option<SocketAddr>)>,
+    /// The names of the seeds, and the last known addresses of each. A seed may listen on any one of them.
+    seeds: Vec<(String, Vec<SocketAddr>)>,
     members: watch::Sender<Arc<Members>>,
     standing: Standing,
     alarm: Option<Mono>,
-    lookup: Option<BoxFuture<'static, Vec<io::Result<SocketAddr>>>>,
+    lookup: Option<BoxFuture<'static, Vec<io::Result<Vec<SocketAddr>>>>>,
     dropped: Drops,
     failed_sends: u64,
     /// Limits how often lost datagrams are logged.
@@ -241,7 +243,7 @@ impl Driver {
                     Some(Command::Forget(node)) => self.step(Event::Forget(node)).await,
                     Some(Command::LookAt(names)) => {
                         self.lookup = None;
-                        self.seeds = names.into_iter().map(|name| (name, None)).collect();
+                        self.seeds = names.into_iter().map(|name| (name, Vec::new())).collect();
                         self.look_up();
                     }
                     Some(Command::Leave(done)) => {
@@ -360,7 +362,7 @@ impl Driver {
             return;
         }
         let mut pending: Vec<_> = self.seeds.iter().map(|(name, _)| look_up(&self.network, name)).collect();
-        let mut found: Vec<Option<io::Result<SocketAddr>>> = pending.iter().map(|_| None).collect();
+        let mut found: Vec<Option<io::Result<Vec<SocketAddr>>>> = pending.iter().map(|_| None).collect();
         self.lookup = Some(Box::pin(poll_fn(move |cx| {
             for (lookup, slot) in pending.iter_mut().zip(&mut found) {
                 if slot.is_none()
@@ -376,14 +378,15 @@ impl Driver {
         })));
     }
 
-    async fn take_seeds(&mut self, found: Vec<io::Result<SocketAddr>>) {
-        for ((name, address), result) in self.seeds.iter_mut().zip(found) {
+    async fn take_seeds(&mut self, found: Vec<io::Result<Vec<SocketAddr>>>) {
+        for ((name, addresses), result) in self.seeds.iter_mut().zip(found) {
             match result {
-                Ok(new) => *address = Some(new),
+                Ok(new) => *addresses = new,
                 Err(error) => debug!(%name, %error, "gossip: a seed's name can't be looked up"),
             }
         }
-        let addresses = self.seeds.iter().filter_map(|(_, address)| *address).collect();
+        let addresses = self.seeds.iter().flat_map(|(_, addresses)| addresses).copied();
+        let addresses = addresses.filter(|to| can_send(self.bind, *to)).collect();
         self.step(Event::Seeds(addresses)).await;
     }
 
@@ -488,7 +491,8 @@ mod tests {
         until(&b, "a seen", |m| m.is_live(NodeId(1))).await;
     }
 
-    /// A network in which one name can be looked up only after a while.
+    /// A network in which one name can be looked up only after a while. Each name has an IPv6 address first, on which
+    /// no node listens.
     struct LateName {
         asked: AtomicU32,
         address: SocketAddr,
@@ -504,16 +508,18 @@ mod tests {
         fn bind(&self, at: SocketAddr) -> BoxFuture<'_, io::Result<Arc<dyn Datagrams>>> {
             Box::pin(async move { TcpNetwork.bind(at).await })
         }
-        fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<SocketAddr>> {
+        fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
             let is_late = name == "late:7401" && self.asked.fetch_add(1, Ordering::Relaxed) < 1;
             let address = if name == "late:7401" { Ok(self.address) } else { name.parse() };
-            let found = address.map_err(io::Error::other);
+            let both =
+                |address: SocketAddr| vec![(std::net::Ipv6Addr::LOCALHOST, address.port()).into(), address];
+            let found = address.map(both).map_err(io::Error::other);
             Box::pin(async move { if is_late { Err(io::Error::other("no such name")) } else { found } })
         }
     }
 
     #[tokio::test]
-    async fn a_node_waits_for_its_own_name() {
+    async fn a_node_waits_for_its_own_name_and_uses_the_addresses_that_fit_its_socket() {
         let places = [free_port(), free_port()];
         let a = boot(1, 11, places[0], &[]).await;
         let network = Arc::new(LateName { asked: AtomicU32::new(0), address: places[1] });

@@ -31,14 +31,24 @@ pub enum Command {
     Leave(oneshot::Sender<()>),
 }
 
-/// Looks up the address of `host:port`. Fails after two seconds.
-pub fn look_up(network: &Arc<dyn Network>, name: &str) -> BoxFuture<'static, io::Result<SocketAddr>> {
+/// Looks up the addresses of `host:port`. Fails after two seconds.
+pub fn look_up(network: &Arc<dyn Network>, name: &str) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> {
     let network = network.clone();
     let name = name.to_owned();
     Box::pin(async move {
         let late = |_| io::Error::new(io::ErrorKind::TimedOut, "took too long");
         timeout(RESOLVE_TIMEOUT, network.resolve(&name)).await.map_err(late)?
     })
+}
+
+/// Whether a socket that is bound to `bind` can send datagrams to `to`. Only a socket on `[::]` has both IPv4 and IPv6.
+pub fn can_send(bind: SocketAddr, to: SocketAddr) -> bool {
+    bind.is_ipv4() == to.is_ipv4() || (bind.is_ipv6() && bind.ip().is_unspecified())
+}
+
+/// Chooses among the addresses of this node's name the one at which the others most probably reach a socket on `bind`.
+fn own_address(bind: SocketAddr, found: Vec<SocketAddr>) -> Option<SocketAddr> {
+    found.into_iter().min_by_key(|at| (at.ip() != bind.ip(), !can_send(bind, *at), at.ip().is_loopback()))
 }
 
 /// This node, and the address that it tells the other nodes.
@@ -55,9 +65,15 @@ pub struct Speaker {
 }
 
 impl Speaker {
-    /// The identity of this node. Fails if its own name can't be looked up.
-    pub(crate) async fn identity(&self, network: &Arc<dyn Network>) -> io::Result<Identity> {
-        let address = look_up(network, &self.advertised).await?;
+    /// The identity of this node, whose socket is bound to `bind`. Fails if its own name can't be looked up.
+    pub(crate) async fn identity(
+        &self,
+        network: &Arc<dyn Network>,
+        bind: SocketAddr,
+    ) -> io::Result<Identity> {
+        let address = own_address(bind, look_up(network, &self.advertised).await?);
+        let address =
+            address.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the name has no address"))?;
         let identity = Identity::new(self.node, address, self.nonce, self.generation);
         if !identity.is_sane() {
             let problem = format!("other nodes can't reach {address}: set listen.advertise_peer");
@@ -71,6 +87,7 @@ impl Speaker {
     pub(crate) async fn wait_for_identity(
         &self,
         network: &Arc<dyn Network>,
+        bind: SocketAddr,
         clock: &dyn Clock,
         mut error: io::Error,
         orders: &mut mpsc::Receiver<Command>,
@@ -91,11 +108,31 @@ impl Speaker {
                     }
                     None => return None,
                 },
-                () = tokio::time::sleep(OWN_NAME_PERIOD) => match self.identity(network).await {
+                () = tokio::time::sleep(OWN_NAME_PERIOD) => match self.identity(network, bind).await {
                     Ok(identity) => return Some(identity),
                     Err(again) => error = again,
                 },
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_the_addresses_of_its_name_a_node_takes_one_on_which_it_listens() {
+        let at = |ip: &str| format!("{ip}:7401").parse::<SocketAddr>().expect("an address");
+        let found = ["[fd00::1]", "127.0.1.1", "10.0.0.1", "10.0.0.2"].map(at);
+        for (bind, own) in [
+            ("0.0.0.0", "10.0.0.1"),
+            ("10.0.0.2", "10.0.0.2"),
+            ("127.0.1.1", "127.0.1.1"),
+            ("192.168.0.1", "10.0.0.1"),
+            ("[::]", "[fd00::1]"),
+        ] {
+            assert_eq!(own_address(at(bind), found.into()), Some(at(own)), "{bind}");
         }
     }
 }

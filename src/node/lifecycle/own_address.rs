@@ -101,7 +101,9 @@ impl OwnPlace {
             tokio::join!(look_up(&self.network, &known), look_up(&self.network, &self.advertised));
         let is_name = known.parse::<SocketAddr>().is_err();
         match (found, advertised) {
-            (Ok(found), Ok(advertised)) if is_name || found == advertised => OwnAddress::Right,
+            (Ok(found), Ok(advertised)) if is_name || found.iter().any(|at| advertised.contains(at)) => {
+                OwnAddress::Right
+            }
             (Ok(_), Ok(_)) => OwnAddress::Wrong,
             _ => OwnAddress::Unknown,
         }
