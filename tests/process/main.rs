@@ -29,6 +29,7 @@ mod fixtures;
 mod flips;
 mod founding;
 mod full_disk;
+mod grpc_rules;
 mod hangups;
 mod hints;
 mod identity;

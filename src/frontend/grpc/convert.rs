@@ -31,6 +31,9 @@ pub const DEFAULT_KEYSPACE: &str = "default";
 /// A request ends before its gRPC deadline, so that the answer still arrives. The difference is at most this
 /// time.
 const ANSWER_MARGIN: Duration = Duration::from_millis(50);
+/// Many gRPC clients accept only 8 KiB of trailers, and report a status with more as another error. The text of a status is in the
+/// trailers twice: percent-encoded, which can triple it, and as base64 in the details.
+const STATUS_TEXT_BYTES: usize = 1_200;
 const FAILURE_TYPE: &str = "type.googleapis.com/quoral.v1.Failure";
 const RETRY_TYPE: &str = "type.googleapis.com/google.rpc.RetryInfo";
 
@@ -433,7 +436,18 @@ pub fn status(failure: &Failure) -> Status {
     status_with(code(failure), failure.to_string(), failure_detail(failure), delay)
 }
 
+/// Leaves out the middle of a long text. Its beginning names the field, and its end says whether anything was applied.
+fn shortened(text: String) -> String {
+    if text.len() <= STATUS_TEXT_BYTES {
+        return text;
+    }
+    let head = text.floor_char_boundary(STATUS_TEXT_BYTES / 2);
+    let tail = text.ceil_char_boundary(text.len() - STATUS_TEXT_BYTES / 2);
+    format!("{} [...] {}", &text[..head], &text[tail..])
+}
+
 fn status_with(code: Code, message: String, detail: proto::Failure, delay: Option<Duration>) -> Status {
+    let message = shortened(message);
     let any = |type_url: &str, value: Vec<u8>| prost_types::Any { type_url: type_url.into(), value };
     let mut details = vec![any(FAILURE_TYPE, detail.encode_to_vec())];
     if let Some(delay) = delay {

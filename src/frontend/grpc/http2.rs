@@ -12,11 +12,13 @@
 //!    that other clients can use the memory that it occupies on this node.
 //! 6. If a connection does not answer a ping, it is closed, and its calls end. A connection that does not
 //!    begin to speak HTTP/2 is closed, too. `src/net/connections.rs` limits the number of connections.
+//! 7. A request that is no gRPC call gets an HTTP error. A call with more messages than its method takes is refused, and
+//!    nothing was begun.
 
 use std::convert::Infallible;
 use std::future::{Future, poll_fn};
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
@@ -36,12 +38,13 @@ use tonic::metadata::MetadataMap;
 use tonic::transport::server::Connected as _;
 use tower::Service;
 
-use super::convert;
 use super::direct::{DirectAnswer, DirectCall, DirectCalls, HEAD_BYTES, Method};
+use super::goaway::GoAway;
+use super::{convert, malformed};
 use crate::api::HeldBytes;
 use crate::frontend::admission::{AdmittedCall, CallAdmission, ClientBytes};
 use crate::net::transport::Connection;
-use crate::types::error::{Cause, Failure};
+use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::limits::{RETRY_DELAY, TAKEN_WITHIN, VALUE_BYTES_MAX};
 
 /// The most streams of one connection at a time.
@@ -123,14 +126,16 @@ pub async fn serve(
     services: Services<impl GrpcService, impl DirectCalls>,
     call_admission: Arc<CallAdmission>,
     keep_alive: KeepAlive,
+    go_away: GoAway,
 ) {
     let services = Arc::new(services);
     while let Some(connection) = connections.next().await {
         let Ok(connection) = connection else { continue };
         let services = services.clone();
         let call_admission = call_admission.clone();
+        let go_away = go_away.clone();
         tokio::spawn(async move {
-            if let Err(error) = serve_one(connection, services, call_admission, keep_alive).await {
+            if let Err(error) = serve_one(connection, services, call_admission, keep_alive, go_away).await {
                 tracing::debug!(%error, "a client's connection ended");
             }
         });
@@ -142,6 +147,7 @@ async fn serve_one(
     services: Arc<Services<impl GrpcService, impl DirectCalls>>,
     call_admission: Arc<CallAdmission>,
     keep_alive: KeepAlive,
+    go_away: GoAway,
 ) -> Result<(), h2::Error> {
     let info = connection.connect_info();
     let handshake = h2::server::Builder::new()
@@ -161,11 +167,22 @@ async fn serve_one(
     info.keep();
     let mut pulse = client.ping_pong().map(|pings| Pulse::new(pings, keep_alive));
     let mut refused: Vec<SendResponse<Bytes>> = Vec::new();
+    let mut open = go_away.open();
+    let mut must_go_away = pin!(open.must_go_away());
+    let mut is_going_away = false;
     poll_fn(move |cx| {
+        if !is_going_away && must_go_away.as_mut().poll(cx).is_ready() {
+            is_going_away = true;
+            client.graceful_shutdown();
+        }
         loop {
             match client.poll_accept(cx) {
                 Poll::Ready(Some(call)) => {
-                    let (request, respond) = call?;
+                    let (request, mut respond) = call?;
+                    if let Some(error) = malformed::not_grpc(&request) {
+                        let _ = respond.send_response(error, true);
+                        continue;
+                    }
                     match call_admission.let_in(info.peer, request.uri().path()) {
                         Ok(entered) => {
                             tokio::spawn(answer(services.clone(), request, respond, entered));
@@ -333,8 +350,11 @@ async fn answer_by_tonic(
             std::future::pending::<()>().await;
         }
     };
-    let mut request =
-        request.map(|stream| Body::new(Incoming::new(stream, read_ahead, entered.clone(), is_here.clone())));
+    let path = request.uri().path();
+    let takes_many = path == "/quoral.v1.Kv/Session" || path.starts_with("/grpc.reflection.");
+    let mut request = request.map(|stream| {
+        Body::new(Incoming::new(stream, read_ahead, takes_many, entered.clone(), is_here.clone()))
+    });
     request.extensions_mut().insert(entered.clone());
     let Ok(()) = poll_fn(|cx| service.poll_ready(cx)).await;
     let mut response = tokio::select! {
@@ -408,6 +428,8 @@ struct Incoming {
     read_ahead: ReadAhead,
     entered: Arc<AdmittedCall>,
     frames: Frames,
+    /// Whether the method takes more than one message. If not, tonic would run the first one and silently drop the others.
+    takes_many: bool,
     /// Holds the count of the bytes of the message that is arriving.
     arriving: Option<ClientBytes>,
     /// Set to true when the whole body of the call has arrived.
@@ -422,6 +444,8 @@ struct Frames {
     have: usize,
     /// How many bytes of the current message have not arrived yet.
     left: usize,
+    /// How many heads have arrived.
+    messages: u64,
 }
 
 impl Frames {
@@ -446,6 +470,7 @@ impl Frames {
                 let [_, length @ ..] = self.head;
                 self.left = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
                 (self.have, begun) = (0, Some(self.left));
+                self.messages += 1;
             }
         }
     }
@@ -455,15 +480,29 @@ impl Incoming {
     fn new(
         stream: RecvStream,
         read_ahead: ReadAhead,
+        takes_many: bool,
         entered: Arc<AdmittedCall>,
         is_here: Arc<AtomicBool>,
     ) -> Incoming {
-        Incoming { stream, read_ahead, entered, frames: Frames::default(), arriving: None, is_here }
+        Incoming {
+            stream,
+            read_ahead,
+            entered,
+            frames: Frames::default(),
+            takes_many,
+            arriving: None,
+            is_here,
+        }
     }
 
     /// Counts the bytes of the message that is arriving, if there is one.
     fn count(&mut self, data: &[u8]) -> Result<(), Status> {
         let begun = self.frames.read(data);
+        if self.frames.messages > 1 && !self.takes_many {
+            let invalid =
+                Invalid::new("message", "the call has more than one, but its method takes exactly one");
+            return Err(convert::status(&invalid.into()));
+        }
         if begun.is_some() || self.frames.left == 0 {
             self.arriving = None;
         }

@@ -43,7 +43,13 @@ fn start_raw(limit: usize, unread_bytes: usize) -> (DuplexStream, watch::Sender<
     let call_admission = Arc::new(CallAdmission::new(limit, 1 << 20));
     let direct = Direct { gate: gate.clone(), begun: begun.clone() };
     let services = Services { all: echo, direct, check: Box::new(|_| Ok(())) };
-    tokio::spawn(serve(tokio_stream::iter([Ok(connection)]), services, call_admission, ALIVE));
+    tokio::spawn(serve(
+        tokio_stream::iter([Ok(connection)]),
+        services,
+        call_admission,
+        ALIVE,
+        GoAway::default(),
+    ));
     (here, gate, begun)
 }
 
@@ -68,6 +74,10 @@ impl DirectCalls for Direct {
     }
 }
 
+fn post(method: &str) -> tonic::codegen::http::request::Builder {
+    Request::post(format!("http://node/quoral.v1.Kv/{method}")).header("content-type", "application/grpc")
+}
+
 /// A message as the body of a call.
 fn body_of(message: &impl prost::Message) -> Bytes {
     DirectAnswer::new(message, None).expect("it is small").body
@@ -82,7 +92,7 @@ impl Drop for Gone {
 }
 
 async fn call(client: &SendRequest<Bytes>, sent: Bytes) -> (ResponseFuture, SendStream<Bytes>) {
-    let request = Request::post("http://node/quoral.v1.Kv/Get").body(()).expect("well-formed");
+    let request = post("Get").body(()).expect("well-formed");
     let mut client = client.clone().ready().await.expect("it takes calls");
     let (response, mut stream) = client.send_request(request, false).expect("it is open");
     stream.send_data(sent, true).expect("it is open");
@@ -137,7 +147,7 @@ async fn exchange(
     method: &str,
     pieces: &[&[u8]],
 ) -> (Bytes, Option<tonic::Code>) {
-    let request = Request::post(format!("http://node/quoral.v1.Kv/{method}")).body(()).expect("well-formed");
+    let request = post(method).body(()).expect("well-formed");
     let mut client = client.clone().ready().await.expect("it takes calls");
     let (response, mut stream) = client.send_request(request, false).expect("it is open");
     for (number, piece) in pieces.iter().enumerate() {
@@ -167,9 +177,10 @@ async fn a_whole_message_is_answered_directly_and_all_others_reach_the_service_u
     }
     let delete = body_of(&proto::DeleteRequest::default());
     assert_eq!(exchange(&client, "Delete", &[&delete]).await, (Bytes::new(), Some(tonic::Code::NotFound)));
-    for pieces in [&[&get[..6]][..], &[&get[..2], &get[2..6], &get[6..]], &[&get, &get]] {
+    for pieces in [&[&get[..6]][..], &[&get[..2], &get[2..6], &get[6..]], &[&get, &get[..2]]] {
         assert_eq!(exchange(&client, "Get", pieces).await, (pieces.concat().into(), None));
     }
+    assert_eq!(exchange(&client, "Session", &[&get, &get]).await, (get.repeat(2).into(), None));
 }
 
 /// Together these calls are larger than the flow-control window of the connection. So the last ones arrive only if the node
@@ -193,7 +204,7 @@ async fn an_answer_larger_than_its_window_comes_whole() {
     let (client, gate, _) = start(1).await;
     gate.send_replace(true);
     let sent = Bytes::from(vec![7; 1_000_000]);
-    let request = Request::post("http://node/quoral.v1.Kv/Get").body(()).expect("well-formed");
+    let request = post("Get").body(()).expect("well-formed");
     let mut client = client.ready().await.expect("it takes calls");
     let (response, mut stream) = client.send_request(request, false).expect("it is open");
     let body = async {
@@ -244,7 +255,7 @@ async fn a_call_whose_message_does_not_come_ends_at_its_time() {
         (Some("500m"), Some(whole.slice(..2)), half_second),
         (Some("500m"), Some(whole), half_second),
     ] {
-        let mut request = Request::post("http://node/quoral.v1.Kv/Put");
+        let mut request = post("Put");
         if let Some(timeout) = timeout {
             request = request.header("grpc-timeout", timeout);
         }
@@ -271,7 +282,7 @@ async fn messages_that_do_not_end_are_bounded() {
     gate.send_replace(true);
     // The node accepts 1 MiB of arriving messages, and each message announces half of that.
     let begin = || async {
-        let request = Request::post("http://node/quoral.v1.Kv/Put").body(()).expect("well-formed");
+        let request = post("Put").body(()).expect("well-formed");
         let mut client = client.clone().ready().await.expect("it takes calls");
         let (response, mut stream) = client.send_request(request, false).expect("it is open");
         let mut begun = vec![0];
@@ -312,7 +323,8 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 /// The frame that begins a call. Calls are counted from 0.
 fn begin_frame(call: u32) -> Vec<u8> {
     let headers = [&[0x83, 0x86, 0x04, 17][..], b"/quoral.v1.Kv/Put", &[0x01, 4], b"node"];
-    frame(1, 4, 2 * call + 1, &headers.concat())
+    let content_type = [&[0x0f, 0x10, 16][..], b"application/grpc"];
+    frame(1, 4, 2 * call + 1, &[headers.concat(), content_type.concat()].concat())
 }
 
 /// Acts as an HTTP/2 client: sends the greeting, then the bytes of `writes`, and then a ping. Returns the type of each frame that

@@ -5,13 +5,34 @@
 //! server that may have applied the request.
 //!
 //! Only such errors are changed. The error of a handler has a detail, and stays as it is.
+//!
+//! A request that is no gRPC call at all gets an HTTP error, because its sender would take gRPC's status 200 for a success.
 
 use tonic::body::Body;
-use tonic::codegen::http::Response;
+use tonic::codegen::http::header::{ALLOW, CONTENT_TYPE};
+use tonic::codegen::http::{HeaderValue, Method, Request, Response, StatusCode};
 use tonic::{Code, Status};
 
 use super::convert;
 use crate::types::error::{Failure, Invalid};
+
+/// The answer to a request that is no gRPC call. Returns `None` if it is one.
+pub fn not_grpc<B>(request: &Request<B>) -> Option<Response<()>> {
+    let content_type = request.headers().get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
+    // A format (`+proto`) or parameters may follow. `application/grpc-web` is another protocol.
+    let media_type = content_type.split(|byte| matches!(byte, b'+' | b';' | b' ')).next().unwrap_or_default();
+    let (status, invalid) = if !media_type.eq_ignore_ascii_case(b"application/grpc") {
+        (StatusCode::UNSUPPORTED_MEDIA_TYPE, Invalid::new("content-type", "must be application/grpc"))
+    } else if request.method() != Method::POST {
+        (StatusCode::METHOD_NOT_ALLOWED, Invalid::new(":method", "must be POST"))
+    } else {
+        return None;
+    };
+    let mut response = convert::status(&invalid.into()).into_http::<()>();
+    *response.status_mut() = status;
+    response.headers_mut().insert(ALLOW, HeaderValue::from_static("POST"));
+    Some(response)
+}
 
 /// Replaces tonic's error about a message by `INVALID_ARGUMENT` with `applied = NO`. Returns any other answer
 /// unchanged.

@@ -5,11 +5,13 @@
 //! the two services. [`batch`] and [`session`] carry many requests in one call. [`http2`] serves the connections, and
 //! [`direct`] is a shorter way for small puts, gets and deletes. [`malformed`] gives the errors for messages that can't be
 //! decoded. [`identity`] refuses calls that are meant for another cluster.
+//! [`goaway`] ends the connections when the node stops.
 
 pub mod batch;
 pub mod cluster;
 pub mod convert;
 pub mod direct;
+pub mod goaway;
 pub mod http2;
 pub mod identity;
 pub mod kv;

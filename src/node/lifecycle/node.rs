@@ -26,6 +26,7 @@ use super::servers::{self, Handlers, Ports, Ready};
 use crate::antientropy::forest::Forest;
 use crate::antientropy::proofs::Proofs;
 use crate::frontend::admission::CallAdmission;
+use crate::frontend::grpc::goaway::GoAway;
 use crate::frontend::grpc::server::SERVICES;
 use crate::node::admission::overload::govern;
 use crate::node::admission::{Admission, Serving};
@@ -97,6 +98,7 @@ pub struct Node {
     links: Arc<Links>,
     committer: Committer,
     gossip: GossipHandle,
+    go_away: GoAway,
     tasks: Tasks,
     /// Whether the other nodes have admitted this one, so that it may answer their questions.
     is_admitted: Arc<AtomicBool>,
@@ -270,6 +272,7 @@ impl Node {
             links: core.links.clone(),
             committer: core.committer.clone(),
             gossip: gossip.clone(),
+            go_away: GoAway::default(),
             tasks,
             is_admitted,
             admission: watch::Sender::new(false),
@@ -289,6 +292,7 @@ impl Node {
             peers: peers.clone(),
             probes: Arc::new(ready),
             call_admission: node.call_admission(),
+            go_away: node.go_away.clone(),
         };
         servers::serve(ports, handlers, &node.health, &node.tasks).await?;
         let mut members = Members {
@@ -490,7 +494,7 @@ impl Node {
         if tokio::time::timeout(DRAIN_READERS, taken).await.is_err() {
             tracing::info!("some clients had not read all answers of their sessions when the node stopped");
         }
-        self.gossip.leave().await;
+        tokio::join!(self.gossip.leave(), self.go_away.send());
         // The commit thread runs jobs in order. So when this one is durable, everything before it is too.
         if let Err(cause) = self.committer.tend(true).await {
             tracing::warn!(?cause, "the last sync failed");

@@ -13,6 +13,7 @@ use tower::util::MapResponse;
 
 use super::error::StartError;
 use crate::frontend::admission::CallAdmission;
+use crate::frontend::grpc::goaway::GoAway;
 use crate::frontend::grpc::http2::{self, KeepAlive, Services};
 use crate::frontend::grpc::identity;
 use crate::frontend::grpc::kv::KvService;
@@ -105,6 +106,8 @@ pub struct Handlers {
     pub probes: Arc<Ready>,
     /// Decides which calls of clients are accepted.
     pub call_admission: Arc<CallAdmission>,
+    /// Ends the connections of clients.
+    pub go_away: GoAway,
 }
 
 /// Starts the servers. Health checks say that the node does not serve clients yet.
@@ -135,7 +138,9 @@ pub async fn serve(
         direct: KvService::new(handlers.clients.clone()),
         check: Box::new(move |headers| identity::check(&*handlers.clients, headers)),
     };
-    tasks.spawn("client server", http2::serve(connections, services, handlers.call_admission, CLIENTS_ALIVE));
+    let clients =
+        http2::serve(connections, services, handlers.call_admission, CLIENTS_ALIVE, handlers.go_away);
+    tasks.spawn("client server", clients);
     let (connections, accept) = ports.peer.into_stream();
     tasks.spawn("peer connections", accept);
     tasks.spawn("peer server", async move {
