@@ -23,6 +23,7 @@
 //! Sources: Dynamo compares Merkle trees (DeCandia et al. 2007, section 4.7). Riak's active anti-entropy
 //! updates them with each write, instead of building them for each comparison.
 
+mod duties;
 pub mod engaged;
 pub mod exchange;
 pub mod forest;

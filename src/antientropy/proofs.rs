@@ -14,7 +14,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
-use super::shared::{Selection, SharedTree, shared_trees};
+use super::duties::{Duties, Pair};
 use crate::ring::layout::ClusterMap;
 use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::types::ids::{Incarnation, KeyspaceId, NodeId, PartitionId, TreeId};
@@ -49,6 +49,47 @@ struct State {
     known: BTreeMap<(NodeId, TreeId), Known>,
     /// The peers and keyspaces whose proofs have changed since they were stored.
     changed: BTreeSet<(NodeId, KeyspaceId)>,
+    /// The proofs of `known` again, the oldest first. So a status need not look at each keyspace of each partition.
+    by_age: BTreeMap<Pair, BTreeSet<(WallMs, KeyspaceId)>>,
+    /// The proofs that this node must find, by the map of the last [`Proofs::by_partition`].
+    duties: Duties,
+    /// The keys of `known` that are not among `duties`. They stay only if the next map has them.
+    unchecked: BTreeSet<(NodeId, TreeId)>,
+}
+
+impl State {
+    /// Changes what is known about a tree and a peer. Returns whether the time of the proof has changed.
+    fn change(&mut self, peer: NodeId, tree_id: TreeId, change: impl FnOnce(&mut Known)) -> bool {
+        if !self.duties.contains(peer, tree_id) {
+            self.unchecked.insert((peer, tree_id));
+        }
+        let known = self.known.entry((peer, tree_id)).or_default();
+        let before = known.proved;
+        change(known);
+        let by_age = self.by_age.entry((peer, tree_id.partition)).or_default();
+        if let Some(before) = before {
+            by_age.remove(&(before, tree_id.keyspace));
+        }
+        by_age.extend(known.proved.map(|at| (at, tree_id.keyspace)));
+        known.proved != before
+    }
+
+    /// Forgets what is known about all trees that are not among these duties.
+    fn follow(&mut self, duties: Duties) {
+        let mut ended = self.duties.ended_by(&duties);
+        let unchecked = std::mem::take(&mut self.unchecked).into_iter();
+        ended.extend(unchecked.filter(|(peer, tree_id)| !duties.contains(*peer, *tree_id)));
+        for (peer, tree_id) in ended {
+            let Some(known) = self.known.remove(&(peer, tree_id)) else { continue };
+            self.changed.insert((peer, tree_id.keyspace));
+            if let (Some(at), Some(by_age)) = (known.proved, self.by_age.get_mut(&(peer, tree_id.partition)))
+            {
+                by_age.remove(&(at, tree_id.keyspace));
+            }
+        }
+        self.by_age.retain(|_, by_age| !by_age.is_empty());
+        self.duties = duties;
+    }
 }
 
 /// The last proofs: when each tree of this node was last known to be equal to that of each peer.
@@ -96,9 +137,9 @@ impl Proofs {
                 return true;
             };
             for (at, partitions) in stored.proved.into_iter().filter(|(at, _)| *at <= now) {
-                let tree_id = |partition| (peer, TreeId { partition, keyspace });
-                let known = Known { proved: Some(at), exchanged: None };
-                state.known.extend(partitions.into_iter().map(|partition| (tree_id(partition), known)));
+                for partition in partitions {
+                    state.change(peer, TreeId { partition, keyspace }, |known| known.proved = Some(at));
+                }
             }
             true
         })?;
@@ -111,10 +152,7 @@ impl Proofs {
 
     fn change(&self, peer: NodeId, tree_id: TreeId, change: impl FnOnce(&mut Known)) {
         let mut state = self.state();
-        let known = state.known.entry((peer, tree_id)).or_default();
-        let before = known.proved;
-        change(known);
-        if known.proved != before {
+        if state.change(peer, tree_id, change) {
             state.changed.insert((peer, tree_id.keyspace));
         }
     }
@@ -141,10 +179,11 @@ impl Proofs {
     /// storage.
     pub fn forget(&self, peer: NodeId) -> Batch {
         let mut state = self.state();
-        let State { known, changed } = &mut *state;
+        let State { known, changed, by_age, .. } = &mut *state;
         let of_peer = known.keys().filter(|(node, _)| *node == peer);
         changed.extend(of_peer.map(|(node, tree_id)| (*node, tree_id.keyspace)));
         known.retain(|(node, _), _| *node != peer);
+        by_age.retain(|(node, _), _| *node != peer);
         let mut batch = Batch::new();
         changed.iter().filter(|(node, _)| *node == peer).for_each(|which| batch.delete(key_of(*which)));
         batch
@@ -194,20 +233,15 @@ impl Proofs {
     /// the cluster map any more.
     pub fn by_partition(&self, map: &ClusterMap, me: NodeId) -> Vec<WallMs> {
         let mut oldest = vec![ALONE; map.partitions.count() as usize];
+        let duties = Duties::of(map, me);
+        let counts = duties.counts();
         let mut state = self.state();
-        let State { known, changed } = &mut *state;
-        let mut wanted = BTreeMap::new();
-        for peer in map.layout.members.iter().map(|member| member.id).filter(|id| *id > me) {
-            for SharedTree { tree: tree_id, .. } in shared_trees(map, me, peer, Selection::default()) {
-                let last = known.remove(&(peer, tree_id));
-                wanted.extend(last.map(|at| ((peer, tree_id), at)));
-                if let Some(all) = oldest.get_mut(usize::from(tree_id.partition.0)) {
-                    add(all, last.and_then(|last| last.proved).unwrap_or(UNPROVED));
-                }
-            }
+        state.follow(duties);
+        for (pair @ (_, partition), keyspaces) in counts {
+            let complete = state.by_age.get(&pair).filter(|by_age| by_age.len() == keyspaces);
+            let first = complete.and_then(BTreeSet::first);
+            add(&mut oldest[usize::from(partition.0)], first.map_or(UNPROVED, |(at, _)| *at));
         }
-        changed.extend(known.keys().map(|(peer, tree_id)| (*peer, tree_id.keyspace)));
-        *known = wanted;
         oldest
     }
 }
@@ -219,9 +253,17 @@ pub fn add(all: &mut WallMs, one: WallMs) {
 
 #[cfg(test)]
 mod tests {
+    use rand::rngs::StdRng;
+    use rand::{RngExt as _, SeedableRng as _};
+
     use super::*;
-    use crate::ring::samples::map;
+    use crate::antientropy::shared::{Selection, shared_trees};
+    use crate::ring::keyspaces::KeyspaceChange;
+    use crate::ring::layout::NewKeyspace;
+    use crate::ring::samples::{changed, map};
+    use crate::ring::transition::tables::Owners;
     use crate::storage::memory::MemoryStorage;
+    use crate::types::policy::Conflicts;
 
     fn loaded(storage: &MemoryStorage, incarnation: u64, now: u64) -> Proofs {
         Proofs::load(storage, Incarnation(incarnation), WallMs(now)).expect("readable")
@@ -266,6 +308,53 @@ mod tests {
         let of_keyspace_gone = TreeId { keyspace: KeyspaceId(77), ..tree_id };
         proofs.prove(NodeId(3), of_keyspace_gone, WallMs(10));
         assert_eq!((of(1), proofs.state().known.len()), (WallMs(120), 2));
+    }
+
+    fn with_keyspace(map: &ClusterMap, n: u8) -> ClusterMap {
+        let name = format!("space{}", map.keyspaces.len());
+        let conflicts = Conflicts::Lww;
+        let new = NewKeyspace { name, conflicts, n: Some(n), r: None, w: None, sloppy: false, ttl_ms: None };
+        changed(map, KeyspaceChange::Create(new))
+    }
+
+    #[test]
+    fn the_oldest_proofs_are_those_that_a_look_at_each_tree_finds_while_the_map_changes() {
+        let few = with_keyspace(&map(4), 2);
+        let many = with_keyspace(&with_keyspace(&few, 3), 4);
+        let mut moved = with_keyspace(&with_keyspace(&map(5), 3), 2);
+        moved.layout.owners = Owners::Tables(moved.layout.owners.to_tables(&moved.keyspaces));
+        let maps = [few, many, moved];
+        let me = NodeId(2);
+        let trees = |map: &ClusterMap| -> Vec<(NodeId, TreeId)> {
+            let with = |peer| {
+                shared_trees(map, me, peer, Selection::default()).into_iter().map(move |it| (peer, it.tree))
+            };
+            (3..=5).map(NodeId).flat_map(with).collect()
+        };
+        let proofs = loaded(&MemoryStorage::default(), 1, 1_000);
+        let mut model = BTreeMap::new();
+        let mut rng = StdRng::seed_from_u64(1);
+        for _ in 0..100 {
+            for (peer, tree_id) in trees(&maps[rng.random_range(0..3)]) {
+                if rng.random_bool(0.8) {
+                    let at = WallMs(rng.random_range(10..1_000));
+                    proofs.prove(peer, tree_id, at);
+                    model.entry((peer, tree_id)).and_modify(|known| *known = at.max(*known)).or_insert(at);
+                }
+            }
+            let map = &maps[rng.random_range(0..3)];
+            let wanted = trees(map);
+            model.retain(|key, _| wanted.contains(key));
+            let mut expected = vec![ALONE; 16];
+            for key in wanted {
+                add(
+                    &mut expected[usize::from(key.1.partition.0)],
+                    model.get(&key).copied().unwrap_or(UNPROVED),
+                );
+            }
+            assert_eq!(proofs.by_partition(map, me), expected);
+            assert!(proofs.state().known.keys().eq(model.keys()));
+        }
     }
 
     /// The oldest proofs that node 1 has for the partitions 0 to 3.

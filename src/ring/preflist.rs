@@ -8,6 +8,8 @@
 //! Invariants:
 //! 1. The home replicas and the fallbacks are all members, each exactly once.
 
+use std::collections::BTreeMap;
+
 use smallvec::SmallVec;
 
 use super::layout::ClusterMap;
@@ -57,6 +59,18 @@ pub fn homes(map: &ClusterMap, keyspace: &Keyspace, partition: PartitionId) -> V
 /// Whether `node` is one of the [`homes`] of `partition`.
 pub fn is_home(map: &ClusterMap, keyspace: &Keyspace, partition: PartitionId, node: NodeId) -> bool {
     indexes(map, keyspace, partition).iter().any(|index| map.layout.members[usize::from(*index)].id == node)
+}
+
+/// Groups the keyspaces so that those of one group have the same [`homes`] in each partition. No group is empty. A map may have a
+/// thousand keyspaces, but has only a few groups, so code that visits each partition should do it once for each group.
+pub fn with_same_homes(map: &ClusterMap) -> Vec<Vec<&Keyspace>> {
+    if let Owners::Tables(tables) = &map.layout.owners {
+        let ids = tables.iter().map(|table| table.keyspaces.keys());
+        return ids.map(|ids| ids.filter_map(|id| map.keyspace_by_id(*id)).collect()).collect();
+    }
+    let mut groups: BTreeMap<u8, Vec<&Keyspace>> = BTreeMap::new();
+    map.keyspaces.iter().for_each(|keyspace| groups.entry(keyspace.n).or_default().push(keyspace));
+    groups.into_values().collect()
 }
 
 /// All nodes that own `partition` or copy it. Replicas compare their records with each other, and all of them must

@@ -7,10 +7,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quoral::proto::{GetRequest, PutRequest};
+use quoral::proto::cluster_client::ClusterClient;
+use quoral::proto::{CreateKeyspaceRequest, GetRequest, PutRequest, StatusRequest};
 
 use crate::client::{Ask, Client};
 use crate::cluster::{Cluster, Setup, Weather};
+use crate::keyspaces::channel;
 
 const WEATHER: Weather = Weather { latency_min: 1, latency_max: 1, random_order: false, tick_ms: 1 };
 /// The counted number may differ from the committed one by 5 %.
@@ -139,4 +141,34 @@ fn some_requests() {
         other => panic!("{other} is no kind of request"),
     };
     send(request, count.parse().expect("a number"));
+}
+
+/// The allocations for one status of four nodes with this many more keyspaces, while one node is down.
+fn allocations_of_a_status(keyspaces: u64) -> u64 {
+    let mut cluster = Cluster::new(Setup::plain(1, &[0, 0, 0, 0], WEATHER));
+    cluster.until_ready(10_000);
+    let names = cluster.node_names();
+    let name = names[0].clone();
+    cluster.client("operator", async move {
+        let mut node = ClusterClient::new(channel(&name));
+        for number in 0..keyspaces {
+            let request = CreateKeyspaceRequest { name: format!("space{number}"), ..Default::default() };
+            node.create_keyspace(request).await.expect("a keyspace");
+        }
+    });
+    cluster.run_clients();
+    cluster.crash(1, 0, false);
+    cluster.run_for(1_000);
+    cluster.client("watcher", async move {
+        ClusterClient::new(channel(&names[0])).status(StatusRequest {}).await.expect("a status");
+    });
+    allocation_counter::measure(|| cluster.run_clients()).count_total
+}
+
+/// Each client asks for the status again and again, so a node must not look at each partition of each keyspace for it.
+#[test]
+fn the_work_for_a_status_does_not_grow_with_keyspaces_times_partitions() {
+    let (keyspaces, partitions) = (40, 16);
+    let more = allocations_of_a_status(keyspaces).saturating_sub(allocations_of_a_status(0));
+    assert!(more < keyspaces * partitions, "{more} more allocations with {keyspaces} more keyspaces");
 }

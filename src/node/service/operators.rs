@@ -26,7 +26,7 @@ use crate::node::peers::links::Contact;
 use crate::replica::fetch;
 use crate::ring::keyspaces::{Edit, KeyspaceChange};
 use crate::ring::layout::{ClusterMap, KeyspaceError, Member, NewKeyspace};
-use crate::ring::preflist::{homes, preference_list};
+use crate::ring::preflist::{is_home, preference_list, with_same_homes};
 use crate::ring::served::Able;
 use crate::ring::transition::room::KnownDisks;
 use crate::ring::transition::wishes::{ClusterEdit, EditError};
@@ -231,9 +231,10 @@ pub fn describe(record: &Record) -> String {
 
 /// The time of the oldest proof among all partitions of which a node has a replica.
 fn oldest_of(map: &ClusterMap, proved: &[WallMs], node: NodeId) -> WallMs {
+    let groups = with_same_homes(map);
     let mut oldest = ALONE;
     for (partition, at) in map.partitions.all().zip(proved) {
-        if map.keyspaces.iter().any(|keyspace| homes(map, keyspace, partition).contains(&node)) {
+        if groups.iter().any(|group| is_home(map, group[0], partition, node)) {
             add(&mut oldest, *at);
         }
     }

@@ -14,7 +14,7 @@ use crate::node::rebalance::own_disk::OwnDisk;
 use crate::node::store::disks::Disks;
 use crate::replica::refill::Refill;
 use crate::ring::layout::ClusterMap;
-use crate::ring::preflist::homes;
+use crate::ring::preflist::{homes, with_same_homes};
 use crate::rpc::messages::disk::{AskDisk, DiskReport};
 use crate::rpc::messages::status::{AskStanding, Standing};
 use crate::tombstone::due::DueTombstones;
@@ -98,9 +98,10 @@ impl OwnStanding {
 
 /// The proofs of a node that does not answer. All trees for which it must find a proof count as not proved.
 fn unproved(map: &ClusterMap, node: NodeId) -> Vec<WallMs> {
+    let groups = with_same_homes(map);
     let must_prove = |partition: PartitionId| {
-        map.keyspaces.iter().any(|keyspace| {
-            let homes = homes(map, keyspace, partition);
+        groups.iter().any(|group| {
+            let homes = homes(map, group[0], partition);
             homes.contains(&node) && homes.iter().any(|home| *home > node)
         })
     };

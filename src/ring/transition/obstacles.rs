@@ -31,12 +31,17 @@ impl ClusterMap {
         for table in self.layout.owners.to_tables(&self.keyspaces) {
             let keyspaces: Vec<_> =
                 table.keyspaces.keys().filter_map(|keyspace| self.keyspace_by_id(*keyspace)).collect();
+            let most = |owners: usize, of_quorum: fn(Quorum) -> usize| {
+                keyspaces.iter().map(|of| of_quorum(self.quorum(of, owners))).max().unwrap_or(1)
+            };
+            // There are many partitions and may be many keyspaces, but the lists have only a few different lengths.
+            let mut by_lengths = BTreeMap::new();
             for assignment in table.partitions.iter().filter(|assignment| !assignment.is_steady()) {
-                let quorums = keyspaces.iter().map(|of| self.quorum(of, assignment.owners.len()));
-                let sources = quorums.map(Quorum::sources).max().unwrap_or(1);
-                let quorums = keyspaces.iter().map(|of| self.quorum(of, assignment.next().len()));
-                let to_serve = quorums.map(Quorum::to_serve).max().unwrap_or(1);
-                let needed = Needed { sources, to_serve };
+                let (present, next) = (assignment.owners.len(), assignment.next().len());
+                let needed = *by_lengths.entry((present, next)).or_insert_with(|| Needed {
+                    sources: most(present, Quorum::sources),
+                    to_serve: most(next, Quorum::to_serve),
+                });
                 let (to_own, to_give) = waits_for(assignment, needed, |node| down.contains(&id(node)));
                 to_own.into_iter().for_each(|node| obstacles.entry(id(node)).or_default().to_own += 1);
                 to_give.into_iter().for_each(|node| obstacles.entry(id(node)).or_default().to_give += 1);
