@@ -3,6 +3,9 @@
 //! `quoral completions SHELL` prints a short script. At each Tab the shell calls `quoral` again, with the line up to the
 //! cursor and the variable [`ASKED_BY`]. So verbs and options are those of the installed program, and the names of
 //! keyspaces, nodes and keys are those of the cluster. If the cluster does not answer soon, there are no such names.
+//!
+//! Anybody who can write a key chooses its name. So a name is offered only if it is plain text, and only in a form in
+//! which the shell takes it for one word.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -11,6 +14,7 @@ use std::sync::Arc;
 use clap::{Args, Command, FromArgMatches, ValueEnum};
 use clap_complete::engine::{ArgValueCandidates, CompletionCandidate, complete};
 
+use super::escape::is_plain;
 use super::global::Global;
 use super::names::Names;
 use super::output::{self, CliResult, Exit};
@@ -96,7 +100,10 @@ pub fn answer(asked_by: &OsString, arguments: &[OsString], command: &Command) ->
         let help = candidate.get_help().map(ToString::to_string).unwrap_or_default();
         let help = help.lines().next().unwrap_or_default();
         text += &match shell {
-            Shell::Bash => quoted(value.strip_prefix(kept).unwrap_or(&value)),
+            Shell::Bash => match for_bash(value.strip_prefix(kept).unwrap_or(&value), typed.quote) {
+                Some(word) => word,
+                None => continue,
+            },
             Shell::Zsh if help.is_empty() => zsh_escaped(&value),
             Shell::Zsh => format!("{}:{help}", zsh_escaped(&value)),
             Shell::Fish => format!("{value}\t{help}"),
@@ -106,6 +113,18 @@ pub fn answer(asked_by: &OsString, arguments: &[OsString], command: &Command) ->
     // The shell may have closed the pipe. There is nobody else to tell.
     let _ = output::print(text);
     ExitCode::SUCCESS
+}
+
+/// A candidate as bash must insert it, or `None` if that can't be done safely. Behind an open `quote`, bash inserts the
+/// text as it is and closes the quote, so quotes of our own would protect nothing.
+fn for_bash(value: &str, quote: Option<char>) -> Option<String> {
+    match quote {
+        // Within `…`, no quote protects a backtick.
+        _ if value.contains('`') => None,
+        None => Some(quoted(value)),
+        Some('"') => (!value.contains(['"', '\\', '$', '!'])).then(|| value.to_owned()),
+        Some(_) => (!value.contains(['\'', '\\'])).then(|| value.to_owned()),
+    }
 }
 
 /// The value of a candidate for zsh. A ':' ends the value there.
@@ -127,6 +146,8 @@ pub struct Typed {
     pub word: String,
     /// Where the word at the cursor begins in the line.
     pub start: usize,
+    /// The quote that is open at the cursor.
+    pub quote: Option<char>,
 }
 
 impl Typed {
@@ -148,7 +169,7 @@ impl Typed {
         }
         let closed: String = line[start..].chars().chain(quote).collect();
         let word = shlex::split(&closed)?.pop().unwrap_or_default();
-        Some(Typed { before: shlex::split(&line[..start])?, word, start })
+        Some(Typed { before: shlex::split(&line[..start])?, word, start, quote })
     }
 }
 
@@ -164,7 +185,8 @@ pub fn candidates(command: &Command, typed: &Typed, shell: Option<&Global>) -> V
     let found = complete(&mut command, words, typed.before.len(), here.as_deref()).unwrap_or_default();
     let is_wanted = |candidate: &CompletionCandidate| {
         let is_option = candidate.get_value().as_encoded_bytes().starts_with(b"-");
-        !candidate.is_hide_set() && (!is_option || typed.word.starts_with('-'))
+        let is_text = candidate.get_value().to_str().is_some_and(is_plain);
+        is_text && !candidate.is_hide_set() && (!is_option || typed.word.starts_with('-'))
     };
     found.into_iter().filter(is_wanted).collect()
 }
@@ -212,7 +234,8 @@ mod tests {
             ("quoral get é", &["quoral", "get"], "é", 11),
         ] {
             let before = before.iter().map(ToString::to_string).collect();
-            assert_eq!(Typed::parse(line), Some(Typed { before, word: word.into(), start }), "{line}");
+            let quote = line.contains("'my").then_some('\'');
+            assert_eq!(Typed::parse(line), Some(Typed { before, word: word.into(), start, quote }), "{line}");
         }
         assert_eq!(Typed::parse("quoral get \\"), None);
     }

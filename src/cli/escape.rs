@@ -3,8 +3,15 @@
 //! The result has no tab and no line end, is always valid UTF-8, and can be turned back into the same bytes.
 //! A backslash is written `\\`, a tab `\t`, a line feed `\n` and a carriage return `\r`. Every other control
 //! character, and every byte that is not part of valid UTF-8, is written `\xHH`, byte by byte.
+//!
+//! Whoever can write a key or a file must not control the terminal that shows it. So messages and JSON have their
+//! escapes here, too.
 
 use std::fmt::Write;
+use std::io;
+
+use serde::Serialize;
+use serde_json::ser::{Formatter, Serializer};
 
 /// Writes `bytes` as escaped text.
 pub fn escape(bytes: &[u8]) -> String {
@@ -40,6 +47,51 @@ pub fn excerpt(bytes: &[u8]) -> String {
         return escape(bytes);
     }
     format!("{}… ({} bytes)", escape(&bytes[..SHOWN]), bytes.len())
+}
+
+/// Whether a terminal acts on this character instead of showing it. The marks that reorder text count, too.
+fn is_active(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Whether a terminal shows this text as it is, in one line.
+pub fn is_plain(text: &str) -> bool {
+    !text.chars().any(is_active)
+}
+
+/// Makes a whole message safe for a terminal. Line feeds and backslashes stay, so escaped parts are not escaped twice.
+pub fn printable(message: &str) -> String {
+    let mut out = String::with_capacity(message.len());
+    for c in message.chars() {
+        match c {
+            c if c != '\n' && is_active(c) => hex(&mut out, c.encode_utf8(&mut [0; 4]).as_bytes()),
+            c => out.push(c),
+        }
+    }
+    out
+}
+
+/// Writes JSON without a line end. JSON allows the control characters from DEL to U+009F in strings, and some terminals
+/// act on them. They are written `\u00HH` here, which means the same.
+pub fn write_json(out: &mut impl io::Write, value: &impl Serialize) -> io::Result<()> {
+    struct Escaping;
+    impl Formatter for Escaping {
+        fn write_string_fragment<W: ?Sized + io::Write>(
+            &mut self,
+            out: &mut W,
+            mut text: &str,
+        ) -> io::Result<()> {
+            // Most text has neither DEL nor the first byte of the others, and searching for a byte is fast.
+            if text.as_bytes().contains(&0x7f) || text.as_bytes().contains(&0xc2) {
+                while let Some((at, c)) = text.char_indices().find(|(_, c)| c.is_control()) {
+                    write!(out, "{}\\u{:04x}", &text[..at], u32::from(c))?;
+                    text = &text[at + c.len_utf8()..];
+                }
+            }
+            out.write_all(text.as_bytes())
+        }
+    }
+    Ok(value.serialize(&mut Serializer::with_formatter(out, Escaping))?)
 }
 
 #[cfg(test)]
@@ -79,6 +131,17 @@ mod tests {
         assert_eq!(escape(&[0xff, b'a', 0, 0xc3]), "\\xffa\\x00\\xc3");
         assert_eq!(excerpt(&[b'x'; 121]), format!("{}… (121 bytes)", "x".repeat(120)));
         assert_eq!(excerpt(b"x"), "x");
+    }
+
+    #[test]
+    fn messages_and_json_have_no_control_characters() {
+        let text = "a\u{1b}[2J\r\u{9b}\u{7f}§\\\n";
+        assert_eq!(printable(text), "a\\x1b[2J\\x0d\\xc2\\x9b\\x7f§\\\n");
+        assert!(is_plain("é 日本") && !is_plain("a\u{202e}b"));
+        let mut json = Vec::new();
+        write_json(&mut json, &text).expect("a Vec takes all");
+        assert!(is_plain(str::from_utf8(&json).expect("text")));
+        assert_eq!(serde_json::from_slice::<String>(&json).expect("JSON"), text);
     }
 
     proptest! {

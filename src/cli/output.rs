@@ -7,6 +7,7 @@
 //! 1. After a write, exit code 5 means that the write was surely not applied. If that is not sure, the exit
 //!    code is 6.
 //! 2. If stdout is closed, the verb ends without a message and without a panic.
+//! 3. Errors, notes and JSON contain no control character but the line feed, whatever a key, a file or a node has put in.
 
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
@@ -19,6 +20,7 @@ use prost::Message as _;
 use serde_json::{Map, Value, json};
 use tonic::{Code, Status};
 
+use super::escape::{printable, write_json};
 use crate::proto;
 use crate::types::error::{Applied, Invalid};
 
@@ -196,10 +198,10 @@ impl CliError {
             return;
         }
         // If the error can't be printed, there is no other place to report it.
-        let _ = match output {
-            Output::Text => writeln!(io::stderr(), "quoral: {}", self.message),
-            Output::Json => writeln!(io::stdout(), "{}", self.to_json()),
-        };
+        match output {
+            Output::Text => note(format!("quoral: {}", self.message)),
+            Output::Json => drop(print_json(&self.to_json())),
+        }
     }
 }
 
@@ -402,12 +404,15 @@ pub fn print_line(text: impl AsRef<str>) -> Result<(), CliError> {
 
 /// Writes a JSON value as one line to stdout.
 pub fn print_json(value: &Value) -> Result<(), CliError> {
-    print_line(value.to_string())
+    let mut line = Vec::new();
+    stdout_result(write_json(&mut line, value))?;
+    line.push(b'\n');
+    print(line)
 }
 
 /// Writes a line to stderr, for everything that is not the answer of the command. Ignores a closed stderr.
 pub fn note(text: impl AsRef<str>) {
-    let _ = writeln!(io::stderr(), "{}", text.as_ref());
+    let _ = writeln!(io::stderr(), "{}", printable(text.as_ref()));
 }
 
 /// Makes the error for a failed write to stdout. The error has no message if the reader has closed the pipe.

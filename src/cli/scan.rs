@@ -13,7 +13,7 @@ use std::io::{self, BufWriter, Write};
 use clap::Args;
 use serde_json::json;
 
-use super::escape::escape;
+use super::escape::{escape, write_json};
 use super::global::{Global, whole};
 use super::output::{self, CliError, CliResult, Exit};
 use super::pages::{Known, Pages};
@@ -137,7 +137,7 @@ fn write_page(out: &mut impl Write, page: &proto::ScanResponse, json: bool) -> i
             let mut object = key_object(&entry.key, &entry.sort);
             object.insert("siblings".into(), siblings_json(&entry.siblings));
             object.insert("context".into(), output::context_text(&entry.context).into());
-            serde_json::to_writer(&mut *out, &object)?;
+            write_json(out, &object)?;
             out.write_all(b"\n")?;
             continue;
         }
