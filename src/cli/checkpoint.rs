@@ -5,7 +5,7 @@
 //! so that it is not used for another one.
 
 use std::fs;
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::outfile;
 use super::output::CliError;
+use crate::types::limits::SMALL_FILE_BYTES;
 
 /// The version of the format, which is the first field of the file.
 const FORMAT: u32 = 1;
@@ -32,13 +33,13 @@ pub struct Owner {
 /// How far a `load` has come.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct LoadPoint {
-    /// All rows before this offset of the file, in bytes, are acknowledged.
+    /// All rows before this offset of the decoded text, in bytes, are acknowledged.
     pub offset: u64,
     /// The number of lines before the offset.
     pub lines: u64,
     /// The number of valid rows in these lines.
     pub rows: u64,
-    /// The blake3 hash of the file up to the offset, in hexadecimal digits.
+    /// The blake3 hash of the text up to the offset, in hexadecimal digits.
     pub blake3: String,
 }
 
@@ -88,11 +89,14 @@ impl Checkpoint {
 
     /// Reads the checkpoint. Returns `None` if there is none, or an error that says why it can't be used.
     pub fn read<P: DeserializeOwned>(&self) -> Result<Option<P>, String> {
-        let bytes = match fs::read(&self.path) {
-            Ok(bytes) => bytes,
+        let mut bytes = Vec::new();
+        match fs::File::open(&self.path)
+            .and_then(|file| file.take(SMALL_FILE_BYTES as u64).read_to_end(&mut bytes))
+        {
+            Ok(_) => {}
             Err(error) if is_not_there(&error) => return Ok(None),
             Err(error) => return Err(error.to_string()),
-        };
+        }
         let saved: Saved<P> = serde_json::from_slice(&bytes).map_err(|_| "it is damaged".to_string())?;
         if saved.format != FORMAT {
             return Err(format!("its format is {}, this release reads {FORMAT}", saved.format));

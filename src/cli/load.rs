@@ -1,4 +1,4 @@
-//! `load`: writes the rows of an NDJSON file into a keyspace, and goes on when nodes die.
+//! `load`: writes the rows of a JSON or CSV file into a keyspace, and goes on when nodes die.
 //!
 //! A thread reads and parses the file ([`super::reader`]). Many rows are in flight at a time, and each is
 //! sent until it is acknowledged or its time is up ([`super::sender`]).
@@ -9,10 +9,11 @@
 //!    With `--skip-bad`, invalid rows are reported and counted instead.
 //! 3. The checkpoint never covers a row that is not acknowledged.
 //! 4. Rows in flight are bounded in number and in bytes.
+//! 5. A load says so if it has stored nothing, or if its rows have replaced each other.
 
 use std::collections::{HashSet, VecDeque};
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,10 +26,12 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::checkpoint::{Checkpoint, LoadPoint, Owner};
 use super::global::{Global, whole};
+use super::input::Stream;
 use super::output::{self, CliError, CliResult, Exit};
 use super::pages::Known;
 use super::progress::{Progress, thousands};
-use super::reader::{self, Batch, Chunk, Reader};
+use super::reader::{self, Batch, Chunk, Location, Options, Reader};
+use super::repeats::Repeats;
 use super::request::keyspace;
 use super::rows::Row;
 use super::sender::Sender;
@@ -43,17 +46,21 @@ const CHECKPOINT_EVERY: Duration = Duration::from_secs(1);
 /// The time between two updates of the progress on the screen.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Load rows from an NDJSON file into a keyspace.
+/// Load rows from a JSON or CSV file into a keyspace.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   quoral load rows.ndjson
   quoral load rows.ndjson --endpoints 127.0.0.1:7400,127.0.0.1:7410
+  quoral load products.csv.gz --key-field sku
   jq -Rc '{key: ., value: \"\"}' /usr/share/dict/words | quoral load -
 
-Each line is {\"key\": text, \"sort\": text, \"value\": text}; sort may be left
+Each row is {\"key\": text, \"sort\": text, \"value\": text}; sort may be left
 out. Bytes that are not text are given in base64, as key_b64, sort_b64 or
 value_b64. A value with a time to live has \"expires_at_ms\": milliseconds since
 1970. A row that has expired is left out.
+
+Rows are JSON objects (one a line, indented, or in an array), or CSV or TSV with
+these names in its header. The file may be UTF-8 or UTF-16, and packed by gzip.
 
 If a load is stopped, the same command continues it. Until the load is done,
 FILE.progress remembers how far it is.")]
@@ -61,6 +68,9 @@ pub struct LoadArgs {
     /// File to read; '-' means stdin, which can't be resumed.
     #[arg(value_name = "FILE")]
     file: PathBuf,
+    /// Take the key from this field or column, and store the whole row as JSON.
+    #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    key_field: Option<String>,
     /// Number of rows in flight.
     #[arg(long, value_name = "ROWS", default_value_t = 64)]
     #[arg(value_parser = whole::<u16>(1..=limits::CLI_CONCURRENCY_MAX as u64))]
@@ -85,19 +95,19 @@ pub struct LoadArgs {
 struct WaitingRow {
     /// The number of the batch that has the row.
     batch: u64,
-    /// The number of the row's line in the file.
-    line: u64,
+    at: Location,
     row: Row,
 }
 
 /// A row whose last attempt has ended.
 struct Sent {
     batch: u64,
-    line: u64,
+    at: Location,
     key: Key,
     /// The size of the row's key and value, in bytes.
     bytes: usize,
-    result: Result<(), CliError>,
+    /// False if the row was left out.
+    result: Result<bool, CliError>,
 }
 
 /// A batch with rows that are not acknowledged yet.
@@ -129,6 +139,12 @@ struct Load {
     skip_bad: bool,
     /// The size of the file in bytes. `None` if it is not a plain file.
     size: Option<u64>,
+    /// Bytes of text for each byte of the file. Offsets count the former.
+    expansion: f64,
+    /// `None` in a `siblings` keyspace, where no row replaces another.
+    repeats: Option<Repeats>,
+    /// Whether an earlier load has done the first rows.
+    is_resumed: bool,
     waiting: VecDeque<WaitingRow>,
     in_flight: JoinSet<Sent>,
     keys_in_flight: HashSet<Key>,
@@ -175,13 +191,16 @@ impl LoadArgs {
         let siblings = info.conflicts == Conflicts::Siblings.to_string();
         let sender = Arc::new(Sender::new(global, &known.endpoints, siblings, self.w, self.row_timeout)?);
         let from = reader.point().clone();
-        let share = size.map_or(0.0, |size| from.offset as f64 / (size as f64).max(1.0));
+        let share = size.map_or(0.0, |size| from.offset as f64 / (size as f64 * reader.expansion()).max(1.0));
         let mut load = Load {
             sender,
             name: self.name(),
             concurrency: self.concurrency.into(),
             skip_bad: self.skip_bad,
             size,
+            expansion: 1.0,
+            repeats: (!siblings).then(Repeats::default),
+            is_resumed: from.rows > 0,
             waiting: VecDeque::new(),
             in_flight: JoinSet::new(),
             keys_in_flight: HashSet::new(),
@@ -207,7 +226,7 @@ impl LoadArgs {
         if self.piped() { "stdin".to_string() } else { self.file.display().to_string() }
     }
 
-    fn open(&self) -> Result<Box<dyn Read + Send>, CliError> {
+    fn open(&self) -> Result<Stream, CliError> {
         if self.piped() {
             return Ok(Box::new(io::stdin()));
         }
@@ -219,30 +238,35 @@ impl LoadArgs {
 
     /// Makes a reader that begins at the checkpoint of an earlier load of this file, or at the start if there
     /// is no checkpoint.
-    fn reader(
-        &self,
-        file: Box<dyn Read + Send>,
-        checkpoint: Option<&Checkpoint>,
-    ) -> Result<Reader<Box<dyn Read + Send>>, CliError> {
-        let mut reader = Reader::new(file, self.skip_bad);
+    fn reader(&self, file: Stream, checkpoint: Option<&Checkpoint>) -> Result<Reader, CliError> {
+        let options = Options { skip_bad: self.skip_bad, key_field: self.key_field.clone() };
+        let begin =
+            |file| Reader::new(file, options.clone()).map_err(|error| CliError::io(&self.name(), &error));
+        let mut reader = begin(file)?;
         let Some(checkpoint) = checkpoint.filter(|_| !self.restart) else { return Ok(reader) };
         let why = match checkpoint.read::<LoadPoint>() {
             Ok(None) => return Ok(reader),
             Ok(Some(point)) => {
-                let lines = thousands(point.lines);
-                if reader.resume(point).map_err(|error| CliError::io(&self.name(), &error))? {
-                    output::note(format!(
-                        "load: going on behind line {lines} (--restart begins at the start)"
-                    ));
+                let done = reached(&point);
+                if reader.resume(point) {
+                    output::note(format!("load: going on behind {done} (--restart begins at the start)"));
                     return Ok(reader);
                 }
-                "the file has changed before that point".to_string()
+                "the file has changed before that point, or --key-field has".to_string()
             }
             Err(why) => why,
         };
         let path = checkpoint.path().display();
         output::note(format!("load: {path} can't be used, {why}; beginning at the start"));
-        Ok(Reader::new(self.open()?, self.skip_bad))
+        begin(self.open()?)
+    }
+}
+
+/// How far a load has come, for a message. A JSON array may have all its rows in the first line.
+fn reached(point: &LoadPoint) -> String {
+    match point.rows > point.lines {
+        true => format!("row {}", thousands(point.rows)),
+        false => format!("line {}", thousands(point.lines)),
     }
 }
 
@@ -267,7 +291,7 @@ impl Load {
                 _ = tick.tick() => {
                     let from = self.acknowledged.offset;
                     let loaded = self.open.front().map_or(from as f64, |open| open.loaded(from));
-                    let share = self.size.map(|size| loaded / (size as f64).max(1.0));
+                    let share = self.size.map(|size| loaded / (size as f64 * self.expansion).max(1.0));
                     self.progress.update(self.rows, share);
                     if saved.elapsed() >= CHECKPOINT_EVERY {
                         self.save(checkpoint);
@@ -306,14 +330,14 @@ impl Load {
             if !has_room || self.keys_in_flight.contains(&next.row.key) {
                 return;
             }
-            let Some(WaitingRow { batch, line, row }) = self.waiting.pop_front() else { return };
+            let Some(WaitingRow { batch, at, row }) = self.waiting.pop_front() else { return };
             self.keys_in_flight.insert(row.key.clone());
             self.bytes_in_flight += bytes;
             let sender = self.sender.clone();
             self.in_flight.spawn(async move {
                 let key = row.key.clone();
-                let result = sender.send(line, row).await;
-                Sent { batch, line, key, bytes, result }
+                let result = sender.send(at.element.unwrap_or(at.line), row).await;
+                Sent { batch, at, key, bytes, result }
             });
         }
     }
@@ -321,27 +345,27 @@ impl Load {
     /// Handles the next rows, or the error, that the reader thread has sent.
     fn take(&mut self, chunk: Chunk) {
         match chunk {
-            Chunk::Batch(Batch { rows, bad, point }) => {
-                for (line, problem) in bad {
-                    self.skip(line, &problem.to_string());
+            Chunk::Batch(Batch { rows, bad, point, expansion }) => {
+                self.expansion = expansion;
+                for (at, problem) in bad {
+                    self.skip(at, &problem.to_string());
                 }
                 let batch = self.first_open + self.open.len() as u64;
                 self.open.push_back(Open { rows: rows.len(), left: rows.len(), point });
-                self.waiting.extend(rows.into_iter().map(|(line, row)| WaitingRow { batch, line, row }));
+                self.waiting.extend(rows.into_iter().map(|(at, row)| WaitingRow { batch, at, row }));
                 self.close();
             }
-            Chunk::Bad(line, problem) => {
-                self.fail(CliError::error(format!("{}: line {line}: {problem}", self.name)));
+            Chunk::Stopped(at, problem) => {
+                self.fail(CliError::error(format!("{}: {at}: {problem}", self.name)))
             }
-            Chunk::Failed(error) => self.fail(CliError::io(&self.name, &error)),
         }
     }
 
     /// Counts a bad row, and reports it if it is one of the first.
-    fn skip(&mut self, line: u64, problem: &str) {
+    fn skip(&mut self, at: Location, problem: &str) {
         self.bad += 1;
         if self.bad <= BAD_SHOWN {
-            self.progress.note(&format!("load: {}: line {line}: {problem}; skipped", self.name));
+            self.progress.note(&format!("load: {}: {at}: {problem}; skipped", self.name));
         }
         if self.bad == BAD_SHOWN + 1 {
             self.progress.note("load: more bad rows follow; they are skipped and counted");
@@ -358,12 +382,17 @@ impl Load {
         self.keys_in_flight.remove(&sent.key);
         self.bytes_in_flight -= sent.bytes;
         match sent.result {
-            Ok(()) => self.rows += 1,
+            Ok(is_stored) => {
+                self.rows += 1;
+                if is_stored && let Some(repeats) = &mut self.repeats {
+                    repeats.add(&sent.key, sent.at, limits::LOAD_KEYS_REMEMBERED);
+                }
+            }
             Err(error) if self.skip_bad && error.code == "INVALID_ARGUMENT" => {
-                self.skip(sent.line, &error.message);
+                self.skip(sent.at, &error.message);
             }
             Err(mut error) => {
-                error.message = format!("{}: line {}: {}", self.name, sent.line, error.message);
+                error.message = format!("{}: {}: {}", self.name, sent.at, error.message);
                 if error.exit == Exit::Usage {
                     error.exit = Exit::Error;
                 }
@@ -399,24 +428,44 @@ impl Load {
             |count, what| if count == 0 { String::new() } else { format!(", {} {what}", thousands(count)) };
         let skipped = part(self.bad, "skipped as invalid") + &part(left_out, "left out as expired");
         let took = self.progress.finish(self.rows, &skipped);
+        let Repeats { count: repeated, first, .. } = self.repeats.take().unwrap_or_default();
+        if let Some(first) = first {
+            output::note(format!(
+                "load: rows that replaced an earlier row of the same key: {}, first {first}. This keyspace keeps only the \
+                 last value. To keep all as siblings, load into a keyspace with `--conflicts siblings`",
+                thousands(repeated)
+            ));
+        }
         if let Some(mut error) = self.failure.take() {
-            let done = thousands(self.acknowledged.lines);
+            let done = reached(&self.acknowledged);
             let resumed = match self.save(checkpoint) {
                 true => ", and the same command goes on from there",
                 false => "",
             };
-            error.message = format!("{}; everything up to line {done} is loaded{resumed}", error.message);
+            error.message = format!("{}; everything up to {done} is loaded{resumed}", error.message);
             return Err(error);
         }
         assert!(self.open.is_empty(), "a load ends although some rows are not acknowledged");
         if let Some(checkpoint) = checkpoint {
             checkpoint.remove()?;
         }
+        if self.rows == left_out && !self.is_resumed {
+            let why = match (self.bad, left_out) {
+                (0, 0) => "has no rows",
+                (0, _) => {
+                    "has only rows that have expired; expires_at_ms is a time in milliseconds since 1970"
+                }
+                (_, 0) => "has only invalid rows",
+                _ => "has only rows that are invalid or have expired",
+            };
+            output::note(format!("load: nothing was stored: {} {why}", self.name));
+        }
         if global.json() {
             output::print_json(&json!({
                 "rows": self.rows,
                 "bad": self.bad,
                 "left_out": left_out,
+                "repeated": repeated,
                 "seconds": took.as_secs_f64(),
                 "rows_per_second": self.rows as f64 / took.as_secs_f64().max(1e-9),
             }))?;

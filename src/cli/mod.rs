@@ -18,6 +18,7 @@ pub mod explain;
 pub mod give_up;
 pub mod global;
 pub mod hints;
+pub mod input;
 pub mod inspect;
 pub mod keyspace;
 pub mod kv;
@@ -30,9 +31,11 @@ pub mod pages;
 pub mod progress;
 pub mod reader;
 pub mod repair;
+mod repeats;
 pub mod request;
 pub mod rows;
 pub mod scan;
+mod script;
 pub mod sender;
 pub mod serve;
 pub mod shell;
@@ -142,6 +145,14 @@ fn run(arguments: &[OsString], shell: Option<&Global>) -> Exit {
             let what =
                 text.lines().take_while(|line| !line.is_empty()).map(str::trim).collect::<Vec<_>>().join(" ");
             CliError::usage(what.trim_start_matches("error: ")).print(Output::Json);
+            return Exit::Usage;
+        }
+        // The error repeats an argument, which may come from a script. clap would pass its escape sequences on.
+        Err(error)
+            if error.use_stderr()
+                && arguments.iter().any(|word| !escape::is_plain(&word.to_string_lossy())) =>
+        {
+            output::note(error.to_string().trim_end());
             return Exit::Usage;
         }
         Err(error) => {

@@ -1,40 +1,68 @@
 //! Reads and parses the rows of a file in batches. It runs in its own thread, so that parsing continues while
 //! requests wait for the network.
 //!
+//! [`super::input`] decodes the file. Its first line that says something decides whether it is JSON (`reader/json.rs`) or
+//! a table (`reader/table.rs`).
+//!
 //! Invariants:
-//! 1. Each batch ends at the end of a line. It carries the checkpoint that is valid once all its rows are
-//!    acknowledged: the offset of the next line, and the blake3 hash of everything before it.
-//! 2. If a bad line stops the reader, the last checkpoint is the start of that line.
+//! 1. Each batch ends between two rows. It carries the checkpoint that is valid once all its rows are acknowledged: the
+//!    offset in the decoded text, and the blake3 hash of everything before it.
+//! 2. If a bad row stops the reader, the last checkpoint is the start of that row.
 //! 3. Memory is bounded: a batch is closed at a number of rows or bytes, and only a few batches wait.
+//! 4. A bad row is skipped only if it is sure where the next one begins.
 
-use std::io::{self, BufRead, Read};
-use std::thread;
+mod json;
+mod table;
+
+use std::io::{self, ErrorKind};
+use std::{fmt, thread};
 
 use tokio::sync::mpsc;
 
+use self::json::Json;
+use self::table::Table;
 use super::checkpoint::LoadPoint;
+use super::escape::excerpt;
+use super::input::{Stream, Text};
 use super::rows::{self, Row};
 use crate::types::error::Invalid;
-use crate::types::limits;
 
 /// The largest number of rows in a batch.
 const BATCH_ROWS: usize = 1_000;
-/// A batch is closed when its lines have this many bytes.
+/// A batch is closed when its rows have this many bytes.
 const BATCH_BYTES: usize = 1 << 20;
 /// How many batches may wait until the load takes them.
 const BATCHES: usize = 2;
-/// The size of the buffer for the file, in bytes.
-const READ_BYTES: usize = 256 << 10;
+/// How many lines are searched for a header that stands below a title.
+const TITLE_LINES: usize = 50;
+
+/// Where a row begins. Both numbers count from 1.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Location {
+    /// The line of the file.
+    pub line: u64,
+    /// The place in a JSON array, because a whole array may stand in one line.
+    pub element: Option<u64>,
+}
+
+impl fmt::Display for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "line {}", self.line)?;
+        self.element.map_or(Ok(()), |element| write!(f, ", row {element}"))
+    }
+}
 
 /// A batch: rows that follow each other in the file.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Batch {
-    /// The rows, each with its line number, from 1.
-    pub rows: Vec<(u64, Row)>,
-    /// The lines that were skipped because they are not valid rows, each with its number and what is wrong.
-    pub bad: Vec<(u64, Invalid)>,
+    /// The valid rows.
+    pub rows: Vec<(Location, Row)>,
+    /// The rows that were skipped, each with what is wrong.
+    pub bad: Vec<(Location, Invalid)>,
     /// The checkpoint that is valid when all rows of the batch are acknowledged.
     pub point: LoadPoint,
+    /// See [`Text::expansion`]. The size of the file times this is about the last offset.
+    pub expansion: f64,
 }
 
 /// What the reader thread sends to the load.
@@ -42,239 +70,241 @@ pub struct Batch {
 pub enum Chunk {
     /// The next batch of rows.
     Batch(Batch),
-    /// A line that is not a valid row: its number, and what is wrong. The reader has stopped.
-    Bad(u64, Invalid),
-    /// The file can't be read. The reader has stopped.
-    Failed(io::Error),
+    /// A row is bad, or the file can't be read any further. The reader has stopped.
+    Stopped(Location, String),
+}
+
+/// How the rows of a file are read.
+#[derive(Debug, Clone, Default)]
+pub struct Options {
+    /// Bad rows are reported, and the reader continues.
+    pub skip_bad: bool,
+    /// The field that has the key. The whole row is then the value.
+    pub key_field: Option<String>,
+}
+
+enum Format {
+    Unknown,
+    Json(Json),
+    Table(Box<Table>),
+}
+
+/// A piece of the file. It is not parsed yet, so that a resumed load passes over it quickly.
+enum Record {
+    End,
+    Filler,
+    /// The text is in [`Text::record`].
+    Json,
+    Cells(Vec<String>),
+    Bad(Invalid),
 }
 
 /// A file that is being read.
-pub struct Reader<R> {
-    from: io::BufReader<R>,
-    hasher: blake3::Hasher,
+pub struct Reader {
+    text: Text,
+    format: Format,
+    options: Options,
     point: LoadPoint,
-    skip_bad: bool,
-    line: Vec<u8>,
 }
 
-impl<R: Read> Reader<R> {
-    /// Makes a reader that begins at the start of `from`. If `skip_bad` is set, the reader reports lines that
-    /// are not valid rows, and continues.
-    pub fn new(from: R, skip_bad: bool) -> Reader<R> {
-        Reader {
-            from: io::BufReader::with_capacity(READ_BYTES, from),
-            hasher: blake3::Hasher::new(),
-            point: LoadPoint::default(),
-            skip_bad,
-            line: Vec::new(),
+impl Reader {
+    /// Makes a reader that begins at the start of `from`. Fails if the first bytes show that `from` is not text.
+    pub fn new(from: Stream, options: Options) -> io::Result<Reader> {
+        let mut text = Text::open(from)?;
+        // Another key field makes other rows of the same file, so it must not find the checkpoint valid.
+        if let Some(name) = &options.key_field {
+            text.hasher.update(blake3::hash(name.as_bytes()).as_bytes());
         }
+        Ok(Reader { text, format: Format::Unknown, options, point: LoadPoint::default() })
     }
 
-    /// The checkpoint after the last line that was read. Its hash is not up to date yet.
+    /// The checkpoint after the last row that was read. Its hash is not up to date yet.
     pub fn point(&self) -> &LoadPoint {
         &self.point
     }
 
-    /// Continues at `point`, where an earlier load has stopped. Returns false if the part of the file before
-    /// that point has changed.
-    pub fn resume(&mut self, point: LoadPoint) -> io::Result<bool> {
-        let mut left = point.offset;
-        while left > 0 {
-            let buffer = self.from.fill_buf()?;
-            let take = buffer.len().min(usize::try_from(left).unwrap_or(usize::MAX));
-            if take == 0 {
-                return Ok(false);
+    /// See [`Text::expansion`].
+    pub fn expansion(&self) -> f64 {
+        self.text.expansion()
+    }
+
+    /// Continues at `point`, where an earlier load has stopped. The text before it is read again, because gzip, a header
+    /// and an array can't be entered in the middle. Returns false if that text has changed or can't be read.
+    pub fn resume(&mut self, point: LoadPoint) -> bool {
+        while self.text.offset < point.offset {
+            if matches!(self.record(), Ok(Record::End) | Err(_)) {
+                return false;
             }
-            self.hasher.update(&buffer[..take]);
-            self.from.consume(take);
-            left -= take as u64;
         }
-        let same = self.hasher.finalize().to_hex().as_str() == point.blake3;
         self.point = point;
-        Ok(same)
+        self.text.hasher.finalize().to_hex().as_str() == self.point.blake3
     }
 
-    /// Reads one line without its end into `self.line`. If the line is over the limit, only one byte more
-    /// than allowed is kept, so that the parser sees that the line is too long. Returns the length of the
-    /// line in the file, or 0 at the end of the file.
-    fn read_line(&mut self) -> io::Result<u64> {
-        self.line.clear();
-        let mut length = 0;
-        loop {
-            let buffer = self.from.fill_buf()?;
-            if buffer.is_empty() {
-                return Ok(length);
+    fn record(&mut self) -> io::Result<Record> {
+        self.text.record.clear();
+        let line = self.text.lines;
+        match self.take() {
+            Err(error) if error.kind() == ErrorKind::FileTooLarge => {
+                let problem = Invalid::new("row", error.to_string());
+                let is_one_line = match &self.format {
+                    Format::Unknown => true,
+                    Format::Json(json) => !json.is_nested && self.text.lines == line,
+                    Format::Table(_) => false,
+                };
+                if !(self.options.skip_bad && is_one_line) {
+                    return Err(io::Error::other(problem.to_string()));
+                }
+                self.text.skip_line()?;
+                Ok(Record::Bad(problem))
             }
-            let end = buffer.iter().position(|b| *b == b'\n');
-            let take = end.map_or(buffer.len(), |at| at + 1);
-            let room = (limits::ROW_LINE_BYTES + 1).saturating_sub(self.line.len());
-            self.line.extend_from_slice(&buffer[..end.unwrap_or(take).min(room)]);
-            self.hasher.update(&buffer[..take]);
-            self.from.consume(take);
-            length += take as u64;
-            if end.is_some() {
-                return Ok(length);
-            }
+            taken => taken,
         }
     }
 
-    /// Takes the rows out of `batch`, and returns them with the checkpoint that follows them. `batch` is
-    /// empty after that.
-    fn close(&mut self, batch: &mut Batch) -> Batch {
-        let mut point = self.point.clone();
-        point.blake3 = self.hasher.finalize().to_hex().to_string();
-        let next = Batch { rows: Vec::new(), bad: Vec::new(), point: LoadPoint::default() };
-        let mut closed = std::mem::replace(batch, next);
-        closed.point = point;
-        closed
+    fn take(&mut self) -> io::Result<Record> {
+        let text = &mut self.text;
+        let has_ended = text.peek()?.is_none();
+        Ok(match &mut self.format {
+            Format::Json(json) if has_ended => json.end().map(|()| Record::End)?,
+            Format::Unknown | Format::Table(_) if has_ended => Record::End,
+            Format::Unknown => self.find_format()?,
+            Format::Json(json) => match json.take(text)? {
+                true => Record::Json,
+                false => Record::Filler,
+            },
+            Format::Table(table) => match table.take(text)? {
+                Some(cells) => cells.map_or_else(Record::Bad, Record::Cells),
+                None => Record::Filler,
+            },
+        })
     }
 
-    /// Reads until the end of the file or the first bad line. Passes each batch to `give`, and stops when
+    fn find_format(&mut self) -> io::Result<Record> {
+        let key_field = self.options.key_field.as_deref();
+        self.text.take_while(|byte| byte == b' ' || byte == b'\t')?;
+        if matches!(self.text.peek()?, Some(b'{' | b'[')) {
+            self.format = Format::Json(Json::default());
+            return Ok(Record::Filler);
+        }
+        self.text.take_line()?;
+        if table::is_filler(&self.text.record) {
+            return Ok(Record::Filler);
+        }
+        let Some(separator) = table::separator_of(&self.text.record, key_field) else {
+            return Ok(Record::Bad(self.why_no_header()));
+        };
+        self.format = Format::Table(Box::new(Table::new(&mut self.text, separator, key_field)?));
+        Ok(Record::Filler)
+    }
+
+    fn why_no_header(&self) -> Invalid {
+        let key_field = self.options.key_field.as_deref();
+        let line = self.text.record.trim_ascii();
+        let mut below = self.text.buffered().split(|byte| *byte == b'\n').take(TITLE_LINES);
+        let begins = |line: &[u8]| {
+            matches!(line.first(), Some(b'{' | b'[')) || table::separator_of(line, key_field).is_some()
+        };
+        let problem = match (below.position(begins), key_field, rows::utf8(line)) {
+            (Some(index), _, _) => {
+                let first = self.text.lines + 1 + index as u64;
+                format!(
+                    "seems to be a title above the header or first row in line {first}; remove the lines above that"
+                )
+            }
+            (None, _, Err(problem)) => return problem,
+            (None, Some(name), Ok(_)) => format!("is neither JSON nor a header with the column {name:?}"),
+            (None, None, Ok(_)) => {
+                "is neither JSON nor a header with the columns key and value; for other columns, name \
+                                    that of the key with --key-field"
+                    .to_owned()
+            }
+        };
+        Invalid::new(format!("\"{}\"", excerpt(line)), problem)
+    }
+
+    /// Adds the next row to the batch. Returns the bytes that this took, or `None` at the end of the file.
+    fn add_row(&mut self, batch: &mut Batch) -> Result<Option<usize>, (Location, String)> {
+        let mut at = Location { line: self.text.lines + 1, element: None };
+        let record = self.record().map_err(|error| (at, error.to_string()))?;
+        let key_field = self.options.key_field.as_deref();
+        let mut can_skip = true;
+        let parsed = match (record, &self.format) {
+            (Record::End, _) => return Ok(None),
+            (Record::Bad(problem), _) => Err(problem),
+            (Record::Json, Format::Json(json)) => {
+                at.element = json.elements;
+                let parsed = rows::parse(&self.text.record, key_field);
+                can_skip = parsed.is_ok() || json.can_skip(&self.text.record);
+                parsed
+            }
+            (Record::Cells(cells), Format::Table(table)) => table.row(&cells, key_field),
+            (Record::Filler | Record::Json | Record::Cells(_), _) => return Ok(Some(self.text.record.len())),
+        };
+        let mut bytes = self.text.record.len();
+        match parsed {
+            Ok(row) => {
+                // With a key field the value repeats the header, so it may be much longer than its text.
+                bytes = bytes.max(row.value.len());
+                batch.rows.push((at, row));
+                self.point.rows += 1;
+            }
+            Err(problem) if !self.options.skip_bad => return Err((at, problem.to_string())),
+            Err(problem) if can_skip => batch.bad.push((at, problem)),
+            Err(problem) => {
+                return Err((
+                    at,
+                    format!("{problem}; the next row can't be found, so this one can't be skipped"),
+                ));
+            }
+        }
+        Ok(Some(bytes))
+    }
+
+    /// Empties `batch`, and returns its rows with the checkpoint that follows them.
+    fn close(&self, batch: &mut Batch) -> Chunk {
+        let point = LoadPoint { blake3: self.text.hasher.finalize().to_hex().to_string(), ..self.point };
+        Chunk::Batch(Batch { point, expansion: self.expansion(), ..std::mem::take(batch) })
+    }
+
+    /// Reads until the end of the file or the first bad row. Passes each batch to `give`, and stops when
     /// `give` returns false.
     pub fn run(mut self, mut give: impl FnMut(Chunk) -> bool) {
-        let mut batch = Batch { rows: Vec::new(), bad: Vec::new(), point: LoadPoint::default() };
+        let mut batch = Batch::default();
         let mut bytes = 0;
         loop {
-            // If this line is bad, the checkpoint must be the start of the line.
-            let hasher_before = (!self.skip_bad).then(|| self.hasher.clone());
-            let length = match self.read_line() {
-                Ok(0) => break,
-                Ok(length) => length,
-                Err(error) => {
-                    let _ = give(Chunk::Batch(self.close(&mut batch))) && give(Chunk::Failed(error));
-                    return;
-                }
-            };
-            let number = self.point.lines + 1;
-            let blank = self.line.iter().all(u8::is_ascii_whitespace);
-            match rows::parse(&self.line) {
-                _ if blank => {}
-                Ok(row) => {
-                    batch.rows.push((number, row));
-                    self.point.rows += 1;
-                }
-                Err(problem) if self.skip_bad => batch.bad.push((number, problem)),
-                Err(problem) => {
-                    self.hasher = hasher_before.unwrap_or_default();
-                    let _ = give(Chunk::Batch(self.close(&mut batch))) && give(Chunk::Bad(number, problem));
+            // If this row is bad, the checkpoint must be its start.
+            let hasher_before = self.text.hasher.clone();
+            match self.add_row(&mut batch) {
+                Ok(Some(added)) => bytes += added,
+                Ok(None) => break,
+                Err((at, problem)) => {
+                    self.text.hasher = hasher_before;
+                    let _ = give(self.close(&mut batch)) && give(Chunk::Stopped(at, problem));
                     return;
                 }
             }
-            self.point.offset += length;
-            self.point.lines = number;
-            bytes += self.line.len();
+            self.point.offset = self.text.offset;
+            self.point.lines = self.text.lines;
             let full = batch.rows.len() + batch.bad.len() >= BATCH_ROWS || bytes >= BATCH_BYTES;
             // An empty buffer means that the next read may block. Rows that came through a slow pipe must not
             // wait for that read.
-            if full || self.from.buffer().is_empty() {
+            if full || self.text.buffered().is_empty() {
                 bytes = 0;
-                let closed = self.close(&mut batch);
-                if !give(Chunk::Batch(closed)) {
+                if !give(self.close(&mut batch)) {
                     return;
                 }
             }
         }
-        give(Chunk::Batch(self.close(&mut batch)));
+        give(self.close(&mut batch));
     }
 }
 
 /// Starts the thread that reads the file. The returned channel closes when the thread has ended.
-pub fn spawn<R: Read + Send + 'static>(reader: Reader<R>) -> mpsc::Receiver<Chunk> {
+pub fn spawn(reader: Reader) -> mpsc::Receiver<Chunk> {
     let (give, take) = mpsc::channel(BATCHES);
     thread::spawn(move || reader.run(|read| give.blocking_send(read).is_ok()));
     take
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    type Seen = (Vec<Row>, Vec<u64>, Option<(u64, String)>, LoadPoint);
-
-    fn read(text: &[u8], skip_bad: bool) -> Seen {
-        let mut rows = vec![];
-        let mut bad = vec![];
-        let mut stop = None;
-        let mut point = LoadPoint::default();
-        Reader::new(text, skip_bad).run(|read| {
-            match read {
-                Chunk::Batch(batch) => {
-                    rows.extend(batch.rows.into_iter().map(|(_, row)| row));
-                    bad.extend(batch.bad.into_iter().map(|(line, _)| line));
-                    point = batch.point;
-                }
-                Chunk::Bad(line, problem) => stop = Some((line, problem.to_string())),
-                Chunk::Failed(error) => panic!("{error}"),
-            }
-            true
-        });
-        (rows, bad, stop, point)
-    }
-
-    const TEXT: &[u8] = b"{\"key\":\"a\",\"value\":\"1\"}\n\n{\"key\":\"b\",\"value\":\"2\"}\nbad\n\
-        {\"key\":\"c\",\"value\":\"3\"}";
-
-    #[test]
-    fn a_bad_line_stops_and_the_point_is_its_start() {
-        let (rows, _, stop, point) = read(TEXT, false);
-        assert_eq!(rows.len(), 2);
-        assert_eq!(stop.as_ref().map(|s| s.0), Some(4), "{stop:?}");
-        let prefix = TEXT.len() - b"bad\n{\"key\":\"c\",\"value\":\"3\"}".len();
-        assert_eq!((point.offset, point.lines, point.rows), (prefix as u64, 3, 2));
-        // If the user corrects the file after the checkpoint, the load continues there. If the file is
-        // changed before the checkpoint, the load begins at the start.
-        let mut mended = TEXT[..prefix].to_vec();
-        mended.extend_from_slice(b"{\"key\":\"x\",\"value\":\"4\"}\n");
-        let mut reader = Reader::new(mended.as_slice(), false);
-        assert!(reader.resume(point.clone()).expect("read"));
-        let mut seen = vec![];
-        reader.run(|read| match read {
-            Chunk::Batch(batch) => {
-                seen.extend(batch.rows.iter().map(|(line, row)| (*line, row.key.partition_key().clone())));
-                true
-            }
-            other => panic!("{other:?}"),
-        });
-        assert_eq!(seen, vec![(4, "x".into())]);
-        mended[10] = b'z';
-        assert!(!Reader::new(mended.as_slice(), false).resume(point.clone()).expect("read"), "changed");
-        assert!(!Reader::new(&b"short"[..], false).resume(point).expect("read"), "cut");
-    }
-
-    #[test]
-    fn bad_lines_can_be_skipped_and_are_counted() {
-        let (rows, bad, stop, point) = read(TEXT, true);
-        assert_eq!((rows.len(), bad, stop), (3, vec![4], None));
-        assert_eq!((point.offset, point.lines, point.rows), (TEXT.len() as u64, 5, 3));
-        assert_eq!(point.blake3, blake3::hash(TEXT).to_hex().as_str());
-    }
-
-    /// A line over the limit is refused because of its length. It is not kept in memory, and the next line is
-    /// read.
-    #[test]
-    fn a_line_over_the_limit_is_bad_and_the_next_is_good() {
-        let mut text = vec![b'x'; limits::ROW_LINE_BYTES + 5];
-        text.extend_from_slice(b"\n{\"key\":\"a\",\"value\":\"1\"}\n");
-        let (rows, bad, stop, point) = read(&text, true);
-        assert_eq!((rows.len(), bad, stop), (1, vec![1], None));
-        assert_eq!(point.offset, text.len() as u64);
-        let (_, _, stop, _) = read(&text, false);
-        let (line, problem) = stop.expect("bad");
-        assert_eq!(line, 1);
-        assert!(problem.starts_with("row: ") && problem.contains("limit"), "{problem}");
-    }
-
-    #[test]
-    fn batches_are_bounded() {
-        let text = b"{\"key\":\"a\",\"value\":\"1\"}\n".repeat(BATCH_ROWS * 2 + 5);
-        let mut sizes = vec![];
-        Reader::new(text.as_slice(), false).run(|read| {
-            if let Chunk::Batch(batch) = read {
-                sizes.push(batch.rows.len());
-            }
-            true
-        });
-        assert!(sizes.iter().all(|size| *size <= BATCH_ROWS), "{sizes:?}");
-        assert_eq!(sizes.iter().sum::<usize>(), BATCH_ROWS * 2 + 5);
-    }
-}
+mod tests;

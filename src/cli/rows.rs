@@ -1,14 +1,16 @@
-//! Rows: the NDJSON format that `load` reads and `dump` writes, one object a line.
+//! Rows: what `load` reads, as JSON objects or as the cells of a table, and what `dump` writes, one object a line.
 //!
 //! `{"key": text, "sort": text, "value": text, "expires_at_ms": number}`. Bytes that are not UTF-8 are
 //! written in base64, in a field whose name ends in `_b64` (`key_b64`, `sort_b64`, `value_b64`). Without
 //! `sort` the sort key is empty. Without `expires_at_ms` the value never expires, unless the keyspace has a
-//! time to live.
+//! time to live. With a *key field*, a row may have any fields: that one is the key, and the whole row is the value.
 //!
 //! Invariants:
 //! 1. Parsing is strict: a field that is unknown, appears twice or has the wrong type is refused, and the
 //!    error names it.
-//! 2. `parse(write(row)) == row` for every row.
+//! 2. `parse(write(row)) == row` for every row that a dump can have.
+//! 3. JSON is kept as text, and no tree is built of it. So numbers keep all digits, fields keep their order, and the
+//!    memory for a row follows its length.
 //!
 //! Rows carry neither stamps nor contexts.
 
@@ -18,11 +20,13 @@ use std::io;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
+use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
-use serde_json::Value;
+use serde_json::value::RawValue;
 
+use super::escape::{excerpt, write_json};
+use super::input::BYTE_ORDER_MARK;
 use super::output::parse_base64;
 use crate::types::error::Invalid;
 use crate::types::key::Key;
@@ -39,21 +43,39 @@ pub struct Row {
     pub expires_at_ms: Option<u64>,
 }
 
-/// The fields of a JSON object in their order. If a field appears twice, it is in the list twice.
-struct Fields(Vec<(String, Value)>);
+/// The names of a row's fields, without a key field.
+const FIELDS: [&str; 7] = ["key", "key_b64", "sort", "sort_b64", "value", "value_b64", "expires_at_ms"];
+/// As seconds, these are the times from 1973 to the year 5138. As milliseconds, they had passed by 1973.
+const LOOKS_LIKE_SECONDS: std::ops::Range<u64> = 100_000_000..100_000_000_000;
 
-impl<'de> Deserialize<'de> for Fields {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Fields, D::Error> {
+/// The content of a field.
+#[derive(Clone, Copy)]
+enum Given<'a> {
+    /// Valid JSON of any type.
+    Json(&'a str),
+    Cell(&'a str),
+}
+
+/// The fields of a JSON object in their order. If a field appears twice, it is in the list twice. The list ends with the
+/// first field that is over the limit.
+struct Fields<'a>(Vec<(String, Given<'a>)>);
+
+impl<'de> Deserialize<'de> for Fields<'de> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Fields<'de>, D::Error> {
         struct Collect;
         impl<'de> Visitor<'de> for Collect {
-            type Value = Fields;
+            type Value = Fields<'de>;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a JSON object")
             }
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Fields, A::Error> {
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Fields<'de>, A::Error> {
                 let mut fields = Vec::with_capacity(3);
-                while let Some(field) = map.next_entry()? {
-                    fields.push(field);
+                while let Some((name, json)) = map.next_entry::<String, &RawValue>()? {
+                    fields.push((name, Given::Json(json.get())));
+                    if fields.len() > limits::ROW_FIELDS_MAX {
+                        while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
+                        break;
+                    }
                 }
                 Ok(Fields(fields))
             }
@@ -62,67 +84,200 @@ impl<'de> Deserialize<'de> for Fields {
     }
 }
 
-/// The bytes of a field. If its name ends in `_b64`, the text is decoded from base64.
-fn bytes_of(field: &str, value: Value) -> Result<Bytes, Invalid> {
-    let Value::String(text) = value else {
-        let kind = match value {
-            Value::Null => "null",
-            Value::Bool(_) => "a boolean",
-            Value::Number(_) => "a number",
-            Value::Array(_) => "an array",
-            _ => "an object",
+impl Given<'_> {
+    /// A string or a number as text. `field` is for the error.
+    fn text(self, field: &str) -> Result<String, Invalid> {
+        let json = match self {
+            Given::Cell(text) => return Ok(text.to_owned()),
+            Given::Json(json) => json,
         };
-        return Err(Invalid::new(field, format!("must be a string, is {kind}")));
-    };
-    if field.ends_with("_b64") { Ok(parse_base64(field, &text)?.into()) } else { Ok(text.into()) }
+        let kind = match json.as_bytes().first() {
+            Some(b'"') => {
+                return serde_json::from_str(json)
+                    .map_err(|_| Invalid::new(field, "has half of a \\u surrogate pair"));
+            }
+            Some(b'n') => "null",
+            Some(b't' | b'f') => "a boolean",
+            Some(b'[') => "an array",
+            Some(b'{') => "an object",
+            _ => return Ok(json.to_owned()),
+        };
+        Err(Invalid::new(field, format!("must be a string or a number, is {kind}")))
+    }
+
+    /// The bytes of one of the [`FIELDS`].
+    fn bytes(self, field: &str) -> Result<Bytes, Invalid> {
+        match self {
+            _ if field.ends_with("_b64") => Ok(parse_base64(field, &self.text(field)?)?.into()),
+            Given::Json(json) if field == "value" && !json.starts_with('"') => Ok(compact(json)),
+            _ => Ok(self.text(field)?.into()),
+        }
+    }
+
+    fn expiry(self, field: &str) -> Result<u64, Invalid> {
+        let text = self.text(field)?;
+        // Programs write floats, too. But a spreadsheet rounds to 1.9E+12, so all 13 digits of a time must be there.
+        let digits =
+            text.bytes().take_while(|byte| !byte.is_ascii_alphabetic()).filter(u8::is_ascii_digit).count();
+        let float = || text.parse::<f64>().ok().filter(|time| time.fract() == 0.0 && digits >= 13);
+        let time = text.parse().ok().or_else(|| float().map(|time| time as u64)).unwrap_or(0);
+        let problem = match time {
+            0 => "must be a whole number of milliseconds above 0",
+            _ if LOOKS_LIKE_SECONDS.contains(&time) => {
+                "which seems to be seconds; it must be milliseconds since 1970"
+            }
+            _ => return Ok(time),
+        };
+        Err(Invalid::new(field, format!("is {}, {problem}", excerpt(text.as_bytes()))))
+    }
 }
 
-/// Parses one line into a row.
-pub fn parse(line: &[u8]) -> Result<Row, Invalid> {
-    Invalid::check_max("row", line.len(), limits::ROW_LINE_BYTES, "bytes")?;
-    let Fields(fields) = serde_json::from_slice(line).map_err(|bad| {
-        // serde_json adds "at line 1 column N". Each row is parsed separately, so the line is always 1. So
-        // only the column is kept in the message.
+/// Valid JSON without the spaces and line ends between its parts, so that indenting a file does not change its values.
+fn compact(json: &str) -> Bytes {
+    let mut in_string = false;
+    let mut after_backslash = false;
+    let is_kept = |byte: &u8| {
+        in_string ^= *byte == b'"' && !after_backslash;
+        after_backslash = *byte == b'\\' && !after_backslash;
+        in_string || !byte.is_ascii_whitespace()
+    };
+    json.bytes().filter(is_kept).collect()
+}
+
+/// Whether a field or column has this name, whatever its letter case and the spaces around it.
+pub fn is_named(name: &str, wanted: &str) -> bool {
+    let lower = name.trim().chars().flat_map(char::to_lowercase);
+    lower.eq(wanted.trim().chars().flat_map(char::to_lowercase))
+}
+
+/// The field of a row that this name means, if there is no key field.
+pub fn field_named(name: &str) -> Result<&'static str, Invalid> {
+    let spelled =
+        || name.trim().bytes().map(|byte| if byte == b' ' { b'_' } else { byte.to_ascii_lowercase() });
+    let found = FIELDS.into_iter().find(|field| *field == name || field.bytes().eq(spelled()));
+    found.ok_or_else(|| {
+        let problem = "is no field of a row: key, sort, value (or these with _b64), expires_at_ms. With --key-field NAME, \
+                       rows may have any fields";
+        Invalid::new(excerpt(name.as_bytes()), problem)
+    })
+}
+
+/// The error for a row with more than [`limits::ROW_FIELDS_MAX`] fields.
+pub fn too_many_fields() -> Invalid {
+    Invalid::new("row", format!("is over the limit of {} fields", limits::ROW_FIELDS_MAX))
+}
+
+/// Checks the encoding of a row or a cell. Other encodings can't be told apart, so none is guessed.
+pub fn utf8(bytes: &[u8]) -> Result<&str, Invalid> {
+    str::from_utf8(bytes).map_err(|error| {
+        let at = error.valid_up_to();
+        let near = excerpt(&bytes[at.saturating_sub(20)..bytes.len().min(at + 20)]);
+        let problem = format!(
+            "is not UTF-8, at \"{near}\"; save the file as UTF-8, or convert it, as with `iconv -f windows-1252 -t utf-8`"
+        );
+        Invalid::new("row", problem)
+    })
+}
+
+/// Parses one JSON object into a row.
+pub fn parse(json: &[u8], key_field: Option<&str>) -> Result<Row, Invalid> {
+    // Files that were joined have a mark at the start of each part.
+    let json = utf8(json.strip_prefix(BYTE_ORDER_MARK).unwrap_or(json).trim_ascii_end())?;
+    let Fields(fields) = serde_json::from_str(json).map_err(|bad| {
+        // serde_json adds "at line 1 column N", but it counts the lines of this row and not those of the file.
         let text = bad.to_string();
         let problem = text.rfind(" at line ").map_or(text.as_str(), |end| &text[..end]);
-        Invalid::new("row", format!("is not a JSON object: {problem} (column {})", bad.column()))
+        let line = if bad.line() > 1 { format!("line {} of the row, ", bad.line()) } else { String::new() };
+        let problem: String = problem.chars().take(200).collect();
+        Invalid::new("row", format!("is not a JSON object: {problem} ({line}column {})", bad.column()))
     })?;
+    if fields.len() > limits::ROW_FIELDS_MAX {
+        return Err(too_many_fields());
+    }
+    match key_field {
+        Some(name) => checked(key_of(&fields, name)?, Bytes::new(), compact(json), None),
+        None => from_fields(fields, None),
+    }
+}
+
+/// Makes a row of the cells of a table, each with the name of its column.
+pub fn from_cells(cells: Vec<(String, &str)>, key_field: Option<&str>) -> Result<Row, Invalid> {
+    let Some(key_field) = key_field else {
+        // An empty cell is a field that is not given. But a value may be empty.
+        let given = cells.into_iter().filter(|(_, cell)| !cell.is_empty());
+        return from_fields(
+            given.map(|(name, cell)| (name, Given::Cell(cell))).collect(),
+            Some(Bytes::new()),
+        );
+    };
+    // Escapes can make the value six times as long as its cells.
+    let bytes = cells.iter().map(|(name, cell)| name.len() + cell.len()).sum();
+    Invalid::check_max("value", bytes, limits::VALUE_BYTES_MAX, "bytes")?;
+    let mut value = Vec::new();
+    let written =
+        serde_json::Serializer::new(&mut value).collect_map(cells.iter().map(|(name, cell)| (name, cell)));
+    written.map_err(|error| Invalid::new("value", error.to_string()))?;
+    let fields: Vec<_> = cells.into_iter().map(|(name, cell)| (name, Given::Cell(cell))).collect();
+    checked(key_of(&fields, key_field)?, Bytes::new(), value.into(), None)
+}
+
+/// The key in the field `wanted`. Letter case counts only if the row has a field with exactly this name.
+fn key_of(fields: &[(String, Given<'_>)], wanted: &str) -> Result<Bytes, Invalid> {
+    let is_exact = fields.iter().any(|(name, _)| name == wanted);
+    let mut found =
+        fields.iter().filter(|(name, _)| if is_exact { name == wanted } else { is_named(name, wanted) });
+    let mut given = match (found.next(), found.next()) {
+        (Some((_, given)), None) => *given,
+        (Some(_), Some(_)) => return Err(Invalid::new(wanted, "is given twice")),
+        (None, _) => {
+            let names: Vec<_> = fields.iter().take(20).map(|(name, _)| excerpt(name.as_bytes())).collect();
+            return Err(Invalid::new(wanted, format!("is missing; the row has: {}", names.join(", "))));
+        }
+    };
+    // MongoDB exports an id with its type, as {"$oid": "…"}.
+    if let Given::Json(json) = given
+        && json.starts_with('{')
+        && let Ok(Fields(inner)) = serde_json::from_str(json)
+        && let [(kind, id)] = &inner[..]
+        && kind.starts_with('$')
+    {
+        given = *id;
+    }
+    let key = given.text(wanted)?;
+    if key.is_empty() { Err(Invalid::new(wanted, "is empty, but it is the key")) } else { Ok(key.into()) }
+}
+
+fn from_fields(fields: Vec<(String, Given<'_>)>, default_value: Option<Bytes>) -> Result<Row, Invalid> {
     let mut key = None;
     let mut sort = None;
     let mut value = None;
     let mut expires_at_ms = None;
     for (name, given) in fields {
-        if name == "expires_at_ms" {
-            if expires_at_ms.is_some() {
-                return Err(Invalid::new(name, "is given twice"));
-            }
-            let time = given.as_u64().filter(|time| *time > 0);
-            let problem =
-                || Invalid::new(name, format!("is {given}, must be a whole number of milliseconds above 0"));
-            expires_at_ms = Some(time.ok_or_else(problem)?);
+        let field = field_named(&name)?;
+        if matches!(given, Given::Json("null")) {
             continue;
         }
-        let (slot, base) = match name.as_str() {
-            "key" | "key_b64" => (&mut key, "key"),
-            "sort" | "sort_b64" => (&mut sort, "sort"),
-            "value" | "value_b64" => (&mut value, "value"),
-            _ => {
-                let name: String = name.chars().take(80).collect();
-                return Err(Invalid::new(
-                    name,
-                    "is no field of a row: key, sort, value (or these with _b64), expires_at_ms",
-                ));
-            }
+        let base = field.trim_end_matches("_b64");
+        let is_twice = match base {
+            "key" => key.replace(given.bytes(field)?).is_some(),
+            "sort" => sort.replace(given.bytes(field)?).is_some(),
+            "value" => value.replace(given.bytes(field)?).is_some(),
+            _ => expires_at_ms.replace(given.expiry(field)?).is_some(),
         };
-        if slot.is_some() {
-            return Err(Invalid::new(name, format!("{base} is given twice")));
+        if is_twice {
+            return Err(Invalid::new(field, format!("{base} is given twice")));
         }
-        *slot = Some(bytes_of(&name, given)?);
     }
-    let key = key.ok_or_else(|| Invalid::new("key", "is missing (key or key_b64)"))?;
-    let value = value.ok_or_else(|| Invalid::new("value", "is missing (value or value_b64)"))?;
+    let key = key.ok_or_else(|| Invalid::new("key", "is missing, empty or null (key or key_b64)"))?;
+    let value = value
+        .or(default_value)
+        .ok_or_else(|| Invalid::new("value", "is missing or null (value or value_b64)"))?;
+    checked(key, sort.unwrap_or_default(), value, expires_at_ms)
+}
+
+fn checked(key: Bytes, sort: Bytes, value: Bytes, expires_at_ms: Option<u64>) -> Result<Row, Invalid> {
     Invalid::check_max("value", value.len(), limits::VALUE_BYTES_MAX, "bytes")?;
-    Ok(Row { key: Key::new(key, sort.unwrap_or_default())?, value, expires_at_ms })
+    Ok(Row { key: Key::new(key, sort)?, value, expires_at_ms })
 }
 
 /// A row in the form in which it is written. Each part is text if it is UTF-8, else base64.
@@ -164,7 +319,7 @@ pub fn write(
     value: &[u8],
     expires_at_ms: u64,
 ) -> io::Result<()> {
-    serde_json::to_writer(&mut *out, &Line { key, sort, value, expires_at_ms })?;
+    write_json(out, &Line { key, sort, value, expires_at_ms })?;
     out.write_all(b"\n")
 }
 
@@ -176,6 +331,10 @@ mod tests {
     fn row(key: &[u8], sort: &[u8], value: &[u8]) -> Row {
         let key = Key::new(key.to_vec(), sort.to_vec()).expect("within the limits");
         Row { key, value: value.to_vec().into(), expires_at_ms: None }
+    }
+
+    fn parse(json: &[u8]) -> Result<Row, Invalid> {
+        super::parse(json, None)
     }
 
     fn problem(line: &str) -> String {
@@ -194,6 +353,17 @@ mod tests {
         });
     }
 
+    #[test]
+    fn other_types_are_stored_as_their_text() {
+        assert_eq!(parse(br#"{"key":7,"sort":-1.50,"value":true}"#), Ok(row(b"7", b"-1.50", b"true")));
+        let nested = parse(br#"{"key":"a","sort":null,"value": { "z": [1e400, "\\", "\" b"], "a": null }}"#);
+        assert_eq!(nested, Ok(row(b"a", b"", br#"{"z":[1e400,"\\","\" b"],"a":null}"#)));
+        for time in ["1900000000000", "1900000000000.0", "1.900000000000E+12", "\"1900000000000\""] {
+            let parsed = parse(format!(r#"{{"key":1,"value":1,"expires_at_ms":{time}}}"#).as_bytes());
+            assert_eq!(parsed.expect(time).expires_at_ms, Some(1_900_000_000_000));
+        }
+    }
+
     /// Each error names the field and what is wrong with it.
     #[test]
     fn a_bad_row_names_its_field() {
@@ -201,9 +371,12 @@ mod tests {
             (r#"{"value":"b"}"#, "key", "missing"),
             (r#"{"key":"a"}"#, "value", "missing"),
             (r#"{"key":"","value":"b"}"#, "key", "at least 1 byte"),
-            (r#"{"key":7,"value":"b"}"#, "key", "a number"),
-            (r#"{"key":"a","sort":null,"value":"b"}"#, "sort", "null"),
-            (r#"{"key":"a","value":{"x":1}}"#, "value", "an object"),
+            (r#"{"key":[7],"value":"b"}"#, "key", "an array"),
+            (r#"{"key":"a","sort":true,"value":"b"}"#, "sort", "a boolean"),
+            (r#"{"key":"a","value":"b","Expires At Ms":1.9E+12}"#, "expires_at_ms", "whole number"),
+            (r#"{"key":"a","value":null}"#, "value", "null"),
+            (r#"{"key":"a","value":"\ud800"}"#, "value", "surrogate"),
+            (r#"{"key":"a","\u001b\n":1}"#, "\\x1b\\n", "no field"),
             (r#"{"key":"a","value_b64":"*"}"#, "value_b64", "base64"),
             (r#"{"key":"a","key_b64":"YQ==","value":"b"}"#, "key_b64", "twice"),
             (r#"{"key":"a","value":"b","value":"c"}"#, "value", "twice"),
@@ -233,7 +406,7 @@ mod tests {
             key in proptest::collection::vec(any::<u8>(), 1..20),
             sort in proptest::collection::vec(any::<u8>(), 0..20),
             value in proptest::collection::vec(any::<u8>(), 0..60),
-            expires_at_ms in proptest::option::of(1..u64::MAX),
+            expires_at_ms in proptest::option::of(LOOKS_LIKE_SECONDS.end..u64::MAX),
         ) {
             let mut line = Vec::new();
             write(&mut line, &key, &sort, &value, expires_at_ms.unwrap_or(0)).expect("a Vec takes all");

@@ -98,8 +98,8 @@ impl Sender {
         self.left_out.load(Ordering::Relaxed)
     }
 
-    /// Sends a row until it is acknowledged or refused, or until its time is up.
-    pub async fn send(&self, line: u64, row: Row) -> Result<(), CliError> {
+    /// Sends a row until it is acknowledged or refused, or until its time is up. Returns false if the row was left out.
+    pub async fn send(&self, line: u64, row: Row) -> Result<bool, CliError> {
         let end = Instant::now() + self.row_timeout;
         let mut backoff = BACKOFF_MIN;
         let mut worst = Worst::default();
@@ -108,7 +108,7 @@ impl Sender {
         let name = is_named.then(RequestId::random);
         for attempt in 0_u64.. {
             let error = match self.attempt(&row, name, end).await {
-                Ok(()) => return Ok(()),
+                Ok(is_stored) => return Ok(is_stored),
                 Err(error) => error,
             };
             // Rows that failed together are sent again at different times. Otherwise they would overload the
@@ -123,7 +123,7 @@ impl Sender {
             sleep(pause).await;
             backoff = (backoff * 2).min(BACKOFF_MAX);
         }
-        Ok(())
+        Ok(false)
     }
 
     fn has_time(&self, end: Instant, pause: Duration) -> bool {
@@ -136,7 +136,7 @@ impl Sender {
     }
 
     /// Makes one attempt to send a row.
-    async fn attempt(&self, row: &Row, name: Option<RequestId>, end: Instant) -> Result<(), CliError> {
+    async fn attempt(&self, row: &Row, name: Option<RequestId>, end: Instant) -> Result<bool, CliError> {
         let key = quoral_client::Key {
             partition: row.key.partition_key().clone(),
             sort: row.key.sort_key().clone(),
@@ -144,12 +144,12 @@ impl Sender {
         let ttl = row.expires_at_ms.map(|at| Duration::from_millis(at.saturating_sub(now_ms())));
         if ttl.is_some_and(|ttl| ttl.is_zero()) {
             self.left_out.fetch_add(1, Ordering::Relaxed);
-            return Ok(());
+            return Ok(false);
         }
         if self.siblings {
             let found = self.pipeline.get(self.keyspace.get(key.clone()).timeout(self.within(end))).await?;
             if found.values().any(|value| *value == row.value) {
-                return Ok(());
+                return Ok(true);
             }
             if !self.has_time(end, Duration::ZERO) {
                 let text = "no time was left to send the row; nothing was sent";
@@ -170,6 +170,6 @@ impl Sender {
             None => put.repeatable(),
         };
         self.pipeline.put(put).await?;
-        Ok(())
+        Ok(true)
     }
 }

@@ -8,7 +8,7 @@
 //! line.
 
 use std::ffi::OsString;
-use std::io::{BufRead as _, IsTerminal as _};
+use std::io::{ErrorKind, IsTerminal as _};
 use std::path::PathBuf;
 
 use clap::{Args, Command};
@@ -17,13 +17,16 @@ use rustyline::error::ReadlineError;
 use rustyline::highlight::Highlighter;
 use rustyline::hint::Hinter;
 use rustyline::history::FileHistory;
-use rustyline::validate::Validator;
+use rustyline::validate::{ValidationContext, ValidationResult, Validator};
 use rustyline::{CompletionType, Config, Context, Editor, Helper};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::completion::{Typed, candidates, quoted};
 use super::global::{Caller, Global, block_on};
+use super::input::Text;
 use super::output::{CliError, CliResult, Exit, note};
+use super::script::{commands, take_command};
+use crate::types::limits::ROW_FIELDS_MAX;
 
 /// Type many commands, with history and completion.
 #[derive(Debug, Args)]
@@ -32,9 +35,10 @@ use super::output::{CliError, CliResult, Exit, note};
   quoral shell --endpoints 10.0.0.1:7400 --keyspace carts
   printf 'put a 1\\nput b \"two words\"\\n' | quoral shell
 
-Each line is a command as `quoral` takes it, with quotes as in other shells. The
-options given to the shell count for all of them. Tab completes commands and the
-names of keyspaces, nodes and keys. Ctrl-D ends the shell.
+Each line is a command as `quoral` takes it, with quotes as in other shells. A
+quoted value may have several lines. The options given to the shell count for
+all commands. Tab completes commands and the names of keyspaces, nodes and keys.
+Ctrl-D ends the shell.
 
 Without a terminal, the exit code is that of the first command that failed.")]
 pub struct ShellArgs {}
@@ -65,10 +69,14 @@ struct Shell {
 impl Shell {
     /// Runs the command in a line, if there is one.
     fn line(&self, line: &str) -> Exit {
-        let Some(mut words) = shlex::split(line) else {
-            CliError::usage("a quote is not closed, or a backslash ends the line").print(self.global.output);
-            return Exit::Usage;
-        };
+        let mut splitter = shlex::Shlex::new(line);
+        let mut words: Vec<String> = splitter.by_ref().take(ROW_FIELDS_MAX + 1).collect();
+        if splitter.had_error {
+            return self.refuse("a quote is not closed, or a backslash ends the line".to_owned());
+        }
+        if words.len() > ROW_FIELDS_MAX {
+            return self.refuse(format!("a command is over the limit of {ROW_FIELDS_MAX} words"));
+        }
         // Examples in the documentation begin with the name of the program, and people paste them.
         if words.first().is_some_and(|word| word != PROGRAM) {
             words.insert(0, PROGRAM.to_owned());
@@ -80,16 +88,30 @@ impl Shell {
         (self.run)(&words, Some(&self.global))
     }
 
+    fn refuse(&self, problem: String) -> Exit {
+        CliError::usage(problem).print(self.global.output);
+        Exit::Usage
+    }
+
     fn script(&self) -> CliResult {
+        let mut text =
+            Text::open(Box::new(std::io::stdin())).map_err(|error| CliError::io("stdin", &error))?;
         let mut first_failure = Exit::Done;
-        for line in std::io::stdin().lock().split(b'\n') {
-            let line = line.map_err(|error| CliError::io("stdin", &error))?;
-            let exit = match str::from_utf8(&line) {
-                Ok(line) if is_end(line) => break,
-                Ok(line) => self.line(line),
+        let mut goes_on = true;
+        while goes_on {
+            let number = text.lines + 1;
+            let exit = match take_command(&mut text) {
+                Ok(false) => break,
+                Ok(true) => match str::from_utf8(&text.record) {
+                    Ok(line) if is_end(line) => break,
+                    Ok(line) => self.line(line),
+                    Err(error) => self.refuse(format!("line {number} is not valid UTF-8: {error}")),
+                },
+                Err(error) if error.raw_os_error().is_some() => return Err(CliError::io("stdin", &error)),
+                // It is not known where the next command would begin.
                 Err(error) => {
-                    CliError::usage(format!("a line is not valid UTF-8: {error}")).print(self.global.output);
-                    Exit::Usage
+                    goes_on = false;
+                    self.refuse(format!("line {number}: {error}"))
                 }
             };
             if first_failure == Exit::Done {
@@ -127,11 +149,12 @@ impl Shell {
             if let Some(path) = &history {
                 let _ = editor.append_history(path);
             }
-            if is_end(&line) {
-                return Ok(Exit::Done);
-            }
-            if let Some(shell) = editor.helper() {
-                shell.line(&line);
+            let Some(shell) = editor.helper() else { continue };
+            for command in commands(&line).unwrap_or_else(|_| vec![line]) {
+                if is_end(&command) {
+                    return Ok(Exit::Done);
+                }
+                shell.line(&command);
             }
         }
     }
@@ -165,10 +188,17 @@ impl Completer for Shell {
     }
 }
 
+impl Validator for Shell {
+    fn validate(&self, typed: &mut ValidationContext<'_>) -> rustyline::Result<ValidationResult> {
+        let is_unfinished =
+            commands(typed.input()).is_err_and(|error| error.kind() == ErrorKind::UnexpectedEof);
+        Ok(if is_unfinished { ValidationResult::Incomplete } else { ValidationResult::Valid(None) })
+    }
+}
+
 // The other abilities of the line editor are not used.
 impl Helper for Shell {}
 impl Highlighter for Shell {}
-impl Validator for Shell {}
 impl Hinter for Shell {
     type Hint = String;
 }

@@ -430,6 +430,13 @@ pub const BLOCKING_THREADS: usize = 64;
 /// Longest line that `load` accepts, in bytes: twice the largest value in base64, with its keys. Text that
 /// needs more escapes than that should be given as base64.
 pub const ROW_LINE_BYTES: usize = 48 << 20;
+/// The most fields of a row of `load`, and the most words of a command of `shell`. A field of one byte takes dozens in
+/// memory. A spreadsheet has at most this many columns.
+pub const ROW_FIELDS_MAX: usize = 16_384;
+/// `load` notices a repeated key if at most this many other keys lie between its rows. That takes about 20 MB.
+pub const LOAD_KEYS_REMEMBERED: usize = 500_000;
+/// The largest configuration file or checkpoint, in bytes. Such a file is read whole, and a wrong path may name a huge one.
+pub const SMALL_FILE_BYTES: usize = 4 << 20;
 /// The most bytes of values that `load` keeps in flight, whatever its concurrency is.
 pub const LOAD_BYTES_IN_FLIGHT: usize = 64 << 20;
 /// How many rows of one `load` into a `siblings` keyspace get a request id. That is a small part of what a node

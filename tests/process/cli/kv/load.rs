@@ -167,6 +167,46 @@ async fn a_bad_row_stops_the_load_where_it_can_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_packed_table_is_loaded_by_its_key_field_and_resumed() {
+    let world = World::new().await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let packed = |text: &str| {
+        let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        std::io::Write::write_all(&mut packed, text.as_bytes()).expect("a Vec takes all");
+        write(dir.path(), "rows", packed.finish().expect("a Vec takes all"))
+    };
+    let file = packed("SKU;Name\r\n1;tea\r\n2;salt;fine\r\n");
+    let stopped = world.run(&["load", &file, "--key-field", "sku"]).await.exits(1);
+    assert!(stopped.err.contains("line 3: row: has 3 cells"), "{}", stopped.err);
+    packed("SKU;Name\r\n1;tea\r\n2;\"salt;fine\"\r\n");
+    let resumed = world.run(&["load", &file, "--key-field", "sku", "-o", "json"]).await.exits(0);
+    assert_eq!(resumed.json()["rows"], 1, "{}", resumed.err);
+    assert_eq!(world.run(&["get", "2"]).await.text(), r#"{"SKU":"2","Name":"salt;fine"}"#);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_load_says_when_it_drops_values_or_stores_nothing() {
+    let world = World::new().await;
+    let rows = b"key,sort,value\nc,,milk\nc,s,tea\nc,,eggs\n";
+    let lww = world.run_with(&["load", "-", "-o", "json"], rows).await.exits(0);
+    assert_eq!(lww.json()["repeated"], 1);
+    assert!(lww.err.contains("key \"c\" in line 4") && !lww.err.contains("nothing"), "{}", lww.err);
+    let siblings = world.run_with(&["load", "-", "--keyspace", "carts"], rows).await.exits(0);
+    assert!(!siblings.err.contains("same key"), "{}", siblings.err);
+    for (file, why) in [
+        ("", "no rows"),
+        ("key,value\n", "no rows"),
+        ("key,value,expires_at_ms\na,1,3600\na,2,3600\n", "expired"),
+        ("a,1\n", "invalid"),
+    ] {
+        let ran = world.run_with(&["load", "-", "--skip-bad"], file.as_bytes()).await.exits(0);
+        let last = ran.err.lines().last().expect("a note");
+        assert!(last.contains("nothing was stored") && last.contains(why), "{}", ran.err);
+        assert!(!ran.err.contains("same key"), "{}", ran.err);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_row_that_the_server_refuses_is_named() {
     let world = World::new().await;
     let mut text = b"{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\",\"value\":\"".to_vec();

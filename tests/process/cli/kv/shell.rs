@@ -11,7 +11,7 @@ use crate::cli::terminal::Terminal;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_script_goes_on_after_errors_and_ends_with_the_first_one() {
     let world = World::new().await;
-    let script = "put a 'one two'\n\n# Nothing.\nget a\nget none\nput \"b\nput b\nshell\nget a --keyspace carts -o json\n";
+    let script = "put a 'one two'\n\n# Nothing.\nget a\nget none\nput b\nshell\nget a --keyspace carts -o json\nput \"b\n";
     let ran = world.run_with(&["shell"], script.as_bytes()).await.exits(3);
     let (first, last) = ran.text().split_at("one two".len());
     assert_eq!(first, "one two", "no prompt, and the value as it is");
@@ -39,6 +39,46 @@ async fn a_script_goes_on_after_errors_and_ends_with_the_first_one() {
     world.run_with(&["shell"], b"").await.exits(0);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_script_from_windows_runs_and_lines_in_quotes_are_values() {
+    let world = World::new().await;
+    let script =
+        "\u{feff}put kept 1\r\nput note \"Type\r\ndel kept\r\nand wait.\"\r\nget note\r\nget kept\r\n";
+    for script in [script.as_bytes().to_vec(), script.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
+        assert_eq!(world.run_with(&["shell"], &script).await.exits(0).text(), "Type\ndel kept\nand wait.1");
+    }
+    let cut = world.run_with(&["shell"], b"\nput note 'Type\ndel kept\n").await.exits(2);
+    assert!(cut.err.contains("line 2: a quote is not closed"), "{}", cut.err);
+    world.run(&["get", "kept"]).await.exits(0);
+    let wide = world.run_with(&["shell"], "a ".repeat(20_000).as_bytes()).await.exits(2);
+    assert!(wide.err.contains("16384 words"), "{}", wide.err);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_and_files_control_neither_the_terminal_nor_the_command_line() {
+    let world = World::new().await;
+    for key in ["k\u{1b}]2;x\u{7}", "k\n$(id)", "k\u{9b}2J", "k$(id)", "k`id`", "k';id", "kc"] {
+        world.run(&["put", key, "v"]).await.exits(0);
+    }
+    assert_eq!(bash(&world, "quoral get k", "k"), ["'k$(id)'", "\"k';id\"", "kc"]);
+    assert_eq!(bash(&world, "quoral get \"k", "k"), ["k';id", "kc"]);
+    assert_eq!(bash(&world, "quoral get 'k", "k"), ["k$(id)", "kc"]);
+    for (arguments, stdin) in [
+        (&["load", "-"][..], r#"{"key":"a","\u001b]2;x\u0007":1}"#),
+        (&["load", "-", "-o", "json"], "\u{1b}]2;x\u{7}\u{9b}"),
+        (&["load", "\u{1b}]2;x\u{7}"], ""),
+        (&["shell"], "x\u{9b}2J\nget a --r \u{1b}]2;x\u{7}\n"),
+        (&["scan"], ""),
+        (&["scan", "-o", "json"], ""),
+        (&["dump"], ""),
+    ] {
+        let ran = world.run_with(arguments, stdin.as_bytes()).await;
+        let shown = format!("{}{}", ran.text(), ran.err);
+        assert!(shown.contains("2;x") || shown.contains("2J"), "{arguments:?}: {shown:?}");
+        assert!(!shown.contains(|c: char| c.is_control() && !"\n\t".contains(c)), "{arguments:?}: {shown:?}");
+    }
+}
+
 /// Starts the shell at a terminal, with its history below `home`.
 fn shell(world: &World, home: &std::path::Path) -> Terminal {
     let mut command = quoral();
@@ -61,6 +101,11 @@ async fn the_shell_completes_remembers_and_survives_ctrl_c() {
     first.type_keys("frobnicate\r");
     first.wait_for("unrecognized subcommand");
     first.wait_for("quoral> ");
+
+    first.type_keys("put note 'a\rb' -o json\r");
+    first.wait_for("\"acks\"");
+    first.wait_for("quoral> ");
+    assert_eq!(world.run(&["get", "note"]).await.text(), "a\nb");
 
     let scans = lock(&world.shared).scans;
     lock(&world.shared).scan_pause = Duration::from_secs(600);
