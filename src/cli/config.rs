@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use serde_json::json;
 
+use super::escape::printable;
 use super::global::Global;
 use super::output::{self, CliError, CliResult, Exit};
 use crate::node::config::{Checked, ConfigError};
@@ -33,22 +34,28 @@ pub enum ConfigVerb {
     },
 }
 
+fn warn(checked: &Checked) {
+    if let Some(warning) = &checked.warning {
+        output::note(format!("quoral: warning: {warning}"));
+    }
+}
+
 impl ConfigVerb {
     /// Reads the configuration, and prints the result.
     pub fn run(self, global: &Global) -> CliResult {
         let problems = |error: ConfigError| CliError::error(error.to_string());
         match self {
             ConfigVerb::Check { file } => {
-                Checked::load(&file).map_err(problems)?;
+                warn(&Checked::load(&file).map_err(problems)?);
                 if global.json() {
                     output::print_json(&json!({ "file": file.display().to_string(), "ok": true }))?;
                 } else {
-                    output::print_line(format!("{}: ok", file.display()))?;
+                    output::print_line(printable(&format!("{}: ok", file.display())))?;
                 }
             }
             ConfigVerb::Show { file } => {
                 let checked = file.as_deref().map_or_else(Checked::without_file, Checked::load);
-                let shown = checked.map_err(problems)?.render();
+                let shown = checked.inspect(warn).map_err(problems)?.render();
                 if global.json() {
                     let table: toml::Table = toml::from_str(&shown)
                         .map_err(|error| CliError::error(format!("can't be shown as JSON: {error}")))?;

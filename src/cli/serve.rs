@@ -17,7 +17,7 @@ use tracing_subscriber::prelude::*;
 use super::global::Global;
 use super::output::{CliError, CliResult, Exit};
 use super::signals::closed_terminal;
-use crate::node::config::Config;
+use crate::node::config::Checked;
 use crate::node::host::owner::act_as_owner_of;
 use crate::node::lifecycle;
 use crate::telemetry::log::Log;
@@ -45,7 +45,8 @@ pub struct ServeArgs {
 impl ServeArgs {
     /// Runs the node, and returns when it has stopped.
     pub fn run(self, global: &Global) -> CliResult {
-        let config = Config::load(&self.config).map_err(|error| CliError::error(error.to_string()))?;
+        let Checked { config, warning, .. } =
+            Checked::load(&self.config).map_err(|error| CliError::error(error.to_string()))?;
         let mut log = Log::start(std::io::stderr()).map_err(|error| CliError::io("the log", &error))?;
         let writer = log.clone();
         let levels: Targets =
@@ -56,6 +57,9 @@ impl ServeArgs {
             .with_filter(levels);
         tracing_subscriber::registry().with(lines).init();
         log.take_panics();
+        if let Some(warning) = warning {
+            tracing::warn!("{warning}");
+        }
         // The user of the process must be changed before any thread that writes files starts, because a
         // thread inherits its user.
         act_as_owner_of(&config.node.data_dir);

@@ -18,11 +18,12 @@
 //! Invariants:
 //! 1. A [`Config`] that was made here has passed all checks.
 //! 2. A relative path is relative to the folder of the file, so the node finds the same files wherever it is
-//!    started from.
+//!    started from. `home.rs` expands `~` when a file is loaded.
 //!
 //! Caveat: nothing here opens a port, makes a folder or looks up a name. So the start can still fail with a
 //! correct configuration.
 
+mod home;
 mod memory;
 mod parts;
 mod read;
@@ -32,6 +33,7 @@ mod variables;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fmt::Write as _;
+use std::io::Read as _;
 use std::path::Path;
 
 pub use self::parts::{
@@ -40,6 +42,7 @@ pub use self::parts::{
 };
 use self::values::Values;
 pub use self::values::{Problem, Source};
+use crate::types::limits::SMALL_FILE_BYTES;
 use crate::types::units;
 
 struct Key {
@@ -249,7 +252,11 @@ impl std::error::Error for ConfigError {}
 pub struct Checked {
     /// The configuration.
     pub config: Config,
+    /// What the operator should change, although the node can run.
+    pub warning: Option<String>,
     sources: BTreeMap<String, Source>,
+    /// `node.data_dir` as it was given. Only this tells `~/data` from `./~/data`.
+    written_data_dir: String,
 }
 
 impl Config {
@@ -268,15 +275,21 @@ impl Config {
 impl Checked {
     /// Does the same as [`Config::load`], and also returns the source of each value.
     pub fn load(path: &Path) -> Result<Checked, ConfigError> {
-        let text = std::fs::read_to_string(path).map_err(|error| {
-            let problem = Problem {
+        let refused = |problem| ConfigError { file: path.display().to_string(), problems: vec![problem] };
+        let text = read_file(path).map_err(|error| {
+            refused(Problem {
                 source: Source::Default,
                 key: String::new(),
                 text: format!("can't be read: {error}"),
-            };
-            ConfigError { file: path.display().to_string(), problems: vec![problem] }
+            })
         })?;
         let mut checked = Checked::parse(&text, path, &environment())?;
+        let literal = checked.config.node.data_dir.clone();
+        (checked.config.node.data_dir, checked.warning) =
+            home::expand(&checked.written_data_dir, literal, std::env::home_dir()).map_err(|text| {
+                let source = checked.sources.get("node.data_dir").cloned().unwrap_or(Source::Default);
+                refused(Problem { source, key: "node.data_dir".to_owned(), text })
+            })?;
         // The path stays valid even if the working directory changes later.
         if let Ok(absolute) = std::path::absolute(&checked.config.node.data_dir) {
             checked.config.node.data_dir = absolute;
@@ -302,11 +315,12 @@ impl Checked {
 
     fn read(mut values: Values, file: &Path) -> Result<Checked, ConfigError> {
         let unreadable = values.problems.iter().any(|problem| problem.key.is_empty());
+        let written_data_dir = values.peek("node.data_dir").unwrap_or_default().to_owned();
         let config = if unreadable { None } else { read::read(&mut values, file) };
         match config {
             Some(config) if values.problems.is_empty() => {
                 let sources = KEYS.iter().map(|key| (key.path(), values.source(&key.path()))).collect();
-                Ok(Checked { config, sources })
+                Ok(Checked { config, warning: None, sources, written_data_dir })
             }
             _ => Err(ConfigError { file: file.display().to_string(), problems: values.problems }),
         }
@@ -332,6 +346,15 @@ impl Checked {
         }
         text
     }
+}
+
+fn read_file(path: &Path) -> std::io::Result<String> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?.take(SMALL_FILE_BYTES as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > SMALL_FILE_BYTES {
+        return Err(std::io::Error::other(format!("it is over the limit of {SMALL_FILE_BYTES} bytes")));
+    }
+    String::from_utf8(bytes).map_err(|_| std::io::Error::other("it is not UTF-8; save it with that encoding"))
 }
 
 /// The `QUORAL_` variables of this process.

@@ -198,6 +198,12 @@ impl Values {
         self.items.contains_key(key)
     }
 
+    /// The text of `key`, which is not taken.
+    pub fn peek(&self, key: &str) -> Option<&str> {
+        let item = self.items.get(key)?;
+        Some(if let Node::Text(text) = &item.value { text } else { &item.written })
+    }
+
     fn take(&mut self, key: &str) -> Option<Item> {
         let item = self.items.remove(key)?;
         self.taken.insert(key.to_string(), item.source.clone());

@@ -296,3 +296,22 @@ fn a_closed_stdout_is_no_panic() {
     let output = quoral().args(["config", "show", &path]).stdout(writer).output().expect("runs");
     assert_eq!((code(&output), stderr(&output)), (1, String::new()));
 }
+
+#[test]
+fn a_configuration_may_name_the_home_directory_and_must_be_small() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("q.toml");
+    let text = "[node]\nname = \"a\"\ndata_dir = \"~/data\"\n[bootstrap]\njoin = [\"127.0.0.1:1\"]\n";
+    std::fs::write(&file, text).expect("written");
+    let show = || {
+        let mut command = super::dev::quoral();
+        command.args(["config", "show"]).arg(&file).env("HOME", "/home/q").output().expect("runs")
+    };
+    let shown = show();
+    assert!(stdout(&shown).contains("\"/home/q/data\"") && shown.stderr.is_empty(), "{shown:?}");
+    std::fs::create_dir_all(dir.path().join("~/data/db")).expect("made");
+    let shown = show();
+    assert!(stdout(&shown).contains("/~/data\"") && stderr(&shown).contains("warning"), "{shown:?}");
+    std::fs::File::create(&file).and_then(|file| file.set_len(1 << 30)).expect("a sparse file");
+    assert!(stderr(&show()).contains("over the limit"));
+}
