@@ -37,6 +37,8 @@ use crate::types::time::WallMs;
 
 const LOCK: &str = "LOCK";
 const STORAGE: &str = "storage";
+/// Folders that an empty file system has at its root: of ext4, of NetApp's filers, of snapper and of ZFS.
+const OF_THE_FILE_SYSTEM: [&str; 4] = ["lost+found", ".snapshot", ".snapshots", ".zfs"];
 
 /// A data directory that this process has locked.
 #[derive(Debug)]
@@ -235,7 +237,7 @@ fn create_dir(path: &Path) -> Result<(), DataDirError> {
 }
 
 /// Refuses a directory that has no identity, but has files. Only the files that a crash in [`DataDir::open`]
-/// can leave are allowed.
+/// can leave are allowed, and the folders of the file system itself.
 fn check_no_strangers(path: &Path) -> Result<(), DataDirError> {
     let failed = |error| DataDirError::Io { path: path.to_path_buf(), error };
     if path.join(IDENTITY).try_exists().map_err(failed)? {
@@ -243,7 +245,7 @@ fn check_no_strangers(path: &Path) -> Result<(), DataDirError> {
     }
     for entry in fs::read_dir(path).map_err(failed)? {
         let name = entry.map_err(failed)?.file_name();
-        if name != LOCK && name != IDENTITY_TMP {
+        if name != LOCK && name != IDENTITY_TMP && !OF_THE_FILE_SYSTEM.iter().any(|own| name == *own) {
             let found = name.to_string_lossy().into_owned();
             return Err(DataDirError::NotEmpty { path: path.to_path_buf(), found });
         }
@@ -356,6 +358,14 @@ mod tests {
         assert!(matches!(&error, DataDirError::NotEmpty { found, .. } if found == "thesis.tex"), "{error}");
         assert_eq!(fs::read_dir(dir.path()).expect("listed").count(), 1, "nothing was added");
         assert!(matches!(DataDir::read_identity(dir.path()), Err(DataDirError::NoIdentity(_))));
+    }
+
+    #[test]
+    fn a_new_disk_is_empty_although_it_has_folders_of_its_file_system() {
+        let dir = tempdir();
+        fs::create_dir(dir.path().join("lost+found")).expect("made");
+        fs::create_dir(dir.path().join(".snapshot")).expect("made");
+        assert!(open(dir.path()).expect("made").fresh);
     }
 
     /// Without its identity a data directory must not count as new: the node would vote like an empty one.
