@@ -175,6 +175,13 @@ pub trait Storage: Send + Sync {
     }
 }
 
+/// Drops a synced file from the page cache, so that the next read shows what the disk has. After a failed write Linux keeps the
+/// bytes there as if they were stored, and reports the error only once. A start that believed them would build on a hole.
+fn forget_cached(file: &std::fs::File) {
+    // This fails only for files that have no cache.
+    let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
+}
+
 /// Whether no key can lie between the bounds. Check this before a search, because `BTreeMap` and `sled` panic
 /// on some of these ranges.
 fn is_empty_range(from: Bound<&[u8]>, to: Bound<&[u8]>) -> bool {

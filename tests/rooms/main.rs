@@ -5,7 +5,8 @@
 //!
 //! - [`golden`]: one script for each rule of each state machine.
 //! - [`model`]: small models of records, searched completely.
-//! - [`storage_conformance`], [`storage_model`], [`storage_disk`]: the storage engines, also after crashes.
+//! - [`storage_conformance`], [`storage_model`], [`storage_disk`], [`storage_file_systems`]: the storage engines, also
+//!   after crashes.
 //! - [`fuzz_corpora`]: what fuzzing found, replayed.
 
 mod fuzz_corpora;
@@ -13,4 +14,5 @@ mod golden;
 mod model;
 mod storage_conformance;
 mod storage_disk;
+mod storage_file_systems;
 mod storage_model;

@@ -147,26 +147,26 @@ fn check(storage: &DiskStorage, acknowledged: u64) -> u64 {
 }
 
 /// A file system in a file. It is unmounted when this is dropped.
-struct Disk {
+pub struct Disk {
     dir: PathBuf,
 }
 
 impl Disk {
-    fn new(dir: &Path) -> Disk {
+    pub fn new(dir: &Path, mkfs: &str, bytes: u64) -> Disk {
         let image = std::fs::File::create(dir.join("image")).expect("the image");
-        image.set_len(600 << 20).expect("sized");
-        run(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(dir.join("image")));
+        image.set_len(bytes).expect("sized");
+        run(Command::new(mkfs).arg("-q").arg(dir.join("image")));
         std::fs::create_dir(dir.join("mount")).expect("the mount point");
         let disk = Disk { dir: dir.to_path_buf() };
         disk.mount();
         disk
     }
 
-    fn mount(&self) {
+    pub fn mount(&self) {
         run(Command::new("mount").args(["-o", "loop"]).arg(self.dir.join("image")).arg(self.path()));
     }
 
-    fn path(&self) -> PathBuf {
+    pub fn path(&self) -> PathBuf {
         self.dir.join("mount")
     }
 
@@ -183,7 +183,7 @@ impl Disk {
         run(Command::new("python3").args(["-c", script]).arg(self.path()));
     }
 
-    fn unmount(&self) {
+    pub fn unmount(&self) {
         run(Command::new("umount").arg(self.path()));
     }
 }
@@ -194,7 +194,7 @@ impl Drop for Disk {
     }
 }
 
-fn run(command: &mut Command) {
+pub fn run(command: &mut Command) {
     let status = command.status();
     assert!(status.as_ref().is_ok_and(|status| status.success()), "{command:?}: {status:?}");
 }
@@ -215,11 +215,11 @@ fn start(dir: &Path, from: u64, group: u64, compacts: bool) -> Child {
 
 /// Commands that succeed where a test can make its kind of disk in the directory `$1`.
 const CAN_FILL: &str = r#"mount -t tmpfs tmpfs "$1""#;
-const CAN_CUT: &str = r#"command -v xfs_io || command -v python3
+pub const CAN_CUT: &str = r#"command -v xfs_io || command -v python3
     truncate -s 8M "$1/image"; mkfs.ext4 -q -F "$1/image"; mkdir "$1/mount"; mount -o loop "$1/image" "$1/mount""#;
 
 /// Runs the calling test again in a mount namespace, so that no mount outlives it. Returns true only in there.
-fn in_own_mounts(probe: &str) -> bool {
+pub fn in_own_mounts(probe: &str) -> bool {
     if std::env::var_os(OWN_MOUNTS).is_some() {
         return true;
     }
@@ -413,7 +413,7 @@ fn sled_loses_nothing_in_many_power_cuts() {
 /// Each round says how many batches share a sync, and whether the engine compacts meanwhile.
 fn cut_the_power(engine: EngineKind, rounds: impl IntoIterator<Item = (u64, bool)>) {
     let dir = tempfile::tempdir().expect("a directory");
-    let disk = Disk::new(dir.path());
+    let disk = Disk::new(dir.path(), "mkfs.ext4", 600 << 20);
     let data = disk.path().join("data");
     drop(open(&data, engine));
     let mut last = 0;

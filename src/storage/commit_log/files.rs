@@ -4,12 +4,14 @@ use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use super::segment::Segment;
+use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
+
+use super::segment::{Mark, Segment};
 use super::tables::Table;
-use crate::storage::{Batch, StorageError};
+use crate::storage::{Batch, StorageError, failed_at};
 
 /// The name of the file that has the mark of the last segment.
-pub(super) const MARK: &str = "synced";
+const MARK: &str = "synced";
 
 /// The files of the log, and what is not written to them yet.
 #[derive(Default)]
@@ -24,6 +26,8 @@ pub(super) struct Log {
     pub buffer: Vec<u8>,
     /// The file `synced`, which has the mark of the last segment.
     pub mark: Option<File>,
+    /// The last mark that was made durable.
+    durable_mark: Option<Mark>,
 }
 
 impl Log {
@@ -40,22 +44,69 @@ impl Log {
             last.append(&self.buffer)?;
             self.buffer.clear();
             if let Some(file) = &self.mark {
-                // An older mark does no harm. It only proves less.
-                let _ = file.write_all_at(&last.mark(), 0);
+                // An older mark does no harm. It only proves less. So errors are ignored, and a second sync is spent only
+                // on the first mark of a file: then even a power cut leaves proof that the file was there.
+                let mark = last.mark();
+                let is_first = self.durable_mark.is_none_or(|durable| !durable.has_file_of(&mark));
+                if file.write_all_at(&mark.encode(), 0).is_ok() && is_first {
+                    let _ = file.sync_data();
+                    self.durable_mark = Some(mark);
+                }
             }
         }
         Ok(())
     }
+
+    /// Makes the file `synced` name no segment. The numbers of segments may begin again after that.
+    pub fn clear_mark(&mut self, dir: &Path) -> Result<(), StorageError> {
+        self.durable_mark = None;
+        let Some(file) = &self.mark else { return Ok(()) };
+        let cleared = file.write_all_at(&Mark::NONE, 0).and_then(|()| file.sync_data());
+        cleared.map_err(failed_at(&dir.join(MARK)))
+    }
+}
+
+/// Makes the folder of the log if there is none.
+pub(super) fn make_folder(dir: &Path) -> Result<(), StorageError> {
+    if dir.exists() {
+        return Ok(());
+    }
+    let parent = dir.parent().unwrap_or(Path::new("."));
+    std::fs::create_dir_all(dir).and_then(|()| File::open(parent)?.sync_all()).map_err(failed_at(dir))?;
+    overwrite_in_place(dir);
+    Ok(())
+}
+
+/// Asks btrfs not to copy the blocks of new files in this folder when they are overwritten, because that needs free space.
+/// Other file systems refuse the flag.
+fn overwrite_in_place(dir: &Path) {
+    if let Ok(dir) = File::open(dir)
+        && let Ok(flags) = ioctl_getflags(&dir)
+        && !flags.contains(IFlags::NOCOW)
+    {
+        let _ = ioctl_setflags(&dir, flags | IFlags::NOCOW);
+    }
+}
+
+/// Makes the file `synced`, durably.
+pub(super) fn make_mark(dir: &Path) -> std::io::Result<File> {
+    let file = File::options().write(true).create(true).truncate(false).open(dir.join(MARK))?;
+    File::open(dir)?.sync_all()?;
+    Ok(file)
 }
 
 /// Reads the log in the folder `dir`. Returns its files, and the writes in them that the engine may lack. `start` is the first
-/// segment that is needed, as the engine knows it; `None` if the engine has everything.
+/// segment that is needed, as the engine knows it; `None` if the engine has everything. `largest` is the planned room of the
+/// largest segments.
 ///
 /// Returns [`StorageError::Corrupt`] if acknowledged writes may be missing.
-pub(super) fn read(dir: &Path, start: Option<u64>) -> Result<(Log, Table), StorageError> {
+pub(super) fn read(dir: &Path, start: Option<u64>, largest: u64) -> Result<(Log, Table), StorageError> {
     let mut log = Log::default();
     let mut active = Table::default();
-    for (mut segment, batches) in read_segments(dir, &mut log.files)? {
+    overwrite_in_place(dir);
+    let mark = Mark::decode(&std::fs::read(dir.join(MARK)).unwrap_or_default());
+    let newest = mark.map_or(0, |mark| mark.number);
+    for (mut segment, batches) in read_segments(dir, mark, &mut log.files)? {
         // The node may have crashed after the engine had all writes of a segment, and before the segment was freed.
         if segment.number > 0 && start.is_some_and(|start| segment.number < start) {
             segment.name_as(0)?;
@@ -64,7 +115,7 @@ pub(super) fn read(dir: &Path, start: Option<u64>) -> Result<(Log, Table), Stora
         }
         if segment.number == 0 { log.free.push(segment) } else { log.live.push(segment) }
     }
-    if let Some(problem) = problem(&log, &active, start) {
+    if let Some(problem) = problem(&log, &active, start, newest, largest) {
         return Err(StorageError::Corrupt(format!("the commit log {}: {problem}", dir.display())));
     }
     // The last segments may be empty. Only the first one is needed then.
@@ -78,16 +129,22 @@ pub(super) fn read(dir: &Path, start: Option<u64>) -> Result<(Log, Table), Stora
     }
     active.first_segment = log.live.first().map_or(0, |first| first.number);
     log.mark = File::options().write(true).open(dir.join(MARK)).ok();
+    if start.is_none() && newest > 0 {
+        log.clear_mark(dir)?;
+    }
     Ok((log, active))
 }
 
 /// Reads all segments, in the order in which they were written. `newest` becomes the name of the newest file.
-fn read_segments(dir: &Path, newest: &mut u64) -> Result<Vec<(Segment, Vec<Batch>)>, StorageError> {
+fn read_segments(
+    dir: &Path,
+    mark: Option<Mark>,
+    newest: &mut u64,
+) -> Result<Vec<(Segment, Vec<Batch>)>, StorageError> {
     let mut segments = Vec::new();
     if !dir.exists() {
         return Ok(segments);
     }
-    let mark = std::fs::read(dir.join(MARK)).unwrap_or_default();
     let failed = |error| StorageError::Io(format!("{}: {error}", dir.display()));
     for entry in std::fs::read_dir(dir).map_err(failed)? {
         let path = entry.map_err(failed)?.path();
@@ -95,24 +152,25 @@ fn read_segments(dir: &Path, newest: &mut u64) -> Result<Vec<(Segment, Vec<Batch
         let name = path.file_name().and_then(|name| name.to_str()?.parse::<u64>().ok());
         if let Some(name) = name {
             *newest = name.max(*newest);
-            segments.push(Segment::open(path, &mark)?);
+            segments.push(Segment::open(path, mark)?);
         }
     }
     segments.sort_by_key(|(segment, _)| segment.number);
     Ok(segments)
 }
 
-/// What is missing or damaged in the log; `None` if it is whole. Each segment was checked by itself already.
-fn problem(log: &Log, active: &Table, start: Option<u64>) -> Option<String> {
-    // When a segment begins, everything in the one before is synced. So a crash leaves no parts of records there.
+/// What is missing or damaged in the log; `None` if it is whole. Each segment was checked by itself already. `newest` is the
+/// number of the last segment that is known to have had records.
+fn problem(log: &Log, active: &Table, start: Option<u64>, newest: u64, largest: u64) -> Option<String> {
+    // When a segment begins, the one before is closed and synced. So no crash can have torn its end.
     let with_successor = log.live.len().saturating_sub(1);
-    if let Some(damaged) = log.live[..with_successor].iter().find(|segment| segment.has_leftovers()) {
+    if let Some(damaged) = log.live[..with_successor].iter().find(|segment| !segment.ends_properly(largest)) {
         return Some(format!("the end of file {} is damaged", damaged.number));
     }
     let Some(start) = start else {
         return (!active.is_empty()).then(|| "the storage engine's files were lost or replaced".into());
     };
-    let expected = start..start + log.live.len().max(1) as u64;
-    let is_whole = log.live.iter().map(|live| live.number).eq(expected);
+    let expected = start..start.saturating_add(log.live.len().max(1) as u64);
+    let is_whole = newest < expected.end && log.live.iter().map(|live| live.number).eq(expected);
     (!is_whole).then(|| "a file of it is missing, and acknowledged writes with it".into())
 }

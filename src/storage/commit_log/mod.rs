@@ -18,9 +18,9 @@
 //!    that the log does not have.
 //! 3. A part of the log is freed only when everything in it is durable in the engine, the oldest part first. So the log
 //!    always has all writes since the first one that it has, and to repeat them leads to the newest state.
-//! 4. While the log has writes, the engine knows with which segment it begins. So a missing segment is noticed. Older
-//!    releases refuse the engine's files then, because they would not see these writes. After a clean stop
-//!    ([`Logged::close`]) the log is empty, and they can open the files of `sled` again.
+//! 4. While the log has writes, the engine knows with which segment it begins, and the file `synced` with which it ends. So a
+//!    missing segment is noticed. Older releases refuse the engine's files then, because they would not see these writes.
+//!    After a clean stop ([`Logged::close`]) the log is empty, and they can open the files of `sled` again.
 //! 5. If the disk is full, a batch is refused before anything of it is written. The log then makes do with the files that it
 //!    has: it moves everything to the engine, and begins again at the start of its last file. If the engine has no room
 //!    either, the writes stay in the log and in memory until it has.
@@ -33,17 +33,16 @@ mod files;
 mod segment;
 mod tables;
 
-use std::fs::File;
 use std::ops::{Bound, RangeInclusive};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use self::files::{Log, MARK};
+use self::files::Log;
 use self::segment::Segment;
 use self::tables::{Chunk, Table, Tables};
 use super::engine::{Engine, Entry};
-use super::{Batch, Storage, StorageError, Visit, failed_at, is_empty_range, lock};
+use super::{Batch, Storage, StorageError, Visit, is_empty_range, lock};
 use crate::types::disk::DiskSpace;
 
 /// The size of the first segment of the log, in bytes. A small file is made quickly, so a new node soon takes writes.
@@ -103,7 +102,7 @@ impl<E: Engine + ?Sized> Logged<E> {
         dir: PathBuf,
         segment_bytes: RangeInclusive<u64>,
     ) -> Result<Logged<E>, StorageError> {
-        let (log, active) = files::read(&dir, engine.log_start())?;
+        let (log, active) = files::read(&dir, engine.log_start(), *segment_bytes.end())?;
         Ok(Logged {
             engine,
             dir,
@@ -177,16 +176,6 @@ impl<E: Engine + ?Sized> Logged<E> {
     fn new_path(&self, log: &mut Log) -> PathBuf {
         log.files += 1;
         self.dir.join(log.files.to_string())
-    }
-
-    /// Makes the folder of the log if there is none.
-    fn make_folder(&self) -> Result<(), StorageError> {
-        if self.dir.exists() {
-            return Ok(());
-        }
-        let parent = self.dir.parent().unwrap_or(Path::new("."));
-        let made = std::fs::create_dir_all(&self.dir).and_then(|()| File::open(parent)?.sync_all());
-        made.map_err(failed_at(&self.dir))
     }
 
     /// Makes a segment ahead of time if the next one will soon be needed, because that takes a while.
@@ -352,15 +341,16 @@ impl<E: Engine + ?Sized> Logged<E> {
     fn append(&self, batch: &Batch) -> Result<(), StorageError> {
         let mut log = lock(&self.log);
         if log.live.is_empty() {
-            self.make_folder()?;
+            files::make_folder(&self.dir)?;
             let first_segment = self.extend(&mut log)?;
             self.change_tables().active.first_segment = first_segment;
         }
         if self.engine.log_start().is_none() {
             // The segment is there already. So the engine never knows of one that a crash has kept from being made.
             self.engine.persist(log.live.first().map(|first| first.number))?;
-            let mark = File::options().write(true).create(true).truncate(false).open(self.dir.join(MARK));
-            log.mark = mark.ok();
+        }
+        if log.mark.is_none() && log.buffer.is_empty() {
+            log.mark = files::make_mark(&self.dir).ok();
         }
         let Log { live, buffer, .. } = &mut *log;
         let last = live.last_mut().expect("a segment was added if there was none");
@@ -427,10 +417,11 @@ impl<E: Engine + ?Sized> Logged<E> {
     /// an older release can open the files.
     pub fn close(&self) -> Result<(), StorageError> {
         self.flush_all()?;
-        let log = lock(&self.log);
+        let mut log = lock(&self.log);
         if !self.read_tables().active.is_empty() || log.live.iter().any(|segment| !segment.is_empty()) {
             return Err(StorageError::Io("something is still being written".into()));
         }
+        log.clear_mark(&self.dir)?;
         match self.engine.log_start() {
             Some(_) => self.engine.persist(None),
             None => Ok(()),

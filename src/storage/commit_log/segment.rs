@@ -16,8 +16,8 @@
 //! | 8 | up to which position the segment was synced when the record was written |
 //! | | the body: the writes of a batch |
 //!
-//! After each sync, the file `synced` beside the segments gets a *mark*: a record without a body, which says how far the
-//! segment was synced. This file is not synced itself. When the next segment begins, the last one gets such a mark at its end.
+//! After each sync, the file `synced` beside the segments gets a [`Mark`], which says how far the segment was synced. Before the
+//! next segment begins, the last one is *closed* with a record without a body.
 //!
 //! How the end is found after a crash: the first record that is damaged is the end. A power cut damages only what was not
 //! synced. But if a later record or the mark says that the log was synced beyond the damage, then acknowledged writes are
@@ -35,7 +35,7 @@ use std::path::{Path, PathBuf};
 use memchr::memmem;
 use rustix::fs::FallocateFlags;
 
-use crate::storage::{Batch, StorageError, Write, failed_at};
+use crate::storage::{Batch, StorageError, Write, failed_at, forget_cached};
 
 const MARKER: [u8; 2] = [b'L', 1];
 /// Marker and version, number, id, and a checksum of these.
@@ -64,6 +64,51 @@ pub(super) struct Segment {
     synced: u64,
     /// Whether a crash may have left records behind the end.
     has_leftovers: bool,
+    /// Whether the last record that the start has read is one without a body.
+    was_closed: bool,
+}
+
+/// What the file `synced` says about the newest segment that has synced records. It is encoded as a record of that segment.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Mark {
+    id: u64,
+    synced: u64,
+    /// The segment's number and the size of its file, which are the record's body. Both are 0 in a mark of release 0.1.0,
+    /// which writes no body and ignores one.
+    pub number: u64,
+    len: u64,
+}
+
+impl Mark {
+    const BYTES: usize = RECORD_HEADER_BYTES + 8 + 8;
+    /// What the file has while it names no segment.
+    pub const NONE: [u8; Mark::BYTES] = [0; Mark::BYTES];
+
+    /// `None` if the bytes are no mark.
+    pub fn decode(bytes: &[u8]) -> Option<Mark> {
+        let number_at = |bytes: &[u8], at: usize| Some(u64::from_be_bytes(*bytes.get(at..)?.first_chunk()?));
+        let id = number_at(bytes, ID_POSITION)?;
+        let Record { synced, body } = Record::read(bytes, id)?;
+        Some(Mark {
+            id,
+            synced,
+            number: number_at(body, 0).unwrap_or(0),
+            len: number_at(body, 8).unwrap_or(0),
+        })
+    }
+
+    pub fn encode(&self) -> [u8; Mark::BYTES] {
+        let mut bytes = Mark::NONE;
+        bytes[RECORD_HEADER_BYTES..][..8].copy_from_slice(&self.number.to_be_bytes());
+        bytes[RECORD_HEADER_BYTES..][8..].copy_from_slice(&self.len.to_be_bytes());
+        seal(&mut bytes, self.id, self.synced);
+        bytes
+    }
+
+    /// Whether both marks name the same segment with the same size.
+    pub fn has_file_of(&self, other: &Mark) -> bool {
+        (self.id, self.len) == (other.id, other.len)
+    }
 }
 
 impl Segment {
@@ -74,8 +119,7 @@ impl Segment {
         let unfinished = path.with_extension("new");
         let made = File::options().read(true).write(true).create(true).truncate(true).open(&unfinished);
         let file = made.map_err(&failed)?;
-        let mut segment =
-            Segment { path, file, number: 0, id: 0, len: 0, end: FIRST, synced: FIRST, has_leftovers: false };
+        let mut segment = Segment::free(path, file);
         let finished = segment.fill(FIRST + bytes).and_then(|()| {
             std::fs::rename(&unfinished, &segment.path).map_err(&failed)?;
             let dir = segment.path.parent().unwrap_or(Path::new("."));
@@ -87,6 +131,20 @@ impl Segment {
             return Err(error);
         }
         Ok(segment)
+    }
+
+    fn free(path: PathBuf, file: File) -> Segment {
+        Segment {
+            path,
+            file,
+            number: 0,
+            id: 0,
+            len: 0,
+            end: FIRST,
+            synced: FIRST,
+            has_leftovers: false,
+            was_closed: false,
+        }
     }
 
     fn fill(&mut self, len: u64) -> Result<(), StorageError> {
@@ -109,25 +167,31 @@ impl Segment {
     }
 
     /// Opens a segment. Returns it with the batches in it. `mark` is what the file `synced` has.
-    pub fn open(path: PathBuf, mark: &[u8]) -> Result<(Segment, Vec<Batch>), StorageError> {
+    pub fn open(path: PathBuf, mark: Option<Mark>) -> Result<(Segment, Vec<Batch>), StorageError> {
         let failed = failed_at(&path);
         let file = File::options().read(true).write(true).open(&path).map_err(&failed)?;
         // After a kill the file may have records that are not on stable storage. Readers are about to see them.
         file.sync_data().map_err(&failed)?;
+        forget_cached(&file);
         let bytes = std::fs::read(&path).map_err(&failed)?;
         let len = bytes.len() as u64;
         let (number, id) = read_header(&bytes).ok_or_else(|| damaged(&path, "its header can't be read"))?;
-        let mut segment =
-            Segment { path, file, number, id, len, end: FIRST, synced: FIRST, has_leftovers: false };
+        let mark = mark.filter(|mark| mark.id == id);
+        // After a power cut the mark may not know of the last records. But it knows the size of the file.
+        if let Some(mark) = mark.filter(|mark| len < mark.len) {
+            return Err(damaged(&path, &format!("it was cut from {} to {len} bytes", mark.len)));
+        }
+        let mut segment = Segment { number, id, len: len.max(FIRST), ..Segment::free(path, file) };
         let batches = if number > 0 { segment.replay(&bytes, mark)? } else { Vec::new() };
         Ok((segment, batches))
     }
 
-    fn replay(&mut self, bytes: &[u8], mark: &[u8]) -> Result<Vec<Batch>, StorageError> {
+    fn replay(&mut self, bytes: &[u8], mark: Option<Mark>) -> Result<Vec<Batch>, StorageError> {
         let mut batches = Vec::new();
         let at = |position: u64| usize::try_from(position).ok().and_then(|at| bytes.get(at..)).unwrap_or(&[]);
         while let Some(record) = Record::read(at(self.end), self.id) {
             self.synced = self.synced.max(record.synced);
+            self.was_closed = record.body.is_empty();
             let batch = decode(record.body);
             batches.push(batch.ok_or_else(|| damaged(&self.path, "a batch can't be decoded"))?);
             self.end += (RECORD_HEADER_BYTES + record.body.len()) as u64;
@@ -138,7 +202,7 @@ impl Segment {
         let mut ids = memmem::find_iter(behind, &id).peekable();
         self.has_leftovers = ids.peek().is_some();
         let later = ids.filter_map(|found| Record::read(&behind[found.checked_sub(ID_POSITION)?..], self.id));
-        let synced = later.chain(Record::read(mark, self.id)).map(|record| record.synced);
+        let synced = later.map(|record| record.synced).chain(mark.map(|mark| mark.synced));
         let synced = synced.max().unwrap_or(0).max(self.synced);
         match synced > self.end {
             true => Err(damaged(
@@ -172,9 +236,9 @@ impl Segment {
         Ok(())
     }
 
-    /// By how many bytes the file must grow so that `bytes` more bytes fit.
+    /// By how many bytes the file must grow so that `bytes` more bytes fit, and the record that closes it.
     pub fn missing(&self, bytes: usize) -> u64 {
-        let needed = self.end + bytes as u64;
+        let needed = self.end + (bytes + RECORD_HEADER_BYTES) as u64;
         needed.saturating_sub(self.len).next_multiple_of(GROW_BYTES)
     }
 
@@ -222,22 +286,27 @@ impl Segment {
     /// Adds a last record without a body, before the next segment begins. It proves how far the segment was synced, so that
     /// damage near the end is noticed.
     pub fn close(&mut self) -> Result<(), StorageError> {
-        if self.missing(RECORD_HEADER_BYTES) > 0 {
+        if self.missing(0) > 0 {
+            // It is closed already, or release 0.1.0 has filled it.
             return Ok(());
         }
-        self.append(&self.mark())
+        let mut record = [0; RECORD_HEADER_BYTES];
+        seal(&mut record, self.id, self.synced);
+        self.append(&record)
     }
 
-    /// Whether there are parts of records behind the end. A segment that has a successor has none, unless it is damaged.
-    pub fn has_leftovers(&self) -> bool {
-        self.has_leftovers
+    /// Whether the start has found the segment as it must be if it has a successor. `largest` is the planned room of the
+    /// largest segments.
+    pub fn ends_properly(&self, largest: u64) -> bool {
+        // Release 0.1.0 does not close a segment that is full. The size tells that from a file which was cut short.
+        let has_planned_size = [0, largest % GROW_BYTES].contains(&(self.room() % GROW_BYTES));
+        let is_full = self.missing(0) > 0 && !self.is_empty() && has_planned_size;
+        !self.has_leftovers && (self.was_closed || is_full)
     }
 
     /// What the file `synced` must say.
-    pub fn mark(&self) -> [u8; RECORD_HEADER_BYTES] {
-        let mut mark = [0; RECORD_HEADER_BYTES];
-        seal(&mut mark, self.id, self.synced);
-        mark
+    pub fn mark(&self) -> Mark {
+        Mark { id: self.id, synced: self.synced, number: self.number, len: self.len }
     }
 
     fn sync(&mut self) -> Result<(), StorageError> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt as _;
+use std::path::Path;
 
 use super::*;
 use crate::storage::KeyValue;
@@ -305,6 +306,81 @@ fn damage_at_the_end_of_an_older_file_is_noticed() {
     let bytes = std::fs::metadata(&path).expect("its size").len() as usize;
     let refused = refused_when_flipped(&engine, home.path(), &expected, (0..bytes).step_by(5));
     assert!(refused > 100, "{refused}");
+}
+
+/// Writes to a new log until it has two files with records, and crashes. Returns what was acknowledged.
+fn two_files(engine: &Shared, home: &Path) -> Vec<KeyValue> {
+    let storage = open(engine, home).expect("opened");
+    for number in 0.. {
+        let mut batch = Batch::new();
+        batch.put([number], [number; 20]);
+        storage.write(&batch).and_then(|()| storage.sync()).expect("stored");
+        if lock(&storage.log).live.get(1).is_some_and(|second| second.used() > 100) {
+            break;
+        }
+    }
+    all(&storage, false)
+}
+
+#[test]
+fn a_file_that_is_lost_or_cut_short_is_noticed() {
+    let home = tempfile::tempdir().expect("a directory");
+    let engine = Shared::default();
+    let expected = two_files(&engine, home.path());
+    let is_whole_or_refused = || match open(&engine, home.path()) {
+        Ok(storage) => all(&storage, false) == expected,
+        Err(error) => matches!(error, StorageError::Corrupt(_)),
+    };
+    for name in ["1", "2"] {
+        let path = home.path().join("log").join(name);
+        let sound = std::fs::read(&path).expect("read");
+        let used = sound.iter().rposition(|byte| *byte != 0).expect("records");
+        // Each record has 54 bytes, so this also cuts between two of them.
+        for kept in (0..512).step_by(100).chain((512..=used).step_by(18)) {
+            std::fs::write(&path, &sound[..kept]).expect("cut short");
+            assert!(is_whole_or_refused(), "file {name}, cut at {kept}");
+            std::fs::write(&path, [&sound[..kept], &vec![0; sound.len() - kept]].concat()).expect("zeros");
+            assert!(is_whole_or_refused(), "file {name}, zeros from {kept}");
+        }
+        std::fs::remove_file(&path).expect("removed");
+        assert!(matches!(open(&engine, home.path()), Err(StorageError::Corrupt(_))), "file {name}");
+        std::fs::write(&path, sound).expect("restored");
+        assert_eq!(all(&open(&engine, home.path()).expect("opened"), false), expected);
+    }
+}
+
+/// The mark of the run before names a segment that the new run has not reached.
+#[test]
+fn a_log_that_begins_anew_misses_no_file() {
+    for is_stopped_cleanly in [true, false] {
+        let home = tempfile::tempdir().expect("a directory");
+        let engine = Shared::default();
+        let expected = two_files(&engine, home.path());
+        let storage = open(&engine, home.path()).expect("opened");
+        match is_stopped_cleanly {
+            true => storage.close().expect("closed"),
+            // Release 0.1.0 stops like this, and leaves the mark as it is.
+            false => storage.flush_all().and_then(|()| engine.persist(None)).expect("flushed"),
+        }
+        let mut batch = Batch::new();
+        batch.put(*b"never synced", []);
+        open(&engine, home.path()).and_then(|storage| storage.write(&batch)).expect("written");
+        assert_eq!(all(&open(&engine, home.path()).expect("opened"), false), expected);
+    }
+}
+
+/// Release 0.1.0 fills a segment to its last byte, and then does not close it.
+#[test]
+fn a_full_file_of_the_first_release_is_whole() {
+    let home = tempfile::tempdir().expect("a directory");
+    let engine = Shared::default();
+    let expected = two_files(&engine, home.path());
+    let path = home.path().join("log").join("1");
+    let (first, _) = Segment::open(path.clone(), None).expect("opened");
+    let room = first.used() - 24;
+    std::fs::File::options().write(true).open(path).and_then(|file| file.set_len(512 + room)).expect("cut");
+    let storage = Logged::open_with(Box::new(engine), home.path().join("log"), room..=room).expect("opened");
+    assert_eq!(all(&storage, false), expected);
 }
 
 /// Keys that are overwritten again and again take no more memory. But the log must not grow without limit.

@@ -21,8 +21,8 @@ use super::disk_space;
 use super::files::{from_io, named, sync_tree};
 use super::large::INLINE_BYTES_MAX;
 use super::log_check::{self, SEGMENT_BYTES, Tide};
-use crate::storage::StorageError;
 use crate::storage::space::{AMPLE_BYTES, Allowance, Room};
+use crate::storage::{StorageError, forget_cached};
 
 /// When a database is closed, this is how often the code checks whether `sled` has released the lock of its
 /// files. The second number is the time between two checks.
@@ -366,7 +366,13 @@ fn prepare(dir: &Path) -> std::io::Result<()> {
             fs::remove_file(entry.path()).map_err(named(&entry.path()))?;
         }
     }
-    sync_tree(dir)
+    sync_tree(dir)?;
+    // Large values are in a folder of their own, and count only after a sync that has succeeded.
+    for entry in fs::read_dir(dir).map_err(named(dir))? {
+        let path = entry?.path();
+        forget_cached(&File::open(&path).map_err(named(&path))?);
+    }
+    Ok(())
 }
 
 fn log_start_in(format: &[u8]) -> Option<u64> {
