@@ -398,6 +398,22 @@ class BlockingClientTest(unittest.TestCase):
             cluster.thaw(1)
             cluster.await_alive()
 
+    def test_a_delete_without_a_context_deletes_all_siblings(self) -> None:
+        keyspace = unique("deletes")
+        self.client.create_keyspace(keyspace, conflicts="siblings")
+        for endpoint in cluster.endpoints:
+            with quoral.Client(endpoint, routing=False) as one:
+                await_true(lambda: keyspace in [info.name for info in one.keyspaces()])
+        for key in ("alone", "in a batch", "kept"):
+            for value in ("milk", "eggs"):
+                self.client.put(key, value, keyspace=keyspace)
+        self.client.delete("alone", keyspace=keyspace)
+        items: List[quoral.Item] = [Delete("k", keyspace="nowhere"), Delete("in a batch"), Delete("kept", context=b"")]
+        outcomes = self.client.batch(items, keyspace=keyspace)
+        self.assertEqual([type(outcome) for outcome in outcomes], [quoral.NotFound, Written, Written])
+        left = [len(self.client.get(key, keyspace=keyspace).values) for key in ("alone", "in a batch", "kept")]
+        self.assertEqual(left, [0, 0, 2])
+
     def test_closing_a_client_ends_its_requests(self) -> None:
         self.addCleanup(cluster.await_alive)
         self.addCleanup(cluster.thaw, 0)

@@ -15,15 +15,15 @@ from __future__ import annotations
 import random
 import threading
 import time
-from dataclasses import dataclass
-from typing import Any, Callable, Generator, List, Optional, Sequence, Tuple, TypeVar, Union
+from dataclasses import dataclass, replace
+from typing import Any, Callable, FrozenSet, Generator, List, Optional, Sequence, Tuple, TypeVar, Union
 
 from google.protobuf.message import Message
 
 from . import _check as check
 from . import _wire as wire
 from ._decide import ALONE, NODE_SHARE, Attempts, Budget, Endpoints, FailedAttempt, another_node_may_help
-from ._identity import KnownCluster, Metadata
+from ._identity import FORBIDDEN, KnownCluster, Metadata
 from ._route import REFRESH_EVERY, REFRESH_EVERY_INCOMPLETE, REFRESH_RETRY, RoutingTable
 from .errors import Applied, InvalidArgument, QuoralError, Unavailable, Unknown
 from .types import Delete, Entry, Get, Got, Item, Keyspace, Put, Written
@@ -33,6 +33,8 @@ from .v1 import cluster_pb2, kv_pb2
 PAGE_MAX = 1_000
 #: Seconds within which a newly learnt node must answer once before it gets requests.
 PROBE_TIMEOUT = 1.0
+#: Seconds for which the client relies on a list of the lww keyspaces. A keyspace may be dropped and made again.
+LWW_KNOWN_FOR = 1.0
 
 T = TypeVar("T")
 
@@ -110,6 +112,8 @@ class Core:
         self._refresh_at: Optional[float] = clock()
         #: Requests that were routed. Reads use it to take turns among the home replicas.
         self._routed = 0
+        #: Until when the list of the lww keyspaces may be used, and their names.
+        self._lww: Tuple[float, FrozenSet[str]] = (clock(), frozenset())
         self._timeout = timeout
         self._clock = clock
         self._random_share = random_share
@@ -333,7 +337,28 @@ class Core:
         return self._write(wire.PUT, wire.put_request(item), item, deadline, token)
 
     def delete(self, item: Delete, deadline: float, token: Optional[Token] = None) -> Operation[Written]:
-        return self._write(wire.DELETE, wire.delete_request(item), item, deadline, token)
+        request = wire.delete_request(item)
+        if (yield from self._lacks_context(item, "", deadline)):
+            got = yield from self.get(_get_before(item), deadline, token)
+            request.context = got.context
+        return (yield from self._write(wire.DELETE, request, item, deadline, token))
+
+    def _lacks_context(self, item: Delete, keyspace: str, deadline: float) -> Operation[bool]:
+        """Whether the key must be read first: in a siblings keyspace, a delete without a context deletes nothing.
+        The read does no harm in an lww keyspace, so the answer is True if the kind is unknown."""
+        name = item.keyspace or keyspace or "default"
+        if item.context is not None or name == "default":
+            return False
+        until, lww = self._lww
+        if self._clock() >= until:
+            try:
+                lww = frozenset(info.name for info in (yield from self.keyspaces(deadline)) if info.conflicts == "lww")
+            except QuoralError as error:
+                if error.code not in FORBIDDEN:
+                    raise
+                lww = frozenset()
+            self._lww = self._clock() + LWW_KNOWN_FOR, lww
+        return name not in lww
 
     def _write(
         self,
@@ -375,7 +400,30 @@ class Core:
     def batch(
         self, items: Sequence[Item], keyspace: str, deadline: float
     ) -> Operation[List[Union[Written, Got, QuoralError]]]:
+        """Sends a batch. The keys of deletes that lack a context are read first, in a batch of their own. If such a
+        read fails, its error is the outcome of the delete."""
         request = wire.batch_request(items, keyspace)
+        reads = {}
+        for index, item in enumerate(items):
+            if isinstance(item, Delete) and (yield from self._lacks_context(item, keyspace, deadline)):
+                reads[index] = _get_before(item)
+        if not reads:
+            return (yield from self._send_batch(request, items, keyspace, deadline))
+        outcomes = dict(zip(reads, (yield from self.batch(list(reads.values()), keyspace, deadline))))
+        ready = {}
+        for index, item in enumerate(items):
+            got = outcomes.get(index)
+            if isinstance(item, Delete) and isinstance(got, Got):
+                item = replace(item, context=got.context)
+            if not isinstance(got, QuoralError):
+                ready[index] = item
+        if ready:
+            outcomes.update(zip(ready, (yield from self.batch(list(ready.values()), keyspace, deadline))))
+        return [outcomes[index] for index in range(len(items))]
+
+    def _send_batch(
+        self, request: kv_pb2.BatchRequest, items: Sequence[Item], keyspace: str, deadline: float
+    ) -> Operation[List[Union[Written, Got, QuoralError]]]:
         answer = yield from self.request(
             wire.BATCH,
             _with_time_and_token(request, None),
@@ -412,6 +460,7 @@ class Core:
         self, request: cluster_pb2.CreateKeyspaceRequest, deadline: float
     ) -> Operation[Keyspace]:
         answer = yield from self.request(wire.CREATE, lambda _: request, deadline, keyspace=request.name)
+        self._lww = self._clock(), frozenset()
         return wire.keyspace(answer.keyspace)
 
     def keyspaces(self, deadline: float) -> Operation[List[Keyspace]]:
@@ -442,6 +491,10 @@ class Scan:
         has_enough = self._wanted is not None and self._wanted <= 0
         self.is_finished = has_enough or not self._cursor
         return entries
+
+
+def _get_before(item: Delete) -> Get:
+    return Get(item.key, item.keyspace, item.sort, sloppy=item.sloppy)
 
 
 def session_is_busy() -> Unavailable:

@@ -97,7 +97,11 @@ class _KeyRequests:
         request_id: RequestId = "auto",
         timeout: Optional[float] = None,
     ) -> Written:
-        """Deletes a key. In a siblings keyspace it deletes only the versions that `context` covers."""
+        """Deletes a key.
+
+        In a siblings keyspace it deletes the versions that `context` covers. Without a context it reads the key
+        first, and deletes the versions that it finds. A value that somebody else writes meanwhile stays.
+        """
         item = Delete(key, keyspace, sort, context, w, sloppy, request_id)
         deadline = self._core.deadline(timeout)
         return await self._run(self._core.delete(item, deadline, self._token), deadline)
@@ -221,7 +225,8 @@ class Client(_KeyRequests):
         """Sends up to 1 000 puts, gets and deletes in one message. Returns the outcomes in order.
 
         This is not a transaction: if an item fails, its outcome is the error, and the other items are still
-        carried out. Items with the same key are carried out in their order.
+        carried out. Items with the same key are carried out in their order. In a siblings keyspace, a delete
+        without a context deletes the versions that the key had before the batch.
         """
         listed = list(items)
         deadline = self._core.deadline(timeout)
