@@ -32,6 +32,8 @@ func Connect(endpoints ...string) (*Cluster, error) {
 	for _, endpoint := range endpoints {
 		node, err := grpc.NewClient(endpoint,
 			grpc.WithTransportCredentials(insecure.NewCredentials()),
+			// Variables such as HTTPS_PROXY are meant for the web, not for a database.
+			grpc.WithNoProxy(),
 			// Finds out when a connection is dead, although nobody has closed it.
 			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 2 * time.Second}))
 		if err != nil {

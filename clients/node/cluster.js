@@ -34,6 +34,8 @@ export class Cluster {
       // Finds out when a connection is dead, although nobody has closed it.
       'grpc.keepalive_time_ms': 10_000,
       'grpc.keepalive_timeout_ms': 2_000,
+      // Variables such as http_proxy are meant for the web, not for a database.
+      'grpc.enable_http_proxy': 0,
       // A node that was down is used again soon.
       'grpc.max_reconnect_backoff_ms': 1_000,
     }));

@@ -23,6 +23,8 @@ OPTIONS: Tuple[Tuple[str, int], ...] = (
     ("grpc.max_send_message_length", 64 << 20),
     # `_decide.py` decides about retries, so gRPC must not send anything again by itself.
     ("grpc.enable_retries", 0),
+    # gRPC would obey `http_proxy` and its kin, which are meant for the web. No client of Quoral does.
+    ("grpc.enable_http_proxy", 0),
     # A node that has restarted is reconnected within about a second.
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.min_reconnect_backoff_ms", 1_000),

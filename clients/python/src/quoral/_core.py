@@ -124,6 +124,12 @@ class Core:
             # Start at a random endpoint, so that not all clients with this list begin with the same node.
             self._endpoints.pick(clock(), set(range(int(random_share() * len(self.names)))))
 
+    def after_fork(self) -> None:
+        """Forgets the parent's other threads, which may have held the lock or run a refresh."""
+        self._lock = threading.Lock()
+        if self._refresh_at is None:
+            self._refresh_at = self._clock()
+
     def deadline(self, timeout: Optional[float]) -> float:
         """When a request that begins now must end. None means the client's own timeout."""
         return self._clock() + (self._timeout if timeout is None else check.seconds("timeout", timeout))

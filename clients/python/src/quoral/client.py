@@ -7,7 +7,9 @@ types for each client. A test checks that they are equal.
 
 from __future__ import annotations
 
+import os
 import threading
+import weakref
 from typing import Callable, Iterable, Iterator, List, Optional, Sequence, TypeVar, Union
 
 from . import _check as check
@@ -178,9 +180,11 @@ class Client(_KeyRequests):
         self._core = core.Core(core.parse(endpoints), timeout, routing=routing, known_cluster=KnownCluster())
         self._token = None
         self._runner = Runner(self._core.names)
+        _open_clients.add(self)
 
     def close(self) -> None:
         """Closes the connections. The client can't be used afterwards."""
+        _open_clients.discard(self)
         self._runner.close()
 
     def __enter__(self) -> "Client":
@@ -271,3 +275,20 @@ class Client(_KeyRequests):
         except ValueError:
             # The client was closed during the refresh, so its channels raise this error.
             pass
+
+
+_open_clients: weakref.WeakSet[Client] = weakref.WeakSet()
+#: In a forked child, the runners of the parent. They are kept, because their sockets still belong to the parent.
+_inherited: List[Runner] = []
+
+
+def _after_fork() -> None:
+    """Gives each client in a forked child connections and threads of its own. Only the forking thread lives there."""
+    for client in _open_clients:
+        _inherited.append(client._runner)
+        client._core.after_fork()
+        client._runner = Runner(client._core.names)
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)
