@@ -12,7 +12,7 @@ import quoral
 from cluster import Cluster
 from quoral import Applied, Put, aio
 from quoral import _wire as wire
-from quoral._core import Call, Core
+from quoral._core import Call, Core, Wait
 from quoral._decide import FailedAttempt
 from quoral._identity import ASK_AGAIN_AFTER, TRUSTED_FOR, KnownCluster
 from quoral._route import REFRESH_EVERY
@@ -127,6 +127,17 @@ class FakeNodesTest(unittest.TestCase):
         network.put()
         self.assertGreater(network.now, slow.delay)
         self.assertEqual((len(slow.puts), len(fast.puts)), (0, 1))
+
+    def test_requests_at_the_same_time_ask_an_endpoint_once(self) -> None:
+        node = Node("shop", "1")
+        core = Network(a=node).core
+        first, second = core.put(Put("k", "v"), 5.0), core.put(Put("k", "v"), 5.0)
+        question = next(first)
+        assert isinstance(question, Call)
+        self.assertIsInstance(next(second), Wait)
+        for effect in (first.send((question, node.answer(question))), second.send(None)):
+            assert isinstance(effect, Call)
+            self.assertIs(effect.method, wire.PUT)
 
     def test_a_node_that_has_left_is_not_used_any_more(self) -> None:
         members = ["a", "b"]

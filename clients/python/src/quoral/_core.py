@@ -23,7 +23,7 @@ from google.protobuf.message import Message
 from . import _check as check
 from . import _wire as wire
 from ._decide import ALONE, NODE_SHARE, Attempts, Budget, Endpoints, FailedAttempt, another_node_may_help
-from ._identity import FORBIDDEN, KnownCluster, Metadata
+from ._identity import FORBIDDEN, QUESTION_AWAITED, KnownCluster, Metadata
 from ._route import REFRESH_EVERY, REFRESH_EVERY_INCOMPLETE, REFRESH_RETRY, RoutingTable
 from .errors import Applied, InvalidArgument, QuoralError, Unavailable, Unknown
 from .types import Delete, Entry, Get, Got, Item, Keyspace, Put, Written
@@ -33,6 +33,8 @@ from .v1 import cluster_pb2, kv_pb2
 PAGE_MAX = 1_000
 #: Seconds within which a newly learnt node must answer once before it gets requests.
 PROBE_TIMEOUT = 1.0
+#: Seconds after which a request looks again whether another one has learnt the cluster of an endpoint.
+CHECK_POLL = 0.005
 #: Seconds for which the client relies on a list of the lww keyspaces. A keyspace may be dropped and made again.
 LWW_KNOWN_FOR = 1.0
 
@@ -60,6 +62,9 @@ class Wait:
 
     #: Seconds to wait. None means until a call ends, and is only used while one is in progress.
     patience: Optional[float]
+    #: Above 0 if the operation waits for the answer to another one's question about a cluster. A client that can tell
+    #: when such an answer comes may wait for that instead, for up to this many seconds.
+    for_check: float = 0.0
 
 
 Effect = Union[Call, Wait]
@@ -184,20 +189,23 @@ class Core:
                     if attempts.failures:
                         raise wire.error_of(attempts.failure_to_report(), attempts.applied(), keyspace)
                     raise Unavailable("the request's time was over before a node could be asked")
-                message = make(limit * NODE_SHARE)
                 with self._lock:
-                    if asked is None:
-                        endpoint = self._endpoints.pick(now, attempts.endpoints_to_avoid(), homes)
-                    else:
-                        endpoint, asked = asked, None
-                    question = known.question(endpoint, now) if known else None
-                    if alone and question is None:
-                        self._set_first_sent(message, endpoint, attempts, began)
-                attempts.in_progress.append(endpoint)
+                    endpoint = self._pick(now, attempts, homes) if asked is None else asked
+                    question = known.question(endpoint, now) if known and endpoint is not None else None
+                asked = None
+                if endpoint is None:
+                    longest = 0.0 if attempts.in_progress else min(limit, QUESTION_AWAITED)
+                    ended = yield Wait(min(limit, CHECK_POLL), for_check=longest)
+                    continue
                 if question is None:
+                    message = make(limit * NODE_SHARE)
+                    if alone:
+                        with self._lock:
+                            self._set_first_sent(message, endpoint, attempts, began)
                     call = Call(endpoint, method, message, limit, attempts.patience(now), self._metadata())
                 else:
                     call = Call(endpoint, question, question.request(), limit, attempts.patience(now))
+                attempts.in_progress.append(endpoint)
                 ended = (yield call) or (yield from self._wait_until_hedge(attempts))
                 if ended is None:
                     continue
@@ -244,6 +252,16 @@ class Core:
                 ended = yield Wait(None)
             else:
                 raise wire.error_of(attempts.failure_to_report(), attempts.applied(), keyspace)
+
+    def _pick(self, now: float, attempts: Attempts, homes: Sequence[int]) -> Optional[int]:
+        """The endpoint for the next attempt, or None to wait until another request has learnt the endpoint's cluster.
+        Otherwise each request of a burst would ask for it."""
+        avoided = attempts.endpoints_to_avoid()
+        being_asked = self._known.being_asked(now) if self._known else set()
+        if being_asked and self._endpoints.has_healthy(now, avoided | being_asked):
+            avoided = avoided | being_asked
+        endpoint = self._endpoints.pick(now, avoided, homes)
+        return None if endpoint in being_asked else endpoint
 
     def _wait_until_hedge(self, attempts: Attempts) -> Operation[Optional[Ended]]:
         """Waits for a node that is silent. Returns the call that has ended, or None when another node may be asked."""

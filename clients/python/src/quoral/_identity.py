@@ -25,6 +25,8 @@ TRUSTED_FOR = 5.0
 #: A node that has no founding id yet is asked again after this many seconds. Otherwise a client that was started
 #: together with its cluster would never learn that id.
 ASK_AGAIN_AFTER = 1.0
+#: For this many seconds other requests wait for the answer to a question. Its own request may have been cancelled.
+QUESTION_AWAITED = 1.0
 #: The codes of a node that lacks a method, and of a proxy that does not allow it.
 FORBIDDEN = frozenset({"UNIMPLEMENTED", "PERMISSION_DENIED", "UNAUTHENTICATED"})
 
@@ -43,19 +45,28 @@ class KnownCluster:
         self._answered_at: Dict[int, float] = {}
         #: When each of these endpoints is asked again, however often it answers.
         self._ask_at: Dict[int, float] = {}
+        #: When each question was asked that has no answer yet.
+        self._open: Dict[int, float] = {}
         #: Endpoints that lack `Identify`, and are about to be asked for their layout instead.
         self._lack_identify: Set[int] = set()
 
     def question(self, endpoint: int, now: float) -> Optional[wire.Method]:
-        """The method to call before the endpoint gets a request, or None if it may get the request now."""
+        """The method to call before the endpoint gets a request, or None if it may get the request now. The
+        caller must call it."""
         if now < self._answered_at.get(endpoint, -math.inf) + TRUSTED_FOR and now < self._ask_at[endpoint]:
             return None
+        self._open[endpoint] = now
         return wire.IDENTIFY_BY_LAYOUT if endpoint in self._lack_identify else wire.IDENTIFY
+
+    def being_asked(self, now: float) -> Set[int]:
+        """The endpoints for whose answer to a question some request waits."""
+        return {endpoint for endpoint, at in self._open.items() if now < at + QUESTION_AWAITED}
 
     def check(
         self, endpoint: int, address: str, question: wire.Method, answer: Any, now: float
     ) -> Optional[FailedAttempt]:
         """Takes the answer to a `question`. Returns a failure if the request must go to another endpoint."""
+        self._open.pop(endpoint, None)
         self._lack_identify.discard(endpoint)
         ask_at = math.inf
         if not isinstance(answer, FailedAttempt):

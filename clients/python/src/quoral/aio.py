@@ -200,6 +200,8 @@ class Client(_KeyRequests):
         #: The functions that call each endpoint. Endpoints at the end of `Core.names` may not have any yet.
         self._stubs: List[channels.Stubs] = []
         self._refreshing: Optional[asyncio.Task[None]] = None
+        #: It is done when the next question about a node's cluster has ended. None while nobody waits for that.
+        self._next_check: Optional[asyncio.Future[None]] = None
 
     async def close(self) -> None:
         """Closes the connections. The client can't be used afterwards."""
@@ -296,11 +298,20 @@ class Client(_KeyRequests):
         in_progress: Set[asyncio.Task[core.Ended]] = set()
         try:
             while True:
+                if self._next_check and ended and ended[0].method in (wire.IDENTIFY, wire.IDENTIFY_BY_LAYOUT):
+                    self._next_check.set_result(None)
+                    self._next_check = None
                 try:
                     effect = op.send(ended)
                 except StopIteration as done:
                     answer: T = done.value
                     return answer
+                if isinstance(effect, core.Wait) and effect.for_check:
+                    # Hundreds of requests that look again and again would keep the loop from reading the answer.
+                    self._next_check = self._next_check or asyncio.get_running_loop().create_future()
+                    await asyncio.wait([self._next_check], timeout=effect.for_check)
+                    ended = None
+                    continue
                 if isinstance(effect, core.Wait):
                     ended = await _first_of(in_progress, effect.patience)
                     continue
