@@ -6,7 +6,8 @@
 //! 1. **Two nodes speak the newest protocol that both know.** Each one says in its greeting which levels it speaks, and
 //!    both compute the same result ([`agree`]).
 //! 2. **A cluster has a level too, which stands in the cluster map.** New formats are written only from that level on.
-//!    It begins with 1, and rises when all members can read what it brings (`src/ring/upgrade.rs`). It never falls.
+//!    The first map has level 1. The level rises when all members can read what it brings (`src/ring/upgrade.rs`), in a
+//!    new cluster with the vote that founds it. It never falls.
 //! 3. **A node that does not reach the level of its cluster is refused**, because it could not read the cluster map.
 //!
 //! So the nodes of a cluster can get a new release one by one. Until the level rises, each of them can also go back to
@@ -41,7 +42,7 @@ pub struct Brings {
 }
 
 impl ReleaseLevel {
-    /// The level of the first releases, and of each new cluster. It is also the oldest that this release speaks.
+    /// The level of the first releases, and of each first map. It is also the oldest that this release speaks.
     pub const FIRST: ReleaseLevel = ReleaseLevel(1);
     /// The level of this release.
     pub const NEWEST: ReleaseLevel = ReleaseLevel(3);

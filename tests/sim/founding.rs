@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use quoral::ring::founding::FOUNDING_MAP;
+use quoral::ring::release::ReleaseLevel;
 use quoral::ring::transition::plans::Wish;
 use quoral::types::ids::FoundingId;
 
@@ -67,5 +69,16 @@ fn founders_of_a_grown_cluster_that_lose_their_disks_do_not_found_it_again() {
         cluster.run_for(mix(seed, 0, 0) % 3_000);
         (0..founders).for_each(|host| cluster.bounce(host));
         assert_eq!(served(&mut cluster), first, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_new_cluster_begins_with_the_newest_level_unless_a_founder_is_missing() {
+    for (missing, level) in [(0, ReleaseLevel::NEWEST), (1, ReleaseLevel::FIRST)] {
+        let mut cluster = unfounded(1, 4);
+        (0..missing).for_each(|host| cluster.crash(host, 1, false));
+        step_until(&mut cluster, "the start", 20_000, |cluster| !cluster.maps().is_empty());
+        let map = cluster.newest_map();
+        assert_eq!((map.version, map.level), (FOUNDING_MAP, level), "{missing} founders are missing");
     }
 }

@@ -9,20 +9,36 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::maps::Maps;
+use super::upgrades::member_levels;
 use crate::node::peers::links::Links;
 use crate::ring::founding::{FIRST_MAP, FOUNDING_MAP};
 use crate::ring::layout::ClusterMap;
+use crate::ring::release::ReleaseLevel;
+use crate::ring::upgrade::{Outlook, Upgrade};
 use crate::rpc::messages::maps::Decree;
 
 /// How often a cluster of an older release tries to get its id.
 const TRY_AGAIN: Duration = Duration::from_secs(1);
 
 impl Maps {
+    /// Proposes the second map of a new cluster. If all founders are there, it has the newest level that they all can
+    /// read, because a new cluster has no release to go back to.
+    pub async fn found(self: &Arc<Maps>, links: &Arc<Links>, first: &ClusterMap) {
+        let members = member_levels(self.me, links, first);
+        let outlook = Upgrade::default().judge(self.env.clock.mono(), Duration::ZERO, first.level, &members);
+        let level = match outlook {
+            // If this node has lost a disk, the cluster is not new, and its operator may still want to go back.
+            Outlook::RisesIn(level, _) if !self.refill.is_filling() => level,
+            Outlook::RisesIn(..) | Outlook::Newest | Outlook::WaitsFor(_) => first.level,
+        };
+        self.propose_id(links, first, level).await;
+    }
+
     /// Proposes the map after `current`, which must have no founding id, with a new one. The caller looks at the map
     /// afterwards, because the proposal of another node may win, or none.
-    pub async fn found(self: &Arc<Maps>, links: &Arc<Links>, current: &ClusterMap) {
+    async fn propose_id(self: &Arc<Maps>, links: &Arc<Links>, current: &ClusterMap, level: ReleaseLevel) {
         let next = match current.founded(self.env.random()) {
-            Ok(next) => next,
+            Ok(next) => ClusterMap { level, ..next },
             Err(invalid) => return tracing::warn!(%invalid, "the cluster can't get a founding id"),
         };
         if let Err(failure) = self.propose_step(links, current, next).await {
@@ -47,7 +63,7 @@ pub async fn catch_up(maps: Arc<Maps>, links: Arc<Links>, mut admitted: watch::R
     if admitted.wait_for(|admitted| *admitted).await.is_ok() {
         while let Some(map) = Some(maps.current()).filter(|map| map.founding().is_none()) {
             if maps.leads(&links) {
-                maps.found(&links, &map).await;
+                maps.propose_id(&links, &map, map.level).await;
             }
             tokio::time::sleep(TRY_AGAIN).await;
         }

@@ -13,6 +13,7 @@ use crate::node::peers::links::{Contact, Links};
 use crate::ring::layout::ClusterMap;
 use crate::ring::release::ReleaseLevel;
 use crate::ring::upgrade::{MemberLevel, Outlook, Upgrade};
+use crate::types::ids::NodeId;
 
 /// How often the releases of the nodes are compared while the cluster could reach another level.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
@@ -49,7 +50,8 @@ impl Upgrades {
                 continue;
             }
             let now = self.maps.env.clock.mono();
-            let outlook = upgrade.judge(now, self.settle, map.level, &self.members(&map));
+            let outlook =
+                upgrade.judge(now, self.settle, map.level, &member_levels(self.maps.me, &self.links, &map));
             self.tell(&map, outlook.clone());
             match outlook {
                 Outlook::RisesIn(level, Duration::ZERO) if self.maps.leads(&self.links) => {
@@ -59,21 +61,6 @@ impl Upgrades {
             }
             tokio::time::sleep(LOOK_AGAIN).await;
         }
-    }
-
-    /// What is known of the releases of all members.
-    fn members(&self, map: &ClusterMap) -> Vec<MemberLevel> {
-        let contacts = self.links.contacts().borrow().clone();
-        let member = |node| {
-            if node == self.maps.me {
-                return MemberLevel { node, level: Some(ReleaseLevel::NEWEST), is_connected: true };
-            }
-            // The release of a new connection is noted before the contact says that the node is accepted.
-            let is_accepted = contacts.get(&node) == Some(&Contact::Accepted);
-            let is_connected = is_accepted && self.links.up(node).is_some();
-            MemberLevel { node, level: self.links.release(node).map(|release| release.level), is_connected }
-        };
-        map.layout.members.iter().map(|known| member(known.id)).collect()
     }
 
     /// Notes what the cluster waits for. Logs it if the nodes are others than before.
@@ -111,4 +98,19 @@ impl Upgrades {
             Err(failure) => tracing::debug!(?failure, "the next level is not decided yet"),
         }
     }
+}
+
+/// What is known of the releases of all members.
+pub fn member_levels(me: NodeId, links: &Links, map: &ClusterMap) -> Vec<MemberLevel> {
+    let contacts = links.contacts().borrow().clone();
+    let member = |node| {
+        if node == me {
+            return MemberLevel { node, level: Some(ReleaseLevel::NEWEST), is_connected: true };
+        }
+        // The release of a new connection is noted before the contact says that the node is accepted.
+        let is_accepted = contacts.get(&node) == Some(&Contact::Accepted);
+        let is_connected = is_accepted && links.up(node).is_some();
+        MemberLevel { node, level: links.release(node).map(|release| release.level), is_connected }
+    };
+    map.layout.members.iter().map(|known| member(known.id)).collect()
 }
