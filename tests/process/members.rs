@@ -144,6 +144,41 @@ fn a_removed_node_stays_out() {
     again.start();
     assert!(again.ended(WITHIN).is_some_and(|status| !status.success()), "{}", again.log_tail(20));
     assert!(again.log_text().contains("another node is called \"n3\""), "{}", again.log_tail(20));
+    assert!(!again.data().exists(), "a refused start leaves nothing behind");
+}
+
+#[test]
+fn a_node_that_joined_without_an_id_is_told_its_id_when_it_has_lost_its_disk() {
+    let cluster = Cluster::start(1);
+    let first = cluster.all_clients();
+    let mut node = newcomer(&cluster, "n2", "none");
+    let file = std::fs::read_to_string(&node.config).expect("a configuration");
+    std::fs::write(&node.config, file.replace("id = \"none\"\n", "")).expect("written");
+    node.start();
+    wait_until_staged(&first, "n2");
+    commit(&first);
+    node.wait_ready();
+
+    node.kill();
+    std::fs::remove_dir_all(node.data()).expect("removed");
+    node.start();
+    assert_eq!(node.ended(WITHIN).and_then(|status| status.code()), Some(1));
+    let error = node.log_tail(1);
+    let (_, setting) = error.split_once("set node.").unwrap_or_else(|| panic!("no advice: {error}"));
+    std::fs::write(&node.config, file.replace("id = \"none\"", setting)).expect("written");
+    node.start();
+    node.wait_ready();
+}
+
+#[test]
+fn a_first_start_on_a_port_that_is_taken_makes_no_data_directory() {
+    let mut cluster = Cluster::made(1);
+    let node = &mut cluster.nodes[0];
+    let _taken = std::net::TcpListener::bind(node.peer).expect("a free port");
+    node.start();
+    assert_eq!(node.ended(WITHIN).and_then(|status| status.code()), Some(1));
+    assert!(node.log_tail(1).contains("listen.peer: can't listen"), "{}", node.log_tail(20));
+    assert!(!node.data().exists());
 }
 
 /// A cluster of one node grows to three, and then keeps each key on all of them.

@@ -98,7 +98,9 @@ async fn own_cluster(config: &mut Config, env: &Env) -> Result<ClusterId, StartE
         Ok(identity) => (identity.cluster_id, identity.node_id),
         Err(DataDirError::NoIdentity(_)) => {
             // A random id is 0 too seldom to matter, but then it would mean that there is none.
-            (newcomer::cluster_to_join(config, env).await?, NodeId(env.random().max(1)))
+            let node =
+                if config.node.id == NodeId::UNSET { NodeId(env.random().max(1)) } else { config.node.id };
+            (newcomer::cluster_to_join(config, env, node).await?, node)
         }
         Err(error) => return Err(error.into()),
     };
@@ -146,6 +148,9 @@ struct Prepared {
 /// It can be interrupted at any time.
 async fn prepare(mut config: Config) -> Result<Prepared, StartError> {
     let mut env = Env::system();
+    if let Err(DataDirError::NoIdentity(_)) = DataDir::read_identity(&config.node.data_dir) {
+        check_ports(&config, &env).await?;
+    }
     let made = own_cluster(&mut config, &env).await?;
     let path = &config.node.data_dir;
     let node = config.node.id;
@@ -160,6 +165,20 @@ async fn prepare(mut config: Config) -> Result<Prepared, StartError> {
         tracing::info!("bootstrap.nodes has changed since the cluster was made; only its addresses are used");
     }
     Ok(Prepared { config, env, dir, storage, map })
+}
+
+/// Fails if a port is taken. That is checked before a data directory is made: another port for nodes gives another
+/// cluster id, and the directory would then be refused.
+async fn check_ports(config: &Config, env: &Env) -> Result<(), StartError> {
+    let listen = &config.listen;
+    let mut held = Vec::new();
+    for (field, at) in
+        [("listen.client", listen.client), ("listen.peer", listen.peer), ("listen.http", listen.http)]
+    {
+        let bound = env.network.listen(at).await;
+        held.push(bound.map_err(|error| StartError::Port { field, at, error: error.to_string() })?);
+    }
+    Ok(())
 }
 
 /// Opens the storage of a data directory, or makes one.

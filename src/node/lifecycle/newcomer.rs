@@ -26,10 +26,11 @@ use crate::ring::candidacy::{AFTER_CLEAR, Candidacy, Effect, Event};
 use crate::ring::layout::{BadMap, ClusterMap, Member};
 use crate::ring::release::ReleaseLevel;
 use crate::ring::transition::plans::Wish;
+use crate::ring::transition::wishes::ClusterEdit;
 use crate::rpc::link;
 use crate::rpc::messages::maps::{CallError, Newcomer, PulledMap, ask_to_join, pull_map};
 use crate::storage::Storage;
-use crate::types::ids::{ClusterId, MapVersion};
+use crate::types::ids::{ClusterId, MapVersion, NodeId};
 use crate::types::limits::CLUSTER_NAME_DEFAULT;
 
 /// How long each question may take.
@@ -49,8 +50,11 @@ pub struct KnownCluster {
     contact: String,
 }
 
-/// The cluster that this node joins. Waits until one of the listed nodes answers.
-pub async fn cluster_to_join(config: &Config, env: &Env) -> Result<ClusterId, StartError> {
+/// The cluster that this node joins, with the id `me`. Waits until one of the listed nodes answers.
+///
+/// The node has no data directory yet. If the cluster would refuse the node, this fails, so that no directory is made
+/// whose ids would be in the way of the next start.
+pub async fn cluster_to_join(config: &Config, env: &Env, me: NodeId) -> Result<ClusterId, StartError> {
     let mut has_warned = false;
     loop {
         if let Some(KnownCluster { map, contact, .. }) = newest_map(config, env, &mut has_warned).await? {
@@ -60,9 +64,47 @@ pub async fn cluster_to_join(config: &Config, env: &Env) -> Result<ClusterId, St
                     "{contact} belongs to cluster {found}, but bootstrap.cluster_id is {wanted}"
                 )));
             }
+            check_wish(config, &map, &as_member(config, me))?;
             return Ok(map.cluster);
         }
         tokio::time::sleep(PAUSE).await;
+    }
+}
+
+fn as_member(config: &Config, id: NodeId) -> Member {
+    Member {
+        id,
+        name: config.node.name.clone(),
+        zone: config.node.zone.clone(),
+        weight: 1,
+        address: config.listen.advertised_peer(),
+    }
+}
+
+/// Fails if a node is no member, and can't be staged as one.
+fn check_wish(config: &Config, map: &ClusterMap, member: &Member) -> Result<(), StartError> {
+    if map.member(member.id).is_some() {
+        return Ok(());
+    }
+    check_ban(map, member.id)?;
+    let Err(refusal) = map.edited(&ClusterEdit::Stage(Wish::Add(member.clone())), None) else {
+        return Ok(());
+    };
+    // The node does not take the id by itself, because a copied configuration file looks the same as a lost disk.
+    let is_alike = |known: &&Member| known.address == member.address || known.name == member.name;
+    let advice = match map.known_nodes().find(is_alike) {
+        Some(Member { id, name, .. }) if config.node.id == NodeId::UNSET => {
+            format!(". If this node is {name}, and has lost its disk, set node.id = \"{id}\"")
+        }
+        _ => String::new(),
+    };
+    Err(StartError::NotTaken(format!("{refusal}{advice}")))
+}
+
+fn check_ban(map: &ClusterMap, me: NodeId) -> Result<(), StartError> {
+    match map.banned.contains(&me) {
+        true => Err(StartError::NotTaken(format!("the id {me} was removed for good"))),
+        false => Ok(()),
     }
 }
 
@@ -75,13 +117,7 @@ pub async fn wait_for_membership(
     storage: &dyn Storage,
 ) -> Result<KnownCluster, StartError> {
     let me = config.node.id;
-    let member = Member {
-        id: me,
-        name: config.node.name.clone(),
-        zone: config.node.zone.clone(),
-        weight: 1,
-        address: config.listen.advertised_peer(),
-    };
+    let member = as_member(config, me);
     let at = config.listen.peer;
     let port = |error: io::Error| StartError::Port { field: "listen.peer", at, error: error.to_string() };
     let mut listener = env.network.listen(at).await.map_err(port)?;
@@ -101,9 +137,7 @@ pub async fn wait_for_membership(
             if map.member(me).is_some() {
                 return Ok(known);
             }
-            if map.banned.contains(&me) {
-                return Err(StartError::NotTaken(format!("the id {me} was removed for good")));
-            }
+            check_ban(map, me)?;
             let is_staged =
                 map.plans.staged.iter().any(|wish| matches!(wish, Wish::Add(node) if node.id == me));
             candidacy.step(env.clock.mono(), Event::Looked { is_staged }, &mut effects);

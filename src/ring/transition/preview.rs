@@ -22,7 +22,7 @@ pub struct Moves {
 
 impl ClusterMap {
     /// The members, and the nodes that are staged to become members.
-    pub(super) fn known_nodes(&self) -> impl Iterator<Item = &Member> {
+    pub fn known_nodes(&self) -> impl Iterator<Item = &Member> {
         self.layout.members.iter().chain(self.plans.newcomers())
     }
 
