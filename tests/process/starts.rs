@@ -99,6 +99,20 @@ async fn the_nodes_of_a_new_cluster_are_started_one_after_the_other() {
     cluster.check();
 }
 
+/// Kubernetes publishes the name of a node only when it is ready. Here the last node has an address at which nobody finds it.
+#[tokio::test]
+async fn a_founder_that_the_others_do_not_reach_yet_stands_by() {
+    let mut cluster = Cluster::made(2);
+    let list = cluster.bootstrap();
+    let unpublished = format!("advertise_peer = \"{}\"\n", cluster.nodes[1].peer);
+    cluster.nodes[1].peer.set_port(free_ports(1));
+    cluster.nodes[1].configure(&unpublished, &list);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    wait_to_say(&cluster.nodes[1], "ready");
+    let refused = kv(cluster.nodes[1].client).put(put("k", "v")).await.expect_err("no cluster is founded");
+    assert_refused(&refused, Code::Unavailable, &["waits for the vote"]);
+}
+
 /// F10: a node that has lost its disk is not a node of a new cluster, and must not report that it is ready.
 #[tokio::test]
 async fn f10_a_lost_disk_does_not_stand_by() {

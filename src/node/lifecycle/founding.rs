@@ -42,7 +42,14 @@ pub async fn step(
         FoundingStep::Fetch(survivor) => format!("the map of its cluster, which lives on in node {survivor}"),
         FoundingStep::Vote => {
             maps.found(links, map).await;
-            "the vote of the first nodes that founds the cluster".to_owned()
+            let vote = "the vote of the first nodes that founds the cluster";
+            match maps.votes() {
+                true => vote.to_owned(),
+                false => format!(
+                    "{vote}. It has no vote, because its data directory replaces another one. If the cluster has never \
+                     served, stop all first nodes, empty all their data directories, and start them again"
+                ),
+            }
         }
     };
     if maps.current().origin().is_first_map {

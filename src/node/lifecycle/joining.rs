@@ -115,7 +115,10 @@ impl Joining {
                 JoiningStep::Serve => {
                     match founding::step(&self.maps, &self.links, &map, has_served, waited).await? {
                         None => return Ok(()),
-                        Some(what) => self.tell_founding(format!("it waits for {what}")).await,
+                        Some(what) => {
+                            let is_stuck = waited >= STAND_BY && !is_not_new && self.links.founder().votes();
+                            self.tell_founding(format!("it waits for {what}"), is_stuck).await;
+                        }
                     }
                 }
                 JoiningStep::GiveUp => {
@@ -151,9 +154,10 @@ impl Joining {
         }
     }
 
-    /// A node that stands by goes on doing so. It would otherwise be ready, not ready and ready within a moment.
-    async fn tell_founding(&self, why: String) {
-        let stands_by = matches!(*self.serving.borrow(), Serving::StandBy(_));
+    /// A node that stands by goes on doing so. It would otherwise be ready, not ready and ready within a moment. One whose
+    /// vote `is_stuck` begins to: Kubernetes publishes only the names of ready nodes, and the others vote when they reach it.
+    async fn tell_founding(&self, why: String, is_stuck: bool) {
+        let stands_by = is_stuck || matches!(*self.serving.borrow(), Serving::StandBy(_));
         self.tell(if stands_by { Serving::StandBy(why) } else { Serving::Starting(why) }).await;
     }
 

@@ -178,7 +178,12 @@ async fn check_ports(config: &Config, env: &Env) -> Result<(), StartError> {
         let bound = env.network.listen(at).await;
         held.push(bound.map_err(|error| StartError::Port { field, at, error: error.to_string() })?);
     }
-    Ok(())
+    let gossip = env.network.bind(listen.peer).await.map(drop);
+    gossip.map_err(|error| StartError::Port {
+        field: "listen.peer",
+        at: listen.peer,
+        error: error.to_string(),
+    })
 }
 
 /// Opens the storage of a data directory, or makes one.
