@@ -106,6 +106,7 @@ pub(super) fn read(dir: &Path, start: Option<u64>, largest: u64) -> Result<(Log,
     overwrite_in_place(dir);
     let mark = Mark::decode(&std::fs::read(dir.join(MARK)).unwrap_or_default());
     let newest = mark.map_or(0, |mark| mark.number);
+    let largest = mark.is_none_or(|mark| mark.number > 0).then_some(largest);
     for (mut segment, batches) in read_segments(dir, mark, &mut log.files)? {
         // The node may have crashed after the engine had all writes of a segment, and before the segment was freed.
         if segment.number > 0 && start.is_some_and(|start| segment.number < start) {
@@ -161,7 +162,13 @@ fn read_segments(
 
 /// What is missing or damaged in the log; `None` if it is whole. Each segment was checked by itself already. `newest` is the
 /// number of the last segment that is known to have had records.
-fn problem(log: &Log, active: &Table, start: Option<u64>, newest: u64, largest: u64) -> Option<String> {
+fn problem(
+    log: &Log,
+    active: &Table,
+    start: Option<u64>,
+    newest: u64,
+    largest: Option<u64>,
+) -> Option<String> {
     // When a segment begins, the one before is closed and synced. So no crash can have torn its end.
     let with_successor = log.live.len().saturating_sub(1);
     if let Some(damaged) = log.live[..with_successor].iter().find(|segment| !segment.ends_properly(largest)) {

@@ -296,10 +296,11 @@ impl Segment {
     }
 
     /// Whether the start has found the segment as it must be if it has a successor. `largest` is the planned room of the
-    /// largest segments.
-    pub fn ends_properly(&self, largest: u64) -> bool {
+    /// largest segments; `None` if release 0.1.0 has written last, whose plan may have been another.
+    pub fn ends_properly(&self, largest: Option<u64>) -> bool {
         // Release 0.1.0 does not close a segment that is full. The size tells that from a file which was cut short.
-        let has_planned_size = [0, largest % GROW_BYTES].contains(&(self.room() % GROW_BYTES));
+        let has_planned_size =
+            largest.is_none_or(|largest| [0, largest % GROW_BYTES].contains(&(self.room() % GROW_BYTES)));
         let is_full = self.missing(0) > 0 && !self.is_empty() && has_planned_size;
         !self.has_leftovers && (self.was_closed || is_full)
     }
