@@ -78,9 +78,13 @@ impl Json {
         let opens_alone = text.record.trim_ascii() == b"{";
         while brackets.depth > 0 && !brackets.in_string && text.take_line_end()? {
             // A line that was cut short must not swallow the row in the next line.
+            let expects_value = text.record.trim_ascii_end().last().is_some_and(|last| b":[,".contains(last));
+            let length = text.record.len();
+            text.take_while(|byte| byte == b' ' || byte == b'\t')?;
             let goes_on = match text.peek()? {
                 None => false,
                 Some(_) if self.elements.is_some() => true,
+                Some(next) if text.record.len() > length => next != b'{' || opens_alone || expects_value,
                 Some(b'{') => opens_alone && text.lines > first_line + 1,
                 Some(next) => opens_alone || b" \t\r\n\"}],:".contains(&next),
             };

@@ -27,6 +27,8 @@ pub struct Table {
     names: Vec<String>,
 }
 
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
 /// The separator of this line, if the line is a header.
 pub fn separator_of(line: &[u8], key_field: Option<&str>) -> Option<u8> {
     let columns = |separator: u8| line.split(move |byte| *byte == separator);
@@ -41,8 +43,14 @@ pub fn separator_of(line: &[u8], key_field: Option<&str>) -> Option<u8> {
         None => has(*separator, &["key", "key_b64"]) && has(*separator, &["value", "value_b64"]),
     };
     let separators = SEPARATORS.iter().copied().rev().filter(is_header);
-    // With spaces, any title that mentions the key field would be a header.
-    let space = || Some(b' ').filter(|space| key_field.is_none() && is_header(space));
+    // With spaces, any title that mentions the fields would be a header. So each word must name one.
+    let is_field = |word: &[u8]| {
+        str::from_utf8(word.trim_ascii())
+            .is_ok_and(|word| word.is_empty() || rows::field_named(word.trim_matches('"')).is_ok())
+    };
+    let space = || {
+        Some(b' ').filter(|space| key_field.is_none() && is_header(space) && columns(*space).all(is_field))
+    };
     separators.max_by_key(|separator| columns(*separator).count()).or_else(space)
 }
 
@@ -79,6 +87,10 @@ impl Table {
     /// Takes a row. Returns `None` if it is empty.
     pub fn take(&mut self, text: &mut Text) -> io::Result<Option<Cells>> {
         text.take_line()?;
+        // Files that were joined have a byte order mark before each header.
+        if text.record.starts_with(BYTE_ORDER_MARK) {
+            text.record.drain(..BYTE_ORDER_MARK.len());
+        }
         if text.record.trim_ascii().is_empty() {
             return Ok(None);
         }

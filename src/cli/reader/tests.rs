@@ -121,6 +121,19 @@ fn a_bad_row_is_skipped_without_the_row_behind_it() {
 }
 
 #[test]
+fn a_title_a_second_header_and_an_indented_stump_are_skipped() {
+    let files = [
+        "# rows of key and value\n{\"key\":\"b\",\"value\":\"2\"}\n",
+        "\u{feff}key,value\n\u{feff}key,value\nb,2\n",
+        "  {\"key\":\"a\",\"value\":\"1\"\n  {\"key\":\"b\",\"value\":\"2\"}\n",
+    ];
+    for file in files {
+        let seen = read(file, SKIP);
+        assert_eq!((seen.rows, seen.bad.len()), (pairs(&[("b", "2")]), 1), "{file}");
+    }
+}
+
+#[test]
 fn what_may_hide_other_rows_is_not_skipped() {
     for file in [
         "key,value\na,\"1\nb,2\nc,\"3\"\n",
