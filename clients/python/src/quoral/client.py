@@ -135,6 +135,7 @@ class Session(_KeyRequests):
         self._core = client._core
         self._token = core.Token(token)
         self._turn = threading.Lock()
+        _sessions.add(self)
 
     def _run(self, op: core.Operation[T], deadline: float) -> T:
         if not self._turn.acquire(timeout=max(0.0, self._core.time_left(deadline))):
@@ -278,6 +279,7 @@ class Client(_KeyRequests):
 
 
 _open_clients: weakref.WeakSet[Client] = weakref.WeakSet()
+_sessions: weakref.WeakSet[Session] = weakref.WeakSet()
 #: In a forked child, the runners of the parent. They are kept, because their sockets still belong to the parent.
 _inherited: List[Runner] = []
 
@@ -288,6 +290,8 @@ def _after_fork() -> None:
         _inherited.append(client._runner)
         client._core.after_fork()
         client._runner = Runner(client._core.names)
+    for session in _sessions:
+        session._turn = threading.Lock()
 
 
 if hasattr(os, "register_at_fork"):
