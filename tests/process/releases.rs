@@ -44,8 +44,8 @@ fn link_dir(from: &Path, to: &Path, is_wanted: &dyn Fn(&str) -> bool) -> std::io
 /// Builds an older release, and returns its binary.
 ///
 /// It gets a target directory of its own, because otherwise its binary would take the place of the present one. The
-/// dependencies are linked into it. The build of a test has the same features for them as this test, so that cargo takes
-/// them as they are.
+/// dependencies are linked into it. It is built as a test and with today's profiles, so that cargo takes most of them as they
+/// are.
 fn build(release: &str) -> Result<PathBuf, String> {
     let repository = env!("CARGO_MANIFEST_DIR");
     let commit = format!("{release}^{{commit}}");
@@ -63,6 +63,13 @@ fn build(release: &str) -> Result<PathBuf, String> {
     let archive = home.join("source.tar");
     run(Command::new("git").args(["-C", repository, "archive", "-o"]).arg(&archive).arg(release))?;
     run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&source))?;
+    let manifest = |dir: &Path| {
+        let text = fs::read_to_string(dir.join("Cargo.toml")).map_err(problem)?;
+        text.parse::<toml::Table>().map_err(|error| error.to_string())
+    };
+    let mut old = manifest(&source)?;
+    old.insert("profile".into(), manifest(Path::new(repository))?["profile"].clone());
+    fs::write(source.join("Cargo.toml"), old.to_string()).map_err(problem)?;
     // The older release has crates of the same names as this one, and Cargo could mistake one for the other. So the files
     // of these crates are not copied, nor any file that a build writes again.
     let is_library = |name: &str| name.starts_with("lib") && !name.starts_with("libquoral");

@@ -6,7 +6,7 @@ import asyncio
 import shutil
 import unittest
 from dataclasses import dataclass, field
-from typing import Any, Dict, List, Optional, Tuple
+from typing import Any
 
 import quoral
 from cluster import Cluster
@@ -25,12 +25,12 @@ class Node:
     `Identify`, like a node of release 0.1.0."""
 
     cluster_id: str
-    founding_id: Optional[str] = None
+    founding_id: str | None = None
     #: Seconds until each answer.
     delay: float = 0.001
     #: The addresses that `Status` reports.
-    members: List[str] = field(default_factory=list)
-    puts: List[Call] = field(default_factory=list)
+    members: list[str] = field(default_factory=list)
+    puts: list[Call] = field(default_factory=list)
 
     def answer(self, call: Call) -> Any:
         if call.method is wire.IDENTIFY:
@@ -52,7 +52,7 @@ class Network:
 
     def __init__(self, **nodes: Node) -> None:
         self.now = 0.0
-        self.nodes: Dict[str, Node] = nodes
+        self.nodes: dict[str, Node] = nodes
         self.core = Core(list(nodes), 5.0, lambda: self.now, lambda: 0.25, known_cluster=KnownCluster())
 
     def put(self, times: int = 1) -> None:
@@ -60,7 +60,7 @@ class Network:
             self.run(self.core.put(Put("k", "v"), self.now + 5.0))
 
     def run(self, op: Any) -> None:
-        in_progress: List[Tuple[float, Call, Any]] = []
+        in_progress: list[tuple[float, Call, Any]] = []
         ended = None
         try:
             while True:
@@ -167,7 +167,7 @@ class RealNodeTest(unittest.TestCase):
                     shutil.rmtree(cluster.folder / "n1" / "data")
                     cluster.start(0)
                     cluster.await_alive()
-                    errors: List[object] = []
+                    errors: list[object] = []
                     # The first requests may end before gRPC has connected again.
                     while not errors or not all(isinstance(error, quoral.OtherCluster) for error in errors):
                         with self.assertRaises(quoral.QuoralError) as first:

@@ -249,8 +249,7 @@ impl Coordinator {
         };
         self.check_disks(route, &plan, &mint.payload)?;
         let put = self.put(plan, key, mint, route, terms, tried.own.clone()).await;
-        let PutDone { done, minted, n, w } =
-            put.map_err(|failure| self.name_full_disks(route, failure))?;
+        let PutDone { done, minted, n, w } = put.map_err(|failure| self.name_full_disks(route, failure))?;
         assert!(
             done.acks >= u32::from(w),
             "a write succeeds with fewer copies than its client has asked for"

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import dataclasses
 import math
-from typing import Any, Dict, Optional, Set, Tuple
+from typing import Any
 
 from . import _wire as wire
 from ._decide import FailedAttempt
@@ -30,7 +30,7 @@ QUESTION_AWAITED = 1.0
 #: The codes of a node that lacks a method, and of a proxy that does not allow it.
 FORBIDDEN = frozenset({"UNIMPLEMENTED", "PERMISSION_DENIED", "UNAUTHENTICATED"})
 
-Metadata = Tuple[Tuple[str, str], ...]
+Metadata = tuple[tuple[str, str], ...]
 
 
 class KnownCluster:
@@ -42,15 +42,15 @@ class KnownCluster:
         self._cluster_id = ""
         self._founding_id = ""
         #: When each endpoint that has passed the check last answered.
-        self._answered_at: Dict[int, float] = {}
+        self._answered_at: dict[int, float] = {}
         #: When each of these endpoints is asked again, however often it answers.
-        self._ask_at: Dict[int, float] = {}
+        self._ask_at: dict[int, float] = {}
         #: When each question was asked that has no answer yet.
-        self._open: Dict[int, float] = {}
+        self._open: dict[int, float] = {}
         #: Endpoints that lack `Identify`, and are about to be asked for their layout instead.
-        self._lack_identify: Set[int] = set()
+        self._lack_identify: set[int] = set()
 
-    def question(self, endpoint: int, now: float) -> Optional[wire.Method]:
+    def question(self, endpoint: int, now: float) -> wire.Method | None:
         """The method to call before the endpoint gets a request, or None if it may get the request now. The
         caller must call it."""
         if now < self._answered_at.get(endpoint, -math.inf) + TRUSTED_FOR and now < self._ask_at[endpoint]:
@@ -58,13 +58,13 @@ class KnownCluster:
         self._open[endpoint] = now
         return wire.IDENTIFY_BY_LAYOUT if endpoint in self._lack_identify else wire.IDENTIFY
 
-    def being_asked(self, now: float) -> Set[int]:
+    def being_asked(self, now: float) -> set[int]:
         """The endpoints for whose answer to a question some request waits."""
         return {endpoint for endpoint, at in self._open.items() if now < at + QUESTION_AWAITED}
 
     def check(
         self, endpoint: int, address: str, question: wire.Method, answer: Any, now: float
-    ) -> Optional[FailedAttempt]:
+    ) -> FailedAttempt | None:
         """Takes the answer to a `question`. Returns a failure if the request must go to another endpoint."""
         self._open.pop(endpoint, None)
         self._lack_identify.discard(endpoint)
