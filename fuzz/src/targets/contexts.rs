@@ -70,6 +70,16 @@ fn write_with(seen: &codec::ClientContext, held: &[u8]) {
     }
     let clock = Hlc::new(Stamp(0), Duration::from_secs(1));
     let mut minter = Minter::new(MINTER.0, MINTER.1, clock, 0);
+    // A node makes no version for a request id that the context covers, or that a stored version has.
+    let is_stored = |id: RequestId| match &held {
+        Some(Record::Siblings(set)) => {
+            set.iter().any(|sibling| sibling.request == Some(id) || sibling.past.has_request(id))
+        }
+        Some(Record::Lww(_)) | None => false,
+    };
+    let first_id = seen.dots.requests().keys().next().copied();
+    let mut new_ids = std::iter::successors(first_id, |id| Some(RequestId(id.0.wrapping_add(1))))
+        .filter(|id| !seen.dots.has_request(*id) && !is_stored(*id));
     for payload in [Payload::Value(Bytes::from_static(b"v")), Payload::Tombstone] {
         let write = Mint {
             storage_key: storage_key.clone(),
@@ -80,10 +90,7 @@ fn write_with(seen: &codec::ClientContext, held: &[u8]) {
             ttl_ms: Some(seen.stamp.0),
             stands_in: false,
             until: None,
-            request: seen.dots.requests().keys().next().map(|id| {
-                let id = RequestId(id.0.wrapping_add(1));
-                (id, Print::of(&storage_key, &payload))
-            }),
+            request: new_ids.next().map(|id| (id, Print::of(&storage_key, &payload))),
         };
         let Ok(minted) = mint::mint(&storage, &mut minter, NOW, &write) else { continue };
         storage.write(&minted.batch).expect("memory has no limit");
