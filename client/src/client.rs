@@ -32,6 +32,8 @@ use crate::retry::{Budget, Decision, RequestState, RetryPolicy, decide, has_time
 use crate::route::{Candidate, Health, RoutingKey, RoutingTable, pick};
 use crate::streams::Streams;
 
+type Check<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>;
+
 /// How long a complete routing table is used before it is refreshed.
 const TABLE_LIFETIME: Duration = Duration::from_secs(30);
 /// How long a routing table is used if some nodes are missing in it. Each further incomplete table is used
@@ -458,7 +460,7 @@ impl Client {
         endpoint: &'a Endpoint,
         connection: &'a Connection,
         deadline: Instant,
-    ) -> Option<Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>> {
+    ) -> Option<Check<'a>> {
         if connection.is_checked() {
             return None;
         }

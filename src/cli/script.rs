@@ -24,9 +24,7 @@ impl Quoting {
             match (self.quote, byte) {
                 (None, b'#') if !self.in_word => return false,
                 (None | Some(b'"'), b'\\') => {
-                    if bytes.next().is_none() {
-                        return true;
-                    }
+                    let Some(_escaped) = bytes.next() else { return true };
                 }
                 (None, b'\'' | b'"') => self.quote = Some(byte),
                 (Some(open), _) if byte == open => self.quote = None,
