@@ -65,6 +65,6 @@ fn the_generated_files_are_what_the_protobuf_files_give() {
             fs::write(&path, &content).expect("the file can be written");
         }
         let is_current = fs::read(&path).is_ok_and(|found| found == content);
-        assert!(is_current, "{name} is out of date: run QUORAL_WRITE_PROTOS=1 cargo test -p quoral-proto");
+        assert!(is_current, "{name} is out of date: run QUORAL_WRITE_PROTOS=1 cargo test --test generated");
     }
 }

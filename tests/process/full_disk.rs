@@ -35,7 +35,10 @@ fn on_small_disk(test: &str, options: &str, engines: &[&str]) -> Option<PathBuf>
     };
     let mount = "mount -t tmpfs -o \"$2\" tmpfs \"$1\"";
     if !unshare(mount, "").is_ok_and(|output| output.status.success()) {
-        eprintln!("SKIPPED: {test} needs `unshare -rm` and `mount`, which are not allowed here");
+        let why = format!("{test} needs `unshare -rm` and `mount`, which are not allowed here");
+        assert!(std::env::var_os("QUORAL_DISK_FAULTS").is_none(), "required, but {why}");
+        // The test harness would hide what `eprintln!` writes.
+        let _ = std::io::Write::write_all(&mut std::io::stderr(), format!("SKIPPED: {why}\n").as_bytes());
         return None;
     }
     for engine in engines {
