@@ -25,7 +25,7 @@ pub struct Attempt {
     /// The time that the node should be given for its answer. It is a little less than the request has left.
     pub timeout: Duration,
     pub(crate) endpoint: Arc<Endpoint>,
-    /// A number that distinguishes this connection from others to the same address.
+    /// Distinguishes this connection from earlier and later ones to the same address.
     pub(crate) connection_number: u64,
     /// When the request began, if no other attempt follows this one for a while.
     pub(crate) alone_since: Option<Instant>,

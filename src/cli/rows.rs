@@ -116,7 +116,8 @@ impl Given<'_> {
 
     fn expiry(self, field: &str) -> Result<u64, Invalid> {
         let text = self.text(field)?;
-        // Programs write floats, too. But a spreadsheet rounds to 1.9E+12, so all 13 digits of a time must be there.
+        // A time may be written as a float. It is accepted only with all 13 digits, because a spreadsheet may have rounded it
+        // to a value like 1.9E+12, which is wrong by up to years.
         let digits =
             text.bytes().take_while(|byte| !byte.is_ascii_alphabetic()).filter(u8::is_ascii_digit).count();
         let float = || text.parse::<f64>().ok().filter(|time| time.fract() == 0.0 && digits >= 13);

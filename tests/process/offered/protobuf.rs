@@ -45,7 +45,7 @@ fn protobuf_fields_and_calls_stay() {
     let mut facts = Facts::new();
     for file in files() {
         let package = file.package();
-        // These options and the file of a message decide the names in generated code.
+        // The names in generated Go and Java code depend on these options, and on the file in which a message is declared.
         let options = file.options.clone().unwrap_or_default();
         facts.extend([
             format!("{}: go_package = {:?}", file.name(), options.go_package()),
