@@ -1,7 +1,7 @@
 //! The layers of the server that need no async runtime: protocols, records and storage.
 //!
-//! They are a crate of their own, so that an edit of the node or of the command line does not compile them again, and so
-//! that tests can run them optimized. `src/lib.rs` re-exports each module under the same name.
+//! They are a crate of their own, so that an edit of the node or of the command line does not compile them again.
+//! `src/lib.rs` re-exports each module under the same name.
 //!
 //! Operators filter the log by targets like `quoral::storage`, so each log line in this crate names its target.
 
