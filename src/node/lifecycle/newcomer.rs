@@ -125,9 +125,15 @@ pub async fn wait_for_membership(
     let mut has_asked = false;
     let mut candidacy = Candidacy::default();
     let mut effects = Vec::new();
+    let mut last_map = None;
     loop {
-        if let Some(known) = newest_map(config, env, &mut has_warned).await? {
+        let mut known = newest_map(config, env, &mut has_warned).await?;
+        if let (None, Some(last)) = (&known, &last_map) {
+            known = map_of_members(config, env, last).await;
+        }
+        if let Some(known) = known {
             let KnownCluster { map, contact, .. } = &known;
+            last_map = Some(map.clone());
             if map.cluster != cluster {
                 let found = map.cluster;
                 return Err(StartError::NotTaken(format!(
@@ -171,6 +177,14 @@ pub async fn wait_for_membership(
         }
         let _ = tokio::time::timeout(PAUSE, close_all(&mut *listener)).await;
     }
+}
+
+/// The newest map of the members in `last`. The listed nodes may have died since, and the change waits for this node.
+async fn map_of_members(config: &Config, env: &Env, last: &ClusterMap) -> Option<KnownCluster> {
+    let mut config = config.clone();
+    config.bootstrap.join = last.layout.members.iter().map(|member| member.address.clone()).collect();
+    let known = newest_map(&config, env, &mut true).await.ok()??;
+    (known.map.cluster == last.cluster && last.origin().may_become(known.map.founding())).then_some(known)
 }
 
 /// Accepts connections, and closes them.
