@@ -44,12 +44,14 @@
 //!    which the new one did not compare.
 //! 5. **In each joint phase, every new owner compares its copy with all old owners that are up.** A node that was an
 //!    owner before must do this too. When it has compared with `n − min(r, w) + 1` of them or more, it is *synced*:
-//!    each completed write is on one of so many owners. With fewer, the new owner could miss a write.
+//!    each completed write is on one of so many owners. With fewer, the new owner could miss a write. An `r` below a
+//!    majority counts as a majority here.
 //! 6. **The old owners retire when all new owners that are up are synced, and at least `w` of them.** Without this
 //!    rule, a write would be left on too few owners, and gets would miss it.
 //! 7. **An owner that was not synced when the old owners retired answers no gets, until it has compared with the
-//!    other owners.** In the joint phase it may answer, because the old owners are asked too. Without this rule, a
-//!    get that asks one owner (`r = 1`) would miss a write that all owners had acknowledged.
+//!    other owners.** One complete owner is enough if the rest is down. In the joint phase it may answer, because the old
+//!    owners are asked too. Without this rule, a get that asks one owner (`r = 1`) would miss a write that all owners had
+//!    acknowledged.
 //! 8. **A node uses its copy only if it has been an owner without a break since the copy was made.** The map says for
 //!    each owner *since* which version it has been one. A copy that was made under another version is deleted.
 //!    Without this rule, a partition could leave a node and return, and a key that was deleted and purged in between
@@ -96,7 +98,7 @@
 //! | [`tables`] | the owners of all partitions |
 //! | `creation.rs` | the owners of a new keyspace, also while nodes join |
 //! | [`plans`], [`wishes`] | what operators want, and the map that begins the change |
-//! | [`obstacles`] | the nodes that a change waits for |
+//! | [`obstacles`] | the nodes and keyspaces that a change waits for |
 //! | [`preview`] | what a change would move, and which node an operator means |
 //! | [`room`] | how much each node copies, how long that takes, and whether its disk has room |
 //! | `warnings.rs` | what speaks against a change |

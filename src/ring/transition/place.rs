@@ -12,7 +12,8 @@
 //!    `n − min(r, w) + 1` of the `n` old owners. Its own copy counts, if it is an old owner itself. Then it is
 //!    *synced*: it has every write that was completed before the joint phase.
 //! 4. An owner that was not synced when the joint phase ended answers no reads. It first compares with the other
-//!    owners, as after the loss of its disk.
+//!    owners that are up. One complete owner is enough: that one has all writes from before the joint phase, and this
+//!    node has kept every later write that it acknowledged.
 //! 5. A node that is no owner any more hands on what it has written lately, and then deletes its copy. So does a
 //!    node that was no owner for a while: its copy may have keys that were deleted and purged meanwhile.
 //! 6. What was asked for under an earlier map is not stored.
@@ -78,12 +79,14 @@ impl Copied {
         self.compared_in == stake.epoch && self.compared.contains_key(&source.node)
     }
 
-    /// Whether the node has compared with enough owners to have every completed write.
-    fn has_enough(&self, stake: &Stake) -> bool {
+    /// Whether the node has compared with enough owners to have every completed write (rules 3, 4 and 9).
+    fn has_enough(&self, stake: &Stake, loss: Option<Loss>) -> bool {
+        let is_catching_up = stake.part == Part::Owns && !stake.is_joint && loss.is_none();
+        let needed = if is_catching_up { 1 } else { stake.needed };
         let counts_itself = stake.part == Part::Owns && self.complete_in >= stake.taken_over;
         let compared = || stake.sources.iter().filter(|source| self.has_compared(stake, source));
         let complete = compared().filter(|source| self.compared.get(&source.node) == Some(&true)).count();
-        complete + usize::from(counts_itself) >= stake.needed || compared().count() == stake.sources.len()
+        complete + usize::from(counts_itself) >= needed || compared().count() == stake.sources.len()
     }
 }
 
@@ -199,7 +202,7 @@ impl Place {
         let is_filled = match stake.part {
             Part::Copies => {
                 let is_whole = copied.filled == Filled::Whole;
-                is_whole && copied.has_enough(stake) && self.open_sources().next().is_none()
+                is_whole && copied.has_enough(stake, self.loss) && self.open_sources().next().is_none()
             }
             _ => self.is_complete(),
         };
@@ -371,7 +374,7 @@ impl Place {
             return;
         }
         let is_open = self.open_sources().next().is_some();
-        if is_open || !copied.has_enough(stake) || copied.filled != Filled::Whole {
+        if is_open || !copied.has_enough(stake, self.loss) || copied.filled != Filled::Whole {
             return effects.push(Effect::Arm(now + RETRY_AFTER));
         }
         if stake.part == Part::Copies {
@@ -396,7 +399,7 @@ impl Place {
     fn ask_again(&mut self) {
         self.failed.clear();
         if let (Some(copied), Some(stake)) = (&mut self.copied, &self.stake)
-            && !copied.has_enough(stake)
+            && !copied.has_enough(stake, self.loss)
         {
             copied.compared.retain(|_, was_complete| *was_complete);
         }

@@ -28,10 +28,18 @@ impl Quorum {
             && (1..=n).contains(&self.w)
     }
 
+    /// The same number of replicas, of which gets and puts need a majority.
+    #[must_use]
+    pub fn usual(self) -> Quorum {
+        let majority = self.n / 2 + 1;
+        Quorum { n: self.n, r: majority, w: majority }
+    }
+
     /// With how many owners a node must compare its copy, to meet every write that was completed or returned by a
-    /// get: at least `min(r, w)` owners hold such a write.
+    /// get: at least `min(r, w)` owners hold such a write. Only a get that asks a majority is promised that no later one
+    /// returns less, so a smaller `r` counts as a majority. With `r = 1`, a dead owner could never be removed otherwise.
     pub fn sources(self) -> usize {
-        usize::from(self.n - self.r.min(self.w).min(self.n) + 1)
+        usize::from(self.n - self.holders(self.r.max(self.usual().r)).min(self.n) + 1)
     }
 
     /// How many owners must hold what a get returns, if the get asks `r` of them. A node that compares its copy
@@ -55,8 +63,11 @@ mod tests {
         for n in 1..=7u8 {
             for (r, w) in (1..=n).flat_map(|r| (1..=n).map(move |w| (r, w))) {
                 let quorum = Quorum { n, r, w };
-                let holders = usize::from(quorum.holders(r));
-                assert!(quorum.sources() + holders > usize::from(n), "{quorum:?}");
+                assert!(quorum.sources() + usize::from(w) > usize::from(n), "{quorum:?}: a put");
+                for r in (r..=n).filter(|r| 2 * r > n) {
+                    let holders = usize::from(quorum.holders(r));
+                    assert!(quorum.sources() + holders > usize::from(n), "{quorum:?}: a get of {r}");
+                }
                 assert!(quorum.sources() <= usize::from(n), "{quorum:?}: there are enough owners");
             }
         }
