@@ -22,7 +22,7 @@ use crate::replica::quarantine::DamageReport;
 use crate::replica::refill::RefillView;
 use crate::ring::keyspaces::KeyspaceChange;
 use crate::ring::layout::ClusterMap;
-use crate::ring::served::Served;
+use crate::ring::served::{Served, Working};
 use crate::ring::transition::room::KnownDisks;
 use crate::ring::transition::wishes::{ClusterEdit, EditError};
 use crate::telemetry::finished::FinishedRequests;
@@ -105,6 +105,8 @@ pub struct NodeView {
     pub release_level: u32,
     /// For how long the node has been in its state, as far as the answering node knows.
     pub state_for: Duration,
+    /// The number of partitions that the node owns, but in which it refuses reads.
+    pub incomplete_partitions: usize,
 }
 
 /// What the command `status` shows about the cluster.
@@ -127,13 +129,15 @@ pub struct StatusView {
     pub upgrade: String,
     /// Which keyspaces can be read and written.
     pub served: Vec<Served>,
+    /// Why the cluster map can't be changed, and the way out.
+    pub map_problem: Option<String>,
 }
 
 /// What a node knows about the others when an operator asks about a change of the cluster's nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Observed {
-    /// The members that can't be reached.
-    pub down: BTreeSet<NodeId>,
+    /// The members that take requests, with what they can't do.
+    pub working: Working,
     /// What is known about the disks.
     pub disks: KnownDisks,
     /// The nodes that copy no partitions now, because their disks are too full.

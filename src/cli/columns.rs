@@ -54,6 +54,11 @@ pub fn count(number: u64, one: &str, many: &str) -> String {
     format!("{number} {}", if number == 1 { one } else { many })
 }
 
+/// The state of a node, for people. Gossip and JSON call a node `left` that was stopped properly, although it is still a member.
+pub fn show_state(state: &str) -> &str {
+    if state == "left" { "stopped" } else { state }
+}
+
 /// Writes a number of bytes for people, such as `1.5 KiB`.
 pub fn show_size(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];

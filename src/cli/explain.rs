@@ -93,7 +93,7 @@ fn to_text(key: &Key, answer: &proto::ExplainResponse) -> String {
     };
     let row = |replica: &&proto::ReplicaView| {
         let proto::ReplicaView { name, zone, role, state, version, .. } = replica;
-        [name, zone, role, state, &with_names(version)].map(String::clone).to_vec()
+        [name, zone, role, columns::show_state(state), &with_names(version)].map(str::to_owned).to_vec()
     };
     let rows: Vec<Vec<String>> = replicas.iter().map(row).collect();
     place_text(key, answer) + &columns::table(&["NODE", "ZONE", "ROLE", "STATE", "VERSION"], &rows)

@@ -73,7 +73,7 @@ fn reason(now: &proto::HintsResponse, waiting: &[&proto::HintLog]) -> String {
             let state = if log.target_state == "alive" {
                 "on the way".into()
             } else {
-                format!("it is {}", log.target_state)
+                format!("it is {}", columns::show_state(&log.target_state))
             };
             let hints = columns::count(log.hints, "hint", "hints");
             format!("{hints} for {} on {} ({state})", log.target_name, log.holder_name)
@@ -142,7 +142,7 @@ fn to_text(kept: &proto::HintsResponse) -> String {
             vec![
                 log.holder_name.clone(),
                 log.target_name.clone(),
-                log.target_state.clone(),
+                columns::show_state(&log.target_state).to_owned(),
                 log.hints.to_string(),
                 show_size(log.bytes),
                 if log.hints > 0 { WallMs(log.since_ms).utc() } else { "-".into() },

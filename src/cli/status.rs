@@ -131,7 +131,7 @@ fn to_text(status: &proto::StatusResponse, is_wide: bool, rates: &str) -> String
     let row = |node: &proto::NodeStatus| {
         let mut row = vec![
             node.name.clone(),
-            node.state.clone(),
+            columns::show_state(&node.state).to_owned(),
             node.zone.clone(),
             format!("{:.1}%", node.ownership * 100.0),
             show_size(node.disk_bytes),

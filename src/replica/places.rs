@@ -18,6 +18,7 @@ use std::sync::Arc;
 use crate::machine::Machine;
 use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::homes;
+use crate::ring::served::Gaps;
 use crate::ring::transition::owners_version::OwnersVersion;
 use crate::ring::transition::place::{Copied, Effect, Event, Place};
 use crate::ring::transition::stake::{Refusal, Stake, Ticket};
@@ -49,6 +50,8 @@ pub struct CopyReport {
     pub synced_in: Option<MapVersion>,
     /// Whether the copy has every write that was completed before the present owners took over.
     pub is_complete: bool,
+    /// Whether the node has lost its disk, and has not got this copy back. All other fields are empty then.
+    pub is_refilled: bool,
 }
 
 /// All places of a node.
@@ -58,6 +61,8 @@ pub struct Places {
     /// Empty until the nodes of the cluster first change.
     all: BTreeMap<TreeId, Place>,
     up: BTreeSet<NodeId>,
+    /// The places in which the node should count for reads, but refuses them.
+    gaps: BTreeSet<TreeId>,
     /// The places whose state has changed since it was last stored.
     changed: BTreeSet<TreeId>,
     /// What the places want to be done.
@@ -104,6 +109,7 @@ impl Places {
             map: map.clone(),
             all,
             up: BTreeSet::new(),
+            gaps: BTreeSet::new(),
             changed: BTreeSet::new(),
             effects: Vec::new(),
         };
@@ -135,6 +141,7 @@ impl Places {
         let gone: Vec<TreeId> = self.all.keys().filter(|t| map.has_dropped(t.keyspace)).copied().collect();
         for tree in gone {
             self.all.remove(&tree);
+            self.gaps.remove(&tree);
             self.changed.insert(tree);
         }
         for keyspace in &map.keyspaces {
@@ -166,6 +173,10 @@ impl Places {
         if place.copied() != before.as_ref() {
             self.changed.insert(tree);
         }
+        match place.stake().is_some_and(|stake| stake.counts() && place.check_read(stake.epoch).is_err()) {
+            true => self.gaps.insert(tree),
+            false => self.gaps.remove(&tree),
+        };
         let is_nothing = place.copied().is_none() && place.stake().is_some_and(|stake| stake.since.is_none());
         if is_nothing {
             self.all.remove(&tree);
@@ -297,7 +308,24 @@ impl Places {
                 filled_since: place.filled_since(),
                 synced_in: place.synced_in(),
                 is_complete: place.is_complete(),
+                is_refilled: false,
             },
+        }
+    }
+
+    /// Whether the node refuses reads in a place that it owns.
+    pub fn has_gaps(&self) -> bool {
+        !self.gaps.is_empty()
+    }
+
+    /// Adds the places in which the node refuses requests to the gaps of their keyspaces.
+    pub fn add_gaps(&self, gaps: &mut Gaps) {
+        for tree in &self.gaps {
+            let gap = Arc::make_mut(gaps.entry(tree.keyspace).or_default());
+            gap.unreadable.insert(tree.partition);
+            if self.all.get(tree).is_some_and(|place| place.check_usable().is_err()) {
+                gap.unwritable.insert(tree.partition);
+            }
         }
     }
 

@@ -23,7 +23,7 @@ impl Reports for Done<'_> {
 
     fn report(&self, node: NodeId, partition: PartitionId, keyspaces: &[KeyspaceId]) -> Report {
         let stake = self.0.stake(node, TreeId { partition, keyspace: keyspaces[0] }).expect("a member");
-        Report { is_up: true, filled_since: stake.since, synced_in: Some(stake.epoch) }
+        Report { is_up: true, is_refilled: false, filled_since: stake.since, synced_in: Some(stake.epoch) }
     }
 }
 

@@ -104,6 +104,8 @@ struct State {
     /// trees are held back.
     compared: BTreeSet<TreeId>,
     records: u64,
+    /// Whether the cluster map has failed to reach the barrier, although all voters ran.
+    is_vote_given_up: bool,
 }
 
 /// What a node that lost its disk must do with a new write.
@@ -342,6 +344,16 @@ impl Refill {
         lock(&self.state).stored.as_ref().map(|stored| stored.barrier)
     }
 
+    /// Notes that the barrier can't be reached. The node goes on abstaining, but it does not wait for its vote to be ready.
+    pub fn give_up_vote(&self) {
+        lock(&self.state).is_vote_given_up = true;
+    }
+
+    /// See [`Refill::give_up_vote`].
+    pub fn is_vote_given_up(&self) -> bool {
+        lock(&self.state).is_vote_given_up
+    }
+
     /// Whether a tree must not be compared with those of other replicas now, because this node still receives its
     /// records in pages. The comparison would bring the same records one by one.
     pub fn is_held_back(&self, tree_id: TreeId) -> bool {
@@ -422,24 +434,10 @@ impl Refill {
         lock(&self.state).records += records;
     }
 
-    /// How far the refill of this node is; `None` if the node is not being refilled.
-    pub fn view(&self, map: &ClusterMap, me: NodeId) -> Option<RefillView> {
+    /// The peers that had a newer cluster map than this version when they greeted this node.
+    pub fn greeted_above(&self, version: MapVersion) -> Vec<NodeId> {
         let state = lock(&self.state);
-        if !state.is_filling() {
-            return None;
-        }
-        let mut view = RefillView { records: state.records, ..RefillView::default() };
-        for tree_id in all_trees(map, me) {
-            view.trees += 1;
-            if state.is_done(tree_id) {
-                view.done += 1;
-                continue;
-            }
-            let taken = state.taken.get(&tree_id);
-            let others = homes_of(map, tree_id).into_iter().filter(|home| *home != me);
-            view.waits_for.extend(others.filter(|home| taken.is_none_or(|peers| !peers.contains(home))));
-        }
-        Some(view)
+        state.heard.iter().filter(|(_, heard)| heard.map > version).map(|(peer, _)| *peer).collect()
     }
 
     /// Notes that a peer refused a read because that peer does not have its own data back yet.
@@ -453,6 +451,8 @@ impl Refill {
         lock(&self.others).get(&peer).is_some_and(|at| now < *at + ASKED_LAST)
     }
 }
+
+mod progress;
 
 #[cfg(test)]
 #[path = "refill_tests.rs"]

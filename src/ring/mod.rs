@@ -18,7 +18,8 @@
 //! change of the owners through while the cluster serves. [`joining`] decides when a starting node may serve, and
 //! [`candidacy`] when a new one asks to become a member. [`founding`] keeps the first nodes from founding their cluster
 //! a second time.
-//! [`served`] says which partitions serve clients now. [`history`] says what the latest maps have changed.
+//! [`served`] says which partitions serve clients now, and `votes.rs` whether a next map can be decided. [`history`] says
+//! what the latest maps have changed.
 //!
 //! **Releases.** [`release`] says which protocol and which formats the nodes of a cluster can use, and [`upgrade`] when
 //! all of them are ready for newer ones.
@@ -58,3 +59,4 @@ pub mod served;
 mod share;
 pub mod transition;
 pub mod upgrade;
+mod votes;

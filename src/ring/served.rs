@@ -1,14 +1,15 @@
-//! In how many partitions clients can read and write, judged by the nodes that work.
+//! In how many partitions clients can read and write, judged by what each node says that it can do.
 //!
-//! A get needs `r` owners of each list that is in use, and a put needs `w` of them. In a keyspace with sloppy quorums
-//! other nodes can take the place of owners.
+//! A get needs `r` owners of each list that is in use, and a put needs `w` of them. An owner does not count in the
+//! partitions that it refuses. In a keyspace with sloppy quorums other nodes can take the place of owners.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::layout::ClusterMap;
-use super::transition::assignment::{Assignment, Owner};
-use super::transition::quorum::Quorum;
-use crate::types::ids::NodeId;
+use super::transition::assignment::Owner;
+use super::transition::tables::Table;
+use crate::types::ids::{KeyspaceId, NodeId, PartitionId};
 
 /// What clients of one keyspace can't do, if they use its own `r` and `w`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,16 +22,45 @@ pub struct Served {
     pub unwritable: u32,
 }
 
-/// What one node can do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Able {
-    /// Whether it answers reads.
-    pub reads: bool,
-    /// Whether it stores writes. A node with a full disk does not.
-    pub writes: bool,
+/// The partitions of one keyspace that a node owns, but in which it refuses requests. It has lost its disk, or has missed a
+/// change of the owners.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub struct Gap {
+    /// The node lacks records of these.
+    pub unreadable: BTreeSet<PartitionId>,
+    /// A part of `unreadable`.
+    pub unwritable: BTreeSet<PartitionId>,
 }
 
-/// How many owners of one list there are, and how many of them can read and write.
+/// The gaps of one node. A keyspace without a gap is left out. Most keyspaces have equal gaps, so they can share one.
+pub type Gaps = BTreeMap<KeyspaceId, Arc<Gap>>;
+
+/// What a node that takes requests can't do. The default is a node that can do everything.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Handicaps {
+    /// It stores no puts then.
+    pub is_disk_full: bool,
+    /// It has lost its disk, and gets its records back.
+    pub is_refilled: bool,
+    /// It has lost its disk, and does not vote on the next cluster map.
+    pub abstains: bool,
+    /// Where it refuses requests.
+    pub gaps: Gaps,
+}
+
+/// The members that answer and take requests. All others are *away*.
+pub type Working = BTreeMap<NodeId, Handicaps>;
+
+impl Handicaps {
+    /// The partitions in which the node refuses reads of at least one of the keyspaces that `is_wanted` accepts.
+    pub fn unreadable(&self, is_wanted: impl Fn(&KeyspaceId) -> bool) -> BTreeSet<PartitionId> {
+        let gaps: BTreeSet<&Arc<Gap>> =
+            self.gaps.iter().filter(|(keyspace, _)| is_wanted(keyspace)).map(|(_, gap)| gap).collect();
+        gaps.into_iter().flat_map(|gap| &gap.unreadable).copied().collect()
+    }
+}
+
+/// How many owners one list has, and how many nodes can read and write for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Count {
     owners: usize,
@@ -38,44 +68,67 @@ struct Count {
     write: usize,
 }
 
+/// What a member can do in one keyspace.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Replica<'a> {
+    reads: bool,
+    writes: bool,
+    gap: Option<&'a Gap>,
+}
+
+/// How many partitions have each count, for their first list of owners and for the second one. `members` is in the order of
+/// the map.
+fn counts(table: &Table, members: &[Replica<'_>], is_sloppy: bool) -> BTreeMap<(Count, Option<Count>), u32> {
+    let mut counts = BTreeMap::new();
+    for (assignment, partition) in table.partitions.iter().zip((0..=u16::MAX).map(PartitionId)) {
+        let count = |owners: &[Owner]| {
+            let mut count = Count { owners: owners.len(), read: 0, write: 0 };
+            let mut add = |node: &Replica<'_>| {
+                let is_unreadable = node.gap.is_some_and(|gap| gap.unreadable.contains(&partition));
+                let is_unwritable = node.gap.is_some_and(|gap| gap.unwritable.contains(&partition));
+                count.read += usize::from(node.reads && !is_unreadable);
+                count.write += usize::from(node.writes && !is_unwritable);
+            };
+            match is_sloppy {
+                true => members.iter().for_each(add),
+                false => owners.iter().for_each(|owner| add(&members[usize::from(owner.node)])),
+            }
+            count
+        };
+        *counts.entry((count(&assignment.owners), assignment.second().map(count))).or_default() += 1;
+    }
+    counts
+}
+
 impl ClusterMap {
-    /// What each keyspace can't do now, in the order of the map. `able` says what each member can do.
-    pub fn served(&self, able: &BTreeMap<NodeId, Able>) -> Vec<Served> {
-        let of =
-            |node: u16| able.get(&self.layout.members[usize::from(node)].id).copied().unwrap_or_default();
-        let count = |owners: &[Owner]| Count {
-            owners: owners.len(),
-            read: owners.iter().filter(|owner| of(owner.node).reads).count(),
-            write: owners.iter().filter(|owner| of(owner.node).writes).count(),
-        };
-        let everywhere = Count {
-            owners: self.layout.members.len(),
-            read: able.values().filter(|able| able.reads).count(),
-            write: able.values().filter(|able| able.writes).count(),
-        };
+    /// What each keyspace can't do now, in the order of the map.
+    pub fn served(&self, working: &Working) -> Vec<Served> {
         let mut served = BTreeMap::new();
         for table in self.layout.owners.to_tables(&self.keyspaces) {
-            // There are many partitions, but only a few different counts.
-            let mut counts: BTreeMap<(Count, Option<Count>), u32> = BTreeMap::new();
-            for assignment in &table.partitions {
-                let Assignment { owners, .. } = assignment;
-                *counts.entry((count(owners), assignment.second().map(count))).or_default() += 1;
-            }
+            // A table may have a thousand keyspaces, but the nodes treat most of them alike.
+            let mut known = BTreeMap::new();
             for keyspace in table.keyspaces.keys().filter_map(|id| self.keyspace_by_id(*id)) {
-                let fails = |works: fn(&Count, Quorum) -> bool| {
-                    let list = |count: &Count| {
-                        let quorum = self.quorum(keyspace, count.owners);
-                        works(if keyspace.sloppy { &everywhere } else { count }, quorum)
-                    };
-                    let failing = counts.iter().filter(|((first, second), _)| {
-                        !list(first) || second.as_ref().is_some_and(|second| !list(second))
-                    });
-                    failing.map(|(_, partitions)| partitions).sum()
+                let replica = |node: NodeId| Replica {
+                    reads: working.contains_key(&node),
+                    writes: working.get(&node).is_some_and(|of| !of.is_disk_full),
+                    gap: working.get(&node).and_then(|of| of.gaps.get(&keyspace.id)).map(|gap| &**gap),
                 };
-                let unreadable = fails(|count, quorum| count.read >= usize::from(quorum.r));
-                let unwritable = fails(|count, quorum| count.write >= usize::from(quorum.w));
-                served
-                    .insert(keyspace.id, Served { keyspace: keyspace.name.clone(), unreadable, unwritable });
+                let members: Vec<_> = self.layout.members.iter().map(|member| replica(member.id)).collect();
+                let counts = known
+                    .entry((members, keyspace.sloppy))
+                    .or_insert_with_key(|(members, is_sloppy)| counts(&table, members, *is_sloppy));
+                let mut of = Served { keyspace: keyspace.name.clone(), unreadable: 0, unwritable: 0 };
+                for ((first, second), partitions) in counts {
+                    let lists = || std::iter::once(first).chain(second);
+                    let quorum = |list: &Count| self.quorum(keyspace, list.owners);
+                    if lists().any(|list| list.read < quorum(list).r.into()) {
+                        of.unreadable += *partitions;
+                    }
+                    if lists().any(|list| list.write < quorum(list).w.into()) {
+                        of.unwritable += *partitions;
+                    }
+                }
+                served.insert(keyspace.id, of);
             }
         }
         self.keyspaces.iter().filter_map(|keyspace| served.remove(&keyspace.id)).collect()
@@ -102,9 +155,16 @@ mod tests {
             ttl_ms: None,
         };
         let map = samples::changed(&samples::map(4), KeyspaceChange::Create(sloppy));
-        let works = Able { reads: true, writes: true };
-        let full = Able { reads: true, writes: false };
-        let down = Able::default();
+        let all: BTreeSet<PartitionId> = map.partitions.all().collect();
+        let lacks = |unwritable| {
+            let gap = Arc::new(Gap { unreadable: all.clone(), unwritable });
+            Some(Handicaps { gaps: [(map.keyspaces[0].id, gap)].into(), ..Handicaps::default() })
+        };
+        let works = &Some(Handicaps::default());
+        let full = &Some(Handicaps { is_disk_full: true, ..Handicaps::default() });
+        let refilled = &lacks(BTreeSet::new());
+        let refuses = &lacks(all.clone());
+        let down = &None;
         // What each of the four nodes can do, and how many of the 16 partitions of `default` and `carts` can't be read
         // and written. Each node owns 12 partitions, so two nodes own 8 together, and three own 4.
         let cases = [
@@ -113,10 +173,13 @@ mod tests {
             ([works, works, full, full], (0, 8), (0, 0)),
             ([works, full, full, full], (0, 16), (0, 16)),
             ([works, down, down, down], (16, 16), (16, 16)),
+            ([works, works, works, refilled], (0, 0), (0, 0)),
+            ([works, works, down, refilled], (8, 0), (0, 0)),
+            ([works, works, down, refuses], (8, 8), (0, 0)),
         ];
         for (nodes, default, carts) in cases {
-            let able = (1..).map(NodeId).zip(nodes).collect();
-            let served = map.served(&able);
+            let of_node = |(id, node): (u64, &Option<Handicaps>)| Some((NodeId(id), node.clone()?));
+            let served = map.served(&(1..).zip(nodes).filter_map(of_node).collect());
             let found: Vec<_> = served.iter().map(|of| (of.unreadable, of.unwritable)).collect();
             assert_eq!(found, [default, carts], "{nodes:?}");
         }

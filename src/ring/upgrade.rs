@@ -36,8 +36,10 @@ pub enum Outlook {
     /// No member runs a release that could do more.
     #[default]
     Newest,
-    /// Some members run a newer release, but these do not, or are not connected.
+    /// Some members run a newer release, but these do not.
     WaitsFor(Vec<NodeId>),
+    /// No member is known to run an older release, but these are not connected.
+    Away(Vec<NodeId>),
     /// All members run a newer release. The level rises to this one after the given time.
     RisesIn(ReleaseLevel, Duration),
 }
@@ -63,10 +65,14 @@ impl Upgrade {
         let common = members.iter().map(|member| member.level.unwrap_or(cluster)).min().unwrap_or(cluster);
         if common <= cluster {
             self.common = None;
-            let holds = |member: &&MemberLevel| member.level.is_none_or(|level| level <= cluster);
-            return match newest <= cluster {
-                true => Outlook::Newest,
-                false => Outlook::WaitsFor(members.iter().filter(holds).map(|member| member.node).collect()),
+            let with = |is_it: &dyn Fn(Option<ReleaseLevel>) -> bool| -> Vec<NodeId> {
+                members.iter().filter(|member| is_it(member.level)).map(|member| member.node).collect()
+            };
+            let older = with(&|level| level.is_some_and(|level| level <= cluster));
+            return match (newest <= cluster, older.is_empty()) {
+                (true, _) => Outlook::Newest,
+                (false, false) => Outlook::WaitsFor(older),
+                (false, true) => Outlook::Away(with(&|level| level.is_none())),
             };
         }
         let since = self.common.filter(|(level, _)| *level == common).map_or(now, |(_, since)| since);
@@ -76,7 +82,7 @@ impl Upgrade {
             members.iter().filter(|member| !member.is_connected).map(|member| member.node).collect();
         match away.is_empty() {
             true => Outlook::RisesIn(common, left),
-            false => Outlook::WaitsFor(away),
+            false => Outlook::Away(away),
         }
     }
 }
@@ -112,6 +118,10 @@ mod tests {
         Outlook::WaitsFor(nodes.iter().copied().map(NodeId).collect())
     }
 
+    fn away(node: u64) -> Outlook {
+        Outlook::Away(vec![NodeId(node)])
+    }
+
     fn rises(level: u32, seconds: u64) -> Outlook {
         Outlook::RisesIn(ReleaseLevel(level), Duration::from_secs(seconds))
     }
@@ -137,7 +147,7 @@ mod tests {
                 (0, "1 1 1", Outlook::Newest),
                 (1, "2 1 1", waits(&[2, 3])),
                 (2, "2 2 1", waits(&[3])),
-                (3, "2 2 ?-", waits(&[3])),
+                (3, "2 2 ?-", away(3)),
                 (4, "2 2 2", rises(2, 10)),
                 (13, "2 2 2", rises(2, 1)),
                 (14, "2 2 2", rises(2, 0)),
@@ -152,7 +162,7 @@ mod tests {
             1,
             &[
                 (0, "2 2 2", rises(2, 10)),
-                (20, "2 2 2-", waits(&[3])),
+                (20, "2 2 2-", away(3)),
                 (21, "2 2 1", waits(&[3])),
                 (22, "2 2 2", rises(2, 10)),
             ],
@@ -161,7 +171,7 @@ mod tests {
 
     #[test]
     fn a_restart_does_not_begin_the_time_anew() {
-        check(1, &[(0, "2 2 2", rises(2, 10)), (6, "2 2- 2", waits(&[2])), (7, "2 2 2", rises(2, 3))]);
+        check(1, &[(0, "2 2 2", rises(2, 10)), (6, "2 2- 2", away(2)), (7, "2 2 2", rises(2, 3))]);
     }
 
     #[test]

@@ -173,11 +173,20 @@ impl Node {
 
     /// Waits until the node is ready. Panics if this takes too long, or if the process ends.
     pub fn wait_ready(&mut self) {
+        self.wait_for(|_| false);
+    }
+
+    /// Waits until the node takes requests. It may still be refilled.
+    pub fn wait_serving(&mut self) {
+        self.wait_for(|why| why.starts_with("refilling:"));
+    }
+
+    fn wait_for(&mut self, is_enough: fn(&str) -> bool) {
         let end = Instant::now() + READY_WITHIN;
         loop {
             let why = match self.ready() {
-                Ok(()) => return,
-                Err(why) => why,
+                Err(why) if !is_enough(&why) => why,
+                _ => return,
             };
             assert!(self.is_running(), "{} ended while starting:\n{}", self.name, self.log_tail(TAIL_LINES));
             assert!(Instant::now() < end, "{} is not ready: {why}", self.name);

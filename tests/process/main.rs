@@ -43,6 +43,7 @@ mod open_files;
 mod overload;
 mod ownership;
 mod python;
+mod readiness;
 mod refill;
 mod releases;
 mod repair;

@@ -15,7 +15,7 @@ use super::cluster::{Cluster, Node, cli, eventually, free_ports, run, said};
 const WITHIN: Duration = Duration::from_secs(120);
 
 /// Runs a command with `-o json`, which must succeed, and returns its answer.
-fn json(at: &[SocketAddr], arguments: &[&str]) -> Value {
+pub fn json(at: &[SocketAddr], arguments: &[&str]) -> Value {
     let (output, _) = cli(at, &[arguments, &["-o", "json"]].concat());
     assert!(output.status.success(), "{}", said(&output));
     serde_json::from_slice(&output.stdout).expect("JSON")

@@ -95,12 +95,11 @@ async fn f18_a_lost_disk_is_refilled_while_every_read_is_right() {
     std::fs::rename(&lost, &old).expect("moved");
     cluster.nodes[1].start();
     cluster.nodes[2].start();
-    cluster.wait_ready();
+    cluster.nodes.iter_mut().for_each(crate::cluster::Node::wait_serving);
     (0..3).for_each(|at| links(&cluster, at, 2));
 
     // While the node is refilled, every read through every node is right, and writes work.
-    let (_, page) = http_get(cluster.nodes[2].http, "/readyz").expect("an answer");
-    assert_eq!(page, "ready, but it is refilled\n");
+    assert!(cluster.nodes[2].ready().is_err_and(|why| why.starts_with("refilling:")));
     for at in &clients {
         assert_eq!(wrong(*at, 0..KEYS, "value").await, [""; 0]);
         assert!(refill(*at, 2)["trees"] == 32, "refilled too fast for this test: {}", refill(*at, 2));
@@ -138,7 +137,7 @@ async fn f18_a_lost_disk_is_refilled_while_every_read_is_right() {
     let before = number(&refill(clients[2], 2), "done");
     cluster.nodes[2].kill();
     cluster.nodes[2].start();
-    cluster.nodes[2].wait_ready();
+    cluster.nodes[2].wait_serving();
     assert!(number(&refill(clients[2], 2), "done") >= before && before > 0);
     cluster.nodes[0].start();
     cluster.nodes[0].wait_ready();
@@ -255,7 +254,7 @@ async fn f05_nothing_is_purged_while_a_replica_is_refilled() {
     assert!(deleted.await.iter().all(Result::is_ok));
     cluster.nodes[2].configure("", &slow);
     cluster.nodes[2].start();
-    cluster.nodes[2].wait_ready();
+    cluster.nodes[2].wait_serving();
     let clients = cluster.all_clients();
     let of_all =
         |name: &str| cluster.nodes.iter().map(|node| metric(node, name)).sum::<Result<u64, String>>();

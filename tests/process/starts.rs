@@ -23,7 +23,7 @@ fn wait_to_say(node: &Node, expected: &str) {
 }
 
 /// The status of a service in gRPC's health protocol: 1 is `SERVING`, 2 is `NOT_SERVING`.
-async fn health(at: SocketAddr, service: &str) -> i32 {
+pub async fn health(at: SocketAddr, service: &str) -> i32 {
     let request = HealthCheckRequest { service: service.into() };
     HealthClient::new(channel(at)).check(request).await.expect("an answer").into_inner().status
 }

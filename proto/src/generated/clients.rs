@@ -1259,7 +1259,7 @@ pub struct NodeMoves {
     pub disk_bytes_after: u64,
 }
 /// A node that keeps partitions from moving, because it is down or its disk is too full.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Obstacle {
     #[prost(string, tag = "1")]
     pub node_id: ::prost::alloc::string::String,
@@ -1274,6 +1274,13 @@ pub struct Obstacle {
     /// How full the node's disk is, in percent, if the node copies nothing more for this reason. 0 otherwise.
     #[prost(uint64, tag = "5")]
     pub disk_percent: u64,
+    /// Whether the node runs, but is refilled after the loss of its disk.
+    #[prost(bool, tag = "6")]
+    pub refilled: bool,
+    /// The keyspaces that wait for this node because of their own numbers: those with one replica, and those that would not
+    /// wait if r and w were majorities.
+    #[prost(message, repeated, tag = "7")]
+    pub keyspaces: ::prost::alloc::vec::Vec<KeyspaceInfo>,
 }
 /// The change that goes on, from its commit until no partition moves any more.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1295,6 +1302,9 @@ pub struct NodesChange {
     /// Whether the change can be aborted: not if some partitions have given up replicas already.
     #[prost(bool, tag = "6")]
     pub can_abort: bool,
+    /// Why the next cluster map of the change can't be decided, and the way out, as text for people. Empty if it can.
+    #[prost(string, tag = "7")]
+    pub problem: ::prost::alloc::string::String,
 }
 /// About how long a change copies data.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1417,7 +1427,7 @@ pub struct NodeStatus {
     pub client_address: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
     pub zone: ::prost::alloc::string::String,
-    /// alive, suspect, down or left.
+    /// alive, suspect, down or left. A node that has left was stopped properly, and is still a member.
     #[prost(string, tag = "6")]
     pub state: ::prost::alloc::string::String,
     /// The node's share of all partition replicas, from 0 to 1.
@@ -1476,13 +1486,17 @@ pub struct NodeStatus {
     /// Not set if the node does not answer.
     #[prost(message, optional, tag = "25")]
     pub finished: ::core::option::Option<FinishedRequests>,
+    /// The number of partitions that the node owns, but in which it refuses reads of some keyspace. It is refilled, or has missed
+    /// a change of owners. 0 if the node does not answer.
+    #[prost(uint32, tag = "26")]
+    pub incomplete_partitions: u32,
 }
 /// What clients of a keyspace can't do now, if they use its own r and w.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KeyspaceService {
     #[prost(string, tag = "1")]
     pub keyspace: ::prost::alloc::string::String,
-    /// The numbers of partitions whose keys can't be read or written, because too few of their replicas are up.
+    /// The numbers of partitions whose keys can't be read or written, because too few of their replicas are up and complete.
     #[prost(uint32, tag = "2")]
     pub unreadable: u32,
     #[prost(uint32, tag = "3")]
@@ -1527,6 +1541,9 @@ pub struct StatusResponse {
     /// How many changes of nodes are staged, and wait for a commit.
     #[prost(uint64, tag = "13")]
     pub staged: u64,
+    /// Why the cluster map can't be changed, and the way out, as text for people. Empty if it can be changed.
+    #[prost(string, tag = "14")]
+    pub map_problem: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LayoutRequest {}

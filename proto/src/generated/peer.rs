@@ -617,6 +617,28 @@ pub struct Proofs {
     pub disk_full: bool,
     #[prost(message, optional, tag = "6")]
     pub finished: ::core::option::Option<crate::FinishedRequests>,
+    /// Not set by release 0.1.0.
+    #[prost(message, optional, tag = "7")]
+    pub gaps: ::core::option::Option<Gaps>,
+    /// Whether the node has lost its disk, and does not vote on the next cluster map.
+    #[prost(bool, tag = "8")]
+    pub abstains: bool,
+}
+/// Where a node refuses requests although it is an owner.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Gaps {
+    #[prost(message, repeated, tag = "1")]
+    pub gaps: ::prost::alloc::vec::Vec<Gap>,
+}
+/// The partitions in which a node refuses reads and writes of these keyspaces.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Gap {
+    #[prost(uint32, repeated, tag = "1")]
+    pub keyspace_ids: ::prost::alloc::vec::Vec<u32>,
+    #[prost(uint32, repeated, tag = "2")]
+    pub unreadable: ::prost::alloc::vec::Vec<u32>,
+    #[prost(uint32, repeated, tag = "3")]
+    pub unwritable: ::prost::alloc::vec::Vec<u32>,
 }
 /// The result for one list of records.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -704,6 +726,9 @@ pub struct CopyReport {
     /// Whether the copy has every write that was completed before the present owners took over.
     #[prost(bool, tag = "3")]
     pub complete: bool,
+    /// Whether the node has lost its disk, and has not got this tree back.
+    #[prost(bool, tag = "4")]
+    pub refilled: bool,
 }
 /// The answer to AskCopies.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -29,6 +29,8 @@ fn obstacles_json(obstacles: &[proto::Obstacle]) -> Value {
             "to_own": of.to_own,
             "to_give": of.to_give,
             "disk_percent": (of.disk_percent > 0).then_some(of.disk_percent),
+            "refilled": of.refilled,
+            "keyspaces": of.keyspaces.iter().map(|keyspace| &keyspace.name).collect::<Vec<_>>(),
         })
     };
     obstacles.iter().map(one).collect()
@@ -43,6 +45,7 @@ pub fn change_json(change: Option<&proto::NodesChange>) -> Value {
             "moves": moves_json(&change.moves),
             "aborted": change.aborted,
             "waits_for": obstacles_json(&change.waits_for),
+            "problem": (!change.problem.is_empty()).then_some(&change.problem),
         })
     };
     change.map_or(Value::Null, to_json)
@@ -103,6 +106,36 @@ pub fn full_disk(of: &proto::Obstacle) -> String {
     format!("the disk of {} is {}% full", of.name, of.disk_percent)
 }
 
+/// The keyspaces that make a change wait for a node, and what an operator can do about each.
+fn keyspaces_text(of: &proto::Obstacle) -> String {
+    const SHOWN: usize = 3;
+    let one = |keyspace: &proto::KeyspaceInfo| {
+        let proto::KeyspaceInfo { name, n, r, w, .. } = keyspace;
+        let majority = n / 2 + 1;
+        if *n == 1 {
+            return columns::wrap(
+                WIDTH,
+                &format!("The keyspace {name} has no other replica of what {} holds.", of.name),
+            );
+        }
+        let risk = if *w < majority {
+            format!(" Writes that only {} has are lost then.", of.name)
+        } else {
+            String::new()
+        };
+        let why = format!(
+            "The keyspace {name} waits because it has r = {r} and w = {w}. With majorities it goes on.{risk}"
+        );
+        columns::wrap(WIDTH, &why)
+            + &format!("  quoral keyspace update {name} --r {majority} --w {majority}\n")
+    };
+    let text: String = of.keyspaces.iter().take(SHOWN).map(one).collect();
+    match of.keyspaces.len().saturating_sub(SHOWN) {
+        0 => text,
+        more => text + &format!("The same holds for {more} more keyspaces. `-o json` names them all.\n"),
+    }
+}
+
 /// One line for each node that a change waits for, and what an operator can do.
 fn obstacles_text(obstacles: &[proto::Obstacle], can_abort: bool) -> String {
     let mut text = String::new();
@@ -111,21 +144,23 @@ fn obstacles_text(obstacles: &[proto::Obstacle], can_abort: bool) -> String {
             format!("{}, so this node copies nothing more. It goes on when there is room.", full_disk(of));
         text += &columns::wrap(WIDTH, &format!("Waits: {line}"));
     }
-    let is_down = obstacles.iter().any(|of| of.disk_percent == 0);
+    let is_down = obstacles.iter().any(|of| of.disk_percent == 0 && !of.refilled);
     for of in obstacles {
         if of.to_own > 0 {
             let wait = columns::count(of.to_own, "partition waits", "partitions wait");
-            let line = format!("{} is down, and {wait} for it.", of.name);
+            let state = if of.refilled { "is refilled after the loss of its disk" } else { "is down" };
+            let line = format!("{} {state}, and {wait} for it.", of.name);
             text += &columns::wrap(WIDTH, &line);
         }
         if of.to_give > 0 {
             let partitions = columns::count(of.to_give, "partition", "partitions");
             let line = format!(
-                "{} is down, and {partitions} can't be copied without it, because too few other replicas are up.",
+                "{} is down, and {partitions} can't be copied without it, because too few other replicas are up and complete.",
                 of.name
             );
             text += &columns::wrap(WIDTH, &line);
         }
+        text += &keyspaces_text(of);
     }
     if is_down {
         let way_out = "Start such a node again. If its machine is lost, start a new one with the same node.id and an \
@@ -140,9 +175,14 @@ fn obstacles_text(obstacles: &[proto::Obstacle], can_abort: bool) -> String {
 
 /// What a change waits for, and what an operator can do.
 pub fn waits_text(change: &proto::NodesChange) -> String {
+    let problem = match &*change.problem {
+        "" => String::new(),
+        problem => columns::wrap(WIDTH, &format!("Waits: {problem}.")),
+    };
     match change.aborted {
-        true => String::new(),
-        false => obstacles_text(&change.waits_for, change.can_abort),
+        true => problem,
+        // An abort needs a new cluster map too.
+        false => problem + &obstacles_text(&change.waits_for, change.can_abort && change.problem.is_empty()),
     }
 }
 
@@ -183,7 +223,7 @@ pub fn change_text(change: Option<&proto::NodesChange>) -> String {
     let Some(change) = change else { return "Nothing moves.\n".into() };
     if change.aborted {
         // The numbers below are those of the change that does not take place.
-        return progress_text(change);
+        return progress_text(change) + &waits_text(change);
     }
     let moves = if change.moves.is_empty() {
         String::new()
@@ -312,6 +352,12 @@ mod tests {
         );
         assert!(text.ends_with("To end the change instead: quoral cluster abort\n"), "{text}");
         assert!(change(1, 0, vec![waits(0, 3)]).contains("3 partitions can't be copied without it"));
+        let events = proto::KeyspaceInfo { name: "events".into(), n: 3, r: 3, w: 1, ..Default::default() };
+        let text = change(1, 0, vec![proto::Obstacle { keyspaces: vec![events], ..waits(0, 3) }]);
+        assert!(text.contains("only n5 has are lost"), "{text}");
+        assert!(text.contains("\n  quoral keyspace update events --r 2 --w 2\n"), "{text}");
+        let text = change(1, 0, vec![proto::Obstacle { refilled: true, ..waits(1, 0) }]);
+        assert!(text.contains("n5 is refilled after") && !text.contains("Start such"), "{text}");
         let full = proto::Obstacle { name: "n4".into(), disk_percent: 86, ..Default::default() };
         let text = change(1, 0, vec![full]);
         assert_eq!(

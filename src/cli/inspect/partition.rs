@@ -134,7 +134,7 @@ impl PartitionView<'_> {
     fn to_text(&self) -> String {
         let (first, last) = self.ends();
         let row = |(m, state): (&proto::LayoutMember, Option<&str>)| {
-            [&m.name, &m.zone, state.unwrap_or("-")].map(str::to_string).to_vec()
+            [m.name.as_str(), &m.zone, state.map_or("-", columns::show_state)].map(str::to_string).to_vec()
         };
         let rows: Vec<Vec<String>> = self.owners().map(row).collect();
         let text = format!(

@@ -86,7 +86,7 @@ fn preflist_json(key: &Key, view: &proto::ExplainResponse) -> Value {
 
 fn preflist_text(key: &Key, view: &proto::ExplainResponse) -> String {
     let row = |r: &proto::ReplicaView| {
-        let state = known(&r.state).unwrap_or("-");
+        let state = known(&r.state).map_or("-", columns::show_state);
         [&r.name, &r.zone, &r.role, state].map(str::to_string).to_vec()
     };
     let rows: Vec<Vec<String>> = view.replicas.iter().map(row).collect();

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use super::verdict::way_out;
 use crate::cli::cluster::report::full_disk;
 use crate::cli::columns;
 use crate::cli::hints::refused_line;
@@ -12,7 +13,11 @@ use crate::types::limits::QUARANTINE_WAITING;
 pub fn text(status: &proto::StatusResponse) -> String {
     let nodes = || status.nodes.iter();
     let problems = nodes().filter(|node| !node.problem.is_empty());
-    let mut text: String = problems.map(|node| format!("{} {}\n", node.name, node.problem)).collect();
+    let mut text = way_out(status);
+    text.extend(problems.map(|node| format!("{} {}\n", node.name, node.problem)));
+    if !status.map_problem.is_empty() {
+        _ = writeln!(text, "{}", status.map_problem);
+    }
     // A new cluster also takes a while to reach the level of its release. That needs nobody's attention. The release of a
     // node that can't be reached is unknown (0).
     let must_follow = nodes().any(|node| (1..=status.release_level).contains(&node.release_level));
@@ -21,6 +26,7 @@ pub fn text(status: &proto::StatusResponse) -> String {
     }
     text.extend(nodes().filter_map(full_disk_line));
     text.extend(nodes().filter_map(|node| refill_line(status, node)));
+    text.extend(nodes().filter_map(catch_up_line));
     text.extend(nodes().map(damage_lines));
     text.extend(nodes().filter_map(|node| tombstone_line(status, node)));
     text.extend(nodes().map(progress));
@@ -32,8 +38,17 @@ fn change_lines(status: &proto::StatusResponse) -> String {
     let mut text = String::new();
     if let Some(change) = &status.change {
         let move_on = columns::count(change.partitions, "partition still moves", "partitions still move");
-        let full = change.waits_for.iter().filter(|of| of.disk_percent > 0).map(full_disk);
-        let waits = full.reduce(|all, one| format!("{all}, {one}"));
+        let why = |of: &proto::Obstacle| match (of.disk_percent, of.refilled) {
+            (1.., _) => full_disk(of),
+            (0, true) => format!("{} is refilled", of.name),
+            (0, false) => format!("{} is down", of.name),
+        };
+        let waits = change
+            .waits_for
+            .iter()
+            .filter(|_| !change.aborted)
+            .map(why)
+            .reduce(|all, one| format!("{all}, {one}"));
         let waits = waits.map_or(String::new(), |why| format!(" (waits: {why})"));
         _ = writeln!(text, "the nodes of the cluster change: {move_on}{waits}, see `quoral transfers`");
     }
@@ -80,7 +95,7 @@ fn name_and_state(status: &proto::StatusResponse, id: &str) -> String {
     let known = status.nodes.iter().find(|node| node.node_id == id);
     known.map_or(id.to_owned(), |node| match node.state.as_str() {
         "alive" => node.name.clone(),
-        state => format!("{} ({state})", node.name),
+        state => format!("{} ({})", node.name, columns::show_state(state)),
     })
 }
 
@@ -113,7 +128,13 @@ fn full_disk_line(node: &proto::NodeStatus) -> Option<String> {
 /// The line for a node that lost its disk: how much of its data it has got back from the other nodes.
 fn refill_line(status: &proto::StatusResponse, node: &proto::NodeStatus) -> Option<String> {
     let refill = node.refill.as_ref()?;
-    let percent = (refill.done * 100).checked_div(refill.trees).unwrap_or(100);
+    if refill.done >= refill.trees {
+        return Some(format!(
+            "{} lost its disk: its refill ends when the next cluster maps are decided\n",
+            node.name
+        ));
+    }
+    let percent = refill.done * 100 / refill.trees;
     let waits_for: Vec<String> = refill.waits_for.iter().map(|id| name_and_state(status, id)).collect();
     let waits_for = match waits_for.is_empty() {
         true => String::new(),
@@ -124,6 +145,17 @@ fn refill_line(status: &proto::StatusResponse, node: &proto::NodeStatus) -> Opti
          until then it answers no reads of the missing data\n",
         node.name, refill.done, refill.trees, refill.records
     ))
+}
+
+/// The line for a node that was away while the owners of its partitions changed.
+fn catch_up_line(node: &proto::NodeStatus) -> Option<String> {
+    let partitions = columns::count(node.incomplete_partitions.into(), "partition", "partitions");
+    (node.incomplete_partitions > 0 && node.refill.is_none()).then(|| {
+        format!(
+            "{} has missed a change of owners, and answers no reads of {partitions} until it has caught up\n",
+            node.name
+        )
+    })
 }
 
 /// The lines for a node that has found damaged records or files; the list is empty if it has found none.

@@ -1,4 +1,5 @@
-//! The first line of `status`: whether clients can read and write, and which nodes are missing.
+//! The first line of `status`: whether clients can read and write, whether the cluster map can be changed, and which nodes are
+//! missing.
 
 use crate::cli::columns;
 use crate::proto;
@@ -8,7 +9,7 @@ pub fn is_refusing(status: &proto::StatusResponse) -> bool {
     status.keyspaces.iter().any(|keyspace| keyspace.unreadable > 0 || keyspace.unwritable > 0)
 }
 
-/// The verdict, in one or two sentences.
+/// The verdict, in a few short sentences.
 pub fn text(status: &proto::StatusResponse) -> String {
     let works = |failing: fn(&proto::KeyspaceService) -> u32| {
         let failing = |of: &proto::KeyspaceService| (failing(of), of.keyspace.clone());
@@ -28,6 +29,9 @@ pub fn text(status: &proto::StatusResponse) -> String {
         format!("fail{partitions}{keyspaces}")
     };
     let mut text = format!("Writes {}, reads {}.", works(|of| of.unwritable), works(|of| of.unreadable));
+    if !status.map_problem.is_empty() {
+        text += " The cluster map can't be changed.";
+    }
     let away: Vec<&proto::NodeStatus> = status.nodes.iter().filter(|node| !is_up(node)).collect();
     if let [node] = away[..] {
         let verb = if node.state == "left" { "was" } else { "is" };
@@ -43,6 +47,28 @@ pub fn text(status: &proto::StatusResponse) -> String {
         0 => text + ".",
         hints => text + &format!("; {} for {them}.", columns::count(hints, "hint waits", "hints wait")),
     }
+}
+
+/// What an operator can do while requests fail. Empty if none do.
+pub fn way_out(status: &proto::StatusResponse) -> String {
+    let names = |is_it: fn(&proto::NodeStatus) -> bool| {
+        let names: Vec<String> =
+            status.nodes.iter().filter(|node| is_it(node)).map(|node| node.name.clone()).collect();
+        (!names.is_empty()).then(|| some_of(names))
+    };
+    let away = names(|node| !is_up(node) || !node.problem.is_empty());
+    let mut steps = Vec::new();
+    steps.extend(away.as_ref().map(|names| format!("bring back {names}")));
+    steps.extend(names(|node| node.disk_full).map(|names| format!("make room on {names}")));
+    steps.extend(
+        names(|node| node.incomplete_partitions > 0).map(|names| format!("wait for the data of {names}")),
+    );
+    if !is_refusing(status) || steps.is_empty() {
+        return String::new();
+    }
+    let if_lost =
+        away.map_or("", |_| ". If a node's data is gone, see \"A disk is lost\" in docs/trouble.md");
+    format!("to serve all requests again: {}{if_lost}\n", steps.join("; "))
 }
 
 fn is_up(node: &proto::NodeStatus) -> bool {
@@ -133,6 +159,24 @@ mod tests {
             };
             assert_eq!((&*text(&status), is_refusing(&status)), (expected, refuses));
         }
+    }
+
+    #[test]
+    fn the_way_out_names_the_nodes_that_requests_lack() {
+        let node = |name: &str, state: &str, incomplete_partitions| proto::NodeStatus {
+            name: name.into(),
+            state: state.into(),
+            incomplete_partitions,
+            ..Default::default()
+        };
+        let status = |unreadable| proto::StatusResponse {
+            nodes: vec![node("n1", "alive", 0), node("n2", "down", 0), node("n3", "alive", 9)],
+            keyspaces: vec![proto::KeyspaceService { unreadable, ..Default::default() }],
+            ..Default::default()
+        };
+        assert_eq!(way_out(&status(0)), "");
+        let said = way_out(&status(9));
+        assert!(said.contains("again: bring back n2; wait for the data of n3. If a node's"), "{said}");
     }
 
     #[test]

@@ -8,6 +8,7 @@ use super::convert;
 use crate::api::{ChangeNodesError, Observed};
 use crate::proto::{self, change_nodes_request::Change};
 use crate::ring::layout::{ClusterMap, Member};
+use crate::ring::served::{Handicaps, Working};
 use crate::ring::transition::obstacles::Obstacle;
 use crate::ring::transition::plans::{Departure, Wish};
 use crate::ring::transition::preview::Moves;
@@ -85,13 +86,16 @@ pub fn response(map: &ClusterMap, observed: &Observed, silent: &BTreeSet<NodeId>
     let mut warnings: Vec<String> = silent.map(silent_warning).collect();
     warnings.extend(next.as_ref().and_then(|next| map.zone_warning(next)));
     warnings.extend(next.as_ref().into_iter().flat_map(ClusterMap::quorum_warnings));
+    // The nodes that are staged to join are no members yet, so they were not asked.
+    let mut working = observed.working.clone();
+    working.extend(map.plans.newcomers().map(|newcomer| (newcomer.id, Handicaps::default())));
     proto::PlanResponse {
         map_version: map.version.0,
         staged: staged.iter().map(|wish| staged_change(map, wish)).collect(),
         moves: next.as_ref().map(|next| moves(next, observed)).unwrap_or_default(),
         problem: if staged.is_empty() { String::new() } else { problem },
         change: change(map, observed),
-        waits_for: next.as_ref().map(|next| waits_for(next, observed)).unwrap_or_default(),
+        waits_for: next.as_ref().map(|next| waits_for(next, &working)).unwrap_or_default(),
         warnings,
         estimate: next.as_ref().and_then(|next| estimate(next, observed)),
     }
@@ -111,13 +115,15 @@ fn estimate(map: &ClusterMap, observed: &Observed) -> Option<proto::Estimate> {
 
 /// Encodes the change that goes on, if there is one.
 pub fn change(map: &ClusterMap, observed: &Observed) -> Option<proto::NodesChange> {
+    let working = &observed.working;
     map.plans.change.as_ref().map(|change| proto::NodesChange {
         partitions: count(map.moving_partitions()),
         moves: moves(map, observed),
         aborted: change.is_aborted,
         moved: count(map.moved_partitions()),
-        waits_for: without_room(map, observed).into_iter().chain(waits_for(map, observed)).collect(),
+        waits_for: without_room(map, observed).into_iter().chain(waits_for(map, working)).collect(),
         can_abort: map.can_abort(),
+        problem: map.vote_problem(working).or_else(|| map.settle_problem(working)).unwrap_or_default(),
     })
 }
 
@@ -142,15 +148,21 @@ fn moves(map: &ClusterMap, observed: &Observed) -> Vec<proto::NodeMoves> {
 }
 
 /// The nodes that the change in this map waits for.
-fn waits_for(map: &ClusterMap, observed: &Observed) -> Vec<proto::Obstacle> {
+fn waits_for(map: &ClusterMap, working: &Working) -> Vec<proto::Obstacle> {
     let one = |(node, obstacle): (&NodeId, &Obstacle)| proto::Obstacle {
         node_id: node.to_string(),
         name: map.name_of(*node),
         to_own: count(obstacle.to_own),
         to_give: count(obstacle.to_give),
         disk_percent: 0,
+        refilled: working.get(node).is_some_and(|of| of.is_refilled),
+        keyspaces: obstacle
+            .keyspaces
+            .iter()
+            .filter_map(|id| map.keyspace_by_id(*id).map(convert::keyspace_info))
+            .collect(),
     };
-    map.obstacles(&observed.down).iter().map(one).collect()
+    map.obstacles(working).iter().map(one).collect()
 }
 
 /// The nodes that should copy partitions in this map, but have no room for them on their disks.

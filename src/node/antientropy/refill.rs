@@ -32,6 +32,9 @@ const STORED_EVERY: Duration = Duration::from_secs(1);
 /// The pause between two rounds. Trees are left when another node is away.
 const PAUSE: Duration = Duration::from_millis(250);
 
+/// If the barrier is not reached after this time although all voters run, too many of them abstain, and it never will be.
+const VOTE_WITHIN: Duration = Duration::from_secs(10);
+
 /// The task that refills a lost disk.
 pub struct Refiller {
     /// How far the refill is.
@@ -53,6 +56,7 @@ impl Refiller {
             return;
         }
         let mut due = self.links.refill_due();
+        let mut could_decide_since = Instant::now();
         loop {
             // A peer that was away when this node was admitted may say later that the disk replaces a lost
             // one.
@@ -75,6 +79,11 @@ impl Refiller {
             if let Some(barrier) = barrier.filter(|_| self.can_decide()) {
                 self.maps.reach(&self.links, barrier).await;
             }
+            if is_filling || self.maps.votes() || !self.are_all_voters_up() {
+                could_decide_since = Instant::now();
+            } else if could_decide_since.elapsed() >= VOTE_WITHIN {
+                self.refill.give_up_vote();
+            }
             if is_filling {
                 self.round().await;
                 if !self.refill.is_filling() {
@@ -87,12 +96,15 @@ impl Refiller {
         }
     }
 
-    /// Whether the other nodes that can be reached are enough to decide on a cluster map without this node.
+    /// Whether the other voters that can be reached are enough to decide on a cluster map without this node.
     fn can_decide(&self) -> bool {
-        let map = self.maps.current();
-        let members = &map.layout.members;
-        let up = members.iter().filter(|member| self.links.up(member.id).is_some()).count();
-        up > members.len() / 2 || members.len() <= 2
+        let voters: Vec<NodeId> = self.maps.current().voters().collect();
+        let up = voters.iter().filter(|voter| self.links.up(**voter).is_some()).count();
+        up > voters.len() / 2 || voters.len() <= 2
+    }
+
+    fn are_all_voters_up(&self) -> bool {
+        self.maps.current().voters().all(|voter| voter == self.maps.me || self.links.up(voter).is_some())
     }
 
     /// Takes the missing records from each peer that can be reached.

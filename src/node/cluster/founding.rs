@@ -29,7 +29,7 @@ impl Maps {
         let level = match outlook {
             // If this node has lost a disk, the cluster is not new, and its operator may still want to go back.
             Outlook::RisesIn(level, _) if !self.refill.is_filling() => level,
-            Outlook::RisesIn(..) | Outlook::Newest | Outlook::WaitsFor(_) => first.level,
+            Outlook::RisesIn(..) | Outlook::Newest | Outlook::WaitsFor(_) | Outlook::Away(_) => first.level,
         };
         self.propose_id(links, first, level).await;
     }

@@ -10,8 +10,6 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use tonic_health::ServingStatus;
-use tonic_health::server::HealthReporter;
 
 use super::error::StartError;
 use super::founding;
@@ -34,7 +32,7 @@ const LOOK_AGAIN: Duration = Duration::from_secs(2);
 /// The reason why a node is not ready just after it has begun to take requests.
 pub const NOT_KNOWN: &str = "it is not known yet whether the other nodes reach this one";
 
-/// Reports whether this node is ready, with what it needs for that.
+/// Finds out whether this node may serve, and whether the others reach it.
 pub struct Joining {
     /// The other nodes.
     pub links: Arc<Links>,
@@ -42,8 +40,6 @@ pub struct Joining {
     pub maps: Arc<Maps>,
     /// Whether the node takes requests.
     pub serving: watch::Sender<Serving>,
-    /// The health checks. Their service `""` says the same as `/readyz`.
-    pub health: HealthReporter,
     /// Why the node is not ready although it takes requests: no other node reaches it, or that is not known
     /// yet.
     pub unreached: watch::Sender<Option<String>>,
@@ -117,7 +113,7 @@ impl Joining {
                         None => return Ok(()),
                         Some(what) => {
                             let is_stuck = waited >= STAND_BY && !is_not_new && self.links.founder().votes();
-                            self.tell_founding(format!("it waits for {what}"), is_stuck).await;
+                            self.tell_founding(format!("it waits for {what}"), is_stuck);
                         }
                     }
                 }
@@ -126,13 +122,13 @@ impl Joining {
                         return Err(refusal);
                     }
                 }
-                JoiningStep::Wait => self.tell(Serving::Starting(format!("it waits for {waits_for}"))).await,
+                JoiningStep::Wait => self.tell(Serving::Starting(format!("it waits for {waits_for}"))),
                 JoiningStep::StandBy => {
                     let why = format!(
                         "its data directory is new, so it serves when more than half of the other nodes have \
                          accepted it; it waits for {waits_for}"
                     );
-                    self.tell(Serving::StandBy(why)).await;
+                    self.tell(Serving::StandBy(why));
                 }
             }
             // This is logged when the missing nodes change. Their reasons change too often for that.
@@ -156,15 +152,15 @@ impl Joining {
 
     /// A node that stands by goes on doing so. It would otherwise be ready, not ready and ready within a moment. One whose
     /// vote `is_stuck` begins to: Kubernetes publishes only the names of ready nodes, and the others vote when they reach it.
-    async fn tell_founding(&self, why: String, is_stuck: bool) {
+    fn tell_founding(&self, why: String, is_stuck: bool) {
         let stands_by = is_stuck || matches!(*self.serving.borrow(), Serving::StandBy(_));
-        self.tell(if stands_by { Serving::StandBy(why) } else { Serving::Starting(why) }).await;
+        self.tell(if stands_by { Serving::StandBy(why) } else { Serving::Starting(why) });
     }
 
-    async fn tell(&self, now: Serving) {
+    fn tell(&self, now: Serving) {
         let problem = if matches!(now, Serving::StandBy(_)) { None } else { Some(NOT_KNOWN.into()) };
         self.serving.send_if_modified(|before| std::mem::replace(before, now.clone()) != now);
-        self.set_unreached(problem).await;
+        self.unreached.send_replace(problem);
     }
 
     /// Watches whether the other nodes reach this one, for as long as the node takes requests.
@@ -188,7 +184,7 @@ impl Joining {
             if problem.is_none() {
                 (since, was_reached) = (Instant::now(), true);
                 if std::mem::take(&mut is_logged) {
-                    tracing::info!("the other nodes reach this one: it is ready");
+                    tracing::info!("the other nodes reach this one");
                 }
             }
             let has_lasted = since.elapsed() >= OUT_OF_REACH;
@@ -200,7 +196,7 @@ impl Joining {
                 is_logged = true;
             }
             if problem.is_none() || !was_reached || has_lasted {
-                self.set_unreached(problem).await;
+                self.unreached.send_replace(problem);
             }
             tokio::select! {
                 biased;
@@ -209,15 +205,6 @@ impl Joining {
                 _ = contacts.changed() => {}
                 () = sleep(LOOK_AGAIN) => {}
             }
-        }
-    }
-
-    async fn set_unreached(&self, problem: Option<String>) {
-        let status = if problem.is_none() { ServingStatus::Serving } else { ServingStatus::NotServing };
-        let has_changed = self.unreached.borrow().is_none() != problem.is_none();
-        self.unreached.send_replace(problem);
-        if has_changed && *self.serving.borrow() != Serving::Draining {
-            self.health.set_service_status("", status).await;
         }
     }
 }

@@ -9,7 +9,7 @@
 //! 3. [`node`] makes all parts of the node. [`core`] has the parts that most of the others use. [`servers`]
 //!    binds the ports and answers on them.
 //! 4. [`joining`] waits until the other nodes have accepted this one, and [`founding`] until it is clear whether
-//!    the cluster is new. Then the node takes requests.
+//!    the cluster is new. Then the node takes requests. [`readiness`] says when the next node may be stopped.
 //!
 //! While the node runs, [`report`] tells the other nodes about it, and this file looks for a reason why it
 //! must stop by itself ([`error`] lists them). Such a reason is for example a failed disk, or another process
@@ -30,6 +30,7 @@ pub mod members;
 pub mod newcomer;
 pub mod node;
 pub mod own_address;
+pub mod readiness;
 pub mod report;
 pub mod servers;
 

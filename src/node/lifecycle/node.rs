@@ -21,8 +21,9 @@ use super::founding;
 use super::joining::{self, Joining};
 use super::members::Members;
 use super::own_address::OwnPlace;
+use super::readiness::Ready;
 use super::report;
-use super::servers::{self, Handlers, Ports, Ready};
+use super::servers::{self, Handlers, Ports};
 use crate::antientropy::forest::Forest;
 use crate::antientropy::proofs::Proofs;
 use crate::frontend::admission::CallAdmission;
@@ -104,7 +105,7 @@ pub struct Node {
     is_admitted: Arc<AtomicBool>,
     /// The same, for the task that refills a lost disk.
     admission: watch::Sender<bool>,
-    /// Why this node is not ready although it takes requests; `None` if it is ready.
+    /// Why the other nodes may not reach this one; `None` if they do.
     unreached: watch::Sender<Option<String>>,
 }
 
@@ -212,7 +213,7 @@ impl Node {
         let disk = Arc::new(OwnDisk::new(core.committer.clone(), config.repair.transfer_rate_bytes));
         let standing = Arc::new(OwnStanding {
             repairs: repairs.clone(),
-            refill: core.refill.clone(),
+            maps: core.maps.clone(),
             disks: core.disks.clone(),
             disk: disk.clone(),
             due_tombstones,
@@ -278,23 +279,25 @@ impl Node {
             admission: watch::Sender::new(false),
             unreached: unreached.clone(),
         };
-        let ready = Ready {
+        let ready = Arc::new(Ready {
             serving: serving_seen,
             unreached: unreached.subscribe(),
             metrics: core.metrics.clone(),
             maps: core.maps.clone(),
+            links: core.links.clone(),
             disks: core.disks.clone(),
-        };
+        });
         let peers = Arc::new(peers);
         node.tasks.spawn("questions ahead", answer_ahead(peers.clone(), questions_ahead));
         let handlers = Handlers {
             clients: node.service.clone(),
             peers: peers.clone(),
-            probes: Arc::new(ready),
+            probes: ready.clone(),
             call_admission: node.call_admission(),
             go_away: node.go_away.clone(),
         };
         servers::serve(ports, handlers, &node.health, &node.tasks).await?;
+        node.tasks.spawn("readiness", ready.publish(node.health[0].clone()));
         let mut members = Members {
             me: me.node,
             links: core.links.clone(),
@@ -414,13 +417,11 @@ impl Node {
             links: self.links.clone(),
             maps: self.service.maps.clone(),
             serving: self.serving.clone(),
-            health: self.health[0].clone(),
             unreached: self.unreached.clone(),
         }
     }
 
-    /// Begins to take requests. The service `""` of the health protocol says `SERVING` only when other nodes
-    /// reach this one.
+    /// Begins to take requests. The node may become ready much later.
     pub async fn open(&self) {
         let is_admitted = self.is_admitted.load(Ordering::Acquire);
         assert!(
@@ -476,7 +477,6 @@ impl Node {
     /// syncs the storage.
     pub async fn drain(&self) {
         self.serving.send_replace(Serving::Draining);
-        self.set_health(&[""], tonic_health::ServingStatus::NotServing).await;
         self.set_health(&SERVICES, tonic_health::ServingStatus::NotServing).await;
         let idle = async {
             while self.service.coordinator.admission.requests() > 0 {

@@ -5,66 +5,30 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
 use tonic::transport::Server;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 use tower::util::MapResponse;
 
 use super::error::StartError;
+use super::readiness::Ready;
 use crate::frontend::admission::CallAdmission;
 use crate::frontend::grpc::goaway::GoAway;
 use crate::frontend::grpc::http2::{self, KeepAlive, Services};
 use crate::frontend::grpc::identity;
 use crate::frontend::grpc::kv::KvService;
 use crate::frontend::grpc::{malformed, server};
-use crate::frontend::http::health::{HttpState, serve_http};
+use crate::frontend::http::health::serve_http;
 use crate::net::connections::BoundedListener;
-use crate::node::admission::Serving;
-use crate::node::cluster::maps::Maps;
 use crate::node::config::Config;
 use crate::node::host::env::Env;
 use crate::node::host::files::Shares;
 use crate::node::host::tasks::Tasks;
 use crate::node::service::clients::NodeService;
 use crate::node::service::peers::Peers;
-use crate::node::store::disks::{Disks, READY_BUT_FULL};
 use crate::rpc::service;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::process::Port;
-
-/// Answers health checks and requests for metrics.
-pub struct Ready {
-    /// Whether the node accepts requests.
-    pub serving: watch::Receiver<Serving>,
-    /// Why the node is not ready although it accepts requests.
-    pub unreached: watch::Receiver<Option<String>>,
-    /// The metrics.
-    pub metrics: Arc<Metrics>,
-    /// The cluster map.
-    pub maps: Arc<Maps>,
-    /// Whether the disk is full.
-    pub disks: Arc<Disks>,
-}
-
-impl HttpState for Ready {
-    fn ready(&self) -> Result<String, String> {
-        match &*self.serving.borrow() {
-            Serving::Ready if let Some(problem) = &*self.unreached.borrow() => Err(problem.clone()),
-            Serving::Ready if self.disks.is_full() => Ok(READY_BUT_FULL.into()),
-            Serving::Ready if self.maps.refill.is_filling() => Ok("ready, but it is refilled".into()),
-            Serving::Ready if !self.maps.votes() => Ok("ready, but it does not vote yet".into()),
-            Serving::Ready => Ok("ready".into()),
-            Serving::Starting(why) => Err(format!("starting: {why}")),
-            Serving::StandBy(_) => Ok("ready".into()),
-            Serving::Draining => Err("stopping".into()),
-        }
-    }
-
-    fn metrics(&self) -> String {
-        self.metrics.render()
-    }
-}
 
 /// The ports of a node. They are bound before anything else is done.
 pub struct Ports {

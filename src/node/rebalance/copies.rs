@@ -10,7 +10,7 @@ use crate::types::ids::TreeId;
 pub fn copies(committer: &Committer, refill: &Refill, trees: &[TreeId]) -> Copies {
     committer.with_places(|places| {
         let report = |tree: &TreeId| match refill.lacks(*tree) {
-            true => CopyReport::default(),
+            true => CopyReport { is_refilled: true, ..CopyReport::default() },
             false => places.report(*tree),
         };
         let outdated = u64::try_from(places.outdated()).unwrap_or(u64::MAX);

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 
 use super::copies::copies;
 use crate::node::cluster::maps::Maps;
+use crate::node::peers::ask::AskError;
 use crate::node::peers::links::Links;
 use crate::replica::places::CopyReport;
 use crate::replica::refill::Refill;
@@ -19,6 +20,7 @@ use crate::ring::layout::ClusterMap;
 use crate::ring::transition::conditions::Report;
 use crate::ring::transition::steps::Reports;
 use crate::ring::transition::tables::Owners;
+use crate::rpc::messages::Reason;
 use crate::rpc::messages::owners::{AskCopies, Copies};
 use crate::types::ids::{KeyspaceId, NodeId, PartitionId, TreeId};
 use crate::types::limits::COPIES_ASKED;
@@ -65,6 +67,7 @@ impl Reports for Gathered {
         let is_synced = all.iter().all(|report| report.synced_in == first.synced_in);
         Report {
             is_up: self.is_up(node),
+            is_refilled: all.iter().any(|report| report.is_refilled),
             filled_since: first.filled_since.filter(|_| is_filled),
             synced_in: first.synced_in.filter(|_| is_synced),
         }
@@ -168,11 +171,15 @@ impl Stepper {
         }
         let mut gathered = Gathered { up, reports: BTreeMap::new(), outdated: BTreeSet::new() };
         for (node, trees, answer) in asked {
-            let answer: Option<Copies> = match answer {
-                Err(own) => Some(own),
-                Ok(answer) => answer.await.ok(),
+            let answer = match answer {
+                Err(own) => Ok(own),
+                Ok(answer) => answer.await,
             };
-            let Some(Copies { reports, outdated }) = answer else { continue };
+            // A node that the others can't admit yet refuses all questions, perhaps until this change has ended.
+            if matches!(&answer, Err(AskError::Refused(refusal)) if refusal.reason == Reason::NotServing) {
+                gathered.up.remove(&node);
+            }
+            let Ok(Copies { reports, outdated }) = answer else { continue };
             gathered.reports.extend(trees.into_iter().map(|tree| (node, tree)).zip(reports));
             if outdated > 0 {
                 gathered.outdated.insert(node);

@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 
 use super::clients::NodeService;
 use super::repair::{ClusterRepair, selection};
+use super::standing::ClusterStanding;
 use crate::antientropy::proofs::{ALONE, add};
 use crate::api::{
     ChangeKeyspaceError, ChangeNodesError, ClusterHandler, CreateKeyspaceError, ExplainView, HintLogView,
@@ -27,7 +28,7 @@ use crate::replica::fetch;
 use crate::ring::keyspaces::{Edit, KeyspaceChange};
 use crate::ring::layout::{ClusterMap, KeyspaceError, Member, NewKeyspace};
 use crate::ring::preflist::{is_home, preference_list, with_same_homes};
-use crate::ring::served::Able;
+use crate::ring::served::Working;
 use crate::ring::transition::room::KnownDisks;
 use crate::ring::transition::wishes::{ClusterEdit, EditError};
 use crate::ring::upgrade::Outlook;
@@ -96,6 +97,15 @@ impl NodeService {
         }
     }
 
+    /// The nodes that count for requests. This node always answers itself, also while it takes no requests.
+    fn working(&self, map: &ClusterMap, standing: &ClusterStanding) -> Working {
+        let mut working = standing.working(map);
+        if !self.problem_of(self.me()).is_empty() {
+            working.remove(&self.me());
+        }
+        working
+    }
+
     fn node_view(&self, map: &ClusterMap, member: &Member) -> NodeView {
         let mut view = NodeView {
             node_id: member.id.to_string(),
@@ -123,6 +133,7 @@ impl NodeService {
             release: String::new(),
             release_level: 0,
             state_for: self.state_for(member.id),
+            incomplete_partitions: 0,
         };
         let own = || (member.id == self.me()).then(Release::own);
         if let Some(release) = self.coordinator.links.release(member.id).or_else(own) {
@@ -156,6 +167,13 @@ impl NodeService {
                 format!(
                     "some nodes run a newer release; its formats are used when all nodes run it and are connected: {} \
                      must follow",
+                    nodes.join(", ")
+                )
+            }
+            Outlook::Away(nodes) => {
+                let nodes: Vec<String> = nodes.iter().map(name).collect();
+                format!(
+                    "the cluster reaches its next level when all nodes are connected: it waits for {}",
                     nodes.join(", ")
                 )
             }
@@ -246,6 +264,7 @@ impl ClusterHandler for NodeService {
         Box::pin(async move {
             let map = self.maps.current();
             let (hints, mut standing) = tokio::join!(self.hints(), self.standing.of_cluster(&map));
+            let working = self.working(&map, &standing);
             let mut view = |member: &Member| {
                 let mut view = self.node_view(&map, member);
                 view.proved = oldest_of(&map, &standing.proved, member.id);
@@ -255,7 +274,11 @@ impl ClusterHandler for NodeService {
                     view.tombstones = standing.tombstones;
                     view.disk_full = standing.is_disk_full;
                     view.finished = standing.finished;
+                } else if view.problem.is_empty() && matches!(&*view.state, "alive" | "suspect") {
+                    view.problem = "does not answer, or takes no requests yet: see its /readyz".into();
                 }
+                view.incomplete_partitions =
+                    working.get(&member.id).map_or(0, |of| of.unreadable(|_| true).len());
                 let kept = hints.logs.iter().map(|log| &log.kept);
                 for kept in kept.filter(|kept| kept.target == member.id) {
                     view.hints += kept.hints;
@@ -269,12 +292,9 @@ impl ClusterHandler for NodeService {
                 view
             };
             let nodes: Vec<NodeView> = map.layout.members.iter().map(&mut view).collect();
-            let able = map.layout.members.iter().zip(&nodes).map(|(member, node)| {
-                let is_up = matches!(&*node.state, "alive" | "suspect") && node.problem.is_empty();
-                (member.id, Able { reads: is_up, writes: is_up && !node.disk_full })
-            });
             StatusView {
-                served: map.served(&able.collect()),
+                served: map.served(&working),
+                map_problem: map.vote_problem(&working),
                 cluster_id: map.cluster.to_string(),
                 layout_version: map.layout.version.0,
                 map_version: map.version.0,
@@ -324,13 +344,13 @@ impl ClusterHandler for NodeService {
 
     fn observed<'a>(&'a self, map: &'a ClusterMap) -> BoxFuture<'a, Observed> {
         Box::pin(async move {
-            let down = self.down(map);
             let members = self.gossip.members();
             let announced =
                 |(id, peer): (&NodeId, &Peer)| Some((*id, peer.last_state.as_ref()?.report.disk_bytes));
             let mut held: BTreeMap<NodeId, u64> = members.peers.iter().filter_map(announced).collect();
             held.insert(self.me(), self.coordinator.committer.storage().disk_bytes());
-            let reports = self.standing.disks_of_cluster(map).await;
+            let (reports, standing) =
+                tokio::join!(self.standing.disks_of_cluster(map), self.standing.of_cluster(map));
             let waiting = reports.iter().filter(|(_, report)| report.waits_for_room);
             let without_room = waiting.map(|(node, _)| *node).collect();
             let mut disks = KnownDisks { held, ..KnownDisks::default() };
@@ -339,7 +359,7 @@ impl ClusterHandler for NodeService {
                 disks.space.extend(report.space.map(|space| (node, space)));
                 disks.speed.extend(report.speed.map(|speed| (node, speed)));
             }
-            Observed { down, disks, without_room }
+            Observed { working: self.working(map, &standing), disks, without_room }
         })
     }
 

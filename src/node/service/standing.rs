@@ -8,13 +8,14 @@ use tokio::sync::watch;
 
 use crate::antientropy::proofs::{ALONE, UNPROVED, add};
 use crate::node::antientropy::schedule::Repairs;
+use crate::node::cluster::maps::Maps;
 use crate::node::maintenance::scrub::damage;
 use crate::node::peers::links::Links;
 use crate::node::rebalance::own_disk::OwnDisk;
 use crate::node::store::disks::Disks;
-use crate::replica::refill::Refill;
 use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::{homes, with_same_homes};
+use crate::ring::served::{Gap, Gaps, Handicaps, Working};
 use crate::rpc::messages::disk::{AskDisk, DiskReport};
 use crate::rpc::messages::status::{AskStanding, Standing};
 use crate::tombstone::due::DueTombstones;
@@ -28,8 +29,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 pub struct OwnStanding {
     /// Anti-entropy, which has the proofs that trees are equal.
     pub repairs: Arc<Repairs>,
-    /// How far the refill of a lost disk is.
-    pub refill: Arc<Refill>,
+    /// Whether the node votes, and how far the refill of a lost disk is.
+    pub maps: Arc<Maps>,
     /// Whether the disk is full.
     pub disks: Arc<Disks>,
     /// How much space the disk has.
@@ -48,13 +49,40 @@ pub struct ClusterStanding {
     pub nodes: BTreeMap<NodeId, Standing>,
 }
 
+impl ClusterStanding {
+    /// What the nodes that have answered can't do. A node that is not admitted yet does not answer.
+    pub fn working(&self, map: &ClusterMap) -> Working {
+        let handicaps = |standing: &Standing| Handicaps {
+            is_disk_full: standing.is_disk_full,
+            is_refilled: standing.refill.is_some(),
+            abstains: standing.abstains,
+            gaps: match (&standing.gaps, &standing.refill) {
+                (Some(gaps), _) => gaps.clone(),
+                (None, Some(_)) => nothing_readable(map),
+                (None, None) => Gaps::new(),
+            },
+        };
+        self.nodes.iter().map(|(node, standing)| (*node, handicaps(standing))).collect()
+    }
+}
+
+/// The worst that can be true of a node that is refilled, and does not say which partitions it has back.
+fn nothing_readable(map: &ClusterMap) -> Gaps {
+    let gap = Arc::new(Gap { unreadable: map.partitions.all().collect(), ..Gap::default() });
+    map.keyspaces.iter().map(|keyspace| (keyspace.id, gap.clone())).collect()
+}
+
 impl OwnStanding {
     /// The standing of this node.
     pub fn report(&self, map: &ClusterMap) -> Standing {
         let parts = &self.repairs.parts;
+        let mut gaps = self.maps.refill.gaps(map, parts.trees.me);
+        parts.trees.committer.with_places(|places| places.add_gaps(&mut gaps));
         Standing {
+            gaps: Some(gaps),
+            abstains: !self.maps.votes(),
             proved: self.repairs.proofs(map),
-            refill: self.refill.view(map, parts.trees.me),
+            refill: self.maps.refill.view(map, parts.trees.me),
             damage: Some(damage(&parts.trees.committer, &parts.metrics)),
             tombstones: Some(self.due_tombstones.borrow().clone()),
             is_disk_full: self.disks.is_full(),

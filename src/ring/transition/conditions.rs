@@ -11,6 +11,8 @@
 //!    and no longer agree to a purge that does not ask it.
 //! 2. *Retire* when every new owner that is up is synced, and at least `w` of them are.
 //! 3. *Back* when so few new owners are up that requests can't be served.
+//! 4. A node that has lost its disk, and has not got the partition back, counts as down. Its refill waits for all owners,
+//!    also for a dead one that this change takes out.
 
 use super::assignment::{Assignment, Owner, Phase};
 use super::quorum::Quorum;
@@ -21,6 +23,8 @@ use crate::types::ids::MapVersion;
 pub struct Report {
     /// Whether the node can be reached.
     pub is_up: bool,
+    /// Whether the node has lost its disk, and lacks the partition.
+    pub is_refilled: bool,
     /// Since when the node has owned or copied the partition, if all its copies are filled (see
     /// `Place::filled_since`).
     pub filled_since: Option<MapVersion>,
@@ -28,9 +32,15 @@ pub struct Report {
     pub synced_in: Option<MapVersion>,
 }
 
-/// The new owners that are up.
+impl Report {
+    fn takes_part(&self) -> bool {
+        self.is_up && !self.is_refilled
+    }
+}
+
+/// The new owners that are up (rule 4).
 fn up(next: &[Owner], report: &impl Fn(u16) -> Report) -> Vec<Report> {
-    next.iter().map(|owner| report(owner.node)).filter(|report| report.is_up).collect()
+    next.iter().map(|owner| report(owner.node)).filter(Report::takes_part).collect()
 }
 
 /// Whether a partition whose nodes copy may join. `quorums` are those of its keyspaces in the new list.
@@ -40,9 +50,9 @@ pub fn may_join(assignment: &Assignment, quorums: &[Quorum], report: impl Fn(u16
     let to_serve = quorums.iter().map(|quorum| quorum.to_serve()).max().unwrap_or(1);
     // What a node reports under an older map may be about an earlier copy.
     let is_ready = |owner: &Owner| {
-        let Report { is_up, filled_since, .. } = report(owner.node);
+        let report = report(owner.node);
         let stays = assignment.owners.iter().any(|old| old.node == owner.node);
-        (is_up && filled_since == Some(owner.since)) || (!is_up && stays)
+        if report.takes_part() { report.filled_since == Some(owner.since) } else { stays }
     };
     up.len() >= to_serve && next.iter().all(is_ready)
 }

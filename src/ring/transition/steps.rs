@@ -147,9 +147,8 @@ impl ClusterMap {
         next
     }
 
-    /// Ends a change whose partitions are all steady.
-    fn settle(&self, change: &Change, reports: &dyn Reports) -> Result<Option<(Steps, ClusterMap)>, Invalid> {
-        let mut next = self.next_version()?;
+    /// The members and the voters after a change whose partitions are all steady.
+    pub(in crate::ring) fn after(&self, change: &Change) -> (Vec<Member>, BTreeSet<NodeId>) {
         let owning = self.owning();
         let goes = |id: NodeId| {
             let is_unused = change.is_aborted && change.added.contains(&id);
@@ -158,6 +157,13 @@ impl ClusterMap {
         let staying: Vec<Member> =
             self.layout.members.iter().filter(|member| !goes(member.id)).cloned().collect();
         let voters = choose_voters(&staying, &self.voters().collect());
+        (staying, voters)
+    }
+
+    /// Ends a change whose partitions are all steady.
+    fn settle(&self, change: &Change, reports: &dyn Reports) -> Result<Option<(Steps, ClusterMap)>, Invalid> {
+        let mut next = self.next_version()?;
+        let (staying, voters) = self.after(change);
         let up = voters.iter().filter(|id| reports.is_up(**id)).count();
         if up <= voters.len() / 2 {
             return Ok(None);

@@ -44,7 +44,12 @@ impl Reports for World<'_> {
         let tree = TreeId { partition, keyspace: keyspaces[0] };
         let stake = self.map.stake(node, tree).expect("a member");
         match self.is_up(node) {
-            true => Report { is_up: true, filled_since: stake.since, synced_in: Some(stake.epoch) },
+            true => Report {
+                is_up: true,
+                is_refilled: false,
+                filled_since: stake.since,
+                synced_in: Some(stake.epoch),
+            },
             false => Report::default(),
         }
     }

@@ -101,6 +101,7 @@ impl Question for AskCopies {
             filled_since: number(report.filled_since),
             synced_in: number(report.synced_in),
             complete: report.is_complete,
+            refilled: report.is_refilled,
         };
         let reports = answer.reports.into_iter().map(report).collect();
         answer::Kind::Copies(proto::Copies { reports, outdated: answer.outdated })
@@ -112,6 +113,7 @@ impl Question for AskCopies {
             filled_since: version_of(report.filled_since),
             synced_in: version_of(report.synced_in),
             is_complete: report.complete,
+            is_refilled: report.refilled,
         };
         let reports: Vec<CopyReport> = copies.reports.iter().map(report).collect();
         (reports.len() == count).then_some(Copies { reports, outdated: copies.outdated })

@@ -1,6 +1,9 @@
 //! Questions for operators: which hints a node keeps, how far its repair is, what its background jobs do, and whether
 //! its data is equal to that of other nodes.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
 use super::question::{PeerRefusal, Question, on_keyspace};
 use super::records::partition;
 use crate::antientropy::progress::{NodeRepair, RepairProblem};
@@ -10,10 +13,11 @@ use crate::hinted::kept::KeptHints;
 use crate::proto::{self, answer, operation};
 use crate::replica::quarantine::DamageReport;
 use crate::replica::refill::RefillView;
+use crate::ring::served::{Gap, Gaps};
 use crate::telemetry::finished::FinishedRequests;
 use crate::telemetry::workers::{Work, WorkReport};
 use crate::tombstone::due::DueTombstones;
-use crate::types::ids::KeyspaceId;
+use crate::types::ids::{KeyspaceId, PartitionId};
 use crate::types::time::WallMs;
 
 /// Makes the message for an operation that does not concern a keyspace.
@@ -223,6 +227,33 @@ pub struct Standing {
     pub is_disk_full: bool,
     /// The requests of clients that the node has finished since it was started.
     pub finished: Option<FinishedRequests>,
+    /// `None` from release 0.1.0.
+    pub gaps: Option<Gaps>,
+    /// Whether the node has lost its disk, and does not vote on the next cluster map.
+    pub abstains: bool,
+}
+
+/// Each gap is sent once, with all keyspaces that have it.
+fn write_gaps(gaps: Gaps) -> proto::Gaps {
+    let mut by_gap: BTreeMap<Arc<Gap>, Vec<u32>> = BTreeMap::new();
+    gaps.into_iter().for_each(|(keyspace, gap)| by_gap.entry(gap).or_default().push(keyspace.0));
+    let numbers = |partitions: &BTreeSet<PartitionId>| partitions.iter().map(|at| at.0.into()).collect();
+    let one = |(gap, keyspace_ids): (Arc<Gap>, Vec<u32>)| proto::Gap {
+        keyspace_ids,
+        unreadable: numbers(&gap.unreadable),
+        unwritable: numbers(&gap.unwritable),
+    };
+    proto::Gaps { gaps: by_gap.into_iter().map(one).collect() }
+}
+
+fn read_gaps(told: proto::Gaps) -> Gaps {
+    let partitions = |numbers: Vec<u32>| numbers.into_iter().filter_map(|at| partition(at).ok()).collect();
+    let mut gaps = Gaps::new();
+    for proto::Gap { keyspace_ids, unreadable, unwritable } in told.gaps {
+        let gap = Arc::new(Gap { unreadable: partitions(unreadable), unwritable: partitions(unwritable) });
+        gaps.extend(keyspace_ids.into_iter().map(|id| (KeyspaceId(id), gap.clone())));
+    }
+    gaps
 }
 
 impl Question for AskStanding {
@@ -243,6 +274,8 @@ impl Question for AskStanding {
             tombstones: answer.tombstones.map(reports::due_tombstones),
             disk_full: answer.is_disk_full,
             finished: answer.finished.map(reports::finished),
+            gaps: answer.gaps.map(write_gaps),
+            abstains: answer.abstains,
         })
     }
 
@@ -275,6 +308,8 @@ impl Question for AskStanding {
             tombstones: told.tombstones.map(tombstones),
             is_disk_full: told.disk_full,
             finished: told.finished.map(finished),
+            gaps: told.gaps.map(read_gaps),
+            abstains: told.abstains,
         })
     }
 }

@@ -276,7 +276,11 @@ fn questions_for_operators_arrive() {
     assert_travels!(Workers, AskWorkers { begin: Some(Work::Scrub) }, vec![report, idle]);
     let refused = AskWorkers::read("compaction").expect_err("it can't be begun");
     assert_eq!(refused.reason, Reason::BadRequest);
+    let gap = |at| crate::ring::served::Gap { unreadable: [PartitionId(at)].into(), ..Default::default() };
+    let gaps = [(1, 7), (2, 9), (3, 7)].map(|(keyspace, at)| (KeyspaceId(keyspace), gap(at).into()));
     let standing = Standing {
+        gaps: Some(gaps.into()),
+        abstains: true,
         proved: vec![WallMs(1), WallMs(2)],
         refill: Some(RefillView { trees: 3, done: 2, records: 1, waits_for: [NodeId(1)].into() }),
         damage: Some(DamageReport { waiting: 1, quarantined: 2, unreadable: true }),

@@ -181,6 +181,7 @@ impl Scripted for Partition {
             let epoch = self.assignment.epoch;
             Report {
                 is_up: true,
+                is_refilled: word.ends_with("=refilled"),
                 filled_since: since.filter(|_| word.ends_with("=filled") || word.ends_with("=synced")),
                 synced_in: Some(epoch).filter(|_| word.ends_with("=synced")),
             }

@@ -152,7 +152,7 @@ fn decisions(world: &World, setup: &Setup) -> Vec<(Action, Assignment, (usize, u
     let report = |node: u16| {
         let place = &world.nodes[usize::from(node)].place;
         let is_up = !world.down.contains(&node);
-        Report { is_up, filled_since: place.filled_since(), synced_in: place.synced_in() }
+        Report { is_up, is_refilled: false, filled_since: place.filled_since(), synced_in: place.synced_in() }
     };
     let mut all = Vec::new();
     let mut add = |action, assignment: Option<Assignment>, lists| {

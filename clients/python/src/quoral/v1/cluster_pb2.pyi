@@ -118,34 +118,40 @@ class NodeMoves(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., name: _Optional[str] = ..., gets: _Optional[int] = ..., gives: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., disk_bytes_after: _Optional[int] = ...) -> None: ...
 
 class Obstacle(_message.Message):
-    __slots__ = ("node_id", "name", "to_own", "to_give", "disk_percent")
+    __slots__ = ("node_id", "name", "to_own", "to_give", "disk_percent", "refilled", "keyspaces")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     TO_OWN_FIELD_NUMBER: _ClassVar[int]
     TO_GIVE_FIELD_NUMBER: _ClassVar[int]
     DISK_PERCENT_FIELD_NUMBER: _ClassVar[int]
+    REFILLED_FIELD_NUMBER: _ClassVar[int]
+    KEYSPACES_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     name: str
     to_own: int
     to_give: int
     disk_percent: int
-    def __init__(self, node_id: _Optional[str] = ..., name: _Optional[str] = ..., to_own: _Optional[int] = ..., to_give: _Optional[int] = ..., disk_percent: _Optional[int] = ...) -> None: ...
+    refilled: bool
+    keyspaces: _containers.RepeatedCompositeFieldContainer[KeyspaceInfo]
+    def __init__(self, node_id: _Optional[str] = ..., name: _Optional[str] = ..., to_own: _Optional[int] = ..., to_give: _Optional[int] = ..., disk_percent: _Optional[int] = ..., refilled: bool = ..., keyspaces: _Optional[_Iterable[_Union[KeyspaceInfo, _Mapping]]] = ...) -> None: ...
 
 class NodesChange(_message.Message):
-    __slots__ = ("partitions", "moves", "aborted", "moved", "waits_for", "can_abort")
+    __slots__ = ("partitions", "moves", "aborted", "moved", "waits_for", "can_abort", "problem")
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     MOVES_FIELD_NUMBER: _ClassVar[int]
     ABORTED_FIELD_NUMBER: _ClassVar[int]
     MOVED_FIELD_NUMBER: _ClassVar[int]
     WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
     CAN_ABORT_FIELD_NUMBER: _ClassVar[int]
+    PROBLEM_FIELD_NUMBER: _ClassVar[int]
     partitions: int
     moves: _containers.RepeatedCompositeFieldContainer[NodeMoves]
     aborted: bool
     moved: int
     waits_for: _containers.RepeatedCompositeFieldContainer[Obstacle]
     can_abort: bool
-    def __init__(self, partitions: _Optional[int] = ..., moves: _Optional[_Iterable[_Union[NodeMoves, _Mapping]]] = ..., aborted: bool = ..., moved: _Optional[int] = ..., waits_for: _Optional[_Iterable[_Union[Obstacle, _Mapping]]] = ..., can_abort: bool = ...) -> None: ...
+    problem: str
+    def __init__(self, partitions: _Optional[int] = ..., moves: _Optional[_Iterable[_Union[NodeMoves, _Mapping]]] = ..., aborted: bool = ..., moved: _Optional[int] = ..., waits_for: _Optional[_Iterable[_Union[Obstacle, _Mapping]]] = ..., can_abort: bool = ..., problem: _Optional[str] = ...) -> None: ...
 
 class Estimate(_message.Message):
     __slots__ = ("seconds", "bytes", "bytes_per_second")
@@ -230,7 +236,7 @@ class FinishedRequests(_message.Message):
     def __init__(self, writes: _Optional[_Iterable[int]] = ..., reads: _Optional[_Iterable[int]] = ..., failed: _Optional[int] = ...) -> None: ...
 
 class NodeStatus(_message.Message):
-    __slots__ = ("node_id", "name", "address", "client_address", "zone", "state", "ownership", "hints", "disk_bytes", "durability", "map_version", "hints_delivered", "hints_per_second", "hints_refused", "hints_refusal", "proved_ms", "refill", "damage", "tombstones", "problem", "disk_full", "release", "release_level", "state_for_ms", "finished")
+    __slots__ = ("node_id", "name", "address", "client_address", "zone", "state", "ownership", "hints", "disk_bytes", "durability", "map_version", "hints_delivered", "hints_per_second", "hints_refused", "hints_refusal", "proved_ms", "refill", "damage", "tombstones", "problem", "disk_full", "release", "release_level", "state_for_ms", "finished", "incomplete_partitions")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -256,6 +262,7 @@ class NodeStatus(_message.Message):
     RELEASE_LEVEL_FIELD_NUMBER: _ClassVar[int]
     STATE_FOR_MS_FIELD_NUMBER: _ClassVar[int]
     FINISHED_FIELD_NUMBER: _ClassVar[int]
+    INCOMPLETE_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     name: str
     address: str
@@ -281,7 +288,8 @@ class NodeStatus(_message.Message):
     release_level: int
     state_for_ms: int
     finished: FinishedRequests
-    def __init__(self, node_id: _Optional[str] = ..., name: _Optional[str] = ..., address: _Optional[str] = ..., client_address: _Optional[str] = ..., zone: _Optional[str] = ..., state: _Optional[str] = ..., ownership: _Optional[float] = ..., hints: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., durability: _Optional[str] = ..., map_version: _Optional[int] = ..., hints_delivered: _Optional[int] = ..., hints_per_second: _Optional[int] = ..., hints_refused: _Optional[int] = ..., hints_refusal: _Optional[str] = ..., proved_ms: _Optional[int] = ..., refill: _Optional[_Union[Refill, _Mapping]] = ..., damage: _Optional[_Union[Damage, _Mapping]] = ..., tombstones: _Optional[_Union[DueTombstones, _Mapping]] = ..., problem: _Optional[str] = ..., disk_full: bool = ..., release: _Optional[str] = ..., release_level: _Optional[int] = ..., state_for_ms: _Optional[int] = ..., finished: _Optional[_Union[FinishedRequests, _Mapping]] = ...) -> None: ...
+    incomplete_partitions: int
+    def __init__(self, node_id: _Optional[str] = ..., name: _Optional[str] = ..., address: _Optional[str] = ..., client_address: _Optional[str] = ..., zone: _Optional[str] = ..., state: _Optional[str] = ..., ownership: _Optional[float] = ..., hints: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., durability: _Optional[str] = ..., map_version: _Optional[int] = ..., hints_delivered: _Optional[int] = ..., hints_per_second: _Optional[int] = ..., hints_refused: _Optional[int] = ..., hints_refusal: _Optional[str] = ..., proved_ms: _Optional[int] = ..., refill: _Optional[_Union[Refill, _Mapping]] = ..., damage: _Optional[_Union[Damage, _Mapping]] = ..., tombstones: _Optional[_Union[DueTombstones, _Mapping]] = ..., problem: _Optional[str] = ..., disk_full: bool = ..., release: _Optional[str] = ..., release_level: _Optional[int] = ..., state_for_ms: _Optional[int] = ..., finished: _Optional[_Union[FinishedRequests, _Mapping]] = ..., incomplete_partitions: _Optional[int] = ...) -> None: ...
 
 class KeyspaceService(_message.Message):
     __slots__ = ("keyspace", "unreadable", "unwritable")
@@ -294,7 +302,7 @@ class KeyspaceService(_message.Message):
     def __init__(self, keyspace: _Optional[str] = ..., unreadable: _Optional[int] = ..., unwritable: _Optional[int] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("cluster_id", "layout_version", "map_version", "partitions", "nodes", "answered_by", "proved_ms", "now_ms", "release_level", "upgrade", "keyspaces", "change", "staged")
+    __slots__ = ("cluster_id", "layout_version", "map_version", "partitions", "nodes", "answered_by", "proved_ms", "now_ms", "release_level", "upgrade", "keyspaces", "change", "staged", "map_problem")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_VERSION_FIELD_NUMBER: _ClassVar[int]
     MAP_VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -308,6 +316,7 @@ class StatusResponse(_message.Message):
     KEYSPACES_FIELD_NUMBER: _ClassVar[int]
     CHANGE_FIELD_NUMBER: _ClassVar[int]
     STAGED_FIELD_NUMBER: _ClassVar[int]
+    MAP_PROBLEM_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     layout_version: int
     map_version: int
@@ -321,7 +330,8 @@ class StatusResponse(_message.Message):
     keyspaces: _containers.RepeatedCompositeFieldContainer[KeyspaceService]
     change: NodesChange
     staged: int
-    def __init__(self, cluster_id: _Optional[str] = ..., layout_version: _Optional[int] = ..., map_version: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., answered_by: _Optional[str] = ..., proved_ms: _Optional[_Iterable[int]] = ..., now_ms: _Optional[int] = ..., release_level: _Optional[int] = ..., upgrade: _Optional[str] = ..., keyspaces: _Optional[_Iterable[_Union[KeyspaceService, _Mapping]]] = ..., change: _Optional[_Union[NodesChange, _Mapping]] = ..., staged: _Optional[int] = ...) -> None: ...
+    map_problem: str
+    def __init__(self, cluster_id: _Optional[str] = ..., layout_version: _Optional[int] = ..., map_version: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., answered_by: _Optional[str] = ..., proved_ms: _Optional[_Iterable[int]] = ..., now_ms: _Optional[int] = ..., release_level: _Optional[int] = ..., upgrade: _Optional[str] = ..., keyspaces: _Optional[_Iterable[_Union[KeyspaceService, _Mapping]]] = ..., change: _Optional[_Union[NodesChange, _Mapping]] = ..., staged: _Optional[int] = ..., map_problem: _Optional[str] = ...) -> None: ...
 
 class LayoutRequest(_message.Message):
     __slots__ = ()

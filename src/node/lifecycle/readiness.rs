@@ -1,0 +1,120 @@
+//! Says whether this node is ready, so that the next node may be stopped. `/readyz` and the service `""` of gRPC's health
+//! protocol give the same answer.
+//!
+//! A node is ready when it takes requests, other nodes reach it, all its partitions count in reads, and it votes. The exception is a node
+//! that stands by at the first start of a cluster (`src/ring/joining.rs`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tonic_health::ServingStatus;
+use tonic_health::server::HealthReporter;
+
+use crate::frontend::http::health::HttpState;
+use crate::node::admission::Serving;
+use crate::node::cluster::maps::Maps;
+use crate::node::peers::links::Links;
+use crate::node::store::disks::{Disks, READY_BUT_FULL};
+use crate::replica::places::Places;
+use crate::telemetry::metrics::Metrics;
+
+/// How often a node that is not ready looks whether its copies are complete.
+const LOOK_AGAIN: Duration = Duration::from_millis(250);
+
+/// Answers health checks and requests for metrics.
+pub struct Ready {
+    /// Whether the node accepts requests.
+    pub serving: watch::Receiver<Serving>,
+    /// Why the other nodes may not reach this one.
+    pub unreached: watch::Receiver<Option<String>>,
+    /// The metrics.
+    pub metrics: Arc<Metrics>,
+    /// The cluster map.
+    pub maps: Arc<Maps>,
+    /// The other nodes.
+    pub links: Arc<Links>,
+    /// Whether the disk is full.
+    pub disks: Arc<Disks>,
+}
+
+impl Ready {
+    /// Whether a node that can be reached has greeted this one with a newer cluster map. By that map, copies may be incomplete
+    /// that seem complete by the map here.
+    fn is_behind(&self) -> bool {
+        let ahead = self.maps.refill.greeted_above(self.maps.current().version);
+        ahead.into_iter().any(|node| self.links.up(node).is_some())
+    }
+
+    /// Why a node that takes requests is not ready.
+    fn problem(&self) -> Option<String> {
+        if let Some(problem) = &*self.unreached.borrow() {
+            return Some(problem.clone());
+        }
+        if self.maps.refill.is_filling() {
+            return Some(
+                "refilling: it has lost its disk, and not all of its partitions count in reads yet".into(),
+            );
+        }
+        // If another voter died now, the cluster might be unable to remove it.
+        if !self.maps.votes() && !self.maps.refill.is_vote_given_up() {
+            return Some("refilling: it has lost its disk, and does not vote on the cluster map yet".into());
+        }
+        // The places get a map before the rest of the node does, so they are asked last.
+        if self.is_behind() {
+            return Some("catching up: it fetches a newer cluster map".into());
+        }
+        let why =
+            "catching up: it has missed a change of owners, and not all of its partitions count in reads yet";
+        self.maps.committer.with_places(Places::has_gaps).then(|| why.into())
+    }
+
+    /// Keeps the service `""` of the health protocol up to date, for as long as the node runs.
+    pub async fn publish(self: Arc<Ready>, health: HealthReporter) {
+        let mut serving = self.serving.clone();
+        let mut unreached = self.unreached.clone();
+        let mut maps = self.maps.watch();
+        let mut contacts = self.links.contacts();
+        let mut was_ready = false;
+        loop {
+            let is_ready = self.ready().is_ok();
+            if std::mem::replace(&mut was_ready, is_ready) != is_ready {
+                let status = if is_ready { ServingStatus::Serving } else { ServingStatus::NotServing };
+                health.set_service_status("", status).await;
+            }
+            // Gossip would bring the map too, but later.
+            if *serving.borrow() == Serving::Ready && self.is_behind() {
+                self.maps.suspect_stale();
+            }
+            let changed = tokio::select! {
+                biased;
+                changed = serving.changed() => changed,
+                changed = unreached.changed() => changed,
+                changed = maps.changed() => changed,
+                changed = contacts.changed() => changed,
+                () = tokio::time::sleep(LOOK_AGAIN), if !is_ready => Ok(()),
+            };
+            if changed.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+impl HttpState for Ready {
+    fn ready(&self) -> Result<String, String> {
+        let serving = self.serving.borrow().clone();
+        match serving {
+            Serving::Ready if let Some(problem) = self.problem() => Err(problem),
+            Serving::Ready if self.disks.is_full() => Ok(READY_BUT_FULL.into()),
+            Serving::Ready if !self.maps.votes() => Ok("ready, but it does not vote yet".into()),
+            Serving::Ready | Serving::StandBy(_) => Ok("ready".into()),
+            Serving::Starting(why) => Err(format!("starting: {why}")),
+            Serving::Draining => Err("stopping".into()),
+        }
+    }
+
+    fn metrics(&self) -> String {
+        self.metrics.render()
+    }
+}
