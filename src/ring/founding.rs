@@ -20,6 +20,10 @@
 //!    this node's cluster have never changed, it is probably the second founding, and the node stops. It keeps its
 //!    data. At its next start it listens for [`LISTEN_FOR_CLAIMANT`], and serves only if no claimant greets it.
 //!
+//! **Waiting.** Kubernetes publishes only the names of ready nodes, and the other founders vote only when they reach this one.
+//!
+//! 7. A founder whose vote has not ended after [`STAND_BY`] stands by (`src/ring/joining.rs`), unless it has lost a disk.
+//!
 //! The map has the founding id as a banned node id with a reserved prefix. Every release passes bans on and never lifts
 //! one. So the map needs no further field, which older releases could not read.
 //!
@@ -30,6 +34,7 @@
 
 use std::time::Duration;
 
+use super::joining::STAND_BY;
 use super::layout::ClusterMap;
 use crate::types::error::Invalid;
 use crate::types::ids::{FoundingId, LayoutVersion, MapVersion, NodeId};
@@ -168,6 +173,11 @@ impl Founder {
     /// Whether the node votes on the second map, although it does not serve yet.
     pub fn votes(&self) -> bool {
         self.votes
+    }
+
+    /// Rule 7: whether the node reports that it is ready, although it does not serve.
+    pub fn stands_by(&self, has_lost_disk: bool, waited: Duration) -> bool {
+        self.votes && !has_lost_disk && waited >= STAND_BY
     }
 
     /// Whether a greeting has proved that the cluster is not new.

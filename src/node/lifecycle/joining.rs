@@ -112,7 +112,7 @@ impl Joining {
                     match founding::step(&self.maps, &self.links, &map, has_served, waited).await? {
                         None => return Ok(()),
                         Some(what) => {
-                            let is_stuck = waited >= STAND_BY && !is_not_new && self.links.founder().votes();
+                            let is_stuck = self.links.founder().stands_by(is_not_new, waited);
                             self.tell_founding(format!("it waits for {what}"), is_stuck);
                         }
                     }
@@ -150,8 +150,7 @@ impl Joining {
         }
     }
 
-    /// A node that stands by goes on doing so. It would otherwise be ready, not ready and ready within a moment. One whose
-    /// vote `is_stuck` begins to: Kubernetes publishes only the names of ready nodes, and the others vote when they reach it.
+    /// A node that stands by goes on doing so. It would otherwise be ready, not ready and ready within a moment.
     fn tell_founding(&self, why: String, is_stuck: bool) {
         let stands_by = is_stuck || matches!(*self.serving.borrow(), Serving::StandBy(_));
         self.tell(if stands_by { Serving::StandBy(why) } else { Serving::Starting(why) });

@@ -51,6 +51,10 @@ impl Scripted for Script {
                     FoundingStep::Stop(claimant) => format!("stop claimant={}", name(claimant)),
                 })
             }
+            ["ready?", ..] => {
+                let stands_by = self.founder.stands_by(has("lost-disk"), Duration::from_micros(now.0));
+                Some(if stands_by { "stands-by" } else { "starting" }.to_owned())
+            }
             other => panic!("not an event of a founder: {other:?}"),
         };
         effect.into_iter().collect()
