@@ -35,6 +35,7 @@ use super::global::{Global, whole};
 use super::output::{self, CliError, CliResult, Exit};
 use super::signals::Signals;
 use crate::net::transport::{Network, TcpNetwork};
+use crate::node::lifecycle::readiness::REFILLING;
 use crate::node::peers::hello::{HAS_LEFT, IS_NO_MEMBER, WAS_REMOVED};
 
 /// Start a cluster on this machine, one process for each node.
@@ -317,10 +318,11 @@ async fn ask_ready(node: &SiteNode) -> Result<(), String> {
         Ok(Err(error)) => return Err(error.to_string()),
         Err(_) => return Err("no answer".to_string()),
     };
-    if answer.starts_with("HTTP/1.1 200") {
+    let body = answer.split_once("\r\n\r\n").map_or("", |(_, body)| body);
+    // A refill may take longer than the start may, and the cluster serves meanwhile.
+    if answer.starts_with("HTTP/1.1 200") || body.starts_with(REFILLING) {
         return Ok(());
     }
-    let body = answer.split_once("\r\n\r\n").map_or("", |(_, body)| body);
     Err(body.lines().next().unwrap_or("no answer").to_string())
 }
 

@@ -19,6 +19,8 @@ use crate::node::store::disks::{Disks, READY_BUT_FULL};
 use crate::replica::places::Places;
 use crate::telemetry::metrics::Metrics;
 
+/// The answer of a node that takes requests, but has lost its disk, begins with this.
+pub const REFILLING: &str = "refilling: it has lost its disk";
 /// How often a node that is not ready looks whether its copies are complete.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
 
@@ -52,13 +54,11 @@ impl Ready {
             return Some(problem.clone());
         }
         if self.maps.refill.is_filling() {
-            return Some(
-                "refilling: it has lost its disk, and not all of its partitions count in reads yet".into(),
-            );
+            return Some(format!("{REFILLING}, and not all of its partitions count in reads yet"));
         }
         // If another voter died now, the cluster might be unable to remove it.
         if !self.maps.votes() && !self.maps.refill.is_vote_given_up() {
-            return Some("refilling: it has lost its disk, and does not vote on the cluster map yet".into());
+            return Some(format!("{REFILLING}, and does not vote on the cluster map yet"));
         }
         // The places get a map before the rest of the node does, so they are asked last.
         if self.is_behind() {
