@@ -26,7 +26,11 @@ impl ClusterMap {
         let can_vote = voters.len() - abstaining.len() - away.len();
         (can_vote < needed).then(|| {
             let start = self.names(&away);
-            format!("the cluster map can't be changed now: {needs}, and {can_vote} can vote. Start {start}")
+            let warning = match !abstaining.is_empty() && voters.len() - abstaining.len() == needed {
+                true => " on its data: if one more voter loses its disk, the map can never be changed again",
+                false => "",
+            };
+            format!("the cluster map can't be changed now: {needs}, and {can_vote} can vote. Start {start}{warning}")
         })
     }
 
@@ -35,8 +39,24 @@ impl ClusterMap {
         let change = self.plans.change.as_ref().filter(|_| self.moving_partitions() == 0)?;
         let (_, voters) = self.after(change);
         let away: Vec<NodeId> = voters.iter().copied().filter(|node| !working.contains_key(node)).collect();
-        (2 * away.len() >= voters.len()).then(|| {
-            format!("the change ends when more than half of the next voters run. Start {}", self.names(&away))
+        if 2 * away.len() >= voters.len() {
+            let start = self.names(&away);
+            return Some(format!(
+                "the change ends when more than half of the next voters run. Start {start}"
+            ));
+        }
+        // A node that leaves hands its last writes on to `w` owners, which is possible where puts are.
+        let leaving: Vec<NodeId> =
+            change.leaving.keys().copied().filter(|node| working.contains_key(node)).collect();
+        let is_stuck = !change.is_aborted && self.served(working).iter().any(|of| of.unwritable > 0);
+        let away: Vec<NodeId> =
+            self.owning().into_iter().filter(|node| !working.contains_key(node)).collect();
+        (is_stuck && !leaving.is_empty() && !away.is_empty()).then(|| {
+            format!(
+                "{} must hand the last writes on to the new owners. Start {}",
+                self.names(&leaving),
+                self.names(&away)
+            )
         })
     }
 
@@ -64,7 +84,11 @@ mod tests {
     fn a_map_needs_more_than_half_of_the_voters() {
         assert_eq!(["v", "vv-", "vva", "vvva-"].map(problem), ["", "", "", ""]);
         assert!(problem("v--").ends_with("2 of 3 nodes, and 1 can vote. Start n2, n3"), "{}", problem("v--"));
-        assert!(problem("va-").ends_with("and 1 can vote. Start n3"), "{}", problem("va-"));
+        assert!(
+            problem("va-").contains("and 1 can vote. Start n3 on its data: if one more"),
+            "{}",
+            problem("va-")
+        );
         assert!(
             problem("vvaa").contains("any more: it needs the votes of 3 of 4 nodes, and n3, n4 have lost")
         );

@@ -124,7 +124,7 @@ fn keyspaces_text(of: &proto::Obstacle) -> String {
             String::new()
         };
         let why = format!(
-            "The keyspace {name} waits because it has r = {r} and w = {w}. With majorities it goes on.{risk}"
+            "The keyspace {name} waits because it has r = {r} and w = {w}. With majorities it goes on.{risk} Run `quoral repair` first, and then:"
         );
         columns::wrap(WIDTH, &why)
             + &format!("  quoral keyspace update {name} --r {majority} --w {majority}\n")

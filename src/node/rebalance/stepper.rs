@@ -127,7 +127,12 @@ impl Stepper {
             }
         };
         let Some((steps, next)) = next else { return false };
-        let leaving = map.plans.change.iter().flat_map(|change| change.leaving.keys());
+        let leaving = map
+            .plans
+            .change
+            .iter()
+            .filter(|change| !change.is_aborted)
+            .flat_map(|change| change.leaving.keys());
         if steps.settles && leaving.into_iter().any(|node| reports.outdated.contains(node)) {
             // A node that is no member any more could not hand on what only it has.
             return false;

@@ -73,7 +73,7 @@ fn rule_5_a_small_r_counts_as_a_majority() {
         pace: Pace::AtOnce,
         ..ONE_CHANGE
     };
-    assert_sound(setup, 1_000);
+    assert_sound(setup, 136_000);
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn rule_7_one_complete_owner_is_enough_to_catch_up() {
         pace: Pace::AtOnce,
         ..ONE_CHANGE
     };
-    assert_sound(setup, 1_000);
+    assert_sound(setup, 37_000);
 }
 
 #[test]
