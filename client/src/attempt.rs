@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Request, Response};
 
+use crate::copies::Copies;
 use crate::endpoint::Endpoint;
 use crate::identity::KnownCluster;
 use crate::proto::cluster_client::ClusterClient;
@@ -27,9 +28,17 @@ pub struct Attempt {
     pub(crate) endpoint: Arc<Endpoint>,
     /// Distinguishes this connection from earlier and later ones to the same address.
     pub(crate) connection_number: u64,
-    /// When the request began, if no other attempt follows this one for a while.
-    pub(crate) alone_since: Option<Instant>,
+    pub(crate) history: History,
     pub(crate) known_cluster: KnownCluster,
+}
+
+/// What came before an attempt.
+#[derive(Clone, Copy)]
+pub(crate) struct History {
+    /// The time of the request's first attempt.
+    pub(crate) began: Instant,
+    /// Whether this is the first attempt of a write with a request id. Then no other one follows for a while.
+    pub(crate) is_alone: bool,
 }
 
 impl Attempt {
@@ -49,7 +58,12 @@ impl Attempt {
 
     /// When the request began, by the clock of the node. `None` if it is unknown, or if there was another attempt.
     pub(crate) fn first_sent(&self) -> Option<proto::ClockReading> {
-        self.endpoint.clock_at(self.connection_number, self.alone_since?)
+        self.endpoint.clock_at(self.connection_number, self.history.began).filter(|_| self.history.is_alone)
+    }
+
+    /// For the field `age_ms` of a write. `None` if another copy of the write may have been sent earlier.
+    pub(crate) fn age_ms(&self, copies: &Copies) -> Option<u64> {
+        copies.are_none().then(|| millis(self.history.began.elapsed()))
     }
 
     /// Sends the request that `request` makes on the stream to the chosen node.

@@ -100,11 +100,11 @@ impl Batch {
         if self.keyspace.session.is_some() || self.items.iter().any(|item| item.in_session) {
             return Err(Error::invalid("batch: can't be part of a session"));
         }
-        let items: Vec<_> =
-            self.items.iter().map(|item| proto::BatchItem { request: Some(item.request.clone()) }).collect();
-        let request = proto::BatchRequest { items, ..Default::default() };
         let send = |attempt: Attempt| {
-            let request = proto::BatchRequest { timeout_ms: attempt.timeout_ms(), ..request.clone() };
+            let one = |item: &Item| proto::BatchItem { request: Some(item.for_batch(&attempt)) };
+            let items = self.items.iter().map(one).collect();
+            let request =
+                proto::BatchRequest { items, timeout_ms: attempt.timeout_ms(), ..Default::default() };
             async move { attempt.kv().batch(attempt.request(request)).await }
         };
         // The batch goes to a home replica of its first item.

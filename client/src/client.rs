@@ -20,7 +20,7 @@ use futures_util::future::{OptionFuture, join};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Response, Status};
 
-use crate::attempt::Attempt;
+use crate::attempt::{Attempt, History};
 use crate::connection::Connection;
 use crate::endpoint::Endpoint;
 use crate::error::{AttemptError, Error, FailedAttempts, Reached};
@@ -267,9 +267,9 @@ impl Client {
             endpoint.note_chosen(sent);
             tries.add(&endpoint);
             attempts += 1;
-            let alone_since = (op == Op::NamedWrite && attempts == 1).then_some(began);
+            let history = History { began, is_alone: op == Op::NamedWrite && attempts == 1 };
             // The attempt is a large future. It is pinned here, so that it is not copied again.
-            let first = pin!(self.attempt(&endpoint, op, deadline, alone_since, send));
+            let first = pin!(self.attempt(&endpoint, op, deadline, history, send));
             // Only requests for a key are sent twice, because others may be long jobs.
             let is_repeatable =
                 key.is_some() && op != Op::Write && attempts < self.settings().retries.attempts;
@@ -285,7 +285,9 @@ impl Client {
                 other.note_chosen(Instant::now());
                 tries.add(&other);
                 attempts += 1;
-                Ok(async move { self.attempt(&other, op, deadline, None, send).await })
+                Ok(async move {
+                    self.attempt(&other, op, deadline, History { began, is_alone: false }, send).await
+                })
             };
             let Hedged { outcome, other_error, is_first_silent } = hedge(first, patience, second).await;
             if is_first_silent {
@@ -402,7 +404,7 @@ impl Client {
         endpoint: &Arc<Endpoint>,
         op: Op,
         deadline: Instant,
-        alone_since: Option<Instant>,
+        history: History,
         send: &F,
     ) -> Result<T, Error>
     where
@@ -433,7 +435,7 @@ impl Client {
                 timeout: time_left - (time_left / 4).min(self.settings().answer_margin),
                 endpoint: endpoint.clone(),
                 connection_number: connection.number,
-                alone_since,
+                history,
                 known_cluster: self.known_cluster().clone(),
             };
             let sent = pin!(timeout_at(deadline, send(attempt)));

@@ -50,11 +50,22 @@ impl Item {
         RoutingKey { keyspace, partition_key }
     }
 
+    /// The request as a message for this attempt of a batch.
+    pub(crate) fn for_batch(&self, attempt: &Attempt) -> batch_item::Request {
+        let mut request = self.request.clone();
+        match &mut request {
+            batch_item::Request::Put(put) => put.age_ms = attempt.age_ms(&self.copies),
+            batch_item::Request::Delete(delete) => delete.age_ms = attempt.age_ms(&self.copies),
+            batch_item::Request::Get(_) => {}
+        }
+        request
+    }
+
     /// The request as a message for this attempt on a stream.
     pub(crate) fn for_stream(&self, attempt: &Attempt) -> session_request::Request {
         let timeout_ms = attempt.timeout_ms();
         let first_sent = attempt.first_sent().filter(|_| self.copies.are_none());
-        match self.request.clone() {
+        match self.for_batch(attempt) {
             batch_item::Request::Put(put) => {
                 session_request::Request::Put(proto::PutRequest { timeout_ms, first_sent, ..put })
             }

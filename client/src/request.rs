@@ -252,7 +252,8 @@ impl Put {
     fn message(&self, attempt: &Attempt, session: Option<Bytes>) -> proto::PutRequest {
         let timeout_ms = attempt.timeout_ms();
         let first_sent = attempt.first_sent().filter(|_| self.copies.are_none());
-        proto::PutRequest { timeout_ms, session, first_sent, ..self.message.clone() }
+        let age_ms = attempt.age_ms(&self.copies);
+        proto::PutRequest { timeout_ms, session, first_sent, age_ms, ..self.message.clone() }
     }
 
     async fn send_as_call<T>(self, convert: Convert<proto::PutResponse, T>) -> Result<T, Error> {
@@ -291,7 +292,8 @@ impl Delete {
     fn message(&self, attempt: &Attempt, session: Option<Bytes>) -> proto::DeleteRequest {
         let timeout_ms = attempt.timeout_ms();
         let first_sent = attempt.first_sent().filter(|_| self.copies.are_none());
-        proto::DeleteRequest { timeout_ms, session, first_sent, ..self.message.clone() }
+        let age_ms = attempt.age_ms(&self.copies);
+        proto::DeleteRequest { timeout_ms, session, first_sent, age_ms, ..self.message.clone() }
     }
 
     async fn send_as_call<T>(self, convert: Convert<proto::DeleteResponse, T>) -> Result<T, Error> {

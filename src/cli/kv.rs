@@ -242,6 +242,7 @@ impl PutArgs {
             request_id: self.write.request_id(),
             session: None,
             first_sent: None,
+            age_ms: None,
         };
         let send = |mut kv: Kv| {
             let request = request.clone();
@@ -273,6 +274,7 @@ impl DelArgs {
             request_id: self.write.request_id(),
             session: None,
             first_sent: None,
+            age_ms: None,
         };
         let send = |mut kv: Kv| {
             let request = request.clone();

@@ -16,7 +16,8 @@
 //! 6. A replica that became an owner of the key lately can't know what the owners before it have seen. Its answer
 //!    counts only when all others have answered too, and there are not enough without it. Otherwise a cluster that
 //!    replaces most owners of a key at once would refuse writes of it for minutes. The price: a write that was replaced
-//!    since, and that is sent again just then, is applied twice.
+//!    since, and that is sent again just then, is applied twice. The same holds for the coordinator's own memory, and
+//!    for a replica that lost its disk before the request id was made.
 //! 7. The first attempt of a write needs no question. The client says when it has sent it, and sends no other attempt
 //!    until [`RECALL_VALID`] is over. So within that time nobody else can have carried out the write.
 //!
@@ -35,6 +36,17 @@ pub fn alone_until(first_sent: ClockReading, process: Nonce, now: Mono) -> Optio
     (first_sent.process == process && first_sent.at <= now && now < until).then_some(until)
 }
 
+/// What it means that a replica does not remember a request id. The variants are in the order of their worth.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Memory {
+    /// Nothing, because the id may have been on a disk that is lost.
+    Lost,
+    /// The answer counts only if there are not enough others (rule 6).
+    Short,
+    /// The replica has not acknowledged the write.
+    Whole,
+}
+
 /// What the coordinator knows when it asks the replicas whether they remember a request id.
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
@@ -44,9 +56,8 @@ pub struct Plan {
     pub is_home: bool,
     /// How many acknowledgements the write needs.
     pub w: usize,
-    /// Whether the coordinator itself remembers all recent requests. This is false for a while after the
-    /// coordinator has lost its disk.
-    pub remembers: bool,
+    /// The coordinator's own memory of request ids.
+    pub memory: Memory,
     /// Whether fallbacks may store the write in place of home replicas.
     pub is_sloppy: bool,
     /// How many other replicas were asked.
@@ -104,14 +115,25 @@ pub struct Recall {
 impl Recall {
     /// Prepares the machine that finds out whether the write of this plan was carried out before.
     pub fn new(plan: Plan) -> Recall {
-        let Plan { n, is_home, w, remembers, is_sloppy, asked, deadline } = plan;
+        let Plan { n, is_home, w, memory, is_sloppy, asked, deadline } = plan;
         assert!((1..=n).contains(&w), "w is checked when the request arrives");
         // The coordinator's own memory counts as an answer.
+        let remembers = memory == Memory::Whole;
         let of_others =
             |answers: usize| (answers - usize::from(is_home && remembers)).min(n - usize::from(is_home));
         let sure = of_others(n - w + 1);
         let needed = if is_sloppy { 0 } else { of_others((n - w + 1).min(n / 2 + 1)) };
-        Recall { needed, sure, answered: 0, joined_lately: 0, open: asked, asked, began: Mono(0), deadline }
+        let joined_lately = usize::from(is_home && memory == Memory::Short);
+        Recall {
+            needed,
+            sure,
+            answered: 0,
+            joined_lately,
+            open: asked,
+            asked: asked + joined_lately,
+            began: Mono(0),
+            deadline,
+        }
     }
 
     fn judge(&self) -> Effect {

@@ -25,7 +25,7 @@
 //!    home replicas had when they greeted this node. While one of these clocks is not known, the write is
 //!    refused.
 //! 5. The node has forgotten which request ids it has seen. For ten minutes after its admission it can't say
-//!    that a request is new.
+//!    that a request is new, unless the client says that the id was made after the admission.
 //! 6. The node has forgotten how it voted on versions of the cluster map. If the lost disk had version `k`,
 //!    it voted on versions up to `k + 1`. More than half of the members had accepted version `k`, so they had
 //!    version `k - 1` or a later one. More than half of the other members admit this node, so at least one of
@@ -50,6 +50,7 @@ use serde::{Deserialize, Serialize};
 
 use super::stored::LoadError;
 use crate::canary::{self, Canary};
+use crate::quorum::recall::Memory;
 use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::homes;
 use crate::storage::{Batch, Storage, schema};
@@ -316,13 +317,18 @@ impl Refill {
         Fresh::Above(floor)
     }
 
-    /// Whether this node may have forgotten a request id, because it was on the lost disk.
-    pub fn forgets_requests(&self, now: WallMs) -> bool {
+    /// What this node can say about a request id that it does not remember (rule 5). `age` is that of the id, if it is known.
+    pub fn memory(&self, now: WallMs, age: Option<Duration>) -> Memory {
         let state = lock(&self.state);
-        let memory = u64::try_from(REQUEST_MEMORY.as_millis()).unwrap_or(u64::MAX);
-        match &state.stored {
-            Some(stored) => now.0 <= stored.since.0.saturating_add(memory),
-            None => state.is_told,
+        let Some(stored) = &state.stored else {
+            return if state.is_told { Memory::Lost } else { Memory::Whole };
+        };
+        let admitted_for = Duration::from_millis(now.0.saturating_sub(stored.since.0));
+        match age {
+            _ if admitted_for > REQUEST_MEMORY => Memory::Whole,
+            // Not `Whole`, because the age leaves out the time that the request was on its way.
+            Some(age) if age < admitted_for => Memory::Short,
+            _ => Memory::Lost,
         }
     }
 

@@ -47,7 +47,7 @@ fn a_node_that_is_whole_is_asked_everything() {
     assert!(tree_ids(&map).iter().all(|tree_id| !refill.lacks(*tree_id)));
     assert_eq!(refill.judge(tree_ids(&map)[0], &[NodeId(1), ME], ME), Fresh::Take);
     assert_eq!((refill.begin(NOW), refill.view(&map, ME)), (None, None));
-    assert_eq!((refill.abstains(MapVersion(10), 3), refill.forgets_requests(NOW)), (None, false));
+    assert_eq!((refill.abstains(MapVersion(10), 3), refill.memory(NOW, None)), (None, Memory::Whole));
 }
 
 /// Test of the known failure F18: a node that lost its disk uses a tree for reads only when the tree is
@@ -131,12 +131,14 @@ fn a_fresh_write_is_stamped_above_what_the_lost_disk_may_have_known() {
 #[test]
 fn what_was_remembered_is_forgotten_for_ten_minutes() {
     let refill = replaced();
-    assert!(refill.forgets_requests(NOW));
+    assert_eq!(refill.memory(NOW, Some(Duration::ZERO)), Memory::Lost);
     let (refill, storage) = begun();
     let memory = u64::try_from(REQUEST_MEMORY.as_millis()).expect("small");
     for refill in [refill, restarted(&storage)] {
-        assert!(refill.forgets_requests(WallMs(NOW.0 + memory)));
-        assert!(!refill.forgets_requests(WallMs(NOW.0 + memory + 1)));
+        assert_eq!(refill.memory(WallMs(NOW.0 + memory), None), Memory::Lost);
+        let of_age = |ms| refill.memory(WallMs(NOW.0 + 50), Some(Duration::from_millis(ms)));
+        assert_eq!([of_age(49), of_age(50)], [Memory::Short, Memory::Lost]);
+        assert_eq!(refill.memory(WallMs(NOW.0 + memory + 1), None), Memory::Whole);
     }
 }
 

@@ -34,6 +34,22 @@ async fn failing_gets(at: SocketAddr) -> usize {
     answers.iter().filter(|answer| answer.is_none()).count()
 }
 
+/// The first write of a client has a request id about which the replicas are asked. So has each item of a batch.
+async fn put_with_new_clients(at: SocketAddr) {
+    let connect = || {
+        quoral_client::Client::builder()
+            .endpoints([at.to_string()])
+            .connect_lazy()
+            .expect("a client")
+            .keyspace("default")
+    };
+    connect().put("key 0", "w").await.expect("put");
+    let batch = (0..KEYS / 4).fold(connect().batch(), |batch, n| batch.put(format!("key {n}"), "w"));
+    for outcome in batch.await.expect("a batch") {
+        outcome.expect("put");
+    }
+}
+
 /// Waits until the text of a command has all these parts. Returns its exit code.
 fn says(at: &[SocketAddr], arguments: &[&str], parts: &[&str]) -> Option<i32> {
     eventually(WITHIN, || {
@@ -76,6 +92,7 @@ async fn a_node_that_is_refilled_is_not_ready_and_status_counts_what_it_lacks() 
     cluster.wait_ready();
     cluster.nodes[0].kill();
     assert_eq!(failing_gets(rest[1]).await, 0);
+    put_with_new_clients(rest[1]).await;
     assert_eq!(says(&rest[1..], &["status"], &["Writes fine, reads fine."]), Some(0));
 
     cluster.nodes[3].kill();
@@ -98,6 +115,7 @@ async fn a_node_that_missed_a_join_catches_up_although_another_owner_is_dead() {
     cluster.nodes[0].start();
     cluster.nodes[0].wait_ready();
     assert_eq!(failing_gets(third[0]).await, 0);
+    put_with_new_clients(third[0]).await;
     json(&third, &["cluster", "remove", "n2"]);
     commit(&third);
     assert_eq!(failing_gets(third[0]).await, 0);

@@ -441,6 +441,15 @@ class FirstSentTest(unittest.TestCase):
         script.run(script.core.delete(types.Delete("k"), script.now + 5))
         self.assertTrue(script.calls[1].HasField("first_sent"))
 
+    def test_each_attempt_tells_the_age_of_an_id_that_nobody_else_knows(self) -> None:
+        script = Scripted([LOST, DONE], takes=0.25)
+        script.put()
+        script.put(request_id=b"0" * 16)
+        first, second, *of_given_id = script.calls
+        self.assertEqual((first.HasField("age_ms"), first.age_ms), (True, 0))
+        self.assertGreaterEqual(second.age_ms, 250)
+        self.assertEqual({call.HasField("age_ms") for call in of_given_id}, {False})
+
     def test_it_is_left_out_if_the_clock_or_the_id_may_be_wrong(self) -> None:
         script = Scripted([DONE])
         self.learn(script)

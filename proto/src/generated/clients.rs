@@ -87,6 +87,10 @@ pub struct PutRequest {
     /// attempt, and if no other attempt follows within 75 ms. See "Request ids" in docs/protocol.md.
     #[prost(message, optional, tag = "13")]
     pub first_sent: ::core::option::Option<ClockReading>,
+    /// How many milliseconds ago the client sent this request id for the first time. Only set if nobody else knows the id. Then a
+    /// replica that had lost its disk before that time need not refuse the write.
+    #[prost(uint64, optional, tag = "14")]
+    pub age_ms: ::core::option::Option<u64>,
     /// How many replicas must acknowledge the write. If it is not set, the keyspace's w counts.
     #[prost(oneof = "put_request::Acks", tags = "6, 7")]
     pub acks: ::core::option::Option<put_request::Acks>,
@@ -156,6 +160,8 @@ pub struct DeleteRequest {
     pub session: ::core::option::Option<::prost::bytes::Bytes>,
     #[prost(message, optional, tag = "11")]
     pub first_sent: ::core::option::Option<ClockReading>,
+    #[prost(uint64, optional, tag = "12")]
+    pub age_ms: ::core::option::Option<u64>,
     #[prost(oneof = "delete_request::Acks", tags = "5, 6")]
     pub acks: ::core::option::Option<delete_request::Acks>,
 }

@@ -280,6 +280,9 @@ pub struct FindRequest {
     /// The node has made its lower stamps before that one, so it need not doubt them.
     #[prost(uint64, tag = "3")]
     pub own_winner: u64,
+    /// The request id is at most so many milliseconds old. Not set if that is not known.
+    #[prost(uint64, optional, tag = "4")]
+    pub age_ms: ::core::option::Option<u64>,
 }
 /// The root of a Merkle tree (see src/antientropy/tree.rs).
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -131,6 +131,7 @@ pub fn put_request(
         Some(proto::put_request::Acks::WLevel(name)) => Some(level("w", name)?),
         None => None,
     };
+    let timeout = timeout(message.timeout_ms, metadata);
     Ok(WriteRequest {
         keyspace: keyspace(message.keyspace)?,
         key: Key::new(message.key, message.sort)?,
@@ -141,8 +142,9 @@ pub fn put_request(
         request_id: request_id(&message.request_id)?,
         sloppy: message.sloppy,
         session: message.session,
-        timeout: timeout(message.timeout_ms, metadata),
+        timeout,
         first_sent: message.first_sent.map(clock_reading),
+        id_span: message.age_ms.map(|age| timeout + Duration::from_millis(age)),
     })
 }
 
@@ -156,6 +158,7 @@ pub fn delete_request(
         Some(proto::delete_request::Acks::WLevel(name)) => Some(level("w", name)?),
         None => None,
     };
+    let timeout = timeout(message.timeout_ms, metadata);
     Ok(WriteRequest {
         keyspace: keyspace(message.keyspace)?,
         key: Key::new(message.key, message.sort)?,
@@ -166,8 +169,9 @@ pub fn delete_request(
         request_id: request_id(&message.request_id)?,
         sloppy: message.sloppy,
         session: message.session,
-        timeout: timeout(message.timeout_ms, metadata),
+        timeout,
         first_sent: message.first_sent.map(clock_reading),
+        id_span: message.age_ms.map(|age| timeout + Duration::from_millis(age)),
     })
 }
 

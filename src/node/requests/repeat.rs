@@ -12,6 +12,7 @@
 //! request id.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -26,7 +27,7 @@ use crate::api::WriteDone;
 use crate::machine::Machine;
 use crate::node::store::withheld::OwnVersions;
 use crate::quorum::inquiry::{self, Fate, Inquiry};
-use crate::quorum::recall::{Effect, Event, Plan, Recall};
+use crate::quorum::recall::{Effect, Event, Memory, Plan, Recall};
 use crate::replica::requests::{Print, WriteOutcome};
 use crate::ring::route::Route;
 use crate::ring::transition::replicas::OwnerList;
@@ -64,6 +65,8 @@ pub struct IdentifiedWrite<'a> {
     pub w: u8,
     /// When the client must have its answer.
     pub deadline: Mono,
+    /// The time from the first use of the request id to `deadline`, if it is known.
+    pub id_span: Option<Duration>,
 }
 
 /// The state machine that recalls a request in one list of owners.
@@ -85,13 +88,19 @@ pub struct Earlier {
 
 impl IdentifiedWrite<'_> {
     /// Asks whether a replica remembers this write.
-    fn question(&self, as_witness: bool, own_winner: Option<Stamp>) -> BasedOn<FindRequest> {
+    fn question(
+        &self,
+        as_witness: bool,
+        own_winner: Option<Stamp>,
+        age: Option<Duration>,
+    ) -> BasedOn<FindRequest> {
         let question = FindRequest {
             keyspace: self.key.keyspace,
             key: self.key.key.clone(),
             id: self.id,
             as_witness,
             own_winner,
+            age,
         };
         BasedOn { owners: self.route.owners(), question }
     }
@@ -140,6 +149,7 @@ impl Coordinator {
     /// Asks the other replicas whether they remember the request. While there are two lists of owners, the request is
     /// new only if it is new by both.
     async fn ask_the_others(&self, named: &IdentifiedWrite<'_>) -> Result<Option<Earlier>, Failure> {
+        let age = named.id_span.map(|span| span.saturating_sub(self.left(named.deadline)));
         let refusals = Refusals::default();
         let (heard, mut answers) = mpsc::unbounded_channel();
         let mut asked = Vec::new();
@@ -147,7 +157,7 @@ impl Coordinator {
         for node in replicas.filter(|node| *node != self.me) {
             let heard = heard.clone();
             let refusals = refusals.clone();
-            let sent = self.links.ask_then(node, named.question(false, None), None, move |answer| {
+            let sent = self.links.ask_then(node, named.question(false, None, age), None, move |answer| {
                 refusals.note(node, &answer.answer);
                 let _ = heard.send((node, answer.answer));
             });
@@ -155,7 +165,7 @@ impl Coordinator {
                 asked.push(node);
             }
         }
-        let mut lists = self.recalls(named, &asked)?;
+        let mut lists = self.recalls(named, &asked, self.memory(named.route, age))?;
         let mut known = None;
         let mut events = vec![(None, Event::Start)];
         loop {
@@ -211,8 +221,12 @@ impl Coordinator {
     }
 
     /// Prepares a state machine for each list of owners. `asked` are the nodes that got the question.
-    fn recalls(&self, named: &IdentifiedWrite<'_>, asked: &[NodeId]) -> Result<Vec<ListRecall>, Failure> {
-        let remembers = self.remembers_requests(named.route);
+    fn recalls(
+        &self,
+        named: &IdentifiedWrite<'_>,
+        asked: &[NodeId],
+        memory: Memory,
+    ) -> Result<Vec<ListRecall>, Failure> {
         let recall = |list: &OwnerList| {
             let is_home = list.nodes.contains(&self.me);
             let counts = |node: &&NodeId| list.nodes.contains(node) || !named.route.homes.contains(node);
@@ -221,7 +235,7 @@ impl Coordinator {
                 n: list.nodes.len(),
                 is_home,
                 w: list.w(named.level)?.into(),
-                remembers,
+                memory,
                 is_sloppy: !named.fallbacks.is_empty(),
                 asked: asked.len(),
                 deadline: named.deadline,
@@ -231,12 +245,14 @@ impl Coordinator {
         named.route.replicas.lists().map(recall).collect::<Result<_, Invalid>>().map_err(Failure::from)
     }
 
-    /// Whether this node remembers all requests of the last minutes for a partition. It does not if it has lost its disk
-    /// or has become an owner in that time.
-    fn remembers_requests(&self, route: &Route) -> bool {
+    /// What this node can say about a request id of this age that it does not remember.
+    fn memory(&self, route: &Route, age: Option<Duration>) -> Memory {
+        if self.committer.has_lost_requests() {
+            return Memory::Lost;
+        }
         let now = self.clock.wall();
-        let knows = self.committer.with_places(|places| places.remembers_requests(route.tree(), now));
-        knows && !self.refill.forgets_requests(now) && !self.committer.has_lost_requests()
+        let is_old_owner = self.committer.with_places(|places| places.remembers_requests(route.tree(), now));
+        self.refill.memory(now, age).min(if is_old_owner { Memory::Whole } else { Memory::Short })
     }
 
     /// Finds out whether an `lww` write took effect before another version won (`src/quorum/inquiry.rs`).
@@ -250,7 +266,7 @@ impl Coordinator {
         let within = self.left(named.deadline) / 2;
         let mut answers = JoinSet::new();
         for node in owners.iter().copied().filter(|node| *node != self.me) {
-            let (links, question) = (self.links.clone(), named.question(true, own_winner(node)));
+            let (links, question) = (self.links.clone(), named.question(true, own_winner(node), None));
             answers.spawn(async move {
                 match links.ask_unless_silent(node, question, within).await {
                     Ok(None) => inquiry::Event::Unaware,
@@ -277,7 +293,7 @@ impl Coordinator {
     /// What this node itself says in an inquiry.
     fn own_answer(&self, named: &IdentifiedWrite<'_>, own_winner: Option<Stamp>) -> inquiry::Event {
         match self.committer.find_witnessed(&named.key.storage_key, named.id) {
-            Ok(None) if self.remembers_requests(named.route) => inquiry::Event::Unaware,
+            Ok(None) if self.memory(named.route, None) == Memory::Whole => inquiry::Event::Unaware,
             Ok(Some(own)) if !self.committer.is_undecided(named.id, &own, own_winner) => {
                 inquiry::Event::Witness(own.stamp)
             }

@@ -210,8 +210,18 @@ impl Coordinator {
             let level = request.w;
             let deadline = plan.deadline;
             let is_sloppy = request.sloppy.unwrap_or(route.keyspace.sloppy);
-            let this =
-                IdentifiedWrite { route, key: &key, id, print, is_sloppy, fallbacks, level, w, deadline };
+            let this = IdentifiedWrite {
+                route,
+                key: &key,
+                id,
+                print,
+                is_sloppy,
+                fallbacks,
+                level,
+                w,
+                deadline,
+                id_span: request.id_span,
+            };
             if tried.turn.is_none() {
                 tried.turn = Some(self.take_turn(&this).await?);
             }

@@ -18,6 +18,7 @@ use crate::node::store::Committer;
 use crate::node::store::disks::has_room_for;
 use crate::node::store::job::{Incoming, Job, Origin};
 use crate::node::store::shown::Shown;
+use crate::quorum::recall::Memory;
 use crate::replica::apply::ApplyOutcome;
 use crate::replica::fetch;
 use crate::replica::places::Condition;
@@ -289,12 +290,13 @@ impl Replica {
             true => self.committer.find_witnessed(&key.storage_key, find.id),
             false => self.committer.find_request(&key.storage_key, find.id),
         };
+        let memory = self.refill.memory(self.trees.clock.wall(), find.age);
         match found {
-            Ok(None) if self.refill.forgets_requests(self.trees.clock.wall()) => reply.refuse(refilling()),
+            Ok(None) if memory == Memory::Lost => reply.refuse(refilling()),
             Ok(None) if self.committer.has_lost_requests() => {
                 reply.refuse(PeerRefusal::new(Reason::NotServing, "the remembered requests can't be read"));
             }
-            Ok(None) if self.has_joined_lately(&key.storage_key) => {
+            Ok(None) if memory == Memory::Short || self.has_joined_lately(&key.storage_key) => {
                 reply.refuse(PeerRefusal::new(
                     Reason::JoinedLately,
                     "this node owns the key only since lately",

@@ -88,6 +88,7 @@ impl Question for Forward {
         let key = request.key.partition_key().clone();
         let sort = request.key.sort_key().clone();
         let request_id = convert::request_id_bytes(request.request_id);
+        let age_ms = request.id_span.map(|span| millis(span.saturating_sub(request.timeout)));
         let body = match request.payload {
             Payload::Value(value) => forward::Request::Put(proto::PutRequest {
                 keyspace: request.keyspace,
@@ -103,6 +104,7 @@ impl Question for Forward {
                 request_id,
                 sloppy: request.sloppy,
                 session: request.session,
+                age_ms,
                 ..Default::default()
             }),
             Payload::Tombstone => forward::Request::Delete(proto::DeleteRequest {
@@ -117,6 +119,7 @@ impl Question for Forward {
                 request_id,
                 sloppy: request.sloppy,
                 session: request.session,
+                age_ms,
                 ..Default::default()
             }),
         };

@@ -1,6 +1,7 @@
 //! Questions about records: store one, read one, read a page of them, find the outcome of a request.
 
 use std::ops::Bound;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -271,6 +272,8 @@ pub struct FindRequest {
     pub as_witness: bool,
     /// The stamp of the version that has won against the write, if the asked node has made that version.
     pub own_winner: Option<Stamp>,
+    /// The request id is no older than this.
+    pub age: Option<Duration>,
 }
 
 impl FindRequest {
@@ -283,7 +286,14 @@ impl FindRequest {
             request_id(&find.request_id).map_err(|invalid| PeerRefusal::bad_request(invalid.to_string()))?;
         let id = id.ok_or_else(|| PeerRefusal::bad_request("request_id: is missing"))?;
         let own_winner = (find.own_winner != 0).then_some(Stamp(find.own_winner));
-        Ok(FindRequest { keyspace, key, id, as_witness: find.as_witness, own_winner })
+        Ok(FindRequest {
+            keyspace,
+            key,
+            id,
+            as_witness: find.as_witness,
+            own_winner,
+            age: find.age_ms.map(Duration::from_millis),
+        })
     }
 }
 
@@ -298,6 +308,7 @@ impl Question for FindRequest {
             request_id: request_id_bytes(Some(self.id)),
             as_witness: self.as_witness,
             own_winner: self.own_winner.map_or(0, |stamp| stamp.0),
+            age_ms: self.age.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
         };
         on_key(self.keyspace, &self.key, operation::Kind::FindRequest(find))
     }

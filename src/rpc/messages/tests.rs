@@ -123,12 +123,26 @@ fn questions_about_records_arrive() {
     }
     assert_travels!(
         FindRequest,
-        FindRequest { keyspace: KEYSPACE, key: key(), id, as_witness: true, own_winner: Some(Stamp(9)) },
+        FindRequest {
+            keyspace: KEYSPACE,
+            key: key(),
+            id,
+            as_witness: true,
+            own_winner: Some(Stamp(9)),
+            age: None
+        },
         Some(entry)
     );
     assert_travels!(
         FindRequest,
-        FindRequest { keyspace: KEYSPACE, key: key(), id, as_witness: false, own_winner: None },
+        FindRequest {
+            keyspace: KEYSPACE,
+            key: key(),
+            id,
+            as_witness: false,
+            own_winner: None,
+            age: Some(Duration::ZERO)
+        },
         None
     );
     let bounds = [Bound::Unbounded, Bound::Included(vec![1]), Bound::Excluded(vec![2])];
@@ -210,6 +224,7 @@ fn a_forwarded_write_arrives() {
         session: Some("s".into()),
         timeout: std::time::Duration::from_millis(70),
         first_sent: None,
+        id_span: Some(Duration::from_secs(3_600)),
     };
     let delete = WriteRequest { payload: Payload::Tombstone, ttl_ms: None, ..request.clone() };
     let done = WriteDone {
@@ -371,6 +386,7 @@ fn a_question_that_makes_no_sense_is_refused_with_its_field() {
                 request_id: vec![1].into(),
                 as_witness: false,
                 own_winner: 0,
+                age_ms: None,
             }),
             "request_id: ",
         ),

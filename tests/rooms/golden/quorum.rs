@@ -195,7 +195,11 @@ pub fn recall(words: &[&str]) -> Box<dyn Scripted> {
         n,
         is_home: !words.contains(&"not-home"),
         w: number("w"),
-        remembers: !words.contains(&"lost-disk"),
+        memory: match (words.contains(&"lost-disk"), words.contains(&"joined-lately")) {
+            (true, _) => recall::Memory::Lost,
+            (false, true) => recall::Memory::Short,
+            (false, false) => recall::Memory::Whole,
+        },
         is_sloppy: words.contains(&"sloppy"),
         asked: o.get("asked").map_or(n - 1, |asked| asked.parse().expect("a number")),
         deadline: Mono(1_000_000),

@@ -200,6 +200,7 @@ class Core:
                 if question is None:
                     message = make(limit * NODE_SHARE)
                     if alone:
+                        message.age_ms = int((now - began) * 1000)
                         with self._lock:
                             self._set_first_sent(message, endpoint, attempts, began)
                     call = Call(endpoint, method, message, limit, attempts.patience(now), self._metadata())
@@ -448,9 +449,19 @@ class Core:
     def _send_batch(
         self, request: kv_pb2.BatchRequest, items: Sequence[Item], keyspace: str, deadline: float
     ) -> Operation[List[Union[Written, Got, QuoralError]]]:
+        began = self._clock()
+
+        def make(seconds: float) -> Any:
+            message = _with_time_and_token(request, None)(seconds)
+            for item, sent in zip(items, message.items):
+                if not isinstance(item, Get) and wire.has_own_request_id(item):
+                    write = sent.put if isinstance(item, Put) else sent.delete
+                    write.age_ms = int((self._clock() - began) * 1000)
+            return message
+
         answer = yield from self.request(
             wire.BATCH,
-            _with_time_and_token(request, None),
+            make,
             deadline,
             reads=all(isinstance(item, Get) for item in items),
             repeatable=all(wire.repeatable(item) for item in items),

@@ -334,7 +334,8 @@ impl World {
                 n: n.into(),
                 is_home,
                 w: w.into(),
-                remembers: is_home && says_new(me),
+                // Rule 6 of the machine gives up the promise, so the model leaves it out.
+                memory: if says_new(me) { recall::Memory::Whole } else { recall::Memory::Lost },
                 is_sloppy: false,
                 asked: others,
                 deadline: Mono(1),

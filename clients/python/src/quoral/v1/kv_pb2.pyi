@@ -19,7 +19,7 @@ QUORUM: Level
 ALL: Level
 
 class PutRequest(_message.Message):
-    __slots__ = ("keyspace", "key", "sort", "value", "context", "w", "w_level", "ttl_ms", "timeout_ms", "sloppy", "request_id", "session", "first_sent")
+    __slots__ = ("keyspace", "key", "sort", "value", "context", "w", "w_level", "ttl_ms", "timeout_ms", "sloppy", "request_id", "session", "first_sent", "age_ms")
     KEYSPACE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     SORT_FIELD_NUMBER: _ClassVar[int]
@@ -33,6 +33,7 @@ class PutRequest(_message.Message):
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     FIRST_SENT_FIELD_NUMBER: _ClassVar[int]
+    AGE_MS_FIELD_NUMBER: _ClassVar[int]
     keyspace: str
     key: bytes
     sort: bytes
@@ -46,7 +47,8 @@ class PutRequest(_message.Message):
     request_id: bytes
     session: bytes
     first_sent: ClockReading
-    def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., sort: _Optional[bytes] = ..., value: _Optional[bytes] = ..., context: _Optional[bytes] = ..., w: _Optional[int] = ..., w_level: _Optional[_Union[Level, str]] = ..., ttl_ms: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., sloppy: bool = ..., request_id: _Optional[bytes] = ..., session: _Optional[bytes] = ..., first_sent: _Optional[_Union[ClockReading, _Mapping]] = ...) -> None: ...
+    age_ms: int
+    def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., sort: _Optional[bytes] = ..., value: _Optional[bytes] = ..., context: _Optional[bytes] = ..., w: _Optional[int] = ..., w_level: _Optional[_Union[Level, str]] = ..., ttl_ms: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., sloppy: bool = ..., request_id: _Optional[bytes] = ..., session: _Optional[bytes] = ..., first_sent: _Optional[_Union[ClockReading, _Mapping]] = ..., age_ms: _Optional[int] = ...) -> None: ...
 
 class ClockReading(_message.Message):
     __slots__ = ("process", "at_us")
@@ -75,7 +77,7 @@ class PutResponse(_message.Message):
     def __init__(self, context: _Optional[bytes] = ..., w: _Optional[int] = ..., acks: _Optional[int] = ..., sloppy: bool = ..., stamp: _Optional[int] = ..., session: _Optional[bytes] = ..., clock: _Optional[_Union[ClockReading, _Mapping]] = ...) -> None: ...
 
 class DeleteRequest(_message.Message):
-    __slots__ = ("keyspace", "key", "sort", "context", "w", "w_level", "timeout_ms", "sloppy", "request_id", "session", "first_sent")
+    __slots__ = ("keyspace", "key", "sort", "context", "w", "w_level", "timeout_ms", "sloppy", "request_id", "session", "first_sent", "age_ms")
     KEYSPACE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     SORT_FIELD_NUMBER: _ClassVar[int]
@@ -87,6 +89,7 @@ class DeleteRequest(_message.Message):
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     FIRST_SENT_FIELD_NUMBER: _ClassVar[int]
+    AGE_MS_FIELD_NUMBER: _ClassVar[int]
     keyspace: str
     key: bytes
     sort: bytes
@@ -98,7 +101,8 @@ class DeleteRequest(_message.Message):
     request_id: bytes
     session: bytes
     first_sent: ClockReading
-    def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., sort: _Optional[bytes] = ..., context: _Optional[bytes] = ..., w: _Optional[int] = ..., w_level: _Optional[_Union[Level, str]] = ..., timeout_ms: _Optional[int] = ..., sloppy: bool = ..., request_id: _Optional[bytes] = ..., session: _Optional[bytes] = ..., first_sent: _Optional[_Union[ClockReading, _Mapping]] = ...) -> None: ...
+    age_ms: int
+    def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., sort: _Optional[bytes] = ..., context: _Optional[bytes] = ..., w: _Optional[int] = ..., w_level: _Optional[_Union[Level, str]] = ..., timeout_ms: _Optional[int] = ..., sloppy: bool = ..., request_id: _Optional[bytes] = ..., session: _Optional[bytes] = ..., first_sent: _Optional[_Union[ClockReading, _Mapping]] = ..., age_ms: _Optional[int] = ...) -> None: ...
 
 class DeleteResponse(_message.Message):
     __slots__ = ("context", "w", "acks", "sloppy", "stamp", "session", "clock")
