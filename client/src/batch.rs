@@ -9,6 +9,7 @@ use std::future::IntoFuture;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use crate::attempt::Attempt;
 use crate::client::Answered;
@@ -18,6 +19,7 @@ use crate::keyspace::Keyspace;
 use crate::op::Op;
 use crate::proto::{self, batch_status};
 use crate::request::Answer;
+use crate::streams::wrong_kind_of_answer;
 use crate::values::{Found, Key, Written};
 
 impl Keyspace {
@@ -66,6 +68,8 @@ impl Batch {
     }
 
     /// Adds a delete of one key to the batch.
+    ///
+    /// In a `siblings` keyspace the key is read before the batch is sent, so the delete does not cover the batch's own puts.
     pub fn delete(self, key: impl Into<Key>) -> Batch {
         let delete = self.keyspace.delete(key);
         self.item(delete)
@@ -96,10 +100,46 @@ impl Batch {
         }
     }
 
-    async fn send(self) -> Result<Vec<Result<Outcome, Error>>, Error> {
+    /// The keys of deletes that lack a context are read first, in a batch of their own. If such a read fails, its error is the
+    /// outcome of the delete.
+    async fn send(mut self) -> Result<Vec<Result<Outcome, Error>>, Error> {
         if self.keyspace.session.is_some() || self.items.iter().any(|item| item.in_session) {
             return Err(Error::invalid("batch: can't be part of a session"));
         }
+        let deadline = self.keyspace.client.deadline(self.timeout);
+        let mut reads = self.keyspace.batch();
+        let mut places = Vec::new();
+        for (place, item) in self.items.iter_mut().enumerate() {
+            if let Some(get) = item.read_before.take()
+                && self.keyspace.client.needs_context(get.keyspace.name(), deadline).await?
+            {
+                reads = reads.item(*get);
+                places.push(place);
+            }
+        }
+        if places.is_empty() {
+            return self.send_as_it_is(deadline).await;
+        }
+        let mut failed = Vec::new();
+        for (place, read) in places.into_iter().zip(reads.send_as_it_is(deadline).await?) {
+            match read {
+                Ok(Outcome::Found(found)) => self.items[place].cover(found.context),
+                Ok(Outcome::Written(_)) => failed.push((place, wrong_kind_of_answer())),
+                Err(error) => failed.push((place, error)),
+            }
+        }
+        for (place, _) in failed.iter().rev() {
+            self.items.remove(*place);
+        }
+        let mut outcomes =
+            if self.items.is_empty() { Vec::new() } else { self.send_as_it_is(deadline).await? };
+        for (place, error) in failed {
+            outcomes.insert(place.min(outcomes.len()), Err(error));
+        }
+        Ok(outcomes)
+    }
+
+    async fn send_as_it_is(self, deadline: Instant) -> Result<Vec<Result<Outcome, Error>>, Error> {
         let send = |attempt: Attempt| {
             let one = |item: &Item| proto::BatchItem { request: Some(item.for_batch(&attempt)) };
             let items = self.items.iter().map(one).collect();
@@ -110,7 +150,7 @@ impl Batch {
         // The batch goes to a home replica of its first item.
         let key = self.items.first().map(Item::routing_key);
         let client = &self.keyspace.client;
-        let sent = client.send_request(self.op(), key, client.deadline(self.timeout), send);
+        let sent = client.send_request(self.op(), key, deadline, send);
         let Answered { answer, attempts } = sent.await?;
         let ops = self.items.iter().map(|item| item.op);
         Ok(answer.statuses.into_iter().zip(ops).map(|(status, op)| outcome(status, op, attempts)).collect())

@@ -9,6 +9,7 @@
 //! 4. A request is sent only on a connection whose node belongs to the client's cluster, as far as the node tells. The
 //!    exception is a client that has one endpoint and no cluster yet, because it has nothing to mix up.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::mem::take;
 use std::pin::{Pin, pin};
@@ -33,6 +34,8 @@ use crate::route::{Candidate, Health, RoutingKey, RoutingTable, pick};
 use crate::streams::Streams;
 
 type Check<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>;
+/// The names of the `lww` keyspaces, and until when they may be used.
+type LwwKeyspaces = Option<(Instant, BTreeSet<String>)>;
 
 /// How long a complete routing table is used before it is refreshed.
 const TABLE_LIFETIME: Duration = Duration::from_secs(30);
@@ -85,6 +88,7 @@ struct Shared {
     next_refresh: Mutex<Option<Instant>>,
     /// How long the present table may be used.
     table_lifetime: Mutex<Duration>,
+    lww_keyspaces: Mutex<LwwKeyspaces>,
 }
 
 /// Exists while a refresh runs in the background. When it is dropped, the next refresh may begin. It is also
@@ -148,6 +152,7 @@ impl Client {
             is_refreshing: AtomicBool::default(),
             next_refresh: Mutex::default(),
             table_lifetime: Mutex::default(),
+            lww_keyspaces: Mutex::default(),
         };
         Client { shared: Arc::new(shared) }
     }
@@ -210,6 +215,10 @@ impl Client {
 
     pub(crate) fn streams(&self) -> &Streams {
         &self.shared.streams
+    }
+
+    pub(crate) fn lww_keyspaces(&self) -> MutexGuard<'_, LwwKeyspaces> {
+        lock(&self.shared.lww_keyspaces)
     }
 
     pub(crate) fn settings(&self) -> &Settings {

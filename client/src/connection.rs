@@ -93,7 +93,7 @@ impl Connection {
             let is_final = match identify(self.channel.clone()).await {
                 Ok((node, is_final)) => known.accept(address, node).map(|()| is_final),
                 // A proxy may allow only the service `Kv`. The client can't tell the cluster then.
-                Err(status) if is_forbidden(&status) => Ok(true),
+                Err(status) if is_forbidden(status.code()) => Ok(true),
                 Err(status) => Err(Error::from_status(address, &status, Op::Read)),
             };
             self.state.is_checked.store(is_final == Ok(true), Ordering::Release);
@@ -104,8 +104,9 @@ impl Connection {
     }
 }
 
-fn is_forbidden(status: &Status) -> bool {
-    matches!(status.code(), Code::Unimplemented | Code::PermissionDenied | Code::Unauthenticated)
+/// Whether a call is not allowed at all, as a proxy in front of the node may decide.
+pub fn is_forbidden(code: Code) -> bool {
+    matches!(code, Code::Unimplemented | Code::PermissionDenied | Code::Unauthenticated)
 }
 
 /// Returns the ids of a node, and whether they are all that it will ever tell.
@@ -114,7 +115,7 @@ async fn identify(channel: Channel) -> Result<(IdentifyResponse, bool), Status> 
     let mut cluster = ClusterClient::new(channel).max_decoding_message_size(1 << 30);
     match cluster.identify(IdentifyRequest {}).await {
         // A node of release 0.1.0 lacks this call.
-        Err(status) if is_forbidden(&status) => {
+        Err(status) if is_forbidden(status.code()) => {
             let cluster_id = cluster.layout(LayoutRequest {}).await?.into_inner().cluster_id;
             Ok((IdentifyResponse { cluster_id, ..Default::default() }, true))
         }

@@ -8,7 +8,7 @@ use crate::op::Op;
 use crate::proto::{self, batch_item, session_request};
 use crate::request::{Delete, Get, Put};
 use crate::route::RoutingKey;
-use crate::values::{Found, Written};
+use crate::values::{Context, Found, Written};
 
 /// A [`Put`], [`Get`] or [`Delete`] with its options, as a part of a [`Batch`](crate::Batch) or
 /// [`Pipeline`](crate::Pipeline). In a batch the timeout of a single item is ignored.
@@ -20,13 +20,17 @@ pub struct Item {
     /// Whether the request was made in a session. Batches and pipelines refuse such a request.
     pub(crate) in_session: bool,
     copies: Copies,
+    /// For a delete without a context: the read that finds one.
+    pub(crate) read_before: Option<Box<Get>>,
 }
 
 macro_rules! item_from {
-    ($($request:ident),*) => {$(
+    ($($request:ident => $read_before:expr),*) => {$(
         impl From<$request> for Item {
             fn from(request: $request) -> Item {
+                let read_before: fn(&$request) -> Option<Get> = $read_before;
                 Item {
+                    read_before: read_before(&request).map(Box::new),
                     op: request.op(),
                     timeout: request.timeout,
                     in_session: request.keyspace.session.is_some(),
@@ -38,9 +42,16 @@ macro_rules! item_from {
     )*};
 }
 
-item_from!(Put, Get, Delete);
+item_from!(Put => |_| None, Get => |_| None, Delete => Delete::read_before);
 
 impl Item {
+    /// Gives a delete its context.
+    pub(crate) fn cover(&mut self, context: Context) {
+        if let batch_item::Request::Delete(delete) = &mut self.request {
+            delete.context = context.into();
+        }
+    }
+
     pub(crate) fn routing_key(&self) -> RoutingKey<'_> {
         let (keyspace, partition_key) = match &self.request {
             batch_item::Request::Put(put) => (&put.keyspace, &put.key),

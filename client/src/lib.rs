@@ -93,6 +93,7 @@ mod client;
 mod cluster;
 mod connection;
 mod copies;
+mod covering;
 mod endpoint;
 mod error;
 mod hedge;

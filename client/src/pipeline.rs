@@ -79,11 +79,15 @@ impl Pipeline {
     /// Fails with `INVALID_ARGUMENT` if the request was made in a [`Session`](crate::Session), whose requests
     /// must be sent one after the other.
     pub async fn send(&self, item: impl Into<Item>) -> Result<Outcome, Error> {
-        let item = item.into();
+        let mut item: Item = item.into();
         if item.in_session {
             return Err(Error::invalid("pipeline: can't be part of a session"));
         }
         let deadline = self.client.deadline(item.timeout);
+        if let Some(get) = item.read_before.take() {
+            // The read is boxed, so that it takes no room in the future of each request.
+            item.cover(Box::pin(get.context_to_delete(deadline)).await?.unwrap_or_default());
+        }
         let send = |attempt: Attempt| attempt.on_stream(&self.streams, |attempt| item.for_stream(attempt));
         let sent = self.client.send_request(item.op, Some(item.routing_key()), deadline, send);
         let Answered { answer, attempts } = sent.await?;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
+use tokio::time::Instant;
 use tonic::{Response, Status};
 
 use crate::attempt::{Attempt, millis};
@@ -19,7 +20,7 @@ use crate::error::Error;
 use crate::keyspace::Keyspace;
 use crate::op::Op;
 use crate::proto::{self, session_request, session_response};
-use crate::route::RoutingKey;
+use crate::route::{DEFAULT_KEYSPACE, RoutingKey};
 use crate::streams::wrong_kind_of_answer;
 use crate::values::{Context, Found, Key, Level, Stamp, Written};
 
@@ -72,7 +73,14 @@ impl Keyspace {
             request_id: self.new_request_id(),
             ..Default::default()
         };
-        Put { keyspace: self.clone(), message, timeout: None, copies: Copies::default(), repeatable: false }
+        Put {
+            keyspace: self.clone(),
+            message,
+            timeout: None,
+            copies: Copies::default(),
+            repeatable: false,
+            has_context: false,
+        }
     }
 
     /// Reads a key: all its concurrent values, and a context that covers them.
@@ -100,7 +108,8 @@ impl Keyspace {
     /// Deletes a key.
     ///
     /// In an `lww` keyspace it deletes the key's value. In a `siblings` keyspace it deletes what its
-    /// [`context`](Delete::context) covers, and without a context nothing.
+    /// [`context`](Delete::context) covers. Without a context the client reads the key first, and deletes the values that it
+    /// finds. An empty context covers nothing.
     pub fn delete(&self, key: impl Into<Key>) -> Delete {
         let key = key.into();
         let message = proto::DeleteRequest {
@@ -116,6 +125,7 @@ impl Keyspace {
             timeout: None,
             copies: Copies::default(),
             repeatable: false,
+            has_context: false,
         }
     }
 
@@ -169,6 +179,7 @@ macro_rules! write_options {
             /// same key.
             pub fn context(mut self, context: impl Into<Context>) -> Self {
                 self.message.context = context.into().into();
+                self.has_context = true;
                 self
             }
 
@@ -236,6 +247,7 @@ pub struct Put {
     pub(crate) timeout: Option<Duration>,
     pub(crate) copies: Copies,
     repeatable: bool,
+    has_context: bool,
 }
 
 write_options!(Put, for_put);
@@ -283,11 +295,23 @@ pub struct Delete {
     pub(crate) timeout: Option<Duration>,
     pub(crate) copies: Copies,
     repeatable: bool,
+    has_context: bool,
 }
 
 write_options!(Delete, for_delete);
 
 impl Delete {
+    /// The read that finds the context, if the delete has none and its keyspace may need one (see [`crate::covering`]).
+    pub(crate) fn read_before(&self) -> Option<Get> {
+        if self.has_context || self.keyspace.name() == DEFAULT_KEYSPACE {
+            return None;
+        }
+        let key = Key { partition: self.message.key.clone(), sort: self.message.sort.clone() };
+        let mut get = self.keyspace.get(key);
+        get.message.sloppy = self.message.sloppy;
+        Some(get)
+    }
+
     /// The message for one attempt.
     fn message(&self, attempt: &Attempt, session: Option<Bytes>) -> proto::DeleteRequest {
         let timeout_ms = attempt.timeout_ms();
@@ -364,6 +388,14 @@ impl Get {
         })
     }
 
+    /// Reads the context for a delete of the key. `None` if the keyspace needs none.
+    pub(crate) async fn context_to_delete(self, deadline: Instant) -> Result<Option<Context>, Error> {
+        if !self.keyspace.client.needs_context(self.keyspace.name(), deadline).await? {
+            return Ok(None);
+        }
+        Ok(Some(self.timeout(deadline.saturating_duration_since(Instant::now())).await?.context))
+    }
+
     pub(crate) fn op(&self) -> Op {
         Op::Read
     }
@@ -387,7 +419,7 @@ impl Get {
 }
 
 macro_rules! sent_when_awaited {
-    ($($request:ident, $response:ident => $answer:ident::$new:ident;)*) => {$(
+    ($($request:ident, $response:ident;)*) => {$(
         impl $request {
             /// Whether the request goes on the client's stream. When a stream ends, all requests on it lose their
             /// answers. So only those go on it that can be sent again.
@@ -419,19 +451,44 @@ macro_rules! sent_when_awaited {
                 }
             }
         }
-
-        impl IntoFuture for $request {
-            type Output = Result<$answer, Error>;
-            type IntoFuture = Answer<$answer>;
-            fn into_future(self) -> Answer<$answer> {
-                self.send($answer::$new)
-            }
-        }
     )*};
 }
 
 sent_when_awaited! {
-    Put, PutResponse => Written::from_put;
-    Delete, DeleteResponse => Written::from_delete;
-    Get, GetResponse => Found::new;
+    Put, PutResponse;
+    Delete, DeleteResponse;
+    Get, GetResponse;
+}
+
+impl IntoFuture for Put {
+    type Output = Result<Written, Error>;
+    type IntoFuture = Answer<Written>;
+
+    fn into_future(self) -> Answer<Written> {
+        self.send(Written::from_put)
+    }
+}
+
+impl IntoFuture for Get {
+    type Output = Result<Found, Error>;
+    type IntoFuture = Answer<Found>;
+
+    fn into_future(self) -> Answer<Found> {
+        self.send(Found::new)
+    }
+}
+
+impl IntoFuture for Delete {
+    type Output = Result<Written, Error>;
+    type IntoFuture = Answer<Written>;
+
+    fn into_future(self) -> Answer<Written> {
+        let Some(get) = self.read_before() else { return self.send(Written::from_delete) };
+        Box::pin(async move {
+            let deadline = self.keyspace.client.deadline(self.timeout);
+            let context = get.context_to_delete(deadline).await?.unwrap_or_default();
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            self.context(context).timeout(time_left).send(Written::from_delete).await
+        })
+    }
 }

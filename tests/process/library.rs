@@ -254,3 +254,27 @@ async fn the_cart_of_the_dynamo_paper_has_what_both_devices_added() {
     let items = cart::run(Path::new(BINARY), free_ports(40)).await.expect("the example runs");
     assert_eq!(items, ["bread", "eggs", "milk"].map(String::from).into());
 }
+
+#[tokio::test]
+async fn a_delete_without_a_context_deletes_the_siblings_that_are_there() {
+    let cluster = Cluster::start(1);
+    let client = connect(&cluster.all_clients()).await;
+    client.ensure_keyspace(NewKeyspace::siblings("carts").n(1)).await.expect("a keyspace");
+    let carts = client.keyspace("carts");
+    let keys = ["call", "session", "pipeline", "batch", "empty context"];
+    for (key, value) in keys.into_iter().flat_map(|key| [(key, "bread"), (key, "milk")]) {
+        carts.put(key, value).await.expect("a put");
+    }
+    carts.delete("call").await.expect("a delete");
+    client.session().keyspace("carts").delete("session").await.expect("a delete");
+    client.pipeline().delete(carts.delete("pipeline")).await.expect("a delete");
+    carts.delete("empty context").context(quoral_client::Context::default()).await.expect("a delete");
+    let nowhere = client.keyspace("nowhere").delete("batch");
+    let outcomes = carts.batch().item(nowhere).delete("batch").get("batch").await.expect("a batch");
+    let codes: Vec<_> =
+        outcomes.iter().map(|outcome| outcome.as_ref().err().map(|error| error.code)).collect();
+    assert_eq!(codes, [Some(Code::NotFound), None, None]);
+    for (key, left) in keys.into_iter().zip([0, 0, 0, 0, 2]) {
+        assert_eq!(carts.get(key).await.expect("a get").siblings.len(), left, "{key}");
+    }
+}

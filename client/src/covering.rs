@@ -1,0 +1,48 @@
+//! Gives a delete that has no context the context of the key's present values.
+//!
+//! In a `siblings` keyspace a delete replaces only what its context covers, so without one it would succeed and delete nothing.
+//! The client therefore reads the key first, as the command line and the Python client do. A value that is written between the
+//! read and the delete stays. A delete in an `lww` keyspace needs no read.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::attempt::Attempt;
+use crate::client::Client;
+use crate::connection::is_forbidden;
+use crate::error::Error;
+use crate::op::Op;
+use crate::proto;
+use crate::route::DEFAULT_KEYSPACE;
+
+/// How long the list of the `lww` keyspaces is used. A keyspace may be dropped, and another kind may get its name.
+const KNOWN_FOR: Duration = Duration::from_secs(1);
+
+impl Client {
+    /// Whether a delete in this keyspace needs a context. The read does no harm in an `lww` keyspace, so the answer is yes if
+    /// the kind is unknown.
+    pub(crate) async fn needs_context(&self, keyspace: &str, deadline: Instant) -> Result<bool, Error> {
+        if keyspace == DEFAULT_KEYSPACE {
+            return Ok(false);
+        }
+        if let Some((until, names)) = &*self.lww_keyspaces()
+            && Instant::now() < *until
+        {
+            return Ok(!names.contains(keyspace));
+        }
+        let list = |attempt: Attempt| async move {
+            attempt.cluster().list_keyspaces(attempt.request(proto::ListKeyspacesRequest {})).await
+        };
+        let keyspaces = match self.send_request(Op::Read, None, deadline, list).await {
+            Ok(answered) => answered.answer.keyspaces,
+            // A proxy may allow only the service `Kv`.
+            Err(error) if is_forbidden(error.code) => Vec::new(),
+            Err(error) => return Err(error),
+        };
+        let names = keyspaces.into_iter().filter(|info| info.conflicts == "lww").map(|info| info.name);
+        let mut known = self.lww_keyspaces();
+        let (_, names) = known.insert((Instant::now() + KNOWN_FOR, names.collect()));
+        Ok(!names.contains(keyspace))
+    }
+}
