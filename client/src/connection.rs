@@ -11,6 +11,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 use tonic::codegen::http::Uri;
@@ -22,10 +24,14 @@ use crate::error::{Error, Reached};
 use crate::identity::KnownCluster;
 use crate::op::Op;
 use crate::proto::cluster_client::ClusterClient;
+use crate::proto::liveness::{LiveSocket, Patience};
 use crate::proto::{IdentifyRequest, IdentifyResponse, LayoutRequest};
 
 /// The longest time to wait for one connection.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// A node that has stopped without closing its connections is noticed within a second.
+pub const PATIENCE: Patience =
+    Patience { ping_after: Duration::from_millis(450), answer_within: Duration::from_millis(450) };
 /// A node that has no founding id yet is asked again after this time. Otherwise a client that was started together with its
 /// cluster would never learn that id.
 const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(1);
@@ -134,7 +140,7 @@ struct OneSocket {
 }
 
 impl Service<Uri> for OneSocket {
-    type Response = <HttpConnector as Service<Uri>>::Response;
+    type Response = TokioIo<LiveSocket<TcpStream>>;
     type Error = StdError;
     type Future = BoxFuture<Self::Response, StdError>;
 
@@ -149,6 +155,8 @@ impl Service<Uri> for OneSocket {
             return Box::pin(std::future::ready(Err(closed.into())));
         };
         let connected = tcp.call(uri);
-        Box::pin(async move { Ok(connected.await?) })
+        Box::pin(
+            async move { Ok(TokioIo::new(LiveSocket::new(connected.await?.into_inner(), Some(PATIENCE)))) },
+        )
     }
 }

@@ -15,14 +15,12 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use tonic::transport;
 
-use crate::connection::{CONNECT_TIMEOUT, Connection};
+use crate::connection::{CONNECT_TIMEOUT, Connection, PATIENCE};
 use crate::error::{Code, Error, Reached, message_with_causes};
 use crate::proto::ClockReading;
+use crate::proto::liveness::PING_TIMEOUT;
 use crate::route::Health;
 
-/// A connection that is silent for this long gets an HTTP/2 ping, and is closed if the answer takes as long
-/// again. So a node that stopped without closing its connections is noticed within a second.
-const KEEP_ALIVE: Duration = Duration::from_millis(450);
 /// How long an endpoint is avoided after its first failure.
 const AVOID_MIN: Duration = Duration::from_millis(100);
 /// The longest time that an endpoint is avoided while it is unreachable.
@@ -109,8 +107,8 @@ impl Endpoint {
         let address = parse_address(name)?.to_owned();
         let transport = transport::Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| Error::invalid(format!("endpoint {name:?}: {error}")))?
-            .http2_keep_alive_interval(KEEP_ALIVE)
-            .keep_alive_timeout(KEEP_ALIVE)
+            .http2_keep_alive_interval(PATIENCE.ping_after)
+            .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(true)
             .initial_stream_window_size(Some(STREAM_WINDOW_BYTES))
             .initial_connection_window_size(Some(CONNECTION_WINDOW_BYTES));

@@ -12,6 +12,11 @@
 #![allow(clippy::all, clippy::pedantic)]
 
 mod codec;
+#[doc(hidden)]
+pub mod liveness;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub mod peer_codec;
 
 #[cfg(feature = "server")]
 pub use codec::BATCH_ITEMS;

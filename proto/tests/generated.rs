@@ -29,7 +29,7 @@ fn generated() -> [(&'static str, Vec<u8>); 3] {
     let descriptors = all.encode_to_vec();
 
     let for_nodes = "#[cfg(feature = \"server\")]";
-    let mut peer = tonic_prost_build::configure();
+    let mut peer = tonic_prost_build::configure().codec_path("crate::peer_codec::CountedLists");
     for file in &clients.file {
         let messages = file.message_type.iter().map(|message| message.name());
         for name in messages.chain(file.enum_type.iter().map(|one| one.name())) {

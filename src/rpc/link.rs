@@ -32,7 +32,8 @@ use super::messages::hello::{Hello, HelloRefusal, Preamble, Release, Welcome};
 use super::messages::status::Ping;
 use super::messages::{PeerRefusal, Question};
 use crate::canary::{self, Canary};
-use crate::net::transport::Network;
+use crate::net::transport::{Connection, Network};
+use crate::proto::liveness::{LiveSocket, PING_TIMEOUT, Patience};
 use crate::proto::{self, answer, operation, peer_client::PeerClient};
 use crate::quorum::silence::{Judgement, Silence};
 use crate::ring::release::{Disagreement, ReleaseLevel};
@@ -43,6 +44,9 @@ use crate::version::hlc::Stamp;
 /// How often an empty message is sent to the other node while there are no questions. The message carries the
 /// clocks of this node.
 const IDLE: Duration = Duration::from_secs(1);
+/// How long the other end of a connection between nodes may be silent.
+pub(super) const PATIENCE: Patience =
+    Patience { ping_after: Duration::from_millis(400), answer_within: Duration::from_millis(900) };
 
 /// Why the link has refused a question. The other node has surely not seen it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -490,6 +494,11 @@ pub async fn greet(channel: Channel, hello: Hello) -> Result<Welcome, LinkError>
     Welcome::read(answer).ok_or_else(|| LinkError::Broken("the answer to the greeting makes no sense".into()))
 }
 
+/// Makes a connection between nodes fail when it is dead, and not when it is only slow. Both ends need this.
+pub fn watched(connection: Connection) -> Connection {
+    Connection { stream: Box::new(LiveSocket::new(connection.stream, Some(PATIENCE))), ..connection }
+}
+
 /// Makes a gRPC channel to `address` over `network`. It sends keep-alive messages several times a second,
 /// even while it is idle, so that a dead connection is noticed soon. Its flow-control windows are large, so
 /// that one slow operation does not stop the others.
@@ -497,8 +506,8 @@ pub fn channel(network: Arc<dyn Network>, address: &str) -> Result<Channel, Link
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|e| LinkError::broken(&e))?;
     let endpoint = endpoint
         .connect_timeout(Duration::from_secs(1))
-        .http2_keep_alive_interval(Duration::from_millis(400))
-        .keep_alive_timeout(Duration::from_millis(900))
+        .http2_keep_alive_interval(PATIENCE.ping_after)
+        .keep_alive_timeout(PING_TIMEOUT)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(8 << 20)
         .initial_connection_window_size(16 << 20)
@@ -507,7 +516,7 @@ pub fn channel(network: Arc<dyn Network>, address: &str) -> Result<Channel, Link
     let connector = tower::service_fn(move |_: tonic::codegen::http::Uri| {
         let network = network.clone();
         let address = address.clone();
-        async move { network.connect(&address).await.map(hyper_util::rt::TokioIo::new) }
+        async move { network.connect(&address).await.map(watched).map(hyper_util::rt::TokioIo::new) }
     });
     Ok(endpoint.connect_with_connector_lazy(connector))
 }

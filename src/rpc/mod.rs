@@ -7,6 +7,9 @@
 //! No code outside this module uses the protobuf messages between nodes.
 
 mod checksum;
+mod limits;
 pub mod link;
 pub mod messages;
 pub mod service;
+#[cfg(test)]
+mod slow_tests;

@@ -12,13 +12,14 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::transport::Server;
+use tonic::{Code, Request, Response, Status, Streaming};
 
-use super::checksum;
 use super::messages::hello::{Hello, HelloRefusal, PeerClocks, Welcome, founding_of, sender_of};
 use super::messages::maps::{Decree, Newcomer, newcomer_of, reply_to_wire};
 use super::messages::owners::owners_of;
 use super::messages::{AnswerSlot, Asked, PeerRefusal, Reason};
+use super::{checksum, link};
 use crate::net::transport::{BoxFuture, ConnectInfo};
 use crate::proto::{self, answer, operation, peer_server::Peer, peer_server::PeerServer};
 use crate::ring::decree::Reply;
@@ -101,6 +102,16 @@ pub const SERVICE: &str = "quoral.v1.Peer";
 /// The gRPC service through which other nodes ask the node `node`.
 pub struct PeerService<H> {
     node: Arc<H>,
+}
+
+/// The settings of HTTP/2 on the port for nodes. Its connections must be [`link::watched`].
+pub fn builder() -> Server {
+    Server::builder()
+        .http2_keepalive_interval(Some(link::PATIENCE.ping_after))
+        .http2_keepalive_timeout(Some(proto::liveness::PING_TIMEOUT))
+        .initial_stream_window_size(8 << 20)
+        .initial_connection_window_size(16 << 20)
+        .max_concurrent_streams(4_096)
 }
 
 /// Makes the gRPC server that passes questions to `node`.
@@ -250,7 +261,19 @@ impl<H: PeerHandler> Peer for PeerService<H> {
         tokio::spawn(async move {
             let under_way = Arc::new(AtomicUsize::new(0));
             let mut sender: Option<Linked<H>> = None;
-            while let Some(Ok(message)) = messages.next().await {
+            while let Some(message) = messages.next().await {
+                let message = match message {
+                    Ok(message) => message,
+                    Err(status) => {
+                        // Only members get a line, so that a stranger can't fill the log.
+                        if let Some(Linked { id, .. }) = &sender
+                            && status.code() == Code::OutOfRange
+                        {
+                            tracing::error!(from = %id, error = status.message(), "a message is refused; the connection ends");
+                        }
+                        break;
+                    }
+                };
                 if sender.is_none() {
                     let Some((id, nonce)) = sender_of(&message) else { break };
                     let Some(agreed) = node.accepts(id, nonce) else { break };

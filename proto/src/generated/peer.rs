@@ -1098,7 +1098,7 @@ pub mod peer_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::peer_codec::CountedLists::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Peer/Hello");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Peer", "Hello"));
@@ -1121,7 +1121,7 @@ pub mod peer_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::peer_codec::CountedLists::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Peer/Exchange");
             let mut req = request.into_streaming_request();
             req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Peer", "Exchange"));
@@ -1143,7 +1143,7 @@ pub mod peer_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::peer_codec::CountedLists::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Peer/PullMap");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Peer", "PullMap"));
@@ -1162,7 +1162,7 @@ pub mod peer_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::peer_codec::CountedLists::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Peer/Decree");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Peer", "Decree"));
@@ -1182,7 +1182,7 @@ pub mod peer_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::peer_codec::CountedLists::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Peer/Join");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Peer", "Join"));
@@ -1342,7 +1342,7 @@ pub mod peer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = HelloSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::peer_codec::CountedLists::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1386,7 +1386,7 @@ pub mod peer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ExchangeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::peer_codec::CountedLists::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1429,7 +1429,7 @@ pub mod peer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PullMapSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::peer_codec::CountedLists::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1472,7 +1472,7 @@ pub mod peer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DecreeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::peer_codec::CountedLists::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1515,7 +1515,7 @@ pub mod peer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = JoinSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::peer_codec::CountedLists::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,

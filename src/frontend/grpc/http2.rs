@@ -14,6 +14,7 @@
 //!    begin to speak HTTP/2 is closed, too. `src/net/connections.rs` limits the number of connections.
 //! 7. A request that is no gRPC call gets an HTTP error. A call with more messages than its method takes is refused, and
 //!    nothing was begun.
+//! 8. While a large message arrives, the client gets heartbeats (`proto/src/liveness.rs`).
 
 use std::convert::Infallible;
 use std::future::{Future, poll_fn};
@@ -44,6 +45,7 @@ use super::{convert, malformed};
 use crate::api::HeldBytes;
 use crate::frontend::admission::{AdmittedCall, CallAdmission, ClientBytes};
 use crate::net::transport::Connection;
+use crate::proto::liveness::LiveSocket;
 use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::limits::{RETRY_DELAY, TAKEN_WITHIN, VALUE_BYTES_MAX};
 
@@ -161,7 +163,7 @@ async fn serve_one(
         .reset_stream_duration(REFUSED_FOR)
         .max_local_error_reset_streams(Some(STRAY_FRAMES))
         .data_frame_budget(FRAMES_BUDGET)
-        .handshake::<_, Bytes>(connection);
+        .handshake::<_, Bytes>(LiveSocket::new(connection, None));
     let handshake = tokio::time::timeout(HANDSHAKE_WITHIN, handshake).await;
     let mut client = handshake.map_err(|_| Reason::SETTINGS_TIMEOUT)??;
     info.keep();

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tonic::transport::Server;
+use tokio_stream::StreamExt as _;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 use tower::util::MapResponse;
@@ -26,9 +26,10 @@ use crate::node::host::files::Shares;
 use crate::node::host::tasks::Tasks;
 use crate::node::service::clients::NodeService;
 use crate::node::service::peers::Peers;
-use crate::rpc::service;
+use crate::rpc::{link, service};
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::process::Port;
+use crate::types::limits::TIMEOUT_MAX;
 
 /// The ports of a node. They are bound before anything else is done.
 pub struct Ports {
@@ -56,9 +57,9 @@ pub async fn bind(
     })
 }
 
-/// How often a connection of a client is checked, and how long its answer may take.
-const CLIENTS_ALIVE: KeepAlive =
-    KeepAlive { interval: Duration::from_secs(10), timeout: Duration::from_secs(10) };
+/// How often a connection of a client is checked, and how long its answer may take. On a slow network the ping waits behind
+/// large messages, which may be on their way for as long as the longest request.
+const CLIENTS_ALIVE: KeepAlive = KeepAlive { interval: Duration::from_secs(10), timeout: TIMEOUT_MAX };
 
 /// The objects that answer the calls.
 pub struct Handlers {
@@ -87,12 +88,7 @@ pub async fn serve(
     peer_health.set_service_status(service::SERVICE, ServingStatus::Serving).await;
     let routes = server::routes(&handlers.clients, client_health);
     let routes = routes.map_err(|error| StartError::Reflection(error.to_string()))?;
-    let peers = Server::builder()
-        .http2_keepalive_interval(Some(Duration::from_millis(400)))
-        .http2_keepalive_timeout(Some(Duration::from_millis(900)))
-        .initial_stream_window_size(8 << 20)
-        .initial_connection_window_size(16 << 20)
-        .max_concurrent_streams(4_096)
+    let peers = service::builder()
         .add_service(service::server(handlers.peers))
         .add_service(server::health(peer_health));
     let (connections, accept) = ports.client.into_stream();
@@ -108,6 +104,7 @@ pub async fn serve(
     let (connections, accept) = ports.peer.into_stream();
     tasks.spawn("peer connections", accept);
     tasks.spawn("peer server", async move {
+        let connections = connections.map(|accepted| accepted.map(link::watched));
         if let Err(error) = peers.serve_with_incoming(connections).await {
             tracing::error!(%error, "the server for peers failed");
         }

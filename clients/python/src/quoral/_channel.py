@@ -38,6 +38,10 @@ OPTIONS: Tuple[Tuple[str, int], ...] = (
     ("grpc.http2.ping_timeout_ms", 2_000),
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.http2.max_pings_without_data", 0),
+    # gRPC would also ping while it receives, to choose its window. On a slow network the answer waits behind the data,
+    # and the connection would count as dead. So the window is fixed, at the size that the Rust client has.
+    ("grpc.http2.bdp_probe", 0),
+    ("grpc.http2.lookahead_bytes", 4 << 20),
 )
 
 #: Distinguishes the clients of this process.

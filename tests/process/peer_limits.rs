@@ -1,0 +1,39 @@
+//! A message on the port for nodes can't make a node spend much more memory than the message has bytes.
+
+use quoral::proto::{self, peer_codec::CountedLists};
+use tonic::codegen::http::uri::PathAndQuery;
+
+use super::client::channel;
+use super::cluster::{Cluster, Node};
+
+/// `Operations`, with its entries as they are encoded.
+#[derive(Clone, prost::Message)]
+struct RawOperations {
+    #[prost(bytes = "vec", repeated, tag = "5")]
+    operations: Vec<Vec<u8>>,
+}
+
+/// The most resident memory that the process has had, in KiB.
+fn peak_memory(node: &Node) -> u64 {
+    let status =
+        std::fs::read_to_string(format!("/proc/{}/status", node.pid().as_raw_nonzero())).expect("it runs");
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("a peak");
+    line.trim().trim_end_matches(" kB").parse().expect("a number")
+}
+
+#[tokio::test]
+async fn operations_are_counted_before_they_are_decoded() {
+    let mut cluster = Cluster::start(1);
+    let before = peak_memory(&cluster.nodes[0]);
+    let mut peer = tonic::client::Grpc::new(channel(cluster.nodes[0].peer));
+    peer.ready().await.expect("a connection");
+    // This message has 1 MB. Each operation takes hundreds of bytes when it is decoded.
+    let messages = tokio_stream::iter([RawOperations { operations: vec![Vec::new(); 500_000] }]);
+    let path = PathAndQuery::from_static("/quoral.v1.Peer/Exchange");
+    let codec = CountedLists::<RawOperations, proto::Answers>::default();
+    let answers = peer.streaming(tonic::Request::new(messages), path, codec).await.expect("a stream");
+    assert_eq!(answers.into_inner().message().await.ok().flatten(), None);
+    let grown = peak_memory(&cluster.nodes[0]).saturating_sub(before);
+    assert!(grown < 50 << 10, "the node took {grown} KiB more");
+    cluster.check();
+}
