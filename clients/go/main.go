@@ -9,6 +9,9 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"strings"
+
+	"google.golang.org/grpc/metadata"
 
 	quoralv1 "example.com/greeting/quoral/v1"
 )
@@ -26,6 +29,14 @@ func greet(ctx context.Context, endpoints []string) error {
 	}
 	defer cluster.Close()
 	kv := quoralv1.NewKvClient(cluster)
+
+	// A node of another cluster may get one of the addresses one day. It refuses calls that name this cluster.
+	ids, err := quoralv1.NewClusterClient(cluster).Identify(ctx, &quoralv1.IdentifyRequest{})
+	if err != nil {
+		return err
+	}
+	name := strings.TrimSuffix(ids.ClusterId+"/"+ids.FoundingId, "/")
+	ctx = metadata.AppendToOutgoingContext(ctx, "quoral-cluster", name)
 
 	// The id names this write. A node that gets the write a second time does not apply it again.
 	id := make([]byte, 16)

@@ -3,14 +3,15 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import grpc from '@grpc/grpc-js';
 import protoLoader from '@grpc/proto-loader';
 
-const messages = protoLoader.loadSync(['quoral/v1/kv.proto', 'status.proto'], {
+const messages = protoLoader.loadSync(['quoral/v1/kv.proto', 'quoral/v1/cluster.proto', 'status.proto'], {
   includeDirs: [join(import.meta.dirname, '../../proto'), import.meta.dirname],
   // Numbers of 64 bits become text, because JavaScript's numbers are not exact enough.
   longs: String,
   enums: String,
   defaults: true,
 });
-const { Kv } = grpc.loadPackageDefinition(messages).quoral.v1;
+const { Kv, Cluster: Operations } = grpc.loadPackageDefinition(messages).quoral.v1;
+const Node = grpc.makeClientConstructor({ ...Kv.service, Identify: Operations.service.Identify }, 'Node');
 
 /** The longest time for a request in milliseconds, with all its attempts. */
 const TIMEOUT = 5_000;
@@ -27,10 +28,11 @@ export class Cluster {
   #nodes;
   /** The index of the node that gets the requests. */
   #turn = 0;
+  #metadata = new grpc.Metadata();
 
   /** Prepares the connections. gRPC opens each one when it is needed. */
   constructor(endpoints) {
-    this.#nodes = endpoints.map((endpoint) => new Kv(endpoint, grpc.credentials.createInsecure(), {
+    this.#nodes = endpoints.map((endpoint) => new Node(endpoint, grpc.credentials.createInsecure(), {
       // Finds out when a connection is dead, although nobody has closed it.
       'grpc.keepalive_time_ms': 10_000,
       'grpc.keepalive_timeout_ms': 2_000,
@@ -39,6 +41,12 @@ export class Cluster {
       // A node that was down is used again soon.
       'grpc.max_reconnect_backoff_ms': 1_000,
     }));
+  }
+
+  /** Names the cluster in all later calls. A node of another cluster that gets one of the addresses refuses them. */
+  async identify() {
+    const { clusterId, foundingId } = await this.#call('identify', {});
+    this.#metadata.set('quoral-cluster', foundingId ? `${clusterId}/${foundingId}` : clusterId);
   }
 
   /** Writes a value. The request needs a `requestId`: without one, a node would apply a repeated write twice. */
@@ -82,7 +90,8 @@ export class Cluster {
 
   #attempt(turn, method, request, deadline) {
     return new Promise((resolve, reject) => {
-      this.#nodes[turn][method](request, { deadline }, (error, answer) => (error ? reject(error) : resolve(answer)));
+      const done = (error, answer) => (error ? reject(error) : resolve(answer));
+      this.#nodes[turn][method](request, this.#metadata, { deadline }, done);
     });
   }
 

@@ -5,6 +5,7 @@ import { randomBytes } from 'node:crypto';
 import { Cluster, detail } from './cluster.js';
 
 const cluster = new Cluster(process.argv.slice(2));
+await cluster.identify();
 const key = Buffer.from('greeting');
 
 // The id names this write. A node that gets the write a second time does not apply it again.

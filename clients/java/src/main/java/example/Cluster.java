@@ -5,9 +5,11 @@ import com.google.protobuf.InvalidProtocolBufferException;
 import io.grpc.Grpc;
 import io.grpc.InsecureChannelCredentials;
 import io.grpc.ManagedChannel;
+import io.grpc.Metadata;
 import io.grpc.Status;
 import io.grpc.StatusRuntimeException;
 import io.grpc.protobuf.StatusProto;
+import io.grpc.stub.MetadataUtils;
 import java.time.Duration;
 import java.util.List;
 import java.util.Set;
@@ -16,7 +18,10 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Function;
 import quoral.v1.Applied;
+import quoral.v1.ClusterGrpc;
 import quoral.v1.Failure;
+import quoral.v1.IdentifyRequest;
+import quoral.v1.IdentifyResponse;
 import quoral.v1.KvGrpc;
 import quoral.v1.KvGrpc.KvBlockingStub;
 
@@ -37,6 +42,8 @@ final class Cluster implements AutoCloseable {
   /** Grows by one when a node fails. The node that it leads to gets the requests. */
   private final AtomicInteger turn = new AtomicInteger();
 
+  private final Metadata metadata = new Metadata();
+
   /** Prepares the connections. gRPC opens each one when it is needed. */
   Cluster(List<String> endpoints) {
     nodes = endpoints.stream().map(Cluster::connect).toList();
@@ -47,7 +54,24 @@ final class Cluster implements AutoCloseable {
         // Finds out when a connection is dead, although nobody has closed it.
         .keepAliveTime(10, TimeUnit.SECONDS)
         .keepAliveTimeout(2, TimeUnit.SECONDS)
+        // Settings such as https.proxyHost are meant for the web, not for a database.
+        .proxyDetector(address -> null)
         .build();
+  }
+
+  /**
+   * Names the cluster in all later calls. A node of another cluster that gets one of the addresses refuses them. Call
+   * this before other threads use the connections.
+   */
+  void identify() {
+    IdentifyResponse ids =
+        call(
+            kv ->
+                ClusterGrpc.newBlockingStub(kv.getChannel())
+                    .withDeadline(kv.getCallOptions().getDeadline())
+                    .identify(IdentifyRequest.getDefaultInstance()));
+    String name = ids.getClusterId() + (ids.getFoundingId().isEmpty() ? "" : "/" + ids.getFoundingId());
+    metadata.put(Metadata.Key.of("quoral-cluster", Metadata.ASCII_STRING_MARSHALLER), name);
   }
 
   /**
@@ -65,7 +89,9 @@ final class Cluster implements AutoCloseable {
       // Half of the time is left for another node, in case this one does not answer.
       long attempt = Math.min(left, Math.max(left / 2, TIMEOUT.toNanos() / 10));
       try {
-        return request.apply(KvGrpc.newBlockingStub(node).withDeadlineAfter(attempt, TimeUnit.NANOSECONDS));
+        KvBlockingStub kv =
+            KvGrpc.newBlockingStub(node).withInterceptors(MetadataUtils.newAttachHeadersInterceptor(metadata));
+        return request.apply(kv.withDeadlineAfter(attempt, TimeUnit.NANOSECONDS));
       } catch (StatusRuntimeException error) {
         if (!ANOTHER_NODE_MAY_HELP.contains(error.getStatus().getCode())) {
           throw error;

@@ -19,6 +19,7 @@ import quoral.v1.Sibling;
 public final class Greeting {
   public static void main(String[] endpoints) {
     try (Cluster cluster = new Cluster(List.of(endpoints))) {
+      cluster.identify();
       ByteString key = ByteString.copyFromUtf8("greeting");
 
       PutRequest put =
