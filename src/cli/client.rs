@@ -222,7 +222,8 @@ impl Client {
         Metadata { deadline: Deadline::after(timeout), known_cluster: self.inner.known_cluster().clone() }
     }
 
-    async fn call<T, F, Fut>(&self, op: Op, send: F) -> Result<T, CliError>
+    /// Sends one request of any service, with the same retries as [`Client::call_kv`].
+    pub async fn call<T, F, Fut>(&self, op: Op, send: F) -> Result<T, CliError>
     where
         F: Fn(Channel, Metadata) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,

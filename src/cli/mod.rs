@@ -17,6 +17,7 @@ pub mod escape;
 pub mod explain;
 pub mod give_up;
 pub mod global;
+pub mod health;
 pub mod hints;
 pub mod input;
 pub mod inspect;
@@ -98,6 +99,7 @@ enum Verb {
     Keyspace(keyspace::KeyspaceVerb),
     Explain(explain::ExplainArgs),
     Status(status::StatusArgs),
+    Health(health::HealthArgs),
     #[command(subcommand)]
     Inspect(inspect::InspectVerb),
     #[command(subcommand)]
@@ -209,6 +211,7 @@ impl Verb {
             Verb::Keyspace(verb) => global.run(verb.run(global)),
             Verb::Explain(args) => global.run(args.run(global)),
             Verb::Status(args) => global.run(args.run(global)),
+            Verb::Health(args) => global.run(args.run(global)),
             Verb::Inspect(verb) => verb.run(global),
             Verb::Hints(verb) => global.run(verb.run(global)),
             Verb::Repair(args) => global.run(args.run(global)),

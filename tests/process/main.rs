@@ -31,6 +31,7 @@ mod founding;
 mod full_disk;
 mod grpc_rules;
 mod hangups;
+mod health;
 mod hints;
 mod identity;
 mod keyspaces;

@@ -1,0 +1,108 @@
+//! `health`: the health checks of nodes as a command, for containers that have no other program.
+//!
+//! It asks gRPC's health service on the client port, which nodes of every release have.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::json;
+use tokio::time::Instant;
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::health_client::HealthClient;
+
+use super::client::{Client, Cluster};
+use super::global::{Global, parse_duration};
+use super::output::{self, CliError, CliResult, Exit, Op};
+use crate::proto;
+
+/// The service that says whether a node takes requests.
+const TAKES_REQUESTS: &str = "quoral.v1.Kv";
+/// The service that says the same as `/readyz`.
+const IS_READY: &str = "";
+/// The time between two checks with `--wait`.
+const EVERY: Duration = Duration::from_secs(1);
+
+/// Check that a node takes requests, or that all nodes are ready.
+///
+/// The exit code is 0 if that is so, and 5 if not.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  quoral health
+  quoral health --all --wait 5m
+  quoral health --may-stop --wait 1h && systemctl restart quoral")]
+pub struct HealthArgs {
+    /// Check that every member of the cluster is ready, as /readyz says.
+    #[arg(long)]
+    all: bool,
+    /// Check that the node may be stopped: all members are ready, or this one is not ready anyway.
+    #[arg(long, conflicts_with = "all")]
+    may_stop: bool,
+    /// Check again every second until the check passes, for at most this time.
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    wait: Option<Duration>,
+}
+
+impl HealthArgs {
+    /// Checks once, or until the time of `--wait` is over.
+    pub async fn run(self, global: &Global) -> CliResult {
+        let client = global.client()?;
+        let began = Instant::now();
+        let mut said = String::new();
+        while let Err(why) = self.check(&client, global).await {
+            if began.elapsed() >= self.wait.unwrap_or_default() {
+                return Err(CliError::new(Exit::Unavailable, format!("health: {why}")));
+            }
+            if why != said {
+                output::note(format!("health: {why}"));
+                said = why;
+            }
+            tokio::time::sleep(EVERY).await;
+        }
+        if global.json() {
+            output::print_json(&json!({ "ok": true }))?;
+        } else {
+            output::print_line("ok")?;
+        }
+        Ok(Exit::Done)
+    }
+
+    async fn check(&self, client: &Client, global: &Global) -> Result<(), String> {
+        if !self.all && !self.may_stop {
+            return ask(client, TAKES_REQUESTS, "the node takes no requests; `quoral status` says why").await;
+        }
+        if self.may_stop && ask(client, IS_READY, "").await.is_err() {
+            return Ok(());
+        }
+        let status = |mut cluster: Cluster| async move { cluster.status(proto::StatusRequest {}).await };
+        let status = client.call_cluster(Op::Read, status).await.map_err(|error| error.message)?;
+        let mut problems = Vec::new();
+        for node in &status.nodes {
+            match is_ready(node, global).await {
+                Ok(()) => {}
+                // Clients don't find the node any more, for example because its cluster is being uninstalled.
+                Err(_) if self.may_stop && node.node_id == status.answered_by => return Ok(()),
+                Err(why) => problems.push(format!("{}: {why}", node.name)),
+            }
+        }
+        if problems.is_empty() { Ok(()) } else { Err(problems.join("; ")) }
+    }
+}
+
+async fn is_ready(node: &proto::NodeStatus, global: &Global) -> Result<(), String> {
+    if node.client_address.is_empty() {
+        return Err("its address for clients is not known yet".into());
+    }
+    let address = std::slice::from_ref(&node.client_address);
+    let client = Client::connect(address, global.timeout(), &global.known_cluster);
+    ask(&client.map_err(|error| error.message)?, IS_READY, "it is not ready; its /readyz says why").await
+}
+
+/// Asks for the health of a service. `otherwise` is the error for a node that answers, and does not serve.
+async fn ask(client: &Client, service: &str, otherwise: &str) -> Result<(), String> {
+    let check = |channel, _| async move {
+        HealthClient::new(channel).check(HealthCheckRequest { service: service.into() }).await
+    };
+    let answer = client.call(Op::Read, check).await.map_err(|error| error.message)?;
+    if answer.status() == ServingStatus::Serving { Ok(()) } else { Err(otherwise.into()) }
+}
