@@ -47,6 +47,7 @@ mod peer_limits;
 mod python;
 mod readiness;
 mod refill;
+mod rejoin;
 mod releases;
 mod repair;
 mod repair_bytes;

@@ -54,7 +54,7 @@ struct Key {
 }
 
 /// All keys, in the order in which `config show` prints them.
-const KEYS: [Key; 39] = {
+const KEYS: [Key; 40] = {
     const fn key(
         section: &'static str,
         name: &'static str,
@@ -106,6 +106,12 @@ const KEYS: [Key; 39] = {
             "join",
             "instead of `nodes`: nodes of a running cluster that this node joins, as host:port",
             |c| toml::Value::from(c.bootstrap.join.clone()).to_string(),
+        ),
+        key(
+            "bootstrap",
+            "rejoin",
+            "for pods: with an empty data_dir, ask these nodes first; be the member with this name and address, or join",
+            |c| toml::Value::from(c.bootstrap.rejoin.clone()).to_string(),
         ),
         key(
             "bootstrap",

@@ -95,6 +95,8 @@ pub struct BootstrapConfig {
     pub nodes: Vec<BootstrapNode>,
     /// Nodes of a running cluster that this node joins, as `host:port`. Empty if it is one of the first nodes.
     pub join: Vec<String>,
+    /// Nodes that a node without data asks for its place in the cluster, as `host:port`. Empty if its file alone decides.
+    pub rejoin: Vec<String>,
     /// How long a node with an empty data directory listens for members of an existing cluster before it founds one.
     pub founding_wait_ms: u64,
 }

@@ -188,6 +188,7 @@ fn read_bootstrap(values: &mut Values) -> Option<BootstrapConfig> {
         .number("bootstrap.founding_wait_ms", 0..=millis(limits::FOUNDING_WAIT_MAX), "ms")
         .unwrap_or(millis(limits::FOUNDING_WAIT_DEFAULT));
     let join = values.texts("bootstrap.join", host_port);
+    let rejoin = values.texts("bootstrap.rejoin", host_port);
     let given = values.tables("bootstrap.nodes", &NODE_KEYS);
     if !join.is_empty() {
         if given.is_some_and(|nodes| !nodes.is_empty()) {
@@ -202,6 +203,7 @@ fn read_bootstrap(values: &mut Values) -> Option<BootstrapConfig> {
             cluster_id,
             nodes: Vec::new(),
             join,
+            rejoin,
             founding_wait_ms,
         });
     }
@@ -219,7 +221,15 @@ fn read_bootstrap(values: &mut Values) -> Option<BootstrapConfig> {
         values.problems.append(&mut table.problems);
     }
     let cluster_id = cluster_id.flatten();
-    complete.then_some(BootstrapConfig { cluster, partitions, cluster_id, nodes, join, founding_wait_ms })
+    complete.then_some(BootstrapConfig {
+        cluster,
+        partitions,
+        cluster_id,
+        nodes,
+        join,
+        rejoin,
+        founding_wait_ms,
+    })
 }
 
 fn read_bootstrap_node(table: &mut Values, path: &str) -> Option<BootstrapNode> {

@@ -152,6 +152,17 @@ impl DataDir {
         Ok(())
     }
 
+    /// Empties the directory, whose storage must be closed. The identity goes last, because a directory with files and
+    /// without an identity is refused.
+    pub fn discard(self) -> Result<(), DataDirError> {
+        let discard = || {
+            fs::remove_dir_all(self.storage_path())?;
+            File::open(&self.path)?.sync_all()?;
+            fs::remove_file(self.path.join(IDENTITY))
+        };
+        discard().map_err(|error| DataDirError::Io { path: self.path.clone(), error })
+    }
+
     /// Sets a greater incarnation. It is on stable storage when this returns.
     pub fn set_incarnation(&mut self, new: Incarnation) -> Result<(), DataDirError> {
         if new <= self.incarnation {

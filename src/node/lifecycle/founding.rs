@@ -8,8 +8,24 @@ use crate::node::cluster::maps::Maps;
 use crate::node::config::Config;
 use crate::node::peers::links::Links;
 use crate::ring::founding::{Founder, FoundingStep};
-use crate::ring::layout::ClusterMap;
+use crate::ring::layout::{ClusterMap, Member};
+use crate::ring::partition::Partitions;
 use crate::storage::{Batch, Storage, StorageError, schema};
+use crate::types::error::Invalid;
+
+/// The cluster map that the bootstrap list of a configuration makes.
+pub fn bootstrap_map(config: &Config) -> Result<ClusterMap, Invalid> {
+    let nodes = config.bootstrap.nodes.iter().map(|node| Member {
+        id: node.id,
+        name: node.name.clone(),
+        zone: node.zone.clone(),
+        weight: node.weight,
+        address: node.address.clone(),
+    });
+    let partitions = Partitions::new(config.bootstrap.partitions)?;
+    let map = ClusterMap::bootstrap(&config.bootstrap.cluster, partitions, nodes.collect())?;
+    Ok(ClusterMap { cluster: config.bootstrap.cluster_id.unwrap_or(map.cluster), ..map })
+}
 
 /// The state with which a node begins.
 pub fn load(config: &Config, storage: &dyn Storage) -> Result<Founder, StorageError> {

@@ -5,7 +5,8 @@
 //! 1. This file opens the data directory and the storage engine. It checks that both belong together, and
 //!    refuses the directory of another node or cluster.
 //! 2. It finds the cluster map: the stored one, or on the first start the one that the bootstrap list makes. A node
-//!    that joins a running cluster gets its first map from there ([`newcomer`]).
+//!    that joins a running cluster gets its first map from there ([`newcomer`]). With [`rejoin`] a node without data
+//!    finds out by itself which of the two it is.
 //! 3. [`node`] makes all parts of the node. [`core`] has the parts that most of the others use. [`servers`]
 //!    binds the ports and answers on them.
 //! 4. [`joining`] waits until the other nodes have accepted this one, and [`founding`] until it is clear whether
@@ -31,6 +32,7 @@ pub mod newcomer;
 pub mod node;
 pub mod own_address;
 pub mod readiness;
+pub mod rejoin;
 pub mod report;
 pub mod servers;
 
@@ -39,6 +41,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::error::StartError;
+pub use self::founding::bootstrap_map;
 use self::node::{Disk, Node};
 use super::cluster::maps::{map_batch, name_batch, stored_map};
 use super::host::datadir::{DataDir, DataDirError};
@@ -47,27 +50,11 @@ use super::store::{compactor, flusher};
 use crate::node::config::Config;
 use crate::node::host::files;
 use crate::replica::mint::stored_number;
-use crate::ring::layout::{ClusterMap, Member};
-use crate::ring::partition::Partitions;
+use crate::ring::layout::ClusterMap;
 use crate::storage::disk::{self, DiskStorage};
 use crate::storage::{Batch, Storage, StorageError, schema};
-use crate::types::error::Invalid;
 use crate::types::ids::{ClusterId, DiskId, Incarnation, NodeId};
 use crate::types::policy::Durability;
-
-/// The cluster map that the bootstrap list of a configuration makes.
-pub fn bootstrap_map(config: &Config) -> Result<ClusterMap, Invalid> {
-    let nodes = config.bootstrap.nodes.iter().map(|node| Member {
-        id: node.id,
-        name: node.name.clone(),
-        zone: node.zone.clone(),
-        weight: node.weight,
-        address: node.address.clone(),
-    });
-    let partitions = Partitions::new(config.bootstrap.partitions)?;
-    let map = ClusterMap::bootstrap(&config.bootstrap.cluster, partitions, nodes.collect())?;
-    Ok(ClusterMap { cluster: config.bootstrap.cluster_id.unwrap_or(map.cluster), ..map })
-}
 
 /// The cluster map to start with: the stored one. If there is none, the map of the bootstrap list is stored
 /// and returned.
@@ -147,11 +134,12 @@ struct Prepared {
 
 /// Opens the data directory, and finds the cluster map. If the node joins a running cluster, this waits for an operator.
 /// It can be interrupted at any time.
-async fn prepare(mut config: Config) -> Result<Prepared, StartError> {
+async fn prepare(file: Config) -> Result<Prepared, StartError> {
     let mut env = Env::system();
-    if let Err(DataDirError::NoIdentity(_)) = DataDir::read_identity(&config.node.data_dir) {
-        check_ports(&config, &env).await?;
+    if let Err(DataDirError::NoIdentity(_)) = DataDir::read_identity(&file.node.data_dir) {
+        check_ports(&file, &env).await?;
     }
+    let mut config = rejoin::place(&file, &env).await?;
     let made = own_cluster(&mut config, &env).await?;
     let path = &config.node.data_dir;
     let node = config.node.id;
@@ -159,8 +147,15 @@ async fn prepare(mut config: Config) -> Result<Prepared, StartError> {
     env = env.with_mark(dir.level_mark());
     let storage = Arc::new(open_storage(&dir, &config, &env)?);
     check_disk(&mut dir, &*storage, &env)?;
+    if rejoin::is_false_start(&file, &env, &dir, &*storage).await? {
+        tracing::warn!(%node, "the data directory has never served, and its node is no member: it is made anew");
+        drop(storage);
+        dir.discard()?;
+        return Box::pin(prepare(file)).await;
+    }
     let cluster = dir.identity().cluster_id;
     let map = own_map(&config, &env, &*storage, cluster).await?;
+    rejoin::check_name(&file, &dir, &map)?;
     check_cluster(&config, &*storage, &map, made)?;
     if cluster != made {
         tracing::info!("bootstrap.nodes has changed since the cluster was made; only its addresses are used");

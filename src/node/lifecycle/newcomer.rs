@@ -55,17 +55,23 @@ pub struct KnownCluster {
 /// The node has no data directory yet. If the cluster would refuse the node, this fails, so that no directory is made
 /// whose ids would be in the way of the next start.
 pub async fn cluster_to_join(config: &Config, env: &Env, me: NodeId) -> Result<ClusterId, StartError> {
+    let KnownCluster { map, contact, .. } = wait_for_map(config, env).await?;
+    if let Some(wanted) = config.bootstrap.cluster_id.filter(|wanted| *wanted != map.cluster) {
+        let found = map.cluster;
+        return Err(StartError::NotTaken(format!(
+            "{contact} belongs to cluster {found}, but bootstrap.cluster_id is {wanted}"
+        )));
+    }
+    check_wish(config, &map, &as_member(config, me))?;
+    Ok(map.cluster)
+}
+
+/// The newest map of the listed nodes. Waits until one of them answers.
+pub async fn wait_for_map(config: &Config, env: &Env) -> Result<KnownCluster, StartError> {
     let mut has_warned = false;
     loop {
-        if let Some(KnownCluster { map, contact, .. }) = newest_map(config, env, &mut has_warned).await? {
-            if let Some(wanted) = config.bootstrap.cluster_id.filter(|wanted| *wanted != map.cluster) {
-                let found = map.cluster;
-                return Err(StartError::NotTaken(format!(
-                    "{contact} belongs to cluster {found}, but bootstrap.cluster_id is {wanted}"
-                )));
-            }
-            check_wish(config, &map, &as_member(config, me))?;
-            return Ok(map.cluster);
+        if let Some(known) = newest_map(config, env, &mut has_warned).await? {
+            return Ok(known);
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -266,7 +272,7 @@ async fn cluster_of_contacts(contacts: &[String], env: &Env) -> (String, Cluster
 }
 
 /// The newest map of the listed nodes, with the node that has it. Returns `None` if none of them answers.
-async fn newest_map(
+pub async fn newest_map(
     config: &Config,
     env: &Env,
     has_warned: &mut bool,

@@ -119,6 +119,7 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
             cluster_id: None,
             nodes: (0..count).map(node).collect(),
             join: Vec::new(),
+            rejoin: Vec::new(),
             founding_wait_ms: limits::FOUNDING_WAIT_DEFAULT.as_millis() as u64,
         },
         limits: LimitsConfig {

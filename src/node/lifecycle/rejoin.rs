@@ -1,0 +1,120 @@
+//! Lets a node find its place in the cluster by itself, if `bootstrap.rejoin` is set.
+//!
+//! An orchestrator gives a pod the same file at every start: when the cluster is new, when the pod has lost its volume, and when
+//! it comes back after it has left or was removed. So a node without data first asks the listed nodes for their cluster map:
+//!
+//! | the map | the node |
+//! | --- | --- |
+//! | has a node with its name and its address | is that node, and is refilled |
+//! | has no such node | asks to join, with a random id if `node.id` is banned or in use |
+//! | does not come, or is still the first map | goes on as its file says, by the rules of `src/ring/founding.rs` |
+//!
+//! A node that has found its cluster is treated like one with `bootstrap.join`, so it can't found a second one. Without the key a
+//! node takes no id by itself, because a copied file looks the same as a lost disk.
+
+use super::error::StartError;
+use super::founding::bootstrap_map;
+use super::newcomer;
+use crate::node::config::Config;
+use crate::node::host::datadir::{DataDir, DataDirError};
+use crate::node::host::env::Env;
+use crate::replica::refill::Refill;
+use crate::ring::layout::ClusterMap;
+use crate::storage::{Storage, schema};
+use crate::types::ids::NodeId;
+
+/// The configuration with which the node starts: with its real id, and with `join` if it is none of the first nodes any more.
+pub async fn place(file: &Config, env: &Env) -> Result<Config, StartError> {
+    let mut config = file.clone();
+    if file.bootstrap.rejoin.is_empty() {
+        return Ok(config);
+    }
+    let must_join = match DataDir::read_identity(&file.node.data_dir) {
+        Ok(identity) => {
+            config.node.id = identity.node_id;
+            identity.node_id != file.node.id
+        }
+        Err(DataDirError::NoIdentity(_)) => {
+            let map = running_cluster(file, env).await?;
+            if let Some(map) = &map {
+                config.node.id = own_id(file, map).unwrap_or_else(|| NodeId(env.random().max(1)));
+                config.bootstrap.cluster_id = file.bootstrap.cluster_id.or(Some(map.cluster));
+            }
+            map.is_some()
+        }
+        Err(error) => return Err(error.into()),
+    };
+    if must_join {
+        config.bootstrap.join = contacts(file);
+        config.bootstrap.nodes.clear();
+    }
+    Ok(config)
+}
+
+/// The id of the node in this cluster. `None` if it needs a new one.
+fn own_id(file: &Config, map: &ClusterMap) -> Option<NodeId> {
+    let address = file.listen.advertised_peer();
+    let known = map.known_nodes().find(|node| node.name == file.node.name && node.address == address);
+    let id = file.node.id;
+    let is_free =
+        id != NodeId::UNSET && !map.banned.contains(&id) && map.known_nodes().all(|node| node.id != id);
+    known.map(|node| node.id).or(is_free.then_some(id))
+}
+
+/// Whether a data directory is left from a start that never served, as a node that the cluster does not have. That happens if
+/// no listed node answered at that start, or if the node was stopped while it waited for a commit.
+pub async fn is_false_start(
+    file: &Config,
+    env: &Env,
+    dir: &DataDir,
+    storage: &dyn Storage,
+) -> Result<bool, StartError> {
+    if file.bootstrap.rejoin.is_empty() || dir.fresh {
+        return Ok(false);
+    }
+    // A directory that has served loses its admission when a new life of its data begins, but then it is being refilled.
+    if storage.get(&schema::meta_key(schema::META_ADMITTED))?.is_some() || Refill::load(storage)?.is_filling()
+    {
+        return Ok(false);
+    }
+    let identity = dir.identity();
+    let map = running_cluster(file, env).await?;
+    Ok(map.is_some_and(|map| map.cluster == identity.cluster_id && map.member(identity.node_id).is_none()))
+}
+
+/// Refuses the data directory of another node. The file can't tell its id, so its name counts.
+pub fn check_name(file: &Config, dir: &DataDir, map: &ClusterMap) -> Result<(), DataDirError> {
+    let (found, expected) = (dir.identity().node_id, file.node.id);
+    let has_other_name = map.member(found).is_some_and(|member| member.name != file.node.name);
+    if has_other_name && found != expected && expected != NodeId::UNSET {
+        return Err(DataDirError::OtherNode { path: dir.path.clone(), found, expected });
+    }
+    Ok(())
+}
+
+/// All listed nodes but this one, unless it is the only one.
+fn contacts(file: &Config) -> Vec<String> {
+    let mut contacts = [file.bootstrap.join.clone(), file.bootstrap.rejoin.clone()].concat();
+    contacts.sort();
+    contacts.dedup();
+    if contacts.len() > 1 {
+        let own = file.listen.advertised_peer();
+        contacts.retain(|contact| *contact != own);
+    }
+    contacts
+}
+
+/// The newest map of the listed nodes. One of the first nodes asks once, because all of them may be starting. It takes only a
+/// decided map of the cluster that its own list makes. Any other node waits for an answer.
+async fn running_cluster(file: &Config, env: &Env) -> Result<Option<ClusterMap>, StartError> {
+    let mut asking = file.clone();
+    asking.bootstrap.join = contacts(file);
+    if !file.bootstrap.join.is_empty() {
+        return Ok(Some(newcomer::wait_for_map(&asking, env).await?.map));
+    }
+    let own = bootstrap_map(file)?.cluster;
+    // At the first start no node answers, which deserves no warning.
+    let mut has_warned = true;
+    let map = newcomer::newest_map(&asking, env, &mut has_warned).await?.map(|known| known.map);
+    Ok(map.filter(|map| map.cluster == own && !map.origin().is_first_map))
+}
