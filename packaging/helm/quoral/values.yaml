@@ -28,11 +28,20 @@ resources:
 # "preferred": two nodes share a machine only if there are too few machines. "required": never.
 antiAffinity: preferred
 
-# More sections for the configuration of all nodes, in TOML. `quoral config show` prints them all. For example:
-# config: |
-#   [log]
-#   level = "debug"
-config: ""
+# Keys for the configuration of all nodes, by section. `quoral config show` prints them all. For example:
+# config:
+#   node:
+#     durability: interval
+#   bootstrap:
+#     partitions: 1024
+#   storage:
+#     cache_bytes: 512MiB
+# $(POD_NAME) in a value becomes the name of the pod. A text in TOML works too, but not for the sections node, listen and
+# bootstrap.
+config: {}
+
+# How long a pod that is told to stop goes on while another node is not ready. 0: it stops at once.
+stopWaitSeconds: 3600
 
 nodeSelector: {}
 tolerations: []

@@ -1,4 +1,4 @@
-# When machines are emptied, this happens to one node at a time.
+# When machines are emptied, this happens to one node at a time. A node that is being refilled counts as away.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

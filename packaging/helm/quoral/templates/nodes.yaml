@@ -1,4 +1,6 @@
 {{- $name := include "quoral.name" . }}
+{{- /* `helm upgrade --reuse-values` does not bring the defaults of a newer chart. */}}
+{{- $stopWait := hasKey .Values "stopWaitSeconds" | ternary .Values.stopWaitSeconds 3600 | int }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -8,7 +10,7 @@ metadata:
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ .Values.replicas }}
-  # New nodes wait for each other, so they must start together.
+  # A node is not ready without the others, so they must start together. Kubernetes does not allow to change this later.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -19,12 +21,12 @@ spec:
         {{- include "quoral.selector" . | nindent 8 }}
       annotations:
         # A change of the shared configuration restarts the nodes, one by one.
-        quoral/config: {{ .Values.config | sha256sum | trunc 16 | quote }}
+        quoral/config: {{ .Values.config | toJson | sha256sum | trunc 16 | quote }}
     spec:
       # The service's variables look like settings of Quoral.
       enableServiceLinks: false
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: {{ add $stopWait 60 }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 7400
@@ -106,6 +108,14 @@ spec:
               port: http
             periodSeconds: 5
             timeoutSeconds: 3
+          {{- if $stopWait }}
+          # A rolling update does not look at the pods that it has not reached yet. So a pod goes on serving the other nodes
+          # while one of them is away.
+          lifecycle:
+            preStop:
+              exec:
+                command: ["/usr/bin/quoral", "health", "--may-stop", "--wait", "{{ $stopWait }}s"]
+          {{- end }}
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
           securityContext:

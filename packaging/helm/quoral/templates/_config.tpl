@@ -1,0 +1,99 @@
+{{/* Fails if the value `config` sets something with which the pods can't work. The nodes check all other keys and values. */}}
+{{- define "quoral.checkConfig" -}}
+{{- $config := .Values.config | default dict }}
+{{- if kindIs "string" $config }}
+  {{- with regexFind "(?m)^\\s*\\[\\s*(node|listen|bootstrap)\\s*\\]" $config }}
+    {{- fail (printf "config: as a text it can't have the section %s. Write it as a map, as values.yaml shows" (trim .)) }}
+  {{- end }}
+{{- else if not (kindIs "map" $config) }}
+  {{- fail "config: must be a map of sections, as values.yaml shows" }}
+{{- else }}
+  {{- $owned := list "node.id" "node.name" "node.data_dir" "listen.advertise_peer" "bootstrap.nodes" "bootstrap.join" "bootstrap.rejoin" }}
+  {{- $ports := dict "listen.client" ":7400" "listen.peer" ":7401" "listen.http" ":7402" }}
+  {{- range $section, $keys := $config }}
+    {{- if not (or (kindIs "map" $keys) (kindIs "invalid" $keys)) }}
+      {{- fail (printf "config.%s: must be a section with keys, as values.yaml shows" $section) }}
+    {{- end }}
+    {{- range $key, $value := $keys }}
+      {{- $path := printf "%s.%s" $section $key }}
+      {{- if kindIs "invalid" $value }}
+      {{- else if has $path $owned }}
+        {{- fail (printf "config.%s: can't be set, because it tells the pods and their volumes apart. The chart sets it" $path) }}
+      {{- else if or (kindIs "map" $value) (kindIs "slice" $value) }}
+        {{- fail (printf "config.%s: must be a text, a number, true or false" $path) }}
+      {{- else if not (hasSuffix (get $ports $path) (toString $value)) }}
+        {{- fail (printf "config.%s: must end with %s, the port of the services and probes" $path (get $ports $path)) }}
+      {{- else if and (eq $path "listen.advertise_client") (not (contains "$(POD_NAME)" (toString $value))) }}
+        {{- fail "config.listen.advertise_client: must contain $(POD_NAME), because each pod needs an address of its own" }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The keys of one section in TOML. The JSON of a text, a number or a flag is TOML too, and has no exponent. */}}
+{{- define "quoral.keys" -}}
+{{- range $key, $value := . }}
+{{ $key }} = {{ toJson $value }}
+{{- end }}
+{{- end }}
+
+{{/* The configuration file of one pod. Takes a list of the chart's context and the pod's number. */}}
+{{- define "quoral.file" -}}
+{{- $root := index . 0 }}
+{{- include "quoral.checkConfig" $root }}
+{{- $number := index . 1 }}
+{{- $name := include "quoral.name" $root }}
+{{- $pod := printf "%s-%d" $name $number }}
+{{- $domain := printf "%s-nodes.%s.svc" $name $root.Release.Namespace }}
+{{- $first := int $root.Values.firstNodes }}
+{{- $config := $root.Values.config | default dict }}
+{{- $sections := dict
+  "node" (dict "id" (add1 $number | printf "%016x") "name" $pod "data_dir" "/var/lib/quoral/data")
+  "listen" (dict "client" "0.0.0.0:7400" "peer" "0.0.0.0:7401" "http" "0.0.0.0:7402"
+    "advertise_client" (printf "%s.%s:7400" $pod $domain) "advertise_peer" (printf "%s.%s:7401" $pod $domain))
+  "bootstrap" (dict "cluster" $name) }}
+{{- if kindIs "map" $config }}
+  {{- range $section, $keys := $config }}
+    {{- range $key, $value := $keys }}
+      {{- if kindIs "string" $value }}
+        {{- $value = replace "$(POD_NAME)" $pod $value }}
+      {{- end }}
+      {{- if not (kindIs "invalid" $value) }}
+        {{- $_ := set $sections $section (set (get $sections $section | default dict) $key $value) }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- range $section, $keys := omit $sections "bootstrap" -}}
+[{{ $section }}]
+{{- include "quoral.keys" $keys }}
+
+{{ end -}}
+[bootstrap]
+{{- include "quoral.keys" $sections.bootstrap }}
+{{- if lt $number $first }}
+nodes = [
+  {{- range $other := until $first }}
+  { id = "{{ add1 $other | printf "%016x" }}", name = "{{ $name }}-{{ $other }}", address = "{{ $name }}-{{ $other }}.{{ $domain }}:7401"
+    {{- with $sections.node.zone }}, zone = {{ toJson . }}{{ end }} },
+  {{- end }}
+]
+{{- else }}
+join = [
+  {{- range $other := until $first }}
+  "{{ $name }}-{{ $other }}.{{ $domain }}:7401",
+  {{- end }}
+]
+{{- end }}
+{{- /* A few pods are enough to ask. With all of them, the ConfigMap would grow with the square of their number. */}}
+rejoin = [
+  {{- range $other := until (min 5 (max $first $root.Values.replicas) | int) }}
+  "{{ $name }}-{{ $other }}.{{ $domain }}:7401",
+  {{- end }}
+]
+{{- if kindIs "string" $config }}
+
+{{ trim $config }}
+{{- end }}
+{{- end }}
