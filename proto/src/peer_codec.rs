@@ -35,6 +35,10 @@ pub const RECORDS: usize = 8_192;
 pub const NODES: usize = 4_096;
 /// The most elements of a list that has one for each partition.
 pub const PARTITIONS: usize = 65_536;
+/// The most elements of a list that has one for each keyspace. It has room for those of a newer cluster map.
+pub const KEYSPACES: usize = 2_048;
+/// The most partitions in all gaps of a node. Keyspaces with equal gaps share one list, so there are only a few lists.
+const GAP_PARTITIONS: usize = 32 * PARTITIONS;
 /// The most background jobs in a report, and the most steps of a histogram.
 const REPORTED: usize = 256;
 /// The most records that an entry lists by their fingerprints. A partition key needs a billion sort keys to reach this.
@@ -108,6 +112,10 @@ const ANSWERS: Envelope = Envelope {
         limit(&[21, 4, 2], "proofs.tombstones.waits_for", NODES, Elements),
         limit(&[21, 6, 1], "proofs.finished.writes", REPORTED, Numbers),
         limit(&[21, 6, 2], "proofs.finished.reads", REPORTED, Numbers),
+        limit(&[21, 7, 1], "proofs.gaps.gaps", KEYSPACES, Elements),
+        limit(&[21, 7, 1, 1], "proofs.gaps.gaps.keyspace_ids", KEYSPACES, Numbers),
+        limit(&[21, 7, 1, 2], "proofs.gaps.gaps.unreadable", GAP_PARTITIONS, Numbers),
+        limit(&[21, 7, 1, 3], "proofs.gaps.gaps.unwritable", GAP_PARTITIONS, Numbers),
         limit(&[22, 5], "disk.newcomers", NODES, Elements),
         limit(&[23, 1], "workers.workers", REPORTED, Elements),
         limit(&[23, 1, 8], "workers.workers.waits_for", 4 * NODES, Elements),

@@ -15,5 +15,6 @@ const _: () = {
     assert!(limits::TRANSFER_RECORDS <= decoder::RECORDS);
     assert!(exchange::LIST_ALL <= decoder::RECORDS);
     assert!(limits::GOSSIP_MEMBERS_MAX <= decoder::NODES);
+    assert!(2 * limits::KEYSPACES_MAX <= decoder::KEYSPACES);
     assert!(limits::PARTITIONS_MAX as usize <= decoder::PARTITIONS);
 };

@@ -447,7 +447,7 @@ class FirstSentTest(unittest.TestCase):
         script.put(request_id=b"0" * 16)
         first, second, *of_given_id = script.calls
         self.assertEqual((first.HasField("age_ms"), first.age_ms), (True, 0))
-        self.assertGreaterEqual(second.age_ms, 250)
+        self.assertAlmostEqual(second.age_ms, (script.asked_at[1] - script.asked_at[0]) * 1000, delta=1)
         self.assertEqual({call.HasField("age_ms") for call in of_given_id}, {False})
 
     def test_it_is_left_out_if_the_clock_or_the_id_may_be_wrong(self) -> None:
