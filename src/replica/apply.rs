@@ -108,7 +108,7 @@ pub fn apply(
     let had_late_copy = changed
         && old.record.versions() > 1
         && !candidates.is_empty()
-        && duplicates::remove(storage, memory, key, &mut old.record, &candidates)?;
+        && duplicates::remove(storage, &|id| memory.locate(id), key, &mut old.record, &candidates)?;
     if let (Record::Lww(mine), Record::Lww(theirs), true) = (&old.record, incoming, fresh) {
         assert_eq!(
             mine.order(),

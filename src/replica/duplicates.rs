@@ -7,7 +7,7 @@
 //! become a new sibling, as if the write had been applied twice.
 //!
 //! The replicas that stored the first copy can prevent this, because they remember its dot under the request id
-//! ([`RequestMemory`]). If another sibling has replaced that dot, then the new sibling is a write that was replaced.
+//! (`request_memory`). If another sibling has replaced that dot, then the new sibling is a write that was replaced.
 //! It is removed, and its dot is added to the past of the sibling that replaced it. So other replicas learn this
 //! from the record, even if they don't remember the request.
 //!
@@ -20,10 +20,11 @@
 //! Caveat: requests are remembered for [`REQUEST_MEMORY`](crate::types::limits::REQUEST_MEMORY). A copy that
 //! arrives later than that becomes a sibling.
 
-use super::request_memory::RequestMemory;
+use super::request_memory::Location;
 use super::requests::Print;
 use super::stored::LoadError;
 use crate::storage::Storage;
+use crate::types::ids::RequestId;
 use crate::version::dvv::Dot;
 use crate::version::record::{Record, Sibling};
 
@@ -38,7 +39,7 @@ pub fn candidates(stored: &Record, incoming: &Record) -> Vec<Dot> {
 /// Removes those of the `candidates` that are copies of replaced writes. Returns whether any was removed.
 pub fn remove(
     storage: &dyn Storage,
-    memory: &RequestMemory,
+    locate: &dyn Fn(RequestId) -> Location,
     storage_key: &[u8],
     record: &mut Record,
     candidates: &[Dot],
@@ -47,7 +48,7 @@ pub fn remove(
     let mut has_removed = false;
     for dot in candidates {
         let Some(at) = set.iter().position(|s| s.dot == *dot).filter(|_| set.len() > 1) else { continue };
-        let known = other_dots(storage, memory, storage_key, &set[at])?;
+        let known = other_dots(storage, locate, storage_key, &set[at])?;
         let copy = set.remove(at);
         match set.iter_mut().find(|s| known.iter().any(|dot| s.past.covers(dot))) {
             Some(heir) => {
@@ -68,14 +69,14 @@ pub fn remove(
 /// The other dots under which this node remembers the write of `sibling`.
 fn other_dots(
     storage: &dyn Storage,
-    memory: &RequestMemory,
+    locate: &dyn Fn(RequestId) -> Location,
     storage_key: &[u8],
     sibling: &Sibling,
 ) -> Result<Vec<Dot>, LoadError> {
     let Some(id) = sibling.request else { return Ok(Vec::new()) };
     let print = Some(Print::of(storage_key, &sibling.payload));
     let mut dots = Vec::new();
-    for outcome in memory.outcomes(storage, id) {
+    for outcome in locate(id).outcomes(storage) {
         match outcome {
             Ok(outcome) if outcome.print == print => dots.extend(outcome.dot),
             // Without a readable entry it is unknown whether the sibling was replaced, so it is kept.

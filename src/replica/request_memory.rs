@@ -3,7 +3,7 @@
 //! Nearly all outcomes are in packs (`request_packs`). An outcome has a key of its own (`requests`) in two cases: a fallback
 //! has stored it together with a hint, or an older release must still be able to read the data directory.
 
-use super::request_packs::{Maker, OldPacks, Packs};
+use super::request_packs::{LikelyPacks, Maker, OldPacks, Packs};
 use super::request_periods::Periods;
 use super::requests::{self, RememberedRequest, WriteOutcome};
 use super::stored::LoadError;
@@ -24,6 +24,32 @@ pub struct RequestMemory {
     singles: u64,
     /// When it was found that the stored outcomes can't be read.
     lost_at: Option<Mono>,
+}
+
+/// Where the outcomes of one request may be stored. It does not borrow the [`RequestMemory`], so a reader that waits for the disk
+/// holds no lock that writes need.
+#[derive(Debug)]
+pub struct Location {
+    id: RequestId,
+    packs: Option<LikelyPacks>,
+    periods: Vec<u64>,
+}
+
+impl Location {
+    /// All outcomes of the request: those in packs, and then the others, each with the latest first. An error stands for one
+    /// that can't be read.
+    pub fn outcomes(self, storage: &dyn Storage) -> Vec<Result<WriteOutcome, LoadError>> {
+        let Location { id, packs, periods } = self;
+        let mut outcomes = packs.map(|packs| packs.outcomes(storage)).unwrap_or_default();
+        let single = |period| requests::remembered(storage, period, id).transpose();
+        outcomes.extend(periods.into_iter().filter_map(single));
+        outcomes
+    }
+
+    /// Whether this node may have made this stamp for the request. Only packs say who has made a stamp.
+    pub fn may_have_made(self, storage: &dyn Storage, stamp: Stamp) -> bool {
+        self.packs.is_none_or(|packs| packs.may_have_made(storage, stamp))
+    }
 }
 
 /// One step of the deletion of old outcomes.
@@ -65,18 +91,13 @@ impl RequestMemory {
         self.singles + self.packs.as_ref().map_or(0, Packs::count) as u64
     }
 
-    /// All outcomes of a request: those in packs, and then the others, each with the latest first. An error stands for one
-    /// that can't be read.
-    pub fn outcomes(&self, storage: &dyn Storage, id: RequestId) -> Vec<Result<WriteOutcome, LoadError>> {
-        let mut outcomes = self.packs.as_ref().map(|packs| packs.outcomes(storage, id)).unwrap_or_default();
-        let single = |period| requests::remembered(storage, period, id).transpose();
-        outcomes.extend(self.periods.with(id).into_iter().filter_map(single));
-        outcomes
-    }
-
-    /// Whether this node may have made this stamp for a request. Only packs say who has made a stamp.
-    pub fn may_have_made(&self, storage: &dyn Storage, id: RequestId, stamp: Stamp) -> bool {
-        self.packs.as_ref().is_none_or(|packs| packs.may_have_made(storage, id, stamp))
+    /// Where the outcomes of a request may be stored. This reads nothing.
+    pub fn locate(&self, id: RequestId) -> Location {
+        Location {
+            id,
+            packs: self.packs.as_ref().map(|packs| packs.locate(id)),
+            periods: self.periods.with(id),
+        }
     }
 
     /// Adds an outcome to the batch that stores its version. `may_pack` says whether the data directory may have packs.

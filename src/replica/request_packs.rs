@@ -153,48 +153,16 @@ impl Packs {
         self.count += 1;
     }
 
-    /// The packs in which a request may be, the latest first.
-    fn packs_with(
-        &self,
-        storage: &dyn Storage,
-        id: RequestId,
-    ) -> impl Iterator<Item = Result<Vec<Packed>, StorageError>> {
+    /// The packs in which a request may be. This reads nothing.
+    pub fn locate(&self, id: RequestId) -> LikelyPacks {
         let age = |number: u64| self.open_number.wrapping_sub(number) & NUMBER_BITS;
-        let ages: BTreeSet<u64> = self.index.numbers(id).map(age).collect();
-        ages.into_iter().map(move |age| match age {
-            0 => Ok(self.open.clone()),
-            _ => read(storage, self.open_number.wrapping_sub(age)),
-        })
-    }
-
-    /// Whether this node has made this stamp for a request, or can't find that out because of damage.
-    pub fn may_have_made(&self, storage: &dyn Storage, id: RequestId, stamp: Stamp) -> bool {
-        let is_own = |entry: &Packed| {
-            entry
-                .outcome
-                .is_none_or(|outcome| (entry.id, outcome.stamp, entry.maker) == (id, stamp, Maker::ThisNode))
-        };
-        self.packs_with(storage, id).any(|pack| pack.map_or(true, |entries| entries.iter().any(is_own)))
-    }
-
-    /// All outcomes of a request, the latest first. An error stands for one that can't be read.
-    pub fn outcomes(&self, storage: &dyn Storage, id: RequestId) -> Vec<Result<WriteOutcome, LoadError>> {
-        let damaged = || LoadError::Damaged("the outcome of an earlier attempt can't be read".into());
-        let mut outcomes = Vec::new();
-        for entries in self.packs_with(storage, id) {
-            match entries {
-                // The ids in a damaged pack may be wrong. So the index decides that the request is in it.
-                Ok(entries) if !entries.is_empty() && entries.iter().all(|entry| entry.outcome.is_none()) => {
-                    outcomes.push(Err(damaged()));
-                }
-                Ok(entries) => {
-                    let own = entries.iter().rev().filter(|entry| entry.id == id);
-                    outcomes.extend(own.map(|entry| entry.outcome.ok_or_else(damaged)));
-                }
-                Err(error) => outcomes.push(Err(error.into())),
-            }
+        let mut ages: BTreeSet<u64> = self.index.numbers(id).map(age).collect();
+        let open = ages.remove(&0).then(|| self.open.clone());
+        LikelyPacks {
+            id,
+            open,
+            closed: ages.into_iter().map(|age| self.open_number.wrapping_sub(age)).collect(),
         }
-        outcomes
     }
 
     /// Adds deletes for old packs with about `most` outcomes to a batch, and closes the open pack if its time is over. When
@@ -220,6 +188,53 @@ impl Packs {
                 self.index.remove(entry.id, number);
             }
         }
+    }
+}
+
+/// The packs in which one request may be. A closed pack never changes, so it can be read later, without a lock.
+#[derive(Debug)]
+pub struct LikelyPacks {
+    id: RequestId,
+    open: Option<Vec<Packed>>,
+    /// The numbers of closed packs, the latest first.
+    closed: Vec<u64>,
+}
+
+impl LikelyPacks {
+    fn read(self, storage: &dyn Storage) -> impl Iterator<Item = Result<Vec<Packed>, StorageError>> {
+        self.open.map(Ok).into_iter().chain(self.closed.into_iter().map(move |number| read(storage, number)))
+    }
+
+    /// Whether this node has made this stamp for the request, or can't find that out because of damage.
+    pub fn may_have_made(self, storage: &dyn Storage, stamp: Stamp) -> bool {
+        let id = self.id;
+        let is_own = |entry: &Packed| {
+            entry
+                .outcome
+                .is_none_or(|outcome| (entry.id, outcome.stamp, entry.maker) == (id, stamp, Maker::ThisNode))
+        };
+        self.read(storage).any(|pack| pack.map_or(true, |entries| entries.iter().any(is_own)))
+    }
+
+    /// All outcomes of the request, the latest first. An error stands for one that can't be read.
+    pub fn outcomes(self, storage: &dyn Storage) -> Vec<Result<WriteOutcome, LoadError>> {
+        let id = self.id;
+        let damaged = || LoadError::Damaged("the outcome of an earlier attempt can't be read".into());
+        let mut outcomes = Vec::new();
+        for entries in self.read(storage) {
+            match entries {
+                // The ids in a damaged pack may be wrong. So the index decides that the request is in it.
+                Ok(entries) if !entries.is_empty() && entries.iter().all(|entry| entry.outcome.is_none()) => {
+                    outcomes.push(Err(damaged()));
+                }
+                Ok(entries) => {
+                    let own = entries.iter().rev().filter(|entry| entry.id == id);
+                    outcomes.extend(own.map(|entry| entry.outcome.ok_or_else(damaged)));
+                }
+                Err(error) => outcomes.push(Err(error.into())),
+            }
+        }
+        outcomes
     }
 }
 

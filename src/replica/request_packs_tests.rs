@@ -24,7 +24,7 @@ impl Replica {
 
     /// The stamps that are remembered for a request. `None` stands for an error.
     fn stamps(&self, id: u8) -> Vec<Option<u64>> {
-        let outcomes = self.packs.outcomes(&self.storage, RequestId(id.into()));
+        let outcomes = self.packs.locate(RequestId(id.into())).outcomes(&self.storage);
         outcomes.into_iter().map(|outcome| outcome.ok().map(|outcome| outcome.stamp.0)).collect()
     }
 
@@ -114,7 +114,8 @@ fn after_a_restart_a_node_knows_which_stamps_it_has_made() {
     (0..100).for_each(|id| replica.write(id, 7));
     replica.restart();
     for id in 0..100 {
-        let has_made = |stamp| replica.packs.may_have_made(&replica.storage, RequestId(id), Stamp(stamp));
+        let has_made =
+            |stamp| replica.packs.locate(RequestId(id)).may_have_made(&replica.storage, Stamp(stamp));
         assert_eq!([7, 8].map(has_made), [id.is_multiple_of(3), false], "request {id}");
     }
 }

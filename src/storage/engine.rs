@@ -62,6 +62,9 @@ pub trait Engine: Send + Sync {
     /// The value of `key`; `None` if the engine does not have the key.
     fn read(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError>;
 
+    /// Does what [`super::Storage::get_cached`] does.
+    fn read_cached(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError>;
+
     /// Does what [`super::Storage::scan`] does.
     fn read_range(
         &self,

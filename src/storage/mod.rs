@@ -15,6 +15,7 @@
 //! - After a sync has failed, the storage only reads. The operating system may have dropped the data that it
 //!   could not write, and the next sync would not say so.
 
+pub mod cached;
 pub mod commit_log;
 pub mod disk;
 pub mod engine;
@@ -104,6 +105,9 @@ pub enum StorageError {
     /// The engine found its own files damaged.
     #[error("the files of the storage engine are damaged: {0}")]
     Corrupt(String),
+    /// The read would have to wait for the disk. Only reads that ask for the caches alone fail in this way.
+    #[error("the data is not in a cache")]
+    NotCached,
 }
 
 /// Makes the error for a failed operation on the file `path`.
@@ -132,6 +136,12 @@ pub trait Storage: Send + Sync {
     /// The value of `key`; `None` if the storage does not have the key.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError>;
 
+    /// Does the same as [`Storage::get`], but fails with [`StorageError::NotCached`] instead of waiting for the disk. A storage
+    /// that has a disk must replace this method.
+    fn get_cached(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        self.get(key)
+    }
+
     /// Calls `visit` with each key and value between `from` and `to`, in byte order, or backwards if
     /// `reverse` is set. Ends when `visit` returns false. Writes that are made in the meantime may or may not
     /// be included.
@@ -159,7 +169,7 @@ pub trait Storage: Send + Sync {
     /// Returns when everything written before the call is on stable storage.
     fn sync(&self) -> Result<(), StorageError>;
 
-    /// How many bytes the data takes on disk, or in memory.
+    /// How many bytes the data takes on disk, or in memory. This must not wait for a write or a sync.
     fn disk_bytes(&self) -> u64;
 
     /// The space on the disk; `None` if the storage is not on a disk, or if the space is not known.

@@ -427,6 +427,12 @@ pub const LOG_LINES: usize = 16_384;
 /// The number of threads for work that blocks, for example long reads from the disk. Each thread may have a
 /// file open.
 pub const BLOCKING_THREADS: usize = 64;
+/// How many reads of clients can be at the disk at once. Each has a thread, holds the record or page that it reads, and may have
+/// a file open.
+pub const READ_THREADS: usize = 32;
+/// The most reads of clients that wait for the disk. Further ones are refused, so that other replicas are asked. A get that
+/// waits holds only its key. There is room for all requests of this node's clients, and as many of other nodes.
+pub const READS_WAITING: usize = 2 * REQUESTS_IN_FLIGHT;
 /// Longest line that `load` accepts, in bytes: twice the largest value in base64, with its keys. Text that
 /// needs more escapes than that should be given as base64.
 pub const ROW_LINE_BYTES: usize = 48 << 20;

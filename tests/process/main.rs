@@ -58,6 +58,7 @@ mod semantics;
 mod session_stream;
 mod sessions;
 mod sloppy;
+mod slow_disk;
 mod slow_network;
 mod starts;
 mod tombstones;

@@ -320,7 +320,13 @@ impl Talk<'_> {
             left.awaited += u64::try_from(wanted.len()).unwrap_or(0);
         }
         let mut send = resolved.send.clone();
-        send.extend(resolved.send_merged.iter().filter(|key| self.adds_to(key, got.get(*key))).cloned());
+        for keys in resolved.send_merged.chunks(EXCHANGE_SENDS) {
+            // The own record may have more than the one that was fetched.
+            let copies = self.own_copies(keys).await.into_iter();
+            send.extend(
+                copies.filter(|(key, own)| Some(&own.record.digest()) != got.get(key)).map(|(key, _)| key),
+            );
+        }
         if canary::is_on(Canary::ExchangeOneWay) {
             send.clear();
         }
@@ -340,10 +346,14 @@ impl Talk<'_> {
         });
     }
 
-    /// Whether the own record has more than the one that was fetched.
-    fn adds_to(&self, storage_key: &[u8], fetched: Option<&Digest>) -> bool {
-        let own = fetch::fetch(self.parts.trees.committer.storage(), storage_key);
-        own.is_ok_and(|own| own.is_some_and(|own| Some(&own.record.digest()) != fetched))
+    /// The own records of these keys. One that is damaged is left out, and is healed by another job.
+    async fn own_copies(&self, storage_keys: &[Vec<u8>]) -> Vec<(Vec<u8>, fetch::Copy)> {
+        let storage_keys = storage_keys.to_vec();
+        let read = self.parts.trees.committer.read_in_background(move |_, storage| {
+            let copy = |key: &Vec<u8>| Some((key.clone(), fetch::fetch(storage, key).ok()??));
+            storage_keys.iter().filter_map(copy).collect()
+        });
+        read.await
     }
 
     /// Merges a record of the peer. Returns its storage key, its digest, and whether it was new here.
@@ -358,7 +368,13 @@ impl Talk<'_> {
         let record = Arc::new(codec::decode_record(&bytes).map_err(|_| Broken::Nonsense)?);
         schema::split_suffix(suffix).ok_or(Broken::Nonsense)?;
         let storage_key = [&schema::range_prefix(tree.partition, tree.keyspace)[..], suffix].concat();
-        if !has_room_for(committer.storage(), &storage_key, &record, bytes.len()) {
+        let has_room = committer.read_in_background({
+            let storage_key = storage_key.clone();
+            let record = record.clone();
+            let bytes = bytes.len();
+            move |_, storage| has_room_for(storage, &storage_key, &record, bytes)
+        });
+        if !has_room.await {
             return Err(Broken::Storage("the disk is full".into()));
         }
         let digest = record.digest();
@@ -400,15 +416,13 @@ impl Talk<'_> {
         // The age of the records counts from here, before any of them is read. If the peer got one much later,
         // it might have purged the tombstone of the key.
         let until = self.parts.links.now() + self.parts.message_age;
-        for storage_key in storage_keys {
-            // A record that is damaged here can't be sent. It is healed by another job.
-            let Ok(Some(copy)) = fetch::fetch(committer.storage(), storage_key) else { continue };
-            if let Some(group) = committer.unsynced_group(storage_key)
+        for (storage_key, copy) in self.own_copies(storage_keys).await {
+            if let Some(group) = committer.unsynced_group(&storage_key)
                 && !committer.wait_synced(group).await
             {
                 return Err(Broken::Storage("a sync has failed".into()));
             }
-            let Some(key) = StoredKey::of(storage_key) else { continue };
+            let Some(key) = StoredKey::of(&storage_key) else { continue };
             let reason = match self.purpose {
                 Purpose::HandOn(since) => {
                     let written = copy.record.stamp().wall();

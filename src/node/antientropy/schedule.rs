@@ -280,7 +280,7 @@ impl Repairs {
         group.began = self.parts.trees.clock.wall();
         group.exchanged.clear();
         group.salt = talk.salt;
-        let roots = self.roots(talk.peer, &trees);
+        let roots = self.roots(talk.peer, &trees).await;
         let compared = talk.ask(CompareRoots(roots.clone())).await?;
         group.damaged =
             compared.damaged.iter().filter_map(|at| roots.get(*at)).map(|root| root.tree).collect();
@@ -348,15 +348,18 @@ impl Repairs {
     }
 
     /// The roots of those trees that both nodes have, without the trees that can't be compared now.
-    fn roots(&self, peer: NodeId, of: &[SharedTree]) -> Vec<TreeRoot> {
+    async fn roots(&self, peer: NodeId, of: &[SharedTree]) -> Vec<TreeRoot> {
         let of: Vec<TreeId> =
             of.iter().map(|tree| tree.tree).filter(|tree| self.shares(peer, *tree)).collect();
-        let trees = &self.parts.trees;
-        trees.committer.with_forest(|forest| {
-            let root =
-                |tree: TreeId| trees.root(forest, tree).map(|(sum, items)| TreeRoot { tree, sum, items });
-            of.into_iter().filter_map(root).collect()
-        })
+        let trees = self.parts.trees.clone();
+        let roots = self.parts.mode.run_apart(move || {
+            trees.committer.with_forest(|forest| {
+                let root =
+                    |tree: TreeId| trees.root(forest, tree).map(|(sum, items)| TreeRoot { tree, sum, items });
+                of.into_iter().filter_map(root).collect()
+            })
+        });
+        roots.await.unwrap_or_default()
     }
 
     /// Whether this node and a peer both have a tree, by the current cluster map.
@@ -387,7 +390,7 @@ impl Repairs {
             return Ok(());
         }
         let now = self.parts.trees.clock.wall();
-        let roots = self.roots(talk.peer, &group.exchanged);
+        let roots = self.roots(talk.peer, &group.exchanged).await;
         let RootsCompared { verdicts, damaged } = talk.ask(CompareRoots(roots.clone())).await?;
         let verdicts: BTreeMap<usize, RootVerdict> = verdicts.into_iter().collect();
         for (at, root) in roots.iter().enumerate().filter(|(at, _)| !damaged.contains(at)) {

@@ -116,7 +116,7 @@ impl Maps {
         }
         let mut acceptor = match slot.take().filter(|acceptor| acceptor.version() == asked) {
             Some(acceptor) => acceptor,
-            None => self.stored_acceptor(asked)?,
+            None => self.stored_acceptor(asked).await?,
         };
         assert_eq!(acceptor.version(), asked, "a vote on one version of the map would count for another");
         let Answer { reply, persist } = match value {
@@ -134,10 +134,10 @@ impl Maps {
     }
 
     /// The stored vote, if it is for this version. Otherwise a new one.
-    fn stored_acceptor(&self, asked: MapVersion) -> Result<Acceptor, Cause> {
+    async fn stored_acceptor(&self, asked: MapVersion) -> Result<Acceptor, Cause> {
         let key = schema::meta_key(schema::META_DECREE);
         let damaged = |problem: String| Cause::Storage(format!("the vote on the cluster map: {problem}"));
-        let value = self.committer.storage().get(&key).map_err(|e| damaged(e.to_string()))?;
+        let value = self.committer.get(&key).await.map_err(|e| damaged(e.to_string()))?;
         let Some(value) = value else { return Ok(Acceptor::new(asked)) };
         let body = schema::open(&key, &value).map_err(|d| damaged(d.to_string()))?;
         let stored = Acceptor::decode(body).map_err(|bad| damaged(bad.to_string()))?;

@@ -48,7 +48,7 @@ pub async fn deliver(hints: Arc<Hints>, links: Arc<Links>, target: NodeId) {
     let mut is_up = false;
     loop {
         if maps.borrow_and_update().member(target).is_none() {
-            runner.feed(Event::Down);
+            runner.feed(Event::Down).await;
             if runner.hand_on(&mut maps).await.is_err() {
                 return;
             }
@@ -97,7 +97,7 @@ pub async fn deliver(hints: Arc<Hints>, links: Arc<Links>, target: NodeId) {
                 Event::Wake
             }
         };
-        runner.feed(event);
+        runner.feed(event).await;
     }
 }
 
@@ -141,7 +141,7 @@ impl Runner {
         Ok(())
     }
 
-    fn feed(&mut self, event: Event) {
+    async fn feed(&mut self, event: Event) {
         if event == Event::Down {
             self.loaded.clear();
             self.strays.clear();
@@ -162,7 +162,7 @@ impl Runner {
         self.machine.step(now, event, &mut effects);
         for effect in effects {
             match effect {
-                Effect::Load(after) => self.load(after),
+                Effect::Load(after) => self.load(after).await,
                 Effect::Send(seq) => self.send(seq),
                 Effect::Forget(seq) if self.strays.remove(&seq) => {
                     let Some(hint) = self.loaded.remove(&seq) else { continue };
@@ -184,8 +184,8 @@ impl Runner {
         }
     }
 
-    fn load(&mut self, after: u64) {
-        let page = self.hints.page(self.target, after, HINT_PAGE_ITEMS, HINT_PAGE_BYTES);
+    async fn load(&mut self, after: u64) {
+        let page = self.hints.page(self.target, after, HINT_PAGE_ITEMS, HINT_PAGE_BYTES).await;
         let page = page.unwrap_or_else(|error| {
             tracing::error!(target = %self.target, %error, "hints can't be read");
             queue::HintPage::default()

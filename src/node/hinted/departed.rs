@@ -40,7 +40,7 @@ impl Hints {
                 return Ok(());
             }
             let bytes = u64::try_from(SWEEP_BYTES).unwrap_or(u64::MAX);
-            let page = self.page(target, after, SWEEP_RECORDS, bytes);
+            let page = self.page(target, after, SWEEP_RECORDS, bytes).await;
             let page = page.map_err(|error| Cause::Storage(error.to_string()))?;
             let last = page.hints.iter().map(|hint| hint.seq).chain(page.damaged.iter().map(|(seq, _)| *seq));
             after = last.max().unwrap_or(after);
@@ -211,15 +211,15 @@ mod tests {
     async fn a_page_begins_behind_the_hints_that_were_deleted() {
         let storage: Arc<dyn Storage> = Arc::new(MemoryStorage::default());
         let hints = hints(&storage, &watch::Sender::new(Arc::new(map(5))));
-        let page = || hints.page(GONE, 0, 10, u64::MAX).expect("readable").hints;
+        let page = async || hints.page(GONE, 0, 10, u64::MAX).await.expect("readable").hints;
         (0..3).for_each(|turn| hints.keep(GONE, &storage_key(turn, 1), &"record".into()));
         hints.committer.write(Batch::new()).await.expect("the hints are written before it");
-        let kept = page();
+        let kept = page().await;
         assert_eq!(kept.len(), 3);
         for (deleted, hint) in (1..).zip(&kept) {
             // The hint stays in the storage here, so a page that reads too far back finds it.
             hints.book().strike(GONE, hint.seq, hint.bytes);
-            assert_eq!(page(), kept[deleted..]);
+            assert_eq!(page().await, kept[deleted..]);
         }
     }
 

@@ -201,9 +201,13 @@ impl Hints {
 
     /// The hints that this node keeps for a key as a fallback, merged into one record; `None` if there are
     /// none.
-    pub fn kept_for_key(&self, storage_key: &[u8]) -> Result<Option<Record>, LoadError> {
+    pub fn kept_for_key(
+        &self,
+        storage: &dyn Storage,
+        storage_key: &[u8],
+    ) -> Result<Option<Record>, LoadError> {
         let mut kept: Option<Record> = None;
-        for bytes in queue::kept_for_key(self.committer.storage(), storage_key, &|at| self.is_too_old(at))? {
+        for bytes in queue::kept_for_key(storage, storage_key, &|at| self.is_too_old(at))? {
             let record = codec::decode_record(&bytes)?;
             match &mut kept {
                 None => kept = Some(record),
@@ -222,7 +226,7 @@ impl Hints {
 
     /// Reads a page of the hints for `target`. It begins after the sequence number `after`, and has at most `items` hints and
     /// about `bytes` bytes. The read starts at the first hint that still exists, so earlier deleted hints cost no time.
-    pub(super) fn page(
+    pub(super) async fn page(
         &self,
         target: NodeId,
         after: u64,
@@ -230,7 +234,9 @@ impl Hints {
         bytes: u64,
     ) -> Result<HintPage, StorageError> {
         let Some(first) = self.book().next_after(target, after) else { return Ok(HintPage::default()) };
-        queue::page(self.committer.storage(), target, first - 1, items, bytes)
+        self.committer
+            .read_in_background(move |_, storage| queue::page(storage, target, first - 1, items, bytes))
+            .await
     }
 
     /// For each target, which hints are kept, and how many writes have no hint.
@@ -270,7 +276,7 @@ impl Hints {
             // First the deletions that are in the queue must be done. Otherwise the page would still have
             // those hints.
             self.committer.write(Batch::new()).await?;
-            let page = self.page(target, after, HINT_PAGE_ITEMS, HINT_PAGE_BYTES);
+            let page = self.page(target, after, HINT_PAGE_ITEMS, HINT_PAGE_BYTES).await;
             let page = page.map_err(|error| Cause::Storage(error.to_string()))?;
             let last = page.hints.iter().map(|hint| hint.seq).chain(page.damaged.iter().map(|(seq, _)| *seq));
             after = last.max().unwrap_or(after);

@@ -209,8 +209,8 @@ impl Core {
     }
 
     /// The object that reads and writes records for other nodes.
-    pub fn replica(&self, trees: OwnTrees) -> Replica {
-        Replica {
+    pub fn replica(&self, trees: OwnTrees) -> Arc<Replica> {
+        Arc::new(Replica {
             committer: self.committer.clone(),
             map: self.maps.watch(),
             hints: self.hints.clone(),
@@ -219,6 +219,6 @@ impl Core {
             trees,
             links: self.links.clone(),
             metrics: self.metrics.clone(),
-        }
+        })
     }
 }

@@ -371,7 +371,7 @@ impl Node {
     /// is admitted. Fails if the other nodes refuse it for good, or require a new life of the data.
     pub async fn admitted(&self) -> Result<(), StartError> {
         let key = schema::meta_key(schema::META_ADMITTED);
-        let stored = self.committer.storage().get(&key).map_err(|e| StartError::Storage(e.to_string()))?;
+        let stored = self.committer.get(&key).await.map_err(|e| StartError::Storage(e.to_string()))?;
         self.joining().run(stored.is_some()).await?;
         let mut batch = Batch::new();
         if stored.is_none() {
@@ -406,7 +406,8 @@ impl Node {
         let mut batch = self.service.coordinator.refill.begin_life();
         batch.delete(schema::meta_key(schema::META_ADMITTED));
         let storage_failed = |error: StorageError| StartError::Storage(error.to_string());
-        batch.writes.extend(position::forget(self.committer.storage()).map_err(storage_failed)?.writes);
+        let positions = self.committer.read_in_background(|_, storage| position::forget(storage)).await;
+        batch.writes.extend(positions.map_err(storage_failed)?.writes);
         self.committer.write(batch).await.map_err(|c| StartError::Storage(format!("{c:?}")))?;
         self.links.begin_life(Life { incarnation, is_new: true });
         Ok(())

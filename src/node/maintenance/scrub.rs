@@ -130,7 +130,8 @@ impl Scrubber {
             workers.off(Work::Scrub, "repair.scrub_interval_ms");
             std::future::pending::<()>().await;
         }
-        let position = Position::load(driver.committer.storage()).unwrap_or_default();
+        let position = driver.committer.read_in_background(|_, storage| Position::load(storage));
+        let position = position.await.unwrap_or_default();
         workers.idle(Work::Scrub, position.ended_at);
         let mut machine = Pace::new(self.interval, self.rate, position);
         let mut effects = Vec::new();

@@ -24,14 +24,14 @@ use crate::node::peers::links::Links;
 use crate::node::store::Committer;
 use crate::replica::places::Condition;
 use crate::replica::refill::Refill;
-use crate::replica::stored;
+use crate::replica::stored::{self, LoadError};
 use crate::ring::layout::ClusterMap;
 use crate::ring::transition::owners_version::OwnersVersion;
 use crate::rpc::messages::owners::BasedOn;
 use crate::rpc::messages::records::{Store, StoreAnswer, StoreReason};
 use crate::rpc::messages::tombstones::{DeadRecords, HoldDead, PurgeDead};
 use crate::storage::schema::StoredKey;
-use crate::storage::{Batch, schema};
+use crate::storage::{Batch, Storage, schema};
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::workers::Work;
 use crate::tombstone::due::{Confirmed, DeadRecord, DueTombstones};
@@ -52,17 +52,28 @@ const REST: Duration = Duration::from_millis(1);
 /// How long to rest after some records while clients are served.
 const REST_BUSY: Duration = Duration::from_millis(20);
 
+/// Reads a record, and notes it if it is damaged.
+fn load(
+    committer: &Committer,
+    storage: &dyn Storage,
+    storage_key: &[u8],
+) -> Result<Option<Record>, LoadError> {
+    let found =
+        stored::load(storage, storage_key).inspect_err(|error| committer.suspect(storage_key, error))?;
+    Ok(found.map(|found| found.record))
+}
+
 /// Returns the positions of those records that this node holds in exactly this version, on stable storage.
-pub async fn held(committer: &Committer, records: &[DeadRecord]) -> Result<BTreeSet<usize>, Cause> {
-    let mut held = BTreeSet::new();
-    for (at, DeadRecord { storage_key, digest }) in records.iter().enumerate() {
-        let found = stored::load(committer.storage(), storage_key);
-        let found = found.inspect_err(|error| committer.suspect(storage_key, error));
+pub async fn held(committer: &Committer, records: Vec<DeadRecord>) -> Result<BTreeSet<usize>, Cause> {
+    let read = committer.read_in_background(move |committer, storage| {
         // A record that can't be read is not held.
-        if found.is_ok_and(|found| found.is_some_and(|found| found.record.digest() == *digest)) {
-            held.insert(at);
-        }
-    }
+        let is_held = |DeadRecord { storage_key, digest }: &DeadRecord| {
+            load(committer, storage, storage_key)
+                .is_ok_and(|found| found.is_some_and(|found| found.digest() == *digest))
+        };
+        (0..records.len()).filter(|at| is_held(&records[*at])).collect()
+    });
+    let held = read.await;
     if let Some(group) = committer.any_unsynced_group()
         && !committer.wait_synced(group).await
     {
@@ -265,36 +276,40 @@ impl Reaper {
     /// Adds the dead records of the trees whose collection this node leads. Deletes entries without a record.
     /// Entries of other trees are checked only by a thorough pass. Returns whether any record was read.
     async fn sort(&mut self, lines: Vec<Vec<u8>>, gathered: &mut Gathered) -> Result<bool, Cause> {
-        let mut has_read = false;
         let map = self.parts.map.borrow().clone();
-        let mut stale_lines = Batch::new();
+        let mut due = Vec::new();
         for line in lines {
             let Some((since, storage_key)) = schema::split_dead_key(&line) else { continue };
             let Some((partition, keyspace)) = schema::split_range(storage_key) else { continue };
             let tree = TreeId { partition, keyspace };
             let leads = self.leads(&map, tree);
-            if !leads && !self.confirmed.is_thorough() {
+            if leads || self.confirmed.is_thorough() {
+                due.push((since, storage_key.to_vec(), leads.then_some(tree)));
+            } else {
                 self.confirmed.skip();
-                continue;
             }
-            has_read = true;
-            let found = match stored::load(self.parts.committer.storage(), storage_key) {
-                Ok(found) => found,
-                // The record is damaged, and must be healed first.
-                Err(error) => {
-                    self.parts.committer.suspect(storage_key, &error);
-                    continue;
+        }
+        let has_read = !due.is_empty();
+        let read = self.parts.committer.read_in_background(move |committer, storage| {
+            let mut stale_lines = Batch::new();
+            let mut dead = Vec::new();
+            for (since, storage_key, led_tree) in &due {
+                // A damaged record must be healed first.
+                let Ok(found) = load(committer, storage, storage_key) else { continue };
+                match (found.filter(|found| found.dead_since() == Some(*since)), led_tree) {
+                    (None, _) => stale_lines.delete(schema::dead_key(*since, storage_key)),
+                    (Some(record), Some(tree)) => {
+                        let doomed = DeadRecord { storage_key: storage_key.clone(), digest: record.digest() };
+                        dead.push((*tree, Dead { doomed, record }));
+                    }
+                    (Some(_), None) => {}
                 }
-            };
-            match found.filter(|found| found.record.dead_since() == Some(since)) {
-                None => stale_lines.delete(line.clone()),
-                Some(found) if leads => {
-                    let digest = found.record.digest();
-                    let doomed = DeadRecord { storage_key: storage_key.to_vec(), digest };
-                    gathered.add(tree, Dead { doomed, record: found.record });
-                }
-                Some(_) => {}
             }
+            (stale_lines, dead)
+        });
+        let (stale_lines, dead) = read.await;
+        for (tree, dead) in dead {
+            gathered.add(tree, dead);
         }
         if !stale_lines.is_empty() {
             self.parts.committer.write(stale_lines).await?;

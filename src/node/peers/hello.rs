@@ -347,10 +347,12 @@ impl Handshakes {
 
     /// Whether the clock on a node's disk is older than what the node has reported before. Then the disk has
     /// lost something.
-    fn went_back(&self, node: NodeId, durable_clock: Stamp) -> bool {
+    async fn went_back(&self, node: NodeId, durable_clock: Stamp) -> bool {
         let told = lock(&self.durable_clocks).get(&node).copied().unwrap_or_default();
+        let stored =
+            self.committer.read_in_background(move |_, storage| stored_number(storage, &clock_name(node)));
         // If the stored bound can't be read, it proves nothing.
-        let stored = Stamp(stored_number(self.committer.storage(), &clock_name(node)).unwrap_or(0));
+        let stored = Stamp(stored.await.unwrap_or(0));
         durable_clock > Stamp::default() && told.max(stored) > durable_clock
     }
 
@@ -392,7 +394,7 @@ impl Handshakes {
     ) -> Result<bool, HelloRefusal> {
         let committer = &self.committer;
         let key = schema::meta_key(&format!("{}{node}", schema::META_PEERS));
-        let known = committer.storage().get(&key).map_err(|e| HelloRefusal::for_now(e.to_string()))?;
+        let known = committer.get(&key).await.map_err(|e| HelloRefusal::for_now(e.to_string()))?;
         let known = known.map(|value| {
             let body = schema::open(&key, &value).map_err(|damaged| damaged.to_string());
             body.and_then(|body| KnownLife::decode(body).map_err(|bad| bad.to_string()))
@@ -403,7 +405,7 @@ impl Handshakes {
             ))
         })?;
         let before = known.unwrap_or(life);
-        let went_back = self.went_back(node, durable_clock);
+        let went_back = self.went_back(node, durable_clock).await;
         match check_disk(known, life, went_back, is_new) {
             DiskCheck::Unchanged => Ok(before.replaced),
             DiskCheck::Copy => Err(HelloRefusal::for_good(format!(

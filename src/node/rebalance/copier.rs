@@ -215,7 +215,8 @@ impl CopierParts {
             ticket: Some(ticket),
         };
         let shared = SharedTree { tree, conflicts: keyspace.conflicts, is_counted: true };
-        let left = talk.exchange(shared, self.items(tree)).await.map_err(|broken| broken.to_string())?;
+        let left =
+            talk.exchange(shared, self.items(tree).await).await.map_err(|broken| broken.to_string())?;
         match left.is_whole() {
             true => Ok(was_complete),
             false => Err("some records did not come".into()),
@@ -223,9 +224,10 @@ impl CopierParts {
     }
 
     /// The number of records in an own tree.
-    fn items(&self, tree: TreeId) -> u64 {
-        let root = self.receiver.committer.with_forest(|forest| forest.root(tree));
-        root.map_or(0, |(_, items)| items)
+    async fn items(&self, tree: TreeId) -> u64 {
+        let committer = self.receiver.committer.clone();
+        let root = self.exchange.mode.run_apart(move || committer.with_forest(|forest| forest.root(tree)));
+        root.await.flatten().map_or(0, |(_, items)| items)
     }
 
     /// Sends the owners of a tree what this node has written lately and they lack. Returns whether enough owners have
@@ -257,7 +259,7 @@ impl CopierParts {
                 ticket: None,
             };
             let shared = SharedTree { tree, conflicts: keyspace.conflicts, is_counted: true };
-            match talk.exchange(shared, self.items(tree)).await {
+            match talk.exchange(shared, self.items(tree).await).await {
                 Ok(_) => have_all += 1,
                 Err(broken) => {
                     tracing::debug!(?tree, %owner, %broken, "an outdated copy can't be handed on now");

@@ -223,7 +223,8 @@ impl ReceiverParts {
 
     /// Deletes the stored positions, because the refill has ended.
     async fn forget_positions(&self) {
-        let forgotten = match position::forget(self.committer.storage()) {
+        let forgotten = match self.committer.read_in_background(|_, storage| position::forget(storage)).await
+        {
             Ok(batch) if batch.is_empty() => Ok(()),
             Ok(batch) => self.committer.write_patiently(batch).await,
             Err(error) => Err(Cause::Storage(error.to_string())),
@@ -251,7 +252,7 @@ impl Receiver {
         let mut due = self.parts.links.refill_due();
         loop {
             if self.parts.refill.is_filling() {
-                Run::new(self.parts.clone()).run().await;
+                Run::new(self.parts.clone()).await.run().await;
             }
             if self.parts.committer.has_failed() {
                 return;
@@ -276,8 +277,9 @@ struct Run {
 }
 
 impl Run {
-    fn new(parts: Arc<ReceiverParts>) -> Run {
-        let positions = position::load(parts.committer.storage()).unwrap_or_else(|error| {
+    async fn new(parts: Arc<ReceiverParts>) -> Run {
+        let stored = parts.committer.read_in_background(|_, storage| position::load(storage)).await;
+        let positions = stored.unwrap_or_else(|error| {
             tracing::warn!(%error, "the positions of transfers can't be read: they begin again");
             BTreeMap::new()
         });

@@ -57,7 +57,7 @@ impl Coordinator {
         let reading = self.key_reading(route, key, 2 * usize::from(plan.r) > plan.homes.len());
         let mut done = self.read(plan, reading, Repairs::AsConfigured).await?;
         if let (Some(storage_key), Some(record), true) = (storage_key, &mut done.answer, done.repaired) {
-            self.remove_late_copies(&storage_key, record)?;
+            Box::pin(self.remove_late_copies(storage_key, record, deadline)).await?;
         }
         let now = self.clock.wall();
         let record = done.answer.as_deref();
@@ -91,17 +91,25 @@ impl Coordinator {
 
     /// Removes late copies of replaced writes from the merged answers of several replicas. A replica that was
     /// unreachable may still have one.
-    fn remove_late_copies(&self, storage_key: &[u8], record: &mut Arc<Record>) -> Result<(), Failure> {
+    async fn remove_late_copies(
+        &self,
+        storage_key: Vec<u8>,
+        record: &mut Arc<Record>,
+        deadline: Mono,
+    ) -> Result<(), Failure> {
         let candidates = duplicates::candidates(&Record::Siblings(Vec::new()), record);
         if record.versions() == 1 || candidates.is_empty() {
             return Ok(());
         }
-        let storage = self.committer.storage();
-        let record = Arc::make_mut(record);
-        self.committer
-            .with_requests(|memory| duplicates::remove(storage, memory, storage_key, record, &candidates))
-            .map(|_| ())
-            .map_err(|error| Failure::early(Cause::Storage(error.to_string())))
+        let found = record.clone();
+        let read = self.committer.read(self.left(deadline), move |committer, storage| {
+            let mut record = Record::clone(&found);
+            let locate = |id| committer.locate_request(id);
+            let removed = duplicates::remove(storage, &locate, &storage_key, &mut record, &candidates);
+            removed.map(|_| record).map_err(|error| Cause::Storage(error.to_string()))
+        });
+        *record = Arc::new(read.await.flatten().map_err(Failure::early)?);
+        Ok(())
     }
 
     /// The read of one key.

@@ -26,10 +26,11 @@ use crate::rpc::link::NoAnswer;
 use crate::rpc::messages::owners::BasedOn;
 use crate::rpc::messages::records::{Store, StoreAnswer, StoreReason};
 use crate::rpc::messages::{Question, Reason};
+use crate::storage::Storage;
 use crate::storage::schema::StoredKey;
 use crate::types::error::{Cause, Failure};
 use crate::types::ids::{NodeId, TreeId};
-use crate::types::limits::HEDGE_AFTER;
+use crate::types::limits::{HEDGE_AFTER, TIMEOUT_MAX};
 use crate::types::time::Mono;
 use crate::version::codec;
 use crate::version::record::Record;
@@ -51,8 +52,8 @@ pub trait Reading: Send + Sync + 'static {
     fn reads_own_hints(&self) -> bool {
         false
     }
-    /// Reads the own copy.
-    fn read_own(&self, committer: &Committer) -> Result<Shown<Self::Answer>, Cause>;
+    /// Reads the own copy. It may be called a second time, on another thread (`src/node/store/reads.rs`).
+    fn read_own(&self, committer: &Committer, storage: &dyn Storage) -> Result<Shown<Self::Answer>, Cause>;
     /// The question to another replica. It need not send again what is in `own`.
     fn question(&self, node: NodeId, own: Option<&Self::Answer>) -> Self::Question;
     /// The answer of another replica; `None` if it can't be used.
@@ -96,6 +97,8 @@ struct ReadTask<R: Reading> {
     incoming: Inbox<Event<R::Answer>>,
     /// The own copy, if it was read and is durable.
     own: Option<R::Answer>,
+    /// Since when the read of the own copy waits for the disk.
+    at_own_disk: Option<Mono>,
     deadline: Option<Mono>,
     /// When one more replica is asked.
     hedge: Option<Mono>,
@@ -124,6 +127,7 @@ impl Coordinator {
             machine: read::Read::new(plan),
             incoming,
             own: None,
+            at_own_disk: None,
             deadline: None,
             hedge: None,
             silent: SmallVec::new(),
@@ -177,6 +181,7 @@ impl<R: Reading> ReadTask<R> {
     fn step(&mut self, event: Event<R::Answer>, effects: &mut Vec<Effect<R::Answer>>) -> Option<Done<R>> {
         if let Event::Answered(node, _) | Event::Failed(node) = &event {
             self.silent.retain(|(other, _)| other != node);
+            self.at_own_disk.take_if(|_| *node == self.coordinator.me);
         }
         let now = self.coordinator.clock.mono();
         self.machine.checked_step(now, event, effects);
@@ -185,7 +190,7 @@ impl<R: Reading> ReadTask<R> {
             match effect {
                 Effect::ArmDeadline(at) => self.deadline = Some(at),
                 Effect::ArmHedge(at) => self.hedge = Some(at),
-                Effect::Fetch(node) if node == self.coordinator.me => self.fetch_own(),
+                Effect::Fetch(node) if node == self.coordinator.me => self.fetch_own(now),
                 Effect::Fetch(node) => {
                     self.silent.retain(|(other, _)| *other != node);
                     self.silent.push((node, now));
@@ -220,7 +225,12 @@ impl<R: Reading> ReadTask<R> {
             if alarm == self.deadline || self.deadline.is_some_and(|at| at <= clock.mono()) {
                 return Event::Deadline;
             }
-            if self.coordinator.may_hedge(&self.silent) {
+            // Reads avoid other replicas that are slow, but always begin with the own copy. So the budget would not be enough.
+            let is_own_disk_slow = self.at_own_disk.is_some_and(|since| since + HEDGE_AFTER <= clock.mono());
+            if is_own_disk_slow {
+                self.coordinator.metrics.hedges.inc();
+            }
+            if is_own_disk_slow || self.coordinator.may_hedge(&self.silent) {
                 self.hedge = None;
                 return Event::HedgeDue;
             }
@@ -229,43 +239,63 @@ impl<R: Reading> ReadTask<R> {
     }
 
     /// Reads the own copy. The event comes when the copy may be shown.
-    fn fetch_own(&mut self) {
-        let Coordinator { me, committer, metrics, .. } = &*self.coordinator;
+    fn fetch_own(&mut self, now: Mono) {
+        let Coordinator { me, committer, .. } = &*self.coordinator;
         let me = *me;
-        let (tree, owners) = self.reading.place();
-        let check = || match self.reading.reads_own_hints() {
-            true => Ok(()),
-            false => committer.with_places(|places| places.check_read(tree, owners.epoch)),
-        };
-        let read = check().map_err(|refusal| Cause::OwnersChanged(refusal.to_string()));
-        let read = read.and_then(|()| self.reading.read_own(committer));
-        // The owners may have changed while the copy was read, and this node may have deleted it.
-        let answer = match read.and_then(|answer| match check() {
-            Ok(()) => Ok(answer),
-            Err(refusal) => Err(Cause::OwnersChanged(refusal.to_string())),
-        }) {
-            Ok(answer) => answer,
-            Err(cause @ Cause::OwnersChanged(_)) => {
-                if check() == Err(Refusal::AskerIsBehind) {
-                    let _ = self.knows_newer_map.set(me);
+        if let Some(read) = committer.read_cached(|storage| read_own(&*self.reading, committer, storage)) {
+            match read {
+                Ok(answer) => {
+                    if let Shown::Now(own) = &answer {
+                        self.own = Some(own.clone());
+                    }
+                    send_own(me, answer, self.events.clone());
                 }
-                self.refusals.add_own(me, cause);
-                self.events.send(Event::Failed(me));
-                return;
+                Err(cause) => self.own_failure()(cause),
             }
-            Err(cause) => {
-                metrics.damaged_records.inc();
-                tracing::error!(?cause, "the own copy can't be read");
-                self.refusals.add_own(me, cause);
-                self.events.send(Event::Failed(me));
-                return;
-            }
-        };
-        if let Shown::Now(own) = &answer {
-            self.own = Some(own.clone());
+            return;
         }
+        self.at_own_disk = Some(now);
+        let within = self.deadline.map_or(TIMEOUT_MAX, |deadline| self.coordinator.left(deadline));
+        let committer = committer.clone();
+        let reading = self.reading.clone();
         let events = self.events.clone();
-        answer.then(move |own| events.send(own.map_or(Event::Failed(me), |own| Event::Answered(me, own))));
+        let fail = self.own_failure();
+        tokio::spawn(async move {
+            let read = committer
+                .read_disk(within, move |committer, storage| read_own(&*reading, committer, storage));
+            match read.await.flatten() {
+                Ok(answer) => send_own(me, answer, events),
+                Err(cause) => fail(cause),
+            }
+        });
+    }
+
+    /// Returns the function that tells the read why it does not get the own copy.
+    fn own_failure(&self) -> impl FnOnce(Cause) + Send + use<R> {
+        let coordinator = self.coordinator.clone();
+        let (tree, owners) = self.reading.place();
+        let knows_newer_map = self.knows_newer_map.clone();
+        let refusals = self.refusals.clone();
+        let events = self.events.clone();
+        move |cause| {
+            let Coordinator { me, committer, metrics, .. } = &*coordinator;
+            match cause {
+                Cause::OwnersChanged(_) => {
+                    let checked = committer.with_places(|places| places.check_read(tree, owners.epoch));
+                    if checked == Err(Refusal::AskerIsBehind) {
+                        let _ = knows_newer_map.set(*me);
+                    }
+                }
+                // The disk is slow, not damaged.
+                Cause::Overloaded(_) => {}
+                _ => {
+                    metrics.damaged_records.inc();
+                    tracing::error!(?cause, "the own copy can't be read");
+                }
+            }
+            refusals.add_own(*me, cause);
+            events.send(Event::Failed(*me));
+        }
     }
 
     /// Asks another replica for its copy.
@@ -365,6 +395,31 @@ impl<R: Reading> ReadTask<R> {
             }
         }
     }
+}
+
+/// Reads the own copy, if this node may use it.
+fn read_own<R: Reading>(
+    reading: &R,
+    committer: &Committer,
+    storage: &dyn Storage,
+) -> Result<Shown<R::Answer>, Cause> {
+    if reading.reads_own_hints() {
+        return reading.read_own(committer, storage);
+    }
+    let (tree, owners) = reading.place();
+    let check = || {
+        let checked = committer.with_places(|places| places.check_read(tree, owners.epoch));
+        checked.map_err(|refusal| Cause::OwnersChanged(refusal.to_string()))
+    };
+    check()?;
+    let answer = reading.read_own(committer, storage)?;
+    // The owners may have changed while the copy was read, and this node may have deleted it.
+    check().map(|()| answer)
+}
+
+/// Passes the own copy to the read as soon as it may be shown.
+fn send_own<A: Send + 'static>(me: NodeId, answer: Shown<A>, events: InboxSender<Event<A>>) {
+    answer.then(move |own| events.send(own.map_or(Event::Failed(me), |own| Event::Answered(me, own))));
 }
 
 /// Whether a replica has refused a question because it has a newer cluster map, in which the partition has other owners.

@@ -12,6 +12,7 @@ use crate::replica::scan::{self, PageBytes, PageRequest};
 use crate::ring::transition::owners_version::OwnersVersion;
 use crate::rpc::messages::owners::BasedOn;
 use crate::rpc::messages::records::{Fetch, FetchAnswer, FetchReason, StoreReason};
+use crate::storage::Storage;
 use crate::storage::schema::{self, StoredKey};
 use crate::types::error::Cause;
 use crate::types::ids::{NodeId, TreeId};
@@ -49,14 +50,19 @@ impl Reading for KeyReading {
         self.own_hints.is_some()
     }
 
-    fn read_own(&self, committer: &Committer) -> Result<Shown<Single>, Cause> {
+    fn read_own(&self, committer: &Committer, storage: &dyn Storage) -> Result<Shown<Single>, Cause> {
         let storage_key = &self.key.storage_key;
         if let Some(hints) = &self.own_hints {
-            let kept = hints.kept_for_key(storage_key).map_err(|error| Cause::Storage(error.to_string()))?;
+            let kept = hints
+                .kept_for_key(storage, storage_key)
+                .map_err(|error| Cause::Storage(error.to_string()))?;
             return Ok(committer.once_all_synced(kept.map(Arc::new)));
         }
-        let copy =
-            if self.is_atomic { committer.fetch_final(storage_key) } else { committer.fetch(storage_key) };
+        let copy = if self.is_atomic {
+            committer.fetch_final(storage, storage_key)
+        } else {
+            committer.fetch(storage, storage_key)
+        };
         let copy = copy.inspect_err(|error| committer.suspect(storage_key, error));
         let copy = copy.map_err(|error| Cause::Storage(error.to_string()))?;
         Ok(copy.map(|copy| copy.map(|copy| copy.record)))
@@ -116,8 +122,8 @@ impl Reading for PageReading {
         (TreeId { partition, keyspace }, self.owners)
     }
 
-    fn read_own(&self, committer: &Committer) -> Result<Shown<RecordPage>, Cause> {
-        let page = scan::page(committer.storage(), &self.request);
+    fn read_own(&self, committer: &Committer, storage: &dyn Storage) -> Result<Shown<RecordPage>, Cause> {
+        let page = scan::page(storage, &self.request);
         let page = page.inspect_err(|bad| {
             bad.storage_key.iter().for_each(|storage_key| committer.suspect(storage_key, &bad.error));
         });

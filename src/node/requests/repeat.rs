@@ -127,10 +127,13 @@ impl Coordinator {
         own_versions: &OwnVersions,
     ) -> Result<Option<Earlier>, Failure> {
         let id = named.id;
-        let own = match is_first {
-            true => self.committer.find_remembered(id),
-            false => self.committer.find_request(&named.key.storage_key, id),
-        };
+        let storage_key = (!is_first).then(|| named.key.storage_key.clone());
+        let read =
+            self.committer.read(self.left(named.deadline), move |committer, storage| match &storage_key {
+                None => committer.find_remembered(storage, id),
+                Some(storage_key) => committer.find_request(storage, storage_key, id),
+            });
+        let own = read.await.map_err(Failure::early)?;
         let own = own.map_err(|error| Failure::early(Cause::Storage(error.to_string())))?;
         let own = own.filter(|outcome| !own_versions.contains(outcome.stamp));
         let found = match own {
@@ -277,11 +280,8 @@ impl Coordinator {
         }
         let (mut inquiry, mut effects) = (Inquiry::new(owners.len()), Vec::new());
         if owners.contains(&self.me) {
-            inquiry.checked_step(
-                self.clock.mono(),
-                self.own_answer(named, own_winner(self.me)),
-                &mut effects,
-            );
+            let own = self.own_answer(named, own_winner(self.me), within).await;
+            inquiry.checked_step(self.clock.mono(), own, &mut effects);
         }
         while effects.is_empty() {
             let answer = answers.join_next().await.and_then(Result::ok).unwrap_or(inquiry::Event::Failed);
@@ -291,13 +291,28 @@ impl Coordinator {
     }
 
     /// What this node itself says in an inquiry.
-    fn own_answer(&self, named: &IdentifiedWrite<'_>, own_winner: Option<Stamp>) -> inquiry::Event {
-        match self.committer.find_witnessed(&named.key.storage_key, named.id) {
-            Ok(None) if self.memory(named.route, None) == Memory::Whole => inquiry::Event::Unaware,
-            Ok(Some(own)) if !self.committer.is_undecided(named.id, &own, own_winner) => {
-                inquiry::Event::Witness(own.stamp)
+    async fn own_answer(
+        &self,
+        named: &IdentifiedWrite<'_>,
+        own_winner: Option<Stamp>,
+        within: Duration,
+    ) -> inquiry::Event {
+        let id = named.id;
+        let storage_key = named.key.storage_key.clone();
+        let read = self.committer.read(within, move |committer, storage| {
+            match committer.find_witnessed(storage, &storage_key, id) {
+                Ok(None) => inquiry::Event::Unaware,
+                Ok(Some(own)) if !committer.is_undecided(storage, id, &own, own_winner) => {
+                    inquiry::Event::Witness(own.stamp)
+                }
+                _ => inquiry::Event::Failed,
             }
-            _ => inquiry::Event::Failed,
+        });
+        match read.await {
+            Ok(inquiry::Event::Unaware) if self.memory(named.route, None) != Memory::Whole => {
+                inquiry::Event::Failed
+            }
+            answer => answer.unwrap_or(inquiry::Event::Failed),
         }
     }
 

@@ -217,11 +217,15 @@ impl NodeService {
                 Ok(FetchAnswer::Nothing | FetchAnswer::Same) => Ok(None),
                 Err(_) => return "?".into(),
             }
-        } else if as_fallback {
-            coordinator.hints.kept_for_key(&key.storage_key).map_err(|_| ())
         } else {
-            let copy = fetch::fetch(coordinator.committer.storage(), &key.storage_key);
-            copy.map(|copy| copy.map(|copy| Record::clone(&copy.record))).map_err(|_| ())
+            let hints = coordinator.hints.clone();
+            let storage_key = key.storage_key.clone();
+            let read = coordinator.committer.read(ANSWER_WITHIN, move |_, storage| match as_fallback {
+                true => hints.kept_for_key(storage, &storage_key),
+                false => Ok(fetch::fetch(storage, &storage_key)?.map(|copy| Record::clone(&copy.record))),
+            });
+            let Ok(found) = read.await else { return "?".into() };
+            found.map_err(|_| ())
         };
         match record {
             Ok(Some(record)) => describe(&record),

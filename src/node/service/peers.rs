@@ -53,7 +53,7 @@ pub struct Peers {
     /// What this node owns.
     pub ownership: Ownership,
     /// The records of this node.
-    pub replica: Replica,
+    pub replica: Arc<Replica>,
     /// Gives other nodes the records that they lack.
     pub source: Arc<Source>,
     /// Runs the writes that other nodes forward.
@@ -171,19 +171,20 @@ impl Peers {
             Asked::Fetch(fetch, reply) => {
                 let role = role_of_fetch(fetch.reason);
                 self.on_key(from, fetch.keyspace, &fetch.key, role, reply, |key, reply| {
-                    replica.fetch(from, &key, &fetch, reply);
+                    replica.fetch(from, key, &fetch, reply);
                 });
             }
             Asked::FindRequest(find, reply) => {
                 let role = Role::Fallback(None);
-                self.on_key(from, find.keyspace, &find.key, role, reply, |key, reply| {
-                    replica.find_request(&key, &find, reply);
+                let key = find.key.clone();
+                self.on_key(from, find.keyspace, &key, role, reply, |key, reply| {
+                    replica.find_request(from, key, find, reply);
                 });
             }
             Asked::Page(page, reply) => {
                 let tree = TreeId { partition: page.partition, keyspace: page.keyspace };
                 match self.ownership.check_page(from, tree) {
-                    Ok(()) => replica.page(from, &page, reply),
+                    Ok(()) => replica.page(from, page, reply),
                     Err(refusal) => reply.refuse(refusal),
                 }
             }

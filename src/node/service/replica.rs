@@ -2,6 +2,9 @@
 //!
 //! With `durability = "always"`, an answer is sent only when everything that was read for it is on stable
 //! storage. So another node never learns of a write that this node can still lose.
+//!
+//! A question that needs the disk does not hold up the later ones of its link. Their order promises nothing: each answer
+//! has the id of its question, and records are merged in any order.
 
 use std::sync::Arc;
 
@@ -24,7 +27,7 @@ use crate::replica::fetch;
 use crate::replica::places::Condition;
 use crate::replica::refill::{NOT_HEARD, REFILLING, Refill};
 use crate::replica::requests::RememberedRequest;
-use crate::replica::scan::{self, PageRequest};
+use crate::replica::scan::{self, PageBytes, PageRequest};
 use crate::ring::layout::ClusterMap;
 use crate::ring::transition::owners_version::OwnersVersion;
 use crate::ring::transition::stake as place;
@@ -35,12 +38,18 @@ use crate::rpc::messages::records::{
 use crate::rpc::messages::tombstones::{DeadRecords, HoldDead, PurgeDead};
 use crate::rpc::messages::{PeerRefusal, Question, Reason, Reply};
 use crate::rpc::service::Sender;
+use crate::storage::Storage;
 use crate::storage::schema::{self, StoredKey};
 use crate::telemetry::metrics::Metrics;
 use crate::types::error::{Cause, Failure};
 use crate::types::ids::TreeId;
+use crate::types::limits::{TIMEOUT_DEFAULT, TIMEOUT_MAX};
 use crate::version::codec;
 use crate::version::hlc::Stamp;
+use crate::version::record::{Digest, Record};
+
+/// What a read has found for another node. A refusal for [`Reason::Storage`] says that a record can't be read.
+type Found<T> = Result<Shown<T>, PeerRefusal>;
 
 /// The records of this node, as other nodes reach them.
 pub struct Replica {
@@ -91,12 +100,26 @@ fn refilling() -> PeerRefusal {
     PeerRefusal::new(Reason::Refilling, REFILLING)
 }
 
+fn disk_full() -> PeerRefusal {
+    PeerRefusal::new(Reason::DiskFull, "the disk is full")
+}
+
+/// The refusal of a question whose read has not come back from the disk.
+fn refusal_of_read(cause: Cause) -> PeerRefusal {
+    match cause {
+        Cause::Overloaded(_) => {
+            PeerRefusal::new(Reason::Overloaded, "the disk does not keep up with the reads")
+        }
+        cause => refusal_of(cause),
+    }
+}
+
 fn refusal_of(cause: Cause) -> PeerRefusal {
     match cause {
         Cause::Overloaded(_) => PeerRefusal::new(Reason::Overloaded, "the commit queue is full"),
         Cause::OwnersChanged(why) => PeerRefusal::new(Reason::OwnersChanged, why),
         Cause::NotServing(why) => PeerRefusal::new(Reason::NotServing, why),
-        Cause::DiskFull(_) => PeerRefusal::new(Reason::DiskFull, "the disk is full"),
+        Cause::DiskFull(_) => disk_full(),
         Cause::UnknownKeyspace(which) => PeerRefusal::stale_layout(format!("there is no keyspace {which}")),
         cause => PeerRefusal::storage(Failure::early(cause).problem()),
     }
@@ -135,7 +158,7 @@ impl Replica {
     }
 
     /// Merges a record into the one that is stored.
-    pub fn store(&self, from: &Sender, key: StoredKey, store: Store, reply: Reply<Store>) {
+    pub fn store(self: &Arc<Self>, from: &Sender, key: StoredKey, store: Store, reply: Reply<Store>) {
         let record = match codec::decode_record(&store.record) {
             Ok(record) => record,
             Err(bad) => return reply.refuse(PeerRefusal::bad_request(bad.to_string())),
@@ -147,9 +170,36 @@ impl Replica {
         // All other records can be sent again when there is room.
         let can_wait = !matches!(store.reason, StoreReason::Read | StoreReason::Repair);
         let bytes = store.record.len();
-        if can_wait && !has_room_for(self.committer.storage(), &key.storage_key, &record, bytes) {
-            return reply.refuse(PeerRefusal::new(Reason::DiskFull, "the disk is full"));
+        let has_room =
+            |storage: &dyn Storage| !can_wait || has_room_for(storage, &key.storage_key, &record, bytes);
+        match self.committer.read_cached(has_room) {
+            Some(true) => return self.store_with_room(from, key, store, record, reply),
+            Some(false) => return reply.refuse(disk_full()),
+            // The disk is full, so the size of the stored record decides.
+            None => {}
         }
+        let replica = self.clone();
+        let from = *from;
+        tokio::spawn(async move {
+            let within = from.patience().map_or(TIMEOUT_DEFAULT, |left| left.min(TIMEOUT_DEFAULT));
+            let read = replica.committer.read_disk(within, move |_, storage| {
+                has_room_for(storage, &key.storage_key, &record, bytes).then_some((key, record))
+            });
+            match read.await {
+                Ok(Some((key, record))) => replica.store_with_room(&from, key, store, record, reply),
+                Ok(None) | Err(_) => reply.refuse(disk_full()),
+            }
+        });
+    }
+
+    fn store_with_room(
+        &self,
+        from: &Sender,
+        key: StoredKey,
+        store: Store,
+        record: Record,
+        reply: Reply<Store>,
+    ) {
         if let StoreReason::StandIn(home) = store.reason {
             let done = move |kept| match kept {
                 Ok(()) => reply.send(StoreAnswer::Stored { is_new: true }),
@@ -226,39 +276,87 @@ impl Replica {
         }
     }
 
-    /// Reads a record, or the hints for its key.
-    pub fn fetch(&self, from: &Sender, key: &StoredKey, fetch: &Fetch, reply: Reply<Fetch>) {
-        let storage_key = &key.storage_key;
-        let reads_hints =
-            matches!(fetch.reason, FetchReason::ReadHints | FetchReason::Inspect { as_fallback: true });
-        if reads_hints {
-            return match self.hints.kept_for_key(storage_key) {
-                Ok(record) => {
-                    let answer = match record {
-                        Some(record) => FetchAnswer::Record(codec::encode_record(&record).into()),
-                        None => FetchAnswer::Nothing,
-                    };
-                    send(self.committer.once_all_synced(answer), reply);
+    /// Answers with what `read` finds: at once if the caches are enough, and otherwise when the disk has answered.
+    fn answer_with<Q: Question>(
+        self: &Arc<Self>,
+        from: &Sender,
+        reply: Reply<Q>,
+        read: impl Fn(&Replica, &Sender, &dyn Storage) -> Found<Q::Answer> + Send + 'static,
+    ) {
+        if let Some(found) = self.committer.read_cached(|storage| read(self, from, storage)) {
+            return self.send(found, reply);
+        }
+        let replica = self.clone();
+        let from = *from;
+        tokio::spawn(async move {
+            let within = from.patience().unwrap_or(TIMEOUT_MAX);
+            let reader = replica.clone();
+            match replica.committer.read_disk(within, move |_, storage| read(&reader, &from, storage)).await {
+                Ok(found) => replica.send(found, reply),
+                Err(cause) => reply.refuse(refusal_of_read(cause)),
+            }
+        });
+    }
+
+    /// Sends an answer as soon as it may be shown.
+    fn send<Q: Question>(&self, found: Found<Q::Answer>, reply: Reply<Q>) {
+        match found {
+            Ok(answer) => answer.then(|answer| match answer {
+                Some(answer) => reply.send(answer),
+                None => reply.refuse(PeerRefusal::storage("the record could not be stored durably")),
+            }),
+            Err(refusal) => {
+                if refusal.reason == Reason::Storage {
+                    self.metrics.damaged_records.inc();
+                    tracing::error!(problem = refusal.message, "a record can't be read");
                 }
-                Err(error) => self.refuse_damaged(reply, &error.to_string()),
-            };
+                reply.refuse(refusal);
+            }
         }
-        let is_inspected = matches!(fetch.reason, FetchReason::Inspect { .. });
+    }
+
+    /// Reads a record, or the hints for its key.
+    pub fn fetch(self: &Arc<Self>, from: &Sender, key: StoredKey, fetch: &Fetch, reply: Reply<Fetch>) {
+        let Fetch { reason, have, .. } = *fetch;
+        let storage_key = key.storage_key;
+        self.answer_with(from, reply, move |replica, from, storage| match reason {
+            FetchReason::ReadHints | FetchReason::Inspect { as_fallback: true } => {
+                replica.read_hints(storage, &storage_key)
+            }
+            _ => replica.read_record(storage, from, &storage_key, reason, have),
+        });
+    }
+
+    fn read_hints(&self, storage: &dyn Storage, storage_key: &[u8]) -> Found<FetchAnswer> {
+        let kept = self.hints.kept_for_key(storage, storage_key);
+        let answer = match kept.map_err(|error| PeerRefusal::storage(error.to_string()))? {
+            Some(record) => FetchAnswer::Record(codec::encode_record(&record).into()),
+            None => FetchAnswer::Nothing,
+        };
+        Ok(self.committer.once_all_synced(answer))
+    }
+
+    fn read_record(
+        &self,
+        storage: &dyn Storage,
+        from: &Sender,
+        storage_key: &[u8],
+        reason: FetchReason,
+        have: Option<Digest>,
+    ) -> Found<FetchAnswer> {
+        let is_inspected = matches!(reason, FetchReason::Inspect { .. });
         if !is_inspected && self.refill.lacks_range(schema::split_range(storage_key)) {
-            return reply.refuse(refilling());
+            return Err(refilling());
         }
-        if fetch.reason == FetchReason::Read {
+        if reason == FetchReason::Read {
             self.admission.note_served();
         }
-        let tree = tree_of(storage_key).filter(|_| fetch.reason == FetchReason::Read);
-        if let Err(refusal) = self.check_read(from, tree) {
-            return reply.refuse(refusal);
-        }
-        let found = match fetch.reason {
-            FetchReason::Read => self.committer.fetch_final(storage_key),
-            _ => self.committer.fetch(storage_key),
+        let tree = tree_of(storage_key).filter(|_| reason == FetchReason::Read);
+        self.check_read(from, tree)?;
+        let found = match reason {
+            FetchReason::Read => self.committer.fetch_final(storage, storage_key),
+            _ => self.committer.fetch(storage, storage_key),
         };
-        let have = fetch.have;
         let answer = match found {
             Ok(found) => found.map(move |copy| match copy {
                 None => FetchAnswer::Nothing,
@@ -267,54 +365,63 @@ impl Replica {
             }),
             Err(error) => {
                 self.committer.suspect(storage_key, &error);
-                let may_be_damaged = is_inspected || fetch.reason == FetchReason::Heal;
-                let set_aside =
-                    may_be_damaged.then(|| fetch::set_aside(self.committer.storage(), storage_key));
-                let Some(since) = set_aside.flatten() else {
-                    return self.refuse_damaged(reply, &error.to_string());
-                };
+                let may_be_damaged = is_inspected || reason == FetchReason::Heal;
+                let set_aside = may_be_damaged.then(|| fetch::set_aside(storage, storage_key));
+                let since = set_aside.flatten().ok_or_else(|| PeerRefusal::storage(error.to_string()))?;
                 self.committer
                     .once_all_synced(FetchAnswer::Damaged(Some(since).filter(|since| !since.is_empty())))
             }
         };
         // The owners may have changed while the record was read, and this node may have deleted its copy.
-        match self.check_read(from, tree) {
-            Ok(()) => send(answer, reply),
-            Err(refusal) => reply.refuse(refusal),
-        }
+        self.check_read(from, tree).map(|()| answer)
     }
 
     /// Finds the outcome of a request.
-    pub fn find_request(&self, key: &StoredKey, find: &FindRequest, reply: Reply<FindRequest>) {
-        let found = match find.as_witness {
-            true => self.committer.find_witnessed(&key.storage_key, find.id),
-            false => self.committer.find_request(&key.storage_key, find.id),
-        };
+    pub fn find_request(
+        self: &Arc<Self>,
+        from: &Sender,
+        key: StoredKey,
+        find: FindRequest,
+        reply: Reply<FindRequest>,
+    ) {
         let memory = self.refill.memory(self.trees.clock.wall(), find.age);
+        self.answer_with(from, reply, move |replica, _, storage| {
+            replica.read_request(storage, &key, &find, memory)
+        });
+    }
+
+    fn read_request(
+        &self,
+        storage: &dyn Storage,
+        key: &StoredKey,
+        find: &FindRequest,
+        memory: Memory,
+    ) -> Found<Option<RememberedRequest>> {
+        let found = match find.as_witness {
+            true => self.committer.find_witnessed(storage, &key.storage_key, find.id),
+            false => self.committer.find_request(storage, &key.storage_key, find.id),
+        };
         match found {
-            Ok(None) if memory == Memory::Lost => reply.refuse(refilling()),
+            Ok(None) if memory == Memory::Lost => Err(refilling()),
             Ok(None) if self.committer.has_lost_requests() => {
-                reply.refuse(PeerRefusal::new(Reason::NotServing, "the remembered requests can't be read"));
+                Err(PeerRefusal::new(Reason::NotServing, "the remembered requests can't be read"))
             }
             Ok(None) if memory == Memory::Short || self.has_joined_lately(&key.storage_key) => {
-                reply.refuse(PeerRefusal::new(
-                    Reason::JoinedLately,
-                    "this node owns the key only since lately",
-                ));
+                Err(PeerRefusal::new(Reason::JoinedLately, "this node owns the key only since lately"))
             }
-            Ok(None) => reply.send(None),
+            Ok(None) => Ok(Shown::Now(None)),
             Ok(Some(outcome))
-                if find.as_witness && self.committer.is_undecided(find.id, &outcome, find.own_winner) =>
+                if find.as_witness
+                    && self.committer.is_undecided(storage, find.id, &outcome, find.own_winner) =>
             {
-                reply.refuse(PeerRefusal::new(Reason::NotServing, "the stamp of the write may be too low"));
+                Err(PeerRefusal::new(Reason::NotServing, "the stamp of the write may be too low"))
             }
             Ok(Some(outcome)) => {
-                let entry = RememberedRequest { id: find.id, outcome };
-                send(self.committer.once_all_synced(Some(entry)), reply);
+                Ok(self.committer.once_all_synced(Some(RememberedRequest { id: find.id, outcome })))
             }
             Err(error) => {
                 self.committer.suspect(&key.storage_key, &error);
-                self.refuse_damaged(reply, &error.to_string());
+                Err(PeerRefusal::storage(error.to_string()))
             }
         }
     }
@@ -329,25 +436,25 @@ impl Replica {
     }
 
     /// Reads a page of a partition.
-    pub fn page(&self, from: &Sender, request: &PageRequest, reply: Reply<PageRequest>) {
+    pub fn page(self: &Arc<Self>, from: &Sender, request: PageRequest, reply: Reply<PageRequest>) {
+        self.answer_with(from, reply, move |replica, from, storage| {
+            replica.read_page(storage, from, &request)
+        });
+    }
+
+    fn read_page(&self, storage: &dyn Storage, from: &Sender, request: &PageRequest) -> Found<PageBytes> {
         if self.refill.lacks_range(Some((request.partition, request.keyspace))) {
-            return reply.refuse(refilling());
+            return Err(refilling());
         }
         let tree = Some(TreeId { partition: request.partition, keyspace: request.keyspace });
-        if let Err(refusal) = self.check_read(from, tree) {
-            return reply.refuse(refusal);
-        }
-        let page = scan::page(self.committer.storage(), request);
-        if let Err(refusal) = self.check_read(from, tree) {
-            return reply.refuse(refusal);
-        }
-        match page {
-            Ok(page) => send(self.committer.once_all_synced(page), reply),
-            Err(bad) => {
-                bad.storage_key.iter().for_each(|key| self.committer.suspect(key, &bad.error));
-                self.refuse_damaged(reply, &bad.to_string());
-            }
-        }
+        self.check_read(from, tree)?;
+        let page = scan::page(storage, request);
+        self.check_read(from, tree)?;
+        let page = page.map_err(|bad| {
+            bad.storage_key.iter().for_each(|key| self.committer.suspect(key, &bad.error));
+            PeerRefusal::storage(bad.to_string())
+        })?;
+        Ok(self.committer.once_all_synced(page))
     }
 
     fn may_purge(&self, tree: TreeId, owners: OwnersVersion) -> Result<(), PeerRefusal> {
@@ -373,7 +480,7 @@ impl Replica {
         }
         let committer = self.committer.clone();
         tokio::spawn(async move {
-            let held = held(&committer, &question.0.records).await;
+            let held = held(&committer, question.0.records).await;
             reply.finish(held.map_err(refusal_of));
         });
     }
@@ -390,18 +497,4 @@ impl Replica {
             reply.finish(committer.purge(question.0.records, condition).await.map_err(refusal_of));
         });
     }
-
-    fn refuse_damaged<Q: Question>(&self, reply: Reply<Q>, problem: &str) {
-        self.metrics.damaged_records.inc();
-        tracing::error!(problem, "a record can't be read");
-        reply.refuse(PeerRefusal::storage(problem));
-    }
-}
-
-/// Sends an answer as soon as it may be shown.
-fn send<Q: Question>(answer: Shown<Q::Answer>, reply: Reply<Q>) {
-    answer.then(|answer| match answer {
-        Some(answer) => reply.send(answer),
-        None => reply.refuse(PeerRefusal::storage("the record could not be stored durably")),
-    });
 }

@@ -9,7 +9,8 @@
 //! 3. Then each job is acknowledged. So many small writes share the cost of one sync.
 //!
 //! Reads don't use the queue. They read the storage directly, so they may see a write that is not synced yet.
-//! [`shown`] says when a reader must wait for that sync, or for a version that is [`withheld`].
+//! [`shown`] says when a reader must wait for that sync, or for a version that is [`withheld`]. [`reads`] says
+//! on which thread a read runs.
 //!
 //! Some background jobs take care of what is stored:
 //! - [`damage`] sets damaged records aside and restores them.
@@ -37,6 +38,8 @@ pub mod interval;
 pub mod job;
 pub mod page;
 pub mod places;
+mod readers;
+pub mod reads;
 pub mod requests;
 #[cfg(test)]
 pub mod samples;
@@ -54,6 +57,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 use self::job::{Done, Incoming, Job, check, refuse};
+use self::readers::Readers;
 use self::writer::{Parts, Writer, fingerprint, lock};
 use super::host::env::CommitMode;
 use super::host::tasks::Tasks;
@@ -74,16 +78,18 @@ use crate::version::hlc::Stamp;
 pub struct Committer {
     writer: Arc<Writer>,
     queue: mpsc::Sender<Job>,
+    readers: Arc<Readers>,
 }
 
 impl Committer {
     /// Starts the commit thread, or the commit task in a simulation.
     pub fn start(parts: Parts, mode: CommitMode, tasks: &Tasks) -> std::io::Result<Committer> {
         let (queue, jobs) = mpsc::channel(COMMIT_QUEUE);
+        let readers = Arc::new(Readers::new(mode)?);
         let writer = Arc::new(Writer::new(parts));
         writer.show_waiting();
         groups::start(writer.clone(), jobs, mode, tasks)?;
-        Ok(Committer { writer, queue })
+        Ok(Committer { writer, queue, readers })
     }
 
     /// The state that the commit thread shares with its readers.
@@ -151,7 +157,7 @@ impl Committer {
         receive.await.unwrap_or_else(|_| Err(Cause::NotServing("stopping".into())))
     }
 
-    /// The storage, for reading only.
+    /// The storage, for reading only. Its gets and scans may wait for the disk, so a task of a running node uses [`reads`] for them.
     pub fn storage(&self) -> &dyn Storage {
         &*self.writer.storage
     }
@@ -161,7 +167,8 @@ impl Committer {
         f(&mut lock(&self.writer.minter))
     }
 
-    /// Gives access to the Merkle trees. They may contain writes that are not durable yet.
+    /// Gives access to the Merkle trees. They may contain writes that are not durable yet. This waits while the commit thread reads
+    /// the disk for a rebuild, so it must not be called on an async thread.
     pub fn with_forest<T>(&self, f: impl FnOnce(&Forest) -> T) -> T {
         f(&lock(&self.writer.forest))
     }

@@ -6,54 +6,70 @@ use std::sync::{PoisonError, RwLockReadGuard};
 use super::Committer;
 use super::job::Job;
 use super::writer::{Writer, lock};
-use crate::replica::request_memory::RequestMemory;
+use crate::replica::request_memory::{Location, RequestMemory};
 use crate::replica::request_packs::Maker;
 use crate::replica::requests::{self, RememberedRequest, WriteOutcome};
 use crate::replica::stored::LoadError;
 use crate::ring::release::ReleaseLevel;
-use crate::storage::Batch;
+use crate::storage::{Batch, Storage};
 use crate::types::error::Cause;
 use crate::types::ids::RequestId;
 use crate::version::hlc::Stamp;
 
 impl Committer {
     /// Finds the outcome of a write to the record under `storage_key`. It may not be durable yet.
-    pub fn find_request(&self, storage_key: &[u8], id: RequestId) -> Result<Option<WriteOutcome>, LoadError> {
-        match self.find_remembered(id)? {
-            None => requests::find_in_record(self.storage(), storage_key, id),
+    pub fn find_request(
+        &self,
+        storage: &dyn Storage,
+        storage_key: &[u8],
+        id: RequestId,
+    ) -> Result<Option<WriteOutcome>, LoadError> {
+        match self.find_remembered(storage, id)? {
+            None => requests::find_in_record(storage, storage_key, id),
             remembered => Ok(remembered),
         }
     }
 
     /// Does the same as [`Committer::find_request`], but does not read the record. It finds each write that this node has
     /// coordinated in the last minutes.
-    pub fn find_remembered(&self, id: RequestId) -> Result<Option<WriteOutcome>, LoadError> {
-        self.with_requests(|memory| memory.outcomes(self.storage(), id)).into_iter().next().transpose()
+    pub fn find_remembered(
+        &self,
+        storage: &dyn Storage,
+        id: RequestId,
+    ) -> Result<Option<WriteOutcome>, LoadError> {
+        self.locate_request(id).outcomes(storage).into_iter().next().transpose()
     }
 
     /// Does the same as [`Committer::find_request`] for an `lww` write, but leaves out what this node has only heard of.
     pub fn find_witnessed(
         &self,
+        storage: &dyn Storage,
         storage_key: &[u8],
         id: RequestId,
     ) -> Result<Option<WriteOutcome>, LoadError> {
-        let outcomes = self.with_requests(|memory| memory.outcomes(self.storage(), id));
+        let outcomes = self.locate_request(id).outcomes(storage);
         match outcomes.into_iter().find(|outcome| !matches!(outcome, Ok(WriteOutcome { print: None, .. }))) {
             Some(latest) => latest.map(Some),
-            None => requests::find_in_record(self.storage(), storage_key, id),
+            None => requests::find_in_record(storage, storage_key, id),
         }
     }
 
     /// Whether this node has made the version of an outcome, and does not know that its stamp is high enough.
     /// `own_winner` is the stamp that has won against it, if this node has made that one too.
-    pub fn is_undecided(&self, id: RequestId, outcome: &WriteOutcome, own_winner: Option<Stamp>) -> bool {
+    pub fn is_undecided(
+        &self,
+        storage: &dyn Storage,
+        id: RequestId,
+        outcome: &WriteOutcome,
+        own_winner: Option<Stamp>,
+    ) -> bool {
         let withheld = &self.writer().withheld;
         if !withheld.is_before_start(outcome.stamp) {
             return withheld.is_undecided(outcome.stamp, id);
         }
         // The stamps of one node only grow, so such a winner is the later write.
         let was_replaced = own_winner.is_some_and(|winner| winner > outcome.stamp);
-        !was_replaced && self.with_requests(|memory| memory.may_have_made(self.storage(), id, outcome.stamp))
+        !was_replaced && self.locate_request(id).may_have_made(storage, outcome.stamp)
     }
 
     /// Whether each replica remembers the request ids of all writes that it acknowledges. Older releases do not.
@@ -63,12 +79,12 @@ impl Committer {
 
     /// Whether a recent request may be unknown here because its outcome could not be read at the start.
     pub fn has_lost_requests(&self) -> bool {
-        self.with_requests(|memory| memory.is_incomplete(self.writer().clock.mono()))
+        self.writer().read_requests().is_incomplete(self.writer().clock.mono())
     }
 
-    /// Gives access to the remembered requests, for reading only.
-    pub fn with_requests<T>(&self, f: impl FnOnce(&RequestMemory) -> T) -> T {
-        f(&self.writer().read_requests())
+    /// Where the outcomes of a request may be stored.
+    pub fn locate_request(&self, id: RequestId) -> Location {
+        self.writer().read_requests().locate(id)
     }
 
     /// Notes that the data directory has got this level, so that its formats may be written.
@@ -108,7 +124,7 @@ impl Writer {
     /// Whether this outcome of a request is stored, or a later one. An older copy of the same write must not replace it: its coordinator
     /// would think that it has made the only copy, and make it the newest again.
     pub(super) fn remembers(&self, request: &RememberedRequest) -> bool {
-        let outcomes = self.read_requests().outcomes(&*self.storage, request.id);
+        let outcomes = self.read_requests().locate(request.id).outcomes(&*self.storage);
         let rank = |outcome: &WriteOutcome| (outcome.stamp, outcome.print.is_some());
         // Of two attempts of a sibling the first one stays, because its dot shows whether the write was replaced.
         outcomes.iter().flatten().any(|known| known.dot.is_some() || rank(known) >= rank(&request.outcome))

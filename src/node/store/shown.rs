@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use super::Committer;
 use crate::replica::fetch::{self, Copy};
 use crate::replica::stored::LoadError;
+use crate::storage::Storage;
 use crate::version::codec;
 
 /// Something that was read from the storage.
@@ -53,18 +54,18 @@ impl Committer {
     }
 
     /// Reads the record under a storage key. It is shown when it is synced, even if its stamp is on trial.
-    pub fn fetch(&self, key: &[u8]) -> Result<Shown<Option<Copy>>, LoadError> {
-        let copy = fetch::fetch(self.storage(), key)?;
+    pub fn fetch(&self, storage: &dyn Storage, key: &[u8]) -> Result<Shown<Option<Copy>>, LoadError> {
+        let copy = fetch::fetch(storage, key)?;
         Ok(self.once_synced(self.unsynced_group(key), copy))
     }
 
     /// Does the same as [`Committer::fetch`], but shows no version to which this node may still give another stamp.
-    pub fn fetch_final(&self, key: &[u8]) -> Result<Shown<Option<Copy>>, LoadError> {
+    pub fn fetch_final(&self, storage: &dyn Storage, key: &[u8]) -> Result<Shown<Option<Copy>>, LoadError> {
         let withheld = &self.writer().withheld;
         let mut found_before = None;
         loop {
             let replacements = withheld.replacements();
-            let copy = fetch::fetch(self.storage(), key)?;
+            let copy = fetch::fetch(storage, key)?;
             let stamp = copy.as_ref().and_then(|copy| withheld.own_stamp(&copy.record));
             if let Some(released) = stamp.and_then(|stamp| withheld.wait_for(stamp)) {
                 return Ok(Shown::Later(Box::pin(self.clone().once_released(key.to_vec(), released))));

@@ -35,7 +35,7 @@ mod tables;
 
 use std::ops::{Bound, RangeInclusive};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use self::files::Log;
@@ -77,7 +77,10 @@ pub struct Logged<E: ?Sized> {
     /// The sizes of the first segment and of the largest ones.
     segment_bytes: RangeInclusive<u64>,
     tables: RwLock<Tables>,
+    /// This lock is held during a sync, so readers must not wait for it.
     log: Mutex<Log>,
+    /// The size of the log's files when the lock was last free, or a sync had ended.
+    log_bytes: AtomicU64,
     /// The last entry of the frozen table that the engine has got.
     flushed: Mutex<Option<Entry>>,
     /// How many entries of the frozen table the engine has got.
@@ -108,6 +111,7 @@ impl<E: Engine + ?Sized> Logged<E> {
             dir,
             segment_bytes,
             tables: RwLock::new(Tables { active, frozen: None }),
+            log_bytes: AtomicU64::new(log.bytes()),
             log: Mutex::new(log),
             flushed: Mutex::default(),
             moved: AtomicUsize::new(0),
@@ -438,6 +442,11 @@ impl<E: Engine + ?Sized> Storage for Logged<E> {
         }
     }
 
+    fn get_cached(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        let written = self.read_tables().get(key).map(|entry| entry.value().map(<[u8]>::to_vec));
+        written.map_or_else(|| self.engine.read_cached(key), Ok)
+    }
+
     fn scan(
         &self,
         from: Bound<&[u8]>,
@@ -527,11 +536,15 @@ impl<E: Engine + ?Sized> Storage for Logged<E> {
         let part = if log.free.is_empty() { 1 } else { 2 };
         let least = self.last_bytes(&log) / part;
         let synced = log.sync().and_then(|()| self.freeze(&mut log, least));
+        self.log_bytes.store(log.bytes(), Ordering::Relaxed);
         synced.map_err(|error| self.fail(error))
     }
 
     fn disk_bytes(&self) -> u64 {
-        self.engine.file_bytes() + lock(&self.log).bytes()
+        if let Ok(log) = self.log.try_lock() {
+            self.log_bytes.store(log.bytes(), Ordering::Relaxed);
+        }
+        self.engine.file_bytes() + self.log_bytes.load(Ordering::Relaxed)
     }
 
     fn disk_space(&self) -> Option<DiskSpace> {

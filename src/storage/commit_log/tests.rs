@@ -23,6 +23,10 @@ impl Engine for Shared {
         self.0.get(key)
     }
 
+    fn read_cached(&self, _: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        Err(StorageError::NotCached)
+    }
+
     fn read_range(
         &self,
         from: Bound<&[u8]>,

@@ -33,16 +33,12 @@ impl Levels {
 
     /// The newest item with this key, and the table that has it.
     pub fn get(&self, key: &[u8]) -> Result<Option<(Item, &Table)>, StorageError> {
-        let wanted = Wanted::new(key);
-        for run in self.runs() {
-            let table = run.get(run.partition_point(|table| table.last_key() < key));
-            if let Some(table) = table.filter(|table| table.first_key() <= key)
-                && let Some(item) = table.get(&wanted)?
-            {
-                return Ok(Some((item, table)));
-            }
-        }
-        Ok(None)
+        find(self.runs(), key, Table::get)
+    }
+
+    /// The newest item with this key, if the blocks that lead to it are cached.
+    pub fn get_cached(&self, key: &[u8]) -> Result<Option<Item>, StorageError> {
+        Ok(find(self.runs(), key, Table::get_cached)?.map(|(item, _)| item))
     }
 
     /// Calls `visit` with each key and its newest value between the bounds, until it returns false. If the scan had to skip
@@ -95,6 +91,24 @@ impl Levels {
     pub fn is_in_order(&self) -> bool {
         self.sorted.iter().all(|level| level.is_sorted_by(|left, right| left.last_key() < right.first_key()))
     }
+}
+
+/// The first item with this key that `get` finds in the runs, and the table that has it.
+pub(super) fn find<'a>(
+    runs: impl Iterator<Item = &'a [Table]>,
+    key: &[u8],
+    get: impl Fn(&Table, &Wanted<'_>) -> Result<Option<Item>, StorageError>,
+) -> Result<Option<(Item, &'a Table)>, StorageError> {
+    let wanted = Wanted::new(key);
+    for run in runs {
+        let table = run.get(run.partition_point(|table| table.last_key() < key));
+        if let Some(table) = table.filter(|table| table.first_key() <= key)
+            && let Some(item) = get(table, &wanted)?
+        {
+            return Ok(Some((item, table)));
+        }
+    }
+    Ok(None)
 }
 
 /// The positions of the tables of a run that may have keys between the bounds.

@@ -28,7 +28,7 @@ mod manifest;
 mod merge;
 mod plan;
 mod room;
-mod rows;
+pub(super) mod rows;
 mod table;
 mod tree;
 mod trim;
@@ -42,7 +42,7 @@ use self::compaction::Compaction;
 use self::levels::size_of;
 use self::plan::{FRESH_DUE, Reason};
 use self::room::Disk;
-use self::rows::Rows;
+use self::rows::{ROW_CACHE_PART, Rows};
 use self::table::{Index, Item, KEY_BYTES_MAX};
 use self::tree::Tree;
 use super::engine::{CompactionStep, DiskEngine, Engine, Entry};
@@ -61,8 +61,6 @@ const FRESH_BEHIND: usize = FRESH_DUE + FRESH_DUE / 2;
 const FRESH_SLOW: usize = 3 * FRESH_DUE;
 /// With this many fresh tables the commit log waits until they are merged, because gets and scans would be too slow.
 const FRESH_MAX: usize = 8 * FRESH_DUE;
-/// The memory for caches is divided by this number to get the size of the row cache. The cache for blocks gets the rest.
-const ROW_CACHE_PART: u64 = 3;
 
 /// The engine in a directory.
 pub struct Lsm {
@@ -140,6 +138,12 @@ impl Lsm {
 impl Engine for Lsm {
     fn read(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
         let read = || Ok(self.tree.levels().get(key)?.and_then(|(item, _)| item.value().map(<[u8]>::to_vec)));
+        self.rows.get(key, read)
+    }
+
+    fn read_cached(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        let read =
+            || Ok(self.tree.levels().get_cached(key)?.and_then(|item| item.value().map(<[u8]>::to_vec)));
         self.rows.get(key, read)
     }
 

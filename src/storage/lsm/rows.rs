@@ -2,7 +2,7 @@
 //!
 //! To find a key in the tables, a get asks a filter in each of them, and searches an index and a block. That takes long even
 //! if all of this is in memory. The row cache finds the value with one search in a hash table. It also helps the writes
-//! that must read their key first.
+//! that must read their key first. The engine `sled` uses it too, because its own cache can't be asked without a read.
 //!
 //! Invariant: when [`Rows::update`] has returned, the cache has no older value of these keys, and will not get one.
 
@@ -20,6 +20,8 @@ use crate::storage::engine::Entry;
 /// The most bytes that a key and its value may have in the row cache. A larger value fills a whole block of a table, and the
 /// engine has another cache for blocks.
 const ROW_BYTES_MAX: usize = 4 << 10;
+/// The memory for caches is divided by this number to get the size of the row cache. The engine's other cache gets the rest.
+pub(in crate::storage) const ROW_CACHE_PART: u64 = 3;
 /// About how many bytes the cache needs for an entry, besides its key and value.
 const OVERHEAD_BYTES: u64 = 160;
 
@@ -34,7 +36,7 @@ impl Weighter<u64, Entry> for ByBytes {
 }
 
 /// The row cache of one engine.
-pub(super) struct Rows {
+pub(in crate::storage) struct Rows {
     /// The entries by the hashes of their keys. Two keys with the same hash push each other out.
     cache: Cache<u64, Entry, ByBytes>,
     hasher: RandomState,

@@ -3,14 +3,17 @@
 //! That crate makes the format: blocks with checksums, an index, and a Bloom filter that says without a read that a key is
 //! not in the table. It also keeps a cache of blocks, and one of open files.
 
+use std::fs::File;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use lsm_tree::table::Writer;
+use lsm_tree::table::block::decoder::ParsedItem as _;
+use lsm_tree::table::filter::block::FilterBlock;
 use lsm_tree::table::filter::standard_bloom;
-use lsm_tree::{Cache, Checksum, DescriptorTable, InternalValue, SeqNo, Slice, ValueType};
+use lsm_tree::table::{Block, BlockHandle, DataBlock, IndexBlock, KeyedBlockHandle, Writer};
+use lsm_tree::{Cache, Checksum, CompressionType, DescriptorTable, InternalValue, SeqNo, Slice, ValueType};
 use rustix::io::Errno;
 
 use super::plan::Size;
@@ -74,9 +77,33 @@ pub(super) enum Index {
     Cached,
 }
 
+/// The number of the tree in the keys of the block cache. Each engine has its own cache.
+const TREE: u64 = 0;
+
+/// The indexes at which a search in a table begins. `lsm_tree` has them in memory too, but does not show them.
+struct Roots {
+    /// Leads to the blocks of items. With [`Index::Cached`] it leads to the parts of the index.
+    index: IndexBlock,
+    /// Leads to the parts of the Bloom filter. Only tables with [`Index::Cached`] have it.
+    filter: Option<IndexBlock>,
+}
+
+fn read_index(file: &File, at: BlockHandle) -> lsm_tree::Result<IndexBlock> {
+    Block::from_file(file, at, CompressionType::None).map(IndexBlock::new)
+}
+
+/// The block in which `key` would be; `None` if it comes after all blocks of the index.
+fn block_for(index: &IndexBlock, key: &[u8]) -> Option<KeyedBlockHandle> {
+    let mut blocks = index.iter();
+    if !blocks.seek(key, SeqNo::MAX) {
+        return None;
+    }
+    blocks.map(|block| block.materialize(index.as_slice())).find(|block| **block.end_key() >= *key)
+}
+
 /// An open table. A clone is cheap.
 #[derive(Clone)]
-pub(super) struct Table(lsm_tree::Table);
+pub(super) struct Table(lsm_tree::Table, Arc<Roots>);
 
 impl Table {
     /// The name of the file.
@@ -103,6 +130,29 @@ impl Table {
     pub fn get(&self, wanted: &Wanted<'_>) -> Result<Option<Item>, StorageError> {
         let found = self.0.get(wanted.key, SeqNo::MAX, wanted.hash);
         found.map(|found| found.map(Item)).map_err(|error| unreadable(&self.0.path, error))
+    }
+
+    /// Does the same as [`Table::get`], but fails with [`StorageError::NotCached`] if a block is not in the cache. `lsm_tree`
+    /// has no such call, so this follows the steps of its search.
+    pub fn get_cached(&self, wanted: &Wanted<'_>) -> Result<Option<Item>, StorageError> {
+        let Table(table, roots) = self;
+        let cached = |block: KeyedBlockHandle| {
+            table.cache.get_block((TREE, table.id()).into(), block.offset()).ok_or(StorageError::NotCached)
+        };
+        let part = roots.filter.as_ref().and_then(|parts| block_for(parts, wanted.key));
+        let part = part.map(cached).transpose()?.map(FilterBlock::new);
+        if let Some(filter) = part.as_ref().or(table.pinned_filter_block.as_ref())
+            && !filter.maybe_contains_hash(wanted.hash).map_err(|error| unreadable(&table.path, error))?
+        {
+            return Ok(None);
+        }
+        let mut block = block_for(&roots.index, wanted.key);
+        if table.regions.index.is_some() {
+            let part = block.map(cached).transpose()?;
+            block = part.and_then(|part| block_for(&IndexBlock::new(part), wanted.key));
+        }
+        let block = block.map(cached).transpose()?;
+        Ok(block.and_then(|block| DataBlock::new(block).point_read(wanted.key, SeqNo::MAX)).map(Item))
     }
 
     /// The items between the bounds.
@@ -161,7 +211,12 @@ impl Folder {
         let (blocks, files) = (self.blocks.clone(), Some(self.open_files.clone()));
         // The checksum of the whole file is never used, because each block has its own.
         let checksum = Checksum::from_raw(0);
-        lsm_tree::Table::recover(path.to_path_buf(), checksum, 0, 0, blocks, files, true, true).map(Table)
+        let table =
+            lsm_tree::Table::recover(path.to_path_buf(), checksum, 0, TREE, blocks, files, true, true)?;
+        let file = File::open(path)?;
+        let index = read_index(&file, table.regions.tli)?;
+        let filter = table.regions.filter_tli.map(|at| read_index(&file, at)).transpose()?;
+        Ok(Table(table, Arc::new(Roots { index, filter })))
     }
 
     /// Writes a table of one or more items, which must be in the order of their keys, and syncs it. The table is obsolete until

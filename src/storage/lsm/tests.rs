@@ -93,7 +93,10 @@ fn damage(dir: &Path, table: u64) {
 /// Compares some gets, and a scan with random bounds, with the model.
 fn compare(engine: &Lsm, model: &Model, keys: u32, random: &mut StdRng) {
     for key in (0..20).map(|_| key(random.random_range(0..keys))) {
-        assert_eq!(engine.read(&key), Ok(model.get(&key).cloned()));
+        let expected = Ok(model.get(&key).cloned());
+        let cached = engine.read_cached(&key);
+        assert!(cached == expected || cached == Err(StorageError::NotCached), "{cached:?}");
+        assert_eq!(engine.read(&key), expected);
     }
     let ends = [(); 2].map(|()| key(random.random_range(0..keys)));
     let [from, to] = ends.each_ref().map(|key| {
@@ -173,6 +176,32 @@ fn deleted_keys_give_their_space_back_without_further_writes() {
     assert_eq!(all(&engine), Ok(model));
     assert!(engine.file_bytes() < bytes / 5, "{} of {bytes} bytes are left", engine.file_bytes());
     assert!(table_files(dir.path()) < files, "small tables become one");
+}
+
+/// The tables are large enough for an index and a filter of several parts.
+#[test]
+fn a_cached_read_finds_what_was_read_before_and_needs_no_file() {
+    const KEYS: u32 = 20_000;
+    let dir = tempfile::tempdir().expect("a directory");
+    let engine = Lsm { rows: Rows::new(0), ..Lsm::open(dir.path(), 64 << 20, 16).expect("opened") };
+    let mut model = Model::new();
+    add(&engine, &mut model, values((0..KEYS).map(|number| 2 * number), 0));
+    compact(&engine, Reason::Room);
+    add(&engine, &mut model, (0..KEYS).step_by(7).map(|number| (number, (number % 3 > 0).then(Vec::new))));
+    drop(engine);
+    let engine = Lsm { rows: Rows::new(0), ..Lsm::open(dir.path(), 64 << 20, 16).expect("opened") };
+    for number in [2, 7, 2 * KEYS - 2] {
+        assert_eq!(engine.read_cached(&key(number)), Err(StorageError::NotCached));
+    }
+    for number in 0..=2 * KEYS {
+        engine.read(&key(number)).expect("read");
+    }
+    for table in engine.tree.levels().tables() {
+        fs::write(dir.path().join(FOLDER).join(table.id().to_string()), b"").expect("emptied");
+    }
+    for key in (0..=2 * KEYS).map(key) {
+        assert_eq!(engine.read_cached(&key), Ok(model.get(&key).cloned()));
+    }
 }
 
 #[test]

@@ -11,7 +11,11 @@ use crate::types::disk::DiskSpace;
 
 impl Engine for SledStorage {
     fn read(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        self.get(key)
+        self.rows.get(key, || self.get(key))
+    }
+
+    fn read_cached(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        self.rows.get(key, || Err(StorageError::NotCached))
     }
 
     fn read_range(
@@ -42,7 +46,9 @@ impl Engine for SledStorage {
     }
 
     fn store(&self, entry: &Entry) -> Result<(), StorageError> {
-        self.write(&entry.to_batch())
+        self.write(&entry.to_batch())?;
+        self.rows.update(std::slice::from_ref(entry));
+        Ok(())
     }
 
     fn persist(&self, log_start: Option<u64>) -> Result<(), StorageError> {

@@ -66,6 +66,7 @@ use self::log_check::SEGMENT_BYTES;
 use self::phase::{Content, State};
 use self::values::{StoredValue, StoredWrite, decode, encode_inline, encode_pointer, stuff, unstuff};
 use super::engine::Engine as _;
+use super::lsm::rows::{ROW_CACHE_PART, Rows};
 use super::space::Room;
 use super::{Batch, Storage, StorageError, Visit, Write, is_empty_range, schema};
 use crate::types::disk::DiskSpace;
@@ -89,7 +90,10 @@ pub struct SledStorage {
     engine: RwLock<Arc<Engine>>,
     dir: PathBuf,
     dir_handle: File,
+    /// The size of `sled`'s own cache, which holds pages.
     cache_bytes: u64,
+    /// Only the reads and writes of the commit log use it (`behind_log`).
+    rows: Rows,
     large: LargeValues,
     writer: Mutex<Writer>,
     compaction: Mutex<State>,
@@ -127,8 +131,10 @@ impl SledStorage {
         })
     }
 
-    /// Opens the database in `dir`, or makes one. Its cache holds `cache_bytes` bytes of pages.
+    /// Opens the database in `dir`, or makes one. Its caches hold `cache_bytes` bytes.
     pub fn open(dir: &Path, cache_bytes: u64) -> Result<SledStorage, StorageError> {
+        let row_bytes = cache_bytes / ROW_CACHE_PART;
+        let cache_bytes = cache_bytes - row_bytes;
         let newest = generations::newest(dir).map_err(named(dir)).map_err(from_io)?;
         generations::check(dir, newest)?;
         let engine = Engine::open(&generations::folder(dir, newest), cache_bytes)?;
@@ -150,6 +156,7 @@ impl SledStorage {
             dir: dir.to_path_buf(),
             dir_handle: File::open(dir).map_err(from_io)?,
             cache_bytes,
+            rows: Rows::new(row_bytes),
             large,
             writer: Mutex::default(),
             compaction: Mutex::new(State::new(newest)),

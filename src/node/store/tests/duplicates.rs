@@ -248,7 +248,8 @@ fn outcomes_are_packed_only_when_no_older_release_can_come_back() {
     assert!(has_packs());
     // After a restart both are known at once, before the commit thread runs.
     replica.writer = Writer::new(samples::parts(replica.storage.clone(), replica.maps.subscribe()));
-    let outcomes = |id| replica.writer.read_requests().outcomes(&*replica.writer.storage, RequestId(id));
+    let outcomes =
+        |id| replica.writer.read_requests().locate(RequestId(id)).outcomes(&*replica.writer.storage);
     assert_eq!([1, 2, 3].map(|id| outcomes(id).iter().any(Result::is_ok)), [true, true, false]);
     assert_eq!(replica.writer.metrics.requests_remembered.get(), 2);
 }

@@ -22,7 +22,8 @@ impl Node {
         let Some(Job::Mint(write, ..)) = jobs(1, &Arc::default()).into_iter().next() else {
             panic!("a mint")
         };
-        let committer = Committer { writer: Arc::new(writer), queue: mpsc::channel(1).0 };
+        let readers = Arc::new(Readers::new(CommitMode::Inline).expect("it needs no thread"));
+        let committer = Committer { writer: Arc::new(writer), queue: mpsc::channel(1).0, readers };
         let request = Some((ID, Print::of(&write.storage_key, &write.payload)));
         Node { committer, write: Mint { conflicts: Conflicts::Lww, request, ..write } }
     }
@@ -49,7 +50,8 @@ impl Node {
     }
 
     fn get(&self) -> Shown<Stamp> {
-        let shown = self.committer.fetch_final(&self.write.storage_key).expect("readable");
+        let shown =
+            self.committer.fetch_final(self.committer.storage(), &self.write.storage_key).expect("readable");
         shown.map(|copy| copy.expect("a record").record.stamp())
     }
 }
@@ -96,7 +98,10 @@ fn a_replica_with_a_newer_version_remembers_the_request_of_a_final_write() {
     let entry = RememberedRequest { id: RequestId(7), outcome };
     for (origin, remembered) in [(Origin::Write, None), (Origin::FinalWrite, Some(outcome))] {
         node.receive(&older, origin, Some(entry));
-        assert_eq!(node.committer.find_request(storage_key, entry.id), Ok(remembered));
+        assert_eq!(
+            node.committer.find_request(node.committer.storage(), storage_key, entry.id),
+            Ok(remembered)
+        );
         assert!(matches!(node.get(), Shown::Now(stamp) if stamp == newer.stamp));
     }
 }
@@ -107,5 +112,5 @@ fn a_later_version_of_the_same_node_does_not_decide_a_trial() {
     let (node, own) = (Node::new(), OwnVersions::default());
     let first = node.mint(&own).entry.expect("it has a request id");
     let later = node.mint(&OwnVersions::default());
-    assert!(node.committer.is_undecided(ID, &first.outcome, Some(later.stamp)));
+    assert!(node.committer.is_undecided(node.committer.storage(), ID, &first.outcome, Some(later.stamp)));
 }
