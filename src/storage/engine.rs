@@ -117,6 +117,10 @@ pub trait DiskEngine: Engine {
     /// less than `least` bytes and the disk is not full. After an error the engine continues to work.
     fn compact(&self, now: Mono, least: u64) -> Result<CompactionStep, StorageError>;
 
+    /// Whether the deletes that wait in the commit log would free so much space that the engine should get them ahead of time.
+    /// `is_deleted` says whether a key is one of them.
+    fn wants_deletes(&self, now: Mono, is_deleted: &dyn Fn(&[u8]) -> bool) -> bool;
+
     /// Begins a compaction even if it is not worth the work. Does nothing if one is already going on.
     fn compact_anyway(&self) -> Result<(), StorageError>;
 

@@ -60,6 +60,7 @@ mod sessions;
 mod sloppy;
 mod slow_disk;
 mod slow_network;
+mod space;
 mod starts;
 mod tombstones;
 mod upgrades;

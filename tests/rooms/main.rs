@@ -7,6 +7,7 @@
 //! - [`model`]: small models of records, searched completely.
 //! - [`storage_conformance`], [`storage_model`], [`storage_disk`], [`storage_file_systems`]: the storage engines, also
 //!   after crashes.
+//! - [`storage_space`]: the space of deleted data comes back.
 //! - [`fuzz_corpora`]: what fuzzing found, replayed.
 
 mod fuzz_corpora;
@@ -16,3 +17,4 @@ mod storage_conformance;
 mod storage_disk;
 mod storage_file_systems;
 mod storage_model;
+mod storage_space;

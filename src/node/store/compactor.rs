@@ -17,6 +17,8 @@ const PAUSE_FAILED: Duration = Duration::from_mins(1);
 /// The pause when the disk has no room for a compaction. It is short because other programs may free space at
 /// any time.
 const PAUSE_FULL: Duration = Duration::from_secs(3);
+/// How often the engine is offered the deletes that wait in the commit log.
+const OFFER_EVERY: Duration = Duration::from_secs(10);
 /// After each step the compactor pauses for this many times the duration of the step.
 const REST_TIMES: u32 = 3;
 
@@ -25,10 +27,21 @@ const REST_TIMES: u32 = 3;
 pub async fn run(clock: Arc<dyn Clock>, storage: Arc<DiskStorage>, least: u64, metrics: Arc<Metrics>) {
     let workers = &metrics.workers;
     let least = if least == 0 { u64::MAX } else { least };
+    let mut offer_at = clock.mono() + OFFER_EVERY;
     loop {
         let engine = storage.clone();
         let began = clock.mono();
-        let step = in_background(move || engine.engine().compact(began, least)).await;
+        let offers = began >= offer_at;
+        if offers {
+            offer_at = began + OFFER_EVERY;
+        }
+        let step = in_background(move || {
+            if offers {
+                engine.freeze_deletes(began, least)?;
+            }
+            engine.engine().compact(began, least)
+        });
+        let step = step.await;
         let rest = Duration::from_micros(clock.mono().micros_since(began)) * REST_TIMES;
         let pause = match step {
             Ok(Ok(CompactionStep::Idle)) => {

@@ -41,9 +41,10 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLo
 use self::files::Log;
 use self::segment::Segment;
 use self::tables::{Chunk, Table, Tables};
-use super::engine::{Engine, Entry};
+use super::engine::{DiskEngine, Engine, Entry};
 use super::{Batch, Storage, StorageError, Visit, is_empty_range, lock};
 use crate::types::disk::DiskSpace;
+use crate::types::time::Mono;
 
 /// The size of the first segment of the log, in bytes. A small file is made quickly, so a new node soon takes writes.
 const FIRST_SEGMENT_BYTES: u64 = 2 << 20;
@@ -430,6 +431,22 @@ impl<E: Engine + ?Sized> Logged<E> {
             Some(_) => self.engine.persist(None),
             None => Ok(()),
         }
+    }
+}
+
+impl<E: DiskEngine + ?Sized> Logged<E> {
+    /// Freezes the active table if its deletes would free space in an engine of at least `least` bytes. Call this from time to
+    /// time: deletes are small, so on a quiet node they would never fill the table.
+    pub fn freeze_deletes(&self, now: Mono, least: u64) -> Result<(), StorageError> {
+        let is_deleted =
+            |key: &[u8]| self.read_tables().get(key).is_some_and(|entry| entry.value().is_none());
+        let may_freeze = {
+            let Tables { active, frozen } = &*self.read_tables();
+            active.has_deletes && frozen.is_none()
+        };
+        let is_due =
+            may_freeze && self.engine.file_bytes() >= least && self.engine.wants_deletes(now, &is_deleted);
+        if is_due { self.freeze_now() } else { Ok(()) }
     }
 }
 

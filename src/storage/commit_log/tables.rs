@@ -69,6 +69,8 @@ pub(super) struct Table {
     order: BTreeSet<OrderedKey>,
     /// About how much memory the table takes.
     pub bytes: usize,
+    /// Whether a key was deleted. It may have been written again since.
+    pub has_deletes: bool,
     /// The first segment of the log that has writes of this table.
     pub first_segment: u64,
 }
@@ -86,6 +88,7 @@ impl Table {
         for write in &batch.writes {
             let entry = Entry::new(write);
             self.bytes += entry.bytes();
+            self.has_deletes |= entry.value().is_none();
             match self.entries.replace(ByKey(entry)) {
                 Some(before) => self.bytes -= before.0.bytes(),
                 None => {

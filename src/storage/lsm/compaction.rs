@@ -35,7 +35,7 @@ pub(super) struct Compaction {
     to_trim: Vec<u64>,
     /// The newest table when trimming last began. Until there is a newer one, trimming would find nothing more.
     trimmed_at: Option<u64>,
-    /// A key among so many deletes that scans are slow. The deletes are merged downwards until they are gone.
+    /// A key among so many deletes that scans are slow, or among deletes that hide many bytes. The deletes are merged downwards until they are gone.
     pub in_the_way: Option<Vec<u8>>,
     /// The upper tables of merges that have failed because of a damaged block. They are not chosen again, so other merges can run.
     stuck: BTreeSet<u64>,
@@ -127,7 +127,7 @@ impl Compaction {
         Ok(())
     }
 
-    /// The table that has the deletes which make scans slow, if it can be merged.
+    /// The table that has the delete of the key that is in the way, if it can be merged.
     fn table_in_the_way<'a>(&mut self, levels: &'a Levels) -> Option<&'a Table> {
         let key = self.in_the_way.take()?;
         let (item, table) = levels.get(&key).ok().flatten()?;

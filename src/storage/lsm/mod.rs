@@ -11,6 +11,7 @@
 //! | `rows` | the cache of values that were used lately |
 //! | `tree`, `manifest` | how the tables change so that a crash does no harm |
 //! | `plan`, `compaction` | what is merged next, and the steps of a merge |
+//! | `garbage` | how much space deleted keys take |
 //! | `room`, `trim` | a full disk |
 //!
 //! Why the levels are not those of `lsm_tree`: its readers wait while it syncs the result of a merge, its merges can't be done
@@ -23,6 +24,7 @@
 //! - Large values are rewritten by each merge, like small ones.
 
 mod compaction;
+mod garbage;
 mod levels;
 mod manifest;
 mod merge;
@@ -39,6 +41,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use self::compaction::Compaction;
+use self::garbage::Garbage;
 use self::levels::size_of;
 use self::plan::{FRESH_DUE, Reason};
 use self::room::Disk;
@@ -70,7 +73,8 @@ pub struct Lsm {
     /// The entries of the next fresh table.
     next_table: Mutex<Vec<Entry>>,
     compaction: Mutex<Compaction>,
-    /// A key among the deletes that a scan has found in its way. The compaction takes it from here, so that no scan waits for it.
+    garbage: Mutex<Garbage>,
+    /// A key among the deletes that a scan has found in its way, or that hide many bytes. The compaction takes it from here, so that no scan waits for it.
     in_the_way: Mutex<Option<Vec<u8>>>,
     /// Whether there are too many fresh tables, and damage keeps them from being merged.
     is_blocked: AtomicBool,
@@ -96,6 +100,7 @@ impl Lsm {
             rows: Rows::new(row_bytes),
             next_table: Mutex::default(),
             compaction: Mutex::default(),
+            garbage: Mutex::default(),
             in_the_way: Mutex::default(),
             is_blocked: AtomicBool::new(false),
             allowance: Allowance::default(),
@@ -248,10 +253,22 @@ impl DiskEngine for Lsm {
         if self.fresh_tables() < FRESH_MAX {
             self.is_blocked.store(false, Ordering::Relaxed);
         }
+        drop(compaction);
+        if step == CompactionStep::Idle
+            && last_reason >= Reason::Deletes
+            && let Some(key) = lock(&self.garbage).key_to_merge(&self.tree.levels(), now)
+        {
+            *lock(&self.in_the_way) = Some(key);
+            return Ok(CompactionStep::More);
+        }
         match step {
             CompactionStep::More if self.fresh_tables() >= FRESH_BEHIND => Ok(CompactionStep::Behind),
             _ => Ok(step),
         }
+    }
+
+    fn wants_deletes(&self, now: Mono, is_deleted: &dyn Fn(&[u8]) -> bool) -> bool {
+        lock(&self.garbage).is_worth_a_table(&self.tree.levels(), now, is_deleted)
     }
 
     fn compact_anyway(&self) -> Result<(), StorageError> {

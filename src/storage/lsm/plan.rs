@@ -9,7 +9,7 @@
 //! 2. When there are [`FRESH_DUE`] fresh tables, they are merged into the first level that is in use.
 //! 3. Of the fresh tables and the levels, the one that is furthest over its limit goes first.
 //! 4. Deletes are small, so they would not fill a level, and would free no space. So they are merged downwards when they are
-//!    a quarter as many as the items of the last level.
+//!    a quarter as many as the items of the last level. Fewer deletes of large values are found by `garbage.rs`.
 //! 5. On a full disk everything is merged downwards. The lowest level goes first, because there the space becomes free.
 
 use std::iter::Sum;

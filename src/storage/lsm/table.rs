@@ -126,6 +126,29 @@ impl Table {
         Size { bytes, items: about.item_count, deletes: about.tombstone_count }
     }
 
+    /// The size of the blocks of items, with which the file begins.
+    pub fn item_bytes(&self) -> u64 {
+        self.0.metadata.file_size
+    }
+
+    /// The last key of the block that has the byte at `offset`. A large value ends its block, so its bytes lead to its own key.
+    /// This reads only the index, and returns `None` if that fails.
+    pub fn key_at(&self, offset: u64) -> Option<Vec<u8>> {
+        let Table(table, roots) = self;
+        let mut index = roots.index.clone();
+        if table.regions.index.is_some() {
+            let file = File::open(&*table.path).ok()?;
+            let read = |part: &KeyedBlockHandle| read_index(&file, *part.as_ref()).ok();
+            let parts: Vec<_> = index.iter().map(|part| part.materialize(index.as_slice())).collect();
+            let begins_before = |part: &_| {
+                read(part).and_then(|part| part.iter().next()).is_some_and(|first| *first.offset <= offset)
+            };
+            index = read(parts[..parts.partition_point(begins_before)].last()?)?;
+        }
+        let block = index.iter().take_while(|block| *block.offset <= offset).last()?;
+        Some(block.materialize(index.as_slice()).end_key().to_vec())
+    }
+
     /// The item with this key, if the table has one.
     pub fn get(&self, wanted: &Wanted<'_>) -> Result<Option<Item>, StorageError> {
         let found = self.0.get(wanted.key, SeqNo::MAX, wanted.hash);

@@ -47,6 +47,11 @@ impl DiskEngine for SledStorage {
         self.live_bytes.load(Ordering::Relaxed)
     }
 
+    /// Small batches cost `sled` no more than large ones, so each delete is worth it.
+    fn wants_deletes(&self, _: Mono, _: &dyn Fn(&[u8]) -> bool) -> bool {
+        true
+    }
+
     fn compact_anyway(&self) -> Result<(), StorageError> {
         let mut state = self.compaction.lock().unwrap_or_else(PoisonError::into_inner);
         let engine = self.engine();

@@ -1,0 +1,77 @@
+//! The tables of a node shrink after a drop, a move or an expiry, although no client writes any more.
+
+use std::fs;
+use std::time::Duration;
+
+use crate::cluster::{Cluster, cli, eventually, said};
+use crate::members::{commit, newcomer, wait_until_staged};
+
+const WITHIN: Duration = Duration::from_secs(90);
+/// How many values are loaded, and their size: a few large ones, or many small ones. Both have 12 MB.
+const VALUES: [(usize, usize); 2] = [(120, 100_000), (6_000, 2_000)];
+
+fn run(cluster: &Cluster, arguments: &[&str]) {
+    let (output, _) = cli(&cluster.clients(&[0]), arguments);
+    assert!(output.status.success(), "{arguments:?}: {}", said(&output));
+}
+
+/// Waits until the size of the first node's tables, in MB, is as wanted.
+fn wait_for_tables(cluster: &Cluster, is_wanted: impl Fn(u64) -> bool) {
+    eventually(WITHIN, || {
+        let files = fs::read_dir(cluster.nodes[0].data().join("storage/db")).expect("listed");
+        let bytes: u64 = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum();
+        if is_wanted(bytes / 1_000_000) { Ok(()) } else { Err(format!("the tables have {bytes} bytes")) }
+    });
+}
+
+/// Starts one node, and loads values into the keyspace `data`, which is created with these options.
+fn loaded((count, bytes): (usize, usize), options: &[&str]) -> Cluster {
+    let mut cluster = Cluster::made(1);
+    let storage = "[storage]\ncompact_bytes = 1048576\ncache_bytes = \"4MiB\"\n";
+    let upkeep = "[hints]\nwindow_ms = 0\n[repair]\ntombstone_grace_ms = 3000\nmessage_age_ms = 2000\n";
+    cluster.nodes[0].configure("", &format!("{}{storage}{upkeep}", cluster.bootstrap()));
+    cluster.start_all();
+    run(&cluster, &[&["keyspace", "create", "data", "--n", "1"], options].concat());
+    let rows = cluster.dir.path().join("rows");
+    let value = "v".repeat(bytes);
+    let lines: Vec<String> =
+        (0..count).map(|n| format!("{{\"key\":\"{n}\",\"value\":\"{value}\"}}")).collect();
+    fs::write(&rows, lines.join("\n")).expect("written");
+    run(&cluster, &["--keyspace", "data", "load", rows.to_str().expect("a name")]);
+    wait_for_tables(&cluster, |megabytes| megabytes >= 10);
+    cluster
+}
+
+#[test]
+#[ignore = "long: ./check full runs it"]
+fn a_dropped_keyspace_gives_its_space_back() {
+    for values in VALUES {
+        let cluster = loaded(values, &[]);
+        run(&cluster, &["keyspace", "drop", "data", "--yes"]);
+        wait_for_tables(&cluster, |megabytes| megabytes < 2);
+    }
+}
+
+#[test]
+#[ignore = "long: ./check full runs it"]
+fn expired_values_give_their_space_back() {
+    for values in VALUES {
+        let cluster = loaded(values, &["--ttl", "20s"]);
+        wait_for_tables(&cluster, |megabytes| megabytes < 2);
+    }
+}
+
+#[test]
+#[ignore = "long: ./check full runs it"]
+fn partitions_that_have_moved_give_their_space_back() {
+    for values in VALUES {
+        let mut cluster = loaded(values, &[]);
+        let first = cluster.clients(&[0]);
+        cluster.nodes.push(newcomer(&cluster, "n2", "00000000000000a2"));
+        cluster.nodes[1].start();
+        wait_until_staged(&first, "n2");
+        commit(&first);
+        // About half of the values stay.
+        wait_for_tables(&cluster, |megabytes| megabytes < 9);
+    }
+}
