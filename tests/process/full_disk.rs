@@ -12,56 +12,26 @@ use std::time::Duration;
 
 use crate::cluster::{Cluster, cli, eventually, http_get, in_one_line, said};
 use crate::members::{commit, newcomer, wait_until_staged};
+use crate::mounts::{CAN_FILL, in_own_mounts_for_each, variant};
 use crate::repair::metric;
 
-/// The directory with the small file system. This variable is set in the process that has it.
-const SMALL_DISK: &str = "QUORAL_TEST_SMALL_DISK";
-/// The storage engine of the nodes in that process.
-const ENGINE: &str = "QUORAL_TEST_ENGINE";
 const BOTH_ENGINES: &[&str] = &["lsm", "sled"];
 
-/// Runs the named test again for each engine, in a process with a small file system. In that process it returns the directory,
+/// Runs the calling test again for each engine, in a process with a small file system. In that process it returns the directory,
 /// and in the first one `None`.
-fn on_small_disk(test: &str, options: &str, engines: &[&str]) -> Option<PathBuf> {
-    if let Ok(dir) = std::env::var(SMALL_DISK) {
-        return Some(dir.into());
-    }
-    let dir = tempfile::tempdir().expect("a directory");
-    let unshare = |command: &str, engine: &str| {
-        let mut unshare = Command::new("unshare");
-        unshare.args(["-rm", "sh", "-ec", command, "sh"]).arg(dir.path()).arg(options);
-        unshare.arg(std::env::current_exe().expect("this test")).arg(format!("full_disk::{test}"));
-        unshare.env(SMALL_DISK, dir.path()).env(ENGINE, engine).output()
-    };
-    let mount = "mount -t tmpfs -o \"$2\" tmpfs \"$1\"";
-    if !unshare(mount, "").is_ok_and(|output| output.status.success()) {
-        let why = format!("{test} needs `unshare -rm` and `mount`, which are not allowed here");
-        assert!(std::env::var_os("QUORAL_DISK_FAULTS").is_none(), "required, but {why}");
-        // The test harness would hide what `eprintln!` writes.
-        let _ = std::io::Write::write_all(&mut std::io::stderr(), format!("SKIPPED: {why}\n").as_bytes());
-        return None;
-    }
-    for engine in engines {
-        let output = unshare(&format!("{mount}; \"$3\" --exact \"$4\" --nocapture"), engine).expect("run");
-        assert!(
-            output.status.success(),
-            "{engine}: {}{}",
-            String::from_utf8_lossy(&output.stdout),
-            said(&output)
-        );
-        assert!(
-            String::from_utf8_lossy(&output.stdout).contains("1 passed"),
-            "the test did not run: {}",
-            said(&output)
-        );
-    }
-    None
+fn on_small_disk(options: &str, engines: &[&str]) -> Option<PathBuf> {
+    in_own_mounts_for_each(CAN_FILL, engines).then(|| {
+        let dir = tempfile::tempdir().expect("a directory").keep();
+        let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(&dir).status();
+        assert!(mounted.expect("run").success(), "the small disk can't be mounted");
+        dir
+    })
 }
 
 /// A cluster whose nodes have their data on the small file system, and their logs elsewhere.
 fn cluster_on(disk: &Path) -> Cluster {
     let mut cluster = Cluster::made(3);
-    let engine = std::env::var(ENGINE).expect("it is set together with the disk");
+    let engine = variant().expect("it is set together with the disk");
     for node in &cluster.nodes {
         node.configure("", &format!("{}[storage]\nengine = \"{engine}\"\n", cluster.bootstrap()));
         let data = disk.join(&node.name);
@@ -135,8 +105,7 @@ fn check_full_disk(disk: &Path, fill: impl Fn(&Path), empty: impl Fn(&Path)) {
 
 #[test]
 fn a_node_starts_and_serves_without_a_free_byte() {
-    let Some(disk) = on_small_disk("a_node_starts_and_serves_without_a_free_byte", "size=120m", BOTH_ENGINES)
-    else {
+    let Some(disk) = on_small_disk("size=120m", BOTH_ENGINES) else {
         return;
     };
     let fill = |disk: &Path| {
@@ -148,9 +117,7 @@ fn a_node_starts_and_serves_without_a_free_byte() {
 
 #[test]
 fn a_node_starts_and_serves_without_a_free_inode() {
-    let Some(disk) =
-        on_small_disk("a_node_starts_and_serves_without_a_free_inode", "size=1g,nr_inodes=120", BOTH_ENGINES)
-    else {
+    let Some(disk) = on_small_disk("size=1g,nr_inodes=120", BOTH_ENGINES) else {
         return;
     };
     let fillers = |disk: &Path| (0..1_000).map(|n| disk.join(format!("filler{n}"))).collect::<Vec<_>>();
@@ -164,8 +131,7 @@ fn a_node_starts_and_serves_without_a_free_inode() {
 /// values.
 #[test]
 fn a_dropped_keyspace_makes_room_on_a_full_disk() {
-    let Some(disk) = on_small_disk("a_dropped_keyspace_makes_room_on_a_full_disk", "size=120m", BOTH_ENGINES)
-    else {
+    let Some(disk) = on_small_disk("size=120m", BOTH_ENGINES) else {
         return;
     };
     fill_and_drop(&disk, 4_000, 15_000);
@@ -174,8 +140,7 @@ fn a_dropped_keyspace_makes_room_on_a_full_disk() {
 /// So many large values are on their way at once that they would use up the reserve.
 #[test]
 fn a_burst_of_large_values_leaves_room_to_drop_them() {
-    let Some(disk) = on_small_disk("a_burst_of_large_values_leaves_room_to_drop_them", "size=120m", &["lsm"])
-    else {
+    let Some(disk) = on_small_disk("size=120m", &["lsm"]) else {
         return;
     };
     fill_and_drop(&disk, 60, 1_000_000);
@@ -218,9 +183,7 @@ fn leave_free(disk: &Path, left: u64) {
 /// copying, says why, and goes on when there is room.
 #[test]
 fn a_node_copies_partitions_only_while_its_disk_has_room() {
-    let Some(disk) =
-        on_small_disk("a_node_copies_partitions_only_while_its_disk_has_room", "size=120m", &["lsm"])
-    else {
+    let Some(disk) = on_small_disk("size=120m", &["lsm"]) else {
         return;
     };
     let mut cluster = Cluster::start(3);

@@ -39,6 +39,8 @@ mod late;
 mod library;
 mod load;
 mod members;
+#[path = "../rooms/mounts.rs"]
+mod mounts;
 mod offered;
 mod open_files;
 mod overload;

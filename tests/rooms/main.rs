@@ -13,6 +13,7 @@
 mod fuzz_corpora;
 mod golden;
 mod model;
+mod mounts;
 mod storage_conformance;
 mod storage_disk;
 mod storage_file_systems;

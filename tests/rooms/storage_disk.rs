@@ -9,7 +9,7 @@
 //! This binary starts itself as a child process, which prints what it has synced until the power is cut. In
 //! some runs it syncs often, in others so rarely that `sled` reuses parts of its log in between.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -20,7 +20,8 @@ use quoral::storage::engine::CompactionStep;
 use quoral::storage::{Batch, Storage, StorageError};
 use quoral::types::time::Mono;
 
-const OWN_MOUNTS: &str = "QUORAL_TEST_OWN_MOUNTS";
+use crate::mounts::{CAN_FILL, in_own_mounts_for_each};
+
 const CHILD_DIR: &str = "QUORAL_TEST_CHILD_DIR";
 /// This environment variable makes the child compact all the time.
 const CHILD_COMPACTS: &str = "QUORAL_TEST_CHILD_COMPACTS";
@@ -213,38 +214,13 @@ fn start(dir: &Path, from: u64, group: u64, compacts: bool) -> Child {
         .expect("started")
 }
 
-/// Commands that succeed where a test can make its kind of disk in the directory `$1`.
-const CAN_FILL: &str = r#"mount -t tmpfs tmpfs "$1""#;
+/// Commands that succeed where a test can make a disk whose power is cut, in the directory `$1`.
 pub const CAN_CUT: &str = r#"command -v xfs_io || command -v python3
     truncate -s 8M "$1/image"; mkfs.ext4 -q -F "$1/image"; mkdir "$1/mount"; mount -o loop "$1/image" "$1/mount""#;
 
 /// Runs the calling test again in a mount namespace, so that no mount outlives it. Returns true only in there.
 pub fn in_own_mounts(probe: &str) -> bool {
-    if std::env::var_os(OWN_MOUNTS).is_some() {
-        return true;
-    }
-    let test = std::thread::current().name().expect("the harness names the thread").to_string();
-    let unshare = || {
-        let mut unshare = Command::new("unshare");
-        // In a user namespace even root may not use loop devices.
-        unshare.arg(if rustix::process::geteuid().is_root() { "-m" } else { "-rm" });
-        unshare
-    };
-    let dir = tempfile::tempdir().expect("a directory");
-    let probed = unshare().args(["sh", "-ec", probe, "sh"]).arg(dir.path()).output();
-    if !probed.as_ref().is_ok_and(|output| output.status.success()) {
-        assert!(std::env::var_os("QUORAL_DISK_FAULTS").is_none(), "required, but {probed:?}");
-        // The test harness would hide what `eprintln!` writes.
-        let _ = writeln!(std::io::stderr(), "SKIPPED: {test} may not mount its disk here");
-        return false;
-    }
-    let mut again = unshare();
-    again.arg(std::env::current_exe().expect("this test")).env(OWN_MOUNTS, "1");
-    let output = again.args(["--exact", &test, "--include-ignored", "--nocapture"]).output().expect("run");
-    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    assert!(output.status.success() && said.contains("1 passed"), "{said}");
-    print!("{said}");
-    false
+    in_own_mounts_for_each(probe, &["test"])
 }
 
 /// A crash while `sled` writes its snapshot leaves a part of one. `sled` alone would refuse to open then.
