@@ -23,7 +23,8 @@
 //! 8. A new owner does not know which request ids the owners before it have seen. For a while it can't say that a
 //!    request is new.
 //! 9. An owner that is not complete itself gives its data too, but counts for rule 3 only if the node has compared
-//!    with all owners. Otherwise two such nodes would wait for each other for ever.
+//!    with all owners. Otherwise two such nodes would wait for each other for ever. An only owner that has lost its disk
+//!    goes on with an empty copy.
 //!
 //! Invariants:
 //! 1. A place has at most one question to another node at a time.
@@ -346,6 +347,10 @@ impl Place {
 
     /// Asks the next source, or notes that the copy is complete.
     fn advance(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+        let is_only_owner = self.usable().is_some_and(|(stake, _)| stake.sources.is_empty());
+        if let Some(copied) = self.copied.as_mut().filter(|_| is_only_owner) {
+            copied.filled = Filled::Whole;
+        }
         let Some((stake, copied)) = self.usable() else { return };
         let has_everything = match stake.part {
             Part::Nothing | Part::Leaves => true,
