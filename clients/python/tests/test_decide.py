@@ -444,11 +444,12 @@ class FirstSentTest(unittest.TestCase):
     def test_each_attempt_tells_the_age_of_an_id_that_nobody_else_knows(self) -> None:
         script = Scripted([LOST, DONE], takes=0.25)
         script.put()
-        script.put(request_id=b"0" * 16)
-        first, second, *of_given_id = script.calls
+        first, second, *_ = script.calls
         self.assertEqual((first.HasField("age_ms"), first.age_ms), (True, 0))
         self.assertAlmostEqual(second.age_ms, (script.asked_at[1] - script.asked_at[0]) * 1000, delta=1)
-        self.assertEqual({call.HasField("age_ms") for call in of_given_id}, {False})
+        script.calls.clear()
+        script.put(request_id=b"0" * 16)
+        self.assertEqual({call.HasField("age_ms") for call in script.calls}, {False})
 
     def test_it_is_left_out_if_the_clock_or_the_id_may_be_wrong(self) -> None:
         script = Scripted([DONE])
