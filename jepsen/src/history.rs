@@ -31,6 +31,7 @@
 //! read that shows the state of one replica. Such a read promises less than other reads.
 //!
 //! The `:f` of a nemesis is `:start-NAME` or `:stop-NAME`, or only `NAME` for a fault that has no duration.
+//! `:see-NAME` is no fault, but an observation of the runner ([`crate::audit`]).
 
 mod event;
 mod pairs;

@@ -3,6 +3,7 @@
 //!
 //! It knows the `quoral` binary, the protos and the Rust client, and nothing else of the database.
 
+pub mod audit;
 pub mod checker;
 pub mod client;
 pub mod cluster;

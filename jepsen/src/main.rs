@@ -66,6 +66,9 @@ struct Common {
     /// The number of nodes.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(3..=9))]
     nodes: u64,
+    /// How many of the nodes found the cluster. The others join before the clients begin. [default: all]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=9))]
+    founders: Option<u64>,
     /// The number of clients.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=100))]
     clients: u64,
@@ -109,7 +112,8 @@ struct AllArgs {
         value_delimiter = ';',
         default_value = "none;kill;pause;partition;loss,delay,jitter,duplicate;clock;clock-day,clock-start;power;\
                          fsync-error,slow-fsync;full-disk,full-disk-restart;open-files,log-pipe;restart;\
-                         kill,partition,pause;members;addresses;members,partition,kill"
+                         kill,partition,pause;members;addresses;members,partition,kill;\
+                         wipe,kill;replicas,kill;kill-when-ready"
     )]
     nemeses: Vec<String>,
     /// Make five runs of 25 seconds or less that work on any machine, as `./check` does. A nemesis that this machine
@@ -215,10 +219,14 @@ async fn one(
     let time = Duration::from_secs(common.time);
     // Checks the time first, because building the binary may take minutes.
     schedule::turns(seed, nemeses.len(), time)?;
+    let founders = common.founders.unwrap_or(common.nodes);
+    if founders > common.nodes {
+        return Err(format!("--founders: {founders} are more than the {} nodes", common.nodes));
+    }
     let listed = if nemeses.is_empty() { "none".into() } else { nemeses.join(",") };
     let command = format!(
         "cargo run -p quoral-jepsen -- test --workload {workload} --nemesis {listed} --time {} --nodes {} \
-         --clients {} --rate {} --timeout-ms {} --seed {seed}",
+         --founders {founders} --clients {} --rate {} --timeout-ms {} --seed {seed}",
         common.time, common.nodes, common.clients, common.rate, common.timeout_ms
     );
     eprintln!("== {workload} against {listed}, {} s, seed {seed}", common.time);
@@ -228,6 +236,7 @@ async fn one(
         nemeses,
         time,
         nodes: usize::try_from(common.nodes).unwrap_or(5),
+        founders: usize::try_from(founders).unwrap_or(1),
         clients: common.clients,
         rate: common.rate,
         timeout: Duration::from_millis(common.timeout_ms.max(1)),
@@ -256,11 +265,21 @@ async fn all(args: AllArgs) -> Result<Valid, String> {
     let mut table = Table::default();
     for workload in &workloads {
         for group in &groups {
+            if let Some(why) = misfit(workload, group) {
+                table.lines.push(format!("{workload:16} {:40} left out: {why}", group.join(",")));
+                continue;
+            }
             let result = one(workload, group.clone(), &args.common, Requirements::FULL).await;
             table.add(workload, &group.join(","), result);
         }
     }
     Ok(table.show())
+}
+
+/// Why one of these nemeses does not suit a workload, if that is so.
+fn misfit(workload: &str, nemeses: &[String]) -> Option<String> {
+    let settings = workload::by_name(workload)?.settings();
+    nemeses.iter().find_map(|name| nemesis::by_name(name)?.suits(&settings).err())
 }
 
 /// Makes the runs of `--short`. Each run has another seed, counted up from the given one.

@@ -7,6 +7,9 @@
 //! on a slow machine; if necessary the run takes longer. In the last seconds there are no faults, so that
 //! each run shows how the cluster recovers.
 //!
+//! While the faults stand still, [`crate::audit`] compares `status` with what requests get. A change of the ring may go on
+//! during the turn after its own. Then the nemeses pause until it has ended.
+//!
 //! Then everything is repaired. Each key is read through each node from all its replicas, and is then written
 //! once more. Finally the checkers judge the history.
 
@@ -17,9 +20,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
-use crate::checker::{Anomaly, Availability, Undisturbed, Valid, Verdict, Writable};
+use crate::audit::Audit;
+use crate::checker::{Anomaly, Availability, Undisturbed, Valid, Verdict, Writable, reports};
 use crate::client::{Client, channel};
 use crate::cluster::{Cluster, Disk, Fs, Isolation, Options};
 use crate::edn::Edn;
@@ -28,11 +33,8 @@ use crate::probes::{self, Reads};
 use crate::recorder::Recorder;
 use crate::report::{Outcome, Run, Test};
 use crate::schedule::{self, LEAST_HARM, LEAST_QUIET, LEAST_REST, Turn};
-use crate::workload::{Keys, Settings, Worker, Workload};
+use crate::workload::{KEYSPACE, Keys, Settings, Worker, Workload};
 use quoral_client::proto::{self, cluster_client::ClusterClient};
-
-/// The name of the keyspace that the clients use.
-const KEYSPACE: &str = "jepsen";
 
 /// The options of a run.
 #[derive(Debug, Clone)]
@@ -47,6 +49,8 @@ pub struct Plan {
     pub time: Duration,
     /// The number of nodes.
     pub nodes: usize,
+    /// How many of the nodes are on the bootstrap list. The others join before the clients begin.
+    pub founders: usize,
     /// The number of clients.
     pub clients: u64,
     /// Operations per second, of all clients together.
@@ -100,17 +104,18 @@ pub struct Finished {
 ///
 /// # Errors
 ///
-/// The run could not be made: the time is too short for the nemeses, which is checked before anything is
-/// started, or the cluster does not start or does not recover.
+/// The run could not be made: the time is too short for the nemeses or one of them does not suit the workload,
+/// which is checked before anything is started, or the cluster does not start or does not recover.
 pub async fn run(workload: Arc<dyn Workload>, plan: &Plan) -> Result<Finished, String> {
     schedule::turns(plan.seed, plan.nemeses.len(), plan.time)?;
     let settings = workload.settings();
-    let run = Run::create(&plan.store, settings.name, SystemTime::now())
-        .map_err(|e| format!("the directory for reports: {e}"))?;
     let mut nemeses = Vec::new();
     for name in &plan.nemeses {
         nemeses.push(nemesis::by_name(name).ok_or_else(|| format!("unknown nemesis {name:?}"))?);
     }
+    nemeses.iter().try_for_each(|nemesis| nemesis.suits(&settings))?;
+    let run = Run::create(&plan.store, settings.name, SystemTime::now())
+        .map_err(|e| format!("the directory for reports: {e}"))?;
     let options = options(&settings, &nemeses, plan, run.dir());
     let mut cluster = Cluster::start(options).await.map_err(|e| format!("starting the cluster: {e}"))?;
     let mut left_out = cluster.left_out().to_vec();
@@ -170,6 +175,7 @@ pub async fn judge(
     let mut checkers = workload.checkers();
     checkers.push(Box::new(Availability { acknowledged, ..Availability::default() }));
     checkers.push(Box::new(Writable));
+    checkers.extend(reports::checkers(&history));
     // A node that is replaced may be dead, so the quorums must do without one replica. On a slow machine nodes may lose
     // each other for a moment. Then a run has no required share either.
     let keyspace = workload.settings().keyspace;
@@ -184,10 +190,13 @@ pub async fn judge(
 }
 
 fn options(settings: &Settings, nemeses: &[Nemesis], plan: &Plan, dir: PathBuf) -> Options {
-    let needs = nemeses.iter().fold(Needs::default(), |needs, nemesis| needs.and(nemesis.needs()));
+    let grows = Needs { spares: plan.founders < plan.nodes, ..Needs::default() };
+    let needs = nemeses.iter().fold(grows, |needs, nemesis| needs.and(nemesis.needs()));
     let is_root = Isolation::probe().0 == Isolation::Namespaces;
     Options {
         nodes: plan.nodes,
+        founders: Some(plan.founders),
+        keeps_founder: needs.founder,
         spares: if needs.spares { nemesis::members::SPARES } else { 0 },
         partitions: if needs.spares { nemesis::members::PARTITIONS } else { 32 },
         disk: if needs.loop_disk && is_root { Disk::Loop(Fs::Xfs) } else { Disk::Plain },
@@ -253,7 +262,17 @@ async fn observe(
     let mut rng = StdRng::seed_from_u64(plan.seed);
     let turns = schedule::turns(plan.seed, nemeses.len(), plan.time)?;
     let reads = Reads { client: client.clone(), keyspace: KEYSPACE.into(), patience: plan.required.patience };
-    let mut troubles = run_nemeses(cluster, nemeses, &recorder, &turns, plan.time, reads, &mut rng).await;
+    let audited = if settings.drops_keyspace { "default" } else { KEYSPACE };
+    let audit = Audit::new(client.clone(), recorder.clone(), audited);
+    let mut witness = Witness {
+        recorder: recorder.clone(),
+        reads,
+        audit,
+        troubles: Troubles::default(),
+        was_changing: false,
+    };
+    run_nemeses(cluster, nemeses, &mut witness, &turns, plan.time, &mut rng).await;
+    let Witness { audit, mut troubles, .. } = witness;
     stop.store(true, Ordering::Release);
     while let Some(ended) = workers.join_next().await {
         ended.map_err(|e| format!("a client panicked: {e}"))?;
@@ -261,9 +280,7 @@ async fn observe(
     cluster.heal_all().await.map_err(|e| format!("repairing the cluster: {e}"))?;
     if cluster.options().spares > 0 {
         cluster.clear_staged().await.map_err(|e| format!("after the repair: {e}"))?;
-        if let Err(error) = cluster.complete_change(plan.required.patience).await {
-            troubles.unusable.push(error.to_string());
-        }
+        audit.end(&cluster.complete_change(plan.required.patience).await);
     }
     cluster.wait_ready(plan.required.patience).await.map_err(|e| format!("after the repair: {e}"))?;
     troubles.unusable.extend(probes::not_seen_alive(cluster, plan.required.patience).await);
@@ -331,13 +348,11 @@ async fn run_client(
 async fn run_nemeses(
     cluster: &mut Cluster,
     nemeses: &mut [Nemesis],
-    recorder: &Recorder,
+    witness: &mut Witness,
     turns: &[Turn],
     time: Duration,
-    mut reads: Reads,
     rng: &mut StdRng,
-) -> Troubles {
-    let mut troubles = Troubles::default();
+) {
     let begin = Instant::now();
     let last = turns.last().map_or(time, |turn| turn.until);
     let mut calm_since = begin;
@@ -350,36 +365,81 @@ async fn run_nemeses(
         tokio::time::sleep_until(at.into()).await;
         let mut active = turn.nemeses.clone();
         active.sort_by_key(|which| !nemeses[*which].starts_first());
+        // Two procedures of an operator at once could destroy the last copy of a write.
+        active.dedup_by(|second, _| nemeses[*second].starts_first());
         for which in &active {
-            let nemesis = &mut nemeses[*which];
-            let name = nemesis.name();
-            match nemesis.start(cluster, rng).await {
-                Ok(what) => recorder.nemesis(&format!("start-{name}"), what),
-                Err(error) => troubles.failed.push(format!("start-{name}: {error}")),
-            }
+            witness.start(&mut nemeses[*which], cluster, rng).await;
         }
         // The fault lasts for a minimum time, even if it took long to cause it.
-        tokio::time::sleep_until((at + harm).max(Instant::now() + LEAST_HARM / 2).into()).await;
-        if let [alone] = turn.nemeses[..]
+        let until = (at + harm).max(Instant::now() + LEAST_HARM / 2);
+        if active.iter().all(|which| nemeses[*which].is_steady()) {
+            tokio::time::sleep_until((until - LEAST_HARM / 2).into()).await;
+            if let Some(node) = cluster.active().choose(rng) {
+                witness.audit.status(cluster, *node).await;
+            }
+        }
+        tokio::time::sleep_until(until.into()).await;
+        if let [alone] = active[..]
             && nemeses[alone].reads_go_on()
-            && troubles.unusable.is_empty()
+            && witness.troubles.unusable.is_empty()
         {
             let name = nemeses[alone].name();
-            let silent = reads.silent(cluster).await.into_iter();
-            troubles.unusable.extend(silent.map(|node| format!("under {name} {node}")));
+            let silent = witness.reads.silent(cluster).await.into_iter();
+            witness.troubles.unusable.extend(silent.map(|node| format!("under {name} {node}")));
         }
         for which in active.iter().rev() {
-            let nemesis = &mut nemeses[*which];
-            let name = nemesis.name();
-            match nemesis.stop(cluster, rng).await {
-                Ok(what) => recorder.nemesis(&format!("stop-{name}"), what),
-                Err(error) => troubles.failed.push(format!("stop-{name}: {error}")),
-            }
+            witness.stop(&mut nemeses[*which], cluster, rng).await;
+        }
+        if cluster.options().spares > 0 {
+            witness.end_old_change(cluster).await;
         }
         calm_since = Instant::now();
     }
     tokio::time::sleep_until((begin + time).max(calm_since + LEAST_REST).into()).await;
-    troubles
+}
+
+/// Records what the nemeses do, and what comes of it.
+struct Witness {
+    recorder: Recorder,
+    reads: Reads,
+    audit: Audit,
+    troubles: Troubles,
+    /// Whether a change of the ring went on after the last turn.
+    was_changing: bool,
+}
+
+impl Witness {
+    async fn start(&mut self, nemesis: &mut Nemesis, cluster: &mut Cluster, rng: &mut StdRng) {
+        let name = nemesis.name();
+        match nemesis.start(cluster, rng).await {
+            Ok(what) => self.recorder.nemesis(&format!("start-{name}"), what),
+            Err(error) => return self.troubles.failed.push(format!("start-{name}: {error}")),
+        }
+        if nemesis.requests_go_on() {
+            self.audit.requests(cluster).await;
+        }
+    }
+
+    async fn stop(&mut self, nemesis: &mut Nemesis, cluster: &mut Cluster, rng: &mut StdRng) {
+        let name = nemesis.name();
+        let stopped = nemesis.stop(cluster, rng).await;
+        if nemesis.starts_first() && stopped.is_err() {
+            self.audit.end(&stopped);
+        }
+        match stopped {
+            Ok(what) => self.recorder.nemesis(&format!("stop-{name}"), what),
+            Err(error) => self.troubles.failed.push(format!("stop-{name}: {error}")),
+        }
+    }
+
+    /// Waits for the end of a change that has outlasted two turns. Otherwise a later abort could hide that it hangs.
+    async fn end_old_change(&mut self, cluster: &mut Cluster) {
+        let is_changing = !cluster.plan().await.is_ok_and(|plan| plan.change.is_none());
+        if is_changing && self.was_changing {
+            self.audit.end(&cluster.complete_change(self.reads.patience).await);
+        }
+        self.was_changing = is_changing && !self.was_changing;
+    }
 }
 
 fn anomaly(text: String) -> Anomaly {

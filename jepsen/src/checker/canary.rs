@@ -16,13 +16,14 @@ use crate::history::Kind;
 
 mod modes;
 mod pair;
+mod reports;
 
 pub use pair::Canary;
 use pair::list;
 
 /// The canaries of all checkers.
 pub fn canaries() -> Vec<Canary> {
-    [registers(), repeats(), clients(), collections(), causes(), measures(), modes::all()]
+    [registers(), repeats(), clients(), collections(), causes(), measures(), modes::all(), reports::all()]
         .into_iter()
         .flatten()
         .collect()
@@ -277,6 +278,7 @@ mod tests {
             "availability",
             "batches",
             "causal",
+            "changes-end",
             "composed",
             "convergence",
             "counter",
@@ -291,6 +293,8 @@ mod tests {
             "set-full",
             "stale",
             "stamps",
+            "true-readiness",
+            "true-status",
             "undisturbed",
             "writable",
         ];

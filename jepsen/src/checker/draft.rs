@@ -84,6 +84,11 @@ impl Draft {
         self.push(Process::Nemesis, Kind::Info, f, Edn::Nil, &[])
     }
 
+    /// Adds an observation of the runner.
+    pub fn observed(&mut self, f: &str, value: Edn) -> &mut Self {
+        self.push(Process::Nemesis, Kind::Info, f, value, &[])
+    }
+
     /// Moves the last event to a later time, by this many milliseconds.
     pub fn after(&mut self, millis: u64) -> &mut Self {
         if let Some(event) = self.events.last_mut() {

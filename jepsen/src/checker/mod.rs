@@ -16,6 +16,7 @@
 //! | sets and counters that clients merge | `SetFull`, `Counter` |
 //! | all | `NeverFromNowhere` (not for counters), `Convergence`, `Availability`, `Writable` |
 //! | all, if only the members of the cluster change | `Undisturbed` |
+//! | all, if the history has the observations | `TrueStatus`, `TrueReadiness`, `ChangesEnd` |
 //!
 //! All checkers follow these rules:
 //!
@@ -49,6 +50,7 @@ mod once;
 mod register;
 mod register_atomic;
 mod register_regular;
+pub mod reports;
 mod sessions;
 mod set_full;
 mod stale;

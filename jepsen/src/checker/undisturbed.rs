@@ -9,7 +9,7 @@
 use super::findings::Findings;
 use super::verdict::{Checker, Verdict};
 use crate::edn::Edn;
-use crate::history::{History, Kind, Operation, Process};
+use crate::history::{History, Kind, Operation};
 
 /// The only nemesis that may act.
 const NEMESIS: &str = "members";
@@ -29,7 +29,7 @@ impl Undisturbed {
     /// Whether the members have changed in this history, and nothing else has happened.
     #[must_use]
     pub fn applies(history: &History) -> bool {
-        let mut nemeses = history.events.iter().filter(|event| event.process == Process::Nemesis).peekable();
+        let mut nemeses = history.events.iter().filter(|event| event.is_fault()).peekable();
         let is_change = |f: &str| f.split_once('-').is_some_and(|(_, name)| name == NEMESIS);
         // A keyspace that is dropped refuses requests too.
         let has_drops = history.events.iter().any(|event| event.f == "drop");

@@ -239,6 +239,17 @@ impl Cluster {
         }
     }
 
+    /// Asks `/readyz` of these nodes once. Returns an error for each one that is not ready.
+    pub async fn unready(&self, nodes: &[usize]) -> Vec<Error> {
+        let mut unready = Vec::new();
+        for node in nodes.iter().map(|at| &self.nodes[*at]) {
+            if let Err(why) = ports::ready(node.http).await {
+                unready.push(Error::NotReady { node: node.name.clone(), why });
+            }
+        }
+        unready
+    }
+
     /// Waits until all members are ready.
     ///
     /// # Errors

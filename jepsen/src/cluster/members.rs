@@ -66,6 +66,17 @@ impl Cluster {
             return Err(Error::Unable(format!("{} is a member", self.nodes[node].name)));
         }
         self.nodes[node].kill();
+        self.delete_data(node).await?;
+        self.nodes[node].leaves = false;
+        self.membership.come_back(node);
+        self.nodes[node].origin = Origin::Joined;
+        self.configure(node, contacts)?;
+        let binary = self.options.binary.clone();
+        self.nodes[node].start(&binary)
+    }
+
+    /// Deletes the data directory of a node that does not run.
+    pub(super) async fn delete_data(&self, node: usize) -> Result<(), Error> {
         if let Some(disk) = self.nodes[node].disk.clone() {
             blocking(move || disk.mount()).await?;
         }
@@ -76,13 +87,7 @@ impl Cluster {
             }
             _ => Ok(()),
         })
-        .await?;
-        self.nodes[node].leaves = false;
-        self.membership.come_back(node);
-        self.nodes[node].origin = Origin::Joined;
-        self.configure(node, contacts)?;
-        let binary = self.options.binary.clone();
-        self.nodes[node].start(&binary)
+        .await
     }
 
     /// Forgets what is staged.
@@ -116,7 +121,7 @@ impl Cluster {
                 Err(error) => error.to_string(),
             };
             if Instant::now() > end {
-                return Err(Error::Unable(format!("a change of the members does not end: {why}")));
+                return Err(Error::Unable(format!("a change of the ring does not end: {why}")));
             }
             sleep(POLL).await;
         }

@@ -29,6 +29,7 @@ pub mod operator;
 mod options;
 pub mod output;
 pub mod ports;
+mod procedures;
 mod setup;
 pub mod tracer;
 

@@ -53,6 +53,19 @@ impl Operator {
         answers.max_by_key(|layout| layout.map_version)
     }
 
+    /// The keyspaces according to the newest cluster map that one of these nodes has. Returns `None` if no node answers.
+    pub async fn keyspaces(&self, nodes: &[usize]) -> Option<proto::ListKeyspacesResponse> {
+        let mut asked = JoinSet::new();
+        for node in nodes {
+            let mut client = self.nodes[*node].clone();
+            let request = proto::ListKeyspacesRequest {};
+            asked.spawn(async move { timeout(ANSWER_WITHIN, client.list_keyspaces(request)).await });
+        }
+        let answers =
+            asked.join_all().await.into_iter().filter_map(|answer| Some(answer.ok()?.ok()?.into_inner()));
+        answers.max_by_key(|listed| listed.map_version)
+    }
+
     /// What is staged and what moves, according to the newest cluster map that one of these nodes has.
     ///
     /// # Errors

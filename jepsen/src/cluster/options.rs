@@ -16,6 +16,11 @@ pub struct Options {
     pub binary: PathBuf,
     /// The number of nodes with which the cluster begins.
     pub nodes: usize,
+    /// How many of these are on the bootstrap list, if not all. The others join before anything else happens, which
+    /// needs spare machines.
+    pub founders: Option<usize>,
+    /// Whether the last founder must stay a member.
+    pub keeps_founder: bool,
     /// The number of spare machines, on which more nodes can be started later. There are at most 99 nodes and
     /// spare machines together.
     pub spares: usize,
@@ -47,6 +52,8 @@ impl Options {
         Options {
             binary,
             nodes: 5,
+            founders: None,
+            keeps_founder: false,
             spares: 0,
             dir,
             isolation,

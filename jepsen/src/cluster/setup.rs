@@ -34,6 +34,9 @@ impl Cluster {
             };
             cluster.follower = Some(tokio::spawn(follower.run()));
         }
+        if cluster.listed.len() < cluster.options.nodes {
+            cluster.grow().await?;
+        }
         Ok(cluster)
     }
 
@@ -79,7 +82,7 @@ impl Cluster {
         if options.isolation == Isolation::Loopback {
             give_ports(&mut nodes)?;
         }
-        let first = options.nodes;
+        let first = options.founders.unwrap_or(options.nodes);
         let endpoints: Vec<String> = nodes.iter().map(|node| format!("http://{}", node.client)).collect();
         let targets = Targets::default();
         targets.set((0..first).collect());

@@ -80,6 +80,11 @@ pub struct History {
 }
 
 impl Event {
+    /// Whether a nemesis has done something. The runner's observations have the same process, but are no faults.
+    pub fn is_fault(&self) -> bool {
+        self.process == Process::Nemesis && !self.f.starts_with("see-")
+    }
+
     /// The key's number and the second part of a client's value, if the value is `[k v]`.
     pub fn keyed(&self) -> Option<(u64, &Edn)> {
         match self.value.as_list()? {

@@ -66,7 +66,7 @@ impl History {
         let mut periods: Vec<Period> = Vec::new();
         // For each name, the position of the latest period, and whether it is still open.
         let mut latest: BTreeMap<&str, (usize, bool)> = BTreeMap::new();
-        for event in self.events.iter().filter(|event| event.process == Process::Nemesis) {
+        for event in self.events.iter().filter(|event| event.is_fault()) {
             let period = |name: &str, ended| Period {
                 name: name.to_owned(),
                 began: event.time,

@@ -8,6 +8,7 @@ use rand::rngs::StdRng;
 use crate::cluster::{Cluster, Disk, Isolation};
 use crate::edn::Edn;
 use crate::system::Error;
+use crate::workload::Settings;
 
 /// The work of a start or a stop. It gives the value of the event that the history gets.
 pub type Act<'a> = Pin<Box<dyn Future<Output = Result<Edn, Error>> + Send + 'a>>;
@@ -31,13 +32,33 @@ pub trait Fault: Send {
         self.needs().met_by(cluster)
     }
 
+    /// Checks whether a workload keeps its promises under this fault.
+    ///
+    /// # Errors
+    ///
+    /// The reason why it does not.
+    fn suits(&self, _: &Settings) -> Result<(), &'static str> {
+        Ok(())
+    }
+
+    /// Whether the same requests fail for as long as this fault lasts, so that `status` can be compared with them.
+    fn is_steady(&self) -> bool {
+        false
+    }
+
+    /// Whether gets and puts in all partitions must succeed just after `start`.
+    fn requests_go_on(&self) -> bool {
+        false
+    }
+
     /// Whether every running node must still answer reads while this is the only fault.
     fn reads_go_on(&self) -> bool {
         false
     }
 
     /// Whether this nemesis starts before the others of a turn, and stops after them. It needs a working cluster for
-    /// both, and the other faults must not last longer because of that.
+    /// both, and the other faults must not last longer because of that. A turn has at most one such nemesis. If its `stop`
+    /// fails, the cluster has not come to rest, which is an anomaly.
     fn starts_first(&self) -> bool {
         false
     }
@@ -64,6 +85,8 @@ pub struct Needs {
     pub strace: bool,
     /// Spare machines for new nodes, and a task that follows the members.
     pub spares: bool,
+    /// A member that is on the bootstrap list, however the members change.
+    pub founder: bool,
 }
 
 impl Needs {
@@ -77,6 +100,7 @@ impl Needs {
             taps: self.taps || other.taps,
             strace: self.strace || other.strace,
             spares: self.spares || other.spares,
+            founder: self.founder || other.founder,
         }
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use quoral_client::proto::{self, change_nodes_request::Change};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::fault::{Act, Fault, Needs};
 use super::victims::{choose, names, no_node};
@@ -25,16 +25,10 @@ const MOST: usize = 6;
 pub const SPARES: usize = 2;
 /// The number of partitions in a run with such changes: the smallest one, so that a change takes seconds.
 pub const PARTITIONS: u32 = 16;
-/// How long a new node may take to ask the cluster to join.
-const ASKS_WITHIN: Duration = Duration::from_secs(5);
 /// How long `stop` waits for the end of a change. A change that takes longer goes on during the next faults.
 const ENDS_WITHIN: Duration = Duration::from_secs(5);
-/// How often the nodes are asked how far a change is.
-const POLL: Duration = Duration::from_millis(50);
 /// How often a change is aborted soon after its commit.
 const ABORTED: f64 = 0.15;
-/// How often a commit is repeated because the cluster map has changed since the plan.
-const COMMITS: usize = 5;
 
 /// `members`: a node joins, leaves, takes the place of another one, or is removed for good.
 /// Sometimes the change is aborted. `stop` waits a while for its end.
@@ -72,6 +66,33 @@ fn possible(members: usize, spares: usize) -> Vec<Kind> {
 }
 
 impl Members {
+    /// Begins a change in which a node joins or leaves, and none is killed.
+    pub(super) async fn join_or_leave(
+        &mut self,
+        cluster: &mut Cluster,
+        rng: &mut StdRng,
+    ) -> Result<Edn, Error> {
+        self.begin(cluster, rng, |kind| matches!(kind, Kind::Join | Kind::Leave)).await
+    }
+
+    /// Stages and commits a change of a wanted kind. Returns its description for the history.
+    async fn begin(
+        &mut self,
+        cluster: &mut Cluster,
+        rng: &mut StdRng,
+        is_wanted: fn(&Kind) -> bool,
+    ) -> Result<Edn, Error> {
+        cluster.clear_staged().await?;
+        let members = cluster.members().len();
+        let mut kinds = possible(members, cluster.len() - members);
+        kinds.retain(is_wanted);
+        let kind = kinds[rng.random_range(0..kinds.len())];
+        let (event, leaving) = self.stage(kind, cluster, rng).await?;
+        cluster.let_leave(&leaving, true);
+        cluster.commit().await?;
+        Ok(event)
+    }
+
     /// Starts a new node on a spare machine, and waits until it is staged as a new member.
     async fn newcomer(&mut self, cluster: &mut Cluster, rng: &mut StdRng) -> Result<usize, Error> {
         let spares: Vec<usize> = (0..cluster.len()).filter(|at| !cluster.is_member(*at)).collect();
@@ -79,14 +100,7 @@ impl Members {
         let contacts = choose(rng, &cluster.active(), 2);
         cluster.start_newcomer(node, &contacts).await?;
         self.started.insert(node);
-        let name = cluster.nodes()[node].name.clone();
-        let end = Instant::now() + ASKS_WITHIN;
-        while !cluster.plan().await?.staged.iter().any(|staged| staged.name == name) {
-            if Instant::now() > end {
-                return Err(Error::Unable(format!("{name} is not staged after {ASKS_WITHIN:?}")));
-            }
-            sleep(POLL).await;
-        }
+        cluster.wait_staged(node).await?;
         Ok(node)
     }
 
@@ -97,7 +111,11 @@ impl Members {
         cluster: &mut Cluster,
         rng: &mut StdRng,
     ) -> Result<(Edn, Vec<usize>), Error> {
-        let old = choose(rng, &cluster.members(), 1);
+        let mut candidates = cluster.members();
+        if let ([last], true) = (&cluster.founders()[..], cluster.options().keeps_founder) {
+            candidates.retain(|node| node != last);
+        }
+        let old = choose(rng, &candidates, 1);
         let old_name = cluster.names_of(&old).pop().ok_or_else(no_node)?;
         let is_dead = kind == Kind::Remove || kind == Kind::Replace && rng.random_bool(0.5);
         if is_dead {
@@ -136,21 +154,6 @@ impl Members {
     }
 }
 
-/// Commits what is staged. Other changes of the cluster map may come first, such as new keyspaces.
-async fn commit(cluster: &Cluster, rng: &mut StdRng) -> Result<(), Error> {
-    let id = rng.random_range(1..=u64::MAX);
-    let mut result = Ok(());
-    let end = Instant::now() + ASKS_WITHIN;
-    for _ in 0..COMMITS {
-        let version = cluster.plan().await?.map_version;
-        result = cluster.change(Change::Commit(id), Some(version)).await.map(drop);
-        if result.is_ok() || Instant::now() > end {
-            break;
-        }
-    }
-    result
-}
-
 impl Fault for Members {
     fn name(&self) -> &'static str {
         "members"
@@ -158,6 +161,10 @@ impl Fault for Members {
 
     fn needs(&self) -> Needs {
         Needs { spares: true, ..Needs::default() }
+    }
+
+    fn is_steady(&self) -> bool {
+        true
     }
 
     fn reads_go_on(&self) -> bool {
@@ -178,13 +185,7 @@ impl Fault for Members {
                 }
                 cluster.complete_change(ENDS_WITHIN).await?;
             }
-            cluster.clear_staged().await?;
-            let members = cluster.members().len();
-            let kinds = possible(members, cluster.len() - members);
-            let kind = kinds[rng.random_range(0..kinds.len())];
-            let (event, leaving) = self.stage(kind, cluster, rng).await?;
-            cluster.let_leave(&leaving, true);
-            commit(cluster, rng).await?;
+            let event = self.begin(cluster, rng, |_| true).await?;
             let Edn::Map(mut event) = event else { return Ok(event) };
             if rng.random_bool(ABORTED) {
                 sleep(Duration::from_millis(rng.random_range(0..1_000))).await;

@@ -23,6 +23,7 @@ mod fault;
 pub mod members;
 pub mod network;
 pub mod partition;
+pub mod procedures;
 pub mod process;
 mod victims;
 
@@ -31,6 +32,7 @@ use rand::rngs::StdRng;
 use crate::cluster::Cluster;
 use crate::edn::Edn;
 use crate::system::Error;
+use crate::workload::Settings;
 
 pub use fault::{Act, Fault, Needs};
 
@@ -64,6 +66,29 @@ impl Nemesis {
     /// The reason why it can't.
     pub fn probe(&self, cluster: &Cluster) -> Result<(), String> {
         self.fault.probe(cluster)
+    }
+
+    /// Checks whether a workload keeps its promises under this nemesis.
+    ///
+    /// # Errors
+    ///
+    /// The reason why it does not.
+    pub fn suits(&self, workload: &Settings) -> Result<(), String> {
+        self.fault
+            .suits(workload)
+            .map_err(|why| format!("{} does not suit {}: {why}", self.name(), workload.name))
+    }
+
+    /// Whether `status` can be compared with requests while this nemesis is active.
+    #[must_use]
+    pub fn is_steady(&self) -> bool {
+        self.fault.is_steady()
+    }
+
+    /// Whether gets and puts in all partitions must succeed just after the start.
+    #[must_use]
+    pub fn requests_go_on(&self) -> bool {
+        self.fault.requests_go_on()
     }
 
     /// Whether every running node must still answer reads while only this nemesis is active.
@@ -106,7 +131,7 @@ impl Nemesis {
 }
 
 /// The names of all nemeses.
-pub const NAMES: [&str; 26] = [
+pub const NAMES: [&str; 29] = [
     "kill",
     "pause",
     "restart",
@@ -133,6 +158,9 @@ pub const NAMES: [&str; 26] = [
     "log-pipe",
     "members",
     "addresses",
+    "wipe",
+    "replicas",
+    "kill-when-ready",
 ];
 
 /// The nemesis with this name.
@@ -165,6 +193,9 @@ pub fn by_name(name: &str) -> Option<Nemesis> {
         "log-pipe" => Nemesis::new(LogPipe::default()),
         "addresses" => Nemesis::new(addresses::Addresses),
         "members" => Nemesis::new(members::Members::default()),
+        "wipe" => Nemesis::new(procedures::Wipe),
+        "replicas" => Nemesis::new(procedures::Replicas::default()),
+        "kill-when-ready" => Nemesis::new(procedures::KillWhenReady::default()),
         _ => return None,
     })
 }
@@ -179,5 +210,17 @@ mod tests {
             assert_eq!(by_name(name).map(|nemesis| nemesis.name()), Some(name));
         }
         assert!(by_name("partition-nothing").is_none());
+    }
+
+    #[test]
+    fn a_nemesis_is_kept_from_a_workload_whose_promises_it_must_break() {
+        let suits = |nemesis, workload| {
+            let settings = crate::workload::by_name(workload).expect("it exists").settings();
+            by_name(nemesis).expect("it exists").suits(&settings).is_ok()
+        };
+        assert!(NAMES.into_iter().all(|nemesis| suits(nemesis, "register")));
+        assert!(!suits("wipe", "sessions"));
+        assert!(!suits("kill-when-ready", "register-regular"));
+        assert!(!suits("replicas", "recreate"));
     }
 }

@@ -67,6 +67,10 @@ impl Fault for Partition {
         Needs { root: true, ..Needs::default() }
     }
 
+    fn is_steady(&self) -> bool {
+        true
+    }
+
     fn start<'a>(&'a mut self, cluster: &'a mut Cluster, rng: &'a mut StdRng) -> Act<'a> {
         Box::pin(async move {
             let (_, word, kind) = KINDS[rng.random_range(0..KINDS.len())];

@@ -22,6 +22,10 @@ impl Fault for Kill {
         "kill"
     }
 
+    fn is_steady(&self) -> bool {
+        true
+    }
+
     fn start<'a>(&'a mut self, cluster: &'a mut Cluster, rng: &'a mut StdRng) -> Act<'a> {
         Box::pin(async move {
             let victims = Victims::active(cluster, rng)?;
@@ -46,6 +50,10 @@ pub struct Pause {
 impl Fault for Pause {
     fn name(&self) -> &'static str {
         "pause"
+    }
+
+    fn is_steady(&self) -> bool {
+        true
     }
 
     fn start<'a>(&'a mut self, cluster: &'a mut Cluster, rng: &'a mut StdRng) -> Act<'a> {

@@ -113,6 +113,6 @@ mod tests {
             assert_eq!(nodes.len(), expected, "{share}");
             assert!(nodes.is_sorted());
         }
-        assert_eq!(Victims::draw(&mut rng, &[], 5).nodes, []);
+        assert!(Victims::draw(&mut rng, &[], 5).nodes.is_empty());
     }
 }

@@ -19,7 +19,7 @@ mod ttl;
 mod worker;
 
 pub use keys::Keys;
-pub use settings::{Settings, Work, Workload};
+pub use settings::{KEYSPACE, Settings, Work, Workload};
 pub use worker::Worker;
 
 /// All workloads.

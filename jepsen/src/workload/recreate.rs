@@ -67,11 +67,12 @@ async fn drop_and_create(worker: &mut Worker) {
 
 impl Workload for Recreate {
     fn settings(&self) -> Settings {
-        Settings::lww(
+        let settings = Settings::lww(
             "recreate",
             "lww: a keyspace that is dropped and created again under its name",
             Keys::new(5, 100, 400),
-        )
+        );
+        Settings { drops_keyspace: true, ..settings }
     }
 
     fn step<'a>(&'a self, worker: &'a mut Worker, key: u64) -> Work<'a, ()> {

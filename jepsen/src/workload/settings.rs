@@ -8,6 +8,9 @@ use super::worker::Worker;
 use crate::checker::Checker;
 use quoral_client::proto;
 
+/// The name of the keyspace that the clients use.
+pub const KEYSPACE: &str = "jepsen";
+
 /// The work of a client, until it is done.
 pub type Work<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -41,6 +44,8 @@ pub struct Settings {
     pub waits_for_hints: bool,
     /// Whether the nodes need clocks that can be moved, even if no nemesis asks for them.
     pub wants_clocks: bool,
+    /// Whether the clients drop the keyspace, so that others can't rely on it.
+    pub drops_keyspace: bool,
 }
 
 impl Settings {
@@ -63,7 +68,16 @@ impl Settings {
             w: 2,
             ..Default::default()
         };
-        Settings { name, about, keyspace, keys, config: "", waits_for_hints: false, wants_clocks: false }
+        Settings {
+            name,
+            about,
+            keyspace,
+            keys,
+            config: "",
+            waits_for_hints: false,
+            wants_clocks: false,
+            drops_keyspace: false,
+        }
     }
 
     /// The same with other quorums.
