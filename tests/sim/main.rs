@@ -25,7 +25,9 @@ mod layouts;
 mod log;
 mod nemesis;
 mod net;
+mod operator;
 mod owners;
+mod procedures;
 mod processes;
 mod regressions;
 mod repairs;
@@ -74,7 +76,7 @@ fn replay(seed: u64) -> String {
 fn play(seed: u64) -> Result<swarm::Report, String> {
     log::begin();
     let _replay = Replay(seed);
-    let report = swarm::run(seed, None);
+    let report = if procedures::has(seed) { procedures::run(seed) } else { swarm::run(seed, None) };
     if std::env::var_os("QUORAL_SIM_TRACE").is_some() {
         report.trace.iter().for_each(|line| println!("{line}"));
     }

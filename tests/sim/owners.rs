@@ -21,7 +21,7 @@ use crate::keyspaces::channel;
 use crate::upkeep::Upkeep;
 
 const WEATHER: Weather = Weather { latency_min: 1, latency_max: 5, random_order: false, tick_ms: 1 };
-const KEYS: u64 = 40;
+pub const KEYS: u64 = 40;
 /// The number of keys that only one node has, and of clients that read them.
 const LONE_KEYS: u64 = 2_000;
 const READERS: u64 = 48;
@@ -38,6 +38,17 @@ pub fn member(index: u64) -> Member {
 
 /// Adds a client that reads and writes at these nodes until this time.
 fn add_client(cluster: &mut Cluster, number: usize, nodes: &'static [usize], until_ms: u64) {
+    add_client_while(cluster, number, nodes, 10, move |time| time < Duration::from_millis(until_ms));
+}
+
+/// Adds a client that reads and writes at these nodes while `goes_on` says so. That is told how long the client has run.
+pub fn add_client_while(
+    cluster: &mut Cluster,
+    number: usize,
+    nodes: &'static [usize],
+    pause_ms: u64,
+    goes_on: impl Fn(Duration) -> bool + 'static,
+) {
     let names = cluster.node_names();
     let recorder = cluster.recorder.clone();
     let spaces = cluster.setup.spaces.clone();
@@ -47,7 +58,7 @@ fn add_client(cluster: &mut Cluster, number: usize, nodes: &'static [usize], unt
         client.has_session(number % 2 == 1);
         let begin = tokio::time::Instant::now();
         for turn in 0.. {
-            if begin.elapsed() >= Duration::from_millis(until_ms) {
+            if !goes_on(begin.elapsed()) {
                 return;
             }
             let draw = mix(seed, number as u64, turn);
@@ -64,7 +75,7 @@ fn add_client(cluster: &mut Cluster, number: usize, nodes: &'static [usize], unt
                 4 => drop(client.delete(&ask).await),
                 _ => drop(client.get(&ask).await),
             }
-            tokio::time::sleep(Duration::from_millis(10)).await;
+            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         }
     });
 }

@@ -16,6 +16,7 @@
 //! | [`honest::g8_honest`] | a write that was refused is never read, and nothing is applied twice |
 //! | [`honest::g8_deadlines`] | every request ends at its deadline |
 //! | [`honest::g9_bounded`] | no gauge passes its limit (for bytes see [`bytes`]), and all are back at zero in the end |
+//! | [`reports::g10_ready`], [`reports::g10_status`] | `/readyz` and `status` say what requests really get |
 //! | [`honest::f13_stamps_grow`] | the stamps of one coordinator grow, also over restarts |
 //! | [`state::MapWatch`] | no node goes back to an older cluster map |
 //! | [`state::f23_one_map`] | all nodes hold one cluster map, with every keyspace whose creation succeeded |
@@ -40,6 +41,7 @@ pub mod lives;
 mod lives_tests;
 pub mod purged;
 pub mod register;
+pub mod reports;
 pub mod state;
 #[cfg(test)]
 mod tests;
