@@ -138,11 +138,16 @@ pub struct HintPage {
 #[derive(Serialize, Deserialize)]
 struct Body<'a> {
     at: WallMs,
-    #[serde(borrow)]
+    #[serde(borrow, serialize_with = "in_one_piece")]
     storage_key: &'a [u8],
-    #[serde(borrow)]
+    #[serde(borrow, serialize_with = "in_one_piece")]
     record: &'a [u8],
     stands_in: bool,
+}
+
+/// Serde would pass a slice byte by byte. The encoding is the same.
+fn in_one_piece<S: serde::Serializer>(bytes: &&[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(bytes)
 }
 
 /// Keeps account of the stored hints: the sizes of the logs of all targets, and the limits.
