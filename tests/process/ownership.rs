@@ -8,7 +8,7 @@ use quoral::proto;
 use rustix::process::Signal;
 
 use crate::client::{self, get, get_r, kv, put};
-use crate::cluster::{Cluster, Node, copy_dir, eventually, free_ports, listed, said};
+use crate::cluster::{Cluster, Node, cli, copy_dir, eventually, free_ports, listed, said};
 use crate::semantics::siblings_keyspace;
 
 /// The longest time until other nodes refuse a node. They wait for a while, because the old process of this
@@ -189,6 +189,26 @@ async fn f12_an_older_copy_of_a_directory_is_refused() {
     cluster.nodes[0].start();
     cluster.wait_ready();
     cluster.check();
+}
+
+/// The run that the copy lacks was so short that the clock on its disk did not move.
+#[test]
+fn f12_an_older_copy_is_refilled_also_if_it_lacks_only_a_moment() {
+    let mut cluster = Cluster::start(2);
+    assert!(cli(&cluster.clients(&[0]), &["put", "k", "v"]).0.status.success());
+    let backup = cluster.dir.path().join("backup");
+    cluster.nodes[0].kill();
+    copy_dir(&cluster.nodes[0].data(), &backup);
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    cluster.nodes[0].kill();
+    std::fs::remove_dir_all(cluster.nodes[0].data()).expect("removed");
+    copy_dir(&backup, &cluster.nodes[0].data());
+    cluster.nodes[0].start();
+    assert_ends_with(&mut cluster.nodes[0], &["an older copy"]);
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    assert!(cluster.nodes[0].log_text().contains("a new life of the data begins"));
 }
 
 /// F12: a supervisor may restart a node that refused to run on an older copy. The other nodes still know that

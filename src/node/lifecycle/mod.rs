@@ -25,6 +25,7 @@
 
 pub mod core;
 pub mod error;
+pub mod evidence;
 pub mod founding;
 pub mod joining;
 pub mod members;
@@ -46,6 +47,7 @@ use self::node::{Disk, Node};
 use super::cluster::maps::{map_batch, name_batch, stored_map};
 use super::host::datadir::{DataDir, DataDirError};
 use super::host::env::Env;
+use super::peers::hello::IS_OLDER_COPY;
 use super::store::{compactor, flusher};
 use crate::node::config::Config;
 use crate::node::host::files;
@@ -242,6 +244,13 @@ pub async fn run(config: Config, shutdown: impl Future<Output = ()> + Send) -> R
     // the node's clock has gone on, so the peer could not see it at the next start.
     if let Err(StartError::Outlived { above, .. }) = &result {
         renew(&running.node, &mut running.dir, *above).await?;
+    }
+    if let Err(StartError::Refused { reason, .. }) = &result
+        && reason.contains(IS_OLDER_COPY)
+    {
+        let committer = &running.node.service().coordinator.committer;
+        let written = committer.write(evidence::of_older_copy(committer.storage())?).await;
+        written.map_err(|cause| StartError::Storage(format!("{cause:?}")))?;
     }
     if let Err(StartError::FoundedTwice { .. }) = &result
         && let Err(cause) =

@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::core::Core;
 use super::error::StartError;
+use super::evidence;
 use super::founding;
 use super::joining::{self, Joining};
 use super::members::Members;
@@ -135,7 +136,7 @@ impl Node {
         let map = watch::Sender::new(Arc::new(map));
         let refill = Arc::new(Refill::load(&*storage)?);
         let is_new = storage.get(&schema::meta_key(schema::META_ADMITTED))?.is_none();
-        let durable_clock = evidence(&*storage, config.node.durability)?;
+        let durable_clock = evidence::load(&*storage, config.node.durability)?;
         let committer = start_committer(&env, config, storage, disk, &metrics, map.subscribe(), &tasks)?;
         let me = Me {
             cluster,
@@ -501,25 +502,6 @@ impl Node {
             tracing::warn!(?cause, "the last sync failed");
         }
     }
-}
-
-/// The time of this node's clock when its disk was last admitted, or when the node stopped after that. The
-/// peers compare it with what the node has told them earlier. So they notice if the disk is an older copy.
-///
-/// The time is kept until the disk is admitted again. A node whose disk was refused may be started again, and
-/// by then its clock has gone on.
-fn evidence(storage: &dyn Storage, durability: Durability) -> Result<Stamp, StartError> {
-    let kept = stored_number(storage, schema::META_EVIDENCE)?;
-    if kept > 0 || durability == Durability::Interval {
-        return Ok(Stamp(kept));
-    }
-    // Zero would mean that the disk promises nothing.
-    let bound = stored_number(storage, schema::META_CLOCK_BOUND)?.max(1);
-    let key = schema::meta_key(schema::META_EVIDENCE);
-    let mut batch = Batch::new();
-    batch.put(key.clone(), schema::seal(&key, &bound.to_be_bytes()));
-    storage.write(&batch)?;
-    Ok(Stamp(bound))
 }
 
 fn start_committer(

@@ -47,6 +47,8 @@ pub const IS_NO_MEMBER: &str = "is no member of this cluster (any more)";
 /// What a node is told whose cluster has the same cluster id, but another founding id.
 pub const OTHER_FOUNDING: &str = "the two nodes belong to different clusters that were founded from equal bootstrap lists: \
                                   see \"A cluster was founded twice\" in docs/trouble.md";
+/// What a node is told whose data directory has fewer starts than the known one. Release 0.1.0 says the same.
+pub const IS_OLDER_COPY: &str = "this is an older copy";
 /// What a node says that knows that it has left.
 pub const HAS_LEFT: &str = "this node has left the cluster";
 
@@ -410,7 +412,7 @@ impl Handshakes {
             DiskCheck::Unchanged => Ok(before.replaced),
             DiskCheck::Copy => Err(HelloRefusal::for_good(format!(
                 "node {node} ({name}) was known with start {} of its data directory, and comes with start \
-                 {}: this is an older copy, perhaps from a backup. It lacks later writes and votes, so it \
+                 {}: {IS_OLDER_COPY}, perhaps from a backup. It lacks later writes and votes, so it \
                  must not take part. Start the node on its latest data directory. If that is lost, start it \
                  on an empty one, which is refilled",
                 before.starts, life.starts
@@ -473,7 +475,9 @@ impl Handshakes {
                 }
                 let mut batch = if is_other { self.proofs.forget(node) } else { Batch::new() };
                 batch.put(key.clone(), schema::seal(&key, &body));
-                batch.delete(schema::meta_key(&clock_name(node)));
+                // The node tells its clock only every second, and may end before it has.
+                let clock_key = schema::meta_key(&clock_name(node));
+                batch.put(clock_key.clone(), schema::seal(&clock_key, &durable_clock.0.to_be_bytes()));
                 let written = committer.write(batch).await;
                 written.map_err(|cause| HelloRefusal::for_now(format!("{cause:?}")))?;
                 lock(&self.durable_clocks).remove(&node);
