@@ -9,8 +9,10 @@
 //! | has no such node | asks to join, with a random id if `node.id` is banned or in use |
 //! | does not come, or is still the first map | goes on as its file says, by the rules of `src/ring/founding.rs` |
 //!
-//! A node that has found its cluster is treated like one with `bootstrap.join`, so it can't found a second one. Without the key a
+//! A node that has found its cluster is treated like one with `bootstrap.join` until it stops. Without the key a
 //! node takes no id by itself, because a copied file looks the same as a lost disk.
+
+use std::ops::Bound;
 
 use super::error::StartError;
 use super::founding::bootstrap_map;
@@ -18,9 +20,8 @@ use super::newcomer;
 use crate::node::config::Config;
 use crate::node::host::datadir::{DataDir, DataDirError};
 use crate::node::host::env::Env;
-use crate::replica::refill::Refill;
 use crate::ring::layout::ClusterMap;
-use crate::storage::{Storage, schema};
+use crate::storage::{Storage, StorageError, schema};
 use crate::types::ids::NodeId;
 
 /// The configuration with which the node starts: with its real id, and with `join` if it is none of the first nodes any more.
@@ -72,14 +73,23 @@ pub async fn is_false_start(
     if file.bootstrap.rejoin.is_empty() || dir.fresh {
         return Ok(false);
     }
-    // A directory that has served loses its admission when a new life of its data begins, but then it is being refilled.
-    if storage.get(&schema::meta_key(schema::META_ADMITTED))?.is_some() || Refill::load(storage)?.is_filling()
-    {
+    // A directory that has served loses its admission when a new life of its data begins, so its content counts too.
+    if storage.get(&schema::meta_key(schema::META_ADMITTED))?.is_some() || has_data(storage)? {
         return Ok(false);
     }
     let identity = dir.identity();
     let map = running_cluster(file, env).await?;
     Ok(map.is_some_and(|map| map.cluster == identity.cluster_id && map.member(identity.node_id).is_none()))
+}
+
+/// Whether the storage has anything but the node's own state, such as records or hints.
+fn has_data(storage: &dyn Storage) -> Result<bool, StorageError> {
+    let mut has_data = false;
+    storage.scan(Bound::Unbounded, Bound::Unbounded, false, &mut |key, _| {
+        has_data = key.first() != Some(&schema::META_TAG);
+        !has_data
+    })?;
+    Ok(has_data)
 }
 
 /// Refuses the data directory of another node. The file can't tell its id, so its name counts.
@@ -117,4 +127,24 @@ async fn running_cluster(file: &Config, env: &Env) -> Result<Option<ClusterMap>,
     let mut has_warned = true;
     let map = newcomer::newest_map(&asking, env, &mut has_warned).await?.map(|known| known.map);
     Ok(map.filter(|map| map.cluster == own && !map.origin().is_first_map))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::Batch;
+    use crate::storage::memory::MemoryStorage;
+
+    #[test]
+    fn everything_but_the_own_state_is_data() {
+        for tag in [schema::RECORD_TAG, schema::HINT_TAG, schema::QUARANTINE_TAG] {
+            let storage = MemoryStorage::default();
+            for (key, is_data) in [(schema::meta_key(schema::META_MAP), false), (vec![tag, 1], true)] {
+                let mut batch = Batch::new();
+                batch.put(key, vec![1]);
+                storage.write(&batch).expect("written");
+                assert_eq!(has_data(&storage), Ok(is_data));
+            }
+        }
+    }
 }
