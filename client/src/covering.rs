@@ -4,6 +4,7 @@
 //! The client therefore reads the key first, as the command line and the Python client do. A value that is written between the
 //! read and the delete stays. A delete in an `lww` keyspace needs no read.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -15,9 +16,21 @@ use crate::error::Error;
 use crate::op::Op;
 use crate::proto;
 use crate::route::DEFAULT_KEYSPACE;
+use crate::values::Context;
 
 /// How long the list of the `lww` keyspaces is used. A keyspace may be dropped, and another kind may get its name.
 const KNOWN_FOR: Duration = Duration::from_secs(1);
+
+/// The context that was read first for a delete or one of its clones. They have one request id, so they must delete the same.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct FirstContext(Arc<OnceLock<Context>>);
+
+impl FirstContext {
+    /// Keeps `read` if it is the first one.
+    pub(crate) fn or(&self, read: Context) -> Context {
+        self.0.get_or_init(|| read).clone()
+    }
+}
 
 impl Client {
     /// Whether a delete in this keyspace needs a context. The read does no harm in an `lww` keyspace, so the answer is yes if

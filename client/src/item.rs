@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::attempt::Attempt;
 use crate::copies::Copies;
+use crate::covering::FirstContext;
 use crate::op::Op;
 use crate::proto::{self, batch_item, session_request};
 use crate::request::{Delete, Get, Put};
@@ -22,15 +23,18 @@ pub struct Item {
     copies: Copies,
     /// For a delete without a context: the read that finds one.
     pub(crate) read_before: Option<Box<Get>>,
+    first_context: Option<FirstContext>,
 }
 
 macro_rules! item_from {
     ($($request:ident => $read_before:expr),*) => {$(
         impl From<$request> for Item {
             fn from(request: $request) -> Item {
-                let read_before: fn(&$request) -> Option<Get> = $read_before;
+                let read_before: fn(&$request) -> Option<(Get, FirstContext)> = $read_before;
+                let (get, first_context) = read_before(&request).unzip();
                 Item {
-                    read_before: read_before(&request).map(Box::new),
+                    read_before: get.map(Box::new),
+                    first_context,
                     op: request.op(),
                     timeout: request.timeout,
                     in_session: request.keyspace.session.is_some(),
@@ -42,13 +46,15 @@ macro_rules! item_from {
     )*};
 }
 
-item_from!(Put => |_| None, Get => |_| None, Delete => Delete::read_before);
+item_from!(Put => |_| None, Get => |_| None, Delete => |delete| {
+    Some((delete.read_before()?, delete.first_context.clone()))
+});
 
 impl Item {
     /// Gives a delete its context.
     pub(crate) fn cover(&mut self, context: Context) {
-        if let batch_item::Request::Delete(delete) = &mut self.request {
-            delete.context = context.into();
+        if let (batch_item::Request::Delete(delete), Some(first)) = (&mut self.request, &self.first_context) {
+            delete.context = first.or(context).into();
         }
     }
 

@@ -16,6 +16,7 @@ use tonic::{Response, Status};
 use crate::attempt::{Attempt, millis};
 use crate::client::Answered;
 use crate::copies::Copies;
+use crate::covering::FirstContext;
 use crate::error::Error;
 use crate::keyspace::Keyspace;
 use crate::op::Op;
@@ -124,6 +125,7 @@ impl Keyspace {
             message,
             timeout: None,
             copies: Copies::default(),
+            first_context: FirstContext::default(),
             repeatable: false,
             has_context: false,
         }
@@ -294,6 +296,7 @@ pub struct Delete {
     pub(crate) message: proto::DeleteRequest,
     pub(crate) timeout: Option<Duration>,
     pub(crate) copies: Copies,
+    pub(crate) first_context: FirstContext,
     repeatable: bool,
     has_context: bool,
 }
@@ -486,7 +489,7 @@ impl IntoFuture for Delete {
         let Some(get) = self.read_before() else { return self.send(Written::from_delete) };
         Box::pin(async move {
             let deadline = self.keyspace.client.deadline(self.timeout);
-            let context = get.context_to_delete(deadline).await?.unwrap_or_default();
+            let context = self.first_context.or(get.context_to_delete(deadline).await?.unwrap_or_default());
             let time_left = deadline.saturating_duration_since(Instant::now());
             self.context(context).timeout(time_left).send(Written::from_delete).await
         })

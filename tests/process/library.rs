@@ -277,4 +277,12 @@ async fn a_delete_without_a_context_deletes_the_siblings_that_are_there() {
     for (key, left) in keys.into_iter().zip([0, 0, 0, 0, 2]) {
         assert_eq!(carts.get(key).await.expect("a get").siblings.len(), left, "{key}");
     }
+
+    // A clone is the same write, so its answer must not cover a later value.
+    let delete = carts.delete("call");
+    delete.clone().await.expect("a delete");
+    carts.put("call", "later").await.expect("a put");
+    let again = delete.await.expect("the same delete");
+    carts.put("call", "beside it").context(again.context).await.expect("a put");
+    assert_eq!(carts.get("call").await.expect("a get").siblings.len(), 2);
 }
