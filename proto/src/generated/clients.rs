@@ -1138,7 +1138,8 @@ pub mod kv_server {
 pub struct IdentifyRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IdentifyResponse {
-    /// It is made from the list of the first nodes, so clusters with equal configurations have equal ids.
+    /// It is made from the list of the first nodes, so clusters with equal configurations have equal ids. Empty while the
+    /// node starts with an empty directory, and knows its cluster only from its configuration.
     #[prost(string, tag = "1")]
     pub cluster_id: ::prost::alloc::string::String,
     /// Random, and so different in clusters with equal configurations. Empty until the node has one: while it starts with an

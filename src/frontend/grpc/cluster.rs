@@ -122,7 +122,7 @@ impl<H: ClusterHandler> Cluster for ClusterService<H> {
         &self,
         _: Request<proto::IdentifyRequest>,
     ) -> Result<Response<proto::IdentifyResponse>, Status> {
-        Ok(Response::new(identity::response(&self.node.map())))
+        Ok(Response::new(identity::response(&self.node.map(), self.node.is_starting())))
     }
 
     async fn hints(&self, _: Request<proto::HintsRequest>) -> Result<Response<proto::HintsResponse>, Status> {

@@ -9,6 +9,8 @@
 //! 2. Founding ids are compared only if both sides have one.
 //! 3. A node that is starting and has no founding id refuses a call that names one. A stream is checked only when it is
 //!    opened, so it would otherwise stay open when the node turns out to belong to another founding.
+//! 4. A node that is starting on the map of its bootstrap list tells no ids. The list may be wrong, and a client would stay for
+//!    good in a cluster that never serves.
 
 use tonic::Status;
 use tonic::codegen::http::{HeaderMap, HeaderName, HeaderValue};
@@ -53,14 +55,17 @@ impl std::fmt::Display for ClusterIds {
 }
 
 /// The answer to `Identify`.
-pub fn response(map: &ClusterMap) -> proto::IdentifyResponse {
+pub fn response(map: &ClusterMap, is_starting: bool) -> proto::IdentifyResponse {
+    if is_starting && map.origin().is_first_map {
+        return proto::IdentifyResponse::default();
+    }
     let founding_id = map.founding().map(|id| id.to_string()).unwrap_or_default();
     proto::IdentifyResponse { cluster_id: map.cluster.to_string(), founding_id }
 }
 
 /// Decides whether `node` may serve a call with these headers. Each error says `applied = NO`.
 pub fn check(node: &impl ClusterHandler, headers: &HeaderMap) -> Result<(), Status> {
-    let Some(named) = headers.get(&HEADER) else { return Ok(()) };
+    let Some(named) = headers.get(&HEADER).filter(|named| !named.is_empty()) else { return Ok(()) };
     // This is read before the map, because a node gets its founding id before it stops starting.
     let is_starting = node.is_starting();
     let map = node.map();
@@ -118,9 +123,17 @@ mod tests {
     }
 
     #[test]
+    fn a_node_that_only_has_its_bootstrap_list_tells_no_ids_while_it_starts() {
+        let first = crate::ring::samples::map(3);
+        let founded = first.founded(7).expect("a next map");
+        let tells = |map, is_starting| !response(map, is_starting).cluster_id.is_empty();
+        assert_eq!([tells(&first, true), tells(&first, false), tells(&founded, true)], [false, true, true]);
+    }
+
+    #[test]
     fn a_name_that_is_no_id_is_invalid() {
         let own = ids(1, None);
-        for bad in [String::new(), "shop".into(), "é".into(), format!("{own}/"), format!("{own}/1/2")] {
+        for bad in ["shop".into(), "é".into(), format!("{own}/"), format!("{own}/1/2")] {
             assert_eq!(refusal(&bad, own, false), Some((Code::InvalidArgument, false)), "{bad}");
         }
     }
