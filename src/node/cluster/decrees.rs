@@ -23,7 +23,7 @@ use crate::ring::transition::wishes::{ClusterEdit, EditError};
 use crate::rpc::messages::maps::{Decree, send_decree};
 use crate::rpc::messages::{PeerRefusal, Reason};
 use crate::storage::{Batch, schema};
-use crate::types::error::{Applied, Cause, Failure, Invalid};
+use crate::types::error::{Applied, Cause, Failure, Invalid, Refusal};
 use crate::types::ids::{MapVersion, NodeId};
 use crate::types::limits::RETRY_DELAY;
 use crate::types::policy::Keyspace;
@@ -418,6 +418,7 @@ fn unreachable(applied: Applied, voters: usize, maps: &Maps, links: &Links) -> F
     let map = maps.current();
     let others = map.layout.members.iter().map(|m| m.id).filter(|id| *id != maps.me);
     let silent: Vec<NodeId> = others.filter(|id| links.up(*id).is_none()).collect();
+    let why = "too few nodes vote on the cluster map, and `quoral status` says why";
     Failure {
         cause: if applied == Applied::No { Cause::Unavailable } else { Cause::TooFewAcks },
         applied,
@@ -426,6 +427,6 @@ fn unreachable(applied: Applied, voters: usize, maps: &Maps, links: &Links) -> F
         alive: count(voters - silent.len()),
         layout_version: map.layout.version,
         silent,
-        refusals: Box::default(),
+        refusals: [Refusal { node: maps.me, why: why.into() }].into(),
     }
 }
