@@ -41,7 +41,7 @@ pub struct WriteRequest {
     /// When the client began to send this write, if this is its first attempt, and if no other attempt follows soon.
     pub first_sent: Option<ClockReading>,
     /// The time from the first use of the request id to the end of `timeout`, if the client has told it. Unlike the age of the
-    /// id, it need not be corrected while the write waits.
+    /// id, it stays the same while the write waits.
     pub id_span: Option<Duration>,
 }
 

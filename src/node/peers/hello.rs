@@ -470,7 +470,7 @@ impl Handshakes {
                 // The other node may have lost records, so its Merkle trees are no longer proved equal to
                 // those here.
                 let is_other = before.disk != life.disk || before.incarnation != life.incarnation;
-                if went_back {
+                if went_back && before.disk == life.disk {
                     tracing::warn!(%node, name, "the node uses an older copy of its disk, and is refilled");
                 }
                 let mut batch = if is_other { self.proofs.forget(node) } else { Batch::new() };

@@ -32,9 +32,10 @@ impl Coordinator {
         self.metrics.forwarded.inc();
         let is_sloppy = request.sloppy.unwrap_or(route.keyspace.sloppy);
         let is_repeatable = request.request_id.is_some();
+        let deadline = self.clock.mono() + request.timeout;
         let mut machine = Forward::new(Plan {
             homes: self.reachable_homes(route),
-            deadline: self.clock.mono() + request.timeout,
+            deadline,
             patience: Patience::of(is_repeatable, is_sloppy),
         });
         let mut effects = Vec::new();
@@ -52,7 +53,9 @@ impl Coordinator {
                     return Err(refusals.explain(not_taken()));
                 }
             };
-            let request = WriteRequest { timeout, ..request.clone() };
+            // The other node gets an earlier deadline, which must not make the request id seem older.
+            let id_span = request.id_span.map(|span| span.saturating_sub(self.left(deadline)) + timeout);
+            let request = WriteRequest { timeout, id_span, ..request.clone() };
             let question = messages::Forward { keyspace: route.keyspace.id, request };
             let answer = match is_repeatable {
                 true => self.links.ask_unless_silent(to, question, wait).await,
