@@ -112,19 +112,20 @@ fn keyspaces_text(of: &proto::Obstacle) -> String {
     let one = |keyspace: &proto::KeyspaceInfo| {
         let proto::KeyspaceInfo { name, n, r, w, .. } = keyspace;
         let majority = n / 2 + 1;
+        let node = &of.name;
         if *n == 1 {
             return columns::wrap(
                 WIDTH,
-                &format!("The keyspace {name} has no other replica of what {} holds.", of.name),
+                &format!("The keyspace {name} has no other replica of what {node} holds."),
             );
         }
         let risk = if *w < majority {
-            format!(" Writes that only {} has are lost then.", of.name)
+            format!(" Writes that only {node} has are lost then.")
         } else {
             String::new()
         };
         let why = format!(
-            "The keyspace {name} waits because it has r = {r} and w = {w}. With majorities it goes on.{risk} Run `quoral repair` first, and then:"
+            "The keyspace {name} waits because it has r = {r} and w = {w}. If {node} is gone for good, majorities let it go on.{risk} Run `quoral repair` first, and then:"
         );
         columns::wrap(WIDTH, &why)
             + &format!("  quoral keyspace update {name} --r {majority} --w {majority}\n")
@@ -354,7 +355,7 @@ mod tests {
         assert!(change(1, 0, vec![waits(0, 3)]).contains("3 partitions can't be copied without it"));
         let events = proto::KeyspaceInfo { name: "events".into(), n: 3, r: 3, w: 1, ..Default::default() };
         let text = change(1, 0, vec![proto::Obstacle { keyspaces: vec![events], ..waits(0, 3) }]);
-        assert!(text.contains("only n5 has are lost"), "{text}");
+        assert!(text.replace("\n  ", " ").contains("only n5 has are lost"), "{text}");
         assert!(text.contains("\n  quoral keyspace update events --r 2 --w 2\n"), "{text}");
         let text = change(1, 0, vec![proto::Obstacle { refilled: true, ..waits(1, 0) }]);
         assert!(text.contains("n5 is refilled after") && !text.contains("Start such"), "{text}");

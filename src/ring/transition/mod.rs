@@ -44,8 +44,8 @@
 //!    which the new one did not compare.
 //! 5. **In each joint phase, every new owner compares its copy with all old owners that are up.** A node that was an
 //!    owner before must do this too. When it has compared with `n − min(r, w) + 1` of them or more, it is *synced*:
-//!    each completed write is on one of so many owners. With fewer, the new owner could miss a write. An `r` below a
-//!    majority counts as a majority here.
+//!    each completed write is on one of so many owners. With fewer, the new owner could miss a write. Or an old owner that
+//!    has not heard of the change could answer a get with `r = 1` alone.
 //! 6. **The old owners retire when all new owners that are up are synced, and at least `w` of them.** Without this
 //!    rule, a write would be left on too few owners, and gets would miss it.
 //! 7. **An owner that was not synced when the old owners retired answers no gets, until it has compared with the

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_names_the_keyspaces_whose_writes_only_the_dead_node_may_have() {
+    fn a_removal_names_the_keyspaces_that_need_the_dead_node() {
         let mut map = samples::map(4);
         for (name, n, r, w) in
             [("logins", 3, 1, 3), ("events", 3, 3, 1), ("cache", 1, 1, 1), ("pairs", 2, 1, 2)]
@@ -211,6 +211,9 @@ mod tests {
         let obstacles = next.obstacles(&(1..=3).map(|id| (NodeId(id), Handicaps::default())).collect());
         assert_eq!(obstacles.keys().collect::<Vec<_>>(), [&NodeId(4)]);
         let name = |id: &KeyspaceId| &*next.keyspace_by_id(*id).expect("known").name;
-        assert_eq!(obstacles[&NodeId(4)].keyspaces.iter().map(name).collect::<Vec<_>>(), ["events", "cache"]);
+        assert_eq!(
+            obstacles[&NodeId(4)].keyspaces.iter().map(name).collect::<Vec<_>>(),
+            ["logins", "events", "cache", "pairs"]
+        );
     }
 }

@@ -36,10 +36,10 @@ impl Quorum {
     }
 
     /// With how many owners a node must compare its copy, to meet every write that was completed or returned by a
-    /// get: at least `min(r, w)` owners hold such a write. Only a get that asks a majority is promised that no later one
-    /// returns less, so a smaller `r` counts as a majority. With `r = 1`, a dead owner could never be removed otherwise.
+    /// get: at least `min(r, w)` owners hold such a write. These owners also learn of the change, so fewer than `r` are left
+    /// that could answer a get under the old map. That is why a small `r` counts even if all owners have each write.
     pub fn sources(self) -> usize {
-        usize::from(self.n - self.holders(self.r.max(self.usual().r)).min(self.n) + 1)
+        usize::from(self.n - self.r.min(self.w).min(self.n) + 1)
     }
 
     /// How many owners must hold what a get returns, if the get asks `r` of them. A node that compares its copy
@@ -63,11 +63,8 @@ mod tests {
         for n in 1..=7u8 {
             for (r, w) in (1..=n).flat_map(|r| (1..=n).map(move |w| (r, w))) {
                 let quorum = Quorum { n, r, w };
-                assert!(quorum.sources() + usize::from(w) > usize::from(n), "{quorum:?}: a put");
-                for r in (r..=n).filter(|r| 2 * r > n) {
-                    let holders = usize::from(quorum.holders(r));
-                    assert!(quorum.sources() + holders > usize::from(n), "{quorum:?}: a get of {r}");
-                }
+                let holders = usize::from(quorum.holders(r));
+                assert!(quorum.sources() + holders > usize::from(n), "{quorum:?}");
                 assert!(quorum.sources() <= usize::from(n), "{quorum:?}: there are enough owners");
             }
         }

@@ -58,24 +58,6 @@ fn rule_5_a_new_owner_compares_again_in_each_joint_phase() {
     assert_needed(Canary::OldComparisons, setup, Flaw::Older);
 }
 
-/// Gets usually ask one owner, and puts need all three. An owner may be dead, and a client's gets ask a majority.
-#[test]
-#[ignore = "long: ./check full runs it"]
-fn rule_5_a_small_r_counts_as_a_majority() {
-    let setup = Setup {
-        nodes: 4,
-        owners: &[&[0, 1, 2], &[1, 2, 3]],
-        quorums: &[(3, 1, 3); 2],
-        r: Some(2),
-        gets: 1,
-        suspicions: 1,
-        sleepers: &[],
-        pace: Pace::AtOnce,
-        ..ONE_CHANGE
-    };
-    assert_sound(setup, 136_000);
-}
-
 #[test]
 fn rule_6_the_old_owners_retire_when_the_new_ones_are_synced() {
     assert_found(Canary::RetiresEarly, ONE_CHANGE, Flaw::Older);
@@ -106,7 +88,7 @@ fn rule_7_one_complete_owner_is_enough_to_catch_up() {
         owners: &[&[0, 1, 2], &[1, 2, 3]],
         quorums: &[(3, 2, 2); 2],
         suspicions: 3,
-        sleepers: &[],
+        sleepers: &[0],
         pace: Pace::AtOnce,
         ..ONE_CHANGE
     };
