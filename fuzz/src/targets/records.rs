@@ -1,6 +1,7 @@
 //! Stored records, and records that arrive from other nodes.
 
 use quoral::replica::request_memory::RequestMemory;
+use quoral::replica::stored::Slot;
 use quoral::replica::{apply, stored};
 use quoral::storage::memory::MemoryStorage;
 use quoral::storage::{Storage as _, schema};
@@ -45,8 +46,13 @@ pub fn run(data: &[u8]) {
         if let Ok(apply::ApplyResult { outcome: apply::ApplyOutcome::Changed(batch), .. }) =
             apply::apply(&storage, &storage_key, None, &incoming, other, fresh, &RequestMemory::default())
         {
+            let was_set_aside = matches!(stored::place(&storage, &storage_key), Ok(Slot::Damaged(_)));
             storage.write(&batch).expect("memory has no limit");
-            assert!(stored::load(&storage, &storage_key).is_ok(), "a merged record can be read");
+            match stored::place(&storage, &storage_key).expect("what was merged can be decoded") {
+                Slot::Sound(_) => assert!(!was_set_aside, "one replica's copy has healed a record"),
+                Slot::Damaged(damage) => assert!(was_set_aside && damage.since.is_some(), "{damage:?}"),
+                Slot::Nothing => panic!("the merged record is gone"),
+            }
         }
     }
 }
