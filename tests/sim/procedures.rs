@@ -245,7 +245,8 @@ impl Scenario {
         self.kill(victim);
         let has_fewer = matches!(round.change, Change::Replicas(_));
         if round.waits && !has_fewer {
-            // A put that is forwarded to the victim before the end of its connections is known has no outcome.
+            // Wait until the others see that the killed node is gone.
+            // A put that they forward to it before that has an unknown outcome.
             self.cluster.run_for(2 * self.cluster.setup.weather.latency_max);
             let failures = self.operator.requests(&mut self.cluster, &others);
             g10_ready(&self.cluster.hosts[victim].name, &failures).map_or(Ok(()), Err)?;

@@ -14,7 +14,7 @@ use crate::system::Error;
 const ASKS_WITHIN: Duration = Duration::from_secs(5);
 /// How often the nodes are asked how far a step is.
 const POLL: Duration = Duration::from_millis(50);
-/// How often a commit is repeated because the cluster map has changed since the plan.
+/// The most attempts of one commit. It is tried again if the cluster map has changed since the plan was read.
 const COMMITS: usize = 5;
 
 impl Cluster {
@@ -40,7 +40,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// The commit is refused, or no node answers. In the last case it may still be made.
+    /// The commit is refused, or no node answers. Without an answer it may have taken effect all the same.
     pub async fn commit(&self) -> Result<(), Error> {
         let id = rand::random_range(1..=u64::MAX);
         let mut result = Ok(0);
@@ -103,7 +103,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// The change is refused, or no node answers. In the last case it may still be made.
+    /// The change is refused, or no node answers. Without an answer it may have taken effect all the same.
     pub async fn change_replicas(&self, wanted: proto::KeyspaceReplicas) -> Result<(), Error> {
         self.clear_staged().await?;
         self.change(Change::Replicas(wanted), None).await?;
