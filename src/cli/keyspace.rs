@@ -193,7 +193,7 @@ impl UpdateArgs {
             ));
         }
         let ttl_ms = ttl.map(|ttl| ttl.0);
-        let request = proto::UpdateKeyspaceRequest { name, r, w, sloppy, ttl_ms, if_version };
+        let request = proto::UpdateKeyspaceRequest { name, r, w, sloppy, ttl_ms, if_version, audit: None };
         let answer = global
             .client()?
             .call_cluster(Op::Write, |mut cluster| {
@@ -314,6 +314,7 @@ mod tests {
     #[test]
     fn keyspaces_are_shown() {
         let keyspace = proto::KeyspaceInfo {
+            audit: "off".into(),
             id: 2,
             name: "carts".into(),
             conflicts: "siblings".into(),

@@ -6,4 +6,5 @@
 
 pub mod connections;
 pub mod place;
+pub mod tls;
 pub mod transport;

@@ -82,6 +82,14 @@ hex_id!(
     /// bytes.
     RequestId, u128, 32, "a request id"
 );
+hex_id!(
+    /// A cluster key: the beginning of the hash of its certificate. It is no secret.
+    KeyId, u64, 16, "a key id"
+);
+hex_id!(
+    /// A token. The id is random, stands at the beginning of the token, and is no secret.
+    TokenId, u32, 8, "a token id"
+);
 
 impl NodeId {
     /// The id in the configuration of a node that gets its id only when it joins a cluster.

@@ -626,6 +626,9 @@ pub struct Proofs {
     /// Whether the node has lost its disk, and does not vote on the next cluster map.
     #[prost(bool, tag = "8")]
     pub abstains: bool,
+    /// Not set by releases below level 4.
+    #[prost(message, optional, tag = "9")]
+    pub security: ::core::option::Option<crate::NodeSecurity>,
 }
 /// Where a node refuses requests although it is an owner.
 #[derive(Clone, PartialEq, ::prost::Message)]

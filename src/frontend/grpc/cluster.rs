@@ -76,6 +76,7 @@ impl<H: ClusterHandler> Cluster for ClusterService<H> {
             damage: node.damage.map(reports::damage),
             tombstones: node.tombstones.map(reports::due_tombstones),
             problem: node.problem,
+            security: None,
             incomplete_partitions: u32::try_from(node.incomplete_partitions).unwrap_or(u32::MAX),
             disk_full: node.disk_full,
             release: node.release,
@@ -108,6 +109,7 @@ impl<H: ClusterHandler> Cluster for ClusterService<H> {
             keyspaces: view.served.into_iter().map(served).collect(),
             change,
             staged: u64::try_from(map.plans.staged.len()).unwrap_or(u64::MAX),
+            ..Default::default()
         }))
     }
 

@@ -310,6 +310,7 @@ pub fn keyspace_info(keyspace: &Keyspace) -> proto::KeyspaceInfo {
         w: keyspace.w.into(),
         sloppy: keyspace.sloppy,
         ttl_ms: keyspace.ttl_ms.unwrap_or(0),
+        audit: String::new(),
     }
 }
 

@@ -276,6 +276,7 @@ impl Question for AskStanding {
             finished: answer.finished.map(reports::finished),
             gaps: answer.gaps.map(write_gaps),
             abstains: answer.abstains,
+            security: None,
         })
     }
 
