@@ -48,12 +48,13 @@ impl Attempt {
         millis(self.timeout).max(1)
     }
 
-    /// Wraps a message in a request that names the client's cluster, so that a node of another cluster refuses it.
+    /// Wraps a message in a request that has the client's token, and names its cluster, so that a node of another cluster
+    /// refuses it.
     ///
     /// The client has checked the node behind [`Attempt::channel`] already. A bare message is therefore safe too, unless a
-    /// proxy spreads the calls of one connection over several nodes.
+    /// proxy spreads the calls of one connection over several nodes. But it has no token.
     pub fn request<T>(&self, message: T) -> Request<T> {
-        self.known_cluster.request(message)
+        self.endpoint.login.sign(self.known_cluster.request(message))
     }
 
     /// When the request began, by the clock of the node. `None` if it is unknown, or if there was another attempt.
@@ -89,7 +90,8 @@ impl Attempt {
             Err(error) if !error.forbids_streams() => return Err(error),
             Ok(None) | Err(_) => {}
         }
-        let outcome = Box::pin(streams::call(self.kv(), &self.known_cluster, request(&self))).await;
+        let call = streams::call(self.kv(), &self.known_cluster, &self.endpoint.login, request(&self));
+        let outcome = Box::pin(call).await;
         Ok(self.answered(outcome.map_err(StreamError::Call)?))
     }
 

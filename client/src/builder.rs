@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::client::{Client, Settings};
+use crate::credentials::Credentials;
 use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::identity::KnownCluster;
@@ -28,6 +29,7 @@ pub struct Builder {
     budget: Budget,
     /// `None` gives each client that is made from a clone of this builder a memory of its own.
     known_cluster: Option<KnownCluster>,
+    credentials: Credentials,
 }
 
 impl Default for Builder {
@@ -46,6 +48,7 @@ impl Default for Builder {
             },
             budget: Budget::new(0.1, 100),
             known_cluster: None,
+            credentials: Credentials::new(),
         }
     }
 }
@@ -145,13 +148,21 @@ impl Builder {
         self
     }
 
+    /// TLS and a login, for a cluster with a key. By default the client has neither, and reads no variables.
+    pub fn credentials(mut self, credentials: Credentials) -> Builder {
+        self.credentials = credentials;
+        self
+    }
+
     /// Makes a client that connects when it is first used.
     ///
-    /// Fails with `INVALID_ARGUMENT` if there is no endpoint or one of them is not `host:port`.
+    /// Fails with `INVALID_ARGUMENT` if there is no endpoint or one of them is not `host:port`, or if the credentials
+    /// can't be [read](Credentials::read).
     pub fn connect_lazy(self) -> Result<Client, Error> {
+        let login = self.credentials.login()?;
         let mut endpoints: Vec<Arc<Endpoint>> = Vec::new();
         for name in &self.endpoints {
-            let endpoint = Endpoint::new(name, true)?;
+            let endpoint = Endpoint::new(name, true, &login)?;
             if !endpoints.iter().any(|known| known.address == endpoint.address) {
                 endpoints.push(Arc::new(endpoint));
             }
@@ -159,7 +170,7 @@ impl Builder {
         if endpoints.is_empty() {
             return Err(Error::invalid("endpoints: must have at least one host:port"));
         }
-        Ok(Client::new(self.settings, self.budget, self.known_cluster.unwrap_or_default(), endpoints))
+        Ok(Client::new(self.settings, self.budget, self.known_cluster.unwrap_or_default(), login, endpoints))
     }
 
     /// Makes a client and waits until a node has answered it, for up to [`Builder::timeout`].

@@ -19,10 +19,12 @@ use std::time::Duration;
 
 use futures_util::future::{OptionFuture, join};
 use tokio::time::{Instant, sleep, timeout_at};
+use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
 use crate::attempt::{Attempt, History};
 use crate::connection::Connection;
+use crate::credentials::Login;
 use crate::endpoint::Endpoint;
 use crate::error::{AttemptError, Error, FailedAttempts, Reached};
 use crate::hedge::{Hedged, Silence, hedge};
@@ -77,6 +79,7 @@ pub struct Client {
 struct Shared {
     settings: Settings,
     known_cluster: KnownCluster,
+    login: Arc<Login>,
     budget: Mutex<Budget>,
     streams: Streams,
     endpoints: RwLock<Arc<[Arc<Endpoint>]>>,
@@ -139,11 +142,13 @@ impl Client {
         settings: Settings,
         budget: Budget,
         known_cluster: KnownCluster,
+        login: Arc<Login>,
         endpoints: Vec<Arc<Endpoint>>,
     ) -> Client {
         let shared = Shared {
             settings,
             known_cluster,
+            login,
             budget: Mutex::new(budget),
             endpoints: RwLock::new(endpoints.into()),
             streams: Streams::default(),
@@ -165,6 +170,13 @@ impl Client {
     /// The cluster in which this client stays.
     pub fn known_cluster(&self) -> &KnownCluster {
         &self.shared.known_cluster
+    }
+
+    /// Adds the client's token and cluster to a call on one of its own channels ([`Attempt::channel`]), as
+    /// [`Attempt::request`] does. Don't use it for other channels: they may lack TLS.
+    pub fn add_to(&self, metadata: &mut MetadataMap) {
+        self.shared.known_cluster.add_to(metadata);
+        self.shared.login.add_to(metadata);
     }
 
     /// Asks the cluster now which nodes there are and which of them own which partitions.
@@ -333,6 +345,9 @@ impl Client {
                 lost_an_answer = false;
             }
             match decision {
+                _ if !has_untried_endpoint && failed.trusts_no_node() => {
+                    return Err(failed.into_error(attempts));
+                }
                 Decision::Again { after, costs } if !costs || lock(&self.shared.budget).spend() => {
                     sleep(after).await;
                 }
@@ -555,7 +570,7 @@ impl Client {
         for address in table.addresses() {
             // An address that can't be parsed is left out.
             if !updated.iter().any(|endpoint| &*endpoint.address == address)
-                && let Ok(endpoint) = Endpoint::new(address, false)
+                && let Ok(endpoint) = Endpoint::new(address, false, &self.shared.login)
             {
                 updated.push(Arc::new(endpoint));
             }

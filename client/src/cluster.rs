@@ -177,7 +177,7 @@ async fn wait_until_node_knows(
 ) {
     while let Ok(connection) = endpoint.connection(deadline).await {
         let mut cluster = ClusterClient::new(connection.channel.clone());
-        let list = cluster.list_keyspaces(known.request(proto::ListKeyspacesRequest {}));
+        let list = cluster.list_keyspaces(endpoint.login.sign(known.request(proto::ListKeyspacesRequest {})));
         let is_known = match timeout_at(deadline, list).await {
             Ok(Ok(list)) => list.get_ref().keyspaces.iter().any(|info| info.name == name),
             // The node has closed the connection, and may take a new one.

@@ -12,15 +12,16 @@ use std::time::Duration;
 
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 use tonic::codegen::http::Uri;
 use tonic::codegen::{BoxFuture, Service, StdError};
 use tonic::transport::{self, Channel};
-use tonic::{Code, Status};
+use tonic::{Code, Request, Status};
 
-use crate::error::{Error, Reached};
+use crate::credentials::Login;
+use crate::error::{Error, Reached, is_denied_by_node};
 use crate::identity::KnownCluster;
 use crate::op::Op;
 use crate::proto::cluster_client::ClusterClient;
@@ -48,6 +49,7 @@ pub struct Connection {
 
 #[derive(Debug, Default)]
 struct State {
+    login: Arc<Login>,
     /// Whether the channel has asked for a second socket.
     is_closed: AtomicBool,
     /// Whether the check has passed, and need not be repeated.
@@ -60,12 +62,15 @@ struct State {
 impl Connection {
     /// Connects. The future is boxed, because the body of an async function is otherwise compiled again in each crate that
     /// uses it. With this one that would be all of HTTP/2.
-    pub fn open(transport: transport::Endpoint) -> BoxFuture<Connection, transport::Error> {
+    pub(crate) fn open(
+        transport: transport::Endpoint,
+        login: Arc<Login>,
+    ) -> BoxFuture<Connection, transport::Error> {
         Box::pin(async move {
             let mut tcp = HttpConnector::new();
             tcp.set_nodelay(true);
             tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-            let state = Arc::<State>::default();
+            let state = Arc::new(State { login, ..State::default() });
             let connector = OneSocket { tcp: Some(tcp), state: state.clone() };
             Ok(Connection { channel: transport.connect_with_connector(connector).await?, number: 0, state })
         })
@@ -96,8 +101,10 @@ impl Connection {
             {
                 return outcome.clone();
             }
-            let is_final = match identify(self.channel.clone()).await {
+            let is_final = match identify(self.channel.clone(), &self.state.login).await {
                 Ok((node, is_final)) => known.accept(address, node).map(|()| is_final),
+                // The request gets its own refusal, unless it is a health check. A node may learn of a new token later.
+                Err(status) if is_denied_by_node(&status) => Ok(false),
                 // A proxy may allow only the service `Kv`. The client can't tell the cluster then.
                 Err(status) if is_forbidden(status.code()) => Ok(true),
                 Err(status) => Err(Error::from_status(address, &status, Op::Read)),
@@ -116,13 +123,14 @@ pub fn is_forbidden(code: Code) -> bool {
 }
 
 /// Returns the ids of a node, and whether they are all that it will ever tell.
-async fn identify(channel: Channel) -> Result<(IdentifyResponse, bool), Status> {
+async fn identify(channel: Channel, login: &Login) -> Result<(IdentifyResponse, bool), Status> {
     // The layout of a large cluster is longer than tonic's default limit.
     let mut cluster = ClusterClient::new(channel).max_decoding_message_size(1 << 30);
-    match cluster.identify(IdentifyRequest {}).await {
+    match cluster.identify(login.sign(Request::new(IdentifyRequest {}))).await {
         // A node of release 0.1.0 lacks this call.
-        Err(status) if is_forbidden(status.code()) => {
-            let cluster_id = cluster.layout(LayoutRequest {}).await?.into_inner().cluster_id;
+        Err(status) if is_forbidden(status.code()) && !is_denied_by_node(&status) => {
+            let request = login.sign(Request::new(LayoutRequest {}));
+            let cluster_id = cluster.layout(request).await?.into_inner().cluster_id;
             Ok((IdentifyResponse { cluster_id, ..Default::default() }, true))
         }
         answer => {
@@ -133,6 +141,11 @@ async fn identify(channel: Channel) -> Result<(IdentifyResponse, bool), Status> 
     }
 }
 
+/// A TCP socket, with or without TLS.
+trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
+
 /// A connector that connects once, and fails after that.
 struct OneSocket {
     tcp: Option<HttpConnector>,
@@ -140,7 +153,7 @@ struct OneSocket {
 }
 
 impl Service<Uri> for OneSocket {
-    type Response = TokioIo<LiveSocket<TcpStream>>;
+    type Response = TokioIo<LiveSocket<Box<dyn Socket>>>;
     type Error = StdError;
     type Future = BoxFuture<Self::Response, StdError>;
 
@@ -154,9 +167,16 @@ impl Service<Uri> for OneSocket {
             let closed = io::Error::new(io::ErrorKind::NotConnected, "the connection was closed");
             return Box::pin(std::future::ready(Err(closed.into())));
         };
-        let connected = tcp.call(uri);
-        Box::pin(
-            async move { Ok(TokioIo::new(LiveSocket::new(connected.await?.into_inner(), Some(PATIENCE)))) },
-        )
+        let connected = tcp.call(uri.clone());
+        let login = self.state.login.clone();
+        Box::pin(async move {
+            let tcp = connected.await?.into_inner();
+            // TLS lies below the live socket, because heartbeats are frames of HTTP/2.
+            let socket: Box<dyn Socket> = match &login.tls {
+                Some(tls) => Box::new(tls.connect(uri.host().unwrap_or_default(), tcp).await?),
+                None => Box::new(tcp),
+            };
+            Ok(TokioIo::new(LiveSocket::new(socket, Some(PATIENCE))))
+        })
     }
 }

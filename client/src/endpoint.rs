@@ -16,10 +16,12 @@ use tokio::time::{Instant, timeout_at};
 use tonic::transport;
 
 use crate::connection::{CONNECT_TIMEOUT, Connection, PATIENCE};
+use crate::credentials::Login;
 use crate::error::{Code, Error, Reached, message_with_causes};
 use crate::proto::ClockReading;
 use crate::proto::liveness::PING_TIMEOUT;
 use crate::route::Health;
+use crate::tls::Untrusted;
 
 /// How long an endpoint is avoided after its first failure.
 const AVOID_MIN: Duration = Duration::from_millis(100);
@@ -43,6 +45,7 @@ pub struct Endpoint {
     pub address: Arc<str>,
     /// Whether the user named this endpoint. Other endpoints were reported by the cluster.
     pub is_configured: bool,
+    pub(crate) login: Arc<Login>,
     transport: transport::Endpoint,
     state: Mutex<State>,
     /// This lock is held while a connection is being made.
@@ -103,10 +106,14 @@ fn parse_address(name: &str) -> Result<&str, Error> {
 impl Endpoint {
     /// Makes an endpoint that connects when it is first used. `name` is `host:port`, with or without
     /// `http://`.
-    pub fn new(name: &str, is_configured: bool) -> Result<Endpoint, Error> {
+    pub(crate) fn new(name: &str, is_configured: bool, login: &Arc<Login>) -> Result<Endpoint, Error> {
         let address = parse_address(name)?.to_owned();
+        let invalid = |error: &dyn std::fmt::Display| Error::invalid(format!("endpoint {name:?}: {error}"));
+        // Only the requests name `https`. In the endpoint's own URI it would ask tonic for a second layer of TLS.
+        let scheme = if login.tls.is_some() { "https" } else { "http" };
         let transport = transport::Endpoint::from_shared(format!("http://{address}"))
-            .map_err(|error| Error::invalid(format!("endpoint {name:?}: {error}")))?
+            .map_err(|error| invalid(&error))?
+            .origin(format!("{scheme}://{address}").parse().map_err(|error| invalid(&error))?)
             .http2_keep_alive_interval(PATIENCE.ping_after)
             .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(true)
@@ -115,6 +122,7 @@ impl Endpoint {
         Ok(Endpoint {
             address: address.into(),
             is_configured,
+            login: login.clone(),
             transport,
             state: Mutex::default(),
             connecting: tokio::sync::Mutex::default(),
@@ -238,13 +246,10 @@ impl Endpoint {
         {
             return Err(last.error.clone());
         }
-        let outcome = match timeout_at(deadline, Connection::open(self.transport.clone())).await {
+        let opened = Connection::open(self.transport.clone(), self.login.clone());
+        let outcome = match timeout_at(deadline, opened).await {
             Ok(Ok(connection)) => Ok(connection),
-            Ok(Err(error)) => {
-                let cause = std::error::Error::source(&error);
-                let message = message_with_causes("can't connect", cause).unwrap_or_default();
-                Err(Error::unreachable(format!("{}: {message}; nothing was sent", self.address)))
-            }
+            Ok(Err(error)) => Err(self.connect_error(&error)),
             Err(_) => Err(too_late()),
         };
         let mut state = self.state();
@@ -262,6 +267,18 @@ impl Endpoint {
                 Err(error)
             }
         }
+    }
+
+    fn connect_error(&self, error: &transport::Error) -> Error {
+        let cause = std::error::Error::source(error);
+        let mut causes = std::iter::successors(cause, |cause| cause.source());
+        let untrusted = causes
+            .find_map(|cause| cause.downcast_ref::<std::io::Error>()?.get_ref()?.downcast_ref::<Untrusted>());
+        if let Some(untrusted) = untrusted {
+            return Error::untrusted(format!("{}: {untrusted}", self.address));
+        }
+        let message = message_with_causes("can't connect", cause).unwrap_or_default();
+        Error::unreachable(format!("{}: {message}; nothing was sent", self.address))
     }
 
     fn open_connection(&self) -> Option<Connection> {
@@ -290,17 +307,17 @@ mod tests {
     #[test]
     fn an_endpoint_is_host_and_port() {
         for good in ["127.0.0.1:7400", "http://db.example:80", "http://[::1]:7400/"] {
-            assert!(Endpoint::new(good, true).is_ok(), "{good}");
+            assert!(Endpoint::new(good, true, &Arc::default()).is_ok(), "{good}");
         }
         for bad in ["", "host", ":1", "h:x", "h:99999", "http://h:1/path", "https://h:1", "a b:1"] {
-            let error = Endpoint::new(bad, true).map(|_| ()).expect_err(bad);
+            let error = Endpoint::new(bad, true, &Arc::default()).map(|_| ()).expect_err(bad);
             assert_eq!(error.code, Code::InvalidArgument);
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_failed_endpoint_is_avoided_and_then_tried_by_one_request() {
-        let endpoint = Endpoint::new("127.0.0.1:1", true).expect("an address");
+        let endpoint = Endpoint::new("127.0.0.1:1", true, &Arc::default()).expect("an address");
         let fail = || endpoint.state().count_failure(Health::Unreachable, Instant::now());
         let health = || endpoint.health(Instant::now());
         fail();
@@ -318,7 +335,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_clock_of_a_node_is_known_on_its_connection_for_a_while() {
-        let endpoint = Endpoint::new("127.0.0.1:1", true).expect("an address");
+        let endpoint = Endpoint::new("127.0.0.1:1", true, &Arc::default()).expect("an address");
         let heard = Instant::now();
         let at = |connection, time| endpoint.clock_at(connection, time).map(|clock| clock.at_us);
         assert_eq!(at(1, heard), None);
@@ -333,7 +350,7 @@ mod tests {
     async fn a_refused_connection_is_unavailable_and_reached_nobody() {
         // The listener is dropped at once, so nothing listens on its port.
         let free = std::net::TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("bound");
-        let endpoint = Endpoint::new(&free.to_string(), true).expect("an address");
+        let endpoint = Endpoint::new(&free.to_string(), true, &Arc::default()).expect("an address");
         let deadline = Instant::now() + Duration::from_secs(5);
         let error = endpoint.connection(deadline).await.map(|_| ()).expect_err("nothing listens there");
         assert_eq!(error.reached, Reached::Nobody);

@@ -107,6 +107,15 @@ impl Error {
         Error::new(Code::Unavailable, message)
     }
 
+    /// Makes the error for a request that was not sent, because one end of the connection does not trust the other.
+    pub(crate) fn untrusted(message: impl Into<String>) -> Error {
+        Error::new(Code::Unauthenticated, message)
+    }
+
+    pub(crate) fn is_untrusted(&self) -> bool {
+        self.code == Code::Unauthenticated && self.reached == Reached::Nobody
+    }
+
     /// Makes the error for a request that was not sent, because the node at `address` belongs to another cluster.
     pub(crate) fn other_cluster(address: &str, theirs: &str, ours: &str) -> Error {
         let (theirs, ours) = (theirs.escape_debug(), ours.escape_debug());
@@ -173,11 +182,12 @@ impl Error {
     /// Makes the error for a request that had no answer when its stream ended with this status.
     ///
     /// The status is about the stream and says nothing about the request, which may have been applied. Only
-    /// if there was no connection, or the node does not know the stream's method, the request was surely not
-    /// applied.
+    /// if there was no connection, or the node does not know the stream's method, or it refuses the login, the request
+    /// was surely not applied. A node answers all requests in progress before it ends a stream for its login.
     pub(crate) fn from_stream_end(address: &str, status: &Status, op: Op) -> Error {
         let error = Error::from_status(address, status, op);
-        if error.reached == Reached::Nobody || error.code == Code::Unimplemented {
+        if error.reached == Reached::Nobody || error.code == Code::Unimplemented || is_denied_by_node(status)
+        {
             return error;
         }
         let lost = Status::unavailable(format!("the stream ended: {}", message_of(status)));
@@ -220,9 +230,10 @@ impl Error {
         self.is_other_cluster
     }
 
-    /// Orders errors by how much they tell the caller. A node of another cluster tells more than a connection that fails.
+    /// Orders errors by how much they tell the caller. A node of another cluster, or one that is not trusted, tells more
+    /// than a connection that fails.
     fn usefulness(&self) -> (bool, bool, Reached) {
-        (self.reached == Reached::Node, self.is_other_cluster, self.reached)
+        (self.reached == Reached::Node, self.is_other_cluster || self.is_untrusted(), self.reached)
     }
 }
 
@@ -261,6 +272,13 @@ pub(crate) fn is_refusal(code: Code) -> bool {
             | Code::FailedPrecondition
             | Code::ResourceExhausted
     )
+}
+
+/// Whether a node has refused the caller's login, or misses a right. The same codes from a proxy have no `Failure` detail, and
+/// say nothing about what the node has done.
+pub(crate) fn is_denied_by_node(status: &Status) -> bool {
+    matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied)
+        && Details::of(status).failure.is_some_and(|failure| failure.applied() == proto::Applied::No)
 }
 
 /// Finds out how far an attempt came that ended with this status.
@@ -347,15 +365,23 @@ pub(crate) struct FailedAttempts {
     most_telling: Option<Error>,
     /// Whether any attempt may have been applied.
     may_be_applied: bool,
+    /// Whether any attempt had a connection.
+    has_connected: bool,
 }
 
 impl FailedAttempts {
     /// Adds the error of one more attempt.
     pub fn add(&mut self, error: Error) {
         self.may_be_applied |= error.applied == Applied::Maybe;
+        self.has_connected |= error.reached != Reached::Nobody;
         if self.most_telling.as_ref().is_none_or(|known| error.usefulness() >= known.usefulness()) {
             self.most_telling = Some(error);
         }
+    }
+
+    /// Whether TLS has failed, and no attempt came further. Then the settings are wrong, and waiting does not help.
+    pub fn trusts_no_node(&self) -> bool {
+        !self.has_connected && self.most_telling.as_ref().is_some_and(Error::is_untrusted)
     }
 
     /// The error of the whole request.
@@ -442,6 +468,16 @@ mod tests {
         let error = Error::from_stream_end("a:1", &unknown_method, Op::Write);
         assert_eq!(error.applied, Applied::No);
         assert_eq!(error.code, Code::Unimplemented);
+    }
+
+    #[test]
+    fn a_stream_that_a_node_ends_for_its_login_has_applied_nothing() {
+        for code in [Code::Unauthenticated, Code::PermissionDenied] {
+            let error = Error::from_stream_end("a:1", &node_status(code, proto::Applied::No), Op::Write);
+            assert_eq!((error.code, error.applied, error.reached), (code, Applied::No, Reached::Node));
+            let of_proxy = Error::from_stream_end("a:1", &Status::new(code, "x"), Op::Write);
+            assert_eq!(of_proxy.applied, Applied::Maybe);
+        }
     }
 
     #[test]

@@ -78,10 +78,15 @@
 //! nodes this is much cheaper than a gRPC call for each request. A [`Pipeline`] has streams of its own, and sends every
 //! request on them. A [`Batch`] sends up to 1 000 requests in one message.
 //!
+//! # TLS and logins
+//!
+//! A cluster with a key needs [`Credentials`]. `UNAUTHENTICATED` and `PERMISSION_DENIED` say that a request was not applied,
+//! and it is not sent again. If a node's certificate is not trusted, the client tries the other nodes, and then fails with
+//! `UNAUTHENTICATED`.
+//!
 //! # What is missing
 //!
-//! There is no TLS and no authentication, since the server has neither yet. There are no transactions, and an
-//! update in an `lww` keyspace is not an atomic read-modify-write.
+//! There are no transactions, and an update in an `lww` keyspace is not an atomic read-modify-write.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -94,6 +99,7 @@ mod cluster;
 mod connection;
 mod copies;
 mod covering;
+mod credentials;
 mod endpoint;
 mod error;
 mod hedge;
@@ -109,6 +115,7 @@ pub mod route;
 mod scan;
 mod session;
 mod streams;
+mod tls;
 mod update;
 mod values;
 
@@ -122,6 +129,7 @@ pub use batch::Batch;
 pub use builder::Builder;
 pub use client::Client;
 pub use cluster::NewKeyspace;
+pub use credentials::Credentials;
 pub use error::{Applied, Code, Conflict, Error, Reached};
 pub use identity::KnownCluster;
 pub use item::{Item, Outcome};

@@ -14,7 +14,7 @@
 //!    and another endpoint may work. The budget would be too small for this case, because hundreds of requests may
 //!    fail together. These retries add little load, because the other nodes only do the work of the missing one.
 //! 5. A request is not sent again if a node refused its content, for example an invalid field or an unknown
-//!    keyspace.
+//!    keyspace, or if it refused the caller.
 
 use std::time::Duration;
 

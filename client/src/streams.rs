@@ -7,7 +7,7 @@
 //! Invariants:
 //! 1. Each request ends with one answer or one error, whatever happens to its stream. An error says that the
 //!    request was not applied only if the node said so about this request, or if there was no connection. The
-//!    end of a stream does not say so.
+//!    end of a stream does not say so, unless the node ends it because of the login.
 //! 2. At most [`IN_FLIGHT_MAX`] requests are in flight on one stream. Further requests wait, within their
 //!    timeout.
 
@@ -19,8 +19,9 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+use crate::credentials::Login;
 use crate::endpoint::Endpoint;
-use crate::error::{AttemptError, Error};
+use crate::error::{AttemptError, Error, is_denied_by_node};
 use crate::identity::KnownCluster;
 use crate::op::Op;
 use crate::proto::kv_client::KvClient;
@@ -57,7 +58,8 @@ impl Streams {
         }
         // Otherwise the streams of nodes that have left the cluster would be kept for ever.
         streams.retain(|_, stream| stream.is_open());
-        let stream = Arc::new(NodeStream::open(kv(), cluster.clone(), connection_number));
+        let stream =
+            Arc::new(NodeStream::open(kv(), cluster.clone(), endpoint.login.clone(), connection_number));
         streams.insert(endpoint.address.clone(), stream.clone());
         stream
     }
@@ -83,21 +85,24 @@ impl StreamError {
     /// Whether the stream itself is not allowed, as a proxy in front of the node may decide.
     pub fn forbids_streams(&self) -> bool {
         let codes = [Code::Unimplemented, Code::PermissionDenied, Code::Unauthenticated];
-        matches!(self, StreamError::Ended(status) if codes.contains(&status.code()))
+        matches!(self, StreamError::Ended(status) if codes.contains(&status.code()) && !is_denied_by_node(status))
     }
 }
 
 /// Sends a request that was meant for a stream as a call of its own.
-pub async fn call(
+pub(crate) async fn call(
     mut kv: KvClient<Channel>,
     cluster: &KnownCluster,
+    login: &Login,
     request: session_request::Request,
 ) -> Result<session_response::Outcome, Status> {
     use {session_request::Request, session_response::Outcome};
     Ok(match request {
-        Request::Put(put) => Outcome::Put(kv.put(cluster.request(put)).await?.into_inner()),
-        Request::Get(get) => Outcome::Get(kv.get(cluster.request(get)).await?.into_inner()),
-        Request::Delete(delete) => Outcome::Delete(kv.delete(cluster.request(delete)).await?.into_inner()),
+        Request::Put(put) => Outcome::Put(kv.put(login.sign(cluster.request(put))).await?.into_inner()),
+        Request::Get(get) => Outcome::Get(kv.get(login.sign(cluster.request(get))).await?.into_inner()),
+        Request::Delete(delete) => {
+            Outcome::Delete(kv.delete(login.sign(cluster.request(delete))).await?.into_inner())
+        }
     })
 }
 
@@ -194,7 +199,12 @@ impl Drop for CloseOnDrop {
 
 impl NodeStream {
     /// Opens a stream, and spawns the task that reads its answers.
-    fn open(mut kv: KvClient<Channel>, cluster: KnownCluster, connection_number: u64) -> NodeStream {
+    fn open(
+        mut kv: KvClient<Channel>,
+        cluster: KnownCluster,
+        login: Arc<Login>,
+        connection_number: u64,
+    ) -> NodeStream {
         let (outgoing, requests) = mpsc::channel::<SessionRequest>(OUTGOING_MAX);
         let free_slots = Semaphore::new(IN_FLIGHT_MAX);
         let shared = Arc::new(Shared { in_flight: Mutex::default(), free_slots });
@@ -203,7 +213,7 @@ impl NodeStream {
             let requests = stream::unfold(requests, |mut requests| async move {
                 requests.recv().await.map(|request| (request, requests))
             });
-            let status = match kv.session(cluster.request(requests)).await {
+            let status = match kv.session(login.sign(cluster.request(requests))).await {
                 Ok(answers) => {
                     let mut answers = answers.into_inner();
                     loop {
@@ -251,8 +261,8 @@ impl NodeStream {
         request: session_request::Request,
     ) -> Result<session_response::Outcome, StreamError> {
         let message = SessionRequest { id: slot.id, request: Some(request) };
-        self.outgoing.send(message).await.map_err(|_| self.ended())?;
-        slot.is_sent = true;
+        // If this fails, the stream is ending, but the reason may not have arrived yet. The wait below ends with it.
+        slot.is_sent = self.outgoing.send(message).await.is_ok();
         match (&mut slot.answer).await.map_err(|_| self.ended())? {
             session_response::Outcome::Error(error) => Err(StreamError::Refused(error)),
             outcome => Ok(outcome),
