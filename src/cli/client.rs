@@ -18,7 +18,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quoral_client::{Attempt, KnownCluster, RetryPolicy};
+use quoral_client::{Attempt, Credentials, KnownCluster, RetryPolicy};
 use tokio::time::Instant;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -28,24 +28,43 @@ use tonic::{Request, Response, Status};
 use super::output::{CliError, Exit, Op};
 use crate::proto::cluster_client::ClusterClient;
 use crate::proto::kv_client::KvClient;
+use crate::proto::users_client::UsersClient;
 use crate::types::error::Applied;
 use crate::types::limits;
+
+/// What all clients of one command share.
+#[derive(Debug, Clone, Default)]
+pub struct Access {
+    /// The cluster in which the command stays.
+    pub known_cluster: KnownCluster,
+    /// They have been read already, so no client fails because of them when it is made.
+    pub credentials: Credentials,
+}
+
+impl Access {
+    /// A `quoral-client` with the retries of a program.
+    pub fn builder(&self) -> quoral_client::Builder {
+        quoral_client::Client::builder()
+            .known_cluster(self.known_cluster.clone())
+            .credentials(self.credentials.clone())
+    }
+}
 
 /// When the caller stops waiting.
 #[derive(Debug, Clone, Copy)]
 pub struct Deadline(Instant);
 
-/// An interceptor of the generated clients. It tells the node the time that is left, and the client's cluster.
+/// An interceptor of the generated clients. It tells the node the time that is left, the client's cluster and its token.
 #[derive(Debug, Clone)]
 pub struct Metadata {
     deadline: Deadline,
-    known_cluster: KnownCluster,
+    client: quoral_client::Client,
 }
 
 impl Interceptor for Metadata {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         request.set_timeout(self.deadline.left());
-        self.known_cluster.add_to(request.metadata_mut());
+        self.client.add_to(request.metadata_mut());
         Ok(request)
     }
 }
@@ -67,6 +86,8 @@ impl Deadline {
 pub type Kv = KvClient<InterceptedService<Channel, Metadata>>;
 /// The generated client of the `Cluster` service, with a deadline.
 pub type Cluster = ClusterClient<InterceptedService<Channel, Metadata>>;
+/// The generated client of the `Users` service, with a deadline.
+pub type Users = UsersClient<InterceptedService<Channel, Metadata>>;
 
 /// The retries of a verb: a request is tried again until every endpoint has refused it.
 const RETRIES: RetryPolicy = RetryPolicy {
@@ -93,13 +114,14 @@ pub fn has_time(left: Duration, pause: Duration, all: Duration) -> bool {
 pub struct Client {
     inner: quoral_client::Client,
     endpoints: Arc<[String]>,
+    access: Access,
     timeout: Duration,
 }
 
 /// A `quoral-client` with the retries of a command line. It connects when it is first used.
-fn builder(endpoints: &[String], timeout: Duration, known: &KnownCluster) -> quoral_client::Builder {
-    quoral_client::Client::builder()
-        .known_cluster(known.clone())
+fn builder(endpoints: &[String], timeout: Duration, access: &Access) -> quoral_client::Builder {
+    access
+        .builder()
         .streams(false)
         .endpoints(endpoints)
         .timeout(timeout)
@@ -116,19 +138,15 @@ fn bad_endpoints(error: &quoral_client::Error) -> CliError {
 pub fn routed(
     endpoints: &[String],
     timeout: Duration,
-    known: &KnownCluster,
+    access: &Access,
 ) -> Result<quoral_client::Client, CliError> {
-    builder(endpoints, timeout, known).connect_lazy().map_err(|error| bad_endpoints(&error))
+    builder(endpoints, timeout, access).connect_lazy().map_err(|error| bad_endpoints(&error))
 }
 
 impl Client {
     /// Makes a client of `endpoints` (each is `host:port`), which connects when it is first used. `timeout`
     /// limits each call.
-    pub fn connect(
-        endpoints: &[String],
-        timeout: Duration,
-        known: &KnownCluster,
-    ) -> Result<Client, CliError> {
+    pub fn connect(endpoints: &[String], timeout: Duration, access: &Access) -> Result<Client, CliError> {
         let has_port = |name: &str| {
             name.rsplit_once(':').is_some_and(|(h, p)| !h.is_empty() && p.parse::<u16>().is_ok())
         };
@@ -140,9 +158,9 @@ impl Client {
         if endpoints.is_empty() {
             return Err(CliError::usage("--endpoints: must have at least one host:port"));
         }
-        let inner = builder(endpoints, timeout, known).routing(false).in_order(true).connect_lazy();
+        let inner = builder(endpoints, timeout, access).routing(false).in_order(true).connect_lazy();
         let inner = inner.map_err(|error| bad_endpoints(&error))?;
-        Ok(Client { inner, endpoints: endpoints.into(), timeout })
+        Ok(Client { inner, endpoints: endpoints.into(), access: access.clone(), timeout })
     }
 
     /// The longest time that a call may take.
@@ -170,15 +188,22 @@ impl Client {
     }
 
     /// The connection to the first endpoint that can be reached. It is meant for streams that set their own
-    /// deadlines: a `grpc-timeout` would end a stream that works well.
+    /// deadlines: a `grpc-timeout` would end a stream that works well. [`Client::request`] makes its requests.
     pub async fn channel(&self) -> Result<Channel, CliError> {
         self.call(Op::Read, |channel, _| async { Ok(Response::new(channel)) }).await
+    }
+
+    /// Wraps a message for [`Client::channel`] in a request with the token and the cluster.
+    pub fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        self.inner.add_to(request.metadata_mut());
+        request
     }
 
     /// A client for a load generator. It sends each request once, to a node that stores its key. Fails if no endpoint can be
     /// reached.
     pub async fn loader(&self) -> Result<quoral_client::Client, CliError> {
-        let client = builder(&self.endpoints, self.timeout, self.inner.known_cluster());
+        let client = builder(&self.endpoints, self.timeout, &self.access);
         let client = client.retries(RetryPolicy::NEVER).hedge_after(None);
         let client = client.connect_lazy().map_err(|error| bad_endpoints(&error))?;
         let mut tries_left = self.endpoints.len();
@@ -218,8 +243,22 @@ impl Client {
         self.call(op, |channel, metadata| send(cluster_client(channel, metadata))).await
     }
 
+    /// Sends one request of the `Users` service, with the same retries as [`Client::call_kv`]. Each attempt gets a copy of
+    /// the message.
+    pub async fn call_users<M: Clone, T, F, Fut>(&self, op: Op, message: M, send: F) -> Result<T, CliError>
+    where
+        F: Fn(Users, M) -> Fut,
+        Fut: Future<Output = Result<Response<T>, Status>>,
+    {
+        let users = |channel, metadata| {
+            UsersClient::with_interceptor(channel, metadata)
+                .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
+        };
+        self.call(op, |channel, metadata| send(users(channel, metadata), message.clone())).await
+    }
+
     fn metadata(&self, timeout: Duration) -> Metadata {
-        Metadata { deadline: Deadline::after(timeout), known_cluster: self.inner.known_cluster().clone() }
+        Metadata { deadline: Deadline::after(timeout), client: self.inner.clone() }
     }
 
     /// Sends one request of any service, with the same retries as [`Client::call_kv`].

@@ -208,6 +208,8 @@ fn with_names(command: Command, parent: &str, global: &Arc<Global>) -> Command {
         let names = match (parent, &*verb, argument.get_id().as_str()) {
             (_, _, "keyspace") | ("keyspace", "show" | "update" | "drop", "name") => Names::Keyspaces,
             ("cluster", _, "node" | "old" | "new") | (_, "workers", "node") => Names::Nodes,
+            ("user", "show" | "remove" | "grant" | "revoke", "name") | ("token", _, "name") => Names::Users,
+            ("user", _, "read" | "write") => Names::Keyspaces,
             (_, _, "key") => Names::Keys,
             _ => return argument,
         };

@@ -14,6 +14,7 @@
 //! 3. No configuration is written and no node is started before this process has locked the directory and
 //!    found all ports free.
 
+mod secrets;
 mod site;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +30,7 @@ use tokio::process::{ChildStdin, Command};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use self::secrets::Secrets;
 use self::site::{Site, SiteNode};
 use super::columns;
 use super::global::{Global, whole};
@@ -43,6 +45,7 @@ use crate::node::peers::hello::{HAS_LEFT, IS_NO_MEMBER, WAS_REMOVED};
 #[command(after_help = "Examples:
   quoral dev
   quoral dev --nodes 5 --dir /tmp/q --base-port 8400
+  quoral dev --secure
 
 Node k has DIR/nK/quoral.toml, DIR/nK/data and DIR/nK/log, and the ports 7400
 (clients), 7401 (peers) and 7402 (HTTP) plus 10 (k - 1). While it runs, its
@@ -65,6 +68,11 @@ pub struct DevArgs {
     /// Number of partitions of a new cluster, a power of two. [default: 256]
     #[arg(long)]
     partitions: Option<u32>,
+    /// Require TLS and a login. DIR stays secure at later starts.
+    ///
+    /// DIR/secrets gets cluster.key, ca.pem, and the token of the administrator `dev`.
+    #[arg(long)]
+    secure: bool,
 }
 
 /// The largest number of nodes in a dev cluster. More processes would test the machine and not Quoral.
@@ -80,10 +88,15 @@ impl DevArgs {
     /// Runs the cluster until a signal arrives.
     pub async fn run(self, _: &Global) -> CliResult {
         let mut signals = Signals::new()?;
-        let wanted =
-            site::Wanted { nodes: self.nodes, base_port: self.base_port, partitions: self.partitions };
+        let wanted = site::Wanted {
+            nodes: self.nodes,
+            base_port: self.base_port,
+            partitions: self.partitions,
+            secure: self.secure,
+        };
         let site = Site::open(&self.dir, &wanted)?;
         site.check_ports().await?;
+        let secrets = site.is_secure.then(|| Secrets::prepare(&site.dir)).transpose()?;
         site.write_missing()?;
         let mut cluster = Running::default();
         for node in &site.nodes {
@@ -92,12 +105,19 @@ impl DevArgs {
                 return Err(error);
             }
         }
+        let start = async {
+            cluster.wait_ready(&site).await?;
+            match &secrets {
+                Some(secrets) => secrets.ensure_token(&clients(&site, &cluster.left_out)).await,
+                None => Ok(()),
+            }
+        };
         let started = tokio::select! {
-            started = cluster.wait_ready(&site) => started.map(|()| true),
+            started = start => started.map(|()| true),
             () = signals.next() => Ok(false),
         };
         let ended = match started {
-            Ok(true) => match announce(&site, &cluster.left_out) {
+            Ok(true) => match announce(&site, &cluster.left_out, secrets.as_ref()) {
                 Ok(()) => {
                     cluster.watch(&site, &mut signals).await;
                     Ok(Exit::Done)
@@ -326,11 +346,17 @@ async fn ask_ready(node: &SiteNode) -> Result<(), String> {
     Err(body.lines().next().unwrap_or("no answer").to_string())
 }
 
-/// Prints the line `ready`, and a few lines that say how to use the cluster.
-fn announce(site: &Site, left_out: &BTreeSet<usize>) -> Result<(), CliError> {
-    let me = own_name();
+/// The addresses for clients of all nodes that take part.
+fn clients(site: &Site, left_out: &BTreeSet<usize>) -> Vec<String> {
     let nodes = site.nodes.iter().filter(|node| !left_out.contains(&node.number));
-    let clients: Vec<String> = nodes.map(|node| node.client.to_string()).collect();
+    nodes.map(|node| node.client.to_string()).collect()
+}
+
+/// Prints the line `ready`, and a few lines that say how to use the cluster.
+fn announce(site: &Site, left_out: &BTreeSet<usize>, secrets: Option<&Secrets>) -> Result<(), CliError> {
+    let me = own_name();
+    let clients = clients(site, left_out);
+    let exports = secrets.map(Secrets::exports).unwrap_or_default();
     let endpoints = clients.join(",");
     let default = clients.first().is_some_and(|first| first == "127.0.0.1:7400");
     let others = match clients.len() {
@@ -343,6 +369,7 @@ fn announce(site: &Site, left_out: &BTreeSet<usize>) -> Result<(), CliError> {
     let text = format!(
         "ready\n\n\
          {} in {}; Ctrl-C stops {}. In another shell:\n\
+         {exports}\
          \x20 {me}{flag} put greeting hello\n\
          \x20 {me}{flag} get greeting\n\
          \x20 {me}{flag} status\n\

@@ -81,7 +81,7 @@ impl DumpArgs {
     /// Writes all rows of the keyspace. The summary goes to stderr.
     pub async fn run(self, global: &Global) -> CliResult {
         let known = Known::ask(global).await?;
-        let info = keyspace(&global.client()?, global.keyspace()).await?;
+        let info = keyspace(&global.client()?, global.keyspace(), "read").await?;
         let owner = Owner {
             cluster_id: known.cluster_id.clone(),
             keyspace: global.keyspace().to_owned(),

@@ -9,7 +9,8 @@ use clap::{ArgMatches, Args};
 use quoral_client::KnownCluster;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::client::Client;
+use super::client::{Access, Client};
+use super::login::LoginArgs;
 use super::output::{CliError, CliResult, Exit, Output};
 use crate::frontend::grpc::convert::DEFAULT_KEYSPACE;
 use crate::types::limits::TIMEOUT_DEFAULT;
@@ -38,6 +39,9 @@ pub struct Global {
     #[arg(short, long, global = true, help_heading = HEADING)]
     #[arg(value_enum, default_value = "text", value_name = "FORMAT")]
     pub output: Output,
+    /// Whom the command trusts, and how it logs in.
+    #[command(flatten)]
+    pub login: LoginArgs,
     /// Where the command line comes from.
     #[arg(skip)]
     pub caller: Caller,
@@ -64,7 +68,12 @@ impl Global {
         if self.timeout().is_zero() {
             return Err(CliError::usage("--timeout: is 0, must be at least 1ms"));
         }
-        Client::connect(&self.endpoints, self.timeout(), &self.known_cluster)
+        Client::connect(&self.endpoints, self.timeout(), &self.access()?)
+    }
+
+    /// What all clients of this command share. Fails if a file with a certificate, a key or a token can't be used.
+    pub fn access(&self) -> Result<Access, CliError> {
+        Ok(Access { known_cluster: self.known_cluster.clone(), credentials: self.login.credentials()? })
     }
 
     /// The name of the keyspace that the command works on.
@@ -81,7 +90,7 @@ impl Global {
     /// has found in that line.
     pub fn inherit(&mut self, shell: &Global, given: &ArgMatches) {
         let is_given = |option| given.value_source(option) == Some(ValueSource::CommandLine);
-        let Global { endpoints, keyspace, timeout, output, caller, known_cluster } = shell;
+        let Global { endpoints, keyspace, timeout, output, login, caller, known_cluster } = shell;
         if !is_given("endpoints") {
             self.endpoints.clone_from(endpoints);
             self.known_cluster.clone_from(known_cluster);
@@ -95,6 +104,7 @@ impl Global {
         if !is_given("output") {
             self.output = *output;
         }
+        self.login.inherit(login);
         self.caller = *caller;
     }
 

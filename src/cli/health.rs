@@ -25,7 +25,7 @@ const EVERY: Duration = Duration::from_secs(1);
 
 /// Check that a node takes requests, or that all nodes are ready.
 ///
-/// The exit code is 0 if that is so, and 5 if not.
+/// The exit code is 0 if that is so, and 5 if not. A node with a key needs TLS, and --all and --may-stop need a login too.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   quoral health
@@ -49,7 +49,11 @@ impl HealthArgs {
         let client = global.client()?;
         let began = Instant::now();
         let mut said = String::new();
-        while let Err(why) = self.check(&client, global).await {
+        while let Err(error) = self.check(&client, global).await {
+            if error.exit == Exit::Denied {
+                return Err(error);
+            }
+            let why = error.message;
             if began.elapsed() >= self.wait.unwrap_or_default() {
                 return Err(CliError::new(Exit::Unavailable, format!("health: {why}")));
             }
@@ -67,42 +71,49 @@ impl HealthArgs {
         Ok(Exit::Done)
     }
 
-    async fn check(&self, client: &Client, global: &Global) -> Result<(), String> {
+    async fn check(&self, client: &Client, global: &Global) -> Result<(), CliError> {
         if !self.all && !self.may_stop {
             return ask(client, TAKES_REQUESTS, "the node takes no requests; `quoral status` says why").await;
         }
-        if self.may_stop && ask(client, IS_READY, "").await.is_err() {
+        // A refusal says nothing about the node. It must not count as leave to stop it.
+        if self.may_stop && ask(client, IS_READY, "").await.is_err_and(|error| error.exit != Exit::Denied) {
             return Ok(());
         }
         let status = |mut cluster: Cluster| async move { cluster.status(proto::StatusRequest {}).await };
-        let status = client.call_cluster(Op::Read, status).await.map_err(|error| error.message)?;
+        let status = client.call_cluster(Op::Read, status).await?;
         let mut problems = Vec::new();
         for node in &status.nodes {
             match is_ready(node, global).await {
                 Ok(()) => {}
                 // Clients don't find the node any more, for example because its cluster is being uninstalled.
-                Err(_) if self.may_stop && node.node_id == status.answered_by => return Ok(()),
+                Err(why)
+                    if self.may_stop && node.node_id == status.answered_by && why.exit != Exit::Denied =>
+                {
+                    return Ok(());
+                }
+                // A user without the right `monitor` gets no names.
+                Err(why) if node.name.is_empty() => problems.push(format!("{}: {why}", node.node_id)),
                 Err(why) => problems.push(format!("{}: {why}", node.name)),
             }
         }
-        if problems.is_empty() { Ok(()) } else { Err(problems.join("; ")) }
+        if problems.is_empty() { Ok(()) } else { Err(CliError::error(problems.join("; "))) }
     }
 }
 
-async fn is_ready(node: &proto::NodeStatus, global: &Global) -> Result<(), String> {
+async fn is_ready(node: &proto::NodeStatus, global: &Global) -> Result<(), CliError> {
     if node.client_address.is_empty() {
-        return Err("its address for clients is not known yet".into());
+        return Err(CliError::error("its address for clients is not known yet"));
     }
     let address = std::slice::from_ref(&node.client_address);
-    let client = Client::connect(address, global.timeout(), &global.known_cluster);
-    ask(&client.map_err(|error| error.message)?, IS_READY, "it is not ready; its /readyz says why").await
+    let client = Client::connect(address, global.timeout(), &global.access()?)?;
+    ask(&client, IS_READY, "it is not ready; its /readyz says why").await
 }
 
 /// Asks for the health of a service. `otherwise` is the error for a node that answers, and does not serve.
-async fn ask(client: &Client, service: &str, otherwise: &str) -> Result<(), String> {
+async fn ask(client: &Client, service: &str, otherwise: &str) -> Result<(), CliError> {
     let check = |channel, _| async move {
         HealthClient::new(channel).check(HealthCheckRequest { service: service.into() }).await
     };
-    let answer = client.call(Op::Read, check).await.map_err(|error| error.message)?;
-    if answer.status() == ServingStatus::Serving { Ok(()) } else { Err(otherwise.into()) }
+    let answer = client.call(Op::Read, check).await?;
+    if answer.status() == ServingStatus::Serving { Ok(()) } else { Err(CliError::error(otherwise)) }
 }

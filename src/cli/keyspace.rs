@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::global::{Global, parse_duration, whole};
 use super::output::{self, CliError, CliResult, Exit, Op};
+use super::request::{self, not_found};
 use crate::cli::columns;
 use crate::proto;
 use crate::types::limits::N_MAX;
@@ -21,6 +22,7 @@ use crate::types::units;
   quoral keyspace show carts -o json
   quoral keyspace update sessions --r 2 --w 2 --ttl none
   quoral keyspace update carts --sloppy true --if-version 7
+  quoral keyspace update carts --audit writes
   quoral keyspace drop carts --yes")]
 pub enum KeyspaceVerb {
     /// Create a keyspace; exits 4 if the name is taken.
@@ -64,6 +66,9 @@ pub struct UpdateArgs {
     /// none means for ever.
     #[arg(long, value_parser = parse_ttl, value_name = "TIME|none")]
     ttl: Option<Ttl>,
+    /// Which requests to this keyspace the nodes write to their audit logs.
+    #[arg(long, value_parser = ["off", "writes", "all"], value_name = "WHICH")]
+    audit: Option<String>,
     /// Change it only if the cluster map has this version.
     ///
     /// `quoral keyspace list -o json` shows the version.
@@ -181,19 +186,19 @@ impl CreateArgs {
 
 impl UpdateArgs {
     async fn run(self, global: &Global) -> CliResult {
-        let UpdateArgs { name, n, r, w, sloppy, ttl, if_version } = self;
+        let UpdateArgs { name, n, r, w, sloppy, ttl, audit, if_version } = self;
         if let Some(n) = n {
             return Err(CliError::usage(format!(
                 "--n: the number of replicas moves data, so it has a command of its own: quoral cluster replicas {name} {n}"
             )));
         }
-        if r.is_none() && w.is_none() && sloppy.is_none() && ttl.is_none() {
+        if r.is_none() && w.is_none() && sloppy.is_none() && ttl.is_none() && audit.is_none() {
             return Err(CliError::usage(
-                "keyspace update: one of --r, --w, --sloppy and --ttl must be given",
+                "keyspace update: one of --r, --w, --sloppy, --ttl and --audit must be given",
             ));
         }
         let ttl_ms = ttl.map(|ttl| ttl.0);
-        let request = proto::UpdateKeyspaceRequest { name, r, w, sloppy, ttl_ms, if_version, audit: None };
+        let request = proto::UpdateKeyspaceRequest { name, r, w, sloppy, ttl_ms, if_version, audit };
         let answer = global
             .client()?
             .call_cluster(Op::Write, |mut cluster| {
@@ -242,12 +247,6 @@ fn in_answer(keyspace: Option<proto::KeyspaceInfo>) -> Result<proto::KeyspaceInf
     keyspace.ok_or_else(|| CliError::error("the answer has no keyspace"))
 }
 
-/// Changes the exit code of an error to 3 if the keyspace does not exist, as in `keyspace show`.
-fn not_found(error: CliError) -> CliError {
-    let exit = if error.code == "NOT_FOUND" { Exit::NotFound } else { error.exit };
-    CliError { exit, ..error }
-}
-
 async fn list(global: &Global) -> Result<proto::ListKeyspacesResponse, CliError> {
     let client = global.client()?;
     client
@@ -259,8 +258,7 @@ async fn list(global: &Global) -> Result<proto::ListKeyspacesResponse, CliError>
 
 /// Looks up the keyspace with this name. If it does not exist, the error has exit code 3.
 async fn find(global: &Global, name: &str) -> Result<proto::KeyspaceInfo, CliError> {
-    let found = list(global).await?.keyspaces.into_iter().find(|keyspace| keyspace.name == name);
-    found.ok_or_else(|| CliError::new(Exit::NotFound, format!("keyspace: there is no keyspace {name:?}")))
+    request::keyspace(&global.client()?, name, "read").await.map_err(not_found)
 }
 
 fn show(global: &Global, keyspace: &proto::KeyspaceInfo) -> CliResult {
@@ -282,7 +280,13 @@ fn to_json(keyspace: &proto::KeyspaceInfo) -> Value {
         "w": keyspace.w,
         "sloppy": keyspace.sloppy,
         "ttl_ms": if keyspace.ttl_ms == 0 { Value::Null } else { keyspace.ttl_ms.into() },
+        "audit": audit(keyspace),
     })
+}
+
+/// A release without an audit log leaves the field empty.
+fn audit(keyspace: &proto::KeyspaceInfo) -> &str {
+    if keyspace.audit.is_empty() { "off" } else { &keyspace.audit }
 }
 
 fn to_text(keyspaces: &[proto::KeyspaceInfo]) -> String {
@@ -297,10 +301,13 @@ fn to_text(keyspaces: &[proto::KeyspaceInfo]) -> String {
                 keyspace.w.to_string(),
                 if keyspace.sloppy { "yes" } else { "no" }.to_string(),
                 show_ttl(keyspace.ttl_ms),
+                audit(keyspace).to_owned(),
             ]
         })
         .collect();
-    columns::table(&["KEYSPACE", "CONFLICTS", "N", "R", "W", "SLOPPY", "TTL"], &rows)
+    let head = ["KEYSPACE", "CONFLICTS", "N", "R", "W", "SLOPPY", "TTL", "AUDIT"];
+    let is_audited = keyspaces.iter().any(|keyspace| audit(keyspace) != "off");
+    columns::table(if is_audited { &head } else { &head[..7] }, &rows)
 }
 
 fn show_ttl(ttl_ms: u64) -> String {
@@ -327,7 +334,7 @@ mod tests {
         let json = to_json(&keyspace);
         let expected = json!({
             "conflicts": "siblings", "id": 2, "n": 3, "name": "carts", "r": 2, "sloppy": true,
-            "ttl_ms": 5_400_000, "w": 2,
+            "ttl_ms": 5_400_000, "w": 2, "audit": "off",
         });
         assert_eq!(json, expected);
         assert_eq!(

@@ -164,7 +164,7 @@ impl WriteArgs {
         if self.blind {
             return Ok(Bytes::new());
         }
-        let info = keyspace(client, keyspace_name).await?;
+        let info = keyspace(client, keyspace_name, "write").await?;
         if info.conflicts != Conflicts::Siblings.to_string() {
             return Ok(Bytes::new());
         }
@@ -177,7 +177,13 @@ impl WriteArgs {
             sloppy: self.sloppy,
             session: None,
         };
-        Ok(get(client, request).await?.context)
+        let explain = |mut error: CliError| {
+            if error.code == "PERMISSION_DENIED" {
+                error.message += ". In a siblings keyspace a write first reads the key. With --blind or --context it does not";
+            }
+            error
+        };
+        Ok(get(client, request).await.map_err(explain)?.context)
     }
 
     fn op(&self) -> Op {

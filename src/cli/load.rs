@@ -180,7 +180,7 @@ impl LoadArgs {
             std::fs::metadata(&self.file).ok().filter(|m| m.is_file() && !self.piped()).map(|m| m.len());
         let file = self.open()?;
         let known = Known::ask(global).await?;
-        let info = keyspace(&global.client()?, global.keyspace()).await?;
+        let info = keyspace(&global.client()?, global.keyspace(), "write").await?;
         let owner = Owner {
             cluster_id: known.cluster_id.clone(),
             keyspace: global.keyspace().to_owned(),

@@ -21,9 +21,11 @@ pub mod health;
 pub mod hints;
 pub mod input;
 pub mod inspect;
+pub mod key;
 pub mod keyspace;
 pub mod kv;
 pub mod load;
+mod login;
 pub mod manual;
 mod names;
 pub mod outfile;
@@ -42,6 +44,7 @@ pub mod serve;
 pub mod shell;
 pub mod signals;
 pub mod status;
+pub mod user;
 pub mod workers;
 
 use std::ffi::OsString;
@@ -110,6 +113,12 @@ enum Verb {
     Cluster(cluster::ClusterVerb),
     Transfers(cluster::TransfersArgs),
     Workers(workers::WorkersArgs),
+    // These verbs decide who may do what.
+    #[command(subcommand)]
+    Key(key::KeyVerb),
+    #[command(subcommand)]
+    User(user::UserVerb),
+    Whoami(user::WhoamiArgs),
     // These verbs help to use the command line.
     Shell(shell::ShellArgs),
     Completions(completion::CompletionsArgs),
@@ -219,6 +228,9 @@ impl Verb {
             Verb::Cluster(verb) => global.run(verb.run(global)),
             Verb::Transfers(args) => global.run(args.run(global)),
             Verb::Workers(args) => global.run(args.run(global)),
+            Verb::Key(verb) => global.run(verb.run(global)),
+            Verb::User(verb) => global.run(verb.run(global)),
+            Verb::Whoami(args) => global.run(args.run(global)),
             Verb::Shell(args) => args.run(global, Cli::command(), run),
             Verb::Completions(args) => args.run(),
             Verb::Man(args) => args.run(Cli::command()),

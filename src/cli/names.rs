@@ -1,4 +1,4 @@
-//! Names that only the cluster knows, for completion: those of keyspaces, nodes and keys.
+//! Names that only the cluster knows, for completion: those of keyspaces, nodes, users and keys.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use super::client::{Client, Cluster, Kv};
 use super::global::{Global, block_on};
 use super::output::{CliError, Exit, Op};
 use super::request::millis;
+use super::user::users;
 use crate::proto;
 
 /// How long a person who has pressed Tab waits for the cluster.
@@ -23,6 +24,8 @@ pub enum Names {
     Keyspaces,
     /// The names of the nodes. A node without a name has its id here.
     Nodes,
+    /// The names of the users.
+    Users,
     /// Partition keys of the keyspace: those that are found within the time, among the first records.
     Keys,
 }
@@ -39,6 +42,7 @@ impl Names {
                 match self {
                     Names::Keyspaces => found.extend(keyspaces(&client).await?),
                     Names::Nodes => found.extend(nodes(&client).await?),
+                    Names::Users => found.extend(users(&client, "").await?.into_iter().map(|user| user.name)),
                     Names::Keys => keys(&global, &client, &mut found).await?,
                 }
                 Ok(Exit::Done)

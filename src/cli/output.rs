@@ -51,6 +51,8 @@ pub enum Exit {
     Unavailable = 5,
     /// The outcome is unknown: the write may have been applied, or may still be applied later.
     Unknown = 6,
+    /// The caller is not logged in, lacks a right, or does not trust the node. A write was surely not applied.
+    Denied = 7,
 }
 
 impl From<Exit> for ExitCode {
@@ -117,6 +119,7 @@ impl CliError {
             Exit::Conflict => "ABORTED",
             Exit::Unavailable => "UNAVAILABLE",
             Exit::Unknown => "DEADLINE_EXCEEDED",
+            Exit::Denied => "PERMISSION_DENIED",
         };
         let applied = if exit == Exit::Unknown { Applied::Maybe } else { Applied::No };
         let message = message.into();
@@ -222,6 +225,9 @@ impl From<quoral_client::Error> for CliError {
             quoral_client::Applied::Maybe => Applied::Maybe,
         };
         let mut message = error.message;
+        if error.reached == quoral_client::Reached::Nobody {
+            message = with_option_names(message);
+        }
         // The first thing that new users meet when no node runs, or when it listens on another address.
         if error.reached == quoral_client::Reached::Nobody && message.contains("Connection refused") {
             message += ". Does a node run there? `quoral dev` starts a cluster on this machine. See also \"A client \
@@ -273,8 +279,22 @@ fn exit_of(code: Code, applied: Applied) -> Exit {
         (_, Code::InvalidArgument | Code::OutOfRange) => Exit::Usage,
         (_, Code::AlreadyExists | Code::Aborted) => Exit::Conflict,
         (_, Code::Unavailable | Code::ResourceExhausted | Code::DeadlineExceeded) => Exit::Unavailable,
+        (_, Code::Unauthenticated | Code::PermissionDenied) => Exit::Denied,
         _ => Exit::Error,
     }
+}
+
+/// Puts the options of the command line where a message of `quoral-client` names its own settings.
+fn with_option_names(message: String) -> String {
+    let names = [
+        ("`ca_file`", "--ca-file"),
+        ("`system_roots`", "--tls"),
+        ("`token_file`", "--token-file"),
+        ("`cert_file`", "--cert-file"),
+        ("`cert_key_file`", "--cert-key-file"),
+        ("`key_file`", "--key-file"),
+    ];
+    names.into_iter().fold(message, |message, (setting, option)| message.replace(setting, option))
 }
 
 /// Whether a server that answers with this code has refused the request before it did anything.
@@ -496,6 +516,8 @@ mod tests {
             (Code::Internal, Some(No), 1, 1),
             (Code::Internal, Some(Maybe), 6, 1),
             (Code::Unimplemented, None, 1, 1),
+            (Code::Unauthenticated, Some(No), 7, 7),
+            (Code::PermissionDenied, Some(No), 7, 7),
             // If the error of a write has no detail, the write may have been applied.
             (Code::Unavailable, None, 6, 5),
             (Code::DeadlineExceeded, None, 6, 5),

@@ -11,9 +11,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quoral_client::KnownCluster;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Request, Streaming};
+use tonic::Streaming;
 
 use super::client::{Client, Worst};
 use super::global::Global;
@@ -31,7 +30,6 @@ const GRACE: Duration = Duration::from_millis(500);
 /// A scan in progress.
 pub struct Pages {
     clients: Vec<Client>,
-    known_cluster: KnownCluster,
     /// How many of the clients are for endpoints that the user gave. These clients come first in the list.
     given: usize,
     /// The index of the client in use.
@@ -66,13 +64,12 @@ impl Pages {
             .endpoints
             .iter()
             .map(|endpoint| {
-                Client::connect(std::slice::from_ref(endpoint), global.timeout(), &global.known_cluster)
+                Client::connect(std::slice::from_ref(endpoint), global.timeout(), &global.access()?)
             })
             .collect::<Result<Vec<_>, _>>()?;
         request.timeout_ms = millis(global.timeout());
         Ok(Pages {
             clients,
-            known_cluster: global.known_cluster.clone(),
             given: global.endpoints.len(),
             at: 0,
             request,
@@ -124,8 +121,7 @@ impl Pages {
             None => {
                 let channel = self.clients[self.at].channel().await?;
                 let mut kv = KvClient::new(channel).max_decoding_message_size(limits::MESSAGE_BYTES_MAX);
-                let mut request = Request::new(self.request.clone());
-                self.known_cluster.add_to(request.metadata_mut());
+                let request = self.clients[self.at].request(self.request.clone());
                 let opened = timeout(wait, kv.scan(request)).await.map_err(late)?;
                 let opened = opened.map_err(|status| CliError::from_status(&status, Op::Read))?;
                 self.stream_gave = false;
@@ -168,7 +164,9 @@ impl Pages {
         // As long as no page has arrived, no progress would be lost. So the scan gives up earlier in this
         // case.
         let patience = if self.started { self.patience } else { self.page_timeout };
-        if error.exit != Exit::Unavailable {
+        // TLS may fail at one address only, for example because a node of another cluster listens there now.
+        let is_untrusted = self.started && error.exit == Exit::Denied && error.reached == Reached::Nobody;
+        if error.exit != Exit::Unavailable && !is_untrusted {
             return Err(error);
         }
         let message = error.to_string();
@@ -213,8 +211,7 @@ impl Known {
             let address = node.client_address;
             // An address that can't be parsed is left out.
             let usable =
-                Client::connect(std::slice::from_ref(&address), global.timeout(), &global.known_cluster)
-                    .is_ok();
+                Client::connect(std::slice::from_ref(&address), global.timeout(), &global.access()?).is_ok();
             if node.state != "left" && usable && !endpoints.contains(&address) {
                 endpoints.push(address);
             }

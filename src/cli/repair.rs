@@ -81,9 +81,10 @@ impl RepairArgs {
     /// Asks one node, which asks the others, and prints what was done.
     pub async fn run(self, global: &Global) -> CliResult {
         let began = Instant::now();
-        let channel = global.client()?.channel().await?;
+        let client = global.client()?;
+        let channel = client.channel().await?;
         let keyspace = global.keyspace.clone().unwrap_or_default();
-        let request = proto::RepairRequest { keyspace, partition: self.partition };
+        let request = client.request(proto::RepairRequest { keyspace, partition: self.partition });
         let as_error = |status: tonic::Status| CliError::from_status(&status, Op::Read);
         let report = follow(ClusterClient::new(channel), request, as_error);
         let report = match global.timeout {
@@ -114,7 +115,7 @@ async fn members(global: &Global) -> Vec<proto::LayoutMember> {
 /// Shows the progress of the repair. Returns the last message of the node.
 async fn follow(
     mut client: ClusterClient<tonic::transport::Channel>,
-    request: proto::RepairRequest,
+    request: tonic::Request<proto::RepairRequest>,
     as_error: impl Fn(tonic::Status) -> CliError,
 ) -> Result<proto::RepairResponse, CliError> {
     let mut stream = client.repair(request).await.map_err(&as_error)?.into_inner();

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
-use super::client::{Client, Kv};
-use super::output::{self, CliError, Op};
+use super::client::{Client, Kv, Users};
+use super::output::{self, CliError, Exit, Op};
 use crate::proto;
 use crate::types::error::Invalid;
 use crate::types::policy::Level;
@@ -66,18 +66,39 @@ pub fn client_level(level: Level) -> quoral_client::Level {
     }
 }
 
-/// Finds a keyspace by its name. Returns an error if it does not exist.
-pub async fn keyspace(client: &Client, name: &str) -> Result<proto::KeyspaceInfo, CliError> {
+/// Finds a keyspace by its name. Returns an error if it does not exist. `right` is the one that the command needs there.
+pub async fn keyspace(client: &Client, name: &str, right: &str) -> Result<proto::KeyspaceInfo, CliError> {
     let list = client
         .call_cluster(Op::Read, |mut cluster| async move {
             cluster.list_keyspaces(proto::ListKeyspacesRequest {}).await
         })
         .await?;
-    list.keyspaces.into_iter().find(|info| info.name == name).ok_or_else(|| {
-        let mut error = CliError::error(format!("keyspace: there is no keyspace {name:?}"));
-        error.code = "NOT_FOUND";
-        error
-    })
+    if let Some(info) = list.keyspaces.into_iter().find(|info| info.name == name) {
+        return Ok(info);
+    }
+    // A node lists only the keyspaces on which the caller has a right. Older nodes have no users, and list all.
+    let user = who_am_i(client).await.ok().and_then(|answer| answer.user).unwrap_or_default();
+    let sees_all = |of: &proto::UserRight| of.keyspace == "*" || matches!(&*of.right, "admin" | "monitor");
+    if user.name.is_empty() || user.rights.iter().any(sees_all) {
+        let error = CliError::error(format!("keyspace: there is no keyspace {name:?}"));
+        return Err(CliError { code: "NOT_FOUND", ..error });
+    }
+    let user = user.name;
+    let text =
+        format!("user {user:?} lacks the right `{right}` on keyspace {name:?}, or there is no such keyspace");
+    Err(CliError::new(Exit::Denied, text))
+}
+
+/// Changes the exit code of an error to 3 if the keyspace, user or token that a command is about does not exist.
+pub fn not_found(error: CliError) -> CliError {
+    let exit = if error.code == "NOT_FOUND" { Exit::NotFound } else { error.exit };
+    CliError { exit, ..error }
+}
+
+/// Asks as whom the node sees the caller.
+pub async fn who_am_i(client: &Client) -> Result<proto::WhoAmIResponse, CliError> {
+    let send = |mut users: Users, request| async move { users.who_am_i(request).await };
+    client.call_users(Op::Read, proto::WhoAmIRequest {}, send).await
 }
 
 /// Sends one get and returns the answer.

@@ -80,7 +80,7 @@ impl Sender {
         w: Option<Level>,
         row_timeout: Duration,
     ) -> Result<Sender, CliError> {
-        let client = client::routed(endpoints, global.timeout(), &global.known_cluster)?;
+        let client = client::routed(endpoints, global.timeout(), &global.access()?)?;
         Ok(Sender {
             pipeline: client.pipeline(),
             keyspace: client.keyspace(global.keyspace()),

@@ -20,6 +20,7 @@ use super::client::Client;
 use super::columns::{self, WIDTH, show_size};
 use super::global::Global;
 use super::output::{self, CliError, CliResult, Exit, Op};
+use super::request::who_am_i;
 use crate::proto;
 use crate::types::time::WallMs;
 
@@ -67,6 +68,7 @@ impl StatusArgs {
                     self.show(global, &status, Some(&rates), between)?;
                     before = Some((now, status));
                 }
+                Err(error) if error.exit == Exit::Denied => return Err(error),
                 // The cluster may be back the next time.
                 Err(error) => error.print(global.output),
             }
@@ -97,10 +99,21 @@ impl StatusArgs {
     }
 }
 
-async fn ask(client: &Client) -> Result<proto::StatusResponse, CliError> {
+/// Asks for the whole state. Fails with exit code 7 if the caller gets only what routing needs.
+pub(super) async fn ask(client: &Client) -> Result<proto::StatusResponse, CliError> {
     let ask =
         |mut cluster: super::client::Cluster| async move { cluster.status(proto::StatusRequest {}).await };
-    client.call_cluster(Op::Read, ask).await
+    let status = client.call_cluster(Op::Read, ask).await?;
+    if !status.routing_only {
+        return Ok(status);
+    }
+    let name = who_am_i(client).await?.user.unwrap_or_default().name;
+    Err(CliError::new(
+        Exit::Denied,
+        format!(
+            "user {name:?} lacks the right `monitor`. An administrator gives it with `quoral user grant {name} --monitor`"
+        ),
+    ))
 }
 
 /// Writes for people how long ago replicas were last proved equal.

@@ -52,7 +52,7 @@ impl BenchKeyspace {
         if !self.is_own {
             return Ok(());
         }
-        let client = routed(&global.endpoints, CHANGED_WITHIN, &global.known_cluster)?;
+        let client = routed(&global.endpoints, CHANGED_WITHIN, &global.access()?)?;
         for left in client.keyspaces().await?.iter().filter(|info| is_named_as_own(&info.name)) {
             let name = &left.name;
             note(format!(
@@ -81,9 +81,9 @@ impl BenchKeyspace {
         }
         note(format!("bench: deleting {} rows from keyspace {:?}", thousands(rows as u64), self.keyspace));
         // Unlike the requests of the measurement, these are sent again if they fail.
-        let client = routed(&global.endpoints, global.timeout(), &global.known_cluster)?;
+        let client = routed(&global.endpoints, global.timeout(), &global.access()?)?;
         let ways = [Way { keyspace: client.keyspace(&*self.keyspace), stream: None }];
-        match run::delete_written(plan, &ways).await {
+        match run::delete_written(plan, &ways).await.ok_or_else(|| self.denied())? {
             0 => Ok(()),
             failed => Err(CliError::new(
                 Exit::Unavailable,
@@ -96,11 +96,21 @@ impl BenchKeyspace {
         }
     }
 
+    /// The error for a user who may not write or delete the rows.
+    pub fn denied(&self) -> CliError {
+        let text = format!(
+            "bench: needs the rights `read` and `write` on keyspace {:?}, for keys that begin with \"bench-\". `quoral \
+             whoami` shows yours",
+            self.keyspace
+        );
+        CliError::new(Exit::Denied, text)
+    }
+
     async fn drop_own(&self, global: &Global) -> Result<(), CliError> {
         // The usual client of a command gives up as soon as each endpoint has refused. For the cleanup this
         // client is used instead, because it retries for longer.
-        let client = quoral_client::Client::builder().endpoints(&global.endpoints).timeout(CHANGED_WITHIN);
-        let client = client.known_cluster(global.known_cluster.clone()).connect_lazy()?;
+        let client = global.access()?.builder().endpoints(&global.endpoints).timeout(CHANGED_WITHIN);
+        let client = client.connect_lazy()?;
         let request = proto::DropKeyspaceRequest { name: self.keyspace.clone(), if_version: None };
         let send = |attempt: quoral_client::Attempt| {
             let request = request.clone();

@@ -180,7 +180,7 @@ impl BenchArgs {
 
     /// Whether a keyspace keeps siblings. Returns an error if it does and the measurement would write to it.
     async fn is_of_siblings(&self, client: &Client, name: &str) -> Result<bool, CliError> {
-        let siblings = keyspace(client, name).await?.conflicts == Conflicts::Siblings.to_string();
+        let siblings = keyspace(client, name, "write").await?.conflicts == Conflicts::Siblings.to_string();
         if siblings && self.workload.writes() {
             return Err(CliError::usage(format!(
                 "--keyspace: {name:?} keeps siblings, which bench would pile up; use an lww keyspace"
@@ -205,7 +205,7 @@ impl BenchArgs {
         }
         if plan.preload {
             note(format!("bench: writing {} keys", thousands(self.keys.into())));
-            let failed = run::preload(plan, &ways).await;
+            let failed = run::preload(plan, &ways).await.ok_or_else(|| target.denied())?;
             if failed > 0 {
                 return Err(CliError::new(
                     Exit::Unavailable,
@@ -229,7 +229,11 @@ impl BenchArgs {
             let kinds: Vec<String> =
                 measured.errors.iter().map(|(code, count)| format!("{count} ended with {code}")).collect();
             let kinds = if kinds.is_empty() { "none was sent".into() } else { kinds.join(", ") };
-            return Err(CliError::new(Exit::Unavailable, format!("bench: no request succeeded: {kinds}")));
+            let is_denied = ["PERMISSION_DENIED", "UNAUTHENTICATED"]
+                .iter()
+                .any(|code| measured.errors.contains_key(code));
+            let exit = if is_denied { Exit::Denied } else { Exit::Unavailable };
+            return Err(CliError::new(exit, format!("bench: no request succeeded: {kinds}")));
         }
         Ok(Exit::Done)
     }

@@ -87,17 +87,18 @@ enum Chore {
     DeleteWritten,
 }
 
-/// Writes every key once. Returns how many keys could not be written.
-pub async fn preload(plan: &Arc<Plan>, ways: &[Way]) -> u64 {
+/// Writes every key once. Returns how many keys could not be written, or `None` if the user may not write them.
+pub async fn preload(plan: &Arc<Plan>, ways: &[Way]) -> Option<u64> {
     do_with_keys(plan, ways, Chore::WriteAll).await
 }
 
-/// Deletes every key that may have been written. Returns how many keys could not be deleted.
-pub async fn delete_written(plan: &Arc<Plan>, ways: &[Way]) -> u64 {
+/// Deletes every key that may have been written. Returns how many keys could not be deleted, or `None` if the user may not
+/// delete them.
+pub async fn delete_written(plan: &Arc<Plan>, ways: &[Way]) -> Option<u64> {
     do_with_keys(plan, ways, Chore::DeleteWritten).await
 }
 
-async fn do_with_keys(plan: &Arc<Plan>, ways: &[Way], chore: Chore) -> u64 {
+async fn do_with_keys(plan: &Arc<Plan>, ways: &[Way], chore: Chore) -> Option<u64> {
     let next = Arc::new(AtomicU64::new(0));
     let failed = Arc::new(AtomicU64::new(0));
     let mut workers = JoinSet::new();
@@ -110,24 +111,26 @@ async fn do_with_keys(plan: &Arc<Plan>, ways: &[Way], chore: Chore) -> u64 {
             loop {
                 let record = next.fetch_add(1, Ordering::Relaxed);
                 if record >= plan.records() {
-                    return;
+                    return Some(());
                 }
                 if chore == Chore::DeleteWritten && !plan.may_exist(record) {
                     continue;
                 }
-                if !try_key(&plan, &ways, worker, record, chore).await {
+                if !try_key(&plan, &ways, worker, record, chore).await? {
                     failed.fetch_add(1, Ordering::Relaxed);
                 }
             }
         });
     }
-    while workers.join_next().await.is_some() {}
-    failed.load(Ordering::Relaxed)
+    while let Some(ended) = workers.join_next().await {
+        ended.unwrap_or(Some(()))?;
+    }
+    Some(failed.load(Ordering::Relaxed))
 }
 
 /// Writes or deletes one key. Tries it up to [`KEY_TRIES`] times, each time on the next connection. Returns
-/// false if no attempt succeeded.
-async fn try_key(plan: &Plan, ways: &[Way], first: usize, record: u64, chore: Chore) -> bool {
+/// false if no attempt succeeded, and `None` if the user is not allowed to do it.
+async fn try_key(plan: &Plan, ways: &[Way], first: usize, record: u64, chore: Chore) -> Option<bool> {
     let count = ways.len();
     for tries in 1..=KEY_TRIES {
         let way = &ways[(first + tries as usize) % count];
@@ -135,14 +138,16 @@ async fn try_key(plan: &Plan, ways: &[Way], first: usize, record: u64, chore: Ch
             Chore::WriteAll => way.put(plan, record).await,
             Chore::DeleteWritten => way.delete(plan, record).await,
         };
-        if done.is_ok() {
-            return true;
+        match done {
+            Ok(()) => return Some(true),
+            Err(Code::Unauthenticated | Code::PermissionDenied) => return None,
+            Err(_) => {}
         }
         if tries < KEY_TRIES {
             sleep(ERROR_PAUSE * tries).await;
         }
     }
-    false
+    Some(false)
 }
 
 /// What the workers share during the warm-up or the measurement.

@@ -164,8 +164,7 @@ fn dead() -> String {
 }
 
 fn client(endpoints: &[String], timeout_ms: u64) -> Client {
-    Client::connect(endpoints, Duration::from_millis(timeout_ms), &KnownCluster::default())
-        .expect("good endpoints")
+    Client::connect(endpoints, Duration::from_millis(timeout_ms), &Access::default()).expect("good endpoints")
 }
 
 async fn ask(client: &Client, op: Op) -> Result<StatusResponse, CliError> {
@@ -339,11 +338,11 @@ async fn no_attempt_begins_when_time_is_nearly_up() {
 #[test]
 fn bad_endpoints_are_named() {
     for bad in ["", "localhost", ":7400", "localhost:", "localhost:99999", "http://localhost:7400", "a b:1"] {
-        let error = Client::connect(&[bad.to_string()], Duration::from_secs(1), &KnownCluster::default())
-            .expect_err(bad);
+        let error =
+            Client::connect(&[bad.to_string()], Duration::from_secs(1), &Access::default()).expect_err(bad);
         assert_eq!(error.exit, Exit::Usage);
         assert!(error.message.contains(&format!("{bad:?}")), "{error}");
     }
-    let none = Client::connect(&[], Duration::from_secs(1), &KnownCluster::default());
+    let none = Client::connect(&[], Duration::from_secs(1), &Access::default());
     assert_eq!(none.expect_err("none").exit, Exit::Usage);
 }

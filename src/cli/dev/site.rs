@@ -13,6 +13,7 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use super::secrets::KEY_FROM_NODE;
 use crate::cli::outfile;
 use crate::cli::output::CliError;
 use crate::net::transport::{Network, TcpNetwork};
@@ -25,12 +26,16 @@ pub(super) struct Wanted {
     pub nodes: Option<u16>,
     pub base_port: Option<u16>,
     pub partitions: Option<u32>,
+    /// `false` leaves a secure cluster as it is.
+    pub secure: bool,
 }
 
 /// The locked directory of a dev cluster, and the nodes that it has.
 pub(super) struct Site {
     pub dir: PathBuf,
     pub nodes: Vec<SiteNode>,
+    /// Whether the nodes use the key in the directory's own folder of secrets.
+    pub is_secure: bool,
     /// The lock file. The lock is released when this field is dropped.
     _lock: File,
 }
@@ -67,6 +72,13 @@ impl Site {
             Ok(false) => None,
             Err(error) => return Err(CliError::file(&first, &error)),
         };
+        let is_secure = if known.is_some() { names_own_key(&first) } else { wanted.secure };
+        if wanted.secure && !is_secure {
+            return Err(CliError::usage(format!(
+                "--secure: {} holds a cluster that was made without it; leave --secure out, or use another --dir",
+                dir.display()
+            )));
+        }
         let (nodes, partitions) = match known {
             Some(config) => {
                 check_same(dir, &config, wanted)?;
@@ -77,13 +89,16 @@ impl Site {
                 (new_nodes(wanted)?, partitions)
             }
         };
-        let mut site = Site { dir: dir.to_path_buf(), nodes: Vec::new(), _lock: lock };
+        let mut site = Site { dir: dir.to_path_buf(), nodes: Vec::new(), is_secure, _lock: lock };
         for number in 1..=nodes.len() {
             let file = config_file(dir, number);
             let (config, missing) = if file.exists() {
                 (load(&file)?, None)
             } else {
-                let text = config_text(&nodes, number, partitions)?;
+                let mut text = config_text(&nodes, number, partitions)?;
+                if is_secure {
+                    text += &format!("\n[security]\nkey_file = \"{KEY_FROM_NODE}\"\n");
+                }
                 Config::check(&text, &file, &Default::default())
                     .map_err(|e| CliError::usage(e.to_string()))?;
                 // The configuration is read together with the environment variables, as `serve` does. So the
@@ -175,6 +190,14 @@ fn config_file(dir: &Path, number: usize) -> PathBuf {
 
 fn load(file: &Path) -> Result<Config, CliError> {
     Config::load(file).map_err(|error| CliError::error(error.to_string()))
+}
+
+/// Whether this configuration names the key that `--secure` makes. A key that the user has put in is left to the user.
+fn names_own_key(file: &Path) -> bool {
+    let table = std::fs::read_to_string(file).ok().and_then(|text| text.parse::<toml::Table>().ok());
+    table.is_some_and(|table| {
+        table.get("security").and_then(|section| section.get("key_file")?.as_str()) == Some(KEY_FROM_NODE)
+    })
 }
 
 fn lock(dir: &Path) -> Result<File, CliError> {
@@ -278,7 +301,7 @@ mod tests {
     use super::*;
 
     fn wanted(nodes: Option<u16>, base_port: Option<u16>, partitions: Option<u32>) -> Wanted {
-        Wanted { nodes, base_port, partitions }
+        Wanted { nodes, base_port, partitions, secure: false }
     }
 
     fn made(dir: &Path, wanted: &Wanted) -> Site {

@@ -11,6 +11,17 @@ fn waits_for(due: &proto::DueTombstones) -> Value {
     due.waits_for.iter().map(|of| (of.node_id.clone(), json!(of.tombstones))).collect()
 }
 
+fn security(security: &proto::NodeSecurity) -> Value {
+    json!({
+        "mode": security.mode,
+        "keys": security.keys,
+        "old_key_connections": security.old_key_connections,
+        "certificate_expires_ms": (security.certificate_expires_ms > 0).then_some(security.certificate_expires_ms),
+        "beyond_loopback": security.beyond_loopback,
+        "problem": (!security.problem.is_empty()).then_some(&security.problem),
+    })
+}
+
 /// When replicas were last proved equal, in Unix milliseconds. In the protocol, 0 means that there is only
 /// one replica, so nothing to prove. 1 means that equality was never proved.
 pub fn proved(at_ms: u64) -> Option<u64> {
@@ -54,6 +65,7 @@ pub fn to_json(status: &proto::StatusResponse, with_partitions: bool) -> Value {
                 "quarantined": damage.quarantined,
                 "unreadable": damage.unreadable,
             })),
+            "security": node.security.as_ref().map(security),
             "tombstones": node.tombstones.as_ref().map(|due| json!({
                 "waiting": due.waiting,
                 "waits_for": waits_for(due),
@@ -70,6 +82,7 @@ pub fn to_json(status: &proto::StatusResponse, with_partitions: bool) -> Value {
         "release_level": status.release_level,
         "upgrade": (!status.upgrade.is_empty()).then_some(&status.upgrade),
         "map_problem": (!status.map_problem.is_empty()).then_some(&status.map_problem),
+        "security_notes": status.security_notes,
         "refusing": verdict::is_refusing(status),
         "keyspaces": status.keyspaces.iter().map(served).collect::<Vec<_>>(),
         "change": change_json(status.change.as_ref()),

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use super::verdict::way_out;
 use crate::cli::cluster::report::full_disk;
 use crate::cli::columns;
+use crate::cli::escape::printable;
 use crate::cli::hints::refused_line;
 use crate::proto;
 use crate::types::limits::QUARANTINE_WAITING;
@@ -30,6 +31,7 @@ pub fn text(status: &proto::StatusResponse) -> String {
     text.extend(nodes().map(damage_lines));
     text.extend(nodes().filter_map(|node| tombstone_line(status, node)));
     text.extend(nodes().map(progress));
+    text.extend(status.security_notes.iter().map(|note| printable(note) + "\n"));
     text + &change_lines(status) + &map_lines(status) + &durability_line(status)
 }
 

@@ -56,6 +56,11 @@ pub const PATIENCE: Duration = Duration::from_secs(90);
 impl Dev {
     /// Starts `quoral dev` in `dir`, on free ports, and waits until it prints `ready`.
     pub fn start(dir: &Path, nodes: &str) -> Dev {
+        Dev::start_with(dir, nodes, |_| {})
+    }
+
+    /// Does the same as [`Dev::start`]. `more` adds arguments or variables to the command.
+    pub fn start_with(dir: &Path, nodes: &str, more: impl Fn(&mut Command)) -> Dev {
         let fresh = !dir.join("n1/quoral.toml").exists();
         for _ in 0..20 {
             // The ports are below those that systems choose by themselves, and differ for each start in this
@@ -64,6 +69,7 @@ impl Dev {
             let base = (12_000 + start % 500 * 40).to_string();
             let mut command = quoral();
             command.args(["dev", "--nodes", nodes, "--dir"]).arg(dir);
+            more(&mut command);
             if fresh {
                 command.args(["--base-port", &base]);
             }

@@ -6,5 +6,6 @@
 mod dev;
 mod inspect;
 mod kv;
+mod secure;
 mod terminal;
 mod usage;

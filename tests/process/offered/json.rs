@@ -169,6 +169,15 @@ impl Observer {
         self.exit("any verb, --help", "status --help");
     }
 
+    fn cluster_key(&mut self, folder: &Path) {
+        let secrets = format!("{:?}", folder.join("secrets"));
+        for verb in ["key init", "key rotate", "key show"] {
+            self.json(verb, &secrets);
+        }
+        self.error("key init, there is a key", &format!("key init {secrets}"));
+        self.error("any verb, the node is not trusted", &format!("status --ca-file {secrets}/ca.pem"));
+    }
+
     fn bench(&mut self) {
         // Together these workloads have each kind of operation.
         for workload in ["mixed", "a", "e --rate 100000", "f"] {
@@ -202,6 +211,15 @@ impl Observer {
         }
         self.json("cluster clear", "");
         self.json("cluster abort", "");
+        for verb in ["add", "show", "remove", "token add", "token list"] {
+            self.json(&format!("user {verb}"), "*");
+        }
+        for (verb, arguments) in
+            [("list", ""), ("grant", "* --admin"), ("revoke", "* --admin"), ("token revoke", "* 0")]
+        {
+            self.json(&format!("user {verb}"), arguments);
+        }
+        self.json("whoami", "");
         self.exit("status, some keys can't be read or written", "status");
         self.exit("repair, some replicas can't be compared", "repair");
         self.exit("workers, no node answers", "workers");
@@ -278,6 +296,7 @@ fn json_fields_and_exit_codes_stay() {
     observer.error("config check, a wrong file", &format!("config check {:?}", node.log));
     observer.keyspaces();
     observer.keys(&node.dir);
+    observer.cluster_key(&node.dir);
     observer.bench();
     observer.state();
     observer.json("inspect partition", "0");

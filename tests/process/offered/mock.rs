@@ -89,6 +89,8 @@ impl Answers {
             let tag = field.number().unsigned_abs();
             match field.r#type() {
                 _ if self.left_out.contains(&name.as_str()) => {}
+                // With this field `status` would print nothing.
+                _ if name == "StatusResponse.routing_only" => {}
                 Type::Message => encoding::bytes::encode(tag, &self.encode(field.type_name()), &mut bytes),
                 Type::String | Type::Bytes => {
                     // `cluster join` waits until it sees this kind of change.
