@@ -14,9 +14,10 @@ pub mod types;
 // Layer 1: versions of a key, and which nodes store it.
 pub mod ring;
 pub mod version;
-// Layer 2: protocols between nodes, and the storage engines.
+// Layer 2: protocols between nodes, logins and rights, and the storage engines.
 pub mod gossip;
 pub mod quorum;
+pub mod security;
 pub mod storage;
 // Layer 3: what one node does with its own records.
 pub mod antientropy;

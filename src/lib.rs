@@ -7,8 +7,8 @@
 
 // Layers 0 to 3, whose root is `src/core.rs`.
 pub use quoral_core::{
-    antientropy, canary, gossip, hinted, machine, quorum, rebalance, replica, ring, storage, telemetry,
-    tombstone, types, version,
+    antientropy, canary, gossip, hinted, machine, quorum, rebalance, replica, ring, security, storage,
+    telemetry, tombstone, types, version,
 };
 
 // Layer 4: requests, and messages on the network.
@@ -17,6 +17,7 @@ pub mod frontend;
 pub mod net;
 pub mod proto;
 pub mod rpc;
+pub mod wire;
 // Layer 5: the running node.
 pub mod node;
 // Layer 6: the command line.

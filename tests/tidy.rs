@@ -18,7 +18,7 @@ mod circles;
 mod reader;
 
 /// Rooms and their layers. A room imports itself and rooms of a lower number.
-const LAYERS: [(&str, u8); 22] = [
+const LAYERS: [(&str, u8); 23] = [
     ("canary", 0),
     ("machine", 0),
     ("types", 0),
@@ -26,18 +26,19 @@ const LAYERS: [(&str, u8); 22] = [
     ("ring", 1),
     ("quorum", 2),
     ("gossip", 2),
+    ("security", 2),
     ("storage", 2),
     ("replica", 3),
     ("antientropy", 3),
     ("hinted", 3),
     ("tombstone", 3),
     ("rebalance", 3),
-    ("security", 3),
     ("telemetry", 3),
     ("proto", 4),
     ("net", 4),
     ("api", 5),
-    ("frontend", 6),
+    ("wire", 6),
+    ("frontend", 7),
     ("rpc", 7),
     ("node", 8),
     ("cli", 9),
@@ -52,7 +53,7 @@ const CONFINED: [(&str, &[&str]); 8] = [
     ("sled", &["src/storage/sled/"]),
     ("tokio::net", &["src/net/transport.rs"]),
     ("foca", &["src/gossip/", "src/node/cluster/gossip"]),
-    ("crate::proto", &["src/rpc/", "src/frontend/", "src/cli/"]),
+    ("crate::proto", &["src/wire/", "src/rpc/", "src/frontend/", "src/cli/"]),
     ("quoral_proto", &["src/proto.rs"]),
     ("std::time::Instant::now", &["src/node/host/env.rs", "src/cli/"]),
     ("std::time::SystemTime::now", &["src/node/host/env.rs"]),

@@ -162,6 +162,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LiveSocket<S> {
             }
             return Poll::Ready(Ok(written));
         }
+        self.poll_blocked(cx)
+    }
+
+    /// The outcome of a write or flush that has to wait.
+    fn poll_blocked<T>(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
         self.is_write_waiting = true;
         if self.watchdog.is_some() {
             self.read_while_writing(cx)?;
@@ -229,7 +234,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LiveSocket<S> {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.is_between_frames = self.has_written;
-        Pin::new(&mut self.socket).poll_flush(cx)
+        // TLS takes a write into its own buffer, so it is the flush that waits for a full socket.
+        if Pin::new(&mut self.socket).poll_flush(cx)?.is_pending() {
+            return self.poll_blocked(cx);
+        }
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

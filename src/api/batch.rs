@@ -7,13 +7,13 @@ use crate::types::error::Failure;
 use crate::types::key::Key;
 use crate::version::record::Payload;
 
-/// A validated request of a batch or a session.
+/// A request of a batch or a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Item {
+pub enum Item<W = WriteRequest, G = GetRequest> {
     /// A put or a delete.
-    Write(WriteRequest),
+    Write(W),
     /// A get.
-    Get(GetRequest),
+    Get(G),
 }
 
 impl Item {
@@ -78,8 +78,8 @@ impl ItemDone {
 /// The outcome of a request: its result, or why it failed.
 pub type ItemOutcome = Result<ItemDone, Failure>;
 
-/// A validated batch. Its items are in the order in which the client sent them. In place of an item that is
-/// not valid, there is the reason.
+/// A batch. Its items are in the order in which the client sent them. In place of an item that is
+/// not valid or not allowed, there is the reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BatchRequest {
     /// The items of the batch, in order.

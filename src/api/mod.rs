@@ -1,11 +1,13 @@
 //! The requests of clients and operators, their outcomes, and the traits that carry them out.
 //!
-//! A frontend turns each message into one of these types once, so a request of these types is always valid.
-//! The frontend then calls the traits [`KvHandler`] and [`ClusterHandler`], which the node implements. So a
-//! second frontend, for another protocol, needs no change in the node.
+//! A frontend turns each message into one of these types once, and validates it ([`valid`]). It then calls the traits
+//! [`KvHandler`] and [`ClusterHandler`], which the node implements, and names the caller. [`guard`] checks the caller's rights.
+//! So a second frontend, for another protocol, needs no change in the node.
 
 pub mod batch;
+pub mod guard;
 pub mod requests;
+pub mod valid;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +16,11 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 use self::batch::{BatchRequest, ItemOutcome};
-pub use self::requests::{GetDone, GetRequest, ScanEntry, ScanPage, ScanRequest, WriteDone, WriteRequest};
+use self::guard::{AsAdmin, AsMonitor, AsUserAdmin, Guard};
+pub use self::requests::{
+    ExplainRequest, GetDone, GetRequest, ScanEntry, ScanPage, ScanRequest, WriteDone, WriteRequest,
+};
+use self::valid::Valid;
 use crate::antientropy::progress::NodeRepair;
 use crate::hinted::kept::KeptHints;
 use crate::net::transport::BoxFuture;
@@ -25,13 +31,16 @@ use crate::ring::layout::ClusterMap;
 use crate::ring::served::{Served, Working};
 use crate::ring::transition::room::KnownDisks;
 use crate::ring::transition::wishes::{ClusterEdit, EditError};
+use crate::security::login::Caller;
+use crate::security::posture::Posture;
+use crate::security::token::Secret;
+use crate::security::users::{UserChange, UserError};
 use crate::telemetry::finished::FinishedRequests;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::workers::{Work, WorkReport};
 use crate::tombstone::due::DueTombstones;
 use crate::types::error::{Failure, Invalid};
 use crate::types::ids::{MapVersion, NodeId};
-use crate::types::key::Key;
 use crate::types::policy::{Conflicts, Keyspace};
 use crate::types::time::WallMs;
 
@@ -43,22 +52,44 @@ pub struct HeldBytes {
     pub guard: Arc<dyn Send + Sync>,
 }
 
-/// Runs the requests of clients. The node implements this trait, and the frontends call it.
-pub trait KvHandler: Send + Sync + 'static {
+/// A node that checks its callers.
+pub trait Guarded: Send + Sync + 'static {
+    /// The object that does so.
+    fn guard(&self) -> &Guard;
+}
+
+/// Runs the requests of clients, if their callers have the rights. The node implements this trait, and the frontends call it.
+pub trait KvHandler: Guarded {
     /// The largest value that the node accepts, in bytes.
     fn value_limit(&self) -> usize;
     /// Runs a put or a delete.
-    fn write(&self, request: WriteRequest) -> BoxFuture<'_, Result<WriteDone, Failure>>;
+    fn write<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<WriteRequest>,
+    ) -> BoxFuture<'a, Result<WriteDone, Failure>>;
     /// Runs a get.
-    fn get(&self, request: GetRequest) -> BoxFuture<'_, Result<GetDone, Failure>>;
+    fn get<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<GetRequest>,
+    ) -> BoxFuture<'a, Result<GetDone, Failure>>;
     /// Counts the bytes of an answer until its client has received them. Returns an error if the node already
     /// holds too many such bytes. If `must` is set, the bytes are counted in any case.
     fn hold(&self, bytes: usize, must: bool) -> Result<HeldBytes, Failure>;
     /// Reads the next page of a scan. The cursor in the request says where the page begins.
-    fn scan_page(&self, request: ScanRequest) -> BoxFuture<'_, Result<ScanPage, Failure>>;
+    fn scan_page<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<ScanRequest>,
+    ) -> BoxFuture<'a, Result<ScanPage, Failure>>;
     /// Runs a batch. Returns an outcome for each item, in the same order. If the result is an error, no item
     /// was begun.
-    fn batch(&self, request: BatchRequest) -> BoxFuture<'_, Result<Vec<ItemOutcome>, Failure>>;
+    fn batch<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<BatchRequest>,
+    ) -> BoxFuture<'a, Result<Vec<ItemOutcome>, Failure>>;
     /// The metrics of the node, in which the frontend counts sessions.
     fn metrics(&self) -> &Metrics;
 }
@@ -107,6 +138,8 @@ pub struct NodeView {
     pub state_for: Duration,
     /// The number of partitions that the node owns, but in which it refuses reads.
     pub incomplete_partitions: usize,
+    /// `None` if the node does not answer, or runs a release without TLS.
+    pub security: Option<Posture>,
 }
 
 /// What the command `status` shows about the cluster.
@@ -131,6 +164,8 @@ pub struct StatusView {
     pub served: Vec<Served>,
     /// Why the cluster map can't be changed, and the way out.
     pub map_problem: Option<String>,
+    /// What an operator should know about TLS and keys.
+    pub security_notes: Vec<String>,
 }
 
 /// What a node knows about the others when an operator asks about a change of the cluster's nodes.
@@ -231,64 +266,121 @@ pub struct NewKeyspaceRequest {
 }
 
 /// Why a keyspace was not created.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CreateKeyspaceError {
     /// A field of the request breaks a rule.
+    #[error("{0}")]
     Invalid(Invalid),
     /// There is already a keyspace with this name.
+    #[error("keyspace: there is a keyspace {:?} already", .0.name)]
     Exists(Keyspace),
     /// The nodes could not decide on the new cluster map.
+    #[error("{0}")]
     Failed(Failure),
 }
 
 /// Why a keyspace was not changed or dropped.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeKeyspaceError {
     /// A field of the request breaks a rule.
+    #[error("{0}")]
     Invalid(Invalid),
     /// There is no keyspace with this name.
+    #[error("keyspace: there is no keyspace {0:?}")]
     Unknown(String),
     /// Another change of the cluster map was made first. The text explains that to the user.
+    #[error("{0}")]
     Conflict(String),
     /// The nodes could not decide on the new cluster map.
+    #[error("{0}")]
     Failed(Failure),
 }
 
 /// Why a change of the cluster's nodes was not made.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeNodesError {
     /// Another change of the cluster map was made first. The text says which one.
+    #[error("{0}")]
     Overtaken(String),
     /// The change breaks a rule, or is not possible now.
+    #[error("{0}")]
     Refused(EditError),
     /// The nodes could not decide on the new cluster map.
+    #[error("{0}")]
     Failed(Failure),
 }
 
+/// The request to change a user.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct UserRequest {
+    pub name: String,
+    pub change: UserChange,
+    /// The lifetime of a new token for the user, if one is wanted. `Some(None)` means for ever.
+    pub token: Option<Option<Duration>>,
+}
+
+/// The result of a change of a user.
+#[derive(Debug, Clone)]
+pub struct UserChanged {
+    /// A cluster map that has the change.
+    pub map: Arc<ClusterMap>,
+    /// The new token, if one was wanted.
+    pub token: Option<Secret>,
+    /// The members that have not confirmed this map.
+    pub behind: BTreeSet<NodeId>,
+}
+
+/// Why a user was not changed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ChangeUserError {
+    /// The change is not possible.
+    #[error(transparent)]
+    Refused(#[from] UserError),
+    /// The nodes could not decide on the new cluster map.
+    #[error(transparent)]
+    Failed(#[from] Failure),
+}
+
 /// Carries out the requests of operators. The node implements this trait, and the frontends call it.
-pub trait ClusterHandler: Send + Sync + 'static {
+pub trait ClusterHandler: Guarded {
+    /// Returns the nodes of the cluster and their states, as far as this node knows them without asking the others. A caller
+    /// without the right `monitor` may see only their ids, states and addresses for clients.
+    fn nodes(&self, map: &ClusterMap) -> Vec<NodeView>;
+    /// Changes a user, its rights or its tokens.
+    fn change_user(
+        &self,
+        by: AsUserAdmin,
+        request: UserRequest,
+    ) -> BoxFuture<'_, Result<UserChanged, ChangeUserError>>;
     /// Returns the nodes of the cluster and their states.
-    fn status(&self) -> BoxFuture<'_, StatusView>;
+    fn status(&self, by: AsMonitor) -> BoxFuture<'_, StatusView>;
     /// Returns the hints that wait for delivery on all nodes.
-    fn hints(&self) -> BoxFuture<'_, HintsView>;
+    fn hints(&self, by: AsMonitor) -> BoxFuture<'_, HintsView>;
     /// Begins some work on one node or on all nodes, if `begin` is given. Returns what their background jobs do.
-    fn workers(&self, node: Option<NodeId>, begin: Option<Work>) -> BoxFuture<'_, Vec<NodeWorkersView>>;
+    fn workers(
+        &self,
+        by: AsMonitor,
+        node: Option<NodeId>,
+        begin: Option<(AsAdmin, Work)>,
+    ) -> BoxFuture<'_, Vec<NodeWorkersView>>;
     /// Begins a repair. The returned channel gets a report on its progress from time to time, until the
     /// repair has ended.
-    fn repair(&self, request: RepairRequest) -> Result<mpsc::Receiver<RepairProgress>, Failure>;
+    fn repair(&self, by: AsAdmin, request: RepairRequest) -> Result<mpsc::Receiver<RepairProgress>, Failure>;
     /// Returns what matters about the members when the nodes of the cluster change. Asks them for the space on their disks.
-    fn observed<'a>(&'a self, map: &'a ClusterMap) -> BoxFuture<'a, Observed>;
+    fn observed<'a>(&'a self, by: AsMonitor, map: &'a ClusterMap) -> BoxFuture<'a, Observed>;
     /// Returns the nodes that are staged to join in this map, but that do not answer.
-    fn silent_newcomers<'a>(&'a self, map: &'a ClusterMap) -> BoxFuture<'a, BTreeSet<NodeId>>;
+    fn silent_newcomers<'a>(&'a self, by: AsMonitor, map: &'a ClusterMap) -> BoxFuture<'a, BTreeSet<NodeId>>;
     /// Returns the current cluster map.
     fn map(&self) -> Arc<ClusterMap>;
     /// Whether the node has not begun to take requests yet.
     fn is_starting(&self) -> bool;
     /// Returns the newest cluster map that this node can get from the others.
-    fn newest_map(&self) -> BoxFuture<'_, Arc<ClusterMap>>;
+    fn newest_map(&self, by: AsMonitor) -> BoxFuture<'_, Arc<ClusterMap>>;
     /// Creates a keyspace. Returns it together with the version of the cluster map that has it.
     fn create_keyspace(
         &self,
+        by: AsAdmin,
         request: NewKeyspaceRequest,
     ) -> BoxFuture<'_, Result<(Keyspace, u64), CreateKeyspaceError>>;
     /// Changes or drops a keyspace. If `if_version` is given, the change is only made to that version of the
@@ -296,6 +388,7 @@ pub trait ClusterHandler: Send + Sync + 'static {
     /// version.
     fn change_keyspace(
         &self,
+        by: AsAdmin,
         change: KeyspaceChange,
         if_version: Option<MapVersion>,
     ) -> BoxFuture<'_, Result<(Keyspace, u64), ChangeKeyspaceError>>;
@@ -303,11 +396,16 @@ pub trait ClusterHandler: Send + Sync + 'static {
     /// only made to that version of the cluster map. Returns the map with the change.
     fn change_nodes(
         &self,
+        by: AsAdmin,
         edit: ClusterEdit,
         if_version: Option<MapVersion>,
     ) -> BoxFuture<'_, Result<Arc<ClusterMap>, ChangeNodesError>>;
     /// Returns which nodes store a key, and which version each replica has.
-    fn explain(&self, keyspace: String, key: Key) -> BoxFuture<'_, Result<ExplainView, Failure>>;
+    fn explain<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<ExplainRequest>,
+    ) -> BoxFuture<'a, Result<ExplainView, Failure>>;
 }
 
 /// The expiry time of a value in the form that messages have: milliseconds since the Unix epoch, or 0 if the

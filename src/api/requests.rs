@@ -82,6 +82,14 @@ pub struct GetRequest {
     pub timeout: Duration,
 }
 
+/// The request to show where a key is stored, and which versions its replicas have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct ExplainRequest {
+    pub keyspace: String,
+    pub key: Key,
+}
+
 /// The result of a get.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GetDone {

@@ -9,6 +9,7 @@ use super::escape::printable;
 use super::global::Global;
 use super::output::{self, CliError, CliResult, Exit};
 use crate::node::config::{Checked, ConfigError};
+use crate::node::lifecycle::security::check_files;
 
 /// Check or show the configuration of a node.
 #[derive(Debug, Subcommand)]
@@ -18,7 +19,7 @@ use crate::node::config::{Checked, ConfigError};
   quoral config show quoral.toml
   QUORAL_NODE_DURABILITY=interval quoral config show quoral.toml")]
 pub enum ConfigVerb {
-    /// Report all problems of a configuration file, each with its line.
+    /// Report all problems of a configuration file, each with its line. Also reads the keys and certificates.
     Check {
         /// Configuration file.
         file: PathBuf,
@@ -35,7 +36,7 @@ pub enum ConfigVerb {
 }
 
 fn warn(checked: &Checked) {
-    if let Some(warning) = &checked.warning {
+    for warning in checked.warning.iter().chain(&checked.config.security_warning()) {
         output::note(format!("quoral: warning: {warning}"));
     }
 }
@@ -46,7 +47,10 @@ impl ConfigVerb {
         let problems = |error: ConfigError| CliError::error(error.to_string());
         match self {
             ConfigVerb::Check { file } => {
-                warn(&Checked::load(&file).map_err(problems)?);
+                let checked = Checked::load(&file).map_err(problems)?;
+                check_files(&checked.config)
+                    .map_err(|invalid| CliError::error(format!("{}: {invalid}", file.display())))?;
+                warn(&checked);
                 if global.json() {
                     output::print_json(&json!({ "file": file.display().to_string(), "ok": true }))?;
                 } else {

@@ -12,7 +12,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::client::{Access, Client};
 use super::login::LoginArgs;
 use super::output::{CliError, CliResult, Exit, Output};
-use crate::frontend::grpc::convert::DEFAULT_KEYSPACE;
+use crate::ring::layout::DEFAULT_KEYSPACE;
 use crate::types::limits::TIMEOUT_DEFAULT;
 use crate::types::units;
 

@@ -5,7 +5,7 @@
 //! Values that a call has found are *unread* until the client has received them.
 //!
 //! Rules:
-//! 1. Over the limit, a call is refused with `RESOURCE_EXHAUSTED`, `applied = NO` and a retry delay.
+//! 1. Over the limit, a call is refused. Its front end answers with [`overloaded`].
 //! 2. A client that has fewer calls in progress than its share of the limit is accepted all the same, up to
 //!    twice the limit. So a client that floods the node does not shut out the others. A client is a
 //!    connection.
@@ -30,10 +30,6 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tonic::Status;
-use tonic::codegen::http::Response;
-
-use super::grpc::convert;
 use crate::api::{HeldBytes, KvHandler};
 use crate::types::error::{Cause, Failure};
 use crate::types::limits::RETRY_DELAY;
@@ -46,13 +42,7 @@ pub struct CallAdmission {
     /// The most unread bytes (found for the client, but not received by it yet) that one client may have.
     client_bytes: usize,
     refused: AtomicUsize,
-    /// The answer to refused calls. It is built only once.
-    refusal: Response<()>,
 }
-
-/// The error for a call that was not accepted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Refused;
 
 #[derive(Debug, Default)]
 struct Clients {
@@ -281,7 +271,6 @@ impl CallAdmission {
             limit: AtomicUsize::new(limit),
             client_bytes: bytes / 4,
             refused: AtomicUsize::new(0),
-            refusal: refusal(),
         }
     }
 
@@ -306,15 +295,6 @@ impl CallAdmission {
         std::mem::replace(&mut clients.most, now)
     }
 
-    /// Decides whether a call of this client to this path is accepted. Only calls of the service `Kv` count
-    /// against the limit on calls.
-    pub fn let_in(self: &Arc<Self>, client: SocketAddr, path: &str) -> Result<Arc<AdmittedCall>, Refused> {
-        match path.strip_prefix("/quoral.v1.Kv/") {
-            None | Some("Session") => Ok(self.enter_stream(client)),
-            Some(verb) => self.enter(client, reads(verb)).ok_or(Refused),
-        }
-    }
-
     /// Accepts a session stream, and begins to count for it.
     pub fn enter_stream(self: &Arc<Self>, client: SocketAddr) -> Arc<AdmittedCall> {
         let mut clients = self.clients();
@@ -323,11 +303,6 @@ impl CallAdmission {
         let call_admission = self.clone();
         let expected = AtomicUsize::new(0);
         Arc::new(AdmittedCall { call_admission, client, is_stream: true, reads: Some(Reads::Get), expected })
-    }
-
-    /// The answer to a call that was refused.
-    pub fn refusal(&self) -> Response<()> {
-        self.refusal.clone()
     }
 
     /// Decides whether a call is accepted. If its answer may be large, `reads` is the kind of the call.
@@ -358,6 +333,11 @@ impl CallAdmission {
     }
 }
 
+/// The error for a call that was not accepted.
+pub fn overloaded() -> Failure {
+    Failure::early(Cause::Overloaded(RETRY_DELAY))
+}
+
 /// Counts bytes that a call has found as unread: for the node, and also for the client if it is known.
 pub fn hold<H: KvHandler>(
     node: &H,
@@ -365,30 +345,10 @@ pub fn hold<H: KvHandler>(
     bytes: usize,
 ) -> Result<HeldBytes, Failure> {
     let own = match call {
-        Some(call) => {
-            let overloaded = || Failure::early(Cause::Overloaded(RETRY_DELAY));
-            Some(call.hold(bytes).ok_or_else(overloaded)?)
-        }
+        Some(call) => Some(call.hold(bytes).ok_or_else(overloaded)?),
         None => None,
     };
     Ok(HeldBytes { guard: Arc::new((node.hold(bytes, false)?, own)) })
-}
-
-fn refusal() -> Response<()> {
-    let status: Status = convert::status(&Failure::early(Cause::Overloaded(RETRY_DELAY)));
-    let mut response = Response::new(());
-    *response.headers_mut() = std::mem::take(status.into_http::<()>().headers_mut());
-    response
-}
-
-/// The kind of a call of the `Kv` service, if its answer may be large.
-fn reads(verb: &str) -> Option<Reads> {
-    match verb {
-        "Get" => Some(Reads::Get),
-        "Batch" => Some(Reads::Batch),
-        "Scan" => Some(Reads::Scan),
-        _ => None,
-    }
 }
 
 #[cfg(test)]
@@ -478,18 +438,6 @@ mod tests {
         drop(large.hold(90));
         let mine: Vec<_> = (0..50).map_while(|_| call_admission.enter(client(1), GET)).collect();
         assert_eq!(mine.len(), 50);
-    }
-
-    #[test]
-    fn what_counts_is_said_by_the_path() {
-        let call_admission = Arc::new(CallAdmission::new(1, 100));
-        let let_in = |path: &str| call_admission.let_in(client(1), path);
-        let _one = let_in("/quoral.v1.Kv/Put").expect("there is room");
-        assert!(let_in("/quoral.v1.Kv/Batch").is_err(), "past the limit");
-        assert!(let_in("/quoral.v1.Kv/Session").is_ok() && let_in("/grpc.health.v1.Health/Check").is_ok());
-        assert_eq!(call_admission.clients().all, 1);
-        let found = ["Put", "Get", "Batch", "Scan"].map(reads);
-        assert_eq!(found, [None, GET, Some(Reads::Batch), Some(Reads::Scan)]);
     }
 
     #[test]

@@ -13,7 +13,7 @@
 //! checked to its end here. Random bytes and packets of other clusters or versions never reach foca, and each
 //! refusal is counted with its reason.
 //!
-//! There is no authentication. Anyone who can send to the port and knows the cluster id can take part.
+//! The checksum is no authentication. A node that has a cluster key encrypts the whole datagram (`src/net/tls/datagrams.rs`).
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -13,6 +13,10 @@
 //!    those that do.
 //! 4. Connections that are closed because there is no place are counted. The log has a line when this begins,
 //!    not for each of them.
+//! 5. A port that requires logins keeps a connection only after its login, and has few places for those on trial. When these are
+//!    taken, a new connection waits until the oldest one has had `FAIR_TRIAL`. So many honest clients that come at once don't
+//!    close each other's connections.
+//! 6. A TLS handshake runs in a task of its own, so a slow one holds up no other connection.
 
 use std::future::Future;
 use std::io;
@@ -25,11 +29,12 @@ use prometheus_client::metrics::gauge::Gauge;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
-use tokio_stream::wrappers::ReceiverStream;
 
 use super::place::{ConnectionPlace, Trials, lock};
+use super::tls::Tls;
 use super::transport::{Connection, Listener, Stream};
 use crate::telemetry::process::{Port, PortLabels, ProcessMetrics};
+use crate::types::limits::STRANGER_CONNECTIONS;
 
 /// How long a port pauses after the operating system could not accept a connection. Without it, a lasting
 /// failure would keep a CPU busy.
@@ -38,6 +43,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const QUIET: Duration = Duration::from_secs(60);
 /// The most accepted connections that wait for their server.
 const ACCEPTED: usize = 16;
+/// The time that a connection has for its login while others wait, and how often they look whether it has logged in.
+const FAIR_TRIAL: Duration = Duration::from_millis(500);
+const TRIAL_TICK: Duration = Duration::from_millis(2);
 
 /// A listener with a limited number of places for connections. Accepting a connection never returns an error.
 pub struct BoundedListener {
@@ -45,6 +53,8 @@ pub struct BoundedListener {
     port: Port,
     places: Arc<Semaphore>,
     limit: usize,
+    /// The most connections on trial, if the port requires logins.
+    strangers: Option<usize>,
     trials: Arc<Mutex<Trials>>,
     metrics: ProcessMetrics,
     refused_at: Option<Instant>,
@@ -66,6 +76,7 @@ impl BoundedListener {
             port,
             places: Arc::new(Semaphore::new(limit)),
             limit,
+            strangers: None,
             trials: Arc::default(),
             metrics: metrics.clone(),
             refused_at: None,
@@ -73,11 +84,17 @@ impl BoundedListener {
         }
     }
 
+    /// The same port, for a server that keeps a connection only after its login.
+    pub fn requiring_logins(self) -> BoundedListener {
+        BoundedListener { strangers: Some((self.limit / 4).clamp(1, STRANGER_CONNECTIONS)), ..self }
+    }
+
     /// Waits for the next connection that gets a place.
     pub async fn accept(&mut self) -> Connection {
         loop {
             match self.listener.accept().await {
                 Ok(connection) => {
+                    self.make_room_for_stranger().await;
                     if let Some(permit) = self.place().await {
                         return self.seat(connection, permit);
                     }
@@ -96,13 +113,45 @@ impl BoundedListener {
         }
     }
 
-    /// Returns the connections as a stream, as tonic needs them, and the task that accepts them.
-    pub fn into_stream(
+    /// Returns the connections whose TLS handshake is done, if the node has a key, and the task that accepts them.
+    pub fn into_channel(
         mut self,
-    ) -> (ReceiverStream<io::Result<Connection>>, impl Future<Output = ()> + Send) {
+        tls: Option<Arc<Tls>>,
+    ) -> (mpsc::Receiver<Connection>, impl Future<Output = ()> + Send) {
         let (send, receive) = mpsc::channel(ACCEPTED);
-        let accept = async move { while send.send(Ok(self.accept().await)).await.is_ok() {} };
-        (ReceiverStream::new(receive), accept)
+        let accept = async move {
+            while !send.is_closed() {
+                let connection = self.accept().await;
+                let Some(tls) = tls.clone() else {
+                    let _ = send.send(connection).await;
+                    continue;
+                };
+                let (send, port) = (send.clone(), self.port);
+                tokio::spawn(async move {
+                    if let Some(connection) = tls.accept(port, connection).await {
+                        let _ = send.send(connection).await;
+                    }
+                });
+            }
+        };
+        (receive, accept)
+    }
+
+    async fn make_room_for_stranger(&mut self) {
+        let Some(most) = self.strangers else { return };
+        loop {
+            {
+                let mut trials = lock(&self.trials);
+                let is_full = trials.waiting.len() >= most;
+                let Some(oldest) = trials.waiting.first_entry().filter(|_| is_full) else { return };
+                if oldest.get().0.elapsed() >= FAIR_TRIAL {
+                    self.metrics.connections_refused.get_or_create(&PortLabels { port: self.port }).inc();
+                    let _ = oldest.remove().1.send(());
+                    return;
+                }
+            }
+            tokio::time::sleep(TRIAL_TICK).await;
+        }
     }
 
     /// A place for one more connection. `None` if all places are taken, and no connection may be closed to
@@ -122,25 +171,37 @@ impl BoundedListener {
                  one that has made no valid request yet. If there is none, the new one is refused"
             );
         }
-        let (_, oldest) = lock(&self.trials).waiting.pop_first()?;
+        let (_, (_, oldest)) = lock(&self.trials).waiting.pop_first()?;
         // An error means that the connection has just ended. In that case its place is free too.
         let _ = oldest.send(());
         self.places.clone().acquire_owned().await.ok()
     }
 
-    fn seat(&self, Connection { stream, peer, .. }: Connection, permit: OwnedSemaphorePermit) -> Connection {
+    fn seat(
+        &self,
+        Connection { stream, caller, .. }: Connection,
+        permit: OwnedSemaphorePermit,
+    ) -> Connection {
         let (close, closed) = oneshot::channel();
         let mut trials = lock(&self.trials);
         let number = trials.next;
         trials.next += 1;
-        trials.waiting.insert(number, close);
+        let since = Instant::now();
+        trials.waiting.insert(number, (since, close));
         drop(trials);
         let open = self.metrics.connections.get_or_create(&PortLabels { port: self.port }).clone();
         open.inc();
-        let place = ConnectionPlace { number, trials: self.trials.clone() };
-        let seated =
-            Seated { stream, trial: Trial::Pending(closed), place: place.clone(), open, _permit: permit };
-        Connection { stream: Box::new(seated), peer, place: Some(place) }
+        let place = ConnectionPlace { number, since, trials: self.trials.clone() };
+        let has_read = self.strangers.map(|_| false);
+        let seated = Seated {
+            stream,
+            has_read,
+            trial: Trial::Pending(closed),
+            place: place.clone(),
+            open,
+            _permit: permit,
+        };
+        Connection { stream: Box::new(seated), caller, place: Some(place) }
     }
 }
 
@@ -161,6 +222,8 @@ enum Trial {
 /// A connection that has a place. The place is free again when this object is dropped.
 struct Seated {
     stream: Box<dyn Stream>,
+    /// Whether the last poll has read something. `None` if the port does not require logins.
+    has_read: Option<bool>,
     trial: Trial,
     place: ConnectionPlace,
     open: Gauge<i64>,
@@ -198,7 +261,16 @@ impl AsyncRead for Seated {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.open(cx)?.poll_read(cx, buf)
+        // HTTP/2 decodes all that it can read before the server sees the first call, and headers grow when they are decoded.
+        // So the task of a stranger pauses after each read, and the server can refuse the calls that have come.
+        if self.has_read == Some(true) && matches!(self.trial, Trial::Pending(_)) {
+            self.has_read = Some(false);
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        let read = self.open(cx)?.poll_read(cx, buf);
+        self.has_read = self.has_read.map(|_| read.is_ready());
+        read
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! [`transport`] is the only file that opens sockets. Everything else uses its traits, so the simulator can
 //! replace the network. [`connections`] limits the connections of a port, because each one needs an open file
-//! that the storage may need.
+//! that the storage may need. [`tls`] encrypts all of it.
 
 pub mod connections;
 pub mod place;

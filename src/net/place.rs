@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 /// The connections on trial, in the order in which they came. A message to one of them closes it.
 #[derive(Default)]
 pub struct Trials {
     /// The number of the next connection.
     pub next: u64,
-    /// The connections on trial, by number.
-    pub waiting: BTreeMap<u64, oneshot::Sender<()>>,
+    /// The connections on trial, by number, each with the time at which it was accepted.
+    pub waiting: BTreeMap<u64, (Instant, oneshot::Sender<()>)>,
 }
 
 /// The place that a connection has at its port.
@@ -19,6 +20,8 @@ pub struct Trials {
 pub struct ConnectionPlace {
     /// The number of the connection.
     pub number: u64,
+    /// When it was accepted.
+    pub since: Instant,
     /// The connections of the port that are on trial.
     pub trials: Arc<Mutex<Trials>>,
 }

@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use tonic::transport::server::Connected;
 
 use super::place::ConnectionPlace;
+use crate::security::login::Caller;
 
 /// If one address of a name does not answer for this long, the next one is tried too. RFC 8305 recommends this time.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
@@ -31,8 +32,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 pub struct Connection {
     /// Reads and writes the bytes.
     pub stream: Box<dyn Stream>,
-    /// The address of the other end.
-    pub peer: SocketAddr,
+    /// The address of the other end, and what it has shown in the TLS handshake.
+    pub caller: Caller,
     /// The place of the connection, if its port has a limited number of places.
     pub place: Option<ConnectionPlace>,
 }
@@ -40,7 +41,7 @@ pub struct Connection {
 impl Connection {
     /// Makes a connection of a port that does not limit its connections.
     pub fn new(stream: impl Stream + 'static, peer: SocketAddr) -> Connection {
-        Connection { stream: Box::new(stream), peer, place: None }
+        Connection { stream: Box::new(stream), caller: Caller::plain(peer), place: None }
     }
 }
 
@@ -64,6 +65,10 @@ pub trait Network: Send + Sync + 'static {
     fn listen(&self, at: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>>;
     /// Opens a connection to `host:port`.
     fn connect<'a>(&'a self, to: &'a str) -> BoxFuture<'a, io::Result<Connection>>;
+    /// Succeeds if something listens at `host:port`. Nothing is sent, not even a TLS handshake.
+    fn probe<'a>(&'a self, to: &'a str) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(async move { self.connect(to).await.map(drop) })
+    }
     /// Opens a socket for datagrams at this address.
     fn bind(&self, at: SocketAddr) -> BoxFuture<'_, io::Result<Arc<dyn Datagrams>>>;
     /// Looks up all addresses of `host:port`, in the order that the system prefers.
@@ -183,8 +188,8 @@ impl AsyncWrite for Connection {
 /// What a handler can find out about a connection.
 #[derive(Clone)]
 pub struct ConnectInfo {
-    /// The address of the other end.
-    pub peer: SocketAddr,
+    /// The address of the other end, and what it has shown in the TLS handshake.
+    pub caller: Caller,
     /// The place of the connection, if its port has a limited number of places.
     pub place: Option<ConnectionPlace>,
 }
@@ -202,7 +207,7 @@ impl ConnectInfo {
 impl Connected for Connection {
     type ConnectInfo = ConnectInfo;
     fn connect_info(&self) -> ConnectInfo {
-        ConnectInfo { peer: self.peer, place: self.place.clone() }
+        ConnectInfo { caller: self.caller.clone(), place: self.place.clone() }
     }
 }
 

@@ -3,18 +3,20 @@
 //!
 //! Format 1 is that of the first releases. It has no plans, and one list of owners for each partition. Format 2 has
 //! everything but the level of the cluster (`src/ring/release.rs`). Format 3 has that too, and at its end the weights and
-//! zones that an abort restores, if there are any.
+//! zones that an abort restores, if there are any. Format 4 always has these, and then users and rights (`src/ring/access.rs`).
 //!
 //! A map is written in the oldest format that has room for it. So format 2 begins when an operator first wants to
 //! change the nodes of the cluster, and format 3 when the cluster reaches level 2, which means that all members can
-//! read it. So a cluster can be upgraded node by node, and nodes of different releases compute the same bytes for the
+//! read it. Format 4 begins with the first user. So a cluster can be upgraded node by node, and nodes of different releases compute the same bytes for the
 //! same map.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::access::Access;
 use super::layout::{BadMap, ClusterMap, Layout, MAP_FORMAT, MAP_MARKER, Member};
 use super::partition::Partitions;
 use super::release::ReleaseLevel;
@@ -27,6 +29,8 @@ use crate::types::policy::Keyspace;
 const FIRST_FORMAT: u8 = 1;
 /// The newest format of a cluster of the first level.
 const SECOND_FORMAT: u8 = ReleaseLevel::FIRST.brings().map_format;
+/// The newest format of a map without users.
+const THIRD_FORMAT: u8 = 3;
 
 /// A layout in format 1.
 #[derive(Serialize, Deserialize)]
@@ -82,6 +86,7 @@ impl From<FirstMap<'_>> for ClusterMap {
             proposal: first.proposal,
             plans: Box::default(),
             level: ReleaseLevel::FIRST,
+            access: Arc::default(),
         }
     }
 }
@@ -94,8 +99,13 @@ impl ClusterMap {
             None if self.level == ReleaseLevel::FIRST => {
                 postcard::to_extend(self, vec![MAP_MARKER, SECOND_FORMAT])
             }
+            None if *self.access != Access::default() => {
+                let none = BTreeMap::new();
+                let former = self.plans.change.as_ref().map_or(&none, |change| &change.former);
+                postcard::to_extend(&(self.level, self, former, &self.access), vec![MAP_MARKER, MAP_FORMAT])
+            }
             None => {
-                let map = postcard::to_extend(&(self.level, self), vec![MAP_MARKER, MAP_FORMAT]);
+                let map = postcard::to_extend(&(self.level, self), vec![MAP_MARKER, THIRD_FORMAT]);
                 match self.plans.change.as_ref().filter(|change| !change.former.is_empty()) {
                     Some(change) => map.and_then(|bytes| postcard::to_extend(&change.former, bytes)),
                     None => map,
@@ -114,7 +124,7 @@ impl ClusterMap {
                 postcard::take_from_bytes::<FirstMap<'_>>(body).map(|(map, rest)| (map.into(), rest))
             }
             SECOND_FORMAT => postcard::take_from_bytes::<ClusterMap>(body),
-            MAP_FORMAT => {
+            THIRD_FORMAT | MAP_FORMAT => {
                 // The level comes first, so that a newer cluster is recognised whatever else has changed.
                 let level = postcard::take_from_bytes::<ReleaseLevel>(body);
                 if let Ok((level, _)) = level
@@ -125,8 +135,15 @@ impl ClusterMap {
                 let decoded = postcard::take_from_bytes::<(ReleaseLevel, ClusterMap)>(body);
                 decoded.and_then(|((level, map), mut rest)| {
                     let mut map = ClusterMap { level, ..map };
-                    if let Some(change) = map.plans.change.as_mut().filter(|_| !rest.is_empty()) {
-                        (change.former, rest) = postcard::take_from_bytes(rest)?;
+                    let mut former = BTreeMap::new();
+                    if !rest.is_empty() {
+                        (former, rest) = postcard::take_from_bytes(rest)?;
+                    }
+                    if let Some(change) = &mut map.plans.change {
+                        change.former = former;
+                    }
+                    if *format == MAP_FORMAT {
+                        (map.access, rest) = postcard::take_from_bytes(rest)?;
                     }
                     Ok((map, rest))
                 })

@@ -137,6 +137,9 @@ fn differences(before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
             found.push(format!("{} has a new address", member.name));
         }
     }
+    if before.access != after.access {
+        found.push("users or settings of security were changed".to_owned());
+    }
     if before.level < after.level {
         found.push(format!("the cluster has reached level {}", after.level));
     }
@@ -147,7 +150,7 @@ fn differences(before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
 }
 
 /// Says that a wish is staged.
-fn staged(map: &ClusterMap, wish: &Wish) -> String {
+pub fn staged(map: &ClusterMap, wish: &Wish) -> String {
     let name = |node: &NodeId| map.name_of(*node);
     match wish {
         Wish::Add(member) => format!("{} is staged to join", member.name),

@@ -17,6 +17,9 @@
 //! 5. A proposal that may have been decided is not made a second time, unless the map shows that it was not
 //!    decided.
 
+use std::sync::Arc;
+
+use super::access::Audited;
 use super::layout::{ClusterMap, DEFAULT_KEYSPACE, KeyspaceError, NewKeyspace};
 use super::transition::plans::Wish;
 use crate::types::error::Invalid;
@@ -34,6 +37,8 @@ pub struct KeyspaceUpdate {
     pub sloppy: Option<bool>,
     /// How long a version lives, in milliseconds. `Some(None)` means for ever.
     pub ttl_ms: Option<Option<u64>>,
+    /// Which requests go to the audit log.
+    pub audit: Option<Audited>,
 }
 
 /// A change that a user wants.
@@ -155,13 +160,17 @@ impl Edit {
             ..old.clone()
         };
         new.validate(map.layout.members.len())?;
-        if new == old {
+        let audit = update.audit.filter(|audit| *audit != map.access.audited(old.id));
+        if new == old && audit.is_none() {
             return Ok(Next::Done(old, map.version));
         }
         if self.doubt.is_some() {
             return Err(KeyspaceError::InDoubt);
         }
-        let mut next = map.next_version()?;
+        let mut access = (*map.access).clone();
+        access.audited.extend(audit.map(|audit| (old.id, audit)));
+        access.audited.retain(|_, audit| *audit != Audited::Off);
+        let mut next = map.with_access(access)?;
         next.keyspaces.iter_mut().filter(|keyspace| keyspace.id == new.id).for_each(|k| *k = new.clone());
         next.plans.keep_quorums(&old, &new);
         Ok(Next::Propose(next, new))
@@ -185,6 +194,7 @@ impl Edit {
         let mut next = map.next_version()?;
         next.keyspaces.retain(|keyspace| keyspace.id != old.id);
         next.layout.owners.remove(old.id);
+        Arc::make_mut(&mut next.access).forget(old.id);
         if let Some(change) = &mut next.plans.change {
             change.quorums.remove(&old.id);
         }

@@ -19,9 +19,11 @@
 //! 5. What the plans name exists, and at least one member votes.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::access::Access;
 pub use super::member::Member;
 use super::member::{check_addresses, check_members};
 use super::partition::Partitions;
@@ -104,6 +106,9 @@ pub struct ClusterMap {
     /// has it in front of all other fields.
     #[serde(skip)]
     pub level: ReleaseLevel,
+    /// Users and their rights. The encoded form has them behind all other fields.
+    #[serde(skip)]
+    pub access: Arc<Access>,
 }
 
 /// The settings of a new keyspace. A setting that is `None` gets its default.
@@ -210,6 +215,7 @@ impl ClusterMap {
             proposal: 0,
             plans: Box::default(),
             level: ReleaseLevel::FIRST,
+            access: Arc::default(),
         };
         let default = NewKeyspace::with_defaults(DEFAULT_KEYSPACE, Conflicts::Lww);
         map.keyspaces.push(default.resolve(KeyspaceId(1), count)?);
@@ -404,6 +410,7 @@ impl ClusterMap {
         for keyspace in &self.keyspaces {
             keyspace.validate(members.len())?;
         }
+        self.check_access()?;
         self.check_changes()
     }
 }

@@ -38,6 +38,7 @@
 //!   placement has a note for each weight that can't be respected.
 //! - A node that is down keeps its partitions. Only a decided map changes ownership.
 
+pub mod access;
 mod addresses;
 pub mod candidacy;
 pub mod decree;

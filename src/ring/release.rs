@@ -39,13 +39,15 @@ pub struct Brings {
     /// Whether a replica remembers the request id of each write that it acknowledges, even if it has a newer version. Then
     /// it can be found out that a write never took effect (`src/quorum/inquiry.rs`).
     pub witnesses: bool,
+    /// Whether the cluster map can have users and rights (`src/ring/access.rs`).
+    pub access: bool,
 }
 
 impl ReleaseLevel {
     /// The level of the first releases, and of each first map. It is also the oldest that this release speaks.
     pub const FIRST: ReleaseLevel = ReleaseLevel(1);
     /// The level of this release.
-    pub const NEWEST: ReleaseLevel = ReleaseLevel(3);
+    pub const NEWEST: ReleaseLevel = ReleaseLevel(4);
 
     /// The level that a message names. Releases of the first level do not name it, which is read as 0.
     pub fn of_wire(level: u32) -> ReleaseLevel {
@@ -54,28 +56,18 @@ impl ReleaseLevel {
 
     /// The protocol and the formats of this level.
     pub const fn brings(self) -> Brings {
-        match self.0 {
-            0 | 1 => Brings {
-                message_checksums: false,
-                map_format: 2,
-                identity_format: 2,
-                request_packs: false,
-                witnesses: false,
+        let level = self.0;
+        Brings {
+            message_checksums: level >= 2,
+            map_format: match level {
+                0 | 1 => 2,
+                2 | 3 => 3,
+                _ => 4,
             },
-            2 => Brings {
-                message_checksums: true,
-                map_format: 3,
-                identity_format: 3,
-                request_packs: false,
-                witnesses: false,
-            },
-            _ => Brings {
-                message_checksums: true,
-                map_format: 3,
-                identity_format: 3,
-                request_packs: true,
-                witnesses: true,
-            },
+            identity_format: if level >= 2 { 3 } else { 2 },
+            request_packs: level >= 3,
+            witnesses: level >= 3,
+            access: level >= 4,
         }
     }
 }

@@ -13,6 +13,8 @@ use std::io::{self, Write};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
+use prometheus_client::metrics::counter::Counter;
+
 use super::process::{LOG_LINES_LOST, PANICS};
 use crate::types::limits::LOG_LINES;
 
@@ -30,14 +32,28 @@ enum Entry {
 #[derive(Clone)]
 pub struct Log {
     queue: SyncSender<Entry>,
+    lost: Counter,
 }
 
 impl Log {
     /// Starts the thread that writes log lines to `output`.
     pub fn start(output: impl Write + Send + 'static) -> io::Result<Log> {
+        let gap = |lines| format!("quoral: {lines} lines of this log could not be written and are lost");
+        Log::start_with(output, LOG_LINES_LOST.clone(), gap)
+    }
+
+    /// Starts a log that counts its lost lines in `lost`. `gap` makes the line that says how many were lost.
+    pub fn start_with(
+        output: impl Write + Send + 'static,
+        lost: Counter,
+        gap: fn(u64) -> String,
+    ) -> io::Result<Log> {
         let (queue, entries) = sync_channel(LOG_LINES);
-        std::thread::Builder::new().name("log".into()).spawn(move || write_all(output, &entries))?;
-        Ok(Log { queue })
+        let counter = lost.clone();
+        std::thread::Builder::new()
+            .name("log".into())
+            .spawn(move || write_all(output, &entries, &counter, gap))?;
+        Ok(Log { queue, lost })
     }
 
     /// Logs and counts each panic from now on. The default handler of panics writes to stderr directly, and
@@ -72,7 +88,7 @@ impl Log {
 impl Write for Log {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if self.queue.try_send(Entry::Line(line.to_vec())).is_err() {
-            LOG_LINES_LOST.inc();
+            self.lost.inc();
         }
         Ok(line.len())
     }
@@ -83,8 +99,8 @@ impl Write for Log {
 }
 
 /// Writes the lines from the queue until the last [`Log`] is dropped.
-fn write_all(mut output: impl Write, entries: &Receiver<Entry>) {
-    let mut reported = LOG_LINES_LOST.get();
+fn write_all(mut output: impl Write, entries: &Receiver<Entry>, counter: &Counter, gap: fn(u64) -> String) {
+    let mut reported = counter.get();
     for entry in entries {
         let line = match entry {
             Entry::Line(line) => line,
@@ -93,16 +109,16 @@ fn write_all(mut output: impl Write, entries: &Receiver<Entry>) {
                 continue;
             }
         };
-        let lost = LOG_LINES_LOST.get();
+        let lost = counter.get();
         let gap = match lost - reported {
             0 => Ok(()),
             // The last line may have been written only in part. So a new line is begun.
-            some => writeln!(output, "\nquoral: {some} lines of this log could not be written and are lost"),
+            some => output.write_all(format!("\n{}\n", gap(some)).as_bytes()),
         };
         match gap.and_then(|()| output.write_all(&line)) {
             Ok(()) => reported = lost,
             Err(_) => {
-                LOG_LINES_LOST.inc();
+                counter.inc();
             }
         }
     }

@@ -5,15 +5,18 @@
 //! - [`finished`] counts the requests of clients by the time that they took, for `status --watch`.
 //! - [`workers`] says what the background jobs do now.
 //! - [`log`] writes the log to stderr, and never blocks the node.
+//! - [`audit`] writes who has changed what, and who was refused. [`security`] has the metrics for that.
 //!
 //! State machines count nothing. The code that carries out their effects does that, so each event is counted
 //! in one place.
 //!
 //! Caveat: a log line is lost if it can't be written in time. The log says how many were lost.
 
+pub mod audit;
 pub mod finished;
 pub mod log;
 pub mod metrics;
 pub mod process;
 pub mod repair;
+pub mod security;
 pub mod workers;

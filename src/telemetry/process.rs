@@ -62,6 +62,7 @@ impl ProcessMetrics {
             "Panics of the process; each is a bug, and is in the log",
             PANICS.clone(),
         );
+        super::security::register(registry);
         metrics
     }
 }

@@ -81,6 +81,10 @@ pub enum Cause {
     OwnersChanged(String),
     /// The node is starting or stopping.
     NotServing(String),
+    /// The caller has not logged in, or its login is not valid. The text says what to do.
+    NoLogin(String),
+    /// The caller lacks a right. The text names the user and the right.
+    Denied(String),
     /// The requested feature does not exist yet.
     Unbuilt(String),
     /// Another node ran the request, or an earlier attempt of it failed. This is the failure that was
@@ -160,6 +164,7 @@ impl Failure {
             Cause::Overloaded(_) => false,
             Cause::BehindSession | Cause::TooFewAcks | Cause::InDoubt(_) | Cause::TooManySiblings(_) => false,
             Cause::NotBegun | Cause::NotArrived | Cause::AnswerFull(_) => false,
+            Cause::NoLogin(_) | Cause::Denied(_) => false,
             Cause::Invalid(_) | Cause::UnknownKeyspace(_) | Cause::Unbuilt(_) | Cause::Forwarded { .. } => {
                 false
             }
@@ -223,6 +228,8 @@ impl Failure {
             Cause::Storage(problem) | Cause::InDoubt(problem) => format!("storage: {problem}"),
             Cause::OwnersChanged(why) => format!("the owners of the partition are changing: {why}"),
             Cause::NotServing(state) => format!("this node is {state}"),
+            Cause::NoLogin(why) => format!("not logged in: {why}"),
+            Cause::Denied(why) => format!("not allowed: {why}"),
             Cause::Unbuilt(what) => format!("{what} is not built yet"),
             Cause::Forwarded { text, .. } => text.clone(),
         };
@@ -239,7 +246,7 @@ impl Failure {
             // The client must change the request before it can succeed, so it is clear that nothing was
             // applied.
             (_, Cause::Invalid(_) | Cause::AnswerFull(_) | Cause::TooManySiblings(_)) => "",
-            (_, Cause::UnknownKeyspace(_) | Cause::Unbuilt(_)) => "",
+            (_, Cause::UnknownKeyspace(_) | Cause::Unbuilt(_) | Cause::NoLogin(_) | Cause::Denied(_)) => "",
             // If `applied` is `No`, these causes are failures of reads, and reads never change anything.
             (_, Cause::TooFewAcks | Cause::BehindSession) => "",
             (Applied::No, _) => "; nothing was applied",

@@ -421,6 +421,16 @@ pub const RUNTIME_THREADS_MAX: usize = 64;
 /// The most open connections to the HTTP port. A further one replaces the oldest. The port is for a few
 /// programs that monitor the node, not for clients.
 pub const HTTP_CONNECTIONS: usize = 64;
+/// The most connections to the client port that have not logged in, if the node requires logins. They also get at most a quarter
+/// of the port's places.
+pub const STRANGER_CONNECTIONS: usize = 256;
+/// The time in which a connection must finish its TLS handshake, and log in if the node requires that.
+pub const LOGIN_WITHIN: Duration = Duration::from_secs(10);
+/// The most bytes that users, rights and tokens take in the cluster map, which is always sent whole. That is room for about
+/// 10 000 users with one token and a few rights each.
+pub const ACCESS_BYTES: usize = 1 << 20;
+/// The most rights of one user. Each request of the user is compared with all of them.
+pub const USER_RIGHTS_MAX: usize = 256;
 /// The most log lines that wait to be written. Further ones are lost. These lines take a few megabytes of
 /// memory.
 pub const LOG_LINES: usize = 16_384;

@@ -15,6 +15,7 @@ use quoral::types::policy::{Level, check_name};
 use quoral::types::time::WallMs;
 use quoral::version::codec;
 use quoral::version::record::Record;
+use quoral::wire;
 
 use super::KEY_TAG;
 
@@ -50,8 +51,8 @@ pub fn record(bytes: &[u8]) -> Option<Record> {
 pub fn refused(failure: &Failure) {
     assert_eq!(failure.applied, Applied::No);
     let status = convert::status(failure);
-    assert_eq!(status.code(), convert::code(failure));
-    let _ = convert::failure_of_forward(convert::forward_failed(failure));
+    assert_eq!(status.code(), wire::failure::code(failure));
+    let _ = wire::failure::failure_of_forward(wire::failure::forward_failed(failure));
 }
 
 /// Checks one request of a batch or a stream.
@@ -66,7 +67,7 @@ pub fn one(request: Result<Item, Failure>) {
         Err(failure) => {
             refused(&failure);
             let error = batch::request_error(&failure);
-            assert_eq!(error.code, convert::code(&failure) as u32);
+            assert_eq!(error.code, wire::failure::code(&failure) as u32);
         }
     }
 }

@@ -1,13 +1,16 @@
 //! Requests from clients.
 
 use prost::Message as _;
+use quoral::api::batch::Item;
+use quoral::api::valid::Valid;
 use quoral::frontend::grpc::batch;
 use quoral::frontend::grpc::convert;
 use quoral::proto;
 use quoral::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate};
 use quoral::types::limits;
 use quoral::types::policy::check_name;
-use tonic::metadata::MetadataMap;
+use quoral::wire::kv;
+use tonic::codegen::http::{HeaderMap, HeaderValue};
 
 use super::checks::{a_key, level, one, refused, write};
 use super::parts::Parts;
@@ -18,37 +21,38 @@ pub fn run(data: &[u8]) {
     let kind = parts.byte();
     let deadline = parts.part();
     let message = parts.0;
-    let mut metadata = MetadataMap::new();
-    if let Ok(text) = tonic::metadata::MetadataValue::try_from(deadline) {
-        metadata.insert("grpc-timeout", text);
+    let mut headers = HeaderMap::new();
+    if let Ok(text) = HeaderValue::from_bytes(deadline) {
+        headers.insert("grpc-timeout", text);
     }
+    let of_call = convert::time_of_call(&headers);
     let timeout = match kind % 7 {
         0 => {
             let Ok(message) = proto::PutRequest::decode(message) else { return };
             let value_limit = limits::VALUE_BYTES_DEFAULT;
-            write(convert::put_request(message, &metadata, value_limit))
+            write(kv::put_request(message, of_call, value_limit).map(Valid::into_inner).map_err(Into::into))
         }
         1 => {
             let Ok(message) = proto::DeleteRequest::decode(message) else { return };
-            write(convert::delete_request(message, &metadata))
+            write(kv::delete_request(message, of_call).map(Valid::into_inner).map_err(Into::into))
         }
         2 => {
             let Ok(message) = proto::GetRequest::decode(message) else { return };
-            match convert::get_request(message, &metadata) {
+            match kv::get_request(message, of_call) {
                 Ok(get) => {
                     a_key(&get.keyspace, &get.key);
                     level(get.r);
                     Some(get.timeout)
                 }
                 Err(failure) => {
-                    refused(&failure);
+                    refused(&failure.into());
                     None
                 }
             }
         }
         3 => {
             let Ok(message) = proto::ScanRequest::decode(message) else { return };
-            match convert::scan_request(message, &metadata) {
+            match kv::scan_request(message, of_call) {
                 Ok(scan) => {
                     assert_eq!(check_name("keyspace", &scan.keyspace), Ok(()));
                     assert!(scan.partition_key.is_some() || (scan.prefix.is_empty() && !scan.reverse));
@@ -56,7 +60,7 @@ pub fn run(data: &[u8]) {
                     Some(scan.timeout)
                 }
                 Err(failure) => {
-                    refused(&failure);
+                    refused(&failure.into());
                     None
                 }
             }
@@ -64,9 +68,10 @@ pub fn run(data: &[u8]) {
         5 => {
             let Ok(message) = proto::BatchRequest::decode(message) else { return };
             let count = message.items.len();
-            match batch::batch_request(message, &metadata, limits::VALUE_BYTES_DEFAULT) {
+            match batch::batch_request(message, of_call, limits::VALUE_BYTES_DEFAULT) {
                 Ok(batch) => {
                     assert_eq!(batch.items.len(), count);
+                    let batch = batch.into_inner();
                     batch.items.into_iter().for_each(one);
                     Some(batch.timeout)
                 }
@@ -78,7 +83,7 @@ pub fn run(data: &[u8]) {
         }
         6 => {
             let Ok(message) = proto::SessionRequest::decode(message) else { return };
-            one(batch::session_item(message.request, limits::VALUE_BYTES_DEFAULT));
+            one(batch::session_item(message.request, limits::VALUE_BYTES_DEFAULT).map(Item::from));
             None
         }
         _ => {

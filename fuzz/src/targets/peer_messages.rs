@@ -24,6 +24,7 @@ use quoral::types::limits;
 use quoral::version::codec;
 use quoral::version::hlc::Stamp;
 use quoral::version::record::{LwwVersion, Payload, Record};
+use quoral::wire;
 
 use super::checks::{a_key, put, record, write};
 use super::parts::Parts;
@@ -90,7 +91,7 @@ fn operation(operation: proto::Operation) {
             again!(Page, request);
         }
         Some(Asked::Forward(forward, _)) => {
-            let timeout = write(Ok(forward.request));
+            let timeout = write(Ok(forward.request.into_inner()));
             assert!(timeout.is_none_or(|timeout| timeout <= limits::TIMEOUT_MAX));
         }
         Some(Asked::CompareRoots(roots, _)) => again!(CompareRoots, roots),
@@ -158,10 +159,10 @@ fn answer(answer: proto::Answer) {
             }
         }
         Some(Kind::Forwarded(proto::Forwarded { kind: Some(forwarded::Kind::Failed(failed)) })) => {
-            let failure = convert::failure_of_forward(failed);
-            let again = convert::failure_of_forward(convert::forward_failed(&failure));
+            let failure = wire::failure::failure_of_forward(failed);
+            let again = wire::failure::failure_of_forward(wire::failure::forward_failed(&failure));
             assert_eq!(again.applied, failure.applied, "forwarding does not change this");
-            assert_eq!(convert::code(&again), convert::code(&failure));
+            assert_eq!(wire::failure::code(&again), wire::failure::code(&failure));
             let _ = convert::status(&failure);
         }
         _ => {}

@@ -1522,6 +1522,9 @@ pub struct NodeSecurity {
     /// Why the node can't use a file of `\[security\]` that has changed. Empty if there is no such file.
     #[prost(string, tag = "6")]
     pub problem: ::prost::alloc::string::String,
+    /// Whether it has two keys, and uses the newer one.
+    #[prost(bool, tag = "7")]
+    pub uses_new_key: bool,
 }
 /// What clients of a keyspace can't do now, if they use its own r and w.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

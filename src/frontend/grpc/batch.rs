@@ -2,23 +2,23 @@
 //! request.
 //!
 //! Batches and sessions contain the messages of `Put`, `Get` and `Delete`. Each message is validated by the
-//! same functions of [`convert`]. An error is a message, too: it has the same contents as the status of a
+//! same functions of [`kv`]. An error is a message, too: it has the same contents as the status of a
 //! call and its details.
 //!
 //! If an item of a batch is malformed, its outcome is an error, and the other items run. The whole batch is
 //! refused only if something is wrong with the batch itself.
 
-use std::collections::BTreeMap;
+use std::time::Duration;
 
 use prost::Message as _;
-use tonic::metadata::MetadataMap;
 
-use super::convert;
-use crate::api::WriteRequest;
 use crate::api::batch::{BatchRequest, Item, ItemDone, ItemOutcome};
+use crate::api::valid::{self, Valid, ValidItem};
 use crate::proto::{self, batch_item, batch_status, session_request, session_response};
 use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::limits;
+use crate::wire::failure::{code, failure_detail};
+use crate::wire::kv;
 
 // The decoder counts the items of a batch, and its crate can't see the limits of the server.
 const _: () = assert!(proto::BATCH_ITEMS == limits::BATCH_ITEMS);
@@ -30,12 +30,13 @@ enum Request {
     Delete(proto::DeleteRequest),
 }
 
-fn validate(request: Request, metadata: &MetadataMap, value_limit: usize) -> Result<Item, Failure> {
-    match request {
-        Request::Put(put) => convert::put_request(put, metadata, value_limit).map(Item::Write),
-        Request::Get(get) => convert::get_request(get, metadata).map(Item::Get),
-        Request::Delete(delete) => convert::delete_request(delete, metadata).map(Item::Write),
-    }
+fn validate(request: Request, of_call: Option<Duration>, value_limit: usize) -> Result<ValidItem, Failure> {
+    let item = match request {
+        Request::Put(put) => kv::put_request(put, of_call, value_limit).map(Item::Write),
+        Request::Get(get) => kv::get_request(get, of_call).map(Item::Get),
+        Request::Delete(delete) => kv::delete_request(delete, of_call).map(Item::Write),
+    };
+    Ok(item?)
 }
 
 fn missing() -> Failure {
@@ -45,18 +46,14 @@ fn missing() -> Failure {
 /// Validates a batch, and each of its items.
 pub fn batch_request(
     message: proto::BatchRequest,
-    metadata: &MetadataMap,
+    of_call: Option<Duration>,
     value_limit: usize,
-) -> Result<BatchRequest, Failure> {
+) -> Result<Valid<BatchRequest>, Failure> {
     let bytes = message.encoded_len();
     let proto::BatchRequest { keyspace, items, timeout_ms } = message;
-    if items.is_empty() {
-        return Err(Invalid::new("items", "must have at least 1 item").into());
-    }
-    Invalid::check_max("items", items.len(), limits::BATCH_ITEMS, "items")?;
-    Invalid::check_max("items", bytes, limits::BATCH_BYTES, "bytes")?;
+    valid::check_batch_size(items.len(), bytes)?;
     // The name is validated before it is copied to the items, because an invalid one may have megabytes.
-    let keyspace = convert::keyspace(keyspace);
+    let keyspace = valid::keyspace(keyspace);
     let one = |item: proto::BatchItem| {
         let or_batches = |of_item: &mut String, item_timeout_ms: &mut u64| {
             if of_item.is_empty() {
@@ -81,37 +78,23 @@ pub fn batch_request(
                 Request::Delete(delete)
             }
         };
-        validate(request, metadata, value_limit)
+        validate(request, of_call, value_limit)
     };
-    let mut items: Vec<_> = items.into_iter().map(one).collect();
-    refuse_shared_ids(&mut items);
-    Ok(BatchRequest { items, timeout: convert::timeout(timeout_ms, metadata) })
-}
-
-/// A request id belongs to one write. If an item has the same request id as an earlier item but another key,
-/// it is refused. The two items may be carried out by different nodes, which would not notice.
-fn refuse_shared_ids(items: &mut [Result<Item, Failure>]) {
-    let mut first = BTreeMap::new();
-    for at in 0..items.len() {
-        let Ok(Item::Write(WriteRequest { request_id: Some(id), .. })) = items[at] else { continue };
-        let owner = *first.entry(id).or_insert(at);
-        let is_another = |(one, two): (&Item, &Item)| one.place() != two.place();
-        if items[owner].as_ref().ok().zip(items[at].as_ref().ok()).is_some_and(is_another) {
-            let problem = format!("is that of item {owner}, which writes another key");
-            items[at] = Err(Invalid::new("request_id", problem).into());
-        }
-    }
+    Ok(BatchRequest::of(items.into_iter().map(one).collect(), valid::timeout(timeout_ms, of_call))?)
 }
 
 /// Validates a message of a session.
-pub fn session_item(request: Option<session_request::Request>, value_limit: usize) -> Result<Item, Failure> {
+pub fn session_item(
+    request: Option<session_request::Request>,
+    value_limit: usize,
+) -> Result<ValidItem, Failure> {
     let request = match request.ok_or_else(missing)? {
         session_request::Request::Put(put) => Request::Put(put),
         session_request::Request::Get(get) => Request::Get(get),
         session_request::Request::Delete(delete) => Request::Delete(delete),
     };
     // The stream of a session has no deadline. Each request on it has its own.
-    validate(request, &MetadataMap::new(), value_limit)
+    validate(request, None, value_limit)
 }
 
 /// Encodes a failure as a message, with the same contents as the status of a call.
@@ -121,9 +104,9 @@ pub fn request_error(failure: &Failure) -> proto::RequestError {
         _ => 0,
     };
     proto::RequestError {
-        code: convert::code(failure) as u32,
+        code: code(failure) as u32,
         message: failure.to_string(),
-        failure: Some(convert::failure_detail(failure)),
+        failure: Some(failure_detail(failure)),
         retry_delay_ms,
     }
 }
@@ -132,9 +115,9 @@ pub fn request_error(failure: &Failure) -> proto::RequestError {
 pub fn batch_response(outcomes: Vec<ItemOutcome>) -> proto::BatchResponse {
     use batch_status::Outcome::{Delete, Error, Get, Put};
     let one = |outcome| match outcome {
-        Ok(ItemDone::Put(done)) => Put(convert::put_response(done)),
-        Ok(ItemDone::Delete(done)) => Delete(convert::delete_response(done)),
-        Ok(ItemDone::Get(done)) => Get(convert::get_response(done)),
+        Ok(ItemDone::Put(done)) => Put(kv::put_response(done)),
+        Ok(ItemDone::Delete(done)) => Delete(kv::delete_response(done)),
+        Ok(ItemDone::Get(done)) => Get(kv::get_response(done)),
         Err(failure) => Error(request_error(&failure)),
     };
     let statuses = outcomes.into_iter().map(|o| proto::BatchStatus { outcome: Some(one(o)) }).collect();
@@ -145,9 +128,9 @@ pub fn batch_response(outcomes: Vec<ItemOutcome>) -> proto::BatchResponse {
 pub fn session_response(id: u64, outcome: ItemOutcome) -> proto::SessionResponse {
     use session_response::Outcome::{Delete, Error, Get, Put};
     let outcome = match outcome {
-        Ok(ItemDone::Put(done)) => Put(convert::put_response(done)),
-        Ok(ItemDone::Delete(done)) => Delete(convert::delete_response(done)),
-        Ok(ItemDone::Get(done)) => Get(convert::get_response(done)),
+        Ok(ItemDone::Put(done)) => Put(kv::put_response(done)),
+        Ok(ItemDone::Delete(done)) => Delete(kv::delete_response(done)),
+        Ok(ItemDone::Get(done)) => Get(kv::get_response(done)),
         Err(failure) => Error(request_error(&failure)),
     };
     proto::SessionResponse { id, outcome: Some(outcome) }
@@ -155,8 +138,6 @@ pub fn session_response(id: u64, outcome: ItemOutcome) -> proto::SessionResponse
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     fn put(key: &'static str, length: usize) -> proto::BatchItem {
@@ -166,12 +147,12 @@ mod tests {
 
     fn check(items: Vec<proto::BatchItem>) -> Result<BatchRequest, Failure> {
         let message = proto::BatchRequest { items, keyspace: "carts".into(), timeout_ms: 700 };
-        batch_request(message, &MetadataMap::new(), 1 << 20)
+        batch_request(message, None, 1 << 20).map(Valid::into_inner)
     }
 
     fn refusal(items: Vec<proto::BatchItem>) -> String {
         let failure = check(items).expect_err("a bad batch");
-        assert_eq!(convert::code(&failure), tonic::Code::InvalidArgument);
+        assert_eq!(code(&failure), tonic::Code::InvalidArgument);
         failure.to_string()
     }
 

@@ -6,19 +6,25 @@ use std::sync::Arc;
 use futures_core::Stream;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
-use super::{convert, identity, plan, reports};
-use crate::api::{ChangeKeyspaceError, ClusterHandler, CreateKeyspaceError, NodeWorkersView};
+use super::call::split;
+use super::{convert, identity, plan};
+use crate::api::guard::{AsAdmin, AsMonitor};
+use crate::api::{
+    ChangeKeyspaceError, ClusterHandler, CreateKeyspaceError, ExplainRequest, NodeView, NodeWorkersView,
+};
 use crate::proto::{self, cluster_server::Cluster};
 use crate::ring::keyspaces::KeyspaceChange;
 use crate::ring::layout::ClusterMap;
 use crate::ring::served::Served;
+use crate::security::login::{Caller, Need};
 use crate::telemetry::workers::Work;
 use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::ids::MapVersion;
 use crate::types::key::Key;
 use crate::types::policy::check_name;
+use crate::wire::reports;
 
 /// The gRPC service `Cluster` of one node.
 pub struct ClusterService<H> {
@@ -31,10 +37,42 @@ impl<H: ClusterHandler> ClusterService<H> {
         ClusterService { node }
     }
 
+    fn monitor(&self, caller: &Caller, what: &'static str) -> Result<AsMonitor, Status> {
+        self.node.guard().monitor(caller, what).map_err(|failure| convert::status(&failure))
+    }
+
+    fn monitor_or_client(&self, caller: &Caller) -> Result<Option<AsMonitor>, Status> {
+        self.node.guard().monitor_or_client(caller).map_err(|failure| convert::status(&failure))
+    }
+
+    fn admin(&self, caller: &Caller, what: &'static str) -> Result<AsAdmin, Status> {
+        self.node.guard().admin(caller, what).map_err(|failure| convert::status(&failure))
+    }
+
     /// What is staged in a map, what a commit would move, and what moves now.
-    async fn plan_of(&self, map: &ClusterMap) -> proto::PlanResponse {
-        let silent = self.node.silent_newcomers(map).await;
-        plan::response(map, &self.node.observed(map).await, &silent)
+    async fn plan_of(&self, by: AsMonitor, map: &ClusterMap) -> proto::PlanResponse {
+        let silent = self.node.silent_newcomers(by, map).await;
+        plan::response(map, &self.node.observed(by, map).await, &silent)
+    }
+
+    /// The answer to `Status` for a caller without the right `monitor`.
+    fn routing(&self) -> proto::StatusResponse {
+        let map = self.node.map();
+        let node = |NodeView { node_id, client_address, state, .. }| proto::NodeStatus {
+            node_id,
+            client_address,
+            state,
+            ..Default::default()
+        };
+        proto::StatusResponse {
+            cluster_id: map.cluster.to_string(),
+            layout_version: map.layout.version.0,
+            map_version: map.version.0,
+            partitions: map.partitions.count(),
+            nodes: self.node.nodes(&map).into_iter().map(node).collect(),
+            routing_only: true,
+            ..Default::default()
+        }
     }
 }
 
@@ -43,8 +81,40 @@ fn change_status(error: ChangeKeyspaceError) -> Status {
     match error {
         ChangeKeyspaceError::Invalid(invalid) => convert::status(&Failure::from(invalid)),
         ChangeKeyspaceError::Unknown(name) => convert::status(&Failure::early(Cause::UnknownKeyspace(name))),
-        ChangeKeyspaceError::Conflict(message) => convert::overtaken(message),
+        ChangeKeyspaceError::Conflict(message) => convert::refusal(Code::Aborted, message),
         ChangeKeyspaceError::Failed(failure) => convert::status(&failure),
+    }
+}
+
+fn node_status(node: NodeView) -> proto::NodeStatus {
+    proto::NodeStatus {
+        node_id: node.node_id,
+        name: node.name,
+        address: node.address,
+        client_address: node.client_address,
+        zone: node.zone,
+        state: node.state,
+        ownership: node.ownership,
+        hints: node.hints,
+        disk_bytes: node.disk_bytes,
+        durability: node.durability,
+        map_version: node.map_version,
+        hints_delivered: node.hints_delivered,
+        hints_per_second: node.hints_per_second,
+        hints_refused: node.hints_refused,
+        hints_refusal: node.hints_refusal,
+        proved_ms: node.proved.0,
+        refill: node.refill.map(reports::refill),
+        damage: node.damage.map(reports::damage),
+        tombstones: node.tombstones.map(reports::due_tombstones),
+        problem: node.problem,
+        security: node.security.map(reports::security),
+        incomplete_partitions: u32::try_from(node.incomplete_partitions).unwrap_or(u32::MAX),
+        disk_full: node.disk_full,
+        release: node.release,
+        release_level: node.release_level,
+        finished: node.finished.map(reports::finished),
+        state_for_ms: u64::try_from(node.state_for.as_millis()).unwrap_or(u64::MAX),
     }
 }
 
@@ -52,38 +122,12 @@ fn change_status(error: ChangeKeyspaceError) -> Status {
 impl<H: ClusterHandler> Cluster for ClusterService<H> {
     async fn status(
         &self,
-        _: Request<proto::StatusRequest>,
+        request: Request<proto::StatusRequest>,
     ) -> Result<Response<proto::StatusResponse>, Status> {
-        let view = self.node.status().await;
-        let node = |node: crate::api::NodeView| proto::NodeStatus {
-            node_id: node.node_id,
-            name: node.name,
-            address: node.address,
-            client_address: node.client_address,
-            zone: node.zone,
-            state: node.state,
-            ownership: node.ownership,
-            hints: node.hints,
-            disk_bytes: node.disk_bytes,
-            durability: node.durability,
-            map_version: node.map_version,
-            hints_delivered: node.hints_delivered,
-            hints_per_second: node.hints_per_second,
-            hints_refused: node.hints_refused,
-            hints_refusal: node.hints_refusal,
-            proved_ms: node.proved.0,
-            refill: node.refill.map(reports::refill),
-            damage: node.damage.map(reports::damage),
-            tombstones: node.tombstones.map(reports::due_tombstones),
-            problem: node.problem,
-            security: None,
-            incomplete_partitions: u32::try_from(node.incomplete_partitions).unwrap_or(u32::MAX),
-            disk_full: node.disk_full,
-            release: node.release,
-            release_level: node.release_level,
-            finished: node.finished.map(reports::finished),
-            state_for_ms: u64::try_from(node.state_for.as_millis()).unwrap_or(u64::MAX),
+        let Some(by) = self.monitor_or_client(&split(request)?.0.caller)? else {
+            return Ok(Response::new(self.routing()));
         };
+        let view = self.node.status(by).await;
         let served = |served: Served| proto::KeyspaceService {
             keyspace: served.keyspace,
             unreadable: served.unreadable,
@@ -91,7 +135,7 @@ impl<H: ClusterHandler> Cluster for ClusterService<H> {
         };
         let map = self.node.map();
         let change = match &map.plans.change {
-            Some(_) => plan::change(&map, &self.node.observed(&map).await),
+            Some(_) => plan::change(&map, &self.node.observed(by, &map).await),
             None => None,
         };
         Ok(Response::new(proto::StatusResponse {
@@ -99,7 +143,7 @@ impl<H: ClusterHandler> Cluster for ClusterService<H> {
             layout_version: view.layout_version,
             map_version: view.map_version,
             partitions: view.partitions,
-            nodes: view.nodes.into_iter().map(node).collect(),
+            nodes: view.nodes.into_iter().map(node_status).collect(),
             answered_by: view.answered_by,
             proved_ms: view.proved.into_iter().map(|at| at.0).collect(),
             now_ms: view.now.0,
@@ -109,26 +153,40 @@ impl<H: ClusterHandler> Cluster for ClusterService<H> {
             keyspaces: view.served.into_iter().map(served).collect(),
             change,
             staged: u64::try_from(map.plans.staged.len()).unwrap_or(u64::MAX),
-            ..Default::default()
+            security_notes: view.security_notes,
+            routing_only: false,
         }))
     }
 
     async fn layout(
         &self,
-        _: Request<proto::LayoutRequest>,
+        request: Request<proto::LayoutRequest>,
     ) -> Result<Response<proto::LayoutResponse>, Status> {
-        Ok(Response::new(convert::layout_response(&self.node.map())))
+        let is_monitor = self.monitor_or_client(&split(request)?.0.caller)?.is_some();
+        let mut layout = convert::layout_response(&self.node.map());
+        if !is_monitor {
+            let only_id = |member: proto::LayoutMember| proto::LayoutMember {
+                node_id: member.node_id,
+                ..Default::default()
+            };
+            layout.members = layout.members.into_iter().map(only_id).collect();
+        }
+        Ok(Response::new(layout))
     }
 
     async fn identify(
         &self,
-        _: Request<proto::IdentifyRequest>,
+        request: Request<proto::IdentifyRequest>,
     ) -> Result<Response<proto::IdentifyResponse>, Status> {
+        self.monitor_or_client(&split(request)?.0.caller)?;
         Ok(Response::new(identity::response(&self.node.map(), self.node.is_starting())))
     }
 
-    async fn hints(&self, _: Request<proto::HintsRequest>) -> Result<Response<proto::HintsResponse>, Status> {
-        let view = self.node.hints().await;
+    async fn hints(
+        &self,
+        request: Request<proto::HintsRequest>,
+    ) -> Result<Response<proto::HintsResponse>, Status> {
+        let view = self.node.hints(self.monitor(&split(request)?.0.caller, "hints")?).await;
         let map = self.node.map();
         let log = |log: crate::api::HintLogView| proto::HintLog {
             holder: log.holder.to_string(),
@@ -157,24 +215,25 @@ impl<H: ClusterHandler> Cluster for ClusterService<H> {
         &self,
         request: Request<proto::WorkersRequest>,
     ) -> Result<Response<proto::WorkersResponse>, Status> {
-        let proto::WorkersRequest { node, begin } = request.into_inner();
-        let invalid = |invalid: Invalid| convert::status(&Failure::from(invalid));
+        let (call, proto::WorkersRequest { node, begin }) = split(request)?;
+        let admin = (!begin.is_empty()).then(|| self.admin(&call.caller, "begin work")).transpose()?;
+        let by = self.monitor(&call.caller, "workers")?;
         let node = match &*node {
             "" => None,
-            node => Some(self.node.map().find_node("node", node).map_err(invalid)?),
+            node => Some(self.node.map().find_node("node", node).map_err(convert::invalid)?),
         };
         let work = Work::to_begin(&begin);
         if work.is_none() && !begin.is_empty() {
             let why = format!("is {begin:?}, but only \"scrub\" can be begun");
-            return Err(invalid(Invalid::new("begin", why)));
+            return Err(convert::invalid(Invalid::new("begin", why)));
         }
         let of_node = |view: NodeWorkersView| proto::NodeWorkers {
             node_id: view.node.to_string(),
             name: view.name,
-            workers: view.workers.into_iter().map(convert::worker).collect(),
+            workers: view.workers.into_iter().map(reports::worker).collect(),
             problem: view.problem,
         };
-        let nodes = self.node.workers(node, work).await.into_iter().map(of_node).collect();
+        let nodes = self.node.workers(by, node, admin.zip(work)).await.into_iter().map(of_node).collect();
         Ok(Response::new(proto::WorkersResponse { nodes }))
     }
 
@@ -184,9 +243,10 @@ impl<H: ClusterHandler> Cluster for ClusterService<H> {
         &self,
         request: Request<proto::RepairRequest>,
     ) -> Result<Response<Self::RepairStream>, Status> {
-        let request = convert::repair_request(request.into_inner());
-        let request = request.map_err(|invalid| convert::status(&Failure::from(invalid)))?;
-        let told = self.node.repair(request).map_err(|failure| convert::status(&failure))?;
+        let (call, message) = split(request)?;
+        let by = self.admin(&call.caller, "repair")?;
+        let request = convert::repair_request(message).map_err(convert::invalid)?;
+        let told = self.node.repair(by, request).map_err(|failure| convert::status(&failure))?;
         let reports = ReceiverStream::new(told).map(|report| Ok(convert::repair_response(report)));
         Ok(Response::new(Box::pin(reports)))
     }
@@ -195,16 +255,16 @@ impl<H: ClusterHandler> Cluster for ClusterService<H> {
         &self,
         request: Request<proto::CreateKeyspaceRequest>,
     ) -> Result<Response<proto::CreateKeyspaceResponse>, Status> {
-        let request = convert::new_keyspace(request.into_inner());
-        let request = request.map_err(|invalid| convert::status(&Failure::from(invalid)))?;
-        match self.node.create_keyspace(request).await {
+        let (call, message) = split(request)?;
+        let by = self.admin(&call.caller, "create keyspace")?;
+        let request = convert::new_keyspace(message).map_err(convert::invalid)?;
+        match self.node.create_keyspace(by, request).await {
             Ok((keyspace, map_version)) => Ok(Response::new(proto::CreateKeyspaceResponse {
-                keyspace: Some(convert::keyspace_info(&keyspace)),
+                keyspace: Some(convert::keyspace_info(&self.node.map(), &keyspace)),
                 map_version,
             })),
-            Err(CreateKeyspaceError::Exists(keyspace)) => {
-                let name = keyspace.name;
-                Err(convert::taken(format!("keyspace: there is a keyspace {name:?} already")))
+            Err(error @ CreateKeyspaceError::Exists(_)) => {
+                Err(convert::refusal(Code::AlreadyExists, error.to_string()))
             }
             Err(CreateKeyspaceError::Invalid(invalid)) => Err(convert::status(&Failure::from(invalid))),
             Err(CreateKeyspaceError::Failed(failure)) => Err(convert::status(&failure)),
@@ -215,13 +275,14 @@ impl<H: ClusterHandler> Cluster for ClusterService<H> {
         &self,
         request: Request<proto::UpdateKeyspaceRequest>,
     ) -> Result<Response<proto::UpdateKeyspaceResponse>, Status> {
-        let message = request.into_inner();
+        let (call, message) = split(request)?;
+        let by = self.admin(&call.caller, "update keyspace")?;
         let if_version = message.if_version.map(MapVersion);
         let change = convert::keyspace_update(message);
-        let change = change.map_err(|invalid| convert::status(&Failure::from(invalid)))?;
-        let changed = self.node.change_keyspace(change, if_version).await;
+        let change = change.map_err(convert::invalid)?;
+        let changed = self.node.change_keyspace(by, change, if_version).await;
         let (keyspace, map_version) = changed.map_err(change_status)?;
-        let keyspace = Some(convert::keyspace_info(&keyspace));
+        let keyspace = Some(convert::keyspace_info(&self.node.map(), &keyspace));
         Ok(Response::new(proto::UpdateKeyspaceResponse { keyspace, map_version }))
     }
 
@@ -229,21 +290,26 @@ impl<H: ClusterHandler> Cluster for ClusterService<H> {
         &self,
         request: Request<proto::DropKeyspaceRequest>,
     ) -> Result<Response<proto::DropKeyspaceResponse>, Status> {
-        let proto::DropKeyspaceRequest { name, if_version } = request.into_inner();
+        let (call, proto::DropKeyspaceRequest { name, if_version }) = split(request)?;
+        let by = self.admin(&call.caller, "drop keyspace")?;
         let named = check_name("name", &name);
-        named.map_err(|invalid| convert::status(&Failure::from(invalid)))?;
-        let dropped = self.node.change_keyspace(KeyspaceChange::Drop(name), if_version.map(MapVersion)).await;
+        named.map_err(convert::invalid)?;
+        let dropped =
+            self.node.change_keyspace(by, KeyspaceChange::Drop(name), if_version.map(MapVersion)).await;
         let (keyspace, map_version) = dropped.map_err(change_status)?;
-        let keyspace = Some(convert::keyspace_info(&keyspace));
+        let keyspace = Some(convert::keyspace_info(&self.node.map(), &keyspace));
         Ok(Response::new(proto::DropKeyspaceResponse { keyspace, map_version }))
     }
 
     async fn list_keyspaces(
         &self,
-        _: Request<proto::ListKeyspacesRequest>,
+        request: Request<proto::ListKeyspacesRequest>,
     ) -> Result<Response<proto::ListKeyspacesResponse>, Status> {
         let map = self.node.map();
-        let keyspaces = map.keyspaces.iter().map(convert::keyspace_info).collect();
+        let who =
+            self.node.guard().login(&map, &split(request)?.0.caller).map_err(|f| convert::status(&f))?;
+        let own = map.keyspaces.iter().filter(|keyspace| who.may(Need::Know(keyspace.id)));
+        let keyspaces = own.map(|keyspace| convert::keyspace_info(&map, keyspace)).collect();
         Ok(Response::new(proto::ListKeyspacesResponse { keyspaces, map_version: map.version.0 }))
     }
 
@@ -251,30 +317,32 @@ impl<H: ClusterHandler> Cluster for ClusterService<H> {
         &self,
         request: Request<proto::ChangeNodesRequest>,
     ) -> Result<Response<proto::PlanResponse>, Status> {
-        let message = request.into_inner();
+        let (call, message) = split(request)?;
+        let by = self.admin(&call.caller, "change nodes")?;
+        let sees = by.as_monitor();
         let if_version = message.if_version.map(MapVersion);
-        let edit = plan::edit_of(message, &*self.node.newest_map().await);
-        let edit = edit.map_err(|invalid| convert::status(&Failure::from(invalid)))?;
-        let map = self.node.change_nodes(edit, if_version).await.map_err(plan::status_of)?;
-        Ok(Response::new(self.plan_of(&map).await))
+        let edit = plan::edit_of(message, &*self.node.newest_map(sees).await);
+        let edit = edit.map_err(convert::invalid)?;
+        let map = self.node.change_nodes(by, edit, if_version).await.map_err(plan::status_of)?;
+        Ok(Response::new(self.plan_of(sees, &map).await))
     }
 
-    async fn plan(&self, _: Request<proto::PlanRequest>) -> Result<Response<proto::PlanResponse>, Status> {
-        Ok(Response::new(self.plan_of(&*self.node.newest_map().await).await))
+    async fn plan(
+        &self,
+        request: Request<proto::PlanRequest>,
+    ) -> Result<Response<proto::PlanResponse>, Status> {
+        let by = self.monitor(&split(request)?.0.caller, "plan")?;
+        Ok(Response::new(self.plan_of(by, &*self.node.newest_map(by).await).await))
     }
 
     async fn explain(
         &self,
         request: Request<proto::ExplainRequest>,
     ) -> Result<Response<proto::ExplainResponse>, Status> {
-        let message = request.into_inner();
-        let key = Key::new(message.key, message.sort);
-        let key = key.map_err(|invalid| convert::status(&Failure::from(invalid)))?;
-        let keyspace = match message.keyspace.as_str() {
-            "" => convert::DEFAULT_KEYSPACE.into(),
-            name => name.to_owned(),
-        };
-        let view = self.node.explain(keyspace, key).await.map_err(|f| convert::status(&f))?;
+        let (call, proto::ExplainRequest { keyspace, key, sort }) = split(request)?;
+        let request = Key::new(key, sort).and_then(|key| ExplainRequest { keyspace, key }.validate());
+        let view = self.node.explain(&call.caller, request.map_err(convert::invalid)?).await;
+        let view = view.map_err(|f| convert::status(&f))?;
         let replica = |replica: crate::api::ReplicaView| proto::ReplicaView {
             node_id: replica.node_id,
             name: replica.name,

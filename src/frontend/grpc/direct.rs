@@ -4,17 +4,15 @@
 //! needs none of them, because its message arrives in one HTTP/2 frame. Every other call goes to tonic: one whose message comes
 //! in several frames, is compressed, or can't be decoded. So there is only one place that finds and reports such errors.
 
-use std::sync::Arc;
-
 use bytes::{BufMut as _, Bytes};
 use prost::Message;
 use tonic::Status;
 use tonic::codegen::http::header::CONTENT_TYPE;
 use tonic::codegen::http::{HeaderMap, HeaderValue, Response};
-use tonic::metadata::{GRPC_CONTENT_TYPE, MetadataMap};
+use tonic::metadata::GRPC_CONTENT_TYPE;
 
+use super::call::Call;
 use crate::api::HeldBytes;
-use crate::frontend::admission::AdmittedCall;
 use crate::proto;
 
 /// In gRPC each message follows a head of this many bytes: a flag that says whether it is compressed, and its length.
@@ -52,12 +50,11 @@ pub struct DirectAnswer {
 
 /// Carries out direct calls.
 pub trait DirectCalls: Send + Sync + 'static {
-    /// Runs a call. `metadata` has its headers, and `admitted` counts it for its client.
+    /// Runs a call with this message.
     fn run(
         &self,
-        call: DirectCall,
-        metadata: &MetadataMap,
-        admitted: &Arc<AdmittedCall>,
+        call: &Call,
+        message: DirectCall,
     ) -> impl Future<Output = Result<DirectAnswer, Status>> + Send;
 }
 

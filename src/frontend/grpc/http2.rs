@@ -15,46 +15,52 @@
 //! 7. A request that is no gRPC call gets an HTTP error. A call with more messages than its method takes is refused, and
 //!    nothing was begun.
 //! 8. While a large message arrives, the client gets heartbeats (`proto/src/liveness.rs`).
+//! 9. A call without a valid login is refused like one over the limit. [`super::login`] has the limits for strangers.
 
 use std::convert::Infallible;
 use std::future::{Future, poll_fn};
-use std::io;
+use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use h2::server::SendResponse;
 use h2::{Ping, PingPong, Reason, RecvStream, SendStream};
-use http_body::{Body as _, Frame, SizeHint};
-use smallvec::SmallVec;
+use http_body::Body as _;
 use tokio::time::{Instant, Sleep};
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Request, Response};
-use tonic::metadata::MetadataMap;
 use tonic::transport::server::Connected as _;
 use tower::Service;
 
-use super::direct::{DirectAnswer, DirectCall, DirectCalls, HEAD_BYTES, Method};
+use super::call::Call;
+use super::convert;
+use super::direct::{DirectAnswer, DirectCall, DirectCalls, Method};
 use super::goaway::GoAway;
-use super::{convert, malformed};
+use super::incoming::{Incoming, ReadAhead};
+use super::login::{Door, HEALTH, Standing};
 use crate::api::HeldBytes;
-use crate::frontend::admission::{AdmittedCall, CallAdmission, ClientBytes};
+use crate::api::guard::Guard;
+use crate::frontend::admission::{AdmittedCall, CallAdmission, Reads, overloaded};
 use crate::net::transport::Connection;
 use crate::proto::liveness::LiveSocket;
-use crate::types::error::{Cause, Failure, Invalid};
-use crate::types::limits::{RETRY_DELAY, TAKEN_WITHIN, VALUE_BYTES_MAX};
+use crate::types::error::{Cause, Failure};
+use crate::types::limits::{TAKEN_WITHIN, TIMEOUT_MAX};
 
+const SESSION: &str = "/quoral.v1.Kv/Session";
 /// The most streams of one connection at a time.
 const STREAMS: u32 = 4_096;
 /// The flow-control windows: the most bytes that may be on their way to this node on one stream, and on one
 /// connection.
 const STREAM_WINDOW: u32 = 2 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
+/// The window of a connection until it has logged in. HTTP/2 allows no smaller one.
+const STRANGER_WINDOW: u32 = 65_535;
 /// Limits the small HTTP/2 frames of a connection that have arrived and were not read yet. A frame that is
 /// shorter than 256 bytes counts with the difference. The limit has room for as many requests of 36 bytes as
 /// fit into the window. If a connection exceeds the limit, it is closed.
@@ -73,13 +79,11 @@ const CANCELLED_UNREAD: usize = STREAMS as usize;
 /// The most frames that a connection may send in its life for calls that are no longer remembered. If there
 /// are more, the connection is closed.
 const STRAY_FRAMES: usize = 1 << 20;
-/// When the bytes of arriving messages are counted, one message counts with at most this many. Longer
-/// messages are refused when they are read.
-const MESSAGE_COUNTED: usize = 2 * VALUE_BYTES_MAX;
-/// How long the HTTP/2 handshake may take.
-const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
 /// The most bytes of headers that one call may have.
 const HEADERS_BYTES: u32 = 16 << 10;
+
+/// The answer to calls over the limit, which is built only once.
+static OVERLOADED: LazyLock<Response<()>> = LazyLock::new(|| convert::status(&overloaded()).into_http());
 
 /// How often a client is pinged, and how long it may take to answer.
 #[derive(Debug, Clone, Copy)]
@@ -98,6 +102,8 @@ pub struct Services<S, D> {
     pub direct: D,
     /// Sees each call before either of them (see [`super::identity`]).
     pub check: HeaderCheck,
+    /// Checks the login of each call before anything else is done for it.
+    pub guard: Arc<Guard>,
 }
 
 /// Refuses a call because of its headers.
@@ -124,7 +130,7 @@ impl<S> GrpcService for S where
 
 /// Serves the client connections that the stream `incoming` delivers, until that stream ends.
 pub async fn serve(
-    mut connections: impl Stream<Item = io::Result<Connection>> + Unpin,
+    mut connections: impl Stream<Item = Connection> + Unpin,
     services: Services<impl GrpcService, impl DirectCalls>,
     call_admission: Arc<CallAdmission>,
     keep_alive: KeepAlive,
@@ -132,7 +138,6 @@ pub async fn serve(
 ) {
     let services = Arc::new(services);
     while let Some(connection) = connections.next().await {
-        let Ok(connection) = connection else { continue };
         let services = services.clone();
         let call_admission = call_admission.clone();
         let go_away = go_away.clone();
@@ -144,17 +149,11 @@ pub async fn serve(
     }
 }
 
-async fn serve_one(
-    connection: Connection,
-    services: Arc<Services<impl GrpcService, impl DirectCalls>>,
-    call_admission: Arc<CallAdmission>,
-    keep_alive: KeepAlive,
-    go_away: GoAway,
-) -> Result<(), h2::Error> {
-    let info = connection.connect_info();
-    let handshake = h2::server::Builder::new()
+fn builder(window: u32) -> h2::server::Builder {
+    let mut builder = h2::server::Builder::new();
+    builder
         .initial_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(CONNECTION_WINDOW)
+        .initial_connection_window_size(window)
         .max_concurrent_streams(STREAMS)
         .max_header_list_size(HEADERS_BYTES)
         .max_send_buffer_size(SEND_BUFFER)
@@ -162,34 +161,71 @@ async fn serve_one(
         .max_pending_accept_reset_streams(CANCELLED_UNREAD)
         .reset_stream_duration(REFUSED_FOR)
         .max_local_error_reset_streams(Some(STRAY_FRAMES))
-        .data_frame_budget(FRAMES_BUDGET)
-        .handshake::<_, Bytes>(LiveSocket::new(connection, None));
-    let handshake = tokio::time::timeout(HANDSHAKE_WITHIN, handshake).await;
+        .data_frame_budget(FRAMES_BUDGET);
+    builder
+}
+
+/// Asks admission about a call to this path. Only calls of the service `Kv` count against the limit on calls.
+fn let_in(call_admission: &Arc<CallAdmission>, client: SocketAddr, path: &str) -> Option<Arc<AdmittedCall>> {
+    let reads = match path.strip_prefix("/quoral.v1.Kv/") {
+        None | Some("Session") => return Some(call_admission.enter_stream(client)),
+        Some("Get") => Some(Reads::Get),
+        Some("Batch") => Some(Reads::Batch),
+        Some("Scan") => Some(Reads::Scan),
+        Some(_) => None,
+    };
+    call_admission.enter(client, reads)
+}
+
+async fn serve_one(
+    connection: Connection,
+    services: Arc<Services<impl GrpcService, impl DirectCalls>>,
+    call_admission: Arc<CallAdmission>,
+    keep_alive: KeepAlive,
+    go_away: GoAway,
+) -> Result<(), h2::Error> {
+    let mut door = Door::new(services.guard.clone(), connection.connect_info());
+    let window = if door.is_stranger() { STRANGER_WINDOW } else { CONNECTION_WINDOW };
+    let handshake = builder(window).handshake::<_, Bytes>(LiveSocket::new(connection, None));
+    let handshake = tokio::time::timeout_at(door.login_by(), handshake).await;
     let mut client = handshake.map_err(|_| Reason::SETTINGS_TIMEOUT)??;
-    info.keep();
+    door.has_spoken();
     let mut pulse = client.ping_pong().map(|pings| Pulse::new(pings, keep_alive));
     let mut refused: Vec<SendResponse<Bytes>> = Vec::new();
     let mut open = go_away.open();
     let mut must_go_away = pin!(open.must_go_away());
     let mut is_going_away = false;
     poll_fn(move |cx| {
-        if !is_going_away && must_go_away.as_mut().poll(cx).is_ready() {
-            is_going_away = true;
-            client.graceful_shutdown();
-        }
         loop {
+            let standing = door.poll_standing(cx);
+            if standing == Standing::Closed {
+                return Poll::Ready(Err(Reason::ENHANCE_YOUR_CALM.into()));
+            }
+            if !is_going_away && (standing == Standing::Leaves || must_go_away.as_mut().poll(cx).is_ready()) {
+                is_going_away = true;
+                client.graceful_shutdown();
+            }
             match client.poll_accept(cx) {
                 Poll::Ready(Some(call)) => {
                     let (request, mut respond) = call?;
-                    if let Some(error) = malformed::not_grpc(&request) {
-                        let _ = respond.send_response(error, true);
-                        continue;
-                    }
-                    match call_admission.let_in(info.peer, request.uri().path()) {
-                        Ok(entered) => {
-                            tokio::spawn(answer(services.clone(), request, respond, entered));
+                    let was_stranger = door.is_stranger();
+                    let caller = match door.enter(&request) {
+                        Ok(caller) => caller,
+                        Err(refusal) => {
+                            let _ = respond.send_response(*refusal, true);
+                            continue;
                         }
-                        Err(_) => refused.push(respond),
+                    };
+                    if was_stranger && !door.is_stranger() {
+                        client.set_target_window_size(CONNECTION_WINDOW);
+                    }
+                    match let_in(&call_admission, caller.address, request.uri().path()) {
+                        Some(admitted) => {
+                            let call =
+                                Call { caller, time: convert::time_of_call(request.headers()), admitted };
+                            tokio::spawn(answer(services.clone(), request, respond, call));
+                        }
+                        None => refused.push(respond),
                     }
                 }
                 Poll::Ready(None) => return Poll::Ready(Ok(())),
@@ -197,7 +233,7 @@ async fn serve_one(
                 Poll::Pending => {
                     for mut respond in refused.drain(..) {
                         // If the client has cancelled the call, it needs no answer.
-                        let _ = respond.send_response(call_admission.refusal(), true);
+                        let _ = respond.send_response(OVERLOADED.clone(), true);
                     }
                 }
             }
@@ -251,7 +287,7 @@ async fn answer(
     services: Arc<Services<impl GrpcService, impl DirectCalls>>,
     mut request: Request<RecvStream>,
     mut respond: SendResponse<Bytes>,
-    entered: Arc<AdmittedCall>,
+    call: Call,
 ) {
     if let Err(refusal) = (services.check)(request.headers()) {
         let _ = respond.send_response(refusal.into_http::<()>(), true);
@@ -259,40 +295,35 @@ async fn answer(
     }
     // This time limit is only for messages that have not arrived. When the message is complete, the handler
     // itself ends the call in time.
-    let is_stream = request.uri().path() == "/quoral.v1.Kv/Session";
-    let arrive_by = (!is_stream).then(|| Instant::now() + convert::time_to_arrive(request.headers()));
+    let is_stream = request.uri().path() == SESSION;
+    let arrive_by = (!is_stream).then(|| Instant::now() + call.time.unwrap_or(TIMEOUT_MAX));
     let mut read_ahead = ReadAhead::new();
-    let mut call = None;
+    let mut message = None;
     if let Some(method) = Method::of(request.uri().path(), request.headers()) {
-        call = tokio::select! {
+        message = tokio::select! {
             biased;
-            call = read_direct(method, request.body_mut(), &mut read_ahead) => call,
+            message = read_direct(method, request.body_mut(), &mut read_ahead) => message,
             () = sleep_until(arrive_by) => return refuse_late(respond),
         };
     }
-    let Some(call) = call else {
+    let Some(message) = message else {
         // The future of `answer_by_tonic` is large, so it is put in a box. Otherwise the task of each direct call would
         // reserve memory for it, although a direct call does not use it.
-        let service = services.all.clone();
-        return Box::pin(answer_by_tonic(service, request, read_ahead, arrive_by, respond, entered)).await;
+        return Box::pin(answer_by_tonic(&services, request, read_ahead, arrive_by, respond, call)).await;
     };
     // The errors of h2 are ignored here. They mean that the client has cancelled the call or closed the connection.
     let _ = request.body_mut().flow_control().release_capacity(read_ahead[0].len());
     drop(read_ahead);
-    let metadata = MetadataMap::from_headers(std::mem::take(request.headers_mut()));
     let answer = tokio::select! {
         biased;
         _ = poll_fn(|cx| respond.poll_reset(cx)) => return,
-        answer = services.direct.run(call, &metadata, &entered) => answer,
+        answer = services.direct.run(&call, message) => answer,
     };
     let _ = match answer {
         Ok(answer) => send_direct(answer, respond).await,
         Err(status) => respond.send_response(status.into_http::<()>(), true).map(drop),
     };
 }
-
-/// The first pieces (HTTP/2 data frames) of the body of a call. They were read to see whether it is a direct call.
-type ReadAhead = SmallVec<[Bytes; 2]>;
 
 /// Reads the message of a direct call. Returns `None` as soon as it is clear that the call is not one: its first piece is not a
 /// whole message, or more follows. All pieces that were read are added to `read_ahead`.
@@ -338,12 +369,12 @@ async fn send_direct(answer: DirectAnswer, mut respond: SendResponse<Bytes>) -> 
 
 /// Runs a call that is not a direct one, and sends the answer.
 async fn answer_by_tonic(
-    mut service: impl GrpcService,
+    services: &Services<impl GrpcService, impl DirectCalls>,
     request: Request<RecvStream>,
     read_ahead: ReadAhead,
     arrive_by: Option<Instant>,
     mut respond: SendResponse<Bytes>,
-    entered: Arc<AdmittedCall>,
+    call: Call,
 ) {
     let is_here = Arc::new(AtomicBool::new(request.body().is_end_stream()));
     let late = async {
@@ -353,11 +384,14 @@ async fn answer_by_tonic(
         }
     };
     let path = request.uri().path();
-    let takes_many = path == "/quoral.v1.Kv/Session" || path.starts_with("/grpc.reflection.");
+    // A session ends by itself when its login does, because it must first answer the writes in progress.
+    let ends_with_login = path != SESSION && !path.starts_with(HEALTH);
+    let takes_many = path == SESSION || path.starts_with("/grpc.reflection.");
     let mut request = request.map(|stream| {
-        Body::new(Incoming::new(stream, read_ahead, takes_many, entered.clone(), is_here.clone()))
+        Body::new(Incoming::new(stream, read_ahead, takes_many, call.admitted.clone(), is_here.clone()))
     });
-    request.extensions_mut().insert(entered.clone());
+    request.extensions_mut().insert(call.clone());
+    let mut service = services.all.clone();
     let Ok(()) = poll_fn(|cx| service.poll_ready(cx)).await;
     let mut response = tokio::select! {
         biased;
@@ -371,18 +405,40 @@ async fn answer_by_tonic(
     // An error means that the client has closed the connection, which needs no report.
     let sent = respond.send_response(Response::from_parts(head, ()), is_all);
     if let Some(stream) = sent.ok().filter(|_| !is_all) {
-        let _ = send_body(body, stream).await;
+        let lapse = async {
+            if ends_with_login {
+                services.guard.lapse(&call.caller).await
+            } else {
+                std::future::pending().await
+            }
+        };
+        let _ = send_body(body, stream, lapse).await;
     }
 }
 
-/// Sends the body of an answer to the client, as fast as the client reads it.
-async fn send_body(mut body: Body, mut stream: SendStream<Bytes>) -> Result<(), h2::Error> {
+/// Sends the body of an answer to the client, as fast as the client reads it. `lapse` ends a stream that waits for its next
+/// message. It never replaces an answer that is there, which may be that of a change that was made.
+async fn send_body(
+    mut body: Body,
+    mut stream: SendStream<Bytes>,
+    lapse: impl Future<Output = Failure>,
+) -> Result<(), h2::Error> {
+    let mut lapse = pin!(lapse);
     loop {
         let frame = poll_fn(|cx| match stream.poll_reset(cx) {
             Poll::Ready(reset) => Poll::Ready(Err(reset)),
             Poll::Pending => Pin::new(&mut body).poll_frame(cx).map(Ok),
         });
-        let frame = match frame.await {
+        let frame = tokio::select! {
+            biased;
+            frame = frame => frame,
+            failure = &mut lapse => {
+                let mut trailers = HeaderMap::new();
+                let _ = convert::status(&failure).add_header(&mut trailers);
+                return stream.send_trailers(trailers);
+            }
+        };
+        let frame = match frame {
             Ok(Some(Ok(frame))) => frame,
             Ok(None) => return stream.send_data(Bytes::new(), true),
             Ok(Some(Err(_))) => {
@@ -421,136 +477,6 @@ async fn send_data(mut data: Bytes, stream: &mut SendStream<Bytes>) -> Result<()
         stream.send_data(data.split_to(room?.min(data.len())), false)?;
     }
     Ok(())
-}
-
-/// The body of a call, as it arrives from the client.
-struct Incoming {
-    stream: RecvStream,
-    /// What was already read from `stream`, and was not passed on yet.
-    read_ahead: ReadAhead,
-    entered: Arc<AdmittedCall>,
-    frames: Frames,
-    /// Whether the method takes more than one message. If not, tonic would run the first one and silently drop the others.
-    takes_many: bool,
-    /// Holds the count of the bytes of the message that is arriving.
-    arriving: Option<ClientBytes>,
-    /// Set to true when the whole body of the call has arrived.
-    is_here: Arc<AtomicBool>,
-}
-
-/// Finds where the messages of a call begin and end.
-#[derive(Debug, Default)]
-struct Frames {
-    head: [u8; HEAD_BYTES],
-    /// How many bytes of the current head have arrived.
-    have: usize,
-    /// How many bytes of the current message have not arrived yet.
-    left: usize,
-    /// How many heads have arrived.
-    messages: u64,
-}
-
-impl Frames {
-    /// Reads the next bytes of the call. If a message begins in these bytes and does not end in them, returns
-    /// the length of that message.
-    fn read(&mut self, mut data: &[u8]) -> Option<usize> {
-        let mut begun = None;
-        loop {
-            let rest = data.len().min(self.left);
-            (self.left, data) = (self.left - rest, &data[rest..]);
-            if self.left > 0 {
-                return begun;
-            }
-            begun = None;
-            if data.is_empty() {
-                return None;
-            }
-            let more = data.len().min(HEAD_BYTES - self.have);
-            self.head[self.have..self.have + more].copy_from_slice(&data[..more]);
-            (self.have, data) = (self.have + more, &data[more..]);
-            if self.have == HEAD_BYTES {
-                let [_, length @ ..] = self.head;
-                self.left = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
-                (self.have, begun) = (0, Some(self.left));
-                self.messages += 1;
-            }
-        }
-    }
-}
-
-impl Incoming {
-    fn new(
-        stream: RecvStream,
-        read_ahead: ReadAhead,
-        takes_many: bool,
-        entered: Arc<AdmittedCall>,
-        is_here: Arc<AtomicBool>,
-    ) -> Incoming {
-        Incoming {
-            stream,
-            read_ahead,
-            entered,
-            frames: Frames::default(),
-            takes_many,
-            arriving: None,
-            is_here,
-        }
-    }
-
-    /// Counts the bytes of the message that is arriving, if there is one.
-    fn count(&mut self, data: &[u8]) -> Result<(), Status> {
-        let begun = self.frames.read(data);
-        if self.frames.messages > 1 && !self.takes_many {
-            let invalid =
-                Invalid::new("message", "the call has more than one, but its method takes exactly one");
-            return Err(convert::status(&invalid.into()));
-        }
-        if begun.is_some() || self.frames.left == 0 {
-            self.arriving = None;
-        }
-        // If the message is longer than the limit, its handler refuses it.
-        if let Some(length) = begun.map(|length| length.min(MESSAGE_COUNTED)) {
-            let overloaded = || convert::status(&Failure::early(Cause::Overloaded(RETRY_DELAY)));
-            self.arriving = Some(self.entered.arrive(length).ok_or_else(overloaded)?);
-        }
-        Ok(())
-    }
-}
-
-impl http_body::Body for Incoming {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let broken = |error: h2::Error| Status::from_error(error.into());
-        let this = &mut *self;
-        let data = match this.read_ahead.is_empty() {
-            true => ready!(this.stream.poll_data(cx)),
-            false => Some(Ok(this.read_ahead.remove(0))),
-        };
-        if let Some(data) = data {
-            let data = data.map_err(broken)?;
-            this.count(&data)?;
-            // The data has been read, so the client may send the same number of bytes again.
-            this.stream.flow_control().release_capacity(data.len()).map_err(broken)?;
-            this.is_here.store(this.stream.is_end_stream(), Ordering::Relaxed);
-            return Poll::Ready(Some(Ok(Frame::data(data))));
-        }
-        let trailers = ready!(this.stream.poll_trailers(cx)).map_err(broken)?;
-        this.is_here.store(true, Ordering::Relaxed);
-        Poll::Ready(trailers.map(|trailers| Ok(Frame::trailers(trailers))))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.read_ahead.is_empty() && self.stream.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        SizeHint::default()
-    }
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use tower::service_fn;
 
 use super::*;
 use crate::proto;
-use crate::types::limits::TIMEOUT_MAX;
+use crate::types::limits::LOGIN_WITHIN;
 
 const ALIVE: KeepAlive = KeepAlive { interval: Duration::from_secs(10), timeout: Duration::from_secs(10) };
 
@@ -42,14 +42,9 @@ fn start_raw(limit: usize, unread_bytes: usize) -> (DuplexStream, watch::Sender<
     });
     let call_admission = Arc::new(CallAdmission::new(limit, 1 << 20));
     let direct = Direct { gate: gate.clone(), begun: begun.clone() };
-    let services = Services { all: echo, direct, check: Box::new(|_| Ok(())) };
-    tokio::spawn(serve(
-        tokio_stream::iter([Ok(connection)]),
-        services,
-        call_admission,
-        ALIVE,
-        GoAway::default(),
-    ));
+    let services =
+        Services { all: echo, direct, check: Box::new(|_| Ok(())), guard: Arc::new(Guard::open()) };
+    tokio::spawn(serve(tokio_stream::iter([connection]), services, call_admission, ALIVE, GoAway::default()));
     (here, gate, begun)
 }
 
@@ -60,12 +55,7 @@ struct Direct {
 }
 
 impl DirectCalls for Direct {
-    async fn run(
-        &self,
-        call: DirectCall,
-        _: &MetadataMap,
-        _: &Arc<AdmittedCall>,
-    ) -> Result<DirectAnswer, Status> {
+    async fn run(&self, _: &Call, call: DirectCall) -> Result<DirectAnswer, Status> {
         self.begun.send_modify(|count| *count += 1);
         let _gone = Gone(self.begun.clone());
         self.gate.subscribe().wait_for(|open| *open).await.expect("it lives");
@@ -311,7 +301,7 @@ async fn a_connection_that_says_nothing_is_closed() {
     let began = Instant::now();
     let mut said = Vec::new();
     here.read_to_end(&mut said).await.expect("it is closed");
-    assert_eq!(began.elapsed(), HANDSHAKE_WITHIN);
+    assert_eq!(began.elapsed(), LOGIN_WITHIN);
 }
 
 /// Encodes an HTTP/2 frame.
@@ -378,17 +368,4 @@ async fn late_messages_of_refused_calls_are_passed_over() {
     assert_eq!(kinds.last(), Some(&6), "the connection lives");
     assert_eq!(kinds.iter().filter(|kind| **kind == 1).count(), CALLS as usize, "each has an answer");
     assert!(!kinds.contains(&7), "nothing says that it ends");
-}
-
-#[test]
-fn messages_are_told_apart_however_they_are_cut() {
-    let message = |length: u32| [&[0][..], &length.to_be_bytes(), &vec![7; length as usize]].concat();
-    let all = [message(3), message(0), message(300), message(1)].concat();
-    for cut in [1, 2, 5, 7, 100, 1_000] {
-        let mut frames = Frames::default();
-        let mut begun: Vec<usize> = all.chunks(cut).filter_map(|data| frames.read(data)).collect();
-        begun.dedup();
-        assert_eq!((frames.left, frames.have), (0, 0), "cut by {cut}");
-        assert!(cut > 300 || begun.contains(&300), "cut by {cut}: {begun:?}");
-    }
 }

@@ -12,8 +12,8 @@
 //! 4. A node that is starting on the map of its bootstrap list tells no ids. The list may be wrong, and a client would stay for
 //!    good in a cluster that never serves.
 
-use tonic::Status;
 use tonic::codegen::http::{HeaderMap, HeaderName, HeaderValue};
+use tonic::{Code, Status};
 
 use super::convert;
 use crate::api::ClusterHandler;
@@ -73,12 +73,12 @@ pub fn check(node: &impl ClusterHandler, headers: &HeaderMap) -> Result<(), Stat
 }
 
 fn compare(named: &HeaderValue, own: ClusterIds, is_starting: bool) -> Result<(), Status> {
-    let named = ClusterIds::parse(named).map_err(|invalid| convert::status(&Failure::from(invalid)))?;
+    let named = ClusterIds::parse(named).map_err(convert::invalid)?;
     let are_foundings_unequal = named.founding.zip(own.founding).is_some_and(|(named, own)| named != own);
     if named.cluster != own.cluster || are_foundings_unequal {
         let message =
             format!("this node belongs to cluster {own}, but the client belongs to cluster {named}");
-        let mut status = convert::unavailable(format!("{message}; nothing was applied"));
+        let mut status = convert::refusal(Code::Unavailable, format!("{message}; nothing was applied"));
         status.metadata_mut().insert(KEY, own.to_string().parse().expect("ids are hex digits"));
         return Err(status);
     }
@@ -91,8 +91,6 @@ fn compare(named: &HeaderValue, own: ClusterIds, is_starting: bool) -> Result<()
 
 #[cfg(test)]
 mod tests {
-    use tonic::Code;
-
     use super::*;
 
     fn ids(cluster: u128, founding: Option<u64>) -> ClusterIds {

@@ -6,18 +6,20 @@ use std::task::{Context, Poll};
 
 use futures_core::Stream;
 use tokio::sync::{mpsc, watch};
-use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::batch;
+use super::call::{Call, split};
 use super::convert;
 use super::direct::{DirectAnswer, DirectCall, DirectCalls};
 use super::session::{self, Answers};
 use crate::api::batch::ItemDone;
+use crate::api::valid::Valid;
 use crate::api::{HeldBytes, KvHandler, ScanEntry, ScanPage, ScanRequest, WriteDone, WriteRequest};
-use crate::frontend::admission::{AdmittedCall, hold};
+use crate::frontend::admission::hold;
 use crate::proto::{self, kv_server::Kv};
-use crate::types::error::Failure;
+use crate::types::error::Invalid;
+use crate::wire::kv;
 
 /// The most pages of one scan that wait for a slow client.
 const SCAN_PAGES_AHEAD: usize = 2;
@@ -61,51 +63,52 @@ impl<H: KvHandler> KvService<H> {
         KvService { node }
     }
 
-    fn hold(&self, call: Option<&Arc<AdmittedCall>>, bytes: usize) -> Result<HeldBytes, Failure> {
-        hold(&*self.node, call, bytes)
+    /// Runs a put or a delete, if its message was valid.
+    async fn write(
+        &self,
+        call: &Call,
+        request: Result<Valid<WriteRequest>, Invalid>,
+    ) -> Result<WriteDone, Status> {
+        let done = self.node.write(&call.caller, request.map_err(convert::invalid)?).await;
+        done.map_err(|f| convert::status(&f))
     }
 
-    /// Runs a put or a delete, if its message was valid.
-    async fn write(&self, request: Result<WriteRequest, Failure>) -> Result<WriteDone, Status> {
-        let done = self.node.write(request.map_err(|f| convert::status(&f))?).await;
-        done.map_err(|f| convert::status(&f))
+    async fn run_put(&self, call: &Call, message: proto::PutRequest) -> Result<proto::PutResponse, Status> {
+        self.write(call, kv::put_request(message, call.time, self.node.value_limit()))
+            .await
+            .map(kv::put_response)
+    }
+
+    async fn run_delete(
+        &self,
+        call: &Call,
+        message: proto::DeleteRequest,
+    ) -> Result<proto::DeleteResponse, Status> {
+        self.write(call, kv::delete_request(message, call.time)).await.map(kv::delete_response)
     }
 
     /// Runs a get. What it has found counts as unread bytes of the client until the second result is dropped.
     async fn read(
         &self,
+        call: &Call,
         message: proto::GetRequest,
-        metadata: &MetadataMap,
-        call: Option<&Arc<AdmittedCall>>,
     ) -> Result<(proto::GetResponse, HeldBytes), Status> {
-        let request = convert::get_request(message, metadata).map_err(|f| convert::status(&f))?;
-        let done = self.node.get(request).await.map_err(|f| convert::status(&f))?;
-        let held = self.hold(call, done.bytes()).map_err(|f| convert::status(&f))?;
-        Ok((convert::get_response(done), held))
+        let request = kv::get_request(message, call.time).map_err(convert::invalid)?;
+        let done = self.node.get(&call.caller, request).await.map_err(|f| convert::status(&f))?;
+        let held = hold(&*self.node, Some(&call.admitted), done.bytes()).map_err(|f| convert::status(&f))?;
+        Ok((kv::get_response(done), held))
     }
 }
 
 impl<H: KvHandler> DirectCalls for KvService<H> {
-    async fn run(
-        &self,
-        call: DirectCall,
-        metadata: &MetadataMap,
-        admitted: &Arc<AdmittedCall>,
-    ) -> Result<DirectAnswer, Status> {
-        match call {
-            DirectCall::Put(message) => {
-                let done =
-                    self.write(convert::put_request(message, metadata, self.node.value_limit())).await?;
-                DirectAnswer::new(&convert::put_response(done), None)
-            }
+    async fn run(&self, call: &Call, message: DirectCall) -> Result<DirectAnswer, Status> {
+        match message {
+            DirectCall::Put(message) => DirectAnswer::new(&self.run_put(call, message).await?, None),
             DirectCall::Get(message) => {
-                let (response, held) = self.read(message, metadata, Some(admitted)).await?;
+                let (response, held) = self.read(call, message).await?;
                 DirectAnswer::new(&response, Some(held))
             }
-            DirectCall::Delete(message) => {
-                let done = self.write(convert::delete_request(message, metadata)).await?;
-                DirectAnswer::new(&convert::delete_response(done), None)
-            }
+            DirectCall::Delete(message) => DirectAnswer::new(&self.run_delete(call, message).await?, None),
         }
     }
 }
@@ -115,27 +118,25 @@ impl<H: KvHandler> DirectCalls for KvService<H> {
 /// with an error, and the client can continue after its last page.
 async fn send_pages<H: KvHandler>(
     node: Arc<H>,
-    call: Option<Arc<AdmittedCall>>,
-    mut request: ScanRequest,
+    call: Call,
+    mut request: Valid<ScanRequest>,
     mut page: ScanPage,
     send: mpsc::Sender<Page>,
     mut left: watch::Receiver<u64>,
 ) {
     let mut sent_pages = 0;
     loop {
-        let cursor = page.cursor.clone();
-        let count = u64::try_from(page.entries.len()).unwrap_or(u64::MAX);
-        request.limit = request.limit.map(|limit| limit.saturating_sub(count));
+        let next = page.cursor.clone().and_then(|cursor| request.next_page(page.entries.len(), cursor));
         let bytes = page.entries.iter().map(ScanEntry::bytes).sum();
-        let mut held = hold(&*node, call.as_ref(), bytes);
+        let mut held = hold(&*node, Some(&call.admitted), bytes);
         if held.is_err() {
             if left.wait_for(|left| *left == sent_pages).await.is_err() {
                 return;
             }
-            held = hold(&*node, call.as_ref(), bytes);
+            held = hold(&*node, Some(&call.admitted), bytes);
         }
         let sent = match held {
-            Ok(held) => send.send((Ok(convert::scan_response(page)), Some(held))).await,
+            Ok(held) => send.send((Ok(kv::scan_response(page)), Some(held))).await,
             Err(failure) => {
                 let _ = send.send((Err(convert::status(&failure)), None)).await;
                 return;
@@ -145,9 +146,9 @@ async fn send_pages<H: KvHandler>(
             return;
         }
         sent_pages += 1;
-        let Some(cursor) = cursor.filter(|_| request.limit != Some(0)) else { return };
-        request.cursor = cursor;
-        page = match node.scan_page(request.clone()).await {
+        let Some(next) = next else { return };
+        request = next;
+        page = match node.scan_page(&call.caller, request.clone()).await {
             Ok(page) => page,
             Err(failure) => {
                 let _ = send.send((Err(convert::status(&failure)), None)).await;
@@ -160,14 +161,13 @@ async fn send_pages<H: KvHandler>(
 #[tonic::async_trait]
 impl<H: KvHandler> Kv for KvService<H> {
     async fn put(&self, request: Request<proto::PutRequest>) -> Result<Response<proto::PutResponse>, Status> {
-        let (metadata, _, message) = request.into_parts();
-        let done = self.write(convert::put_request(message, &metadata, self.node.value_limit())).await?;
-        Ok(Response::new(convert::put_response(done)))
+        let (call, message) = split(request)?;
+        self.run_put(&call, message).await.map(Response::new)
     }
 
     async fn get(&self, request: Request<proto::GetRequest>) -> Result<Response<proto::GetResponse>, Status> {
-        let (metadata, extensions, message) = request.into_parts();
-        let (response, held) = self.read(message, &metadata, extensions.get()).await?;
+        let (call, message) = split(request)?;
+        let (response, held) = self.read(&call, message).await?;
         let mut response = Response::new(response);
         response.extensions_mut().insert(held);
         Ok(response)
@@ -177,19 +177,18 @@ impl<H: KvHandler> Kv for KvService<H> {
         &self,
         request: Request<proto::DeleteRequest>,
     ) -> Result<Response<proto::DeleteResponse>, Status> {
-        let (metadata, _, message) = request.into_parts();
-        let done = self.write(convert::delete_request(message, &metadata)).await?;
-        Ok(Response::new(convert::delete_response(done)))
+        let (call, message) = split(request)?;
+        self.run_delete(&call, message).await.map(Response::new)
     }
 
     type ScanStream = Pin<Box<dyn Stream<Item = Result<proto::ScanResponse, Status>> + Send>>;
 
     async fn scan(&self, request: Request<proto::ScanRequest>) -> Result<Response<Self::ScanStream>, Status> {
-        let (metadata, extensions, message) = request.into_parts();
-        let request = convert::scan_request(message, &metadata).map_err(|f| convert::status(&f))?;
-        let first = self.node.scan_page(request.clone()).await.map_err(|f| convert::status(&f))?;
+        let (call, message) = split(request)?;
+        let request = kv::scan_request(message, call.time).map_err(convert::invalid)?;
+        let first =
+            self.node.scan_page(&call.caller, request.clone()).await.map_err(|f| convert::status(&f))?;
         let (send, receive) = mpsc::channel::<Page>(SCAN_PAGES_AHEAD);
-        let call = extensions.get::<Arc<AdmittedCall>>().cloned();
         let (left, pages_left) = watch::channel(0);
         tokio::spawn(send_pages(self.node.clone(), call, request, first, send, pages_left));
         let pages = Pages { receive, on_its_way: None, left };
@@ -200,12 +199,12 @@ impl<H: KvHandler> Kv for KvService<H> {
         &self,
         request: Request<proto::BatchRequest>,
     ) -> Result<Response<proto::BatchResponse>, Status> {
-        let (metadata, extensions, message) = request.into_parts();
-        let request = batch::batch_request(message, &metadata, self.node.value_limit());
-        let outcomes = self.node.batch(request.map_err(|f| convert::status(&f))?).await;
+        let (call, message) = split(request)?;
+        let request = batch::batch_request(message, call.time, self.node.value_limit());
+        let outcomes = self.node.batch(&call.caller, request.map_err(|f| convert::status(&f))?).await;
         let mut outcomes = outcomes.map_err(|f| convert::status(&f))?;
         let found = outcomes.iter().flatten().map(ItemDone::bytes).sum();
-        let held = self.hold(extensions.get(), found).or_else(|failure| {
+        let held = hold(&*self.node, Some(&call.admitted), found).or_else(|failure| {
             // If the result is too large to hold, the writes of the batch still succeed. Its gets fail, and
             // the client can repeat them.
             let found = outcomes.iter_mut().filter(|outcome| matches!(outcome, Ok(ItemDone::Get(_))));
@@ -223,7 +222,7 @@ impl<H: KvHandler> Kv for KvService<H> {
         &self,
         request: Request<Streaming<proto::SessionRequest>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let client = request.extensions().get::<Arc<AdmittedCall>>().cloned();
-        Ok(Response::new(session::open(self.node.clone(), client, request.into_inner())))
+        let (call, incoming) = split(request)?;
+        Ok(Response::new(session::open(self.node.clone(), call.caller, Some(call.admitted), incoming)))
     }
 }

@@ -1,22 +1,24 @@
-//! gRPC for clients and operators: the services `Kv` and `Cluster` of `proto/quoral/v1`.
+//! gRPC for clients and operators: the services [`kv`], [`cluster`] and [`users`] of `proto/quoral/v1`.
 //!
-//! [`convert`] checks each message against the limits and turns it into a request of `api`. It also turns
-//! results back into messages. [`reports`] encodes what nodes tell about themselves. [`kv`] and [`cluster`] are
-//! the two services. [`batch`] and [`session`] carry many requests in one call. [`http2`] serves the connections, and
-//! [`direct`] is a shorter way for small puts, gets and deletes. [`malformed`] gives the errors for messages that can't be
-//! decoded. [`identity`] refuses calls that are meant for another cluster.
-//! [`goaway`] ends the connections when the node stops.
+//! - [`http2`] serves the connections, and [`incoming`] reads the bodies of their calls. [`goaway`] ends them when the node stops.
+//! - Before a message is read, [`login`] refuses strangers, and [`identity`] calls that are meant for another cluster.
+//! - [`direct`] is a shorter way for small puts, gets and deletes. [`batch`] and [`session`] carry many requests in one call.
+//! - `src/wire` and [`convert`] turn messages into requests of `api`, and results back into messages. [`malformed`] gives the
+//!   errors for messages that can't be decoded.
 
 pub mod batch;
+pub mod call;
 pub mod cluster;
 pub mod convert;
 pub mod direct;
 pub mod goaway;
 pub mod http2;
 pub mod identity;
+pub mod incoming;
 pub mod kv;
+pub mod login;
 pub mod malformed;
 pub mod plan;
-pub mod reports;
 pub mod server;
 pub mod session;
+pub mod users;

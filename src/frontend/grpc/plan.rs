@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::convert;
 use crate::api::{ChangeNodesError, Observed};
@@ -64,8 +64,8 @@ fn replicas_of(message: &proto::KeyspaceReplicas, map: &ClusterMap) -> Result<Wi
 pub fn status_of(error: ChangeNodesError) -> Status {
     match error {
         ChangeNodesError::Refused(EditError::Invalid(invalid)) => convert::status(&Failure::from(invalid)),
-        ChangeNodesError::Overtaken(message) => convert::overtaken(message),
-        ChangeNodesError::Refused(error) => convert::untimely(error.to_string()),
+        ChangeNodesError::Overtaken(message) => convert::refusal(Code::Aborted, message),
+        ChangeNodesError::Refused(error) => convert::refusal(Code::FailedPrecondition, error.to_string()),
         ChangeNodesError::Failed(failure) => convert::status(&failure),
     }
 }
@@ -159,7 +159,7 @@ fn waits_for(map: &ClusterMap, working: &Working) -> Vec<proto::Obstacle> {
         keyspaces: obstacle
             .keyspaces
             .iter()
-            .filter_map(|id| map.keyspace_by_id(*id).map(convert::keyspace_info))
+            .filter_map(|id| map.keyspace_by_id(*id).map(|keyspace| convert::keyspace_info(map, keyspace)))
             .collect(),
     };
     map.obstacles(working).iter().map(one).collect()

@@ -14,8 +14,9 @@ use tower::{Service, ServiceExt as _};
 
 use super::cluster::ClusterService;
 use super::kv::KvService;
+use super::users::UsersService;
 use crate::api::{ClusterHandler, KvHandler};
-use crate::proto::{self, cluster_server::ClusterServer, kv_server::KvServer};
+use crate::proto::{self, cluster_server::ClusterServer, kv_server::KvServer, users_server::UsersServer};
 use crate::types::limits::{MESSAGE_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// The services whose health is reported by name.
@@ -23,10 +24,13 @@ pub const SERVICES: [&str; 2] = ["quoral.v1.Kv", "quoral.v1.Cluster"];
 
 /// The largest message of a client: the largest value that can be configured, and room for the other fields.
 const CLIENT_MESSAGE_MAX: usize = 2 * VALUE_BYTES_MAX;
+/// The largest message of a health check, which needs no login. It has only the name of a service.
+const HEALTH_MESSAGE_MAX: usize = 1 << 10;
 
 /// Makes the health service. It reports the states that were set through `reporter`.
 pub fn health(reporter: &HealthReporter) -> HealthServer<HealthService> {
     HealthServer::new(HealthService::from_health_reporter(reporter.clone()))
+        .max_decoding_message_size(HEALTH_MESSAGE_MAX)
 }
 
 /// Makes all services of the client port, which pass requests to `node`.
@@ -43,6 +47,7 @@ pub fn routes<H: KvHandler + ClusterHandler>(
         .max_decoding_message_size(CLIENT_MESSAGE_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let others = Routes::new(ClusterServer::new(ClusterService::new(node.clone())))
+        .add_service(UsersServer::new(UsersService(node.clone())))
         .add_service(health(reporter))
         .add_service(reflection().build_v1()?)
         .add_service(reflection().build_v1alpha()?)

@@ -17,6 +17,8 @@
 //!    meaning.
 //! 5. When the client is gone, writes in progress run to their end. Gets in progress are given up, and
 //!    waiting requests do not begin.
+//! 6. When the caller's login ends, no more requests are read. The stream ends with that error, after the answers to the
+//!    requests that were read.
 //!
 //! The node accepts or refuses each request separately, like a call. If the node is overloaded, the request
 //! waits, at most until its time is up. While a node stops, new requests get `UNAVAILABLE`, and those in
@@ -37,11 +39,13 @@ use tokio_stream::StreamExt as _;
 use tonic::Status;
 
 use super::batch;
-use super::malformed;
+use super::{convert, malformed};
 use crate::api::batch::{Item, ItemDone, ItemOutcome};
-use crate::api::{self, GetRequest, KvHandler, WriteRequest};
+use crate::api::valid::{Valid, ValidItem};
+use crate::api::{self, GetRequest, KvHandler};
 use crate::frontend::admission::{AdmittedCall, ClientBytes, hold};
 use crate::proto::{SessionRequest, SessionResponse};
+use crate::security::login::Caller;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::limits::{
     RETRY_DELAY, SESSION_ANSWER_BYTES, SESSION_GET_BYTES, SESSION_REQUEST_BYTES, SESSION_REQUESTS,
@@ -51,6 +55,7 @@ use crate::types::limits::{
 /// What the tasks of one session share.
 struct Session<H: KvHandler> {
     node: Arc<H>,
+    caller: Caller,
     /// The counts of the client in admission (`src/frontend/admission.rs`), if the server uses admission.
     client: Option<Arc<AdmittedCall>>,
     /// These semaphores limit the requests that are held, their bytes, the requests in progress, and the
@@ -179,7 +184,7 @@ impl<H: KvHandler> Stream for Answers<H> {
 
 /// Begins a session of a client. The session reads requests from `incoming` until that stream ends, or until
 /// the client reads no answers any more.
-pub fn open<H, S>(node: Arc<H>, client: Option<Arc<AdmittedCall>>, incoming: S) -> Answers<H>
+pub fn open<H, S>(node: Arc<H>, caller: Caller, client: Option<Arc<AdmittedCall>>, incoming: S) -> Answers<H>
 where
     H: KvHandler,
     S: Stream<Item = Result<SessionRequest, Status>> + Send + Unpin + 'static,
@@ -189,6 +194,7 @@ where
     let answer_room = SESSION_ANSWER_BYTES.min(most).max(1);
     let session = Arc::new(Session {
         node,
+        caller,
         client,
         requests: Arc::new(Semaphore::new(SESSION_REQUESTS)),
         bytes: Arc::new(Semaphore::new(SESSION_REQUEST_BYTES)),
@@ -210,10 +216,18 @@ where
     H: KvHandler,
     S: Stream<Item = Result<SessionRequest, Status>> + Send + Unpin + 'static,
 {
+    let mut lapse = std::pin::pin!(session.node.guard().lapse(&session.caller));
     loop {
         let next = async {
             let request = take(&session.requests, 1, SESSION_REQUESTS).await;
-            let message = incoming.next().await?;
+            let message = tokio::select! {
+                biased;
+                failure = &mut lapse => {
+                    *lock(&session.end) = Some(convert::status(&failure));
+                    None
+                }
+                message = incoming.next() => message,
+            }?;
             let size = message.as_ref().map_or(0, |message| message.encoded_len());
             let bytes = take(&session.bytes, size, SESSION_REQUEST_BYTES).await;
             Some((request, message, bytes, session.ask(size).await))
@@ -261,7 +275,7 @@ where
 /// Carries out one request of a session, and sends its answer to the stream.
 async fn answer<H: KvHandler>(
     id: u64,
-    item: Item,
+    item: ValidItem,
     mut held: OpenRequest<H>,
     answers: mpsc::Sender<Answer<H>>,
 ) {
@@ -274,7 +288,7 @@ async fn answer<H: KvHandler>(
                 () = answers.closed() => return,
                 turn = take(&session.under_way, 1, SESSION_WIDTH) => turn,
             };
-            let run = |timeout| session.node.write(WriteRequest { timeout, ..request.clone() });
+            let run = |timeout| session.node.write(&session.caller, request.clone().within(timeout));
             while_overloaded(request.timeout, run).await.map(done)
         }
         Item::Get(request) => {
@@ -313,7 +327,7 @@ async fn while_overloaded<T, F: Future<Output = Result<T, Failure>>>(
 }
 
 /// Carries out a get as soon as the limits have room for its result.
-async fn get<H: KvHandler>(session: &Session<H>, request: GetRequest) -> (ItemOutcome, Option<Found>) {
+async fn get<H: KvHandler>(session: &Session<H>, request: Valid<GetRequest>) -> (ItemOutcome, Option<Found>) {
     let all = session.answer_room;
     let mut wanted = SESSION_GET_BYTES.max(session.usual.load(Ordering::Relaxed));
     let mut began = None;
@@ -322,14 +336,14 @@ async fn get<H: KvHandler>(session: &Session<H>, request: GetRequest) -> (ItemOu
         let turn = take(&session.under_way, 1, SESSION_WIDTH).await;
         let began = *began.get_or_insert_with(tokio::time::Instant::now);
         let run = |timeout| {
-            let request = GetRequest { timeout, ..request.clone() };
+            let request = request.clone().within(timeout);
             async move {
                 let expected = session
                     .client
                     .as_ref()
                     .map(|client| client.expect().ok_or(Cause::Overloaded(RETRY_DELAY)));
                 let _expected = expected.transpose().map_err(Failure::early)?;
-                session.node.get(request).await
+                session.node.get(&session.caller, request).await
             }
         };
         let done = match while_overloaded(request.timeout, run).await {

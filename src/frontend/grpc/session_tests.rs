@@ -6,7 +6,8 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::*;
 use crate::api::batch::BatchRequest;
-use crate::api::{GetDone, ScanPage, ScanRequest, WriteDone};
+use crate::api::guard::Guard;
+use crate::api::{GetDone, Guarded, ScanPage, ScanRequest, WriteDone, WriteRequest};
 use crate::net::transport::BoxFuture;
 use crate::proto::{self, session_request::Request, session_response};
 use crate::telemetry::metrics::Metrics;
@@ -17,6 +18,7 @@ use crate::version::record::Live;
 /// `"12"`. Requests whose key begins with `w` wait until `gate` opens.
 struct Fake {
     metrics: Metrics,
+    guard: Guard,
     gate: watch::Sender<bool>,
     /// The number of requests that have begun, and the number of those that have ended.
     begun: watch::Sender<usize>,
@@ -27,6 +29,7 @@ impl Fake {
     fn new() -> Arc<Fake> {
         Arc::new(Fake {
             metrics: Metrics::default(),
+            guard: Guard::open(),
             gate: watch::Sender::new(false),
             begun: watch::Sender::new(0),
             ended: watch::Sender::new(0),
@@ -50,19 +53,33 @@ impl Fake {
     }
 }
 
+impl Guarded for Fake {
+    fn guard(&self) -> &Guard {
+        &self.guard
+    }
+}
+
 impl KvHandler for Fake {
     fn value_limit(&self) -> usize {
         1 << 20
     }
 
-    fn write(&self, request: WriteRequest) -> BoxFuture<'_, Result<WriteDone, Failure>> {
+    fn write<'a>(
+        &'a self,
+        _: &'a Caller,
+        request: Valid<WriteRequest>,
+    ) -> BoxFuture<'a, Result<WriteDone, Failure>> {
         Box::pin(async move {
             self.run(request.key.partition_key()).await;
             Err(Failure::early(Cause::Unavailable))
         })
     }
 
-    fn get(&self, request: GetRequest) -> BoxFuture<'_, Result<GetDone, Failure>> {
+    fn get<'a>(
+        &'a self,
+        _: &'a Caller,
+        request: Valid<GetRequest>,
+    ) -> BoxFuture<'a, Result<GetDone, Failure>> {
         Box::pin(async move {
             let key = request.key.partition_key();
             self.run(key).await;
@@ -80,11 +97,19 @@ impl KvHandler for Fake {
         })
     }
 
-    fn scan_page(&self, _: ScanRequest) -> BoxFuture<'_, Result<ScanPage, Failure>> {
+    fn scan_page<'a>(
+        &'a self,
+        _: &'a Caller,
+        _: Valid<ScanRequest>,
+    ) -> BoxFuture<'a, Result<ScanPage, Failure>> {
         unreachable!("a session has no scans")
     }
 
-    fn batch(&self, _: BatchRequest) -> BoxFuture<'_, Result<Vec<ItemOutcome>, Failure>> {
+    fn batch<'a>(
+        &'a self,
+        _: &'a Caller,
+        _: Valid<BatchRequest>,
+    ) -> BoxFuture<'a, Result<Vec<ItemOutcome>, Failure>> {
         unreachable!("a session has no batches")
     }
 
@@ -101,7 +126,7 @@ type Sender = mpsc::Sender<Result<SessionRequest, Status>>;
 
 fn start(node: &Arc<Fake>, room: usize) -> (Sender, Answers<Fake>) {
     let (send, incoming) = mpsc::channel(room);
-    (send, open(node.clone(), None, ReceiverStream::new(incoming)))
+    (send, open(node.clone(), Caller::plain(([127, 0, 0, 1], 1).into()), None, ReceiverStream::new(incoming)))
 }
 
 fn get(id: u64, key: &str) -> Result<SessionRequest, Status> {

@@ -7,7 +7,8 @@
 //! `HTTP_CONNECTIONS` connections, each new one replaces the oldest one. A monitoring program whose idle
 //! connection was closed opens another one.
 //!
-//! This port changes nothing, and it has no TLS.
+//! This port changes nothing. The two health checks need neither TLS nor a login, because probes have no secrets. `/metrics` needs
+//! the right `monitor`.
 
 use std::future::Future;
 use std::io;
@@ -15,30 +16,36 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::State;
-use axum::http::{StatusCode, header};
-use axum::response::IntoResponse;
+use axum::extract::connect_info::Connected;
+use axum::extract::{ConnectInfo, State};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use axum::serve::IncomingStream;
+use tokio::sync::mpsc;
 
-use crate::net::connections::BoundedListener;
+use crate::api::Guarded;
 use crate::net::transport::Connection;
+use crate::security::login::Caller;
+use crate::types::error::Cause;
 
 /// What a node reports to programs that monitor it. The node implements this trait.
-pub trait HttpState: Send + Sync + 'static {
+pub trait HttpState: Guarded {
     /// A few words about the state of the node: `Ok` if it serves requests, else the reason why it does not.
     fn ready(&self) -> Result<String, String>;
     /// All metrics in the OpenMetrics text format.
     fn metrics(&self) -> String;
 }
 
-/// Serves the three pages on `listener` until `shutdown` is done. Requests that are in progress at that time
+/// Serves the three pages on `connections` until `shutdown` is done. Requests that are in progress at that time
 /// are still answered.
 pub async fn serve_http(
     state: Arc<dyn HttpState>,
-    listener: BoundedListener,
+    connections: mpsc::Receiver<Connection>,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) {
-    let served = axum::serve(listener, router(state)).with_graceful_shutdown(shutdown);
+    let pages = router(state).into_make_service_with_connect_info::<Client>();
+    let served = axum::serve(Accepted(connections), pages).with_graceful_shutdown(shutdown);
     if let Err(error) = served.await {
         tracing::warn!(%error, "the HTTP listener stopped");
     }
@@ -59,19 +66,48 @@ async fn ready(State(state): State<Arc<dyn HttpState>>) -> impl IntoResponse {
     }
 }
 
-async fn metrics(State(state): State<Arc<dyn HttpState>>) -> impl IntoResponse {
-    let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    ([(header::CONTENT_TYPE, kind)], state.metrics())
+async fn metrics(
+    State(state): State<Arc<dyn HttpState>>,
+    ConnectInfo(Client(connection)): ConnectInfo<Client>,
+    headers: HeaderMap,
+) -> Response {
+    let caller = connection.with_header(headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes));
+    let Err(failure) = state.guard().monitor(&caller, "metrics") else {
+        let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+        return ([(header::CONTENT_TYPE, kind)], state.metrics()).into_response();
+    };
+    let text = format!("{}\n", failure.problem());
+    match failure.cause {
+        Cause::NoLogin(_) => {
+            (StatusCode::UNAUTHORIZED, [(header::WWW_AUTHENTICATE, "Bearer")], text).into_response()
+        }
+        Cause::Denied(_) => (StatusCode::FORBIDDEN, text).into_response(),
+        _ => (StatusCode::SERVICE_UNAVAILABLE, text).into_response(),
+    }
 }
 
-impl axum::serve::Listener for BoundedListener {
+/// The connections of the port, in the form that axum needs.
+struct Accepted(mpsc::Receiver<Connection>);
+
+/// The other end of a connection.
+#[derive(Clone)]
+struct Client(Caller);
+
+impl Connected<IncomingStream<'_, Accepted>> for Client {
+    fn connect_info(stream: IncomingStream<'_, Accepted>) -> Client {
+        Client(stream.io().caller.clone())
+    }
+}
+
+impl axum::serve::Listener for Accepted {
     type Io = Connection;
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (Connection, SocketAddr) {
-        let connection = BoundedListener::accept(self).await;
-        let peer = connection.peer;
-        (connection, peer)
+        // The port closes only when the node stops.
+        let Some(connection) = self.0.recv().await else { return std::future::pending().await };
+        let address = connection.caller.address;
+        (connection, address)
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -86,11 +122,25 @@ mod tests {
     use std::sync::Mutex;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+    use crate::api::guard::Guard;
     use crate::net::connections::tests::port;
     use crate::telemetry::process::ProcessMetrics;
     use crate::types::limits::HTTP_CONNECTIONS;
 
-    struct Fake(Mutex<Result<String, String>>);
+    struct Fake(Mutex<Result<String, String>>, Guard);
+
+    impl Guarded for Fake {
+        fn guard(&self) -> &Guard {
+            &self.1
+        }
+    }
+
+    fn open_port() -> (mpsc::Sender<tokio::io::DuplexStream>, mpsc::Receiver<Connection>) {
+        let (to, port) = port(HTTP_CONNECTIONS, &ProcessMetrics::default());
+        let (connections, accept) = port.into_channel(None);
+        tokio::spawn(accept);
+        (to, connections)
+    }
 
     impl HttpState for Fake {
         fn ready(&self) -> Result<String, String> {
@@ -113,8 +163,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_pages_say_how_the_node_is() {
-        let (to, port) = port(HTTP_CONNECTIONS, &ProcessMetrics::default());
-        let state = Arc::new(Fake(Mutex::new(Err("waiting for peers".into()))));
+        let (to, port) = open_port();
+        let state = Arc::new(Fake(Mutex::new(Err("waiting for peers".into())), Guard::open()));
         let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
         let served = tokio::spawn(serve_http(state.clone(), port, async {
             let _ = stopped.await;
@@ -134,8 +184,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn connections_that_are_held_make_nobody_wait() {
-        let (to, port) = port(HTTP_CONNECTIONS, &ProcessMetrics::default());
-        let state = Arc::new(Fake(Mutex::new(Ok("ready".into()))));
+        let (to, port) = open_port();
+        let state = Arc::new(Fake(Mutex::new(Ok("ready".into())), Guard::open()));
         let served = tokio::spawn(serve_http(state, port, std::future::pending()));
         let began = tokio::time::Instant::now();
         let mut held = Vec::new();

@@ -1,4 +1,255 @@
-//! TLS on all ports, and the encryption of gossip.
+//! TLS on all ports, and the encryption of gossip. Everything is made from the cluster key ([`key`]).
+//!
+//! [`Tls`] is what a node with a key has. [`files`] reads its files again when they change, and [`certificates`] makes its
+//! certificates and the settings of rustls from them. [`network`] is the network on which the rest of the node runs unchanged.
+//!
+//! Rules:
+//! 1. Each port looks at the first byte of a connection to tell TLS from plain text.
+//! 2. In the mode "optional", a node tries TLS first. It sends plain text only to an address that has never shown the key.
+//! 3. A connection is closed when the key that its other end has shown is dropped.
+//! 4. When a node begins to use a new key, it closes the connections with other nodes in which it has shown the old one. It
+//!    does so one at a time, so that a quorum stays connected. When the old key is dropped, no connection needs it any more.
+//!
+//! Caveat: the mode "optional" is not secure, because it accepts plain text from anyone.
 
+mod certificates;
+pub mod datagrams;
+mod files;
 pub mod key;
+pub mod network;
+mod socket;
 pub mod x509;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::oneshot;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use self::certificates::Material;
+use self::files::Files;
+pub use self::files::Settings;
+use self::key::Step;
+use self::socket::Socket;
+use super::transport::Connection;
+use crate::security::login::{Caller, Credential, Identity, Mode, Transport};
+use crate::security::posture::Posture;
+use crate::telemetry::audit::{Audit, Event, Outcome};
+use crate::telemetry::process::Port;
+use crate::telemetry::security::{SECURITY, Unprotected};
+use crate::types::error::Invalid;
+use crate::types::ids::KeyId;
+use crate::types::limits::{GOSSIP_MEMBERS_MAX, LOGIN_WITHIN};
+use crate::types::time::WallMs;
+
+/// How often [`Tls::tend`] must be called. A link between two nodes is up again in less time.
+pub const TEND_EVERY: Duration = Duration::from_millis(250);
+/// The first byte of a TLS handshake. Neither HTTP/1.1 nor HTTP/2 begins with it.
+const HANDSHAKE: u8 = 0x16;
+/// What a node without a key is told. It appears in that node's log.
+const PEER_NEEDS_KEY: &str =
+    "the other node requires TLS: give this node the cluster key (security.key_file)";
+
+/// A connection that depends on a cluster key.
+struct Tracked {
+    theirs: KeyId,
+    /// The key that this node has shown, if the other end is a node.
+    own: Option<KeyId>,
+    close: oneshot::Sender<()>,
+}
+
+/// The keys, certificates and encrypted connections of one node.
+pub struct Tls {
+    settings: Settings,
+    audit: Arc<Audit>,
+    files: Mutex<Files>,
+    /// A copy of what `files` says. That lock is held while the disk is read, so `status` must not wait for it.
+    problem: Mutex<String>,
+    material: Mutex<Arc<Material>>,
+    tracked: Mutex<Vec<Tracked>>,
+    /// The addresses of nodes that have shown the key. Only the mode "optional" needs them.
+    keyed: Mutex<BTreeSet<SocketAddr>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Tls {
+    /// Reads the files, and issues the certificates of the node. An error names the setting and the file.
+    pub fn new(settings: Settings, audit: Arc<Audit>, now: WallMs) -> Result<Tls, Invalid> {
+        let files = Files::read(&settings)?;
+        let material = Mutex::new(Arc::new(Material::new(&files, &settings.names, now)?));
+        let (problem, tracked, keyed) = Default::default();
+        Ok(Tls { settings, audit, files: Mutex::new(files), problem, material, tracked, keyed })
+    }
+
+    fn material(&self) -> Arc<Material> {
+        lock(&self.material).clone()
+    }
+
+    /// What this node reports for `status`. The caller knows whether it listens beyond loopback.
+    pub fn posture(&self) -> Posture {
+        let material = self.material();
+        let used = material.keys.used().id;
+        let is_old = |one: &&Tracked| {
+            one.own.is_some_and(|own| own != used || one.theirs != used) && !one.close.is_closed()
+        };
+        Posture {
+            mode: self.settings.mode,
+            keys: material.key_ids(),
+            uses_new_key: material.keys.step() == Step::NewUsed,
+            old_key_connections: lock(&self.tracked).iter().filter(is_old).count() as u64,
+            certificate_expires: material.operator_certificate_expires,
+            is_beyond_loopback: false,
+            problem: lock(&self.problem).clone(),
+        }
+    }
+
+    /// Follows changed files, renews certificates, and closes connections of old keys. It reads files, so it may block.
+    pub fn tend(&self, now: WallMs) {
+        let mut files = lock(&self.files);
+        let changed = files.read_again();
+        let problem = files.problem();
+        if std::mem::replace(&mut *lock(&self.problem), problem.clone()) != problem && !problem.is_empty() {
+            tracing::error!("{problem}; the node goes on with what the file had before");
+        }
+        if !changed.is_empty() || self.material().is_due(now) {
+            match Material::new(&files, &self.settings.names, now) {
+                Ok(material) => *lock(&self.material) = Arc::new(material),
+                Err(invalid) => tracing::error!(%invalid, "no new certificate can be issued"),
+            }
+        }
+        let material = self.material();
+        let accepted = material.key_ids();
+        for setting in changed {
+            let detail = Some(format!("{setting}; the node uses the first of the keys {accepted:?}"));
+            self.audit.record(
+                &Event { who: "node".into(), what: "reload", detail, ..Event::default() },
+                &Outcome::Ok,
+            );
+        }
+        let expires = material.operator_certificate_expires.map_or(0, |at| at.0 / 1_000);
+        SECURITY.certificate_expiry.set(i64::try_from(expires).unwrap_or(i64::MAX));
+        let mut tracked = lock(&self.tracked);
+        tracked.retain(|one| !one.close.is_closed());
+        let mut closed: Vec<Tracked> =
+            tracked.extract_if(.., |one| !accepted.contains(&one.theirs)).collect();
+        closed.extend(tracked.extract_if(.., |one| one.own.is_some_and(|own| own != accepted[0])).take(1));
+        for one in closed {
+            let _ = one.close.send(());
+        }
+    }
+
+    fn refuse(&self, from: SocketAddr, what: &'static str, reason: String) {
+        self.audit.refuse(
+            from,
+            Event { who: Identity::Anonymous.to_string(), what, ..Event::default() },
+            reason,
+        );
+    }
+
+    fn has_shown_key(&self, address: SocketAddr) {
+        let mut keyed = lock(&self.keyed);
+        if self.settings.mode == Mode::Optional && keyed.len() < 4 * GOSSIP_MEMBERS_MAX {
+            keyed.insert(canonical(address));
+        }
+    }
+
+    fn may_send_plain(&self, to: SocketAddr) -> bool {
+        self.settings.mode == Mode::Optional && !lock(&self.keyed).contains(&canonical(to))
+    }
+
+    /// Makes the handshake of a connection to one of the node's ports. Returns `None` if the connection is refused or has ended.
+    pub async fn accept(&self, port: Port, connection: Connection) -> Option<Connection> {
+        let from = connection.caller.address;
+        let error = match tokio::time::timeout(LOGIN_WITHIN, self.handshake(port, connection)).await.ok()? {
+            Ok(connection) => return Some(connection),
+            Err(error) => error,
+        };
+        // Other errors are connections that just end, such as the TCP probes of a load balancer.
+        if error.kind() == io::ErrorKind::InvalidData {
+            let what = match port {
+                Port::Client => "connect to the client port",
+                Port::Peer => "connect to the peer port",
+                Port::Http => "connect to the HTTP port",
+            };
+            self.refuse(from, what, certificates::explain(&error));
+        }
+        None
+    }
+
+    async fn handshake(&self, port: Port, connection: Connection) -> io::Result<Connection> {
+        let Connection { mut stream, caller: Caller { address, .. }, place } = connection;
+        let first = stream.read_u8().await?;
+        let (mut socket, close) = Socket::new(stream, Some(first));
+        if first != HANDSHAKE {
+            let transport = match (self.settings.mode, port) {
+                (Mode::Required, Port::Peer) => {
+                    let _ = say_goodbye(&mut socket).await;
+                    return Err(io::Error::new(
+                        io::ErrorKind::InvalidData,
+                        "plain text, but the port requires TLS",
+                    ));
+                }
+                (Mode::Required, Port::Client | Port::Http) => Transport::Forbidden,
+                (Mode::Optional | Mode::Off, _) => Transport::Plain,
+            };
+            if port == Port::Peer {
+                Unprotected::PeerConnection.count();
+            }
+            let caller = Caller { transport, ..Caller::plain(address) };
+            return Ok(Connection { stream: Box::new(socket), caller, place });
+        }
+        let material = self.material();
+        let stream = TlsAcceptor::from(material.server(port)).accept(socket).await?;
+        let credential = material.credential(port, stream.get_ref().1.peer_certificates())?;
+        if let Credential::ClusterKey(theirs) = credential {
+            let own = (port == Port::Peer).then(|| material.keys.used().id);
+            lock(&self.tracked).push(Tracked { theirs, own, close });
+        }
+        Ok(Connection {
+            stream: Box::new(stream),
+            caller: Caller { address, transport: Transport::Tls, credential },
+            place,
+        })
+    }
+
+    /// Makes the handshake of a connection to another node.
+    async fn connect(&self, connection: Connection) -> io::Result<Connection> {
+        let address = connection.caller.address;
+        let (socket, close) = Socket::new(connection.stream, None);
+        let material = self.material();
+        let stream =
+            TlsConnector::from(material.dialer.clone()).connect(certificates::peer_name(), socket).await?;
+        let credential = material.credential(Port::Peer, stream.get_ref().1.peer_certificates())?;
+        if let Credential::ClusterKey(theirs) = credential {
+            lock(&self.tracked).push(Tracked { theirs, own: Some(material.keys.used().id), close });
+        }
+        self.has_shown_key(address);
+        let caller = Caller { address, transport: Transport::Tls, credential };
+        Ok(Connection { stream: Box::new(stream), caller, place: None })
+    }
+}
+
+/// A socket for IPv6 reports the address of an IPv4 peer in another form than a lookup does.
+fn canonical(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip().to_canonical(), address.port())
+}
+
+/// Ends a connection in plain HTTP/2 with a reason that its other end can show: an empty SETTINGS frame, and a GOAWAY frame with the
+/// code INADEQUATE_SECURITY (RFC 9113). Nothing that the stranger sends is parsed.
+async fn say_goodbye(socket: &mut Socket) -> io::Result<()> {
+    let length = 8 + PEER_NEEDS_KEY.len() as u8;
+    let frames = [0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, length, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 12];
+    socket.write_all(&[&frames, PEER_NEEDS_KEY.as_bytes()].concat()).await?;
+    socket.shutdown().await?;
+    // Closing with unread bytes would reset the connection, and the other end might lose the frames.
+    let mut rest = socket.take(1 << 16);
+    let mut nowhere = tokio::io::sink();
+    tokio::time::timeout(Duration::from_secs(1), tokio::io::copy(&mut rest, &mut nowhere)).await?.map(drop)
+}

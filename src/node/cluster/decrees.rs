@@ -207,23 +207,37 @@ impl Maps {
         }
     }
 
-    /// Puts this node's new address, given as `host:port`, into the cluster map. Trying again does no harm, because
-    /// the map either has the address or not.
-    pub async fn change_address(self: &Arc<Maps>, links: &Arc<Links>, address: &str) -> Result<(), Failure> {
+    /// Proposes the map that `next` makes from the newest one, until it is decided, or until `next` finds nothing to change. Its
+    /// second argument says whether an earlier proposal may have been decided without this node knowing.
+    pub async fn change<E: From<Failure>>(
+        self: &Arc<Maps>,
+        links: &Arc<Links>,
+        next: impl Fn(&ClusterMap, bool) -> Result<Option<ClusterMap>, E>,
+    ) -> Result<(), E> {
+        let mut is_in_doubt = false;
         for _ in 0..ATTEMPTS {
             let current = self.current();
-            let next = current.with_address(self.me, address);
-            let next = next.map_err(|invalid| Failure::early(Cause::Invalid(invalid)))?;
-            let Some(next) = next else { return Ok(()) };
+            let Some(next) = next(&current, is_in_doubt)? else { return Ok(()) };
             match self.propose(links, &current, next).await? {
                 ProposalOutcome::Ours => return Ok(()),
-                ProposalOutcome::Theirs { map, .. } => self.adopt(map).await.map_err(decided_but)?,
+                ProposalOutcome::Theirs { map, ours_has_lost } => {
+                    is_in_doubt |= !ours_has_lost;
+                    self.adopt(map).await.map_err(decided_but)?;
+                }
                 ProposalOutcome::Unreachable(applied) => {
-                    return Err(unreachable(applied, current.voters().count(), self, links));
+                    let applied = if is_in_doubt { Applied::Maybe } else { applied };
+                    return Err(unreachable(applied, current.voters().count(), self, links).into());
                 }
             }
         }
-        Err(Failure::early(Cause::Overloaded(RETRY_DELAY)))
+        let others = Cause::Overloaded(RETRY_DELAY);
+        Err(if is_in_doubt { decided_but(others) } else { Failure::early(others) }.into())
+    }
+
+    /// Puts this node's new address, given as `host:port`, into the cluster map. Trying again does no harm, because
+    /// the map either has the address or not.
+    pub async fn change_address(self: &Arc<Maps>, links: &Arc<Links>, address: &str) -> Result<(), Failure> {
+        self.change(links, |map, _| Ok(map.with_address(self.me, address)?)).await
     }
 
     /// Makes a change that an operator wants for the nodes of the cluster. Returns the map with the change.
@@ -379,17 +393,23 @@ impl Maps {
     }
 
     /// Sends a decided map to all other nodes, also to those that were members only `before`: they must learn that they
-    /// have left. Waits until they have stored it, but only for a short time.
-    async fn tell_all(&self, links: &Arc<Links>, before: &ClusterMap, map: Bytes) {
+    /// have left. Waits until they have stored it, but only for a short time. Returns those that have not confirmed it.
+    pub async fn tell_all(&self, links: &Arc<Links>, before: &ClusterMap, map: Bytes) -> BTreeSet<NodeId> {
         let mut calls = tokio::task::JoinSet::new();
         let now = self.current();
         let members = before.layout.members.iter().chain(&now.layout.members).map(|member| member.id);
-        for to in members.filter(|node| *node != self.me).collect::<BTreeSet<NodeId>>() {
+        let mut behind: BTreeSet<NodeId> = members.filter(|node| *node != self.me).collect();
+        for to in behind.clone() {
             let links = links.clone();
             let decree = Decree::Learn { map: map.clone() };
-            calls.spawn(async move { call(&links, to, decree, LEARN_TIMEOUT).await.is_some() });
+            calls.spawn(async move { call(&links, to, decree, LEARN_TIMEOUT).await.map(|_| to) });
         }
-        while calls.join_next().await.is_some() {}
+        while let Some(ended) = calls.join_next().await {
+            if let Ok(Some(confirmed)) = ended {
+                behind.remove(&confirmed);
+            }
+        }
+        behind
     }
 }
 

@@ -27,6 +27,7 @@ mod home;
 mod memory;
 mod parts;
 mod read;
+mod security;
 mod values;
 mod variables;
 
@@ -34,11 +35,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::fmt::Write as _;
 use std::io::Read as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub use self::parts::{
     BootstrapConfig, BootstrapNode, ClockConfig, Config, HintsConfig, LimitsConfig, ListenConfig, LogConfig,
-    NodeConfig, RepairConfig, RuntimeConfig, StorageConfig, UpgradeConfig,
+    NodeConfig, RepairConfig, RuntimeConfig, SecurityConfig, StorageConfig, UpgradeConfig,
 };
 use self::values::Values;
 pub use self::values::{Problem, Source};
@@ -54,7 +55,7 @@ struct Key {
 }
 
 /// All keys, in the order in which `config show` prints them.
-const KEYS: [Key; 40] = {
+const KEYS: [Key; 47] = {
     const fn key(
         section: &'static str,
         name: &'static str,
@@ -209,6 +210,33 @@ const KEYS: [Key; 40] = {
             "how long all nodes must run a newer release before its formats are used; until then each can go back",
             |c| c.upgrade.settle_ms.to_string(),
         ),
+        key(
+            "security",
+            "key_file",
+            "the cluster key, which `quoral key init` makes; turns on TLS and logins",
+            |c| quote_path(&c.security.key_file),
+        ),
+        key(
+            "security",
+            "mode",
+            "with a key: \"required\", or \"optional\" on the way there, which is not secure; without one: \"off\"",
+            |c| quote(c.security.mode),
+        ),
+        key("security", "names", "further host names or IP addresses for the node's certificate", |c| {
+            toml::Value::from(c.security.names.clone()).to_string()
+        }),
+        key("security", "cert_file", "your own certificate for the client and HTTP ports, in PEM", |c| {
+            quote_path(&c.security.cert_file)
+        }),
+        key("security", "cert_key_file", "the private key of cert_file", |c| {
+            quote_path(&c.security.cert_key_file)
+        }),
+        key("security", "client_ca_file", "authorities whose client certificates name users", |c| {
+            quote_path(&c.security.client_ca_file)
+        }),
+        key("security", "audit_file", "file for the audit log; empty: stderr", |c| {
+            quote_path(&c.security.audit_file)
+        }),
     ]
 };
 
@@ -396,6 +424,10 @@ impl Key {
 
 fn quote(value: impl fmt::Display) -> String {
     toml::Value::String(value.to_string()).to_string()
+}
+
+fn quote_path(path: &Option<PathBuf>) -> String {
+    quote(path.as_deref().unwrap_or(Path::new("")).display())
 }
 
 fn show_nodes(nodes: &[BootstrapNode]) -> String {

@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use crate::security::login::Mode;
 use crate::storage::disk::EngineKind;
 use crate::types::ids::{ClusterId, NodeId};
 use crate::types::limits;
@@ -34,6 +35,27 @@ pub struct Config {
     pub log: LogConfig,
     /// `[upgrade]`
     pub upgrade: UpgradeConfig,
+    /// `[security]`
+    pub security: SecurityConfig,
+}
+
+/// TLS, logins and the audit log.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct SecurityConfig {
+    /// [`Mode::Off`] exactly if there is no `key_file`. Only the simulator requires logins without a key, and so without TLS.
+    pub mode: Mode,
+    /// The cluster key.
+    pub key_file: Option<PathBuf>,
+    /// Further host names or IP addresses for the node's certificate.
+    pub names: Vec<String>,
+    /// The operator's own certificate. It is set together with `cert_key_file`.
+    pub cert_file: Option<PathBuf>,
+    /// Its private key.
+    pub cert_key_file: Option<PathBuf>,
+    /// The authorities whose certificates name users.
+    pub client_ca_file: Option<PathBuf>,
+    /// `None` means stderr.
+    pub audit_file: Option<PathBuf>,
 }
 
 /// The node itself.
@@ -70,6 +92,11 @@ pub struct ListenConfig {
 }
 
 impl ListenConfig {
+    /// Whether other machines may be able to reach one of the ports.
+    pub fn is_beyond_loopback(&self) -> bool {
+        [self.client, self.peer, self.http].iter().any(|at| !at.ip().to_canonical().is_loopback())
+    }
+
     /// The address at which clients reach this node.
     pub fn advertised_client(&self) -> String {
         self.advertise_client.clone().unwrap_or_else(|| self.client.to_string())

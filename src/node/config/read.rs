@@ -12,12 +12,12 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::str::FromStr;
 
-use super::memory;
 use super::parts::{
     BootstrapConfig, BootstrapNode, ClockConfig, Config, HintsConfig, LimitsConfig, ListenConfig, LogConfig,
     NodeConfig, RepairConfig, RuntimeConfig, StorageConfig, UpgradeConfig,
 };
 use super::values::{Source, Values};
+use super::{memory, security};
 use crate::storage::disk::EngineKind;
 use crate::types::ids::{ClusterId, NodeId};
 use crate::types::limits;
@@ -103,6 +103,7 @@ pub(crate) fn read(values: &mut Values, file: &Path) -> Option<Config> {
             .unwrap_or(millis(limits::UPGRADE_SETTLE_DEFAULT)),
     };
     let level = values.parsed("log.level", check_level).unwrap_or_else(|| "info".into());
+    let security = security::read(values, file);
     let config = Config {
         node: node?,
         listen: listen?,
@@ -115,6 +116,7 @@ pub(crate) fn read(values: &mut Values, file: &Path) -> Option<Config> {
         runtime: RuntimeConfig { threads },
         log: LogConfig { level },
         upgrade,
+        security,
     };
     check_grace(values, &config);
     check_ports(values, &config.listen);

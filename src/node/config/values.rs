@@ -141,7 +141,7 @@ impl Values {
 
     fn add_env(&mut self, name: &str, text: &str, known: &[(&str, &str)]) {
         let Some(rest) = name.strip_prefix("QUORAL_") else { return };
-        if variables::is_address_of_a_service(rest, text) {
+        if variables::is_address_of_a_service(rest, text) || variables::OF_CLIENTS.contains(&rest) {
             return;
         }
         let source = Source::Env(name.to_string());

@@ -9,6 +9,9 @@
 const MISTAKES_MAX: usize = 2;
 /// In a short name fewer mistakes are allowed: one for this many characters.
 const CHARACTERS_PER_MISTAKE: usize = 4;
+/// The variables with which clients log in, without `QUORAL_`. A shell that starts a node may have them too.
+pub(crate) const OF_CLIENTS: [&str; 7] =
+    ["CA_FILE", "TLS", "TOKEN", "TOKEN_FILE", "CERT_FILE", "CERT_KEY_FILE", "KEY_FILE"];
 
 /// Whether this is a variable in which Kubernetes or Docker says where a service is. `rest` is its name
 /// without `QUORAL_`.

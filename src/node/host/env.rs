@@ -16,8 +16,11 @@ use tokio::task::JoinHandle;
 
 use super::datadir::{DataDirError, LevelMark};
 use super::files::raise_limit;
+use crate::net::tls::Tls;
+use crate::net::tls::network::SecureNetwork;
 use crate::net::transport::{Network, TcpNetwork};
 use crate::ring::release::ReleaseLevel;
+use crate::telemetry::audit::Audit;
 use crate::types::ids::NodeId;
 use crate::types::time::{Mono, WallMs};
 use crate::version::median::{Clocks, Median};
@@ -163,6 +166,10 @@ pub struct Env {
     pub commit: CommitMode,
     /// How many files the process may have open.
     pub files: u64,
+    /// The keys and certificates of the node, if it has a cluster key. `network` uses them too.
+    pub tls: Option<Arc<Tls>>,
+    /// The audit log. That of a simulated node writes nothing.
+    pub audit: Arc<Audit>,
     /// Says which releases can read the data directory. Simulated nodes have none.
     mark: Option<LevelMark>,
     rng: Arc<Mutex<StdRng>>,
@@ -172,12 +179,18 @@ impl Env {
     /// Surroundings with these parts, without a limit of open files, and with random numbers from `seed`.
     pub fn new(clock: Arc<dyn Clock>, network: Arc<dyn Network>, commit: CommitMode, seed: u64) -> Env {
         let rng = Arc::new(Mutex::new(StdRng::seed_from_u64(seed)));
-        Env { clock, network, commit, files: u64::MAX, mark: None, rng }
+        Env { clock, network, commit, files: u64::MAX, tls: None, audit: Arc::default(), mark: None, rng }
     }
 
     /// The same surroundings with another clock.
     pub fn with_clock(self, clock: Arc<dyn Clock>) -> Env {
         Env { clock, ..self }
+    }
+
+    /// The same surroundings, in which all that goes to other nodes is encrypted.
+    pub fn with_tls(self, tls: Arc<Tls>) -> Env {
+        let network = Arc::new(SecureNetwork { plain: self.network, tls: tls.clone() });
+        Env { network, tls: Some(tls), ..self }
     }
 
     /// The same surroundings for a node with this data directory.

@@ -6,7 +6,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::antientropy::proofs::Proofs;
-use crate::node::admission::Admission;
+use crate::api::guard::Guard;
+use crate::node::admission::{Admission, Serving};
 use crate::node::antientropy::exchange::{self, ExchangeParts};
 use crate::node::antientropy::own::OwnTrees;
 use crate::node::antientropy::schedule::Repairs;
@@ -65,6 +66,20 @@ pub struct Core {
 }
 
 impl Core {
+    /// Checks the logins and rights of clients.
+    pub fn guard(&self, config: &Config) -> Guard {
+        let (clock, admission) = (self.clock(), self.admission.clone());
+        Guard {
+            mode: config.security.mode,
+            map: self.maps.watch(),
+            now: Box::new(move || clock.wall()),
+            is_starting: Box::new(move || {
+                matches!(admission.serving(), Serving::Starting(_) | Serving::StandBy(_))
+            }),
+            audit: self.env.audit.clone(),
+        }
+    }
+
     /// The clocks.
     pub fn clock(&self) -> Arc<dyn Clock> {
         self.clock.clone()

@@ -17,6 +17,13 @@ pub enum StartError {
     #[error("bootstrap: {0}")]
     Bootstrap(#[from] Invalid),
     #[error("{0}")]
+    Security(Invalid),
+    #[error(
+        "security.key_file: is not set, but this node's cluster requires TLS and logins. Give the node the cluster key; \
+         docs/security.md says how a holder of the key can open the cluster again"
+    )]
+    Locked,
+    #[error("{0}")]
     DataDir(#[from] DataDirError),
     #[error("storage: {0}")]
     Storage(String),

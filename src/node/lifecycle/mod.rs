@@ -2,7 +2,7 @@
 //!
 //! The order of a start:
 //!
-//! 1. This file opens the data directory and the storage engine. It checks that both belong together, and
+//! 1. [`security`] reads the cluster key. This file opens the data directory and the storage engine. It checks that both belong together, and
 //!    refuses the directory of another node or cluster.
 //! 2. It finds the cluster map: the stored one, or on the first start the one that the bootstrap list makes. A node
 //!    that joins a running cluster gets its first map from there ([`newcomer`]). With [`rejoin`] a node without data
@@ -35,6 +35,7 @@ pub mod own_address;
 pub mod readiness;
 pub mod rejoin;
 pub mod report;
+pub mod security;
 pub mod servers;
 
 use std::future::Future;
@@ -53,6 +54,7 @@ use crate::node::config::Config;
 use crate::node::host::files;
 use crate::replica::mint::stored_number;
 use crate::ring::layout::ClusterMap;
+use crate::security::login::Mode;
 use crate::storage::disk::{self, DiskStorage};
 use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::types::ids::{ClusterId, DiskId, Incarnation, NodeId};
@@ -136,8 +138,8 @@ struct Prepared {
 
 /// Opens the data directory, and finds the cluster map. If the node joins a running cluster, this waits for an operator.
 /// It can be interrupted at any time.
-async fn prepare(file: Config) -> Result<Prepared, StartError> {
-    let mut env = Env::system();
+async fn prepare(file: Config, first_env: &Env) -> Result<Prepared, StartError> {
+    let mut env = first_env.clone();
     if let Err(DataDirError::NoIdentity(_)) = DataDir::read_identity(&file.node.data_dir) {
         check_ports(&file, &env).await?;
     }
@@ -153,10 +155,13 @@ async fn prepare(file: Config) -> Result<Prepared, StartError> {
         tracing::warn!(%node, "the data directory has never served, and its node is no member: it is made anew");
         drop(storage);
         dir.discard()?;
-        return Box::pin(prepare(file)).await;
+        return Box::pin(prepare(file, first_env)).await;
     }
     let cluster = dir.identity().cluster_id;
     let map = own_map(&config, &env, &*storage, cluster).await?;
+    if map.access.is_locked && config.security.mode == Mode::Off {
+        return Err(StartError::Locked);
+    }
     rejoin::check_name(&file, &dir, &map)?;
     check_cluster(&config, &*storage, &map, made)?;
     if cluster != made {
@@ -215,9 +220,23 @@ async fn start(prepared: Prepared) -> Result<Running, StartError> {
 
 /// Runs a node until the future `shutdown` ends, or until the node must stop by itself.
 pub async fn run(config: Config, shutdown: impl Future<Output = ()> + Send) -> Result<(), StartError> {
+    let env = security::surroundings(&config)?;
+    let result = tokio::select! {
+        result = Box::pin(run_in(config, &env, shutdown)) => result,
+        error = security::tend(env.clone()) => Err(error),
+    };
+    env.audit.flush();
+    result
+}
+
+async fn run_in(
+    config: Config,
+    env: &Env,
+    shutdown: impl Future<Output = ()> + Send,
+) -> Result<(), StartError> {
     let mut shutdown = std::pin::pin!(shutdown);
     let prepared = tokio::select! {
-        prepared = prepare(config) => prepared?,
+        prepared = prepare(config, env) => prepared?,
         () = &mut shutdown => return Ok(()),
     };
     let mut running = start(prepared).await?;

@@ -53,6 +53,7 @@ use crate::node::rebalance::own_disk::OwnDisk;
 use crate::node::service::clients::NodeService;
 use crate::node::service::peers::{Peers, answer_ahead};
 use crate::node::service::standing::OwnStanding;
+use crate::node::service::users::keep_lock;
 use crate::node::service::workers::OwnWorkers;
 use crate::node::store::interval::sync_at_intervals;
 use crate::node::store::writer::Parts;
@@ -67,6 +68,7 @@ use crate::replica::stamp_cache::StampCache;
 use crate::ring::founding::FOUNDING_MAP;
 use crate::ring::layout::ClusterMap;
 use crate::ring::release::ReleaseLevel;
+use crate::security::login::Mode;
 use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::telemetry::metrics::Metrics;
 use crate::types::ids::{DiskId, Incarnation, Nonce};
@@ -219,12 +221,14 @@ impl Node {
             disk: disk.clone(),
             due_tombstones,
             links: core.links.clone(),
+            is_beyond_loopback: config.listen.is_beyond_loopback(),
         });
         let scrubber = core.scrubber(config);
         let workers = Arc::new(OwnWorkers { coordinator: coordinator.clone(), scrubber: scrubber.clone() });
         let unreached = watch::Sender::new(Some(joining::NOT_KNOWN.into()));
         let upgrade = watch::Sender::default();
         let service = Arc::new(NodeService {
+            guard: Arc::new(core.guard(config)),
             coordinator: coordinator.clone(),
             value_limit: config.limits.value_bytes,
             runs: runs.clone(),
@@ -287,6 +291,7 @@ impl Node {
             maps: core.maps.clone(),
             links: core.links.clone(),
             disks: core.disks.clone(),
+            guard: node.service.guard.clone(),
         });
         let peers = Arc::new(peers);
         node.tasks.spawn("questions ahead", answer_ahead(peers.clone(), questions_ahead));
@@ -333,6 +338,7 @@ impl Node {
             "founding id",
             catch_up(core.maps.clone(), core.links.clone(), node.admission.subscribe()),
         );
+        node.tasks.spawn("lock", keep_lock(node.service.clone(), node.admission.subscribe()));
         node.tasks.spawn("receiver", receiver.run());
         node.tasks.spawn("cluster maps", core.maps.clone().follow(core.links.clone(), gossip));
         node.tasks.spawn("sweeper", core.sweeper().run());
@@ -457,6 +463,9 @@ impl Node {
     pub fn problem(&self) -> Option<StartError> {
         if self.committer.has_failed() {
             return Some(StartError::Failed("a write or sync failed, see the log; restart the node".into()));
+        }
+        if self.service.guard.mode == Mode::Off && self.service.maps.current().access.is_locked {
+            return Some(StartError::Locked);
         }
         if let Some(by) = self.links.founder().claimant() {
             return Some(StartError::FoundedTwice { by });

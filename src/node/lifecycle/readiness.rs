@@ -11,6 +11,8 @@ use tokio::sync::watch;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
+use crate::api::Guarded;
+use crate::api::guard::Guard;
 use crate::frontend::http::health::HttpState;
 use crate::node::admission::Serving;
 use crate::node::cluster::maps::Maps;
@@ -38,6 +40,8 @@ pub struct Ready {
     pub links: Arc<Links>,
     /// Whether the disk is full.
     pub disks: Arc<Disks>,
+    /// Checks who asks for the metrics.
+    pub guard: Arc<Guard>,
 }
 
 impl Ready {
@@ -98,6 +102,12 @@ impl Ready {
                 return;
             }
         }
+    }
+}
+
+impl Guarded for Ready {
+    fn guard(&self) -> &Guard {
+        &self.guard
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 use tower::util::MapResponse;
@@ -20,6 +21,7 @@ use crate::frontend::grpc::kv::KvService;
 use crate::frontend::grpc::{malformed, server};
 use crate::frontend::http::health::serve_http;
 use crate::net::connections::BoundedListener;
+use crate::net::tls::Tls;
 use crate::node::config::Config;
 use crate::node::host::env::Env;
 use crate::node::host::files::Shares;
@@ -27,6 +29,7 @@ use crate::node::host::tasks::Tasks;
 use crate::node::service::clients::NodeService;
 use crate::node::service::peers::Peers;
 use crate::rpc::{link, service};
+use crate::security::login::Mode;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::process::Port;
 use crate::types::limits::TIMEOUT_MAX;
@@ -36,6 +39,7 @@ pub struct Ports {
     client: BoundedListener,
     peer: BoundedListener,
     http: BoundedListener,
+    tls: Option<Arc<Tls>>,
 }
 
 /// Binds the ports.
@@ -50,8 +54,10 @@ pub async fn bind(
         let bound = bound.map_err(|error| StartError::Port { field, at, error: error.to_string() })?;
         Ok::<_, StartError>(BoundedListener::new(bound, port, places, &metrics.process))
     };
+    let client = listen("listen.client", config.listen.client, Port::Client, shares.client).await?;
     Ok(Ports {
-        client: listen("listen.client", config.listen.client, Port::Client, shares.client).await?,
+        client: if config.security.mode == Mode::Required { client.requiring_logins() } else { client },
+        tls: env.tls.clone(),
         peer: listen("listen.peer", config.listen.peer, Port::Peer, shares.peer).await?,
         http: listen("listen.http", config.listen.http, Port::Http, shares.http).await?,
     })
@@ -91,24 +97,33 @@ pub async fn serve(
     let peers = service::builder()
         .add_service(service::server(handlers.peers))
         .add_service(server::health(peer_health));
-    let (connections, accept) = ports.client.into_stream();
+    let (connections, accept) = ports.client.into_channel(ports.tls.clone());
     tasks.spawn("client connections", accept);
     let services = Services {
         all: MapResponse::new(routes, malformed::as_invalid),
         direct: KvService::new(handlers.clients.clone()),
+        guard: handlers.clients.guard.clone(),
         check: Box::new(move |headers| identity::check(&*handlers.clients, headers)),
     };
-    let clients =
-        http2::serve(connections, services, handlers.call_admission, CLIENTS_ALIVE, handlers.go_away);
+    let clients = http2::serve(
+        ReceiverStream::new(connections),
+        services,
+        handlers.call_admission,
+        CLIENTS_ALIVE,
+        handlers.go_away,
+    );
     tasks.spawn("client server", clients);
-    let (connections, accept) = ports.peer.into_stream();
+    let (connections, accept) = ports.peer.into_channel(ports.tls.clone());
     tasks.spawn("peer connections", accept);
     tasks.spawn("peer server", async move {
-        let connections = connections.map(|accepted| accepted.map(link::watched));
+        let connections =
+            ReceiverStream::new(connections).map(|accepted| std::io::Result::Ok(link::watched(accepted)));
         if let Err(error) = peers.serve_with_incoming(connections).await {
             tracing::error!(%error, "the server for peers failed");
         }
     });
-    tasks.spawn("http server", serve_http(handlers.probes, ports.http, std::future::pending()));
+    let (connections, accept) = ports.http.into_channel(ports.tls);
+    tasks.spawn("http connections", accept);
+    tasks.spawn("http server", serve_http(handlers.probes, connections, std::future::pending()));
     Ok(())
 }

@@ -30,7 +30,7 @@ async fn start_one() -> (tempfile::TempDir, Running) {
         let mut config = Config::load(&file).expect("a valid configuration");
         config.listen.client.set_port(0);
         config.listen.http.set_port(0);
-        let started = match prepare(config).await {
+        let started = match prepare(config, &Env::system()).await {
             Ok(prepared) => start(prepared).await,
             Err(error) => Err(error),
         };

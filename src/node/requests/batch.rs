@@ -25,6 +25,7 @@ use tokio::task::JoinSet;
 
 use super::Coordinator;
 use crate::api::batch::{BatchRequest, Item, ItemDone, ItemOutcome};
+use crate::api::guard::{Permit, Permitted};
 use crate::telemetry::finished::Verb;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::limits::{BATCH_ANSWER_BYTES, BATCH_WIDTH};
@@ -37,27 +38,36 @@ type Chain = Vec<(usize, Item)>;
 impl Coordinator {
     /// Runs a batch. Returns an outcome for each item in the order of the list, or the reason why no item was
     /// begun.
-    pub async fn batch(self: &Arc<Self>, request: BatchRequest) -> Result<Vec<ItemOutcome>, Failure> {
+    pub async fn batch(
+        self: &Arc<Self>,
+        request: Permitted<BatchRequest>,
+    ) -> Result<Vec<ItemOutcome>, Failure> {
+        let (request, permit) = request.into_parts();
         let began = self.clock.mono();
         let gets = request.items.iter().flatten().filter(|item| matches!(item, Item::Get(_))).count();
         let found = gets.saturating_mul(self.admission.usual_get()).min(BATCH_ANSWER_BYTES);
         let bytes = request.items.iter().flatten().map(Item::bytes).sum::<usize>() + found;
         let result = match self.admission.admit_many(request.items.len(), bytes) {
-            Ok(_admitted) => Ok(self.run_batch(request, began).await),
+            Ok(_admitted) => Ok(self.run_batch(request, permit, began).await),
             Err(failure) => Err(failure),
         };
         self.count(Verb::Batch, began, &result);
         result
     }
 
-    async fn run_batch(self: &Arc<Self>, request: BatchRequest, began: Mono) -> Vec<ItemOutcome> {
+    async fn run_batch(
+        self: &Arc<Self>,
+        request: BatchRequest,
+        permit: Permit,
+        began: Mono,
+    ) -> Vec<ItemOutcome> {
         let deadline = began + request.timeout;
         let (chains, mut outcomes) = chains(request.items);
         let found = Arc::new(AtomicUsize::new(0));
         let run = |item: Item| {
             let coordinator = self.clone();
             let found = found.clone();
-            async move { coordinator.run_item(item, deadline, &found).await }
+            async move { coordinator.run_item(item, permit, deadline, &found).await }
         };
         run_chains(chains, BATCH_WIDTH, run, &mut outcomes).await;
         // If an item has no outcome, its task has panicked. It is not known what the item did.
@@ -65,7 +75,13 @@ impl Coordinator {
         outcomes.into_iter().map(|outcome| outcome.unwrap_or_else(|| Err(lost()))).collect()
     }
 
-    async fn run_item(self: &Arc<Self>, mut item: Item, deadline: Mono, found: &AtomicUsize) -> ItemOutcome {
+    async fn run_item(
+        self: &Arc<Self>,
+        mut item: Item,
+        permit: Permit,
+        deadline: Mono,
+        found: &AtomicUsize,
+    ) -> ItemOutcome {
         let began = self.clock.mono();
         let left = Duration::from_micros(deadline.micros_since(began));
         if left < Duration::from_millis(1) {
@@ -76,13 +92,13 @@ impl Coordinator {
             Item::Write(request) => {
                 let verb = if request.payload == Payload::Tombstone { Verb::Delete } else { Verb::Put };
                 let done = ItemDone::of_write(&request.payload);
-                let result = self.write(request, true).await;
+                let result = self.run_write(request, permit, true).await;
                 self.count(verb, began, &result);
                 result.map(done)
             }
             Item::Get(request) => {
                 check_room(found.load(Ordering::Acquire))?;
-                let result = self.get(request).await;
+                let result = self.run_get(request, permit).await;
                 self.count(Verb::Get, began, &result);
                 let done = ItemDone::Get(result?);
                 let bytes = done.bytes();

@@ -11,6 +11,7 @@ use crate::ring::route::Route;
 use crate::rpc::link::NotSent;
 use crate::rpc::messages::forward as messages;
 use crate::types::error::{Applied, Cause, Failure};
+use crate::types::limits::VALUE_BYTES_MAX;
 
 impl Coordinator {
     /// Forwards a write, and returns the outcome. A write that another node has forwarded is not forwarded
@@ -55,7 +56,7 @@ impl Coordinator {
             };
             // The other node gets an earlier deadline, which must not make the request id seem older.
             let id_span = request.id_span.map(|span| span.saturating_sub(self.left(deadline)) + timeout);
-            let request = WriteRequest { timeout, id_span, ..request.clone() };
+            let request = WriteRequest { timeout, id_span, ..request.clone() }.validate(VALUE_BYTES_MAX)?;
             let question = messages::Forward { keyspace: route.keyspace.id, request };
             let answer = match is_repeatable {
                 true => self.links.ask_unless_silent(to, question, wait).await,

@@ -6,6 +6,7 @@ use super::Coordinator;
 use super::context::context_of;
 use super::readings::KeyReading;
 use super::session::RequestSession;
+use crate::api::guard::{Permit, Permitted};
 use crate::api::{GetDone, GetRequest};
 use crate::canary::{self, Canary};
 use crate::node::requests::read_driver::Repairs;
@@ -24,9 +25,21 @@ use crate::version::record::Record;
 
 impl Coordinator {
     /// Runs a get. If the owners of the key change meanwhile, it begins again with the new ones.
-    pub async fn get(self: &Arc<Self>, request: GetRequest) -> Result<GetDone, Failure> {
+    pub fn get(
+        self: &Arc<Self>,
+        request: Permitted<GetRequest>,
+    ) -> impl Future<Output = Result<GetDone, Failure>> {
+        let (request, permit) = request.into_parts();
+        self.run_get(request, permit)
+    }
+
+    pub(super) async fn run_get(
+        self: &Arc<Self>,
+        request: GetRequest,
+        permit: Permit,
+    ) -> Result<GetDone, Failure> {
         let deadline = self.clock.mono() + request.timeout;
-        let mut route = self.route(&request.keyspace, request.key.partition_key())?;
+        let mut route = self.route(permit, &request.keyspace, request.key.partition_key())?;
         loop {
             let failure = match self.get_from(&request, &route, deadline).await {
                 Err(failure) if Self::may_run_again(&failure, false) => failure,

@@ -50,6 +50,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use self::turns::Turns;
+use crate::api::guard::Permit;
 use crate::node::admission::Admission;
 use crate::node::cluster::maps::Maps;
 use crate::node::hinted::Hints;
@@ -110,9 +111,10 @@ pub struct Coordinator {
 
 impl Coordinator {
     /// Finds the replicas of a partition key.
-    pub fn route(&self, keyspace: &str, partition_key: &[u8]) -> Result<Route, Failure> {
+    pub fn route(&self, permit: Permit, keyspace: &str, partition_key: &[u8]) -> Result<Route, Failure> {
         let map = self.map.borrow().clone();
         Route::find(map, keyspace, partition_key)
+            .filter(|route| permit.holds_for(route.keyspace.id))
             .ok_or_else(|| Failure::early(Cause::UnknownKeyspace(keyspace.to_owned())))
     }
 

@@ -143,7 +143,7 @@ impl Coordinator {
         };
         let print = found.as_ref().and_then(|earlier| earlier.outcome.print);
         if print.is_some_and(|print| print != named.print) {
-            let problem = format!("{id} is the id of another write, of another key or value");
+            let problem = "is the id of another write, of another key or value";
             return Err(Invalid::new("request_id", problem).into());
         }
         Ok(found)

@@ -10,7 +10,7 @@
 //!   made while it runs.
 //! - Fallbacks are not asked. So a scan does not find a sloppy write before its hints are delivered.
 
-use std::ops::Bound;
+use std::ops::{Bound, RangeBounds as _};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use super::Coordinator;
 use super::context::context_of;
 use super::read_driver::Repairs;
 use super::readings::PageReading;
+use crate::api::guard::Permitted;
 use crate::api::{ScanEntry, ScanPage, ScanRequest};
 use crate::quorum::page::RecordPage;
 use crate::replica::scan::PageRequest;
@@ -113,9 +114,10 @@ struct Progress {
 impl Coordinator {
     /// Returns the next page of a scan. It begins at the cursor of the request, and ends when the page is
     /// full, when the limit is reached, or at the end of the scan.
-    pub async fn scan_page(self: &Arc<Self>, request: ScanRequest) -> Result<ScanPage, Failure> {
+    pub async fn scan_page(self: &Arc<Self>, request: Permitted<ScanRequest>) -> Result<ScanPage, Failure> {
+        let (request, permit) = request.into_parts();
         let mut route =
-            self.route(&request.keyspace, request.partition_key.as_deref().unwrap_or_default())?;
+            self.route(permit, &request.keyspace, request.partition_key.as_deref().unwrap_or_default())?;
         route.r(request.r)?;
         let question = question(&request, route.keyspace.id);
         let mut progress = self.begin(&request, &route, question)?;
@@ -169,7 +171,11 @@ impl Coordinator {
         let mut progress = Progress { partition: first, last, after: None, entries: Vec::new(), bytes: 0 };
         if !request.cursor.is_empty() {
             let cursor = Cursor::decode(&request.cursor, question)?;
-            if !(first.0..=last.0).contains(&cursor.partition) {
+            // Anyone can make a cursor. One that began outside the range would read the keys of other users.
+            let range = request.partition_key.as_ref().map(|key| key_range(key, request));
+            let is_outside =
+                range.zip(cursor.after.as_ref()).is_some_and(|(range, after)| !range.contains(after));
+            if is_outside || !(first.0..=last.0).contains(&cursor.partition) {
                 return Err(Invalid::new("cursor", "points outside the scan").into());
             }
             progress.partition = PartitionId(cursor.partition);

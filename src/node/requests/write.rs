@@ -13,6 +13,7 @@ use super::put_driver::{PutDone, PutTerms};
 use super::repeat::IdentifiedWrite;
 use super::session::{RequestSession, Wrote};
 use super::turns::Turn;
+use crate::api::guard::{Permit, Permitted};
 use crate::api::{WriteDone, WriteRequest};
 use crate::node::store::withheld::OwnVersions;
 use crate::quorum::forward::Arrival;
@@ -70,13 +71,23 @@ impl Coordinator {
     /// Runs a put or delete. `is_from_client` is false if another node has forwarded it. If the owners of the key have
     /// changed before the write was applied, it begins again with the new ones. It also begins again if it was not
     /// stored soon enough after the other replicas were asked about its request id.
-    pub async fn write(
+    pub fn write(
+        self: &Arc<Self>,
+        request: Permitted<WriteRequest>,
+        is_from_client: bool,
+    ) -> impl Future<Output = Result<WriteDone, Failure>> {
+        let (request, permit) = request.into_parts();
+        self.run_write(request, permit, is_from_client)
+    }
+
+    pub(super) async fn run_write(
         self: &Arc<Self>,
         request: WriteRequest,
+        permit: Permit,
         is_from_client: bool,
     ) -> Result<WriteDone, Failure> {
         let deadline = self.clock.mono() + request.timeout;
-        let mut route = self.route(&request.keyspace, request.key.partition_key())?;
+        let mut route = self.route(permit, &request.keyspace, request.key.partition_key())?;
         let is_named = request.request_id.is_some();
         let mut is_in_doubt = false;
         let mut tried = Tried::default();

@@ -1,4 +1,4 @@
-//! Serves the requests of clients: checks that there is room for each one, runs it, and counts its result.
+//! Serves the requests of clients: checks the rights for each one and that there is room for it, runs it, and counts its result.
 
 use std::sync::Arc;
 
@@ -7,7 +7,11 @@ use tokio::sync::watch;
 use super::standing::OwnStanding;
 use super::workers::OwnWorkers;
 use crate::api::batch::{BatchRequest, ItemOutcome};
-use crate::api::{GetDone, GetRequest, HeldBytes, KvHandler, ScanPage, ScanRequest, WriteDone, WriteRequest};
+use crate::api::guard::Guard;
+use crate::api::valid::Valid;
+use crate::api::{
+    GetDone, GetRequest, Guarded, HeldBytes, KvHandler, ScanPage, ScanRequest, WriteDone, WriteRequest,
+};
 use crate::net::transport::BoxFuture;
 use crate::node::antientropy::runs::Runs;
 use crate::node::cluster::gossip::GossipHandle;
@@ -15,6 +19,7 @@ use crate::node::cluster::maps::Maps;
 use crate::node::host::env::Env;
 use crate::node::requests::Coordinator;
 use crate::ring::upgrade::Outlook;
+use crate::security::login::Caller;
 use crate::telemetry::finished::Verb;
 use crate::telemetry::metrics::Metrics;
 use crate::types::error::Failure;
@@ -24,6 +29,8 @@ use crate::version::record::Payload;
 
 /// The node as its clients and operators see it.
 pub struct NodeService {
+    /// Checks logins and rights.
+    pub guard: Arc<Guard>,
     /// Runs the requests of clients.
     pub coordinator: Arc<Coordinator>,
     /// The largest value in bytes, by the configuration.
@@ -50,13 +57,24 @@ pub struct NodeService {
     pub env: Env,
 }
 
+impl Guarded for NodeService {
+    fn guard(&self) -> &Guard {
+        &self.guard
+    }
+}
+
 impl KvHandler for NodeService {
     fn value_limit(&self) -> usize {
         self.value_limit
     }
 
-    fn write(&self, request: WriteRequest) -> BoxFuture<'_, Result<WriteDone, Failure>> {
+    fn write<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<WriteRequest>,
+    ) -> BoxFuture<'a, Result<WriteDone, Failure>> {
         Box::pin(async move {
+            let (request, entry) = self.guard.permit(caller, request)?;
             let coordinator = &self.coordinator;
             let began = coordinator.clock.mono();
             let verb = if request.payload == Payload::Tombstone { Verb::Delete } else { Verb::Put };
@@ -73,12 +91,18 @@ impl KvHandler for NodeService {
             }
             coordinator.admission.finished(coordinator.since(began), timeout, &result);
             coordinator.count(verb, began, &result);
+            entry.finish(&result);
             result
         })
     }
 
-    fn get(&self, request: GetRequest) -> BoxFuture<'_, Result<GetDone, Failure>> {
+    fn get<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<GetRequest>,
+    ) -> BoxFuture<'a, Result<GetDone, Failure>> {
         Box::pin(async move {
+            let (request, entry) = self.guard.permit(caller, request)?;
             let coordinator = &self.coordinator;
             let began = coordinator.clock.mono();
             let timeout = request.timeout;
@@ -91,24 +115,45 @@ impl KvHandler for NodeService {
             }
             coordinator.admission.finished(coordinator.since(began), timeout, &result);
             coordinator.count(Verb::Get, began, &result);
+            entry.finish(&result);
             result
         })
     }
 
-    fn scan_page(&self, request: ScanRequest) -> BoxFuture<'_, Result<ScanPage, Failure>> {
+    fn scan_page<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<ScanRequest>,
+    ) -> BoxFuture<'a, Result<ScanPage, Failure>> {
         Box::pin(async move {
+            let (request, entry) = self.guard.permit(caller, request)?;
             let began = self.coordinator.clock.mono();
             let result = match self.coordinator.admission.admit(0) {
                 Ok(_admitted) => self.coordinator.scan_page(request).await,
                 Err(failure) => Err(failure),
             };
             self.coordinator.count(Verb::Scan, began, &result);
+            entry.finish(&result);
             result
         })
     }
 
-    fn batch(&self, request: BatchRequest) -> BoxFuture<'_, Result<Vec<ItemOutcome>, Failure>> {
-        Box::pin(self.coordinator.batch(request))
+    fn batch<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<BatchRequest>,
+    ) -> BoxFuture<'a, Result<Vec<ItemOutcome>, Failure>> {
+        Box::pin(async move {
+            let (request, entries) = self.guard.permit_batch(caller, request)?;
+            let result = self.coordinator.batch(request).await;
+            match &result {
+                Ok(outcomes) => {
+                    entries.into_iter().zip(outcomes).for_each(|(entry, outcome)| entry.finish(outcome))
+                }
+                Err(_) => entries.into_iter().for_each(|entry| entry.finish(&result)),
+            }
+            result
+        })
     }
 
     fn hold(&self, bytes: usize, must: bool) -> Result<HeldBytes, Failure> {

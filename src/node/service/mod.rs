@@ -7,6 +7,7 @@
 //!   request, lets `src/node/requests` run it, and counts the result in the metrics.
 //! - [`operators`] answers the questions of operators, for example for `quoral status`, and changes
 //!   keyspaces.
+//! - [`users`] changes users and their rights.
 //! - [`repair`] repairs the whole cluster for an operator. It asks each node to do its part.
 //! - [`standing`] finds out how well the replicas agree, and which problems the nodes have.
 //! - [`workers`] says what the background jobs do, and why they wait.
@@ -19,10 +20,12 @@
 //! - A write that another node has forwarded counts like the write of a client. So it can be refused because
 //!   of too much load on this node.
 
+mod changes;
 pub mod clients;
 pub mod operators;
 pub mod peers;
 pub mod repair;
 pub mod replica;
 pub mod standing;
+pub mod users;
 pub mod workers;

@@ -8,14 +8,17 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
+use super::changes::{describe_edit, describe_keyspace_change};
 use super::clients::NodeService;
 use super::repair::{ClusterRepair, selection};
 use super::standing::ClusterStanding;
 use crate::antientropy::proofs::{ALONE, add};
+use crate::api::guard::{AsAdmin, AsMonitor, AsUserAdmin, Entry};
+use crate::api::valid::Valid;
 use crate::api::{
-    ChangeKeyspaceError, ChangeNodesError, ClusterHandler, CreateKeyspaceError, ExplainView, HintLogView,
-    HintsView, NewKeyspaceRequest, NodeView, NodeWorkersView, Observed, RepairProgress, RepairRequest,
-    ReplicaView, StatusView,
+    ChangeKeyspaceError, ChangeNodesError, ChangeUserError, ClusterHandler, CreateKeyspaceError,
+    ExplainRequest, ExplainView, HintLogView, HintsView, NewKeyspaceRequest, NodeView, NodeWorkersView,
+    Observed, RepairProgress, RepairRequest, ReplicaView, StatusView, UserChanged, UserRequest,
 };
 use crate::gossip::membership::Liveness;
 use crate::gossip::view::Peer;
@@ -35,11 +38,12 @@ use crate::ring::upgrade::Outlook;
 use crate::rpc::messages::hello::Release;
 use crate::rpc::messages::records::{Fetch, FetchAnswer, FetchReason};
 use crate::rpc::messages::status::{AskHints, AskWorkers, RunRepair};
+use crate::security::login::Caller;
+use crate::security::posture;
 use crate::storage::schema::StoredKey;
 use crate::telemetry::workers::Work;
 use crate::types::error::{Cause, Failure};
 use crate::types::ids::{MapVersion, NodeId};
-use crate::types::key::Key;
 use crate::types::policy::Keyspace;
 use crate::types::time::WallMs;
 use crate::version::codec;
@@ -134,6 +138,7 @@ impl NodeService {
             release_level: 0,
             state_for: self.state_for(member.id),
             incomplete_partitions: 0,
+            security: None,
         };
         let own = || (member.id == self.me()).then(Release::own);
         if let Some(release) = self.coordinator.links.release(member.id).or_else(own) {
@@ -186,12 +191,12 @@ impl NodeService {
 
     /// Refuses to commit the staged changes if they would leave too little room on a disk. If they can't be committed for
     /// another reason, that is found out later.
-    async fn check_room(&self, if_version: Option<MapVersion>) -> Result<(), EditError> {
+    async fn check_room(&self, by: AsMonitor, if_version: Option<MapVersion>) -> Result<(), EditError> {
         let map = self.maps.current();
         let (Ok(next), true) = (map.preview(), if_version.is_none_or(|wanted| wanted == map.version)) else {
             return Ok(());
         };
-        let observed = self.observed(&map).await;
+        let observed = self.observed(by, &map).await;
         map.lacks_room(&next, &observed.disks).map_or(Ok(()), |problem| Err(EditError::LacksRoom(problem)))
     }
 
@@ -263,12 +268,38 @@ fn oldest_of(map: &ClusterMap, proved: &[WallMs], node: NodeId) -> WallMs {
     oldest
 }
 
+/// Makes a change, and writes its line of the audit log.
+fn audited<'a, T: Send, E: std::fmt::Display + Send>(
+    entry: Entry,
+    change: impl Future<Output = Result<T, E>> + Send + 'a,
+) -> BoxFuture<'a, Result<T, E>> {
+    Box::pin(async move {
+        let result = change.await;
+        entry.finish(&result);
+        result
+    })
+}
+
 impl ClusterHandler for NodeService {
-    fn status(&self) -> BoxFuture<'_, StatusView> {
+    fn nodes(&self, map: &ClusterMap) -> Vec<NodeView> {
+        map.layout.members.iter().map(|member| self.node_view(map, member)).collect()
+    }
+
+    fn change_user(
+        &self,
+        by: AsUserAdmin,
+        request: UserRequest,
+    ) -> BoxFuture<'_, Result<UserChanged, ChangeUserError>> {
+        Box::pin(self.edit_user(by.0, request))
+    }
+
+    fn status(&self, by: AsMonitor) -> BoxFuture<'_, StatusView> {
         Box::pin(async move {
             let map = self.maps.current();
-            let (hints, mut standing) = tokio::join!(self.hints(), self.standing.of_cluster(&map));
+            let (hints, mut standing) = tokio::join!(self.hints(by), self.standing.of_cluster(&map));
             let working = self.working(&map, &standing);
+            let now = self.coordinator.clock.wall();
+            let security_notes = posture::notes(&standing.postures(&map), now);
             let mut view = |member: &Member| {
                 let mut view = self.node_view(&map, member);
                 view.proved = oldest_of(&map, &standing.proved, member.id);
@@ -278,6 +309,7 @@ impl ClusterHandler for NodeService {
                     view.tombstones = standing.tombstones;
                     view.disk_full = standing.is_disk_full;
                     view.finished = standing.finished;
+                    view.security = standing.security;
                 } else if view.problem.is_empty() && matches!(&*view.state, "alive" | "suspect") {
                     view.problem = "does not answer, or takes no requests yet: see its /readyz".into();
                 }
@@ -306,14 +338,15 @@ impl ClusterHandler for NodeService {
                 nodes,
                 answered_by: self.me().to_string(),
                 proved: standing.proved,
-                now: self.coordinator.clock.wall(),
+                now,
+                security_notes,
                 release_level: map.level.0,
                 upgrade: self.upgrade_text(&map),
             }
         })
     }
 
-    fn hints(&self) -> BoxFuture<'_, HintsView> {
+    fn hints(&self, _: AsMonitor) -> BoxFuture<'_, HintsView> {
         Box::pin(async move {
             let map = self.maps.current();
             // All nodes are asked before the first answer is awaited.
@@ -339,14 +372,23 @@ impl ClusterHandler for NodeService {
         })
     }
 
-    fn workers(&self, node: Option<NodeId>, begin: Option<Work>) -> BoxFuture<'_, Vec<NodeWorkersView>> {
+    fn workers(
+        &self,
+        _: AsMonitor,
+        node: Option<NodeId>,
+        begin: Option<(AsAdmin, Work)>,
+    ) -> BoxFuture<'_, Vec<NodeWorkersView>> {
         Box::pin(async move {
             let map = self.maps.current();
+            let begin = begin.map(|(by, work)| {
+                by.begin(None, node.map(|node| map.name_of(node))).finish(&Ok::<_, Failure>(()));
+                work
+            });
             self.workers.of_cluster(&map, &self.down(&map), node, AskWorkers { begin }).await
         })
     }
 
-    fn observed<'a>(&'a self, map: &'a ClusterMap) -> BoxFuture<'a, Observed> {
+    fn observed<'a>(&'a self, _: AsMonitor, map: &'a ClusterMap) -> BoxFuture<'a, Observed> {
         Box::pin(async move {
             let members = self.gossip.members();
             let announced =
@@ -367,14 +409,14 @@ impl ClusterHandler for NodeService {
         })
     }
 
-    fn silent_newcomers<'a>(&'a self, map: &'a ClusterMap) -> BoxFuture<'a, BTreeSet<NodeId>> {
+    fn silent_newcomers<'a>(&'a self, _: AsMonitor, map: &'a ClusterMap) -> BoxFuture<'a, BTreeSet<NodeId>> {
         Box::pin(async move {
             let mut calls = JoinSet::new();
             for newcomer in map.plans.newcomers() {
                 let (node, address) = (newcomer.id, newcomer.address.clone());
                 let network = self.env.network.clone();
                 calls.spawn(async move {
-                    let connected = tokio::time::timeout(ANSWER_WITHIN, network.connect(&address)).await;
+                    let connected = tokio::time::timeout(ANSWER_WITHIN, network.probe(&address)).await;
                     (!matches!(connected, Ok(Ok(_)))).then_some(node)
                 });
             }
@@ -391,18 +433,19 @@ impl ClusterHandler for NodeService {
     }
 
     fn is_starting(&self) -> bool {
-        matches!(self.coordinator.admission.serving(), Serving::Starting(_) | Serving::StandBy(_))
+        (self.guard.is_starting)()
     }
 
-    fn newest_map(&self) -> BoxFuture<'_, Arc<ClusterMap>> {
+    fn newest_map(&self, _: AsMonitor) -> BoxFuture<'_, Arc<ClusterMap>> {
         Box::pin(self.maps.newest(&self.coordinator.links))
     }
 
-    fn repair(&self, request: RepairRequest) -> Result<mpsc::Receiver<RepairProgress>, Failure> {
+    fn repair(&self, by: AsAdmin, request: RepairRequest) -> Result<mpsc::Receiver<RepairProgress>, Failure> {
         let map = self.maps.current();
         // This only checks that the node serves. The repair itself is no request in progress.
         drop(self.coordinator.admission.admit(0)?);
         let selection = selection(&map, &request)?;
+        by.begin(request.keyspace.as_deref(), None).finish(&Ok::<_, Failure>(()));
         let (send, receive) = mpsc::channel(1);
         let repair = ClusterRepair {
             me: self.me(),
@@ -417,13 +460,15 @@ impl ClusterHandler for NodeService {
 
     fn create_keyspace(
         &self,
+        by: AsAdmin,
         request: NewKeyspaceRequest,
     ) -> BoxFuture<'_, Result<(Keyspace, u64), CreateKeyspaceError>> {
-        Box::pin(async move {
+        let NewKeyspaceRequest { name, conflicts, n, r, w, sloppy, ttl_ms } = request;
+        let change = KeyspaceChange::Create(NewKeyspace { name, conflicts, n, r, w, sloppy, ttl_ms });
+        let (name, detail) = describe_keyspace_change(&change);
+        audited(by.begin(Some(name), detail), async move {
             let _admitted = self.coordinator.admission.admit(0).map_err(CreateKeyspaceError::Failed)?;
-            let NewKeyspaceRequest { name, conflicts, n, r, w, sloppy, ttl_ms } = request;
-            let wanted = NewKeyspace { name, conflicts, n, r, w, sloppy, ttl_ms };
-            let edit = Edit::new(KeyspaceChange::Create(wanted), None);
+            let edit = Edit::new(change, None);
             let made = self.maps.change_keyspaces(&self.coordinator.links, edit).await;
             made.map_err(|error| match error {
                 ChangeError::Refused(KeyspaceError::Exists(keyspace)) => {
@@ -440,10 +485,12 @@ impl ClusterHandler for NodeService {
 
     fn change_keyspace(
         &self,
+        by: AsAdmin,
         change: KeyspaceChange,
         if_version: Option<MapVersion>,
     ) -> BoxFuture<'_, Result<(Keyspace, u64), ChangeKeyspaceError>> {
-        Box::pin(async move {
+        let (name, detail) = describe_keyspace_change(&change);
+        audited(by.begin(Some(name), detail), async move {
             let _admitted = self.coordinator.admission.admit(0).map_err(ChangeKeyspaceError::Failed)?;
             let edit = Edit::new(change, if_version);
             let changed = self.maps.change_keyspaces(&self.coordinator.links, edit).await;
@@ -463,13 +510,15 @@ impl ClusterHandler for NodeService {
 
     fn change_nodes(
         &self,
+        by: AsAdmin,
         edit: ClusterEdit,
         if_version: Option<MapVersion>,
     ) -> BoxFuture<'_, Result<Arc<ClusterMap>, ChangeNodesError>> {
-        Box::pin(async move {
+        let sees = by.as_monitor();
+        audited(by.begin(None, Some(describe_edit(&self.maps.current(), &edit))), async move {
             let _admitted = self.coordinator.admission.admit(0).map_err(ChangeNodesError::Failed)?;
             if let ClusterEdit::Commit(_) = edit {
-                self.check_room(if_version).await.map_err(ChangeNodesError::Refused)?;
+                self.check_room(sees, if_version).await.map_err(ChangeNodesError::Refused)?;
             }
             let edited = self.maps.edit_cluster(&self.coordinator.links, &edit, if_version).await;
             edited.map_err(|failure| match failure {
@@ -486,9 +535,18 @@ impl ClusterHandler for NodeService {
         })
     }
 
-    fn explain(&self, keyspace: String, key: Key) -> BoxFuture<'_, Result<ExplainView, Failure>> {
-        Box::pin(async move {
-            let route = self.coordinator.route(&keyspace, key.partition_key())?;
+    fn explain<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<ExplainRequest>,
+    ) -> BoxFuture<'a, Result<ExplainView, Failure>> {
+        let (request, entry) = match self.guard.permit(caller, request) {
+            Ok(permitted) => permitted,
+            Err(failure) => return Box::pin(async { Err(failure) }),
+        };
+        let (ExplainRequest { keyspace, key }, permit) = request.into_parts();
+        audited(entry, async move {
+            let route = self.coordinator.route(permit, &keyspace, key.partition_key())?;
             let map = route.map.clone();
             let list = preference_list(&map, &route.keyspace, route.partition);
             let key = StoredKey::new(route.partition, route.keyspace.id, key);

@@ -13,6 +13,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use tokio::sync::mpsc;
 
@@ -20,6 +21,7 @@ use super::replica::{Replica, role_of_fetch, role_of_store};
 use super::standing::OwnStanding;
 use super::workers::OwnWorkers;
 use crate::antientropy::exchange::ItemsCompared;
+use crate::api::guard::Permitted;
 use crate::net::transport::BoxFuture;
 use crate::node::antientropy::own::OwnTrees;
 use crate::node::antientropy::runs::Runs;
@@ -230,17 +232,16 @@ impl Peers {
     }
 
     /// Runs a write that another node has forwarded.
-    fn forward(&self, from: &Sender, mut forward: Forward, reply: Reply<Forward>) {
+    fn forward(&self, from: &Sender, forward: Forward, reply: Reply<Forward>) {
         if let Err(refusal) = self.ownership.keyspace(&self.maps.current(), forward.keyspace) {
             return self.refuse(reply, refusal);
         }
-        if let Some(left) = from.patience() {
-            forward.request.timeout = forward.request.timeout.min(left);
-        }
+        let request = forward.request.within(from.patience().unwrap_or(Duration::MAX));
+        let request = Permitted::by_peer(request, forward.keyspace);
         let coordinator = self.coordinator.clone();
         tokio::spawn(async move {
-            let done = match coordinator.admission.admit_write(&forward.request) {
-                Ok(_admitted) => coordinator.write(forward.request, false).await,
+            let done = match coordinator.admission.admit_write(&request) {
+                Ok(_admitted) => coordinator.write(request, false).await,
                 Err(failure) => Err(failure),
             };
             reply.send(done);

@@ -18,6 +18,7 @@ use crate::ring::preflist::{homes, with_same_homes};
 use crate::ring::served::{Gap, Gaps, Handicaps, Working};
 use crate::rpc::messages::disk::{AskDisk, DiskReport};
 use crate::rpc::messages::status::{AskStanding, Standing};
+use crate::security::posture::{Posture, Report};
 use crate::tombstone::due::DueTombstones;
 use crate::types::ids::{NodeId, PartitionId};
 use crate::types::time::WallMs;
@@ -39,6 +40,8 @@ pub struct OwnStanding {
     pub due_tombstones: watch::Receiver<DueTombstones>,
     /// The other nodes.
     pub links: Arc<Links>,
+    /// Whether one of the node's ports listens beyond loopback.
+    pub is_beyond_loopback: bool,
 }
 
 /// The standing of the whole cluster.
@@ -50,6 +53,12 @@ pub struct ClusterStanding {
 }
 
 impl ClusterStanding {
+    /// How each member protects its ports.
+    pub fn postures<'a>(&'a self, map: &'a ClusterMap) -> Vec<Report<'a>> {
+        let posture = |id| self.nodes.get(&id)?.security.as_ref();
+        map.layout.members.iter().map(|member| (&*member.name, posture(member.id))).collect()
+    }
+
     /// What the nodes that have answered can't do. A node that is not admitted yet does not answer.
     pub fn working(&self, map: &ClusterMap) -> Working {
         let handicaps = |standing: &Standing| Handicaps {
@@ -78,7 +87,9 @@ impl OwnStanding {
         let parts = &self.repairs.parts;
         let mut gaps = self.maps.refill.gaps(map, parts.trees.me);
         parts.trees.committer.with_places(|places| places.add_gaps(&mut gaps));
+        let posture = self.maps.env.tls.as_ref().map(|tls| tls.posture()).unwrap_or_default();
         Standing {
+            security: Some(Posture { is_beyond_loopback: self.is_beyond_loopback, ..posture }),
             gaps: Some(gaps),
             abstains: !self.maps.votes(),
             proved: self.repairs.proofs(map),

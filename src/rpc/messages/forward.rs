@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use tonic::metadata::MetadataMap;
-
 use super::question::{Question, on_keyspace};
+use crate::api::valid::Valid;
 use crate::api::{WriteDone, WriteRequest};
-use crate::frontend::grpc::convert;
 use crate::proto::{self, answer, forward, forwarded, operation};
 use crate::types::error::{Failure, Invalid};
 use crate::types::ids::KeyspaceId;
 use crate::types::policy::Level;
 use crate::version::record::Payload;
+use crate::wire::failure::{failure_of_forward, forward_failed};
+use crate::wire::kv;
 
 /// The question that sends a client's write to another node, which must coordinate it. That node never
 /// forwards the write again. It does not learn when the client has sent the write, so it asks the other replicas about
@@ -22,7 +22,7 @@ pub struct Forward {
     /// know this id refuses the write, because its own map may have another keyspace with this name.
     pub keyspace: KeyspaceId,
     /// The write. Its `w` is already a number, not a name like "majority".
-    pub request: WriteRequest,
+    pub request: Valid<WriteRequest>,
 }
 
 fn millis(duration: Duration) -> u64 {
@@ -37,13 +37,12 @@ impl Forward {
         value_limit: usize,
     ) -> Result<Forward, Failure> {
         let timeout_ms = message.timeout_ms;
-        let metadata = MetadataMap::new();
         let request = match message.request {
             Some(forward::Request::Put(put)) => {
-                convert::put_request(proto::PutRequest { timeout_ms, ..put }, &metadata, value_limit)?
+                kv::put_request(proto::PutRequest { timeout_ms, ..put }, None, value_limit)?
             }
             Some(forward::Request::Delete(delete)) => {
-                convert::delete_request(proto::DeleteRequest { timeout_ms, ..delete }, &metadata)?
+                kv::delete_request(proto::DeleteRequest { timeout_ms, ..delete }, None)?
             }
             None => return Err(Invalid::new("request", "is missing").into()),
         };
@@ -63,7 +62,7 @@ fn level_to_wire(level: Level) -> Result<u32, proto::Level> {
 
 /// Encodes the answer for a forwarded write that failed.
 pub(super) fn failed(failure: &Failure) -> answer::Kind {
-    let kind = forwarded::Kind::Failed(convert::forward_failed(failure));
+    let kind = forwarded::Kind::Failed(forward_failed(failure));
     answer::Kind::Forwarded(proto::Forwarded { kind: Some(kind) })
 }
 
@@ -82,12 +81,12 @@ impl Question for Forward {
     }
 
     fn into_wire(self) -> proto::Operation {
-        let request = self.request;
+        let request = self.request.into_inner();
         let w = request.w;
         assert!(w != Some(Level::Count(0)), "the other node would refuse the write");
         let key = request.key.partition_key().clone();
         let sort = request.key.sort_key().clone();
-        let request_id = convert::request_id_bytes(request.request_id);
+        let request_id = kv::request_id_bytes(request.request_id);
         let age_ms = request.id_span.map(|span| millis(span.saturating_sub(request.timeout)));
         let body = match request.payload {
             Payload::Value(value) => forward::Request::Put(proto::PutRequest {
@@ -133,8 +132,8 @@ impl Question for Forward {
         let is_whole = answer.as_ref().map_or(true, |done| done.acks >= done.w);
         assert!(is_whole, "a forwarded write is reported as done with too few copies");
         let kind = match (answer, payload) {
-            (Ok(done), Payload::Value(_)) => forwarded::Kind::Put(convert::put_response(done)),
-            (Ok(done), Payload::Tombstone) => forwarded::Kind::Delete(convert::delete_response(done)),
+            (Ok(done), Payload::Value(_)) => forwarded::Kind::Put(kv::put_response(done)),
+            (Ok(done), Payload::Tombstone) => forwarded::Kind::Delete(kv::delete_response(done)),
             (Err(failure), _) => return failed(&failure),
         };
         answer::Kind::Forwarded(proto::Forwarded { kind: Some(kind) })
@@ -151,7 +150,7 @@ impl Question for Forward {
                 let proto::DeleteResponse { context, w, acks, sloppy, stamp, session, clock: _ } = done;
                 Ok(WriteDone { context, w, acks, sloppy, stamp, session, clock: None })
             }
-            forwarded::Kind::Failed(failed) => Err(convert::failure_of_forward(failed)),
+            forwarded::Kind::Failed(failed) => Err(failure_of_forward(failed)),
         })
     }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::question::{PeerRefusal, Question, on_key, on_keyspace};
-use crate::frontend::grpc::convert::{request_id, request_id_bytes};
 use crate::proto::{self, answer, fetched, operation};
 use crate::replica::requests::RememberedRequest;
 use crate::replica::scan::{PageBytes, PageRequest};
@@ -17,6 +16,7 @@ use crate::types::time::WallMs;
 use crate::version::codec;
 use crate::version::hlc::Stamp;
 use crate::version::record::Digest;
+use crate::wire::kv::{request_id, request_id_bytes};
 
 /// Why a record is sent to another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

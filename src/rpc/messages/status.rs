@@ -8,17 +8,18 @@ use super::question::{PeerRefusal, Question, on_keyspace};
 use super::records::partition;
 use crate::antientropy::progress::{NodeRepair, RepairProblem};
 use crate::antientropy::shared::Selection;
-use crate::frontend::grpc::{convert, reports};
 use crate::hinted::kept::KeptHints;
 use crate::proto::{self, answer, operation};
 use crate::replica::quarantine::DamageReport;
 use crate::replica::refill::RefillView;
 use crate::ring::served::{Gap, Gaps};
+use crate::security::posture::Posture;
 use crate::telemetry::finished::FinishedRequests;
 use crate::telemetry::workers::{Work, WorkReport};
 use crate::tombstone::due::DueTombstones;
 use crate::types::ids::{KeyspaceId, PartitionId};
 use crate::types::time::WallMs;
+use crate::wire::reports;
 
 /// Makes the message for an operation that does not concern a keyspace.
 fn general(kind: operation::Kind) -> proto::Operation {
@@ -130,7 +131,7 @@ impl Question for RunRepair {
     }
 
     fn write_answer((): (), answer: NodeRepair) -> answer::Kind {
-        answer::Kind::Repair(convert::node_repair(answer))
+        answer::Kind::Repair(reports::node_repair(answer))
     }
 
     fn read_answer((): (), answer: answer::Kind) -> Option<NodeRepair> {
@@ -183,7 +184,7 @@ impl Question for AskWorkers {
     }
 
     fn write_answer((): (), answer: Vec<WorkReport>) -> answer::Kind {
-        let workers = answer.into_iter().map(convert::worker).collect();
+        let workers = answer.into_iter().map(reports::worker).collect();
         answer::Kind::Workers(proto::OwnWorkers { workers })
     }
 
@@ -231,6 +232,8 @@ pub struct Standing {
     pub gaps: Option<Gaps>,
     /// Whether the node has lost its disk, and does not vote on the next cluster map.
     pub abstains: bool,
+    /// `None` from releases below level 4.
+    pub security: Option<Posture>,
 }
 
 /// Each gap is sent once, with all keyspaces that have it.
@@ -276,7 +279,7 @@ impl Question for AskStanding {
             finished: answer.finished.map(reports::finished),
             gaps: answer.gaps.map(write_gaps),
             abstains: answer.abstains,
-            security: None,
+            security: answer.security.map(reports::security),
         })
     }
 
@@ -311,6 +314,7 @@ impl Question for AskStanding {
             finished: told.finished.map(finished),
             gaps: told.gaps.map(read_gaps),
             abstains: told.abstains,
+            security: told.security.and_then(reports::read_security),
         })
     }
 }

@@ -228,6 +228,7 @@ fn a_forwarded_write_arrives() {
         id_span: Some(Duration::from_secs(3_600)),
     };
     let delete = WriteRequest { payload: Payload::Tombstone, ttl_ms: None, ..request.clone() };
+    let [request, delete] = [request, delete].map(|write| write.validate(1).expect("valid"));
     let done = WriteDone {
         context: "d".into(),
         w: 2,
@@ -297,6 +298,15 @@ fn questions_for_operators_arrive() {
     let standing = Standing {
         gaps: Some(gaps.into()),
         abstains: true,
+        security: Some(crate::security::posture::Posture {
+            mode: crate::security::login::Mode::Optional,
+            keys: vec![crate::types::ids::KeyId(7)],
+            uses_new_key: true,
+            old_key_connections: 2,
+            certificate_expires: Some(WallMs(3)),
+            is_beyond_loopback: true,
+            problem: "empty".into(),
+        }),
         proved: vec![WallMs(1), WallMs(2)],
         refill: Some(RefillView { trees: 3, done: 2, records: 1, waits_for: [NodeId(1)].into() }),
         damage: Some(DamageReport { waiting: 1, quarantined: 2, unreadable: true }),

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use foca::{Codec as _, Header, Member as Told, Message as Word, PostcardCodec};
 use prost::Message as _;
 use quoral::antientropy::tree::{Salt, Sum, TreeNode};
-use quoral::frontend::grpc::convert;
 use quoral::gossip::digest::{NodeReport, NodeState};
 use quoral::gossip::identity::Identity;
 use quoral::gossip::packet::{Hello, Packet, seal};
@@ -39,6 +38,7 @@ use quoral::version::codec::{ClientContext, encode_context, encode_record, seale
 use quoral::version::dvv::{Actor, Context, Dot};
 use quoral::version::hlc::Stamp;
 use quoral::version::record::{LwwVersion, Payload, Record, Sibling};
+use quoral::wire;
 
 use super::targets::parts::joined;
 use super::targets::{KEY_TAG, MINTER};
@@ -382,7 +382,7 @@ fn answers() -> proto::Answers {
         suffix: Bytes::from_static(b"key\0\x01sort"),
         record: encode_record(&lww(1 << 16, "v")).into(),
     };
-    let failed = convert::forward_failed(&Failure {
+    let failed = wire::failure::forward_failed(&Failure {
         silent: vec![NodeId(3)],
         ..Failure::early(Cause::Overloaded(std::time::Duration::from_millis(100)))
     });

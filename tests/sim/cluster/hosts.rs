@@ -139,6 +139,7 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
         },
         runtime: RuntimeConfig { threads: 1 },
         upgrade: UpgradeConfig { settle_ms: 0 },
+        security: Default::default(),
         log: LogConfig { level: "info".into() },
     }
 }

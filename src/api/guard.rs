@@ -1,0 +1,401 @@
+//! The one place where rights are checked, behind all front ends. `src/security/login.rs` has the rules.
+//!
+//! The coordinator takes only [`Permitted`] requests, and the calls of operators need an [`AsAdmin`] or an [`AsMonitor`]. Only this
+//! file makes them, so a new call or front end can't forget the check. Each refusal goes to the audit log.
+
+use std::fmt::Display;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::batch::{BatchRequest, Item};
+use super::requests::{ExplainRequest, GetRequest, ScanRequest, WriteRequest};
+use super::valid::Valid;
+use crate::ring::access::Audited;
+use crate::ring::layout::ClusterMap;
+use crate::security::login::{Caller, Identity, Mode, Need, NoLogin, Target, Transport, identify};
+use crate::telemetry::audit::{Audit, Event, Outcome};
+use crate::telemetry::security::Unprotected;
+use crate::types::error::{Cause, Failure};
+use crate::types::ids::{KeyspaceId, RequestId};
+use crate::types::time::WallMs;
+use crate::version::record::Payload;
+
+/// How often the token of an open stream is compared with the clock. One long timer would miss a step of the clock.
+const EXPIRY_TICK: Duration = Duration::from_millis(250);
+
+/// Checks the logins and rights of one node's callers.
+pub struct Guard {
+    /// What the node demands.
+    pub mode: Mode,
+    /// The cluster map, which has the users.
+    pub map: watch::Receiver<Arc<ClusterMap>>,
+    /// The time on which the nodes agree, by which tokens expire.
+    pub now: Box<dyn Fn() -> WallMs + Send + Sync>,
+    /// Whether the node starts. Its map may then be older than a token.
+    pub is_starting: Box<dyn Fn() -> bool + Send + Sync>,
+    /// The audit log.
+    pub audit: Arc<Audit>,
+}
+
+/// A request that its caller may make.
+#[derive(Debug)]
+pub struct Permitted<R> {
+    request: R,
+    permit: Permit,
+}
+
+/// Says for which keyspaces a check holds.
+#[derive(Debug, Clone, Copy)]
+pub struct Permit {
+    next_keyspace: KeyspaceId,
+}
+
+impl Permit {
+    /// Whether this keyspace existed at the check. A later one may have the name of a dropped one, and belong to others.
+    pub fn holds_for(self, keyspace: KeyspaceId) -> bool {
+        keyspace < self.next_keyspace
+    }
+}
+
+impl<R> Deref for Permitted<R> {
+    type Target = R;
+    fn deref(&self) -> &R {
+        &self.request
+    }
+}
+
+impl<R> Permitted<R> {
+    /// For the coordinator.
+    pub fn into_parts(self) -> (R, Permit) {
+        (self.request, self.permit)
+    }
+}
+
+impl Permitted<WriteRequest> {
+    /// A write to this keyspace that another node has forwarded. That node has checked the rights.
+    pub fn by_peer(request: Valid<WriteRequest>, keyspace: KeyspaceId) -> Self {
+        Permitted {
+            request: request.0,
+            permit: Permit { next_keyspace: KeyspaceId(keyspace.0.saturating_add(1)) },
+        }
+    }
+}
+
+/// The proof that a caller has the right `monitor`.
+#[derive(Debug, Clone, Copy)]
+pub struct AsMonitor(());
+
+/// The proof that a caller may make one change.
+pub struct AsAdmin {
+    event: Event,
+    audit: Arc<Audit>,
+}
+
+/// The proof that a caller is an administrator who has logged in.
+pub struct AsUserAdmin(pub(crate) AsAdmin);
+
+impl AsAdmin {
+    /// An administrator may also see everything.
+    pub fn as_monitor(&self) -> AsMonitor {
+        AsMonitor(())
+    }
+
+    /// Begins the line of the audit log about the change.
+    pub fn begin(self, keyspace: Option<&str>, detail: Option<String>) -> Entry {
+        let event = Event { keyspace: keyspace.map(str::to_owned), detail, ..self.event };
+        Entry(Some(Box::new((event, self.audit))))
+    }
+}
+
+/// A line of the audit log that waits for its outcome, or nothing if the request is not audited. The line is also written if
+/// the caller goes away, and the request is dropped.
+#[derive(Default)]
+#[must_use = "the audit log would say that the outcome is unknown"]
+pub struct Entry(Option<Box<(Event, Arc<Audit>)>>);
+
+impl Entry {
+    /// Writes the line.
+    pub fn finish<T, E: Display>(mut self, result: &Result<T, E>) {
+        if let Some((event, audit)) = self.0.take().as_deref() {
+            audit.record(
+                event,
+                &result.as_ref().map_or_else(|error| Outcome::Failed(error.to_string()), |_| Outcome::Ok),
+            );
+        }
+    }
+}
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        if let Some((event, audit)) = self.0.as_deref() {
+            audit.record(event, &Outcome::Unknown);
+        }
+    }
+}
+
+/// What a request does, as far as rights and the audit log care.
+pub struct Touch<'a> {
+    verb: &'static str,
+    is_write: bool,
+    keyspace: &'a str,
+    /// Empty for a scan of the whole keyspace.
+    partition_key: &'a [u8],
+    sort_key: &'a [u8],
+}
+
+/// A request for keys.
+pub trait KeyRequest {
+    /// What it does.
+    fn touch(&self) -> Touch<'_>;
+    /// Its request id, if it has one.
+    fn request_id(&mut self) -> Option<&mut RequestId> {
+        None
+    }
+}
+
+impl KeyRequest for WriteRequest {
+    fn touch(&self) -> Touch<'_> {
+        let verb = match self.payload {
+            Payload::Value(_) => "put",
+            Payload::Tombstone => "delete",
+        };
+        let (partition_key, sort_key) = (self.key.partition_key(), self.key.sort_key());
+        Touch { verb, is_write: true, keyspace: &self.keyspace, partition_key, sort_key }
+    }
+
+    fn request_id(&mut self) -> Option<&mut RequestId> {
+        self.request_id.as_mut()
+    }
+}
+
+impl KeyRequest for GetRequest {
+    fn touch(&self) -> Touch<'_> {
+        let (partition_key, sort_key) = (self.key.partition_key(), self.key.sort_key());
+        Touch { verb: "get", is_write: false, keyspace: &self.keyspace, partition_key, sort_key }
+    }
+}
+
+impl KeyRequest for ExplainRequest {
+    fn touch(&self) -> Touch<'_> {
+        let (partition_key, sort_key) = (self.key.partition_key(), self.key.sort_key());
+        Touch { verb: "explain", is_write: false, keyspace: &self.keyspace, partition_key, sort_key }
+    }
+}
+
+impl KeyRequest for ScanRequest {
+    fn touch(&self) -> Touch<'_> {
+        let partition_key = self.partition_key.as_deref().unwrap_or_default();
+        Touch { verb: "scan", is_write: false, keyspace: &self.keyspace, partition_key, sort_key: &[] }
+    }
+}
+
+/// Gives each user request ids of its own. Otherwise one user could find out which ids another has used, or use them first.
+fn own_id(user: &str, id: RequestId) -> RequestId {
+    let hash = blake3::Hasher::new().update(&id.0.to_be_bytes()).update(user.as_bytes()).finalize();
+    RequestId(u128::from_be_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes")))
+}
+
+fn event(who: impl Display, caller: &Caller, what: &'static str) -> Event {
+    Event { who: who.to_string(), from: Some(caller.address), what, ..Event::default() }
+}
+
+impl Guard {
+    /// The current cluster map.
+    pub fn map(&self) -> Arc<ClusterMap> {
+        self.map.borrow().clone()
+    }
+
+    /// Who a caller is by `map`, or why it is not logged in. Nothing is logged.
+    pub fn identify<'a>(&self, map: &'a ClusterMap, caller: &Caller) -> Result<Identity<'a>, NoLogin> {
+        identify(&map.access, self.mode, caller, &self.now)
+    }
+
+    /// Logs a login that has failed, and makes the error for the caller.
+    pub fn refuse_login(&self, caller: &Caller, why: &NoLogin) -> Failure {
+        if matches!(why, NoLogin::UnknownToken | NoLogin::UnknownUser(_)) && (self.is_starting)() {
+            return Failure::early(Cause::NotServing("starting, and does not know this login yet".into()));
+        }
+        self.audit.refuse(caller.address, event(Identity::Anonymous, caller, "login"), why.to_string());
+        Failure::early(Cause::NoLogin(why.to_string()))
+    }
+
+    /// Who the caller of a request is by `map`.
+    pub fn login<'a>(&self, map: &'a ClusterMap, caller: &Caller) -> Result<Identity<'a>, Failure> {
+        let who = self.identify(map, caller).map_err(|why| self.refuse_login(caller, &why))?;
+        if self.mode == Mode::Optional && caller.transport == Transport::Plain {
+            Unprotected::RequestWithoutTls.count();
+        }
+        if self.mode == Mode::Optional && who == Identity::Anonymous {
+            Unprotected::RequestWithoutLogin.count();
+        }
+        Ok(who)
+    }
+
+    /// Finishes when the login of an open stream is no longer valid, with the error that ends the stream.
+    pub async fn lapse(&self, caller: &Caller) -> Failure {
+        let mut maps = self.map.clone();
+        loop {
+            let map = maps.borrow_and_update().clone();
+            let expires = match self.identify(&map, caller) {
+                Ok(Identity::User { token, .. }) => token.is_some_and(|token| token.expires.is_some()),
+                Ok(Identity::Anonymous | Identity::KeyHolder(_)) => return std::future::pending().await,
+                Err(why) => return self.refuse_login(caller, &why),
+            };
+            tokio::select! {
+                biased;
+                changed = maps.changed() => if changed.is_err() { return std::future::pending().await },
+                () = tokio::time::sleep(EXPIRY_TICK), if expires => {}
+            }
+        }
+    }
+
+    fn deny(&self, caller: &Caller, event: Event, lacks: &str) -> Failure {
+        let why =
+            format!("user {:?} lacks the right {lacks}; `quoral whoami` shows the user's rights", event.who);
+        self.audit.refuse(caller.address, event, format!("lacks the right {lacks}"));
+        Failure::early(Cause::Denied(why))
+    }
+
+    fn check(
+        &self,
+        map: &ClusterMap,
+        caller: &Caller,
+        who: Identity<'_>,
+        request: &mut impl KeyRequest,
+    ) -> Result<Entry, Failure> {
+        if who == Identity::Anonymous && map.access.audited.is_empty() {
+            return Ok(Entry::default());
+        }
+        let Touch { verb, is_write, keyspace, partition_key, sort_key } = request.touch();
+        let target = Target { keyspace: map.keyspace(keyspace).map(|known| known.id), partition_key };
+        let event = || Event { keyspace: Some(keyspace.to_owned()), ..event(who, caller, verb) };
+        let (need, right) =
+            if is_write { (Need::Write(target), "write") } else { (Need::Read(target), "read") };
+        if !who.may(need) {
+            let keys = if partition_key.is_empty() { "all keys" } else { "this key" };
+            return Err(self.deny(
+                caller,
+                event(),
+                &format!("`{right}` for {keys} of keyspace {keyspace:?}"),
+            ));
+        }
+        let is_audited = match target.keyspace.map_or(Audited::Off, |id| map.access.audited(id)) {
+            Audited::Off => false,
+            Audited::Writes => is_write,
+            Audited::All => true,
+        };
+        let text = |bytes: &[u8]| (!bytes.is_empty()).then(|| bytes.escape_ascii().to_string());
+        let line = || {
+            Box::new((
+                Event { key: text(partition_key), sort: text(sort_key), ..event() },
+                self.audit.clone(),
+            ))
+        };
+        let entry = Entry(is_audited.then(line));
+        if let (Identity::User { name, .. }, Some(id)) = (who, request.request_id()) {
+            *id = own_id(name, *id);
+        }
+        Ok(entry)
+    }
+
+    /// Checks one request for keys, or one page of a scan.
+    pub fn permit<R: KeyRequest>(
+        &self,
+        caller: &Caller,
+        request: Valid<R>,
+    ) -> Result<(Permitted<R>, Entry), Failure> {
+        let (map, mut request) = (self.map(), request.0);
+        let entry = self.check(&map, caller, self.login(&map, caller)?, &mut request)?;
+        Ok((Permitted { request, permit: Permit { next_keyspace: map.next_keyspace } }, entry))
+    }
+
+    /// Checks each item of a batch, and replaces those that are not allowed by their refusal. There is an entry for each item.
+    pub fn permit_batch(
+        &self,
+        caller: &Caller,
+        request: Valid<BatchRequest>,
+    ) -> Result<(Permitted<BatchRequest>, Vec<Entry>), Failure> {
+        let (map, mut request) = (self.map(), request.0);
+        let who = self.login(&map, caller)?;
+        let check = |item: &mut Result<Item, Failure>| {
+            let checked = match item {
+                Ok(Item::Write(request)) => self.check(&map, caller, who, request),
+                Ok(Item::Get(request)) => self.check(&map, caller, who, request),
+                Err(_) => Ok(Entry::default()),
+            };
+            checked.map_err(|refusal| *item = Err(refusal)).unwrap_or_default()
+        };
+        let entries = request.items.iter_mut().map(check).collect();
+        Ok((Permitted { request, permit: Permit { next_keyspace: map.next_keyspace } }, entries))
+    }
+
+    /// Returns `None` for a caller who has logged in but lacks the right `monitor`, and gets only what routing needs.
+    pub fn monitor_or_client(&self, caller: &Caller) -> Result<Option<AsMonitor>, Failure> {
+        Ok(self.login(&self.map(), caller)?.may(Need::Monitor).then_some(AsMonitor(())))
+    }
+
+    fn require(
+        &self,
+        caller: &Caller,
+        what: &'static str,
+        need: Need<'_>,
+        right: &str,
+    ) -> Result<AsAdmin, Failure> {
+        let map = self.map();
+        let who = self.login(&map, caller)?;
+        let event = event(who, caller, what);
+        if who.may(need) {
+            return Ok(AsAdmin { event, audit: self.audit.clone() });
+        }
+        if who != Identity::Anonymous {
+            return Err(self.deny(caller, event, right));
+        }
+        let why = match self.mode {
+            Mode::Off => {
+                "users need a cluster key, and this node has no security.key_file: see docs/security.md"
+            }
+            Mode::Optional | Mode::Required => {
+                "managing users always needs a login: give the cluster key (--key-file)"
+            }
+        };
+        self.audit.refuse(caller.address, event, why.into());
+        Err(Failure::early(Cause::NoLogin(why.into())))
+    }
+
+    /// Checks a call that shows the state of the cluster. `what` names the call in the audit log.
+    pub fn monitor(&self, caller: &Caller, what: &'static str) -> Result<AsMonitor, Failure> {
+        self.require(caller, what, Need::Monitor, "`monitor`").map(|_| AsMonitor(()))
+    }
+
+    /// Checks a call that changes keyspaces or nodes, or begins work.
+    pub fn admin(&self, caller: &Caller, what: &'static str) -> Result<AsAdmin, Failure> {
+        self.require(caller, what, Need::Admin, "`admin`")
+    }
+
+    /// Checks a call that shows or changes users.
+    pub fn user_admin(&self, caller: &Caller, what: &'static str) -> Result<AsUserAdmin, Failure> {
+        self.require(caller, what, Need::ManageUsers, "`admin`").map(AsUserAdmin)
+    }
+}
+
+#[cfg(test)]
+impl Guard {
+    /// A guard that knows the users of `map`, whose clock stands still, and that logs nothing.
+    pub fn of(mode: Mode, map: watch::Receiver<Arc<ClusterMap>>) -> Guard {
+        Guard {
+            mode,
+            map,
+            now: Box::new(|| WallMs(0)),
+            is_starting: Box::new(|| false),
+            audit: Arc::default(),
+        }
+    }
+
+    /// The guard of a node without a key.
+    pub fn open() -> Guard {
+        Guard::of(Mode::Off, watch::channel(Arc::new(crate::ring::samples::map(1))).1)
+    }
+}

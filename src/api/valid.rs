@@ -1,0 +1,170 @@
+//! The rules for the fields of a request. A front end can hand a request to the node only as a [`Valid`] one, and only this
+//! file makes those.
+//!
+//! What depends on the cluster map, such as `w` or the content of a context, is checked by the coordinator.
+
+use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::time::Duration;
+
+use super::batch::{BatchRequest, Item};
+use super::requests::{ExplainRequest, GetRequest, ScanRequest, WriteRequest};
+use crate::ring::layout::DEFAULT_KEYSPACE;
+use crate::types::error::{Failure, Invalid};
+use crate::types::key::check_partition_key;
+use crate::types::limits;
+use crate::types::policy::check_name;
+
+/// A request that keeps all rules of this file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Valid<R>(pub(super) R);
+
+impl<R> Deref for Valid<R> {
+    type Target = R;
+    fn deref(&self) -> &R {
+        &self.0
+    }
+}
+
+impl<R> Valid<R> {
+    /// The request, to be changed. It must be validated again before a node takes it.
+    pub fn into_inner(self) -> R {
+        self.0
+    }
+}
+
+/// The time for a request: the one that it asks for (0 if none), or that of its call, whichever is shorter.
+pub fn timeout(asked_ms: u64, of_call: Option<Duration>) -> Duration {
+    let asked = (asked_ms > 0).then(|| Duration::from_millis(asked_ms));
+    asked.into_iter().chain(of_call).min().unwrap_or(limits::TIMEOUT_DEFAULT).min(limits::TIMEOUT_MAX)
+}
+
+/// Validates the name of a request's keyspace. An empty name means the default.
+pub fn keyspace(name: String) -> Result<String, Invalid> {
+    if name.is_empty() {
+        return Ok(DEFAULT_KEYSPACE.into());
+    }
+    check_name("keyspace", &name)?;
+    Ok(name)
+}
+
+impl WriteRequest {
+    /// `value_limit` is the largest value that the node accepts, in bytes.
+    pub fn validate(self, value_limit: usize) -> Result<Valid<WriteRequest>, Invalid> {
+        Invalid::check_max("value", self.payload.bytes(), value_limit, "bytes")?;
+        Invalid::check_max("context", self.context.len(), limits::CONTEXT_BYTES, "bytes")?;
+        let timeout = self.timeout.min(limits::TIMEOUT_MAX);
+        Ok(Valid(WriteRequest { keyspace: keyspace(self.keyspace)?, timeout, ..self }))
+    }
+}
+
+impl GetRequest {
+    /// Its key was validated when it was made.
+    pub fn validate(self) -> Result<Valid<GetRequest>, Invalid> {
+        let timeout = self.timeout.min(limits::TIMEOUT_MAX);
+        Ok(Valid(GetRequest { keyspace: keyspace(self.keyspace)?, timeout, ..self }))
+    }
+}
+
+impl ExplainRequest {
+    /// Its key was validated when it was made.
+    pub fn validate(self) -> Result<Valid<ExplainRequest>, Invalid> {
+        Ok(Valid(ExplainRequest { keyspace: keyspace(self.keyspace)?, ..self }))
+    }
+}
+
+impl Valid<WriteRequest> {
+    /// The same request, with at most this much time.
+    pub fn within(self, left: Duration) -> Self {
+        Valid(WriteRequest { timeout: self.timeout.min(left), ..self.0 })
+    }
+}
+
+impl Valid<GetRequest> {
+    /// The same request, with at most this much time.
+    pub fn within(self, left: Duration) -> Self {
+        Valid(GetRequest { timeout: self.timeout.min(left), ..self.0 })
+    }
+}
+
+impl ScanRequest {
+    /// The cursor is checked by the coordinator, which alone knows its form.
+    pub fn validate(self) -> Result<Valid<ScanRequest>, Invalid> {
+        let bounds =
+            [("prefix", Some(&self.prefix)), ("start", self.start.as_ref()), ("end", self.end.as_ref())];
+        for (field, bytes) in bounds {
+            let length = bytes.map_or(0, |bytes| bytes.len());
+            Invalid::check_max(field, length, limits::SORT_KEY_BYTES, "bytes")?;
+            if self.partition_key.is_none() && length > 0 {
+                let problem = "ranges over sort keys need a key; a scan of the whole keyspace has none";
+                return Err(Invalid::new(field, problem));
+            }
+        }
+        match &self.partition_key {
+            Some(key) => check_partition_key(key)?,
+            None if self.reverse => {
+                return Err(Invalid::new("reverse", "a scan of the whole keyspace has no reverse order"));
+            }
+            None => {}
+        }
+        let timeout = self.timeout.min(limits::TIMEOUT_MAX);
+        Ok(Valid(ScanRequest { keyspace: keyspace(self.keyspace)?, timeout, ..self }))
+    }
+}
+
+impl Valid<ScanRequest> {
+    /// The request for the page after one with this many entries and this cursor. `None` if the limit is reached.
+    pub fn next_page(self, entries: usize, cursor: bytes::Bytes) -> Option<Self> {
+        let limit = self.limit.map(|limit| limit.saturating_sub(entries as u64));
+        (limit != Some(0)).then_some(Valid(ScanRequest { limit, cursor, ..self.0 }))
+    }
+}
+
+/// A valid request of a batch or a session.
+pub type ValidItem = Item<Valid<WriteRequest>, Valid<GetRequest>>;
+
+impl From<ValidItem> for Item {
+    fn from(item: ValidItem) -> Item {
+        match item {
+            Item::Write(request) => Item::Write(request.0),
+            Item::Get(request) => Item::Get(request.0),
+        }
+    }
+}
+
+/// Checks the size of a batch. A front end calls this before it spends memory on the items.
+pub fn check_batch_size(items: usize, bytes: usize) -> Result<(), Invalid> {
+    if items == 0 {
+        return Err(Invalid::new("items", "must have at least 1 item"));
+    }
+    Invalid::check_max("items", items, limits::BATCH_ITEMS, "items")?;
+    Invalid::check_max("items", bytes, limits::BATCH_BYTES, "bytes")
+}
+
+impl BatchRequest {
+    /// Makes a batch. In place of an item that is not valid there is the reason, and the other items run.
+    pub fn of(
+        items: Vec<Result<ValidItem, Failure>>,
+        timeout: Duration,
+    ) -> Result<Valid<BatchRequest>, Invalid> {
+        let mut items: Vec<_> = items.into_iter().map(|item| item.map(Item::from)).collect();
+        check_batch_size(items.len(), items.iter().flatten().map(Item::bytes).sum())?;
+        refuse_shared_ids(&mut items);
+        Ok(Valid(BatchRequest { items, timeout: timeout.min(limits::TIMEOUT_MAX) }))
+    }
+}
+
+/// A request id belongs to one write. If an item has the same request id as an earlier item but another key,
+/// it is refused. The two items may be carried out by different nodes, which would not notice.
+fn refuse_shared_ids(items: &mut [Result<Item, Failure>]) {
+    let mut first = BTreeMap::new();
+    for at in 0..items.len() {
+        let Ok(Item::Write(WriteRequest { request_id: Some(id), .. })) = items[at] else { continue };
+        let owner = *first.entry(id).or_insert(at);
+        let is_another = |(one, two): (&Item, &Item)| one.place() != two.place();
+        if items[owner].as_ref().ok().zip(items[at].as_ref().ok()).is_some_and(is_another) {
+            let problem = format!("is that of item {owner}, which writes another key");
+            items[at] = Err(Invalid::new("request_id", problem).into());
+        }
+    }
+}

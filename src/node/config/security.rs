@@ -1,0 +1,104 @@
+//! The section `[security]`: its checks, and what follows from it. No file is opened here.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use rustls::pki_types::ServerName;
+
+use super::parts::{Config, SecurityConfig};
+use super::values::Values;
+use crate::net::tls::Settings;
+use crate::security::login::Mode;
+use crate::security::posture::MENDS_OPEN;
+
+pub(super) fn read(values: &mut Values, file: &Path) -> SecurityConfig {
+    let mut path = |key| {
+        let text = values.text(key).filter(|text| !text.is_empty())?;
+        // The text would appear in errors and in `config show`.
+        if text.contains("-----BEGIN") {
+            values.refuse(key, "must be the path of a file, not its content");
+            return None;
+        }
+        Some(file.parent().unwrap_or(Path::new("")).join(text))
+    };
+    let mut security = SecurityConfig {
+        key_file: path("security.key_file"),
+        cert_file: path("security.cert_file"),
+        cert_key_file: path("security.cert_key_file"),
+        client_ca_file: path("security.client_ca_file"),
+        audit_file: path("security.audit_file"),
+        names: values.texts("security.names", host_name),
+        mode: Mode::Off,
+    };
+    let has_key = security.key_file.is_some();
+    let usual = if has_key { Mode::Required } else { Mode::Off };
+    security.mode = values.parsed("security.mode", str::parse).unwrap_or(usual);
+    if has_key && security.mode == Mode::Off {
+        values.refuse(
+            "security.mode",
+            "is \"off\", but there is a security.key_file: use \"optional\" or \"required\"",
+        );
+    }
+    for (key, is_set) in [
+        ("security.mode", security.mode != Mode::Off),
+        ("security.names", !security.names.is_empty()),
+        ("security.cert_file", security.cert_file.is_some()),
+        ("security.client_ca_file", security.client_ca_file.is_some()),
+    ] {
+        if is_set && !has_key {
+            values.refuse(key, "needs security.key_file, which `quoral key init` makes");
+        }
+    }
+    match (&security.cert_file, &security.cert_key_file) {
+        (Some(_), None) => values.refuse("security.cert_file", "needs security.cert_key_file too"),
+        (None, Some(_)) => values.refuse("security.cert_key_file", "needs security.cert_file too"),
+        _ => {}
+    }
+    security
+}
+
+fn host_name(text: &str) -> Result<String, String> {
+    match ServerName::try_from(text.strip_prefix("*.").unwrap_or(text)) {
+        Ok(_) => Ok(text.to_owned()),
+        Err(_) => Err(format!("must be a host name or an IP address, without a port, not {text:?}")),
+    }
+}
+
+impl Config {
+    /// The settings of TLS, if the node has a key.
+    pub fn tls(&self) -> Option<Settings> {
+        let (security, listen) = (&self.security, &self.listen);
+        let listed = self.bootstrap.nodes.iter().filter(|node| node.id == self.node.id);
+        let addresses = [listen.advertised_client(), listen.advertised_peer()]
+            .into_iter()
+            .chain(listed.map(|node| node.address.clone()));
+        let host =
+            |address: String| Some(address.rsplit_once(':')?.0.trim_matches(['[', ']', '.']).to_owned());
+        let ips = [listen.client.ip(), listen.http.ip()].into_iter().filter(|ip| !ip.is_unspecified());
+        let mut names: BTreeSet<String> = ["localhost", "127.0.0.1", "::1"].map(str::to_owned).into();
+        names.extend(
+            addresses.filter_map(host).chain(ips.map(|ip| ip.to_string())).chain(security.names.clone()),
+        );
+        Some(Settings {
+            mode: security.mode,
+            key_file: security.key_file.clone()?,
+            names: names.into_iter().collect(),
+            certificate: security.cert_file.clone().zip(security.cert_key_file.clone()).map(Into::into),
+            client_ca_file: security.client_ca_file.clone(),
+        })
+    }
+
+    /// What an operator must be told about a node that strangers can use.
+    pub fn security_warning(&self) -> Option<String> {
+        match self.security.mode {
+            Mode::Off if self.listen.is_beyond_loopback() => Some(format!(
+                "this node listens beyond loopback without TLS and logins, so anyone who reaches it can read, change and \
+                 drop everything. {MENDS_OPEN}"
+            )),
+            Mode::Optional => {
+                Some("security.mode is \"optional\", which is not secure: set \"required\" when all clients log in".into())
+            }
+            Mode::Off | Mode::Required => None,
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! The changes of keyspaces and nodes in words, for the audit log.
+
+use crate::ring::history::staged;
+use crate::ring::keyspaces::KeyspaceChange;
+use crate::ring::layout::ClusterMap;
+use crate::ring::transition::wishes::ClusterEdit;
+
+fn setting(name: &str, value: Option<impl ToString>) -> Option<String> {
+    value.map(|value| format!("{name}={}", value.to_string()))
+}
+
+/// The name of the keyspace, and the settings that were asked for.
+pub fn describe_keyspace_change(change: &KeyspaceChange) -> (&str, Option<String>) {
+    let (name, settings) = match change {
+        KeyspaceChange::Create(new) => (
+            &new.name,
+            vec![
+                setting("conflicts", Some(new.conflicts)),
+                setting("n", new.n),
+                setting("r", new.r),
+                setting("w", new.w),
+                setting("sloppy", Some(new.sloppy)),
+                setting("ttl_ms", new.ttl_ms),
+            ],
+        ),
+        KeyspaceChange::Update(name, update) => (
+            name,
+            vec![
+                setting("r", update.r),
+                setting("w", update.w),
+                setting("sloppy", update.sloppy),
+                setting("ttl_ms", update.ttl_ms.map(Option::unwrap_or_default)),
+                setting("audit", update.audit),
+            ],
+        ),
+        KeyspaceChange::Drop(name) => return (name, None),
+    };
+    (name, Some(settings.into_iter().flatten().collect::<Vec<_>>().join(" ")))
+}
+
+/// A commit is described by what `map` has staged.
+pub fn describe_edit(map: &ClusterMap, edit: &ClusterEdit) -> String {
+    match edit {
+        ClusterEdit::Stage(wish) => staged(map, wish),
+        ClusterEdit::Clear => "clear".into(),
+        ClusterEdit::Abort => "abort".into(),
+        ClusterEdit::Commit(_) => {
+            let wishes: Vec<String> = map.plans.staged.iter().map(|wish| staged(map, wish)).collect();
+            format!("commit: {}", wishes.join(", "))
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Gets changes of users into the cluster map, and records there whether all nodes require logins. `src/security` has the rules.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::clients::NodeService;
+use crate::api::guard::AsAdmin;
+use crate::api::{ChangeUserError, UserChanged, UserRequest};
+use crate::net::tls::network::secure_random;
+use crate::node::cluster::upgrades::member_levels;
+use crate::ring::access::{Access, Token};
+use crate::ring::layout::ClusterMap;
+use crate::ring::release::ReleaseLevel;
+use crate::ring::upgrade::{Outlook, Upgrade};
+use crate::security::login::Mode;
+use crate::security::posture;
+use crate::security::token::Secret;
+use crate::security::users::{UserEdit, UserError};
+use crate::telemetry::audit::{Event, Outcome};
+use crate::types::error::{Cause, Failure};
+use crate::types::ids::TokenId;
+use crate::types::time::WallMs;
+
+/// How often the nodes are asked for their modes, while that of this node differs from what the map records.
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
+
+impl NodeService {
+    /// The map after `map`, with these users. The cluster reaches the level for them at once, without the usual time in which nodes
+    /// can go back: older releases can't be used with a cluster key anyway.
+    fn with_access(&self, map: &ClusterMap, access: Access) -> Result<ClusterMap, UserError> {
+        if map.level.brings().access {
+            return Ok(map.with_access(access)?);
+        }
+        let members = member_levels(self.coordinator.me, &self.coordinator.links, map);
+        match Upgrade::default().judge(self.coordinator.clock.mono(), Duration::ZERO, map.level, &members) {
+            Outlook::RisesIn(level, _) if level.brings().access => {
+                Ok(ClusterMap { level: level.min(ReleaseLevel::NEWEST), ..map.clone() }
+                    .with_access(access)?)
+            }
+            _ => {
+                let is_ready = |level: Option<ReleaseLevel>| level.is_some_and(|level| level.brings().access);
+                let others = members.iter().filter(|member| !member.is_connected || !is_ready(member.level));
+                Err(UserError::OldNodes(
+                    others.map(|member| map.name_of(member.node)).collect::<Vec<_>>().join(", "),
+                ))
+            }
+        }
+    }
+
+    fn new_token(&self, user: &str, lifetime: Option<Duration>) -> Result<(Secret, Token), Failure> {
+        let random =
+            secure_random().map_err(|error| Failure::early(Cause::NotServing(format!("broken: {error}"))))?;
+        let secret = Secret::new(TokenId(self.env.random() as u32), random);
+        let created = self.coordinator.clock.wall();
+        let end = |lifetime: Duration| {
+            WallMs(created.0.saturating_add(lifetime.as_millis().try_into().unwrap_or(u64::MAX)))
+        };
+        let token = Token { id: secret.id, user: user.to_owned(), created, expires: lifetime.map(end) };
+        Ok((secret, token))
+    }
+
+    pub(super) async fn edit_user(
+        &self,
+        by: AsAdmin,
+        request: UserRequest,
+    ) -> Result<UserChanged, ChangeUserError> {
+        let UserRequest { name, change, token } = request;
+        let (secret, token) = token.map(|lifetime| self.new_token(&name, lifetime)).transpose()?.unzip();
+        let made = secret.as_ref().map(|secret| format!("; new token {}", secret.id)).unwrap_or_default();
+        let entry = by.begin(None, Some(format!("{name}: {change}{made}")));
+        let edit = UserEdit { name, change, token: secret.as_ref().map(Secret::hash).zip(token) };
+        let result = self.decide(&edit).await;
+        entry.finish(&result);
+        result?;
+        let map = self.maps.current();
+        let behind = self.maps.tell_all(&self.coordinator.links, &map, map.encode().into()).await;
+        Ok(UserChanged { map, token: secret, behind })
+    }
+
+    async fn decide(&self, edit: &UserEdit) -> Result<(), ChangeUserError> {
+        let _admitted = self.coordinator.admission.admit(0)?;
+        let links = &self.coordinator.links;
+        // A change is refused, or found needless, without a vote. That must not be judged by an old map.
+        self.maps.newest(links).await;
+        let next = |map: &ClusterMap, is_in_doubt| {
+            let access = edit.applied(map, is_in_doubt)?;
+            Ok((access != *map.access).then(|| self.with_access(map, access)).transpose()?)
+        };
+        self.maps.change(links, next).await
+    }
+}
+
+/// Keeps the lock in the cluster map in step with the modes of the nodes. Like each task of a node, it never returns.
+pub async fn keep_lock(node: Arc<NodeService>, mut admitted: watch::Receiver<bool>) {
+    let wanted = node.guard.mode == Mode::Required;
+    let mut maps = node.maps.watch();
+    let links = &node.coordinator.links;
+    if node.guard.mode != Mode::Off && admitted.wait_for(|admitted| *admitted).await.is_ok() {
+        while maps.wait_for(|map| map.access.is_locked != wanted).await.is_ok() {
+            let map = node.maps.current();
+            if node.maps.leads(links)
+                && posture::lock(&node.standing.of_cluster(&map).await.postures(&map)) == Some(wanted)
+                && let Ok(next) =
+                    node.with_access(&map, Access { is_locked: wanted, ..(*map.access).clone() })
+                && node.maps.propose_step(links, &map, next).await.is_ok()
+                && node.maps.current().access.is_locked == wanted
+            {
+                let what = if wanted { "lock cluster" } else { "unlock cluster" };
+                node.env.audit.record(&Event { who: "node".into(), what, ..Event::default() }, &Outcome::Ok);
+            }
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+    }
+    std::future::pending().await
+}

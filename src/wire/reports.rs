@@ -1,0 +1,94 @@
+//! Encodes what nodes report about themselves, for `status`. The messages between nodes use the same encoding.
+
+use crate::antientropy::progress::{NodeRepair, RepairProblem};
+use crate::proto;
+use crate::replica::quarantine::DamageReport;
+use crate::replica::refill::RefillView;
+use crate::security::posture::Posture;
+use crate::telemetry::finished::FinishedRequests;
+use crate::telemetry::workers::WorkReport;
+use crate::tombstone::due::DueTombstones;
+use crate::types::ids::NodeId;
+use crate::types::time::WallMs;
+
+/// Encodes as a message how much of the data of a lost disk is back.
+pub fn refill(view: RefillView) -> proto::Refill {
+    let RefillView { trees, done, records, waits_for } = view;
+    proto::Refill { trees, done, records, waits_for: waits_for.iter().map(ToString::to_string).collect() }
+}
+
+/// Encodes as a message which data a node has found damaged.
+pub fn damage(report: DamageReport) -> proto::Damage {
+    let DamageReport { waiting, quarantined, unreadable } = report;
+    proto::Damage { waiting, quarantined, unreadable }
+}
+
+/// Encodes as a message how many tombstones are old enough to be purged but still stored.
+pub fn due_tombstones(due: DueTombstones) -> proto::DueTombstones {
+    let of = |(node, tombstones): (&NodeId, &u64)| proto::TombstonesFor {
+        node_id: node.to_string(),
+        tombstones: *tombstones,
+    };
+    proto::DueTombstones { waiting: due.waiting, waits_for: due.waits_for.iter().map(of).collect() }
+}
+
+/// Encodes as a message which requests of clients a node has finished.
+pub fn finished(requests: FinishedRequests) -> proto::FinishedRequests {
+    let FinishedRequests { writes, reads, failed } = requests;
+    proto::FinishedRequests { writes, reads, failed }
+}
+
+/// Encodes as a message what a background job does.
+pub fn worker(report: WorkReport) -> proto::Worker {
+    let WorkReport { work, state, done, left, unit, finished_ago_ms, reason, waits_for } = report;
+    let waits_for = waits_for.iter().map(ToString::to_string).collect();
+    proto::Worker { work, state, done, left, unit, finished_ago_ms, reason, waits_for }
+}
+
+/// Encodes the part of one node in a repair as a message.
+pub fn node_repair(part: NodeRepair) -> proto::NodeRepair {
+    let problem = |problem: RepairProblem| proto::RepairProblem {
+        peer: problem.peer.map(|peer| peer.to_string()).unwrap_or_default(),
+        problem: problem.problem,
+    };
+    proto::NodeRepair {
+        node_id: part.node.to_string(),
+        name: part.name,
+        trees: part.trees,
+        done: part.done,
+        equal: part.equal,
+        records: part.records,
+        sent: part.sent,
+        healed: part.healed,
+        too_new: part.too_new,
+        bytes: part.bytes,
+        over: part.over,
+        problems: part.problems.into_iter().map(problem).collect(),
+    }
+}
+
+/// Encodes as a message how a node protects its ports.
+pub fn security(posture: Posture) -> proto::NodeSecurity {
+    proto::NodeSecurity {
+        mode: posture.mode.to_string(),
+        keys: posture.keys.iter().map(ToString::to_string).collect(),
+        uses_new_key: posture.uses_new_key,
+        old_key_connections: posture.old_key_connections,
+        certificate_expires_ms: posture.certificate_expires.map_or(0, |at| at.0),
+        beyond_loopback: posture.is_beyond_loopback,
+        problem: posture.problem,
+    }
+}
+
+/// Decodes what [`security`] has encoded. Returns `None` for a mode or a key that this release does not know.
+pub fn read_security(message: proto::NodeSecurity) -> Option<Posture> {
+    Some(Posture {
+        mode: message.mode.parse().ok()?,
+        keys: message.keys.iter().map(|id| id.parse().ok()).collect::<Option<_>>()?,
+        uses_new_key: message.uses_new_key,
+        old_key_connections: message.old_key_connections,
+        certificate_expires: Some(WallMs(message.certificate_expires_ms)).filter(|at| at.0 > 0),
+        is_beyond_loopback: message.beyond_loopback,
+        problem: message.problem,
+    })
+}
