@@ -26,6 +26,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 const VERDICT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The mode bits that a cluster key must not have. Nodes have the same rule.
 const FORBIDDEN_MODE: u32 = 0o027;
+const WHICH_PORT: &str = "Is it the node's port for clients? That is `listen.client`, by default 7400";
 
 /// The PEM files of a client.
 #[derive(Debug, Clone, Default)]
@@ -121,6 +122,9 @@ impl Tls {
                  `key_file` and the login, also in the variables"
                     .to_owned()
             }
+            rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol) => {
+                format!("this port does not speak gRPC. {WHICH_PORT}")
+            }
             rustls::Error::AlertReceived(alert) if is_about_certificate(*alert) => match self.files {
                 Files { cert: Some(_), .. } => format!(
                     "the node refuses the certificate in `cert_file` ({alert:?}). It must be valid now, allow client \
@@ -130,8 +134,7 @@ impl Tls {
                     "the node does not accept the key in `key_file` ({alert:?}): give the cluster.key that the nodes have now"
                 ),
                 _ => format!(
-                    "this port wants a client certificate ({alert:?}). Is it the node's port for clients? That is \
-                     `listen.client`, by default 7400"
+                    "this port wants a client certificate ({alert:?}). {WHICH_PORT}"
                 ),
             },
             other => format!("the TLS handshake failed: {other}"),
@@ -150,7 +153,8 @@ fn explain_certificate(host: &str, problem: &CertificateError) -> String {
         }
         E::NotValidForName | E::NotValidForNameContext { .. } => format!(
             "the node's certificate lacks the name {host}: add it to security.names in the node's configuration (or to \
-             its own certificate, if it has security.cert_file), or use the address that the node advertises"
+             its own certificate, if it has security.cert_file), or use the address and the port that the node advertises for \
+             clients"
         ),
         E::Expired | E::ExpiredContext { .. } | E::NotValidYet | E::NotValidYetContext { .. } => format!(
             "the node's certificate is not valid now ({problem}): check the clocks of both machines, and renew the \

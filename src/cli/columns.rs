@@ -45,6 +45,7 @@ pub fn wrap(width: usize, text: &str) -> String {
     let parts = text.split('`').enumerate();
     let kept = parts.map(|(at, part)| if at % 2 == 1 { part.replace(' ', HARD_SPACE) } else { part.into() });
     let options = textwrap::Options::new(width).subsequent_indent("  ").break_words(false);
+    let options = options.word_splitter(textwrap::WordSplitter::NoHyphenation);
     let text = textwrap::fill(&kept.collect::<Vec<String>>().join("`"), options);
     text.replace(HARD_SPACE, " ") + "\n"
 }
@@ -93,6 +94,7 @@ mod tests {
             wrap(20, "start it, see `quoral transfers` now"),
             "start it, see\n  `quoral transfers`\n  now\n"
         );
+        assert_eq!(wrap(12, "run `a --key-file`"), "run\n  `a --key-file`\n");
     }
 
     #[test]

@@ -299,7 +299,7 @@ fn report(
     } else {
         output::note(format!("user {:?} {}", user.name, what(&user)));
         if has_token {
-            output::note(format!("token {token_id} is shown only this once:"));
+            output::note(format!("token {token_id} is shown only this once, so save it now"));
             output::print_line(plain(&token))?;
         }
     }

@@ -170,7 +170,7 @@ impl BenchArgs {
             }
         };
         match (ended, tidied) {
-            (Err(error), Err(left)) => {
+            (Err(error), Err(left)) if left != error => {
                 note(left.message);
                 Err(error)
             }

@@ -42,7 +42,12 @@ impl KeyArgs {
 pub async fn ask_layout(global: &Global) -> Result<proto::LayoutResponse, CliError> {
     let client = global.client()?;
     let ask = |mut cluster: Cluster| async move { cluster.layout(proto::LayoutRequest {}).await };
-    client.call_cluster(Op::Read, ask).await
+    let layout = client.call_cluster(Op::Read, ask).await?;
+    // A user without the right `monitor` gets only the ids of the members. The request for the status then names that right.
+    if layout.members.iter().all(|member| member.zone.is_empty()) {
+        crate::cli::status::ask(&client).await?;
+    }
+    Ok(layout)
 }
 
 /// Runs a request to the cluster, and waits for the answer.

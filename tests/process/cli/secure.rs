@@ -162,14 +162,14 @@ fn each_mistake_gets_a_message_that_says_what_to_do() {
     let token = token.trim();
     terminal.ok("key init other");
     terminal.write("exposed.key", &terminal.read("q/secrets/cluster.key"), 0o644);
-    // The resolver takes this name for 127.0.0.1, and no certificate has it.
-    let unnamed = terminal.endpoint.replace("127.0.0.1", "0x7f000001");
+    // This is 127.0.0.1 too, but the certificate does not name it so.
+    let unnamed = terminal.endpoint.replace("127.0.0.1", "[::ffff:127.0.0.1]");
     let foreign = "--cert-file other/ca.pem --cert-key-file other/cluster.key";
     for (options, exit, parts) in [
         (String::new(), 7, &["TLS", "--ca-file"][..]),
         (CA.into(), 7, &["token"]),
         ("--ca-file other/ca.pem".into(), 7, &["does not trust", "--ca-file"]),
-        (format!("{KEY} --endpoints {unnamed}"), 7, &["0x7f000001", "security.names"]),
+        (format!("{KEY} --endpoints {unnamed}"), 7, &["::ffff:127.0.0.1", "security.names"]),
         (format!("{CA} {foreign}"), 7, &["--cert-file", "security.client_ca_file"]),
         (format!("{CA} --key-file other/cluster.key"), 7, &["--key-file"]),
         (format!("{CA} QUORAL_TOKEN={}", token.replace(&token[20..30], "0123456789")), 7, &["token"]),
@@ -197,7 +197,8 @@ fn each_mistake_gets_a_message_that_says_what_to_do() {
 
     // `dump` makes several clients, and the pipe gives the token once.
     let mut dump = terminal.command(&format!("dump {CA} --token-file /dev/stdin"));
-    let mut dump = dump.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("starts");
+    let mut dump =
+        dump.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("starts");
     dump.stdin.take().expect("piped").write_all(token.as_bytes()).expect("written");
     assert!(stdout(&dump.wait_with_output().expect("ends")).contains("\"a\""));
 }
@@ -223,7 +224,9 @@ fn users_get_and_lose_rights_and_tokens() {
     terminal.fails(&format!("{shop} put a 1"), 7, &["shop", "write", "default"]);
     terminal.fails(&format!("{shop} status"), 7, &["shop", "`monitor`"]);
     terminal.fails(&format!("{shop} user list"), 7, &["shop", "admin"]);
-    terminal.fails(&format!("{shop} bench --keyspace carts --ops 20 --keys 4 --warmup 0"), 7, &["bench"]);
+    terminal.fails(&format!("{shop} inspect layout"), 7, &["shop", "`monitor`"]);
+    let reader = terminal.add_user("reader", "--read '*'");
+    terminal.fails(&format!("{reader} bench --keyspace default --keys 4"), 7, &["bench", "`write`"]);
     terminal.ok(&format!("{KEY} user grant shop --read carts --monitor"));
     terminal.ok(&put);
     assert_eq!(terminal.json(&format!("{shop} status"))["nodes"][0]["security"]["mode"], "required");
