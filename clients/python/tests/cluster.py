@@ -54,14 +54,16 @@ def binary() -> str:
 
 
 class Cluster:
-    """Nodes are numbered from 0."""
+    """Nodes are numbered from 0. A secure cluster has cluster.key, ca.pem and an administrator's token in `secrets`."""
 
-    def __init__(self, nodes: int = 3) -> None:
+    def __init__(self, nodes: int = 3, secure: bool = False) -> None:
         self.binary = binary()
         self.base = free_base(nodes)
         self.endpoints = [f"127.0.0.1:{self.base + 10 * node}" for node in range(nodes)]
         self._folder = tempfile.TemporaryDirectory(prefix="quoral-python-")
         self.folder = pathlib.Path(self._folder.name) / "cluster"
+        self.secrets = self.folder / "secrets"
+        self._is_secure = secure
         self._nodes: Dict[int, subprocess.Popen[bytes]] = {}
         self._make_files(nodes)
         for node in range(nodes):
@@ -72,7 +74,7 @@ class Cluster:
         """Runs `quoral dev` until it is ready, and stops it again."""
         command = [self.binary, "dev", "--nodes", str(nodes), "--base-port", str(self.base), "--dir"]
         dev = subprocess.Popen(
-            [*command, str(self.folder)],
+            [*command, str(self.folder), *(["--secure"] if self._is_secure else [])],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -112,8 +114,9 @@ class Cluster:
 
     def await_alive(self) -> None:
         """Waits until each running node accepts a write that needs all replicas."""
+        key_file = self.secrets / "cluster.key" if self._is_secure else None
         for node in self._nodes:
-            with quoral.Client(self.endpoints[node], timeout=2, routing=False) as client:
+            with quoral.Client(self.endpoints[node], timeout=2, routing=False, key_file=key_file) as client:
                 await_true(lambda: error_of(lambda: client.put("await alive", "", w="all")) is None)
 
     def stop(self) -> None:

@@ -6,7 +6,9 @@ starts a thread that goes on with the operation, and may call a second node. Whe
 channel of the first call is closed. This ends the call, and the caller returns the answer.
 
 1. Each call in progress has a channel of its own, so that it can be ended alone. All channels of a client to one node
-   share a connection, and they are used again, so they cost next to nothing.
+   share a connection, and they are used again, so they cost next to nothing. With TLS grpcio gives each channel
+   a connection of its own. So then all calls to a node share one channel, and are made as futures, which can be
+   cancelled. That takes more time for each call, but a burst of threads does not start a burst of handshakes.
 2. One thread at a time carries out an operation. `_Turn.take` decides which one.
 """
 
@@ -17,14 +19,16 @@ import queue
 import threading
 import time
 from concurrent.futures import Future
-from typing import Any, Callable, Deque, List, Optional, Set, Tuple, TypeVar
+from typing import Any, Callable, Deque, Dict, List, Optional, Set, Tuple, TypeVar
 
 import grpc
 
 from . import _channel as channels
 from . import _core as core
 from . import _wire as wire
+from ._credentials import Credentials
 from ._decide import FailedAttempt
+from ._identity import Metadata
 from .errors import Applied
 
 T = TypeVar("T")
@@ -41,47 +45,123 @@ INTERRUPTED = FailedAttempt("CANCELLED", "the call was interrupted", Applied.MAY
 class _Line:
     """A channel to a node, for one call at a time."""
 
-    def __init__(self, channel: grpc.Channel) -> None:
-        self.channel = channel
+    def __init__(self, channel: grpc.Channel, credentials: Credentials) -> None:
+        self._channel = channel
+        self._credentials = credentials
         self._stubs = channels.stubs(channel)
 
     def call(self, call: core.Call) -> Any:
         """Calls the node. Returns its answer, or a `FailedAttempt`."""
-        send = self._stubs[call.method.path]
         try:
-            if call.method is not wire.SCAN:
-                return send(call.request, timeout=call.timeout, metadata=call.metadata)
-            pages = send(call.request, timeout=call.timeout, metadata=call.metadata)
-            try:
-                return next(pages, None) or wire.SCAN.response()
-            finally:
-                pages.cancel()
+            return self._send(call, call.metadata + self._credentials.metadata)
         except grpc.RpcError as error:
-            return channels.failed_attempt(error)
+            return channels.failed_attempt(error, self._credentials)
+
+    def _send(self, call: core.Call, metadata: Metadata) -> Any:
+        answer = self._stubs[call.method.path](call.request, timeout=call.timeout, metadata=metadata)
+        if call.method is not wire.SCAN:
+            return answer
+        try:
+            return next(answer, None) or wire.SCAN.response()
+        finally:
+            answer.cancel()
+
+    def is_outdated(self) -> bool:
+        return False
+
+    def close(self) -> None:
+        self._channel.close()
+
+
+class _TlsChannel:
+    """A channel with TLS, which all lines to a node share. gRPC closes it when nothing refers to it any more."""
+
+    def __init__(self, name: str, options: Tuple[Tuple[str, int], ...], credentials: Credentials) -> None:
+        self.credentials = credentials
+        self._tls = credentials.for_channel()
+        assert self._tls is not None
+        self.channel = grpc.secure_channel(name, self._tls, options)
+        #: Whether a call has found no connection. Older releases of grpcio, such as 1.62, go on with a handshake only
+        #: while a call waits for it. Only the calls of a new channel wait, so this one would never connect again.
+        self.has_failed = False
+
+    def is_outdated(self) -> bool:
+        return self.has_failed or self.credentials.for_channel() is not self._tls
+
+
+class _TlsLine(_Line):
+    """A line whose channel other lines use too. So `close` cancels its call, and leaves the channel open."""
+
+    def __init__(self, shared: _TlsChannel) -> None:
+        super().__init__(shared.channel, shared.credentials)
+        self._shared = shared
+        self._is_closed = False
+        #: gRPC's object for the call in progress.
+        self._sent: Any = None
+
+    def call(self, call: core.Call) -> Any:
+        answer = super().call(call)
+        if isinstance(answer, FailedAttempt) and wire.NOT_CONNECTED in answer.message:
+            self._shared.has_failed = True
+        return answer
+
+    def _send(self, call: core.Call, metadata: Metadata) -> Any:
+        stub: Any = self._stubs[call.method.path]
+        is_scan = call.method is wire.SCAN
+        sent = self._sent = (stub if is_scan else stub.future)(call.request, timeout=call.timeout, metadata=metadata)
+        try:
+            # The order matters: `close` either finds the call, or has set the flag before this check.
+            if self._is_closed:
+                return INTERRUPTED
+            return (next(sent, None) or wire.SCAN.response()) if is_scan else sent.result()
+        except grpc.FutureCancelledError:
+            return INTERRUPTED
+        finally:
+            self._sent = None
+            sent.cancel()
+
+    def is_outdated(self) -> bool:
+        return self._shared.is_outdated()
+
+    def close(self) -> None:
+        self._is_closed = True
+        if (sent := self._sent) is not None:
+            sent.cancel()
 
 
 class _Lines:
     """The lines to all nodes. Those that are not in use are kept for the next calls."""
 
-    def __init__(self, names: List[str]) -> None:
+    def __init__(self, names: List[str], credentials: Credentials) -> None:
         #: The addresses of the endpoints, `Core.names`. More may be added at the end.
         self._names = names
+        self._credentials = credentials
         self._options = channels.options()
         self._lock = threading.Lock()
         self._is_closed = False
         self._open: Set[_Line] = set()
         #: Lines that are not in use, by endpoint.
         self._free: collections.defaultdict[int, List[_Line]] = collections.defaultdict(list)
+        #: The newest channel with TLS, by endpoint.
+        self._shared: Dict[int, _TlsChannel] = {}
 
     def take(self, endpoint: int) -> _Line:
         try:
-            return self._free[endpoint].pop()
+            while (line := self._free[endpoint].pop()).is_outdated():
+                self.close(line)
+            return line
         except IndexError:
             pass
         with self._lock:
             if self._is_closed:
                 raise ValueError("the client is closed")
-            line = _Line(grpc.insecure_channel(self._names[endpoint], options=self._options))
+            name = self._names[endpoint]
+            if not self._credentials.has_tls:
+                line = _Line(grpc.insecure_channel(name, self._options), self._credentials)
+            else:
+                if endpoint not in self._shared or self._shared[endpoint].is_outdated():
+                    self._shared[endpoint] = _TlsChannel(name, self._options, self._credentials)
+                line = _TlsLine(self._shared[endpoint])
             self._open.add(line)
             return line
 
@@ -92,7 +172,7 @@ class _Lines:
         """Closes a line that is in use. Its call ends."""
         with self._lock:
             self._open.discard(line)
-        line.channel.close()
+        line.close()
 
     def close_all(self) -> None:
         with self._lock:
@@ -100,7 +180,9 @@ class _Lines:
             opened = self._open
             self._open = set()
         for line in opened:
-            line.channel.close()
+            line.close()
+        for shared in self._shared.values():
+            shared.channel.close()
 
 
 class _Turn:
@@ -133,8 +215,8 @@ class _Turn:
 class Runner:
     """Carries out operations. All threads of a client use the same one."""
 
-    def __init__(self, names: List[str]) -> None:
-        self._lines = _Lines(names)
+    def __init__(self, names: List[str], credentials: Credentials) -> None:
+        self._lines = _Lines(names, credentials)
         self._lock = threading.Lock()
         #: Calls that may take long, in the order of `due`: all of them have about the same patience.
         self._turns: Deque[_Turn] = collections.deque()

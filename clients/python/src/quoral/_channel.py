@@ -6,6 +6,7 @@ errors have the same names, so this code works with both.
 
 from __future__ import annotations
 
+import dataclasses
 import itertools
 from typing import Any, Callable, Dict, Tuple, Union
 
@@ -13,6 +14,7 @@ import grpc
 import grpc.aio
 
 from . import _wire as wire
+from ._credentials import Credentials
 from ._decide import FailedAttempt
 from .errors import Applied
 
@@ -49,8 +51,8 @@ _clients = itertools.count()
 
 
 def options() -> Tuple[Tuple[str, int], ...]:
-    """The options for all channels of one client. Its channels to the same address share a connection, because they
-    have the same options. Each client has connections of its own."""
+    """The options for all channels of one client. Without TLS its channels to the same address share a connection,
+    because they have the same options. Each client has connections of its own."""
     return (*OPTIONS, ("quoral.client", next(_clients)))
 
 
@@ -71,10 +73,15 @@ def stubs(channel: Union[grpc.Channel, grpc.aio.Channel]) -> Stubs:
     return made
 
 
-def failed_attempt(error: Any) -> FailedAttempt:
+def failed_attempt(error: Any, credentials: Credentials) -> FailedAttempt:
     """Converts the `grpc.RpcError` of a call, which both kinds of channels raise."""
     metadata = {entry[0]: entry[1] for entry in error.trailing_metadata() or ()}
     failure = wire.failed_call(error.code().name, error.details() or "", metadata.get(wire.DETAILS_KEY))
     if wire.CLUSTER_KEY in metadata and failure.applied is Applied.NO:
         return wire.other_cluster(failure.message)
+    if failure.code == "UNAUTHENTICATED" and not credentials.metadata:
+        # The node's own advice names the options of the command line.
+        missing = "token" if credentials.has_tls else "ca_file and token"
+        advice = f"in Python, give {missing} to the client, or credentials_from_env=True"
+        return dataclasses.replace(failure, message=f"{failure.message} ({advice})")
     return failure

@@ -19,6 +19,7 @@ from 0 to 1, so tests can choose them.
    At most two nodes are asked at the same time.
 8. The first attempt of a write may tell the node that it is the only one. Then no other attempt begins within
    `ALONE`, unless the node has answered or was never reached.
+9. A request ends at once when TLS has failed at each endpoint, because somebody must correct a setting first.
 """
 
 from __future__ import annotations
@@ -83,6 +84,8 @@ class FailedAttempt:
     #: False if no node took the request: there was no connection, or the node belongs to another cluster.
     sent: bool = True
     is_other_cluster: bool = False
+    #: Whether the client and the node disagree about TLS. Waiting does not help then, but another node may.
+    is_tls_mistake: bool = False
 
     @property
     def is_node_gone(self) -> bool:
@@ -258,6 +261,8 @@ class Attempts:
         #: Endpoints that have failed since the last time that all of them had been tried.
         self.tried: Set[int] = set()
         self.failures: List[FailedAttempt] = []
+        #: Endpoints whose last attempt has failed because of TLS.
+        self._tls_mistakes: Set[int] = set()
         self._reads = reads
         self._repeatable = reads or repeatable
         self._endpoints = endpoints
@@ -330,7 +335,11 @@ class Attempts:
         self.tried.add(endpoint)
         if len(self.tried) >= self._endpoints:
             self.tried.clear()
-        if failure.code not in RETRIED:
+        if failure.is_tls_mistake:
+            self._tls_mistakes.add(endpoint)
+        else:
+            self._tls_mistakes.discard(endpoint)
+        if failure.code not in RETRIED or len(self._tls_mistakes) >= self._endpoints:
             return None
         if failure.applied is Applied.MAYBE and not self._repeatable:
             return None
@@ -368,7 +377,7 @@ class Attempts:
 
         That is the last one if it ended the request by its code. Otherwise it is the last one that agrees
         with `applied()`, and one with details from a node is preferred. The next best is one at a node of
-        another cluster.
+        another cluster, or one of TLS.
         """
         last = self.failures[-1]
         if last.code not in RETRIED:
@@ -377,5 +386,5 @@ class Attempts:
             failure for failure in self.failures if failure.applied is self.applied()
         ] or self.failures
         detailed = [failure for failure in agreeing if failure.details]
-        of_other_cluster = [failure for failure in agreeing if failure.is_other_cluster]
-        return (detailed or of_other_cluster or agreeing)[-1]
+        explained = [failure for failure in agreeing if failure.is_other_cluster or failure.is_tls_mistake]
+        return (detailed or explained or agreeing)[-1]

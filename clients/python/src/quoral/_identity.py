@@ -80,7 +80,8 @@ class KnownCluster:
             self._remember(answer.cluster_id, founding_id)
             if question is wire.IDENTIFY and not founding_id:
                 ask_at = now + ASK_AGAIN_AFTER
-        elif answer.code not in FORBIDDEN:
+        elif answer.code not in FORBIDDEN or (answer.code == "UNAUTHENTICATED" and answer.details):
+            # A node that refuses the login would refuse the request too. Only the answers of nodes have details.
             return dataclasses.replace(answer, applied=Applied.NO)
         elif question is wire.IDENTIFY:
             self._lack_identify.add(endpoint)

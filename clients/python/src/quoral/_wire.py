@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 import os
+import re
 from typing import Any, Dict, Iterator, Optional, Sequence, Tuple, Type, Union
 
 import grpc
@@ -22,7 +23,9 @@ from .errors import (
     NotFound,
     OtherCluster,
     Overloaded,
+    PermissionDenied,
     QuoralError,
+    Unauthenticated,
     Unavailable,
     Unknown,
 )
@@ -39,6 +42,26 @@ CLUSTER_KEY = "quoral-cluster"
 NOT_CONNECTED = "failed to connect to all addresses"
 #: Part of gRPC's error message for a request over gRPC's own size limit. Such a request is not sent.
 NOT_SENT = "sent message larger than max"
+#: What to do if TLS has failed, by a pattern for gRPC's error message. The first one that matches counts. If a release
+#: of gRPC words it differently, the request is retried until its deadline, and then fails with gRPC's own words.
+TLS_MISTAKES = {
+    "is not in peer certificate|Hostname Verification": (
+        "the node's certificate lacks the name or address of this endpoint: add it to security.names of the nodes, or "
+        "use the address that the node advertises"
+    ),
+    "CERTIFICATE_VERIFY_FAILED": (
+        "the client does not trust the node's certificate: give the present ca.pem of this cluster as ca_file, and "
+        "check the clock of this machine"
+    ),
+    "WRONG_VERSION_NUMBER": (
+        "the node does not speak TLS: set security.key_file on the nodes, or leave out ca_file, tls and key_file"
+    ),
+    # In TLS 1.3 the node's refusal comes after the handshake, and gRPC takes it for damaged data.
+    "TSI_DATA_CORRUPTED": (
+        "the node seems to refuse the client's certificate: give the present cluster.key as key_file, or a cert_file "
+        "of an authority in security.client_ca_file"
+    ),
+}
 
 
 class Method:
@@ -328,6 +351,9 @@ def failed_call(code: str, message: str, details: Optional[bytes]) -> FailedAtte
         applied, known = _from_failure(failure)
         return FailedAttempt(code, message, applied, known, delay)
     if code == "UNAVAILABLE" and NOT_CONNECTED in message:
+        for pattern, advice in TLS_MISTAKES.items():
+            if re.search(pattern, message):
+                return FailedAttempt(code, f"{advice} ({message})", Applied.NO, sent=False, is_tls_mistake=True)
         return FailedAttempt(code, message, Applied.NO, sent=False)
     if code == "RESOURCE_EXHAUSTED" and NOT_SENT in message.lower():
         return FailedAttempt("INVALID_ARGUMENT", message, Applied.NO, sent=False)
@@ -365,6 +391,8 @@ def error_of(failure: FailedAttempt, applied: Applied, keyspace: str) -> QuoralE
     kind = {
         "INVALID_ARGUMENT": InvalidArgument,
         "ALREADY_EXISTS": AlreadyExists,
+        "UNAUTHENTICATED": Unauthenticated,
+        "PERMISSION_DENIED": PermissionDenied,
         "UNAVAILABLE": Unavailable,
         "DEADLINE_EXCEEDED": Unavailable,
         "CANCELLED": Unavailable,

@@ -28,6 +28,7 @@ from . import _channel as channels
 from . import _check as check
 from . import _core as core
 from . import _wire as wire
+from ._credentials import Credentials, Path
 from ._identity import KnownCluster
 from .errors import QuoralError
 from .types import Delete, Entry, Get, Got, Item, Keyspace, Level, Put, RequestId, Text, Written
@@ -184,6 +185,11 @@ class Client(_KeyRequests):
     replica of its key. Without it the client uses only the given endpoints, in turn.
 
     The client stays in the cluster that it reaches first, even if a node of another one gets one of the addresses.
+
+    A secure cluster needs TLS and a login. For TLS give `ca_file`, the cluster's ca.pem, or `tls=True` to trust the
+    authorities of the system. The login is `token`, `token_file`, or `cert_file` with `cert_key_file`. `key_file`, the
+    cluster.key of an administrator, does both. With `credentials_from_env`, what you leave out comes from the variables
+    of the command line, such as QUORAL_CA_FILE and QUORAL_TOKEN. The files are read again when they change.
     """
 
     def __init__(
@@ -192,13 +198,26 @@ class Client(_KeyRequests):
         timeout: float = 5.0,
         *,
         routing: bool = True,
+        ca_file: Optional[Path] = None,
+        tls: bool = False,
+        token: Optional[str] = None,
+        token_file: Optional[Path] = None,
+        cert_file: Optional[Path] = None,
+        cert_key_file: Optional[Path] = None,
+        key_file: Optional[Path] = None,
+        credentials_from_env: bool = False,
     ) -> None:
+        self._credentials = Credentials(
+            ca_file, tls, token, token_file, cert_file, cert_key_file, key_file, credentials_from_env
+        )
         self._core = core.Core(core.parse(endpoints), timeout, routing=routing, known_cluster=KnownCluster())
         self._token = None
         self._options = channels.options()
         self._channels: List[grpc.aio.Channel] = []
         #: The functions that call each endpoint. Endpoints at the end of `Core.names` may not have any yet.
         self._stubs: List[channels.Stubs] = []
+        #: What the channels of `_stubs` use for TLS.
+        self._tls = self._credentials.for_channel()
         self._refreshing: Optional[asyncio.Task[None]] = None
         #: It is done when the next question about a node's cluster has ended. None while nobody waits for that.
         self._next_check: Optional[asyncio.Future[None]] = None
@@ -317,13 +336,13 @@ class Client(_KeyRequests):
                     continue
                 sent = self._send(effect)
                 if in_progress:
-                    in_progress.add(asyncio.ensure_future(_end_of(effect, sent)))
+                    in_progress.add(asyncio.ensure_future(_end_of(effect, sent, self._credentials)))
                     ended = await _first_of(in_progress, effect.patience)
                 elif await _ends_within(sent, effect.patience):
                     # Most requests end here. A task would cost more time.
-                    ended = await _end_of(effect, sent)
+                    ended = await _end_of(effect, sent, self._credentials)
                 else:
-                    in_progress.add(asyncio.ensure_future(_end_of(effect, sent)))
+                    in_progress.add(asyncio.ensure_future(_end_of(effect, sent, self._credentials)))
                     ended = None
         finally:
             for call in in_progress:
@@ -332,19 +351,26 @@ class Client(_KeyRequests):
     def _send(self, call: core.Call) -> Any:
         """Begins to call a node. Returns gRPC's object for the call."""
         send = self._stubs_of(call.endpoint)[call.method.path]
-        return send(call.request, timeout=call.timeout, metadata=call.metadata)
+        return send(call.request, timeout=call.timeout, metadata=call.metadata + self._credentials.metadata)
 
     def _stubs_of(self, endpoint: int) -> channels.Stubs:
         """The functions that call an endpoint. The channel is made when they are first needed, because it
         belongs to the event loop that runs at that moment."""
+        tls = self._credentials.for_channel()
+        if tls is not self._tls:
+            # The old channels may have calls in progress, so they stay open until the client is closed.
+            self._tls, self._stubs = tls, []
         for name in self._core.names[len(self._stubs) : endpoint + 1]:
-            channel = grpc.aio.insecure_channel(name, options=self._options)
+            if tls is None:
+                channel = grpc.aio.insecure_channel(name, self._options)
+            else:
+                channel = grpc.aio.secure_channel(name, tls, self._options)
             self._channels.append(channel)
             self._stubs.append(channels.stubs(channel))
         return self._stubs[endpoint]
 
 
-async def _end_of(call: core.Call, sent: Any) -> core.Ended:
+async def _end_of(call: core.Call, sent: Any, credentials: Credentials) -> core.Ended:
     """Waits for the end of a call. `sent` is gRPC's object for it."""
     try:
         if call.method is not wire.SCAN:
@@ -355,7 +381,7 @@ async def _end_of(call: core.Call, sent: Any) -> core.Ended:
         finally:
             sent.cancel()
     except grpc.aio.AioRpcError as error:
-        return call, channels.failed_attempt(error)
+        return call, channels.failed_attempt(error, credentials)
 
 
 async def _ends_within(sent: Any, patience: Optional[float]) -> bool:

@@ -16,6 +16,7 @@ from . import _check as check
 from . import _core as core
 from . import _wire as wire
 from ._blocking import Runner
+from ._credentials import Credentials, Path
 from ._identity import KnownCluster
 from .errors import QuoralError
 from .types import Delete, Entry, Get, Got, Item, Keyspace, Level, Put, RequestId, Text, Written
@@ -169,6 +170,11 @@ class Client(_KeyRequests):
     replica of its key. Without it the client uses only the given endpoints, in turn.
 
     The client stays in the cluster that it reaches first, even if a node of another one gets one of the addresses.
+
+    A secure cluster needs TLS and a login. For TLS give `ca_file`, the cluster's ca.pem, or `tls=True` to trust the
+    authorities of the system. The login is `token`, `token_file`, or `cert_file` with `cert_key_file`. `key_file`, the
+    cluster.key of an administrator, does both. With `credentials_from_env`, what you leave out comes from the variables
+    of the command line, such as QUORAL_CA_FILE and QUORAL_TOKEN. The files are read again when they change.
     """
 
     def __init__(
@@ -177,10 +183,21 @@ class Client(_KeyRequests):
         timeout: float = 5.0,
         *,
         routing: bool = True,
+        ca_file: Optional[Path] = None,
+        tls: bool = False,
+        token: Optional[str] = None,
+        token_file: Optional[Path] = None,
+        cert_file: Optional[Path] = None,
+        cert_key_file: Optional[Path] = None,
+        key_file: Optional[Path] = None,
+        credentials_from_env: bool = False,
     ) -> None:
+        self._credentials = Credentials(
+            ca_file, tls, token, token_file, cert_file, cert_key_file, key_file, credentials_from_env
+        )
         self._core = core.Core(core.parse(endpoints), timeout, routing=routing, known_cluster=KnownCluster())
         self._token = None
-        self._runner = Runner(self._core.names)
+        self._runner = Runner(self._core.names, self._credentials)
         _open_clients.add(self)
 
     def close(self) -> None:
@@ -289,7 +306,7 @@ def _after_fork() -> None:
     for client in _open_clients:
         _inherited.append(client._runner)
         client._core.after_fork()
-        client._runner = Runner(client._core.names)
+        client._runner = Runner(client._core.names, client._credentials)
     for session in _sessions:
         session._turn = threading.Lock()
 

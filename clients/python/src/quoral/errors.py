@@ -95,6 +95,14 @@ class InvalidArgument(QuoralError):
     """An argument breaks a rule or a limit. The message names both."""
 
 
+class Unauthenticated(QuoralError):
+    """The node needs a login, and the client has none, or one that is unknown, revoked or expired."""
+
+
+class PermissionDenied(QuoralError):
+    """The user lacks a right. The message names both."""
+
+
 class NotFound(QuoralError):
     """There is no keyspace of this name. (A missing key is not an error: then `Got.found` is False.)"""
 

@@ -236,7 +236,7 @@ class FinishedRequests(_message.Message):
     def __init__(self, writes: _Optional[_Iterable[int]] = ..., reads: _Optional[_Iterable[int]] = ..., failed: _Optional[int] = ...) -> None: ...
 
 class NodeStatus(_message.Message):
-    __slots__ = ("node_id", "name", "address", "client_address", "zone", "state", "ownership", "hints", "disk_bytes", "durability", "map_version", "hints_delivered", "hints_per_second", "hints_refused", "hints_refusal", "proved_ms", "refill", "damage", "tombstones", "problem", "disk_full", "release", "release_level", "state_for_ms", "finished", "incomplete_partitions")
+    __slots__ = ("node_id", "name", "address", "client_address", "zone", "state", "ownership", "hints", "disk_bytes", "durability", "map_version", "hints_delivered", "hints_per_second", "hints_refused", "hints_refusal", "proved_ms", "refill", "damage", "tombstones", "problem", "disk_full", "release", "release_level", "state_for_ms", "finished", "incomplete_partitions", "security")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -263,6 +263,7 @@ class NodeStatus(_message.Message):
     STATE_FOR_MS_FIELD_NUMBER: _ClassVar[int]
     FINISHED_FIELD_NUMBER: _ClassVar[int]
     INCOMPLETE_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    SECURITY_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     name: str
     address: str
@@ -289,7 +290,26 @@ class NodeStatus(_message.Message):
     state_for_ms: int
     finished: FinishedRequests
     incomplete_partitions: int
-    def __init__(self, node_id: _Optional[str] = ..., name: _Optional[str] = ..., address: _Optional[str] = ..., client_address: _Optional[str] = ..., zone: _Optional[str] = ..., state: _Optional[str] = ..., ownership: _Optional[float] = ..., hints: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., durability: _Optional[str] = ..., map_version: _Optional[int] = ..., hints_delivered: _Optional[int] = ..., hints_per_second: _Optional[int] = ..., hints_refused: _Optional[int] = ..., hints_refusal: _Optional[str] = ..., proved_ms: _Optional[int] = ..., refill: _Optional[_Union[Refill, _Mapping]] = ..., damage: _Optional[_Union[Damage, _Mapping]] = ..., tombstones: _Optional[_Union[DueTombstones, _Mapping]] = ..., problem: _Optional[str] = ..., disk_full: bool = ..., release: _Optional[str] = ..., release_level: _Optional[int] = ..., state_for_ms: _Optional[int] = ..., finished: _Optional[_Union[FinishedRequests, _Mapping]] = ..., incomplete_partitions: _Optional[int] = ...) -> None: ...
+    security: NodeSecurity
+    def __init__(self, node_id: _Optional[str] = ..., name: _Optional[str] = ..., address: _Optional[str] = ..., client_address: _Optional[str] = ..., zone: _Optional[str] = ..., state: _Optional[str] = ..., ownership: _Optional[float] = ..., hints: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., durability: _Optional[str] = ..., map_version: _Optional[int] = ..., hints_delivered: _Optional[int] = ..., hints_per_second: _Optional[int] = ..., hints_refused: _Optional[int] = ..., hints_refusal: _Optional[str] = ..., proved_ms: _Optional[int] = ..., refill: _Optional[_Union[Refill, _Mapping]] = ..., damage: _Optional[_Union[Damage, _Mapping]] = ..., tombstones: _Optional[_Union[DueTombstones, _Mapping]] = ..., problem: _Optional[str] = ..., disk_full: bool = ..., release: _Optional[str] = ..., release_level: _Optional[int] = ..., state_for_ms: _Optional[int] = ..., finished: _Optional[_Union[FinishedRequests, _Mapping]] = ..., incomplete_partitions: _Optional[int] = ..., security: _Optional[_Union[NodeSecurity, _Mapping]] = ...) -> None: ...
+
+class NodeSecurity(_message.Message):
+    __slots__ = ("mode", "keys", "old_key_connections", "certificate_expires_ms", "beyond_loopback", "problem", "uses_new_key")
+    MODE_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    OLD_KEY_CONNECTIONS_FIELD_NUMBER: _ClassVar[int]
+    CERTIFICATE_EXPIRES_MS_FIELD_NUMBER: _ClassVar[int]
+    BEYOND_LOOPBACK_FIELD_NUMBER: _ClassVar[int]
+    PROBLEM_FIELD_NUMBER: _ClassVar[int]
+    USES_NEW_KEY_FIELD_NUMBER: _ClassVar[int]
+    mode: str
+    keys: _containers.RepeatedScalarFieldContainer[str]
+    old_key_connections: int
+    certificate_expires_ms: int
+    beyond_loopback: bool
+    problem: str
+    uses_new_key: bool
+    def __init__(self, mode: _Optional[str] = ..., keys: _Optional[_Iterable[str]] = ..., old_key_connections: _Optional[int] = ..., certificate_expires_ms: _Optional[int] = ..., beyond_loopback: bool = ..., problem: _Optional[str] = ..., uses_new_key: bool = ...) -> None: ...
 
 class KeyspaceService(_message.Message):
     __slots__ = ("keyspace", "unreadable", "unwritable")
@@ -302,7 +322,7 @@ class KeyspaceService(_message.Message):
     def __init__(self, keyspace: _Optional[str] = ..., unreadable: _Optional[int] = ..., unwritable: _Optional[int] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("cluster_id", "layout_version", "map_version", "partitions", "nodes", "answered_by", "proved_ms", "now_ms", "release_level", "upgrade", "keyspaces", "change", "staged", "map_problem")
+    __slots__ = ("cluster_id", "layout_version", "map_version", "partitions", "nodes", "answered_by", "proved_ms", "now_ms", "release_level", "upgrade", "keyspaces", "change", "staged", "map_problem", "security_notes", "routing_only")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_VERSION_FIELD_NUMBER: _ClassVar[int]
     MAP_VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -317,6 +337,8 @@ class StatusResponse(_message.Message):
     CHANGE_FIELD_NUMBER: _ClassVar[int]
     STAGED_FIELD_NUMBER: _ClassVar[int]
     MAP_PROBLEM_FIELD_NUMBER: _ClassVar[int]
+    SECURITY_NOTES_FIELD_NUMBER: _ClassVar[int]
+    ROUTING_ONLY_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     layout_version: int
     map_version: int
@@ -331,7 +353,9 @@ class StatusResponse(_message.Message):
     change: NodesChange
     staged: int
     map_problem: str
-    def __init__(self, cluster_id: _Optional[str] = ..., layout_version: _Optional[int] = ..., map_version: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., answered_by: _Optional[str] = ..., proved_ms: _Optional[_Iterable[int]] = ..., now_ms: _Optional[int] = ..., release_level: _Optional[int] = ..., upgrade: _Optional[str] = ..., keyspaces: _Optional[_Iterable[_Union[KeyspaceService, _Mapping]]] = ..., change: _Optional[_Union[NodesChange, _Mapping]] = ..., staged: _Optional[int] = ..., map_problem: _Optional[str] = ...) -> None: ...
+    security_notes: _containers.RepeatedScalarFieldContainer[str]
+    routing_only: bool
+    def __init__(self, cluster_id: _Optional[str] = ..., layout_version: _Optional[int] = ..., map_version: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., answered_by: _Optional[str] = ..., proved_ms: _Optional[_Iterable[int]] = ..., now_ms: _Optional[int] = ..., release_level: _Optional[int] = ..., upgrade: _Optional[str] = ..., keyspaces: _Optional[_Iterable[_Union[KeyspaceService, _Mapping]]] = ..., change: _Optional[_Union[NodesChange, _Mapping]] = ..., staged: _Optional[int] = ..., map_problem: _Optional[str] = ..., security_notes: _Optional[_Iterable[str]] = ..., routing_only: bool = ...) -> None: ...
 
 class LayoutRequest(_message.Message):
     __slots__ = ()
@@ -372,7 +396,7 @@ class LayoutResponse(_message.Message):
     def __init__(self, cluster_id: _Optional[str] = ..., map_version: _Optional[int] = ..., layout_version: _Optional[int] = ..., members: _Optional[_Iterable[_Union[LayoutMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[PartitionOwners, _Mapping]]] = ...) -> None: ...
 
 class KeyspaceInfo(_message.Message):
-    __slots__ = ("id", "name", "conflicts", "n", "r", "w", "sloppy", "ttl_ms")
+    __slots__ = ("id", "name", "conflicts", "n", "r", "w", "sloppy", "ttl_ms", "audit")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     CONFLICTS_FIELD_NUMBER: _ClassVar[int]
@@ -381,6 +405,7 @@ class KeyspaceInfo(_message.Message):
     W_FIELD_NUMBER: _ClassVar[int]
     SLOPPY_FIELD_NUMBER: _ClassVar[int]
     TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    AUDIT_FIELD_NUMBER: _ClassVar[int]
     id: int
     name: str
     conflicts: str
@@ -389,7 +414,8 @@ class KeyspaceInfo(_message.Message):
     w: int
     sloppy: bool
     ttl_ms: int
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., conflicts: _Optional[str] = ..., n: _Optional[int] = ..., r: _Optional[int] = ..., w: _Optional[int] = ..., sloppy: bool = ..., ttl_ms: _Optional[int] = ...) -> None: ...
+    audit: str
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., conflicts: _Optional[str] = ..., n: _Optional[int] = ..., r: _Optional[int] = ..., w: _Optional[int] = ..., sloppy: bool = ..., ttl_ms: _Optional[int] = ..., audit: _Optional[str] = ...) -> None: ...
 
 class CreateKeyspaceRequest(_message.Message):
     __slots__ = ("name", "conflicts", "n", "r", "w", "sloppy", "ttl_ms")
@@ -418,20 +444,22 @@ class CreateKeyspaceResponse(_message.Message):
     def __init__(self, keyspace: _Optional[_Union[KeyspaceInfo, _Mapping]] = ..., map_version: _Optional[int] = ...) -> None: ...
 
 class UpdateKeyspaceRequest(_message.Message):
-    __slots__ = ("name", "r", "w", "sloppy", "ttl_ms", "if_version")
+    __slots__ = ("name", "r", "w", "sloppy", "ttl_ms", "if_version", "audit")
     NAME_FIELD_NUMBER: _ClassVar[int]
     R_FIELD_NUMBER: _ClassVar[int]
     W_FIELD_NUMBER: _ClassVar[int]
     SLOPPY_FIELD_NUMBER: _ClassVar[int]
     TTL_MS_FIELD_NUMBER: _ClassVar[int]
     IF_VERSION_FIELD_NUMBER: _ClassVar[int]
+    AUDIT_FIELD_NUMBER: _ClassVar[int]
     name: str
     r: int
     w: int
     sloppy: bool
     ttl_ms: int
     if_version: int
-    def __init__(self, name: _Optional[str] = ..., r: _Optional[int] = ..., w: _Optional[int] = ..., sloppy: bool = ..., ttl_ms: _Optional[int] = ..., if_version: _Optional[int] = ...) -> None: ...
+    audit: str
+    def __init__(self, name: _Optional[str] = ..., r: _Optional[int] = ..., w: _Optional[int] = ..., sloppy: bool = ..., ttl_ms: _Optional[int] = ..., if_version: _Optional[int] = ..., audit: _Optional[str] = ...) -> None: ...
 
 class UpdateKeyspaceResponse(_message.Message):
     __slots__ = ("keyspace", "map_version")
