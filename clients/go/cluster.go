@@ -3,11 +3,14 @@ package main
 import (
 	"context"
 	"math/rand/v2"
+	"os"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
@@ -26,12 +29,21 @@ type Cluster struct {
 	turn atomic.Uint32
 }
 
-// Connect prepares the connections. gRPC opens each one when it is needed.
+// Connect prepares the connections. gRPC opens each one when it is needed. For a secure cluster, the variable
+// QUORAL_CA_FILE names its ca.pem, and QUORAL_TOKEN has a token.
 func Connect(endpoints ...string) (*Cluster, error) {
+	transport := insecure.NewCredentials()
+	if file := os.Getenv("QUORAL_CA_FILE"); file != "" {
+		var err error
+		if transport, err = credentials.NewClientTLSFromFile(file, ""); err != nil {
+			return nil, err
+		}
+	}
 	cluster := &Cluster{}
 	for _, endpoint := range endpoints {
 		node, err := grpc.NewClient(endpoint,
-			grpc.WithTransportCredentials(insecure.NewCredentials()),
+			grpc.WithTransportCredentials(transport),
+			grpc.WithPerRPCCredentials(token(strings.TrimSpace(os.Getenv("QUORAL_TOKEN")))),
 			// Variables such as HTTPS_PROXY are meant for the web, not for a database.
 			grpc.WithNoProxy(),
 			// Finds out when a connection is dead, although nobody has closed it.
@@ -43,6 +55,21 @@ func Connect(endpoints ...string) (*Cluster, error) {
 		cluster.nodes = append(cluster.nodes, node)
 	}
 	return cluster, nil
+}
+
+// A token logs in each call. An empty one does nothing.
+type token string
+
+func (t token) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
+	if t == "" {
+		return nil, nil
+	}
+	return map[string]string{"authorization": "Bearer " + string(t)}, nil
+}
+
+// RequireTransportSecurity makes gRPC refuse to send a token without TLS.
+func (t token) RequireTransportSecurity() bool {
+	return t != ""
 }
 
 // Close closes all connections.

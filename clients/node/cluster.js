@@ -1,3 +1,4 @@
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import grpc from '@grpc/grpc-js';
@@ -30,9 +31,20 @@ export class Cluster {
   #turn = 0;
   #metadata = new grpc.Metadata();
 
-  /** Prepares the connections. gRPC opens each one when it is needed. */
+  /**
+   * Prepares the connections. gRPC opens each one when it is needed. For a secure cluster, the variable QUORAL_CA_FILE
+   * names its ca.pem, and QUORAL_TOKEN has a token.
+   */
   constructor(endpoints) {
-    this.#nodes = endpoints.map((endpoint) => new Node(endpoint, grpc.credentials.createInsecure(), {
+    const { QUORAL_CA_FILE: caFile, QUORAL_TOKEN: token } = process.env;
+    if (token) {
+      if (!caFile) {
+        throw new Error('QUORAL_TOKEN is only sent with TLS: set QUORAL_CA_FILE too');
+      }
+      this.#metadata.set('authorization', `Bearer ${token.trim()}`);
+    }
+    const transport = caFile ? grpc.credentials.createSsl(readFileSync(caFile)) : grpc.credentials.createInsecure();
+    this.#nodes = endpoints.map((endpoint) => new Node(endpoint, transport, {
       // Finds out when a connection is dead, although nobody has closed it.
       'grpc.keepalive_time_ms': 10_000,
       'grpc.keepalive_timeout_ms': 2_000,

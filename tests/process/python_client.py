@@ -6,7 +6,8 @@
 It connects to a running cluster and checks what users may rely on. The addresses are the arguments, or come
 from the environment variable QUORAL_ENDPOINTS. It prints one line for each step. The first check that fails
 ends the program with a traceback and exit code 1. It needs nothing of Quoral except the .proto files, so it
-is also an example.
+is also an example. For a secure cluster, QUORAL_CA_FILE names its ca.pem, and QUORAL_TOKEN has the token of
+an administrator.
 """
 
 import atexit
@@ -127,7 +128,14 @@ def refused(call, request, code, *words):
 
 
 def connect(endpoints):
-    channels = [grpc.insecure_channel(e) for e in endpoints]
+    if ca_file := os.environ.get("QUORAL_CA_FILE"):
+        credentials = grpc.composite_channel_credentials(
+            grpc.ssl_channel_credentials(pathlib.Path(ca_file).read_bytes()),
+            grpc.access_token_call_credentials(os.environ["QUORAL_TOKEN"].strip()),
+        )
+        channels = [grpc.secure_channel(e, credentials) for e in endpoints]
+    else:
+        channels = [grpc.insecure_channel(e) for e in endpoints]
     for channel in channels:
         grpc.channel_ready_future(channel).result(timeout=30)
     return channels

@@ -2,14 +2,18 @@ package example;
 
 import com.google.protobuf.Any;
 import com.google.protobuf.InvalidProtocolBufferException;
+import io.grpc.ChannelCredentials;
 import io.grpc.Grpc;
 import io.grpc.InsecureChannelCredentials;
 import io.grpc.ManagedChannel;
 import io.grpc.Metadata;
 import io.grpc.Status;
 import io.grpc.StatusRuntimeException;
+import io.grpc.TlsChannelCredentials;
 import io.grpc.protobuf.StatusProto;
 import io.grpc.stub.MetadataUtils;
+import java.io.File;
+import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Set;
@@ -44,13 +48,28 @@ final class Cluster implements AutoCloseable {
 
   private final Metadata metadata = new Metadata();
 
-  /** Prepares the connections. gRPC opens each one when it is needed. */
-  Cluster(List<String> endpoints) {
-    nodes = endpoints.stream().map(Cluster::connect).toList();
+  /**
+   * Prepares the connections. gRPC opens each one when it is needed. For a secure cluster, the variable QUORAL_CA_FILE
+   * names its ca.pem, and QUORAL_TOKEN has a token.
+   */
+  Cluster(List<String> endpoints) throws IOException {
+    String caFile = System.getenv().getOrDefault("QUORAL_CA_FILE", "");
+    String token = System.getenv().getOrDefault("QUORAL_TOKEN", "").strip();
+    if (!token.isEmpty()) {
+      if (caFile.isEmpty()) {
+        throw new IllegalStateException("QUORAL_TOKEN is only sent with TLS: set QUORAL_CA_FILE too");
+      }
+      metadata.put(Metadata.Key.of("authorization", Metadata.ASCII_STRING_MARSHALLER), "Bearer " + token);
+    }
+    ChannelCredentials transport =
+        caFile.isEmpty()
+            ? InsecureChannelCredentials.create()
+            : TlsChannelCredentials.newBuilder().trustManager(new File(caFile)).build();
+    nodes = endpoints.stream().map(endpoint -> connect(endpoint, transport)).toList();
   }
 
-  private static ManagedChannel connect(String endpoint) {
-    return Grpc.newChannelBuilder(endpoint, InsecureChannelCredentials.create())
+  private static ManagedChannel connect(String endpoint, ChannelCredentials transport) {
+    return Grpc.newChannelBuilder(endpoint, transport)
         // Finds out when a connection is dead, although nobody has closed it.
         .keepAliveTime(10, TimeUnit.SECONDS)
         .keepAliveTimeout(2, TimeUnit.SECONDS)

@@ -2,6 +2,7 @@ package example;
 
 import com.google.protobuf.ByteString;
 import io.grpc.StatusRuntimeException;
+import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.UUID;
@@ -17,7 +18,7 @@ import quoral.v1.Sibling;
  * <pre>mvn compile exec:java -Dexec.args="127.0.0.1:7400 127.0.0.1:7410 127.0.0.1:7420"</pre>
  */
 public final class Greeting {
-  public static void main(String[] endpoints) {
+  public static void main(String[] endpoints) throws IOException {
     try (Cluster cluster = new Cluster(List.of(endpoints))) {
       cluster.identify();
       ByteString key = ByteString.copyFromUtf8("greeting");
