@@ -7,6 +7,7 @@ USER 7400:7400
 VOLUME /var/lib/quoral
 EXPOSE 7400 7401/tcp 7401/udp 7402
 # The node answers this by itself, so it stays healthy while other nodes are down. It fails until a first start is over.
+# For a secure node it needs the variable QUORAL_KEY_FILE.
 HEALTHCHECK --interval=10s --timeout=6s --start-period=60s CMD ["/usr/bin/quoral", "health"]
 ENTRYPOINT ["/usr/bin/quoral"]
 CMD ["serve", "--config", "/etc/quoral/quoral.toml"]

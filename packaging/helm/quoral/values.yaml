@@ -13,6 +13,19 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
+security:
+  # "required": TLS and logins on all ports. "off": everyone who reaches a pod can read and change all data. A cluster
+  # that is in use gets from one to the other in two upgrades, with "optional" between them.
+  mode: "off"
+  # A Secret with the file cluster.key of `quoral key init`. Without it the chart makes the Secret NAME-key once, and never
+  # changes or deletes it.
+  existingSecret: ""
+  # More names for the certificates of the nodes, such as that of a load balancer. Services and pods are named anyway.
+  names: []
+  # An image whose entry point is kubectl. It stores the key that the chart makes, so it sees that key. The default is
+  # rancher/kubectl:v1.33.5.
+  kubectlImage: ""
+
 storage:
   size: 10Gi
   # The default is the storage class of the Kubernetes cluster.

@@ -5,6 +5,9 @@
   {{- with regexFind "(?m)^\\s*\\[\\s*(node|listen|bootstrap)\\s*\\]" $config }}
     {{- fail (printf "config: as a text it can't have the section %s. Write it as a map, as values.yaml shows" (trim .)) }}
   {{- end }}
+  {{- if and (include "quoral.mode" .) (regexMatch "(?m)^\\s*\\[\\s*security\\s*\\]" $config) }}
+    {{- fail "config: as a text it can't have the section [security]. Write it as a map, as values.yaml shows" }}
+  {{- end }}
 {{- else if not (kindIs "map" $config) }}
   {{- fail "config: must be a map of sections, as values.yaml shows" }}
 {{- else }}
@@ -19,6 +22,8 @@
       {{- if kindIs "invalid" $value }}
       {{- else if has $path $owned }}
         {{- fail (printf "config.%s: can't be set, because it tells the pods and their volumes apart. The chart sets it" $path) }}
+      {{- else if has $path (list "security.key_file" "security.mode" "security.names") }}
+        {{- fail (printf "config.%s: can't be set. Use the value `security`, as values.yaml shows" $path) }}
       {{- else if or (kindIs "map" $value) (kindIs "slice" $value) }}
         {{- fail (printf "config.%s: must be a text, a number, true or false" $path) }}
       {{- else if not (hasSuffix (get $ports $path) (toString $value)) }}
@@ -53,6 +58,17 @@
   "listen" (dict "client" "0.0.0.0:7400" "peer" "0.0.0.0:7401" "http" "0.0.0.0:7402"
     "advertise_client" (printf "%s.%s:7400" $pod $domain) "advertise_peer" (printf "%s.%s:7401" $pod $domain))
   "bootstrap" (dict "cluster" $name) }}
+{{- with include "quoral.mode" $root }}
+  {{- $names := ($root.Values.security.names | default list) }}
+  {{- if not (kindIs "slice" $names) }}
+    {{- fail "security.names: must be a list, such as {a.example.com,b.example.com} after --set" }}
+  {{- end }}
+  {{- range $host := list $name (printf "%s-nodes" $name) (printf "%s.%s-nodes" $pod $name) }}
+    {{- $long := printf "%s.%s" $host $root.Release.Namespace }}
+    {{- $names = concat $names (list $host $long (printf "%s.svc" $long) (printf "%s.svc.cluster.local" $long)) }}
+  {{- end }}
+  {{- $_ := set $sections "security" (dict "mode" . "key_file" (include "quoral.keyFile" $root) "names" $names) }}
+{{- end }}
 {{- if kindIs "map" $config }}
   {{- range $section, $keys := $config }}
     {{- range $key, $value := $keys }}

@@ -5,12 +5,19 @@
 {{- if lt $replicas (min $first 3) }}
 {{- fail (printf "replicas is %d, but the cluster begins with firstNodes = %d. For a smaller cluster set both." $replicas $first) }}
 {{- end }}
+{{- $mode := include "quoral.mode" . | default "off" }}
+{{- $running := include "quoral.runningMode" . }}
+{{- if and $running (ne $running $mode) (not (has "optional" (list $running $mode))) }}
+{{- fail (printf "security.mode can't go from %q to %q in one upgrade, because old and new pods could not talk. Set security.mode=optional first. If you did not want a change, add --reuse-values" $running $mode) }}
+{{- end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
   labels:
     {{- include "quoral.labels" . | nindent 4 }}
+  annotations:
+    quoral/security: {{ quote $mode }}
 data:
   {{- range $number := until (max $first $replicas | int) }}
   {{ $name }}-{{ $number }}.toml: |

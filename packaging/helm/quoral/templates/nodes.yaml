@@ -1,6 +1,7 @@
 {{- $name := include "quoral.name" . }}
 {{- /* `helm upgrade --reuse-values` does not bring the defaults of a newer chart. */}}
 {{- $stopWait := hasKey .Values "stopWaitSeconds" | ternary .Values.stopWaitSeconds 3600 | int }}
+{{- $mode := include "quoral.mode" . }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -22,6 +23,9 @@ spec:
       annotations:
         # A change of the shared configuration restarts the nodes, one by one.
         quoral/config: {{ .Values.config | toJson | sha256sum | trunc 16 | quote }}
+        {{- if $mode }}
+        quoral/security: {{ list $mode .Values.security.names | compact | toJson | quote }}
+        {{- end }}
     spec:
       # The service's variables look like settings of Quoral.
       enableServiceLinks: false
@@ -77,6 +81,9 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            {{- if $mode }}
+            {{- include "quoral.keyVariable" . | nindent 12 }}
+            {{- end }}
           ports:
             - name: grpc
               containerPort: 7400
@@ -129,10 +136,16 @@ spec:
             - name: config
               mountPath: /etc/quoral
               readOnly: true
+            {{- if $mode }}
+            {{- include "quoral.keyMount" . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: config
           configMap:
             name: {{ $name }}
+        {{- if $mode }}
+        {{- include "quoral.keyVolume" . | nindent 8 }}
+        {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -3,6 +3,9 @@
 the pod with the highest number although another one is away, and it ignores the disruption budget.
 */}}
 {{- $name := include "quoral.name" . }}
+{{- $mode := include "quoral.mode" . }}
+{{- /* This pod asks the nodes that run before the upgrade. On the way to "optional" those may speak no TLS yet. */}}
+{{- $logsIn := or (eq $mode "required") (and $mode (eq (include "quoral.runningMode" .) "required")) }}
 apiVersion: v1
 kind: Pod
 metadata:
@@ -13,27 +16,8 @@ metadata:
     # The ConfigMap gets the new files only after this hook.
     quoral/file: {{ include "quoral.file" (list . 0) | toJson }}
 spec:
-  restartPolicy: Never
-  enableServiceLinks: false
   automountServiceAccountToken: false
-  securityContext:
-    runAsNonRoot: true
-    runAsUser: 7400
-    runAsGroup: 7400
-    seccompProfile:
-      type: RuntimeDefault
-  {{- with .Values.image.pullSecrets }}
-  imagePullSecrets:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
-  {{- with .Values.nodeSelector }}
-  nodeSelector:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
-  {{- with .Values.tolerations }}
-  tolerations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "quoral.hookPod" . | nindent 2 }}
   containers:
     {{- $checks := dict
       "config" (list "config" "check" "/etc/quoral/quoral.toml")
@@ -43,21 +27,18 @@ spec:
       image: {{ include "quoral.image" $ | quote }}
       imagePullPolicy: {{ $.Values.image.pullPolicy }}
       args: {{ toJson $args }}
-      resources:
-        requests:
-          cpu: 50m
-          memory: 64Mi
-        limits:
-          memory: 256Mi
-      securityContext:
-        allowPrivilegeEscalation: false
-        readOnlyRootFilesystem: true
-        capabilities:
-          drop: ["ALL"]
+      {{- if $logsIn }}
+      env:
+        {{- include "quoral.keyVariable" $ | nindent 8 }}
+      {{- end }}
+      {{- include "quoral.hookContainer" $ | nindent 6 }}
       volumeMounts:
         - name: config
           mountPath: /etc/quoral
           readOnly: true
+        {{- if $mode }}
+        {{- include "quoral.keyMount" $ | nindent 8 }}
+        {{- end }}
     {{- end }}
   volumes:
     - name: config
@@ -66,3 +47,6 @@ spec:
           - path: quoral.toml
             fieldRef:
               fieldPath: metadata.annotations['quoral/file']
+    {{- if $mode }}
+    {{- include "quoral.keyVolume" . | nindent 4 }}
+    {{- end }}
