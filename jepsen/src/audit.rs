@@ -99,6 +99,9 @@ impl Audit {
     async fn claim(&self, cluster: &Cluster, node: &Node) -> Option<(u64, u64)> {
         let mut status = tokio::process::Command::new(&cluster.options().binary);
         status.args(["--endpoints", &node.client.to_string(), "--timeout", "5s", "status", "-o", "json"]);
+        if let Some(secrets) = cluster.secrets() {
+            status.arg("--key-file").arg(secrets.key_file());
+        }
         status.env_clear().stdin(Stdio::null()).kill_on_drop(true);
         let output = timeout(command::WITHIN, status.output()).await.ok()?.ok()?;
         let json: serde_json::Value = serde_json::from_slice(&output.stdout).ok()?;

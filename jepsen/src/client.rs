@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quoral_client::{
-    Attempt, Context, Error, Keyspace, Op, Outcome, RequestId, RetryPolicy, Session, Stamp, Written, proto,
+    Attempt, Context, Credentials, Error, Keyspace, Op, Outcome, RequestId, RetryPolicy, Session, Stamp,
+    Written, proto,
 };
-use tonic::transport::{Channel, Endpoint};
 
 /// How much longer than the request's own deadline the client waits for an answer.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -90,6 +90,8 @@ pub enum Status {
 #[derive(Debug, Clone)]
 pub struct Client {
     nodes: Vec<quoral_client::Client>,
+    /// These create and drop keyspaces, which the user of `nodes` may not do.
+    admins: Vec<quoral_client::Client>,
     /// The nodes that may be used now.
     pub targets: Targets,
 }
@@ -133,34 +135,28 @@ impl Targets {
     }
 }
 
-/// A connection to `http://IP:PORT`, which is opened when it is first used.
-pub fn channel(endpoint: &str) -> Result<Channel, tonic::transport::Error> {
-    let endpoint = Endpoint::from_shared(endpoint.to_owned())?
-        .connect_timeout(Duration::from_secs(1))
-        .http2_keep_alive_interval(Duration::from_secs(1))
-        .keep_alive_timeout(Duration::from_secs(2))
-        .keep_alive_while_idle(true)
-        .tcp_nodelay(true);
-    Ok(endpoint.connect_lazy())
-}
-
-fn one(endpoint: &str) -> Result<quoral_client::Client, Error> {
-    quoral_client::Client::builder()
-        .endpoints([endpoint])
+/// One client for each of these endpoints, which sends each request once. It connects when it is first used.
+pub fn for_each_node(
+    endpoints: &[String],
+    credentials: &Credentials,
+) -> Result<Vec<quoral_client::Client>, Error> {
+    let builder = quoral_client::Client::builder()
+        .credentials(credentials.clone())
         .retries(RetryPolicy::NEVER)
         .routing(false)
         .request_ids(false)
-        .answer_margin(PATIENCE)
-        .connect_lazy()
+        .answer_margin(PATIENCE);
+    endpoints.iter().map(|endpoint| builder.clone().endpoints([endpoint]).connect_lazy()).collect()
 }
 
 impl Client {
     /// Makes clients for the nodes at these endpoints. They connect when they are first used.
-    pub fn new(endpoints: &[String]) -> Result<Client, Error> {
-        let nodes = endpoints.iter().map(|endpoint| one(endpoint)).collect::<Result<_, _>>()?;
+    pub fn new(endpoints: &[String], user: &Credentials, admin: &Credentials) -> Result<Client, Error> {
+        let nodes = for_each_node(endpoints, user)?;
+        let admins = for_each_node(endpoints, admin)?;
         let targets = Targets::default();
         targets.set((0..endpoints.len()).collect());
-        Ok(Client { nodes, targets })
+        Ok(Client { nodes, admins, targets })
     }
 
     fn keys(&self, node: usize, params: &Params) -> (Keyspace, Option<Session>) {
@@ -230,9 +226,9 @@ impl Client {
         let request = proto::DropKeyspaceRequest { name: params.keyspace.clone(), if_version: None };
         let send = |attempt: Attempt| {
             let request = request.clone();
-            async move { attempt.cluster().drop_keyspace(request).await }
+            async move { attempt.cluster().drop_keyspace(attempt.request(request)).await }
         };
-        let dropped = self.nodes[node].call_within(Op::Write, params.timeout + PATIENCE, send).await;
+        let dropped = self.admins[node].call_within(Op::Write, params.timeout + PATIENCE, send).await;
         admin_answer(dropped.map(|_| ()))
     }
 
@@ -244,16 +240,16 @@ impl Client {
             proto::CreateKeyspaceRequest { name, conflicts, n: 3, r: 2, w: 2, ..Default::default() };
         let send = |attempt: Attempt| {
             let request = request.clone();
-            async move { attempt.cluster().create_keyspace(request).await }
+            async move { attempt.cluster().create_keyspace(attempt.request(request)).await }
         };
-        let made = self.nodes[node].call_within(Op::Write, params.timeout + PATIENCE, send).await;
+        let made = self.admins[node].call_within(Op::Write, params.timeout + PATIENCE, send).await;
         admin_answer(made.map(|made| made.keyspace.map_or(0, |keyspace| keyspace.id)))
     }
 
     /// Asks a node for the id of a keyspace. `None` if the node knows no keyspace with this name.
     pub async fn keyspace_id(&mut self, node: usize, params: &Params) -> Answer<Option<u32>> {
         let list = |attempt: Attempt| async move {
-            attempt.cluster().list_keyspaces(proto::ListKeyspacesRequest {}).await
+            attempt.cluster().list_keyspaces(attempt.request(proto::ListKeyspacesRequest {})).await
         };
         match self.nodes[node].call_within(Op::Read, params.timeout + PATIENCE, list).await {
             Ok(listed) => {
@@ -359,7 +355,8 @@ mod tests {
     use super::*;
 
     async fn put(endpoint: std::net::SocketAddr, timeout: Duration) -> Answer<Wrote> {
-        let mut client = Client::new(&[format!("http://{endpoint}")]).expect("an address");
+        let plain = Credentials::new();
+        let mut client = Client::new(&[format!("http://{endpoint}")], &plain, &plain).expect("an address");
         let params = Params { keyspace: "default".into(), key: "k".into(), timeout, ..Params::default() };
         client.put(0, &params, Bytes::from_static(b"1"), Bytes::new()).await
     }

@@ -78,6 +78,9 @@ struct Common {
     /// The deadline of each request, in milliseconds.
     #[arg(long, default_value_t = 1_000)]
     timeout_ms: u64,
+    /// Give the nodes a cluster key, and the clients a token, so that all use TLS. The nemesis `key` implies this.
+    #[arg(long)]
+    secure: bool,
     /// The seed for all random choices. [default: the current time]
     #[arg(long)]
     seed: Option<u64>,
@@ -113,12 +116,12 @@ struct AllArgs {
         default_value = "none;kill;pause;partition;loss,delay,jitter,duplicate;clock;clock-day,clock-start;power;\
                          fsync-error,slow-fsync;full-disk,full-disk-restart;open-files,log-pipe;restart;\
                          kill,partition,pause;members;addresses;members,partition,kill;\
-                         wipe,kill;replicas,kill;kill-when-ready"
+                         wipe,kill;replicas,kill;kill-when-ready;key;key,members,partition,kill"
     )]
     nemeses: Vec<String>,
-    /// Make five runs of 25 seconds or less that work on any machine, as `./check` does. A nemesis that this machine
+    /// Make five runs of 30 seconds or less that work on any machine, as `./check` does. A nemesis that this machine
     /// does not allow is left out, and no run fails because the machine is slow.
-    #[arg(long, conflicts_with_all = ["workloads", "nemeses", "time", "timeout_ms", "rate"])]
+    #[arg(long, conflicts_with_all = ["workloads", "nemeses", "time", "timeout_ms", "rate", "secure"])]
     short: bool,
     #[command(flatten)]
     common: Common,
@@ -129,16 +132,27 @@ struct Short {
     workload: &'static str,
     nemeses: &'static [&'static str],
     seconds: u64,
+    secure: bool,
 }
 
 /// The runs of `--short`. They contain each kind of model, and each kind of fault that takes little time. At
 /// least one nemesis of each run works on any machine.
 const SHORT: [Short; 5] = [
-    Short { workload: "register", nemeses: &["kill", "pause", "partition"], seconds: 25 },
-    Short { workload: "set", nemeses: &["kill", "power", "full-disk-restart"], seconds: 25 },
-    Short { workload: "append", nemeses: &["partition", "open-files", "log-pipe"], seconds: 25 },
-    Short { workload: "lww-skewed", nemeses: &["clock", "clock-day", "kill"], seconds: 25 },
-    Short { workload: "register", nemeses: &["members"], seconds: 12 },
+    Short {
+        workload: "register",
+        nemeses: &["kill", "pause", "partition", "key"],
+        seconds: 30,
+        secure: true,
+    },
+    Short { workload: "set", nemeses: &["kill", "power", "full-disk-restart"], seconds: 25, secure: false },
+    Short {
+        workload: "append",
+        nemeses: &["partition", "open-files", "log-pipe"],
+        seconds: 25,
+        secure: true,
+    },
+    Short { workload: "lww-skewed", nemeses: &["clock", "clock-day", "kill"], seconds: 25, secure: true },
+    Short { workload: "register", nemeses: &["members"], seconds: 12, secure: true },
 ];
 
 fn main() -> ExitCode {
@@ -224,12 +238,13 @@ async fn one(
         return Err(format!("--founders: {founders} are more than the {} nodes", common.nodes));
     }
     let listed = if nemeses.is_empty() { "none".into() } else { nemeses.join(",") };
+    let secure = if common.secure { " --secure" } else { "" };
     let command = format!(
         "cargo run -p quoral-jepsen -- test --workload {workload} --nemesis {listed} --time {} --nodes {} \
-         --founders {founders} --clients {} --rate {} --timeout-ms {} --seed {seed}",
+         --founders {founders} --clients {} --rate {} --timeout-ms {} --seed {seed}{secure}",
         common.time, common.nodes, common.clients, common.rate, common.timeout_ms
     );
-    eprintln!("== {workload} against {listed}, {} s, seed {seed}", common.time);
+    eprintln!("== {workload} against {listed}, {} s, seed {seed}{secure}", common.time);
     let plan = Plan {
         binary: binary(common.binary.as_deref())?,
         store: common.store.clone(),
@@ -240,6 +255,7 @@ async fn one(
         clients: common.clients,
         rate: common.rate,
         timeout: Duration::from_millis(common.timeout_ms.max(1)),
+        secure: common.secure,
         seed,
         command,
         required,
@@ -287,9 +303,9 @@ async fn short(common: Common) -> Result<Valid, String> {
     // Even a slow machine can meet this deadline and keep up with this rate.
     let common = Common { timeout_ms: 5_000, rate: 200, ..common };
     let mut table = Table::default();
-    for (number, Short { workload, nemeses, seconds }) in (0..).zip(SHORT) {
+    for (number, Short { workload, nemeses, seconds, secure }) in (0..).zip(SHORT) {
         let seed = Some(common.seed.unwrap_or(1) + number);
-        let common = Common { seed, time: seconds, ..common.clone() };
+        let common = Common { seed, time: seconds, secure, ..common.clone() };
         let names = nemeses.iter().map(ToString::to_string).collect();
         let result = one(workload, names, &common, Requirements::ANYWHERE).await;
         table.add(workload, &nemeses.join(","), result);
@@ -406,7 +422,7 @@ mod tests {
 
     #[test]
     fn each_short_run_can_be_made_on_any_machine() {
-        for Short { workload: name, nemeses, seconds } in SHORT {
+        for Short { workload: name, nemeses, seconds, .. } in SHORT {
             assert!(workload::by_name(name).is_some(), "{name}");
             assert!(schedule::least(nemeses.len()) <= Duration::from_secs(seconds), "{name}");
             let needs = nemeses.iter().map(|name| nemesis::by_name(name).expect("it exists").needs());

@@ -2,12 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use crate::client::{Answer, Client, Params, channel};
+use crate::client::{Answer, Client, Params};
 use crate::cluster::Cluster;
 use crate::workload::{Worker, Workload};
-use quoral_client::proto::{self, cluster_client::ClusterClient};
 
 /// The time between two attempts.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -58,11 +57,10 @@ pub async fn not_seen_alive(cluster: &Cluster, patience: Duration) -> Vec<String
     let end = Instant::now() + patience;
     let mut all = Vec::new();
     let names = cluster.names();
-    let endpoints = cluster.endpoints();
     for at in cluster.members() {
-        let (name, endpoint) = (&names[at], &endpoints[at]);
+        let name = &names[at];
         loop {
-            let others = not_alive(endpoint).await;
+            let others = not_alive(cluster, at).await;
             if others.is_empty() || Instant::now() > end {
                 all.extend(others.into_iter().map(|other| format!("{name} reports: {other}")));
                 break;
@@ -75,34 +73,24 @@ pub async fn not_seen_alive(cluster: &Cluster, patience: Duration) -> Vec<String
 
 /// Asks one node for the state of all nodes. Returns a text for each node that is not alive, or the reason
 /// why there is no answer.
-async fn not_alive(endpoint: &str) -> Vec<String> {
-    let channel = match channel(endpoint) {
-        Ok(channel) => channel,
-        Err(error) => return vec![error.to_string()],
-    };
-    let status = async { ClusterClient::new(channel).status(proto::StatusRequest {}).await };
-    match timeout(ANSWER_WITHIN, status).await {
-        Ok(Ok(status)) => {
-            let nodes = status.into_inner().nodes.into_iter();
-            nodes
-                .filter(|node| node.state != "alive")
-                .map(|node| format!("{} is {}", node.name, node.state))
-                .collect()
+async fn not_alive(cluster: &Cluster, node: usize) -> Vec<String> {
+    match cluster.operator().status(node).await {
+        Ok(status) => {
+            let others = status.nodes.into_iter().filter(|node| node.state != "alive");
+            others.map(|node| format!("{} is {}", node.name, node.state)).collect()
         }
-        Ok(Err(status)) => vec![status.message().to_owned()],
-        Err(_) => vec![format!("no answer in {ANSWER_WITHIN:?}")],
+        Err(error) => vec![error.to_string()],
     }
 }
 
 /// Waits until all hints have been delivered, but not longer than `patience`. Each node can report the hints
 /// of the whole cluster.
-pub async fn wait_for_hints(endpoints: &[String], patience: Duration) {
+pub async fn wait_for_hints(cluster: &Cluster, patience: Duration) {
     let end = Instant::now() + patience;
     while Instant::now() < end {
-        for endpoint in endpoints {
-            let Ok(channel) = channel(endpoint) else { continue };
-            let hints = ClusterClient::new(channel).hints(proto::HintsRequest {}).await;
-            if hints.is_ok_and(|hints| hints.get_ref().silent.is_empty() && hints.get_ref().logs.is_empty()) {
+        for node in cluster.members() {
+            let hints = cluster.operator().hints(node).await;
+            if hints.is_ok_and(|hints| hints.silent.is_empty() && hints.logs.is_empty()) {
                 return;
             }
         }

@@ -25,7 +25,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use crate::audit::Audit;
 use crate::checker::{Anomaly, Availability, Undisturbed, Valid, Verdict, Writable, reports};
-use crate::client::{Client, channel};
+use crate::client::{Answer, Client, Params};
 use crate::cluster::{Cluster, Disk, Fs, Isolation, Options};
 use crate::edn::Edn;
 use crate::nemesis::{self, Needs, Nemesis};
@@ -34,7 +34,7 @@ use crate::recorder::Recorder;
 use crate::report::{Outcome, Run, Test};
 use crate::schedule::{self, LEAST_HARM, LEAST_QUIET, LEAST_REST, Turn};
 use crate::workload::{KEYSPACE, Keys, Settings, Worker, Workload};
-use quoral_client::proto::{self, cluster_client::ClusterClient};
+use quoral_client::proto;
 
 /// The options of a run.
 #[derive(Debug, Clone)]
@@ -57,6 +57,8 @@ pub struct Plan {
     pub rate: u32,
     /// The deadline of each request.
     pub timeout: Duration,
+    /// Whether the nodes require TLS and logins. A nemesis may need that too.
+    pub secure: bool,
     /// The seed for all random choices.
     pub seed: u64,
     /// The command that makes the same run again.
@@ -137,6 +139,8 @@ pub async fn run(workload: Arc<dyn Workload>, plan: &Plan) -> Result<Finished, S
     let crashed = cluster.crashed();
     let excused = cluster.excused();
     let names = cluster.names();
+    let is_secure = cluster.options().secure;
+    let leaks = cluster.leaks().await;
     let stopped = cluster.stop().await;
     let observed = result?;
     stopped.map_err(|e| format!("stopping the cluster: {e}"))?;
@@ -151,6 +155,7 @@ pub async fn run(workload: Arc<dyn Workload>, plan: &Plan) -> Result<Finished, S
         options: vec![
             ("rate".into(), Edn::from(u64::from(plan.rate))),
             ("timeout-ms".into(), Edn::from(u64::try_from(plan.timeout.as_millis()).unwrap_or(u64::MAX))),
+            ("secure".into(), Edn::Bool(is_secure)),
             ("excused".into(), Edn::Vector(excused.into_iter().map(Edn::Str).collect())),
         ],
         command: plan.command.clone(),
@@ -158,7 +163,12 @@ pub async fn run(workload: Arc<dyn Workload>, plan: &Plan) -> Result<Finished, S
     let history = observed.recorder.history();
     let mut verdicts = judge(&*workload, history.clone(), plan.required.acknowledged).await?;
     let wrong = crashed.into_iter().chain(observed.troubles.unusable.iter().cloned()).collect();
-    verdicts.push(("nodes".into(), nodes_verdict(wrong)));
+    verdicts.push(("nodes".into(), verdict_of(wrong)));
+    if is_secure {
+        let leaks = leaks.map_err(|e| format!("searching for secrets: {e}"))?;
+        let wrong = leaks.iter().map(|file| format!("{} contains a token or a private key", file.display()));
+        verdicts.push(("secrets".into(), verdict_of(wrong.collect())));
+    }
     verdicts.push(("nemesis".into(), nemesis_verdict(&test, &observed)));
     let outcome = Outcome { test: &test, history: &history, verdicts: &verdicts };
     run.write(&outcome).map_err(|e| format!("writing the reports: {e}"))?;
@@ -202,6 +212,7 @@ fn options(settings: &Settings, nemeses: &[Nemesis], plan: &Plan, dir: PathBuf) 
         disk: if needs.loop_disk && is_root { Disk::Loop(Fs::Xfs) } else { Disk::Plain },
         clocks: needs.clocks || settings.wants_clocks,
         taps: needs.taps,
+        secure: plan.secure || needs.key,
         seed: plan.seed,
         config: settings.config.to_owned(),
         ..Options::new(plan.binary.clone(), dir)
@@ -235,11 +246,8 @@ async fn observe(
     cluster: &mut Cluster,
     nemeses: &mut [Nemesis],
 ) -> Result<Observed, String> {
-    let endpoints = cluster.endpoints();
     let settings = workload.settings();
-    make_keyspace(&endpoints[..plan.nodes], settings.keyspace).await?;
-    let mut client = Client::new(&endpoints).map_err(|e| format!("making the clients: {e}"))?;
-    client.targets = cluster.targets().clone();
+    let client = prepare(cluster, &settings).await?;
     let recorder = Recorder::default();
     let stop = Arc::new(AtomicBool::new(false));
     let keys = Arc::new(Mutex::new(settings.keys));
@@ -283,13 +291,16 @@ async fn observe(
         audit.end(&cluster.complete_change(plan.required.patience).await);
     }
     cluster.wait_ready(plan.required.patience).await.map_err(|e| format!("after the repair: {e}"))?;
+    if nemeses.iter().any(|nemesis| nemesis.needs().key) {
+        audit.end(&cluster.complete_rotation(plan.required.patience).await);
+    }
     troubles.unusable.extend(probes::not_seen_alive(cluster, plan.required.patience).await);
     let count = keys.lock().unwrap_or_else(PoisonError::into_inner).count();
     let rng = StdRng::seed_from_u64(plan.seed);
     // This worker has process numbers that no other thread has used.
     let mut reader = Worker::new(client, recorder.clone(), KEYSPACE.into(), plan.timeout, 1 << 40, 1, rng);
     if settings.waits_for_hints {
-        probes::wait_for_hints(&endpoints, plan.required.patience).await;
+        probes::wait_for_hints(cluster, plan.required.patience).await;
     }
     let members = cluster.members();
     let unread = probes::final_reads(&**workload, &mut reader, count, &members, plan.required.patience).await;
@@ -298,30 +309,39 @@ async fn observe(
     Ok(Observed { recorder, acted, troubles, unread })
 }
 
-/// Creates the keyspace, and waits until each node knows it.
-async fn make_keyspace(endpoints: &[String], request: proto::CreateKeyspaceRequest) -> Result<(), String> {
+/// Creates the keyspace and the user of the clients, and waits until each node knows both. Returns the client of that user.
+async fn prepare(cluster: &Cluster, settings: &Settings) -> Result<Client, String> {
+    const POLL: Duration = Duration::from_millis(50);
     let end = Instant::now() + Duration::from_secs(30);
-    let request = proto::CreateKeyspaceRequest { name: KEYSPACE.into(), ..request };
-    for (number, endpoint) in endpoints.iter().enumerate() {
-        let mut cluster = ClusterClient::new(channel(endpoint).map_err(|e| e.to_string())?);
+    let request = proto::CreateKeyspaceRequest { name: KEYSPACE.into(), ..settings.keyspace.clone() };
+    // An attempt that failed may have created it all the same.
+    while let Err(error) = cluster.operator().create_keyspace(0, request.clone()).await
+        && cluster.replicas(KEYSPACE).await.is_err()
+    {
+        if Instant::now() > end {
+            return Err(format!("creating the keyspace: {error}"));
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    // A right on one keyspace ends when that keyspace is dropped.
+    let granted = if settings.drops_keyspace { "*" } else { KEYSPACE };
+    let user = cluster.add_worker(granted).await.map_err(|e| format!("adding the user: {e}"))?;
+    let mut client = Client::new(&cluster.endpoints(), &user, &cluster.operator_credentials())
+        .map_err(|e| format!("making the clients: {e}"))?;
+    client.targets = cluster.targets().clone();
+    let params = Params { keyspace: KEYSPACE.into(), timeout: Duration::from_secs(5), ..Params::default() };
+    for node in cluster.members() {
         loop {
-            if number == 0 {
-                // Errors are ignored, since an earlier attempt may have created it.
-                let _ = cluster.create_keyspace(request.clone()).await;
+            match client.keyspace_id(node, &params).await {
+                Answer::Ok(Some(_)) => break,
+                other if Instant::now() > end => {
+                    return Err(format!("n{} does not know the new keyspace: {other:?}", node + 1));
+                }
+                _ => tokio::time::sleep(POLL).await,
             }
-            let listed = cluster.list_keyspaces(proto::ListKeyspacesRequest {}).await;
-            let known =
-                listed.as_ref().is_ok_and(|l| l.get_ref().keyspaces.iter().any(|k| k.name == KEYSPACE));
-            if known {
-                break;
-            }
-            if Instant::now() > end {
-                return Err(format!("{endpoint} does not know the new keyspace: {listed:?}"));
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
-    Ok(())
+    Ok(client)
 }
 
 /// Does one step after the other until `stop` is set.
@@ -446,8 +466,8 @@ fn anomaly(text: String) -> Anomaly {
     Anomaly { text, key: None, events: Vec::new() }
 }
 
-/// Invalid if a node ended by itself, panicked, or ran without being usable.
-fn nodes_verdict(wrong: Vec<String>) -> Verdict {
+/// Invalid if anything is wrong.
+fn verdict_of(wrong: Vec<String>) -> Verdict {
     let valid = if wrong.is_empty() { Valid::Yes } else { Valid::No };
     Verdict { valid, anomalies: wrong.into_iter().map(anomaly).collect(), figures: Vec::new() }
 }

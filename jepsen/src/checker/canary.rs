@@ -227,6 +227,11 @@ fn measures() -> Vec<Canary> {
             let why = if bad { "Unavailable: the owners change" } else { "DeadlineExceeded: late" };
             draft.complete(1, Kind::Fail, 2_i64, &[("error", Edn::from(why))]).nemesis("stop-members");
         }),
+        Canary::new(Undisturbed, "the key was replaced, and a login was refused", |draft, bad| {
+            draft.nemesis("start-key").done(1, "write", 0, 1_i64, &[]).invoke(1, "write", 0, 2_i64);
+            let why = if bad { "Unauthenticated: the token is unknown" } else { "DeadlineExceeded: late" };
+            draft.complete(1, Kind::Fail, 2_i64, &[("error", Edn::from(why))]).nemesis("stop-key");
+        }),
         Canary::new(Convergence, "two replicas have different values", move |draft, bad| {
             draft.done(1, "read", 0, 1_i64, &replica("n1", 5));
             draft.done(1, "read", 0, if bad { 2_i64 } else { 1 }, &replica("n2", 5));

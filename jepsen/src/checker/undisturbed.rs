@@ -1,8 +1,10 @@
-//! Checks that clients don't notice when the members of the cluster change.
+//! Checks that clients don't notice when the members of the cluster or its key change.
 //!
-//! This applies to runs in which nothing else happens than changes of the members. Then each key always has enough
+//! This applies to runs in which nothing else happens than such changes. Then each key always has enough
 //! replicas that can be reached. So no request may be refused at once as unavailable, nor fail because nodes have
-//! different cluster maps. Requests that fail later have missed their deadline, which happens on every busy machine.
+//! different cluster maps, nor because of its login or a certificate.
+//!
+//! Requests that fail later have missed their deadline, which happens on every busy machine.
 //! Such a machine may even stop a node for a second. Then the connections of its clients break, and requests that are
 //! refused just after that are not judged.
 
@@ -11,8 +13,10 @@ use super::verdict::{Checker, Verdict};
 use crate::edn::Edn;
 use crate::history::{History, Kind, Operation};
 
-/// The only nemesis that may act.
-const NEMESIS: &str = "members";
+/// The only nemeses that may act.
+const NEMESES: [&str; 2] = ["members", "key"];
+/// Parts of the errors that no slow machine explains.
+const NEVER: [&str; 4] = ["cluster map", "Unauthenticated", "PermissionDenied", "certificate"];
 /// A request that fails sooner than this, in nanoseconds, was refused at once.
 const AT_ONCE: u64 = 300_000_000;
 
@@ -26,11 +30,11 @@ const BACK_WITHIN: u64 = 3_000_000_000;
 pub struct Undisturbed;
 
 impl Undisturbed {
-    /// Whether the members have changed in this history, and nothing else has happened.
+    /// Whether the members or the key have changed in this history, and nothing else has happened.
     #[must_use]
     pub fn applies(history: &History) -> bool {
         let mut nemeses = history.events.iter().filter(|event| event.is_fault()).peekable();
-        let is_change = |f: &str| f.split_once('-').is_some_and(|(_, name)| name == NEMESIS);
+        let is_change = |f: &str| f.split_once('-').is_some_and(|(_, name)| NEMESES.contains(&name));
         // A keyspace that is dropped refuses requests too.
         let has_drops = history.events.iter().any(|event| event.f == "drop");
         nemeses.peek().is_some() && nemeses.all(|event| is_change(&event.f)) && !has_drops
@@ -56,7 +60,7 @@ impl Checker for Undisturbed {
             let was_stopped = stopped.iter().any(|at| op.ended.abs_diff(*at) < BACK_WITHIN);
             let is_at_once = op.ended.saturating_sub(op.began) < AT_ONCE;
             let is_refused = why.contains("Unavailable") && is_at_once && !was_stopped;
-            if is_refused || why.contains("cluster map") {
+            if is_refused || NEVER.iter().any(|part| why.contains(part)) {
                 findings
                     .wrong(Some(op.key), vec![op.begin, op.end], || format!("{} was refused: {why}", op.f));
             } else {

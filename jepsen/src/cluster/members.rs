@@ -183,7 +183,10 @@ impl Cluster {
                 format!("join = {contacts:?}\n")
             }
         };
-        own.configure(&bootstrap, &self.options.config)
+        let security = self.secrets.as_ref().map_or_else(String::new, |secrets| {
+            format!("[security]\nkey_file = {:?}\nmode = \"required\"\n\n", secrets.copy_of(node))
+        });
+        own.configure(&bootstrap, &(security + &self.options.config))
     }
 
     /// The list of the cluster's first nodes, with the present addresses of those that are still there.

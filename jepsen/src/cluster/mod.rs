@@ -30,21 +30,26 @@ mod options;
 pub mod output;
 pub mod ports;
 mod procedures;
+mod rotation;
+mod secrets;
 mod setup;
 pub mod tracer;
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 pub use disk::Fs;
 pub use node::Node;
 pub use options::{Disk, Isolation, Options};
 pub use output::Output;
+pub use secrets::Secrets;
 
 use crate::client::Targets;
 use crate::network::Network;
 use membership::Membership;
 use operator::Operator;
+use rotation::Rotation;
 
 /// How long it may take until all nodes are ready.
 pub const READY_WITHIN: Duration = Duration::from_secs(60);
@@ -63,6 +68,10 @@ pub struct Cluster {
     targets: Targets,
     /// Sends the requests of operators.
     operator: Operator,
+    /// The key files, if the cluster is secure.
+    secrets: Option<Arc<Secrets>>,
+    /// The last replacement of the key.
+    rotation: Option<Rotation>,
     /// The task that follows the members, if they can change.
     follower: Option<tokio::task::JoinHandle<()>>,
     /// The task that keeps changing the clocks that are wrong.
@@ -103,6 +112,12 @@ impl Cluster {
     #[must_use]
     pub fn targets(&self) -> &Targets {
         &self.targets
+    }
+
+    /// An operator's connections to all nodes.
+    #[must_use]
+    pub fn operator(&self) -> &Operator {
+        &self.operator
     }
 
     /// The nodes' names: `n1`, `n2`, …

@@ -1,18 +1,21 @@
-//! The requests by which an operator changes the nodes of the cluster.
+//! The requests by which an operator looks at the cluster and changes its nodes.
 
 use std::time::Duration;
 
 use quoral_client::proto::{self, change_nodes_request::Change, cluster_client::ClusterClient};
+use quoral_client::{Attempt, Client, Credentials, Op};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
-use tonic::Request;
+use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
 
-use crate::client::channel;
+use crate::client::for_each_node;
 use crate::system::Error;
 
 /// How long a node may take to answer a question.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+/// How long a node may take to answer a question for which it asks all other nodes, or one that nobody has answered in time.
+const SLOW_WITHIN: Duration = Duration::from_secs(5);
 /// How long a node may take to make a change. The nodes have to agree on it.
 const TRY_WITHIN: Duration = Duration::from_secs(2);
 /// After this time no further node is asked for a change.
@@ -23,7 +26,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// An operator's connections to all nodes.
 #[derive(Debug, Clone)]
 pub struct Operator {
-    nodes: Vec<ClusterClient<Channel>>,
+    nodes: Vec<Client>,
 }
 
 impl Operator {
@@ -31,39 +34,99 @@ impl Operator {
     ///
     /// # Errors
     ///
-    /// An endpoint is not valid.
-    pub fn new(endpoints: &[String]) -> Result<Operator, Error> {
-        let client = |endpoint: &String| match channel(endpoint) {
-            Ok(channel) => Ok(ClusterClient::new(channel)),
-            Err(error) => Err(Error::Unable(error.to_string())),
+    /// An endpoint is not valid, or the key file can't be read.
+    pub fn new(endpoints: &[String], credentials: &Credentials) -> Result<Operator, Error> {
+        let nodes =
+            for_each_node(endpoints, credentials).map_err(|error| Error::Unable(error.to_string()))?;
+        Ok(Operator { nodes })
+    }
+
+    /// Makes one call to one node, and does not repeat it. `method` is that of the generated client.
+    async fn call<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        node: usize,
+        within: Duration,
+        message: M,
+        method: fn(ClusterClient<Channel>, Request<M>) -> F,
+    ) -> Result<T, Error> {
+        let send = |attempt: Attempt| {
+            let mut request = attempt.request(message.clone());
+            request.set_timeout(within);
+            method(attempt.cluster(), request)
         };
-        Ok(Operator { nodes: endpoints.iter().map(client).collect::<Result<_, _>>()? })
+        let answer = self.nodes[node].call_within(Op::Write, within, send).await;
+        answer.map_err(|error| Error::Unable(format!("{:?}: {error}", error.code)))
+    }
+
+    /// Asks these nodes the same question at once. Returns the answers that come in time.
+    async fn ask<M, T, F>(
+        &self,
+        nodes: &[usize],
+        within: Duration,
+        method: fn(ClusterClient<Channel>, Request<M>) -> F,
+    ) -> Vec<T>
+    where
+        M: Clone + Default + Send + Sync + 'static,
+        T: Send + 'static,
+        F: Future<Output = Result<Response<T>, Status>> + Send + 'static,
+    {
+        let mut asked = JoinSet::new();
+        for node in nodes.iter().copied() {
+            let operator = self.clone();
+            asked.spawn(async move { operator.call(node, within, M::default(), method).await });
+        }
+        asked.join_all().await.into_iter().flatten().collect()
+    }
+
+    /// What a node reports of all nodes.
+    ///
+    /// # Errors
+    ///
+    /// The node does not answer.
+    pub async fn status(&self, node: usize) -> Result<proto::StatusResponse, Error> {
+        self.call(node, SLOW_WITHIN, proto::StatusRequest {}, |mut to, request| async move {
+            to.status(request).await
+        })
+        .await
+    }
+
+    /// The hints of all nodes, according to one of them.
+    ///
+    /// # Errors
+    ///
+    /// The node does not answer.
+    pub async fn hints(&self, node: usize) -> Result<proto::HintsResponse, Error> {
+        self.call(node, SLOW_WITHIN, proto::HintsRequest {}, |mut to, request| async move {
+            to.hints(request).await
+        })
+        .await
+    }
+
+    /// Creates a keyspace through a node.
+    ///
+    /// # Errors
+    ///
+    /// The node refuses, or does not answer. In the last case the keyspace may still be created.
+    pub async fn create_keyspace(&self, node: usize, new: proto::CreateKeyspaceRequest) -> Result<(), Error> {
+        self.call(node, SLOW_WITHIN, new, |mut to, request| async move { to.create_keyspace(request).await })
+            .await
+            .map(drop)
     }
 
     /// The members of the cluster according to the newest cluster map that one of these nodes has. Returns `None` if no
     /// node answers.
     pub async fn layout(&self, nodes: &[usize]) -> Option<proto::LayoutResponse> {
-        let mut asked = JoinSet::new();
-        for node in nodes {
-            let mut client = self.nodes[*node].clone();
-            asked.spawn(async move { timeout(ANSWER_WITHIN, client.layout(proto::LayoutRequest {})).await });
-        }
         let answers =
-            asked.join_all().await.into_iter().filter_map(|answer| Some(answer.ok()?.ok()?.into_inner()));
-        answers.max_by_key(|layout| layout.map_version)
+            self.ask(nodes, ANSWER_WITHIN, |mut to, request| async move { to.layout(request).await }).await;
+        answers.into_iter().max_by_key(|layout| layout.map_version)
     }
 
     /// The keyspaces according to the newest cluster map that one of these nodes has. Returns `None` if no node answers.
     pub async fn keyspaces(&self, nodes: &[usize]) -> Option<proto::ListKeyspacesResponse> {
-        let mut asked = JoinSet::new();
-        for node in nodes {
-            let mut client = self.nodes[*node].clone();
-            let request = proto::ListKeyspacesRequest {};
-            asked.spawn(async move { timeout(ANSWER_WITHIN, client.list_keyspaces(request)).await });
-        }
-        let answers =
-            asked.join_all().await.into_iter().filter_map(|answer| Some(answer.ok()?.ok()?.into_inner()));
-        answers.max_by_key(|listed| listed.map_version)
+        let answers = self
+            .ask(nodes, ANSWER_WITHIN, |mut to, request| async move { to.list_keyspaces(request).await })
+            .await;
+        answers.into_iter().max_by_key(|listed| listed.map_version)
     }
 
     /// What is staged and what moves, according to the newest cluster map that one of these nodes has.
@@ -72,16 +135,15 @@ impl Operator {
     ///
     /// No node answers.
     pub async fn plan(&self, nodes: &[usize]) -> Result<proto::PlanResponse, Error> {
-        let mut asked = JoinSet::new();
-        for node in nodes {
-            let mut client = self.nodes[*node].clone();
-            asked.spawn(async move { timeout(ANSWER_WITHIN, client.plan(proto::PlanRequest {})).await });
+        // On a busy machine all nodes may be late at once.
+        for within in [ANSWER_WITHIN, SLOW_WITHIN] {
+            let answers =
+                self.ask(nodes, within, |mut to, request| async move { to.plan(request).await }).await;
+            if let Some(newest) = answers.into_iter().max_by_key(|plan| plan.map_version) {
+                return Ok(newest);
+            }
         }
-        let answers =
-            asked.join_all().await.into_iter().filter_map(|answer| Some(answer.ok()?.ok()?.into_inner()));
-        answers
-            .max_by_key(|plan| plan.map_version)
-            .ok_or_else(|| Error::Unable("no node answers an operator".into()))
+        Err(Error::Unable("no node answers an operator".into()))
     }
 
     /// Asks one of these nodes after the other for a change, until one makes it. If no answer comes, the change may
@@ -101,17 +163,20 @@ impl Operator {
         // A node may refuse a change because it has an older cluster map than the one that the change is based on.
         // So all nodes are asked, and the first ones once more.
         for node in nodes.iter().chain(nodes).take_while(|_| Instant::now() < end) {
-            let mut request =
-                Request::new(proto::ChangeNodesRequest { if_version, change: Some(change.clone()) });
-            request.set_timeout(TRY_WITHIN);
-            match timeout(TRY_WITHIN, self.nodes[*node].clone().change_nodes(request)).await {
-                Ok(Ok(made)) => return Ok(made.into_inner()),
-                Ok(Err(status)) => {
-                    problem = format!("{:?}: {}", status.code(), status.message());
-                    sleep(PAUSE).await;
-                }
-                Err(_) => problem = format!("no answer in {TRY_WITHIN:?}"),
+            let message = proto::ChangeNodesRequest { if_version, change: Some(change.clone()) };
+            match self
+                .call(
+                    *node,
+                    TRY_WITHIN,
+                    message,
+                    |mut to, request| async move { to.change_nodes(request).await },
+                )
+                .await
+            {
+                Ok(made) => return Ok(made),
+                Err(error) => problem = error.to_string(),
             }
+            sleep(PAUSE).await;
         }
         Err(Error::Unable(format!("{change:?}: {problem}")))
     }

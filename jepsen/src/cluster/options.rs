@@ -35,6 +35,8 @@ pub struct Options {
     /// Whether the nodes' network cables can delay and duplicate packets. That makes every packet a little
     /// slower.
     pub taps: bool,
+    /// Whether the nodes have a cluster key, and require TLS and logins.
+    pub secure: bool,
     /// The number of partitions of the ring.
     pub partitions: u32,
     /// The seed for the random delays of packets.
@@ -60,6 +62,7 @@ impl Options {
             disk,
             clocks: false,
             taps: false,
+            secure: false,
             partitions: 32,
             seed: 0,
             config: String::new(),

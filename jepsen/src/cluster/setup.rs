@@ -1,11 +1,13 @@
 //! How a cluster is made, started, and removed.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use super::disk::Loop;
 use super::membership::{Follower, Membership};
 use super::operator::Operator;
+use super::secrets::{self, Secrets};
 use super::{Cluster, Disk, Isolation, Node, Options, READY_WITHIN, clock, ledger, ports};
 use crate::client::Targets;
 use crate::network::{self, Network};
@@ -86,10 +88,13 @@ impl Cluster {
         let endpoints: Vec<String> = nodes.iter().map(|node| format!("http://{}", node.client)).collect();
         let targets = Targets::default();
         targets.set((0..first).collect());
+        let secrets = options.secure.then(|| Secrets::make(&options.binary, nodes.len())).transpose()?;
         let cluster = Cluster {
             listed: nodes[..first].iter().map(|node| node.peer).collect(),
             membership: Membership::new(0..first),
-            operator: Operator::new(&endpoints)?,
+            operator: Operator::new(&endpoints, &secrets::of_operator(secrets.as_ref()))?,
+            secrets: secrets.map(Arc::new),
+            rotation: None,
             options,
             nodes,
             network,

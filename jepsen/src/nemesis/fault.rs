@@ -87,6 +87,8 @@ pub struct Needs {
     pub spares: bool,
     /// A member that is on the bootstrap list, however the members change.
     pub founder: bool,
+    /// A cluster key.
+    pub key: bool,
 }
 
 impl Needs {
@@ -101,6 +103,7 @@ impl Needs {
             strace: self.strace || other.strace,
             spares: self.spares || other.spares,
             founder: self.founder || other.founder,
+            key: self.key || other.key,
         }
     }
 
@@ -118,6 +121,8 @@ impl Needs {
             "needs strace"
         } else if self.spares && options.spares == 0 {
             "needs spare machines"
+        } else if self.key && !options.secure {
+            "needs a cluster with a key"
         } else {
             return Ok(());
         };

@@ -12,7 +12,7 @@
 //! 3. [`Nemesis::acted`] counts the starts that caused a fault. A run in which it stays 0 proves nothing.
 //!
 //! The fault lasts from `start` to `stop`. Only `restart` and `addresses` do all of
-//! their work within `start`. A change of `members` may go on after its `stop`, during the next faults.
+//! their work within `start`. A change of `members` or of the `key` may go on after its `stop`, during the next faults.
 
 pub mod addresses;
 pub mod clock;
@@ -20,6 +20,7 @@ pub mod clock_hours;
 pub mod disk;
 pub mod environment;
 mod fault;
+pub mod key;
 pub mod members;
 pub mod network;
 pub mod partition;
@@ -131,7 +132,7 @@ impl Nemesis {
 }
 
 /// The names of all nemeses.
-pub const NAMES: [&str; 29] = [
+pub const NAMES: [&str; 30] = [
     "kill",
     "pause",
     "restart",
@@ -161,6 +162,7 @@ pub const NAMES: [&str; 29] = [
     "wipe",
     "replicas",
     "kill-when-ready",
+    "key",
 ];
 
 /// The nemesis with this name.
@@ -196,6 +198,7 @@ pub fn by_name(name: &str) -> Option<Nemesis> {
         "wipe" => Nemesis::new(procedures::Wipe),
         "replicas" => Nemesis::new(procedures::Replicas::default()),
         "kill-when-ready" => Nemesis::new(procedures::KillWhenReady::default()),
+        "key" => Nemesis::new(key::Key),
         _ => return None,
     })
 }

@@ -41,7 +41,9 @@ pub fn run_blocking(line: &[String], input: &str) -> Result<String, Error> {
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
-    Err(failed(format!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim())))
+    // With `-o json`, quoral prints its errors on stdout.
+    let said = [output.stdout, output.stderr].concat();
+    Err(failed(format!("{}: {}", output.status, String::from_utf8_lossy(&said).trim())))
 }
 
 /// Calls [`run_blocking`] on a thread for blocking work.

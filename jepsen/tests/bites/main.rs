@@ -2,7 +2,7 @@
 //! outside.
 //!
 //! Most checks need root and namespaces, and run only on request. Without root only the nemeses for processes
-//! are checked, on the loopback network:
+//! and for the key are checked, on the loopback network:
 //!
 //! ```sh
 //! QUORAL_JEPSEN_ROOT=1 cargo test -p quoral-jepsen --test bites              # all checks
@@ -18,6 +18,7 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "it is its own test harness")]
 
 mod disks;
+mod keys;
 mod left;
 mod networks;
 mod processes;
@@ -93,6 +94,9 @@ async fn all(wanted: impl Fn(&str) -> bool) -> usize {
         let result = if name == "left-disks" { left::disks().await } else { left::processes() };
         failed += usize::from(!report(name, Duration::ZERO, result));
     }
+    if wanted("key") {
+        failed += keys::all().await;
+    }
     failed + real::all(&wanted).await
 }
 
@@ -108,7 +112,7 @@ async fn on_loopback() -> usize {
         let result = world::ensure(refused, || "the nemesis claims that it can act on loopback".into());
         failed += usize::from(!report(&format!("{name} refuses"), Duration::ZERO, result));
     }
-    failed
+    failed + keys::all().await
 }
 
 async fn one(name: &str, check: Check, world: &mut World) -> bool {

@@ -1,0 +1,173 @@
+//! The cluster key and the token of a secure cluster, and the search for them in the files of the nodes.
+//!
+//! 1. Key files are in a temporary directory, and the token is only in memory. So the reports contain neither.
+//! 2. Each machine has its own copy of the key file, also a spare one. The copy is not on the node's disk, so it survives the
+//!    loss of that disk.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use quoral_client::Credentials;
+use serde_json::Value;
+
+use super::Cluster;
+use crate::system::Error;
+use crate::system::command::{blocking, run_blocking, words};
+
+/// The length of the random end of a token. What comes before it is the token's id, which logs may show.
+const TOKEN_SECRET_CHARS: usize = 64;
+
+/// The operator's directory with `cluster.key` and `ca.pem`, and the copies of the machines.
+#[derive(Debug)]
+pub struct Secrets {
+    binary: PathBuf,
+    dir: tempfile::TempDir,
+    /// Pieces of the token and of all private keys so far, also of those that have been replaced.
+    pieces: Mutex<BTreeSet<String>>,
+}
+
+impl Secrets {
+    /// Makes a key, and copies it to so many machines. Blocks.
+    pub(super) fn make(binary: &Path, machines: usize) -> Result<Secrets, Error> {
+        let dir = tempfile::tempdir().map_err(|error| Error::io("the directory for keys", error))?;
+        let secrets = Secrets { binary: binary.to_owned(), dir, pieces: Mutex::default() };
+        secrets.quoral(&["key", "init", &secrets.dir().to_string_lossy()])?;
+        (0..machines).try_for_each(|machine| secrets.copy_to(machine))?;
+        Ok(secrets)
+    }
+
+    pub(super) fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// The operator's key file.
+    #[must_use]
+    pub fn key_file(&self) -> PathBuf {
+        self.dir().join("cluster.key")
+    }
+
+    /// The certificates that clients trust.
+    #[must_use]
+    pub fn ca_file(&self) -> PathBuf {
+        self.dir().join("ca.pem")
+    }
+
+    /// The key file that the node on a machine reads.
+    pub(super) fn copy_of(&self, machine: usize) -> PathBuf {
+        self.dir().join(format!("n{}.key", machine + 1))
+    }
+
+    /// Gives a machine the operator's present key file. A rename replaces the copy, so that a node never starts with half a file.
+    pub(super) fn copy_to(&self, machine: usize) -> Result<(), Error> {
+        let io = |error| Error::io("copying the key file", error);
+        let pem = std::fs::read_to_string(self.key_file()).map_err(io)?;
+        self.pieces().extend(private_lines(&pem));
+        let unfinished = self.dir().join("copy");
+        std::fs::copy(self.key_file(), &unfinished).map_err(io)?;
+        std::fs::rename(unfinished, self.copy_of(machine)).map_err(io)
+    }
+
+    /// Runs a verb of the command line, and returns its answer. Blocks.
+    pub(super) fn quoral(&self, verb: &[&str]) -> Result<Value, Error> {
+        // Variables such as QUORAL_TOKEN belong to other clusters.
+        let start = ["env", "-i", &self.binary.to_string_lossy(), "-o", "json"];
+        let answer = run_blocking(&words(&[&start, verb].concat()), "")?;
+        serde_json::from_str(&answer).map_err(|error| Error::Unable(format!("{verb:?}: {error}")))
+    }
+
+    fn pieces(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.pieces.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The lines of base64 in the private keys of a PEM file.
+fn private_lines(pem: &str) -> Vec<String> {
+    let keys = pem.split("-----BEGIN PRIVATE KEY-----").skip(1);
+    let lines = keys.flat_map(|key| key.lines().take_while(|line| !line.starts_with("-----")));
+    // A short line could appear anywhere by chance.
+    lines.filter(|line| line.len() >= 16).map(str::to_owned).collect()
+}
+
+/// Adds the files at or below `path` that contain one of the pieces to `found`.
+fn search(path: &Path, pieces: &BTreeSet<String>, found: &mut Vec<PathBuf>) -> std::io::Result<()> {
+    let mut look = || {
+        if path.is_dir() {
+            return path.read_dir()?.try_for_each(|entry| search(&entry?.path(), pieces, found));
+        }
+        let bytes = std::fs::read(path)?;
+        let text = String::from_utf8_lossy(&bytes);
+        if pieces.iter().any(|piece| text.contains(piece)) {
+            found.push(path.to_owned());
+        }
+        Ok(())
+    };
+    match look() {
+        // A spare machine has no files, and a running node deletes some of its own.
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
+}
+
+/// How an operator logs in: with the key, if there is one.
+pub(super) fn of_operator(secrets: Option<&Secrets>) -> Credentials {
+    secrets.map_or_else(Credentials::new, |secrets| Credentials::new().key_file(secrets.key_file()))
+}
+
+impl Cluster {
+    /// The key files, if the cluster is secure.
+    #[must_use]
+    pub fn secrets(&self) -> Option<&Arc<Secrets>> {
+        self.secrets.as_ref()
+    }
+
+    /// How an operator logs in.
+    pub fn operator_credentials(&self) -> Credentials {
+        of_operator(self.secrets.as_deref())
+    }
+
+    /// Adds a user who may only read and write one keyspace, or all with `*`. A cluster without a key needs no user.
+    ///
+    /// # Errors
+    ///
+    /// The user can't be added.
+    pub async fn add_worker(&self, keyspace: &'static str) -> Result<Credentials, Error> {
+        let Some(secrets) = self.secrets.clone() else { return Ok(Credentials::new()) };
+        let endpoint = self.nodes[0].client.to_string();
+        blocking(move || {
+            let key_file = secrets.key_file();
+            let login =
+                ["--endpoints", &endpoint, "--timeout", "15s", "--key-file", &key_file.to_string_lossy()];
+            let verb = ["user", "add", "worker", "--read", keyspace, "--write", keyspace];
+            let added = secrets.quoral(&[&login[..], &verb].concat())?;
+            let token =
+                added["token"].as_str().ok_or_else(|| Error::Unable("`user add` gave no token".into()))?;
+            secrets.pieces().insert(token[token.len().saturating_sub(TOKEN_SECRET_CHARS)..].to_owned());
+            Ok(Credentials::new().ca_file(secrets.ca_file()).token(token))
+        })
+        .await
+    }
+
+    /// The logs and data files that contain the token or the text of a private key. Nodes may lose their own disks when the
+    /// cluster stops, so this must be called before.
+    ///
+    /// # Errors
+    ///
+    /// A file can't be read.
+    pub async fn leaks(&self) -> Result<Vec<PathBuf>, Error> {
+        let Some(secrets) = &self.secrets else { return Ok(Vec::new()) };
+        let pieces = secrets.pieces().clone();
+        let paths: Vec<PathBuf> =
+            self.nodes.iter().flat_map(|node| [node.log(), node.data_from_outside()]).collect();
+        blocking(move || {
+            let mut found = Vec::new();
+            for path in paths {
+                search(&path, &pieces, &mut found)
+                    .map_err(|error| Error::io(path.display().to_string(), error))?;
+            }
+            Ok(found)
+        })
+        .await
+    }
+}
