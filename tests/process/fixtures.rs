@@ -1,7 +1,7 @@
 //! The data directories that each release has left open whole: with every record, hint and request id.
 //!
 //! `tests/process/fixtures/make` makes them with the program of a release, and says what is in them. The tests expect the
-//! answers that this program gave. `upgrades.rs` has the fixture of level 1.
+//! answers that this program gave. `upgrades.rs` has the fixture of level 1, and [`users`] those with users.
 //!
 //! Why the age of a fixture does not matter:
 //! 1. A node remembers request ids for ten minutes from its start, whenever they were stored.
@@ -10,6 +10,7 @@
 //! 3. A tombstone is purged only after two confirmations that are ten minutes apart, and no test runs that long.
 
 mod formats;
+mod users;
 
 use std::path::Path;
 use std::process::Command;
@@ -33,22 +34,24 @@ struct Exchange {
     answer: Vec<Value>,
 }
 
-/// The three nodes of a fixture, which are not started yet.
+/// The nodes of a fixture, which are not started yet.
 struct Fixture {
     name: String,
     cluster: Cluster,
 }
 
-/// The fixtures of an engine. A release that brings a new level must add its own, or this panics.
+/// The fixtures of an engine. A release that brings a new level must add its own, or this panics. Level 4 has none, because it
+/// changes only the cluster map.
 fn fixtures(engine: &str) -> impl Iterator<Item = Fixture> {
-    (3..=ReleaseLevel::NEWEST.0).map(move |level| Fixture::unpack(format!("level-{level}-{engine}")))
+    let levels = (3..=ReleaseLevel::NEWEST.0).filter(|level| *level != 4);
+    levels.map(move |level| Fixture::unpack(format!("level-{level}-{engine}"), 3))
 }
 
 impl Fixture {
-    fn unpack(name: String) -> Fixture {
+    fn unpack(name: String, nodes: u16) -> Fixture {
         let archive = format!("{}/tests/process/fixtures/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
         assert!(Path::new(&archive).exists(), "{archive} is missing: run tests/process/fixtures/make");
-        let cluster = Cluster::made(3);
+        let cluster = Cluster::made(nodes);
         let folder = cluster.dir.path().join("fixture");
         std::fs::create_dir(&folder).expect("a folder");
         let tar = Command::new("tar").args(["-xzf", &archive, "-C"]).arg(&folder).output().expect("tar runs");

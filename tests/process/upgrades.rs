@@ -183,12 +183,12 @@ fn a_data_directory_of_a_newer_release_is_refused_and_left_alone() {
     assert!(node.ended(WITHIN).is_some(), "{}", node.log_tail(20));
     let identity = node.data().join("identity.toml");
     let whole = fs::read_to_string(&identity).expect("an identity");
+    let level = format!("level = {}\n", ReleaseLevel::NEWEST);
     for (newer, text) in [
         ("format = 3\nlevel = 7\n", "was written by a newer release (level 7)"),
         ("format = 9\n", "was written by a newer release (format 9)"),
     ] {
-        fs::write(&identity, whole.replace("level = 3\n", "").replace("format = 3\n", newer))
-            .expect("written");
+        fs::write(&identity, whole.replace(&level, "").replace("format = 3\n", newer)).expect("written");
         assert_refused(node, Path::new(BINARY), &bootstrap, text);
     }
     fs::write(&identity, whole).expect("written");
