@@ -15,6 +15,7 @@ use std::time::{Duration, SystemTime};
 
 use quoral::canary;
 use quoral::hinted::queue::Hint;
+use quoral::ring::access::Access;
 use quoral::ring::layout::ClusterMap;
 use quoral::storage::{Storage, schema};
 use quoral::telemetry::finished::{RequestOutcome, Verb};
@@ -109,8 +110,14 @@ impl Cluster {
 
     /// Starts all nodes at once.
     pub fn new(setup: Setup) -> Cluster {
+        Cluster::with_access(setup, |_| Access::default())
+    }
+
+    /// Starts all nodes at once, with users in their first map. `access` gets that map, which has the ids of the keyspaces.
+    pub fn with_access(setup: Setup, access: fn(&ClusterMap) -> Access) -> Cluster {
         // A real cluster begins with a vote. Here that would add a change of the map to each simulation.
-        let first_map = ClusterMap { level: setup.level, ..first_map(&config(0, &setup), &setup.spaces) };
+        let map = first_map(&config(0, &setup), &setup.spaces);
+        let first_map = ClusterMap { level: setup.level, access: Arc::new(access(&map)), ..map };
         Cluster::begin(setup, first_map)
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use quoral::canary::Canary;
 use quoral::ring::release::ReleaseLevel;
+use quoral::security::login::Mode;
 use quoral::types::limits;
 use quoral::types::policy::Conflicts;
 use rand::rngs::StdRng;
@@ -221,6 +222,7 @@ pub fn draw(seed: u64, canary: Option<Canary>) -> Draw {
         upkeep,
         canary,
         level: ReleaseLevel::NEWEST,
+        mode: Mode::Off,
     };
     let more = More::draw(seed);
     if more.streams {

@@ -31,6 +31,7 @@ mod procedures;
 mod processes;
 mod regressions;
 mod repairs;
+mod rights;
 mod scenarios;
 mod script;
 mod story;

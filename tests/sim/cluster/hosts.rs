@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use quoral::node::config::{
     BootstrapConfig, BootstrapNode, ClockConfig, Config, LimitsConfig, ListenConfig, LogConfig, NodeConfig,
-    RuntimeConfig, StorageConfig, UpgradeConfig,
+    RuntimeConfig, SecurityConfig, StorageConfig, UpgradeConfig,
 };
 use quoral::node::host::env::{CommitMode, Env};
 use quoral::node::lifecycle::error::StartError;
@@ -139,7 +139,7 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
         },
         runtime: RuntimeConfig { threads: 1 },
         upgrade: UpgradeConfig { settle_ms: 0 },
-        security: Default::default(),
+        security: SecurityConfig { mode: setup.mode, ..Default::default() },
         log: LogConfig { level: "info".into() },
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use quoral::canary::Canary;
 use quoral::ring::release::ReleaseLevel;
+use quoral::security::login::Mode;
 use quoral::types::limits;
 
 use crate::draw::default_space;
@@ -48,6 +49,8 @@ pub struct Setup {
     pub canary: Option<Canary>,
     /// The level of the first cluster map.
     pub level: ReleaseLevel,
+    /// Whether the nodes require logins. They never have a key, so they use no TLS.
+    pub mode: Mode,
 }
 
 impl Setup {
@@ -68,6 +71,7 @@ impl Setup {
             upkeep: Upkeep::USUAL,
             canary: None,
             level: ReleaseLevel::NEWEST,
+            mode: Mode::Off,
         }
     }
 }
