@@ -14,6 +14,7 @@ mod founding;
 mod owners;
 mod quorum;
 mod rebalance;
+mod replay;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -126,7 +127,7 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 17] = [
+const MACHINES: [(&str, Begin); 18] = [
     ("put", quorum::put),
     ("read", quorum::read),
     ("forward", quorum::forward),
@@ -144,6 +145,7 @@ const MACHINES: [(&str, Begin); 17] = [
     ("pace", rebalance::pace),
     ("agenda", rebalance::agenda),
     ("founder", founding::founder),
+    ("sessions", replay::sessions),
 ];
 
 /// Runs a script. Returns it with the effects that the machines really asked for.
@@ -183,9 +185,10 @@ fn every_machine_does_what_its_scripts_say() {
     let entries = entries.chain(folder("src/antientropy/scripts")).chain(folder("src/tombstone/scripts"));
     let entries = entries.chain(folder("src/replica/scripts")).chain(folder("src/rebalance/scripts"));
     let entries = entries.chain(folder("src/ring/transition/scripts")).chain(folder("src/ring/scripts"));
+    let entries = entries.chain(folder("src/security/scripts"));
     let mut scripts: Vec<PathBuf> = entries.map(|e| e.expect("an entry").path()).collect();
     scripts.sort();
-    assert!(scripts.len() >= 88, "some scripts are missing");
+    assert!(scripts.len() >= 93, "some scripts are missing");
     for path in scripts {
         let text = std::fs::read_to_string(&path).expect("a script");
         assert!(text.starts_with("# Rule "), "{}: the first line states the rule", path.display());

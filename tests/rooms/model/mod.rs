@@ -12,6 +12,7 @@ mod founding;
 mod lww;
 mod owners;
 mod register;
+mod replay;
 mod siblings;
 
 use std::collections::HashSet;
