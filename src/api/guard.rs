@@ -34,8 +34,8 @@ pub struct Guard {
     pub map: watch::Receiver<Arc<ClusterMap>>,
     /// The time on which the nodes agree, by which tokens expire.
     pub now: Box<dyn Fn() -> WallMs + Send + Sync>,
-    /// Whether the node starts. Its map may then be older than a token.
-    pub is_starting: Box<dyn Fn() -> bool + Send + Sync>,
+    /// Whether the map here may be older than a new token: the node starts, is cut off, or has heard of a newer map.
+    pub may_be_behind: Box<dyn Fn() -> bool + Send + Sync>,
     /// The audit log.
     pub audit: Arc<Audit>,
 }
@@ -215,10 +215,12 @@ impl Guard {
 
     /// Logs a login that has failed, and makes the error for the caller.
     pub fn refuse_login(&self, caller: &Caller, why: &NoLogin) -> Failure {
-        if matches!(why, NoLogin::UnknownToken | NoLogin::UnknownUser(_)) && (self.is_starting)() {
-            return Failure::early(Cause::NotServing("starting, and does not know this login yet".into()));
-        }
         self.audit.refuse(caller.address, event(Identity::Anonymous, caller, "login"), why.to_string());
+        if matches!(why, NoLogin::UnknownToken | NoLogin::UnknownUser(_)) && (self.may_be_behind)() {
+            // A client does not repeat a refused login, but after this error it asks another node.
+            let state = "starting or cut off, and does not know this login: it is new, revoked or wrong";
+            return Failure::early(Cause::NotServing(state.into()));
+        }
         Failure::early(Cause::NoLogin(why.to_string()))
     }
 
@@ -389,7 +391,7 @@ impl Guard {
             mode,
             map,
             now: Box::new(|| WallMs(0)),
-            is_starting: Box::new(|| false),
+            may_be_behind: Box::new(|| false),
             audit: Arc::default(),
         }
     }

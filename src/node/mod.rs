@@ -23,8 +23,8 @@
 //!
 //! # The way of a put
 //!
-//! 1. `src/node/service/clients.rs` gets a validated request from the frontend, and asks [`admission`]
-//!    whether there is room for it.
+//! 1. `src/node/service/clients.rs` gets a validated request from the frontend, has its rights checked, and asks
+//!    [`admission`] whether there is room for it.
 //! 2. `src/node/requests/write.rs` finds the replicas of the key in the cluster map. If another node must
 //!    coordinate the write, `src/node/requests/forward.rs` sends the request there, and that node runs the
 //!    next steps. If the write has a request id, `src/node/requests/repeat.rs` first finds out whether it was

@@ -39,6 +39,7 @@
 //! - A node that is down keeps its partitions. Only a decided map changes ownership.
 
 pub mod access;
+mod access_checks;
 mod addresses;
 pub mod candidacy;
 pub mod decree;

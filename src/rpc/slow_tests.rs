@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, duplex, split};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufWriter, duplex, split};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use tokio_stream::StreamExt as _;
@@ -21,6 +21,8 @@ use crate::net::transport::{BoxFuture, Connection, Datagrams, Listener, Network}
 struct SlowNetwork {
     /// How many bytes a sender can write before it has to wait.
     buffer: usize,
+    /// Whether the sender has a buffer of its own, as with TLS. Then its flushes wait, and not its writes.
+    is_like_tls: bool,
     stops_at: Instant,
     server: mpsc::UnboundedSender<Connection>,
 }
@@ -53,6 +55,7 @@ impl Network for SlowNetwork {
         tokio::spawn(carry(from_far, to_near, self.stops_at));
         let address = SocketAddr::from(([127, 0, 0, 1], 1));
         assert!(self.server.send(Connection::new(far, address)).is_ok(), "the server runs");
+        let near = BufWriter::with_capacity(if self.is_like_tls { 64 << 10 } else { 0 }, near);
         Box::pin(async move { Ok(Connection::new(near, address)) })
     }
 
@@ -70,20 +73,24 @@ impl Network for SlowNetwork {
 }
 
 /// Sends a message of this size, to which the server answers `NOT_FOUND`. Returns the outcome, and how long it took.
-async fn send(bytes: usize, buffer: usize, stops_after: Duration) -> (Status, Duration) {
+async fn send(
+    bytes: usize,
+    (buffer, is_like_tls): (usize, bool),
+    stops_after: Duration,
+) -> (Status, Duration) {
     let began = Instant::now();
     let (server, connections) = mpsc::unbounded_channel();
     let connections = UnboundedReceiverStream::new(connections).map(link::watched).map(Ok::<_, io::Error>);
     let (_, health) = tonic_health::server::health_reporter();
     tokio::spawn(service::builder().add_service(health).serve_with_incoming(connections));
-    let network = Arc::new(SlowNetwork { buffer, stops_at: began + stops_after, server });
+    let network = Arc::new(SlowNetwork { buffer, is_like_tls, stops_at: began + stops_after, server });
     let mut client = HealthClient::new(link::channel(network, "peer:1").expect("an address"));
     let outcome = client.check(HealthCheckRequest { service: "x".repeat(bytes) }).await;
     (outcome.expect_err("there is no such service"), began.elapsed())
 }
 
 /// With the small buffer writes wait. With the large one they return at once, and the bytes wait in the network.
-const BUFFERS: [usize; 2] = [300_000, 4 << 20];
+const BUFFERS: [(usize, bool); 3] = [(300_000, false), (300_000, true), (4 << 20, false)];
 
 #[tokio::test(start_paused = true)]
 async fn a_large_message_arrives_over_a_slow_network() {

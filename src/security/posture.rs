@@ -25,7 +25,7 @@ pub struct Posture {
     pub keys: Vec<KeyId>,
     /// Whether it has two keys, and uses the newer one.
     pub uses_new_key: bool,
-    /// Its connections with other nodes that depend on a key that it does not use.
+    /// The connections that it has opened to other nodes, and that depend on a key that it does not use.
     pub old_key_connections: u64,
     /// When the operator's own certificate expires.
     pub certificate_expires: Option<WallMs>,

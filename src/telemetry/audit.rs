@@ -108,6 +108,11 @@ impl Audit {
         self.write(event, outcome, None);
     }
 
+    /// Writes a line about something that a node has done by itself.
+    pub fn by_node(&self, what: &'static str, detail: Option<String>) {
+        self.record(&Event { who: "node".into(), what, detail, ..Event::default() }, &Outcome::Ok);
+    }
+
     fn write(&self, event: &Event, outcome: &Outcome, repeats: Option<u64>) {
         let Some(Output { log, node, now }) = &self.output else { return };
         let line = Line { time: now().utc(), node, event, outcome, repeats };

@@ -56,6 +56,7 @@ mod repair_bytes;
 mod repair_now;
 mod retries;
 mod scrub;
+mod security;
 mod semantics;
 mod session_stream;
 mod sessions;

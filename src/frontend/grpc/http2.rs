@@ -43,7 +43,7 @@ use super::convert;
 use super::direct::{DirectAnswer, DirectCall, DirectCalls, Method};
 use super::goaway::GoAway;
 use super::incoming::{Incoming, ReadAhead};
-use super::login::{Door, HEALTH, Standing};
+use super::login::{Disposition, HEALTH, LoginCheck};
 use crate::api::HeldBytes;
 use crate::api::guard::Guard;
 use crate::frontend::admission::{AdmittedCall, CallAdmission, Reads, overloaded};
@@ -184,12 +184,12 @@ async fn serve_one(
     keep_alive: KeepAlive,
     go_away: GoAway,
 ) -> Result<(), h2::Error> {
-    let mut door = Door::new(services.guard.clone(), connection.connect_info());
-    let window = if door.is_stranger() { STRANGER_WINDOW } else { CONNECTION_WINDOW };
+    let mut logins = LoginCheck::new(services.guard.clone(), connection.connect_info());
+    let window = if logins.is_stranger() { STRANGER_WINDOW } else { CONNECTION_WINDOW };
     let handshake = builder(window).handshake::<_, Bytes>(LiveSocket::new(connection, None));
-    let handshake = tokio::time::timeout_at(door.login_by(), handshake).await;
+    let handshake = tokio::time::timeout_at(logins.login_by(), handshake).await;
     let mut client = handshake.map_err(|_| Reason::SETTINGS_TIMEOUT)??;
-    door.has_spoken();
+    logins.has_spoken();
     let mut pulse = client.ping_pong().map(|pings| Pulse::new(pings, keep_alive));
     let mut refused: Vec<SendResponse<Bytes>> = Vec::new();
     let mut open = go_away.open();
@@ -197,26 +197,28 @@ async fn serve_one(
     let mut is_going_away = false;
     poll_fn(move |cx| {
         loop {
-            let standing = door.poll_standing(cx);
-            if standing == Standing::Closed {
+            let disposition = logins.poll_disposition(cx);
+            if disposition == Disposition::Closed {
                 return Poll::Ready(Err(Reason::ENHANCE_YOUR_CALM.into()));
             }
-            if !is_going_away && (standing == Standing::Leaves || must_go_away.as_mut().poll(cx).is_ready()) {
+            if !is_going_away
+                && (disposition == Disposition::Leaves || must_go_away.as_mut().poll(cx).is_ready())
+            {
                 is_going_away = true;
                 client.graceful_shutdown();
             }
             match client.poll_accept(cx) {
                 Poll::Ready(Some(call)) => {
                     let (request, mut respond) = call?;
-                    let was_stranger = door.is_stranger();
-                    let caller = match door.enter(&request) {
+                    let was_stranger = logins.is_stranger();
+                    let caller = match logins.enter(&request) {
                         Ok(caller) => caller,
                         Err(refusal) => {
                             let _ = respond.send_response(*refusal, true);
                             continue;
                         }
                     };
-                    if was_stranger && !door.is_stranger() {
+                    if was_stranger && !logins.is_stranger() {
                         client.set_target_window_size(CONNECTION_WINDOW);
                     }
                     match let_in(&call_admission, caller.address, request.uri().path()) {

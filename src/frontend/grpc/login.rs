@@ -36,7 +36,7 @@ const LEAVE_WITHIN: Duration = Duration::from_secs(1);
 
 /// What must happen to a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum Disposition {
     /// Nothing.
     Stays,
     /// It gets HTTP/2's GOAWAY.
@@ -51,24 +51,24 @@ struct Stranger {
     calls: usize,
 }
 
-/// Lets the calls of one connection in.
-pub struct Door {
+/// Checks the calls of one connection.
+pub struct LoginCheck {
     guard: Arc<Guard>,
     connection: ConnectInfo,
     stranger: Option<Stranger>,
 }
 
-impl Door {
+impl LoginCheck {
     /// For a connection whose TLS handshake is done, if it has one.
-    pub fn new(guard: Arc<Guard>, connection: ConnectInfo) -> Door {
-        let mut door = Door { guard, connection, stranger: None };
-        if door.guard.mode == Mode::Required
-            && door.guard.identify(&door.guard.map(), &door.connection.caller).is_err()
+    pub fn new(guard: Arc<Guard>, connection: ConnectInfo) -> LoginCheck {
+        let mut check = LoginCheck { guard, connection, stranger: None };
+        if check.guard.mode == Mode::Required
+            && check.guard.identify(&check.guard.map(), &check.connection.caller).is_err()
         {
-            door.stranger =
-                Some(Stranger { timer: Box::pin(sleep_until(door.login_by())), is_late: false, calls: 0 });
+            check.stranger =
+                Some(Stranger { timer: Box::pin(sleep_until(check.login_by())), is_late: false, calls: 0 });
         }
-        door
+        check
     }
 
     /// Whether the connection must still log in.
@@ -89,19 +89,19 @@ impl Door {
     }
 
     /// Wakes the task when time changes the answer.
-    pub fn poll_standing(&mut self, cx: &mut Context<'_>) -> Standing {
-        let Some(stranger) = &mut self.stranger else { return Standing::Stays };
+    pub fn poll_disposition(&mut self, cx: &mut Context<'_>) -> Disposition {
+        let Some(stranger) = &mut self.stranger else { return Disposition::Stays };
         while stranger.timer.as_mut().poll(cx).is_ready() {
             if std::mem::replace(&mut stranger.is_late, true) {
-                return Standing::Closed;
+                return Disposition::Closed;
             }
             stranger.timer.as_mut().reset(Instant::now() + LEAVE_WITHIN);
         }
         match stranger.calls {
-            STRANGER_CALLS_REFUSED.. => Standing::Closed,
-            STRANGER_CALLS.. => Standing::Leaves,
-            _ if stranger.is_late => Standing::Leaves,
-            _ => Standing::Stays,
+            STRANGER_CALLS_REFUSED.. => Disposition::Closed,
+            STRANGER_CALLS.. => Disposition::Leaves,
+            _ if stranger.is_late => Disposition::Leaves,
+            _ => Disposition::Stays,
         }
     }
 
@@ -136,5 +136,66 @@ impl Door {
             Err(_) => return Ok(caller),
         };
         Err(Box::new(refusal.into_http()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::task::Poll;
+
+    use super::*;
+    use crate::security::login::{Credential, Transport};
+    use crate::types::ids::KeyId;
+
+    fn check(credential: Credential) -> LoginCheck {
+        let caller = Caller { address: ([127, 0, 0, 1], 1).into(), transport: Transport::Tls, credential };
+        LoginCheck::new(
+            Arc::new(Guard { mode: Mode::Required, ..Guard::open() }),
+            ConnectInfo { caller, place: None },
+        )
+    }
+
+    /// The time from now until the connection has this disposition.
+    async fn time_until(check: &mut LoginCheck, wanted: Disposition) -> Duration {
+        let began = Instant::now();
+        poll_fn(|cx| if check.poll_disposition(cx) == wanted { Poll::Ready(()) } else { Poll::Pending })
+            .await;
+        began.elapsed()
+    }
+
+    fn call(check: &mut LoginCheck, path: &str) -> bool {
+        check
+            .enter(&Request::post(path).header("content-type", "application/grpc").body(()).expect("valid"))
+            .is_ok()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stranger_has_ten_seconds_and_a_user_has_no_limit() {
+        let mut stranger = check(Credential::None);
+        assert!(call(&mut stranger, "/grpc.health.v1.Health/Check"), "a health check is no login");
+        assert_eq!(time_until(&mut stranger, Disposition::Leaves).await, LOGIN_WITHIN);
+        assert_eq!(time_until(&mut stranger, Disposition::Closed).await, LEAVE_WITHIN);
+        let mut admin = check(Credential::ClusterKey(KeyId(1)));
+        assert!((0..2 * STRANGER_CALLS_REFUSED).all(|_| call(&mut admin, "/quoral.v1.Kv/Get")));
+        assert!(
+            tokio::time::timeout(100 * LOGIN_WITHIN, time_until(&mut admin, Disposition::Leaves))
+                .await
+                .is_err()
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stranger_has_few_calls() {
+        let mut stranger = check(Credential::None);
+        let served = (1..STRANGER_CALLS_REFUSED)
+            .filter(|_| call(&mut stranger, "/grpc.health.v1.Health/Watch"))
+            .count();
+        assert_eq!(
+            (served, time_until(&mut stranger, Disposition::Leaves).await),
+            (STRANGER_CALLS, Duration::ZERO)
+        );
+        assert!(!call(&mut stranger, "/quoral.v1.Kv/Get"));
+        assert_eq!(time_until(&mut stranger, Disposition::Closed).await, Duration::ZERO);
     }
 }

@@ -25,6 +25,7 @@ use rustls::{
     AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error,
     RootCertStore, ServerConfig, SignatureScheme, SupportedProtocolVersion,
 };
+use tokio::time::Instant;
 
 use super::files::{Files, provider};
 use super::key::{ClusterKey, ClusterKeys};
@@ -56,6 +57,7 @@ pub(super) struct Material {
     pub(super) keys: Arc<ClusterKeys>,
     pub(super) dialer: Arc<ClientConfig>,
     pub(super) operator_certificate_expires: Option<WallMs>,
+    pub(super) made: Instant,
     peer_port: Arc<ServerConfig>,
     client_port: Arc<ServerConfig>,
     http_port: Arc<ServerConfig>,
@@ -139,6 +141,7 @@ impl Material {
             keys,
             nodes,
             issued: now,
+            made: Instant::now(),
         })
     }
 

@@ -38,11 +38,14 @@ pub struct Settings {
 /// The bytes and the permissions of each file of a setting, or why one can't be read.
 type Content = Result<Vec<(Vec<u8>, u32)>, String>;
 
+/// Finds what the files of a setting mean, or why they can't be used.
+type Parse<T> = fn(&[(Vec<u8>, u32)]) -> Result<T, String>;
+
 /// What one setting's files mean.
 pub(super) struct Watched<T> {
     setting: &'static str,
     paths: Vec<PathBuf>,
-    parse: fn(&[(Vec<u8>, u32)]) -> Result<T, String>,
+    parse: Parse<T>,
     last_read: Content,
     last_judged: Content,
     problem: Option<Invalid>,
@@ -59,11 +62,7 @@ fn problem(setting: &str, paths: &[PathBuf], problem: &str) -> Invalid {
 }
 
 impl<T> Watched<T> {
-    fn read(
-        setting: &'static str,
-        paths: Vec<PathBuf>,
-        parse: fn(&[(Vec<u8>, u32)]) -> Result<T, String>,
-    ) -> Result<Watched<T>, Invalid> {
+    fn read(setting: &'static str, paths: Vec<PathBuf>, parse: Parse<T>) -> Result<Watched<T>, Invalid> {
         let content = content(&paths);
         let value =
             content.clone().and_then(|files| parse(&files)).map_err(|why| problem(setting, &paths, &why))?;

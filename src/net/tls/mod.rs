@@ -7,8 +7,8 @@
 //! 1. Each port looks at the first byte of a connection to tell TLS from plain text.
 //! 2. In the mode "optional", a node tries TLS first. It sends plain text only to an address that has never shown the key.
 //! 3. A connection is closed when the key that its other end has shown is dropped.
-//! 4. When a node begins to use a new key, it closes the connections with other nodes in which it has shown the old one. It
-//!    does so one at a time, so that a quorum stays connected. When the old key is dropped, no connection needs it any more.
+//! 4. While a key is replaced, each node opens its connections to the others again, one at a time
+//!    (`src/node/peers/rekey.rs`). So when the old key is dropped, no connection between nodes needs it any more.
 //!
 //! Caveat: the mode "optional" is not secure, because it accepts plain text from anyone.
 
@@ -28,6 +28,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use self::certificates::Material;
@@ -38,7 +39,7 @@ use self::socket::Socket;
 use super::transport::Connection;
 use crate::security::login::{Caller, Credential, Identity, Mode, Transport};
 use crate::security::posture::Posture;
-use crate::telemetry::audit::{Audit, Event, Outcome};
+use crate::telemetry::audit::{Audit, Event};
 use crate::telemetry::process::Port;
 use crate::telemetry::security::{SECURITY, Unprotected};
 use crate::types::error::Invalid;
@@ -46,20 +47,37 @@ use crate::types::ids::KeyId;
 use crate::types::limits::{GOSSIP_MEMBERS_MAX, LOGIN_WITHIN};
 use crate::types::time::WallMs;
 
-/// How often [`Tls::tend`] must be called. A link between two nodes is up again in less time.
+/// How often [`Tls::tend`] must be called. A changed file counts after two calls.
 pub const TEND_EVERY: Duration = Duration::from_millis(250);
+/// The longest pause until a connection is opened again whose other end still used the old key.
+const REDIAL_PAUSE_MAX: Duration = Duration::from_secs(20);
 /// The first byte of a TLS handshake. Neither HTTP/1.1 nor HTTP/2 begins with it.
 const HANDSHAKE: u8 = 0x16;
 /// What a node without a key is told. It appears in that node's log.
 const PEER_NEEDS_KEY: &str =
     "the other node requires TLS: give this node the cluster key (security.key_file)";
 
-/// A connection that depends on a cluster key.
+/// A connection whose other end has shown a cluster key.
 struct Tracked {
     theirs: KeyId,
-    /// The key that this node has shown, if the other end is a node.
-    own: Option<KeyId>,
+    /// `None` if the other end has opened the connection.
+    dialed: Option<Dialed>,
     close: oneshot::Sender<()>,
+}
+
+struct Dialed {
+    /// The key that this node has shown.
+    own: KeyId,
+    /// From when on it is worth trying whether the other end has changed its key.
+    redial_at: Instant,
+}
+
+impl Tracked {
+    /// Whether this node has opened the connection, and one of its ends has shown another key than `used`.
+    fn is_outdated(&self, used: KeyId) -> bool {
+        self.dialed.as_ref().is_some_and(|dialed| dialed.own != used || self.theirs != used)
+            && !self.close.is_closed()
+    }
 }
 
 /// The keys, certificates and encrypted connections of one node.
@@ -96,14 +114,12 @@ impl Tls {
     pub fn posture(&self) -> Posture {
         let material = self.material();
         let used = material.keys.used().id;
-        let is_old = |one: &&Tracked| {
-            one.own.is_some_and(|own| own != used || one.theirs != used) && !one.close.is_closed()
-        };
         Posture {
             mode: self.settings.mode,
             keys: material.key_ids(),
             uses_new_key: material.keys.step() == Step::NewUsed,
-            old_key_connections: lock(&self.tracked).iter().filter(is_old).count() as u64,
+            old_key_connections: lock(&self.tracked).iter().filter(|one| one.is_outdated(used)).count()
+                as u64,
             certificate_expires: material.operator_certificate_expires,
             is_beyond_loopback: false,
             problem: lock(&self.problem).clone(),
@@ -126,23 +142,32 @@ impl Tls {
         }
         let material = self.material();
         let accepted = material.key_ids();
-        for setting in changed {
-            let detail = Some(format!("{setting}; the node uses the first of the keys {accepted:?}"));
-            self.audit.record(
-                &Event { who: "node".into(), what: "reload", detail, ..Event::default() },
-                &Outcome::Ok,
-            );
-        }
         let expires = material.operator_certificate_expires.map_or(0, |at| at.0 / 1_000);
         SECURITY.certificate_expiry.set(i64::try_from(expires).unwrap_or(i64::MAX));
         let mut tracked = lock(&self.tracked);
         tracked.retain(|one| !one.close.is_closed());
-        let mut closed: Vec<Tracked> =
-            tracked.extract_if(.., |one| !accepted.contains(&one.theirs)).collect();
-        closed.extend(tracked.extract_if(.., |one| one.own.is_some_and(|own| own != accepted[0])).take(1));
-        for one in closed {
+        for one in tracked.extract_if(.., |one| !accepted.contains(&one.theirs)) {
             let _ = one.close.send(());
         }
+        // This comes last, so that the line means that a dropped key is shut out.
+        for setting in changed {
+            let detail = Some(format!("{setting}; the node uses the first of the keys {accepted:?}"));
+            self.audit.by_node("reload", detail);
+        }
+    }
+
+    /// Whether the node has two keys, and uses the newer one.
+    pub fn is_using_new_key(&self) -> bool {
+        self.material().keys.step() == Step::NewUsed
+    }
+
+    /// Closes one connection that this node has opened with another key than it uses now, on either end. Returns whether there
+    /// was one.
+    pub fn close_outdated(&self) -> bool {
+        let used = self.material().keys.used().id;
+        let is_due = |dialed: &Dialed| dialed.own != used || dialed.redial_at <= Instant::now();
+        let must_close = |one: &mut Tracked| one.is_outdated(used) && one.dialed.as_ref().is_some_and(is_due);
+        lock(&self.tracked).extract_if(.., must_close).next().is_some_and(|one| one.close.send(()).is_ok())
     }
 
     fn refuse(&self, from: SocketAddr, what: &'static str, reason: String) {
@@ -209,8 +234,7 @@ impl Tls {
         let stream = TlsAcceptor::from(material.server(port)).accept(socket).await?;
         let credential = material.credential(port, stream.get_ref().1.peer_certificates())?;
         if let Credential::ClusterKey(theirs) = credential {
-            let own = (port == Port::Peer).then(|| material.keys.used().id);
-            lock(&self.tracked).push(Tracked { theirs, own, close });
+            lock(&self.tracked).push(Tracked { theirs, dialed: None, close });
         }
         Ok(Connection {
             stream: Box::new(stream),
@@ -228,7 +252,10 @@ impl Tls {
             TlsConnector::from(material.dialer.clone()).connect(certificates::peer_name(), socket).await?;
         let credential = material.credential(Port::Peer, stream.get_ref().1.peer_certificates())?;
         if let Credential::ClusterKey(theirs) = credential {
-            lock(&self.tracked).push(Tracked { theirs, own: Some(material.keys.used().id), close });
+            // The pauses double, because an operator may take hours to copy the file to all nodes.
+            let redial_at = Instant::now() + material.made.elapsed().clamp(TEND_EVERY, REDIAL_PAUSE_MAX);
+            let dialed = Some(Dialed { own: material.keys.used().id, redial_at });
+            lock(&self.tracked).push(Tracked { theirs, dialed, close });
         }
         self.has_shown_key(address);
         let caller = Caller { address, transport: Transport::Tls, credential };

@@ -165,6 +165,18 @@ impl Maps {
         self.current().voters().find(is_up) == Some(self.me)
     }
 
+    /// Whether a node that can be reached has greeted this one with a newer cluster map.
+    pub fn is_behind(&self, links: &Links) -> bool {
+        self.refill.greeted_above(self.current().version).into_iter().any(|node| links.up(node).is_some())
+    }
+
+    /// Whether this node has links to a majority of the voters. If not, the others may decide maps without it.
+    pub fn reaches_majority(&self, links: &Links) -> bool {
+        let map = self.current();
+        2 * map.voters().filter(|node| *node == self.me || links.up(*node).is_some()).count()
+            > map.voters().count()
+    }
+
     /// Notes that another node knows something that is not in the map here. So there may be a newer map, and
     /// it is fetched soon.
     pub fn suspect_stale(&self) {

@@ -68,14 +68,18 @@ pub struct Core {
 impl Core {
     /// Checks the logins and rights of clients.
     pub fn guard(&self, config: &Config) -> Guard {
-        let (clock, admission) = (self.clock(), self.admission.clone());
+        let (clock, admission, maps, links) =
+            (self.clock(), self.admission.clone(), self.maps.clone(), self.links.clone());
+        let may_be_behind = move || {
+            matches!(admission.serving(), Serving::Starting(_) | Serving::StandBy(_))
+                || maps.is_behind(&links)
+                || !maps.reaches_majority(&links)
+        };
         Guard {
             mode: config.security.mode,
             map: self.maps.watch(),
             now: Box::new(move || clock.wall()),
-            is_starting: Box::new(move || {
-                matches!(admission.serving(), Serving::Starting(_) | Serving::StandBy(_))
-            }),
+            may_be_behind: Box::new(may_be_behind),
             audit: self.env.audit.clone(),
         }
     }

@@ -49,6 +49,7 @@ use crate::node::peers::addresses::ListedAddresses;
 use crate::node::peers::contacts::look_for_others;
 use crate::node::peers::hello::Handshakes;
 use crate::node::peers::links::{Life, Links, LinksParts, Me};
+use crate::node::peers::rekey;
 use crate::node::rebalance::own_disk::OwnDisk;
 use crate::node::service::clients::NodeService;
 use crate::node::service::peers::{Peers, answer_ahead};
@@ -339,6 +340,9 @@ impl Node {
             catch_up(core.maps.clone(), core.links.clone(), node.admission.subscribe()),
         );
         node.tasks.spawn("lock", keep_lock(node.service.clone(), node.admission.subscribe()));
+        if let Some(tls) = core.env.tls.clone() {
+            node.tasks.spawn("rekey", rekey::run(tls, core.links.clone()));
+        }
         node.tasks.spawn("receiver", receiver.run());
         node.tasks.spawn("cluster maps", core.maps.clone().follow(core.links.clone(), gossip));
         node.tasks.spawn("sweeper", core.sweeper().run());

@@ -45,13 +45,6 @@ pub struct Ready {
 }
 
 impl Ready {
-    /// Whether a node that can be reached has greeted this one with a newer cluster map. By that map, copies may be incomplete
-    /// that seem complete by the map here.
-    fn is_behind(&self) -> bool {
-        let ahead = self.maps.refill.greeted_above(self.maps.current().version);
-        ahead.into_iter().any(|node| self.links.up(node).is_some())
-    }
-
     /// Why a node that takes requests is not ready.
     fn problem(&self) -> Option<String> {
         if let Some(problem) = &*self.unreached.borrow() {
@@ -64,8 +57,9 @@ impl Ready {
         if !self.maps.votes() && !self.maps.refill.is_vote_given_up() {
             return Some(format!("{REFILLING}, and does not vote on the cluster map yet"));
         }
+        // By a newer map, copies may be incomplete that seem complete by the map here.
         // The places get a map before the rest of the node does, so they are asked last.
-        if self.is_behind() {
+        if self.maps.is_behind(&self.links) {
             return Some("catching up: it fetches a newer cluster map".into());
         }
         let why =
@@ -87,7 +81,7 @@ impl Ready {
                 health.set_service_status("", status).await;
             }
             // Gossip would bring the map too, but later.
-            if *serving.borrow() == Serving::Ready && self.is_behind() {
+            if *serving.borrow() == Serving::Ready && self.maps.is_behind(&self.links) {
                 self.maps.suspect_stale();
             }
             let changed = tokio::select! {

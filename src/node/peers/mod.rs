@@ -23,3 +23,4 @@ pub mod ask;
 pub mod contacts;
 pub mod hello;
 pub mod links;
+pub mod rekey;

@@ -433,7 +433,7 @@ impl ClusterHandler for NodeService {
     }
 
     fn is_starting(&self) -> bool {
-        (self.guard.is_starting)()
+        matches!(self.coordinator.admission.serving(), Serving::Starting(_) | Serving::StandBy(_))
     }
 
     fn newest_map(&self, _: AsMonitor) -> BoxFuture<'_, Arc<ClusterMap>> {

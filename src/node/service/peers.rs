@@ -32,6 +32,7 @@ use crate::node::peers::hello::{Handshakes, OTHER_FOUNDING};
 use crate::node::rebalance::source::Source;
 use crate::node::requests::Coordinator;
 use crate::ring::decree;
+use crate::ring::history::staged;
 use crate::ring::layout::ClusterMap;
 use crate::ring::release::{Disagreement, ReleaseLevel, check_reads};
 use crate::ring::transition::plans::Wish;
@@ -331,9 +332,14 @@ impl PeerHandler for Peers {
                 return Ok(());
             }
             let id = member.id;
-            let edit = ClusterEdit::Stage(Wish::Add(member));
-            match self.maps.edit_cluster(&self.replica.links, &edit, None).await {
+            let wish = Wish::Add(member);
+            // A node that waits for an operator asks again and again.
+            let detail = (!map.plans.staged.contains(&wish)).then(|| staged(&map, &wish));
+            match self.maps.edit_cluster(&self.replica.links, &ClusterEdit::Stage(wish), None).await {
                 Ok(map) => {
+                    if detail.is_some() {
+                        self.maps.env.audit.by_node("change nodes", detail);
+                    }
                     self.standing.disk.note_newcomer(&map, id, disk);
                     Ok(())
                 }

@@ -18,7 +18,6 @@ use crate::security::login::Mode;
 use crate::security::posture;
 use crate::security::token::Secret;
 use crate::security::users::{UserEdit, UserError};
-use crate::telemetry::audit::{Event, Outcome};
 use crate::types::error::{Cause, Failure};
 use crate::types::ids::TokenId;
 use crate::types::time::WallMs;
@@ -108,7 +107,7 @@ pub async fn keep_lock(node: Arc<NodeService>, mut admitted: watch::Receiver<boo
                 && node.maps.current().access.is_locked == wanted
             {
                 let what = if wanted { "lock cluster" } else { "unlock cluster" };
-                node.env.audit.record(&Event { who: "node".into(), what, ..Event::default() }, &Outcome::Ok);
+                node.env.audit.by_node(what, None);
             }
             tokio::time::sleep(LOOK_AGAIN).await;
         }

@@ -1,0 +1,176 @@
+//! Who can do what: each cell of the table in docs/security.md, and each call of the protobuf files.
+
+use std::collections::BTreeSet;
+
+use prost::Message as _;
+use quoral::proto;
+use tonic::Code;
+
+use super::{Dialer, PEER_NAME, Secured, foreign_key, issue};
+use crate::client::failure;
+
+/// The rows of the table, with the calls or pages that each stands for. Calls get an empty message, but for those in
+/// [`is_allowed`]. A call that is allowed may fail for another reason.
+const ROWS: [(&str, &[&str]); 11] = [
+    ("health checks", &["/grpc.health.v1.Health/Check", "/grpc.health.v1.Health/Watch"]),
+    (
+        "routing",
+        &["Cluster/Status", "Cluster/Layout", "Cluster/ListKeyspaces", "Cluster/Identify", "Users/WhoAmI"],
+    ),
+    ("get, scan", &["Kv/Get", "Kv/Scan", "Cluster/Explain"]),
+    ("put, delete", &["Kv/Put", "Kv/Delete"]),
+    ("all of `status`", &["Cluster/Hints", "Cluster/Workers", "Cluster/Plan"]),
+    (
+        "change keyspaces",
+        &[
+            "Cluster/CreateKeyspace",
+            "Cluster/UpdateKeyspace",
+            "Cluster/DropKeyspace",
+            "Cluster/ChangeNodes",
+            "Cluster/Repair",
+        ],
+    ),
+    (
+        "manage users",
+        &[
+            "Users/ListUsers",
+            "Users/AddUser",
+            "Users/RemoveUser",
+            "Users/GrantRights",
+            "Users/RevokeRights",
+            "Users/AddToken",
+            "Users/RevokeToken",
+        ],
+    ),
+    ("`/healthz`", &["/healthz", "/readyz"]),
+    ("`/metrics`", &["/metrics"]),
+    ("the protocol between nodes", &["Peer/Hello"]),
+    ("gossip", &[]),
+];
+
+async fn is_allowed(secured: &Secured, dialer: &Dialer, port: &str, call: &str) -> bool {
+    let node = secured.node();
+    let path = if call.starts_with('/') { call.to_owned() } else { format!("/quoral.v1.{call}") };
+    let status = match (port, call) {
+        ("HTTP", _) => return dialer.page(node.http, call).await.starts_with("HTTP/1.1 200"),
+        ("peer", _) => Dialer { name: PEER_NAME, ..dialer.clone() }.call(node.peer, &path, &()).await,
+        (_, "Kv/Scan") => {
+            dialer
+                .call(node.client, &path, &proto::ScanRequest { key: "k".into(), ..Default::default() })
+                .await
+        }
+        // These four have the key in the same field.
+        (_, "Kv/Get" | "Kv/Put" | "Kv/Delete" | "Cluster/Explain") => {
+            dialer
+                .call(node.client, &path, &proto::GetRequest { key: "k".into(), ..Default::default() })
+                .await
+        }
+        _ => dialer.call(node.client, &path, &()).await,
+    };
+    let Some(status) = status else { return false };
+    assert_ne!(status.code(), Code::Unimplemented, "{call}");
+    let is_refused = matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied);
+    if is_refused {
+        assert_eq!(failure(&status).map(|detail| detail.applied()), Some(proto::Applied::No), "{call}");
+    }
+    assert!(
+        dialer.token.iter().all(|token| !status.message().contains(&token[13..])),
+        "{call} shows the token"
+    );
+    assert!(is_refused || !call.starts_with("Kv/") || status.code() == Code::Ok, "{call}: {status:?}");
+    !is_refused
+}
+
+#[tokio::test]
+async fn each_cell_of_the_table_in_the_docs_is_true() {
+    let secured = Secured::made(1);
+    let company = foreign_key();
+    secured.write("company.pem", &company);
+    let secured = secured.start_with("client_ca_file = \"../company.pem\"");
+    let key = secured.read("cluster.key");
+    // A user's column holds for a token and for a certificate.
+    let user = |name: &str, right: &str| {
+        let token = secured.token(&format!("add {name} {right}"));
+        vec![secured.user(&token), secured.showing(issue(&company, name, |_| ()))]
+    };
+    let columns = [
+        ("plain text", vec![Dialer { trusts: None, ..secured.user(&secured.token("add careless --admin")) }]),
+        ("no login", vec![secured.stranger(), secured.showing(issue(&company, "nobody", |_| ()))]),
+        ("`read`", user("reader", "--read default")),
+        ("`write`", user("writer", "--write default")),
+        ("`monitor`", user("watcher", "--monitor")),
+        ("`admin`", user("boss", "--admin")),
+        ("cluster key", vec![secured.showing(key.clone())]),
+    ];
+    let text = include_str!("../../../docs/security.md");
+    let cells = |line: &'static str| line.trim_matches('|').split('|').map(str::trim).collect::<Vec<_>>();
+    let table = text
+        .lines()
+        .skip_while(|line| !line.starts_with("| port |"))
+        .take_while(|line| line.starts_with('|'));
+    let table: Vec<Vec<&str>> = table.map(cells).collect();
+    assert_eq!(table[0][2..], columns.each_ref().map(|(name, _)| *name));
+    assert_eq!(table.len(), 2 + ROWS.len());
+    // The key file itself is no certificate of a node, but its holder can make one. strangers.rs has the row of gossip.
+    let node = [secured.showing(issue(&key, PEER_NAME, |_| ()))];
+    for (row, (name, calls)) in table[2..].iter().zip(ROWS) {
+        assert!(row[1].starts_with(name), "{row:?}");
+        for (cell, (column, dialers)) in row[2..].iter().zip(&columns) {
+            let dialers = if (row[0], *column) == ("peer", "cluster key") { &node[..] } else { dialers };
+            for (dialer, call) in
+                dialers.iter().flat_map(|dialer| calls.iter().map(move |call| (dialer, call)))
+            {
+                assert_eq!(
+                    is_allowed(&secured, dialer, row[0], call).await,
+                    *cell == "yes",
+                    "{call} by {column}"
+                );
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn strangers_and_users_without_rights_can_use_only_the_calls_of_a_short_list() {
+    let secured = Secured::made(1).start_with("");
+    let descriptors = [
+        proto::DESCRIPTORS,
+        tonic_health::pb::FILE_DESCRIPTOR_SET,
+        tonic_reflection::pb::v1::FILE_DESCRIPTOR_SET,
+        tonic_reflection::pb::v1alpha::FILE_DESCRIPTOR_SET,
+    ];
+    let mut paths = Vec::new();
+    for file in descriptors
+        .into_iter()
+        .flat_map(|set| prost_types::FileDescriptorSet::decode(set).expect("valid").file)
+    {
+        for service in &file.service {
+            let path = |method: &prost_types::MethodDescriptorProto| {
+                format!("/{}.{}/{}", file.package(), service.name(), method.name())
+            };
+            paths.extend(service.method.iter().map(path));
+        }
+    }
+    assert!(paths.len() > 30, "{paths:?}");
+    let open_to = async |dialer: Dialer| {
+        let mut open = BTreeSet::new();
+        for path in &paths {
+            let call = path.strip_prefix("/quoral.v1.").unwrap_or(path);
+            let port = if call.starts_with("Peer/") { "peer" } else { "client" };
+            // rights.rs has the items of these two. An empty message has none that could be refused.
+            if dialer.token.is_some() && ["Kv/Batch", "Kv/Session"].contains(&call) {
+                continue;
+            }
+            if is_allowed(&secured, &dialer, port, call).await {
+                open.insert(path.rsplit('/').next().expect("a method").to_owned());
+            }
+        }
+        Vec::from_iter(open)
+    };
+    assert_eq!(open_to(Dialer { trusts: None, ..secured.stranger() }).await, [""; 0]);
+    assert_eq!(open_to(secured.stranger()).await, ["Check", "Watch"]);
+    assert_eq!(
+        open_to(secured.user(&secured.token("add nobody"))).await,
+        ["Check", "Identify", "Layout", "ListKeyspaces", "ServerReflectionInfo", "Status", "Watch", "WhoAmI"]
+    );
+}
