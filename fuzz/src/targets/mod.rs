@@ -3,17 +3,21 @@
 //! A target accepts any bytes, and panics only if the database has a bug. `tests/rooms/fuzz_corpora` includes this
 //! module too, and runs it on all inputs in the corpora.
 //!
-//! There is one file for each target. [`parts`] splits an input with several parts, and [`checks`] has what
-//! several targets check. The targets add the checksums, because a fuzzer can't guess them.
+//! There is one file for each target. [`parts`] splits an input with several parts, [`checks`] has what several targets
+//! check, and [`secure`] has the key of a node. The targets add the checksums, because a fuzzer can't guess them.
 
 pub mod checks;
 pub mod client_requests;
 pub mod configs;
+pub mod connections;
 pub mod contexts;
+pub mod credentials;
+pub mod datagrams;
 pub mod hints;
 pub mod parts;
 pub mod peer_messages;
 pub mod records;
+pub mod secure;
 
 use quoral::types::ids::{Incarnation, NodeId};
 
@@ -21,13 +25,16 @@ use quoral::types::ids::{Incarnation, NodeId};
 pub type Run = fn(&[u8]);
 
 /// The targets by name.
-pub const TARGETS: [(&str, Run); 6] = [
+pub const TARGETS: [(&str, Run); 9] = [
     ("records", records::run),
     ("peer_messages", peer_messages::run),
     ("client_requests", client_requests::run),
     ("contexts", contexts::run),
     ("configs", configs::run),
     ("hints", hints::run),
+    ("connections", connections::run),
+    ("datagrams", datagrams::run),
+    ("credentials", credentials::run),
 ];
 
 /// The contexts in the corpora are for this key.

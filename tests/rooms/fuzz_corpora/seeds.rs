@@ -18,9 +18,11 @@ use quoral::node::config::Checked;
 use quoral::proto;
 use quoral::replica::requests::{Print, RememberedRequest, WriteOutcome};
 use quoral::replica::stored::Line;
+use quoral::ring::access::{Access, Audited, Right, Scope, Token, TokenHash};
 use quoral::ring::decree::{Acceptor, Ballot};
 use quoral::ring::layout::{ClusterMap, Member, NewKeyspace};
 use quoral::ring::partition::Partitions;
+use quoral::ring::release::ReleaseLevel;
 use quoral::rpc::messages::Question;
 use quoral::rpc::messages::owners::AskCopies;
 use quoral::rpc::messages::trees::{CompareLists, CompareNodes, CompareRoots, FetchRecords, TreeRoot};
@@ -29,7 +31,8 @@ use quoral::storage::memory::MemoryStorage;
 use quoral::storage::schema::{self, open, record_key};
 use quoral::types::error::{Cause, Failure};
 use quoral::types::ids::{
-    Birth, ClusterId, Incarnation, KeyspaceId, MapVersion, NodeId, Nonce, PartitionId, RequestId, TreeId,
+    Birth, ClusterId, Incarnation, KeyspaceId, MapVersion, NodeId, Nonce, PartitionId, RequestId, TokenId,
+    TreeId,
 };
 use quoral::types::key::Key;
 use quoral::types::policy::Conflicts;
@@ -40,11 +43,12 @@ use quoral::version::hlc::Stamp;
 use quoral::version::record::{LwwVersion, Payload, Record, Sibling};
 use quoral::wire;
 
+use super::strangers;
 use super::targets::parts::joined;
 use super::targets::{KEY_TAG, MINTER};
 
 /// Inputs with their names.
-type Seeds = Vec<(&'static str, Vec<u8>)>;
+pub type Seeds = Vec<(&'static str, Vec<u8>)>;
 
 /// The seeds of a target.
 pub fn of(target: &str) -> Seeds {
@@ -55,6 +59,9 @@ pub fn of(target: &str) -> Seeds {
         "client_requests" => client_requests(),
         "peer_messages" => peer_messages(),
         "configs" => configs(),
+        "connections" => strangers::connections(),
+        "datagrams" => strangers::datagrams(),
+        "credentials" => strangers::credentials(),
         other => panic!("there are no seeds for {other}"),
     }
 }
@@ -243,6 +250,26 @@ fn cluster_map() -> ClusterMap {
     let partitions = Partitions::new(16).expect("a power of two");
     let map = ClusterMap::bootstrap("fuzz", partitions, (1..=4).map(member).collect()).expect("valid");
     map.with_keyspace(NewKeyspace::with_defaults("carts", Conflicts::Siblings)).expect("valid")
+}
+
+/// A cluster map of format 4.
+fn map_with_users() -> ClusterMap {
+    let map = ClusterMap { level: ReleaseLevel(4), ..cluster_map() };
+    let carts = map.keyspace("carts").expect("it exists").id;
+    let read = Right::Read(Scope { keyspace: None, prefix: Vec::new() });
+    let write = Right::Write(Scope { keyspace: Some(carts), prefix: b"eu/".to_vec() });
+    let token = Token { id: TokenId(7), user: "shop".into(), created: WallMs(5), expires: Some(WallMs(9)) };
+    let access = Access {
+        users: [
+            ("root".into(), [Right::Admin].into()),
+            ("shop".into(), [read, write, Right::Monitor].into()),
+        ]
+        .into(),
+        tokens: [(TokenHash([7; 32]), token)].into(),
+        audited: [(carts, Audited::Writes)].into(),
+        is_locked: true,
+    };
+    map.with_access(access).expect("valid")
 }
 
 fn kind_of(question: impl Question) -> proto::operation::Kind {
@@ -446,6 +473,7 @@ fn peer_messages() -> Seeds {
         ("answers", of_kind(1, &[], &answers().encode_to_vec())),
         ("decree", of_kind(2, &[], &decree.encode_to_vec())),
         ("map", of_kind(3, &[], &map)),
+        ("map-with-users", of_kind(3, &[], &map_with_users().encode())),
         ("acceptor", of_kind(4, &[], &acceptor.encode())),
         ("gossip", of_kind(5, &[], &gossip(Word::Gossip))),
         ("gossip-undead", of_kind(5, &[], &gossip(Word::TurnUndead))),
