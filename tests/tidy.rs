@@ -92,7 +92,8 @@ const TOP: [&str; 25] = [
 ];
 
 /// The root documents that are checked, besides all of `docs`.
-const ROOT_DOCS: [&str; 6] = ["README.md", "SECURITY.md", "ARCHITECTURE.md", "STYLE.md", "CONTRIBUTING.md", "CHANGELOG.md"];
+const ROOT_DOCS: [&str; 6] =
+    ["README.md", "SECURITY.md", "ARCHITECTURE.md", "STYLE.md", "CONTRIBUTING.md", "CHANGELOG.md"];
 
 /// Constants of others that the docs may name: gRPC's codes and health states.
 const FOREIGN_CONSTANTS: [&str; 11] = [

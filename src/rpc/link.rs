@@ -110,6 +110,8 @@ struct Shared {
     /// When the link was made.
     made: Instant,
     up: AtomicBool,
+    /// Whether new questions are refused although there is a connection.
+    is_paused: AtomicBool,
     /// The number of the connection, which grows each time. A question that was queued for an earlier
     /// connection is not sent on a later one.
     epoch: AtomicU64,
@@ -170,6 +172,7 @@ pub fn new_link() -> (PeerLink, LinkQueue) {
     let shared = Shared {
         made: Instant::now(),
         up: AtomicBool::new(false),
+        is_paused: AtomicBool::new(false),
         epoch: AtomicU64::new(0),
         next_id: AtomicU64::new(1),
         bytes: AtomicUsize::new(0),
@@ -203,7 +206,12 @@ impl Shared {
 impl PeerLink {
     /// Whether there is a connection to the other node.
     pub fn is_up(&self) -> bool {
-        self.shared.up.load(Ordering::Acquire)
+        self.shared.up.load(Ordering::Acquire) && !self.shared.is_paused.load(Ordering::Acquire)
+    }
+
+    /// A paused link counts as down, but its open questions are still answered. So its connection can end without a loss.
+    pub fn set_paused(&self, is_paused: bool) {
+        self.shared.is_paused.store(is_paused, Ordering::Release);
     }
 
     /// Sends a question to the other node. `heard` is called with the answer, or with the reason why there is

@@ -21,6 +21,7 @@ pub mod clock;
 mod control;
 pub mod disk;
 pub mod idle_connections;
+mod keys;
 pub mod ledger;
 mod members;
 mod membership;

@@ -7,17 +7,16 @@
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use quoral_client::Credentials;
 use serde_json::Value;
 
-use super::Cluster;
 use crate::system::Error;
-use crate::system::command::{blocking, run_blocking, words};
+use crate::system::command::{run_blocking, words};
 
 /// The length of the random end of a token. What comes before it is the token's id, which logs may show.
-const TOKEN_SECRET_CHARS: usize = 64;
+pub(super) const TOKEN_SECRET_CHARS: usize = 64;
 
 /// The operator's directory with `cluster.key` and `ca.pem`, and the copies of the machines.
 #[derive(Debug)]
@@ -77,7 +76,7 @@ impl Secrets {
         serde_json::from_str(&answer).map_err(|error| Error::Unable(format!("{verb:?}: {error}")))
     }
 
-    fn pieces(&self) -> MutexGuard<'_, BTreeSet<String>> {
+    pub(super) fn pieces(&self) -> MutexGuard<'_, BTreeSet<String>> {
         self.pieces.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -91,7 +90,11 @@ fn private_lines(pem: &str) -> Vec<String> {
 }
 
 /// Adds the files at or below `path` that contain one of the pieces to `found`.
-fn search(path: &Path, pieces: &BTreeSet<String>, found: &mut Vec<PathBuf>) -> std::io::Result<()> {
+pub(super) fn search(
+    path: &Path,
+    pieces: &BTreeSet<String>,
+    found: &mut Vec<PathBuf>,
+) -> std::io::Result<()> {
     let mut look = || {
         if path.is_dir() {
             return path.read_dir()?.try_for_each(|entry| search(&entry?.path(), pieces, found));
@@ -113,61 +116,4 @@ fn search(path: &Path, pieces: &BTreeSet<String>, found: &mut Vec<PathBuf>) -> s
 /// How an operator logs in: with the key, if there is one.
 pub(super) fn of_operator(secrets: Option<&Secrets>) -> Credentials {
     secrets.map_or_else(Credentials::new, |secrets| Credentials::new().key_file(secrets.key_file()))
-}
-
-impl Cluster {
-    /// The key files, if the cluster is secure.
-    #[must_use]
-    pub fn secrets(&self) -> Option<&Arc<Secrets>> {
-        self.secrets.as_ref()
-    }
-
-    /// How an operator logs in.
-    pub fn operator_credentials(&self) -> Credentials {
-        of_operator(self.secrets.as_deref())
-    }
-
-    /// Adds a user who may only read and write one keyspace, or all with `*`. A cluster without a key needs no user.
-    ///
-    /// # Errors
-    ///
-    /// The user can't be added.
-    pub async fn add_worker(&self, keyspace: &'static str) -> Result<Credentials, Error> {
-        let Some(secrets) = self.secrets.clone() else { return Ok(Credentials::new()) };
-        let endpoint = self.nodes[0].client.to_string();
-        blocking(move || {
-            let key_file = secrets.key_file();
-            let login =
-                ["--endpoints", &endpoint, "--timeout", "15s", "--key-file", &key_file.to_string_lossy()];
-            let verb = ["user", "add", "worker", "--read", keyspace, "--write", keyspace];
-            let added = secrets.quoral(&[&login[..], &verb].concat())?;
-            let token =
-                added["token"].as_str().ok_or_else(|| Error::Unable("`user add` gave no token".into()))?;
-            secrets.pieces().insert(token[token.len().saturating_sub(TOKEN_SECRET_CHARS)..].to_owned());
-            Ok(Credentials::new().ca_file(secrets.ca_file()).token(token))
-        })
-        .await
-    }
-
-    /// The logs and data files that contain the token or the text of a private key. Nodes may lose their own disks when the
-    /// cluster stops, so this must be called before.
-    ///
-    /// # Errors
-    ///
-    /// A file can't be read.
-    pub async fn leaks(&self) -> Result<Vec<PathBuf>, Error> {
-        let Some(secrets) = &self.secrets else { return Ok(Vec::new()) };
-        let pieces = secrets.pieces().clone();
-        let paths: Vec<PathBuf> =
-            self.nodes.iter().flat_map(|node| [node.log(), node.data_from_outside()]).collect();
-        blocking(move || {
-            let mut found = Vec::new();
-            for path in paths {
-                search(&path, &pieces, &mut found)
-                    .map_err(|error| Error::io(path.display().to_string(), error))?;
-            }
-            Ok(found)
-        })
-        .await
-    }
 }

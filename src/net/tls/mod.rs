@@ -66,6 +66,8 @@ struct Tracked {
 }
 
 struct Dialed {
+    /// The other end as the node has named it, `host:port`.
+    to: String,
     /// The key that this node has shown.
     own: KeyId,
     /// From when on it is worth trying whether the other end has changed its key.
@@ -156,18 +158,26 @@ impl Tls {
         }
     }
 
-    /// Whether the node has two keys, and uses the newer one.
-    pub fn is_using_new_key(&self) -> bool {
-        self.material().keys.step() == Step::NewUsed
+    /// The `host:port` of a connection that this node should open again now, because it uses the new key and the connection does
+    /// not.
+    pub fn outdated(&self) -> Option<String> {
+        let keys = self.material().keys.clone();
+        let used = keys.used().id;
+        let tracked = lock(&self.tracked);
+        let outdated = tracked.iter().filter(|one| keys.step() == Step::NewUsed && one.is_outdated(used));
+        let is_due = |dialed: &&Dialed| dialed.own != used || dialed.redial_at <= Instant::now();
+        outdated.filter_map(|one| one.dialed.as_ref()).find(is_due).map(|dialed| dialed.to.clone())
     }
 
-    /// Closes one connection that this node has opened with another key than it uses now, on either end. Returns whether there
-    /// was one.
-    pub fn close_outdated(&self) -> bool {
+    /// Closes the connections to `host:port` that depend on a key that the node does not use.
+    pub fn close_outdated(&self, to: &str) {
         let used = self.material().keys.used().id;
-        let is_due = |dialed: &Dialed| dialed.own != used || dialed.redial_at <= Instant::now();
-        let must_close = |one: &mut Tracked| one.is_outdated(used) && one.dialed.as_ref().is_some_and(is_due);
-        lock(&self.tracked).extract_if(.., must_close).next().is_some_and(|one| one.close.send(()).is_ok())
+        let must_close = |one: &mut Tracked| {
+            one.is_outdated(used) && one.dialed.as_ref().is_some_and(|dialed| dialed.to == to)
+        };
+        for one in lock(&self.tracked).extract_if(.., must_close) {
+            let _ = one.close.send(());
+        }
     }
 
     fn refuse(&self, from: SocketAddr, what: &'static str, reason: String) {
@@ -244,7 +254,7 @@ impl Tls {
     }
 
     /// Makes the handshake of a connection to another node.
-    async fn connect(&self, connection: Connection) -> io::Result<Connection> {
+    async fn connect(&self, to: &str, connection: Connection) -> io::Result<Connection> {
         let address = connection.caller.address;
         let (socket, close) = Socket::new(connection.stream, None);
         let material = self.material();
@@ -254,7 +264,7 @@ impl Tls {
         if let Credential::ClusterKey(theirs) = credential {
             // The pauses double, because an operator may take hours to copy the file to all nodes.
             let redial_at = Instant::now() + material.made.elapsed().clamp(TEND_EVERY, REDIAL_PAUSE_MAX);
-            let dialed = Some(Dialed { own: material.keys.used().id, redial_at });
+            let dialed = Some(Dialed { to: to.to_owned(), own: material.keys.used().id, redial_at });
             lock(&self.tracked).push(Tracked { theirs, dialed, close });
         }
         self.has_shown_key(address);

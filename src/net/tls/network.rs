@@ -39,7 +39,7 @@ impl Network for SecureNetwork {
         Box::pin(async move {
             let connection = self.plain.connect(to).await?;
             let address = connection.caller.address;
-            let error = match self.tls.connect(connection).await {
+            let error = match self.tls.connect(to, connection).await {
                 Ok(connection) => return Ok(connection),
                 Err(error) => error,
             };

@@ -406,9 +406,9 @@ mod tests {
         fs::write(dir.path().join(IDENTITY), "format = 4\nnew_field = true\n").expect("written");
         let error = open(dir.path()).expect_err("newer");
         assert!(matches!(&error, DataDirError::NewerFormat { found: 4, .. }), "{error}");
-        fs::write(dir.path().join(IDENTITY), "format = 3\nlevel = 4\nnew_field = true\n").expect("written");
+        fs::write(dir.path().join(IDENTITY), "format = 3\nlevel = 99\nnew_field = true\n").expect("written");
         let error = open(dir.path()).expect_err("newer");
-        assert!(matches!(&error, DataDirError::NewerLevel { found: ReleaseLevel(4), .. }), "{error}");
+        assert!(matches!(&error, DataDirError::NewerLevel { found: ReleaseLevel(99), .. }), "{error}");
         assert_eq!(fs::read_dir(dir.path()).expect("listed").count(), 1, "nothing was added");
         fs::write(dir.path().join(IDENTITY), "format = 1\nold_field = true\n").expect("written");
         let error = open(dir.path()).expect_err("older");
