@@ -26,6 +26,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 const VERDICT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The mode bits that a cluster key must not have. Nodes have the same rule.
 const FORBIDDEN_MODE: u32 = 0o027;
+/// The name in the certificate that a node shows to other nodes.
+const PEER_NAME: &str = "peer.quoral.invalid";
 const WHICH_PORT: &str = "Is it the node's port for clients? That is `listen.client`, by default 7400";
 
 /// The PEM files of a client.
@@ -116,6 +118,13 @@ impl Tls {
             );
         };
         let text = match cause {
+            rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)
+                if self.files.cluster_key.is_some() && self.files.ca.is_none() =>
+            {
+                "the node's certificate does not come from the key in `key_file`: give the cluster.key that the nodes have \
+                 now. If the node has a security.cert_file, give its authority as `ca_file` too"
+                    .to_owned()
+            }
             rustls::Error::InvalidCertificate(problem) => explain_certificate(host, problem),
             rustls::Error::InvalidMessage(_) => {
                 "the node speaks no TLS on this port. If its cluster has no key, leave out `ca_file`, `system_roots`, \
@@ -150,6 +159,9 @@ fn explain_certificate(host: &str, problem: &CertificateError) -> String {
             "the node's certificate comes from an authority that this client does not trust: give the present ca.pem of \
              this cluster as `ca_file`, or the authority of the node's security.cert_file if it has one"
                 .to_owned()
+        }
+        E::NotValidForNameContext { presented, .. } if presented.iter().any(|name| name.contains(PEER_NAME)) => {
+            format!("this is the port for other nodes. {WHICH_PORT}")
         }
         E::NotValidForName | E::NotValidForNameContext { .. } => format!(
             "the node's certificate lacks the name {host}: add it to security.names in the node's configuration (or to \
@@ -219,8 +231,12 @@ fn config(files: &Files, system_roots: &RootCertStore) -> Result<Arc<ClientConfi
     let builder = builder.map_err(|error| format!("TLS: {error}"))?.with_root_certificates(roots);
     let mut config = match own {
         None => builder.with_no_client_auth(),
-        Some((name, chain, key)) => builder.with_client_auth_cert(chain, key).map_err(|error| {
-            format!("{name}: the certificate can't be used with this private key: {error}")
+        Some((name, chain, key)) => builder.with_client_auth_cert(chain, key).map_err(|error| match error {
+            rustls::Error::InvalidCertificate(problem) => format!(
+                "{name}: the certificate can't be used ({problem}). It must have version 3, which openssl makes only if it \
+                 is given an extension, such as extendedKeyUsage=clientAuth"
+            ),
+            error => format!("{name}: the certificate can't be used with this private key: {error}"),
         })?,
     };
     config.alpn_protocols = vec![b"h2".to_vec()];

@@ -300,6 +300,9 @@ fn report(
         output::note(format!("user {:?} {}", user.name, what(&user)));
         if has_token {
             output::note(format!("token {token_id} is shown only this once, so save it now"));
+            if let Some(new) = user.tokens.iter().find(|known| known.id == token_id && known.expires_ms > 0) {
+                output::note(format!("it expires at {}", expiry(new)));
+            }
             output::print_line(plain(&token))?;
         }
     }

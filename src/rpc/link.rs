@@ -149,7 +149,7 @@ pub enum LinkError {
 
 impl LinkError {
     /// The innermost cause of an error. The errors around it only say that a call has failed.
-    fn broken(error: &(dyn std::error::Error + 'static)) -> LinkError {
+    pub fn broken(error: &(dyn std::error::Error + 'static)) -> LinkError {
         let causes = std::iter::successors(Some(error), |error| error.source());
         let cause = causes.last().unwrap_or(error).to_string();
         // rustls has a long text for a socket that just ends. HTTP/2 notices by itself if a message was cut short.

@@ -8,7 +8,8 @@ use std::fmt::{self, Write as _};
 use crate::ring::access::TokenHash;
 use crate::types::ids::TokenId;
 
-const PREFIX: &str = "qrl_";
+/// The beginning of each token.
+pub const PREFIX: &str = "qrl_";
 const TOKEN_BYTES: usize = PREFIX.len() + 8 + 1 + 64;
 
 /// The text of a new token. `Debug` shows only its id.

@@ -15,6 +15,7 @@ use serde::Serialize;
 
 use super::log::Log;
 use super::security::SECURITY;
+use crate::security::token::PREFIX;
 use crate::types::time::WallMs;
 
 /// How many different refusals are counted each by itself. Further ones are counted together.
@@ -117,6 +118,7 @@ impl Audit {
         let Some(Output { log, node, now }) = &self.output else { return };
         let line = Line { time: now().utc(), node, event, outcome, repeats };
         let mut line = serde_json::to_vec(&line).expect("a line has only texts and numbers");
+        mask_tokens(&mut line);
         line.push(b'\n');
         // A `Log` never fails.
         let _ = log.clone().write(&line);
@@ -163,6 +165,16 @@ impl Audit {
     }
 }
 
+/// Hides the secret part of each token, which a user may have given as a prefix or a key by mistake. Its id stays.
+fn mask_tokens(line: &mut [u8]) {
+    let starts: Vec<usize> = memchr::memmem::find_iter(line, PREFIX.as_bytes()).collect();
+    for start in starts {
+        if let Some([b'_', secret @ ..]) = line.get_mut(start + PREFIX.len() + 8..) {
+            secret.iter_mut().take_while(|byte| byte.is_ascii_hexdigit()).for_each(|byte| *byte = b'*');
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -198,6 +210,13 @@ mod tests {
             format!("{head}9{tail}}}"),
         ];
         assert_eq!(written, expected);
+    }
+
+    #[test]
+    fn a_token_in_the_wrong_place_is_masked() {
+        let written =
+            lines(|audit| audit.by_node("x", Some("read a:qrl_0123abcd_00ff, qrl_code, qrl_".into())));
+        assert!(written[0].contains("read a:qrl_0123abcd_****, qrl_code, qrl_\""), "{written:?}");
     }
 
     #[test]

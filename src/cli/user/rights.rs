@@ -55,6 +55,11 @@ fn on_keyspace(right: &str, argument: OsString) -> Result<proto::UserRight, CliE
             escape(&argument)
         )));
     }
+    if prefix.is_some_and(|prefix| prefix.ends_with(b"*")) {
+        output::note(format!(
+            "quoral: warning: --{right}: a prefix is no pattern, so its `*` matches only that character"
+        ));
+    }
     Ok(proto::UserRight {
         right: right.into(),
         keyspace: String::from_utf8_lossy(keyspace).into_owned(),

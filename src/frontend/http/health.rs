@@ -26,7 +26,7 @@ use tokio::sync::mpsc;
 
 use crate::api::Guarded;
 use crate::net::transport::Connection;
-use crate::security::login::Caller;
+use crate::security::login::{Caller, Transport};
 use crate::types::error::Cause;
 
 /// What a node reports to programs that monitor it. The node implements this trait.
@@ -76,7 +76,10 @@ async fn metrics(
         let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
         return ([(header::CONTENT_TYPE, kind)], state.metrics()).into_response();
     };
-    let text = format!("{}\n", failure.problem());
+    let text = match caller.transport {
+        Transport::Forbidden => "this page needs https, and a token with the right `monitor`\n".to_owned(),
+        Transport::Plain | Transport::Tls => format!("{}\n", failure.problem()),
+    };
     match failure.cause {
         Cause::NoLogin(_) => {
             (StatusCode::UNAUTHORIZED, [(header::WWW_AUTHENTICATE, "Bearer")], text).into_response()

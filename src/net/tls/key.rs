@@ -46,7 +46,9 @@ pub enum KeyError {
     #[error("has no private key: give cluster.key, not ca.pem")]
     Public,
     /// The file has other content.
-    #[error("is no cluster key, or is incomplete: `quoral key init` makes one")]
+    #[error(
+        "is no cluster key, or is incomplete: copy the cluster's key again, or make a first one with `quoral key init`"
+    )]
     Malformed,
     /// The library for certificates has failed.
     #[error("can't be used: {0}")]

@@ -214,6 +214,7 @@ fn problem_of(error: &CallError) -> String {
         CallError::Failed(status) if status.code() == tonic::Code::Unimplemented => {
             "a server answers there, but not on the port for nodes: give the port of its listen.peer, usually 7401".into()
         }
+        CallError::Failed(status) => link::LinkError::broken(&**status).to_string(),
         error => error.to_string(),
     }
 }
