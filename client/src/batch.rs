@@ -168,7 +168,9 @@ fn outcome(status: proto::BatchStatus, op: Op, attempts: u32) -> Result<Outcome,
             Err(Error { attempts, ..Error::from_request(error, op) })
         }
         // A newer server may have outcomes that this client does not know.
-        None => Err(Error::from_request(proto::RequestError::default(), op)),
+        Some(batch_status::Outcome::Conditional(_)) | None => {
+            Err(Error::from_request(proto::RequestError::default(), op))
+        }
     }
 }
 

@@ -63,6 +63,7 @@ impl Item {
             batch_item::Request::Put(put) => (&put.keyspace, &put.key),
             batch_item::Request::Delete(delete) => (&delete.keyspace, &delete.key),
             batch_item::Request::Get(get) => (&get.keyspace, &get.key),
+            _ => unreachable!("no item is a conditional write"),
         };
         RoutingKey { keyspace, partition_key }
     }
@@ -74,6 +75,7 @@ impl Item {
             batch_item::Request::Put(put) => put.age_ms = attempt.age_ms(&self.copies),
             batch_item::Request::Delete(delete) => delete.age_ms = attempt.age_ms(&self.copies),
             batch_item::Request::Get(_) => {}
+            _ => unreachable!("no item is a conditional write"),
         }
         request
     }
@@ -92,6 +94,7 @@ impl Item {
             batch_item::Request::Delete(delete) => {
                 session_request::Request::Delete(proto::DeleteRequest { timeout_ms, first_sent, ..delete })
             }
+            _ => unreachable!("no item is a conditional write"),
         }
     }
 }

@@ -97,6 +97,9 @@ impl Pipeline {
                 Outcome::Written(Written::from_delete(delete, attempts))
             }
             session_response::Outcome::Get(get) => Outcome::Found(Found::new(get, attempts)),
+            session_response::Outcome::Conditional(_) => {
+                return Err(Error::from_request(Default::default(), item.op));
+            }
             session_response::Outcome::Error(error) => return Err(Error::from_request(error, item.op)),
         })
     }

@@ -103,6 +103,18 @@ pub(crate) async fn call(
         Request::Delete(delete) => {
             Outcome::Delete(kv.delete(login.sign(cluster.request(delete))).await?.into_inner())
         }
+        Request::PutIf(write) => {
+            Outcome::Conditional(kv.put_if(login.sign(cluster.request(write))).await?.into_inner())
+        }
+        Request::DeleteIf(write) => {
+            Outcome::Conditional(kv.delete_if(login.sign(cluster.request(write))).await?.into_inner())
+        }
+        Request::Add(write) => {
+            Outcome::Conditional(kv.add(login.sign(cluster.request(write))).await?.into_inner())
+        }
+        Request::Touch(write) => {
+            Outcome::Conditional(kv.touch(login.sign(cluster.request(write))).await?.into_inner())
+        }
     })
 }
 

@@ -457,7 +457,9 @@ pub fn resolve(
                 resolved.send.push(record.storage_key.clone());
             }
             (Some(theirs), Conflicts::Lww) if theirs.stamp > record.stamp => {}
-            (Some(_), _) => resolved.send_merged.push(record.storage_key.clone()),
+            (Some(_), Conflicts::Lww | Conflicts::Siblings | Conflicts::Cas) => {
+                resolved.send_merged.push(record.storage_key.clone())
+            }
         }
     }
     for theirs in answer.extra.iter().filter(|extra| !left_there.contains(&extra.key)) {

@@ -36,7 +36,7 @@ impl Item {
     /// The number of bytes of the value that the request writes, or 0 if it writes none.
     pub fn bytes(&self) -> usize {
         match self {
-            Item::Write(request) => request.payload.bytes(),
+            Item::Write(request) => request.bytes(),
             Item::Get(_) => 0,
         }
     }
@@ -49,27 +49,30 @@ pub enum ItemDone {
     Put(WriteDone),
     /// A delete was acknowledged.
     Delete(WriteDone),
+    /// A conditional write was judged.
+    Conditional(WriteDone),
     /// A get was answered.
     Get(GetDone),
 }
 
 impl ItemDone {
-    /// The function that turns the result of a write into an `ItemDone`: into `Put` if a value was written,
-    /// or into `Delete` for a tombstone.
-    pub fn of_write(payload: &Payload) -> fn(WriteDone) -> ItemDone {
-        match payload {
+    /// The function that turns the result of a write into the `ItemDone` of its kind.
+    pub fn of_write(request: &WriteRequest) -> fn(WriteDone) -> ItemDone {
+        match request.payload {
+            _ if request.conditional.is_some() => ItemDone::Conditional,
             Payload::Value(_) => ItemDone::Put,
             Payload::Tombstone => ItemDone::Delete,
         }
     }
 
-    /// The number of bytes that a get has found, or 0 for a write.
+    /// The number of bytes that a get or a failed condition has found. It is 0 for a write that was applied.
     pub fn bytes(&self) -> usize {
         match self {
             ItemDone::Get(done) => {
                 let values: usize = done.siblings.iter().map(|live| live.value.len() + 32).sum();
                 values + done.context.len()
             }
+            ItemDone::Conditional(done) => done.bytes(),
             ItemDone::Put(_) | ItemDone::Delete(_) => 0,
         }
     }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::batch::{BatchRequest, Item};
+use super::conditional::Conditional;
 use super::requests::{ExplainRequest, GetRequest, ScanRequest, WriteRequest};
 use super::valid::Valid;
 use crate::ring::access::Audited;
@@ -140,6 +141,8 @@ impl Drop for Entry {
 pub struct Touch<'a> {
     verb: &'static str,
     is_write: bool,
+    /// Whether the answer tells something about what is stored.
+    is_read: bool,
     keyspace: &'a str,
     /// Empty for a scan of the whole keyspace.
     partition_key: &'a [u8],
@@ -158,12 +161,23 @@ pub trait KeyRequest {
 
 impl KeyRequest for WriteRequest {
     fn touch(&self) -> Touch<'_> {
-        let verb = match self.payload {
-            Payload::Value(_) => "put",
-            Payload::Tombstone => "delete",
+        let verb = match (self.conditional.as_deref(), &self.payload) {
+            (None, Payload::Value(_)) => "put",
+            (None, Payload::Tombstone) => "delete",
+            (Some(Conditional::If { .. }), Payload::Value(_)) => "put if",
+            (Some(Conditional::If { .. }), Payload::Tombstone) => "delete if",
+            (Some(Conditional::Add(_)), _) => "add",
+            (Some(Conditional::Touch(_)), _) => "touch",
         };
         let (partition_key, sort_key) = (self.key.partition_key(), self.key.sort_key());
-        Touch { verb, is_write: true, keyspace: &self.keyspace, partition_key, sort_key }
+        Touch {
+            verb,
+            is_write: true,
+            is_read: self.conditional.is_some(),
+            keyspace: &self.keyspace,
+            partition_key,
+            sort_key,
+        }
     }
 
     fn request_id(&mut self) -> Option<&mut RequestId> {
@@ -174,21 +188,42 @@ impl KeyRequest for WriteRequest {
 impl KeyRequest for GetRequest {
     fn touch(&self) -> Touch<'_> {
         let (partition_key, sort_key) = (self.key.partition_key(), self.key.sort_key());
-        Touch { verb: "get", is_write: false, keyspace: &self.keyspace, partition_key, sort_key }
+        Touch {
+            verb: "get",
+            is_write: false,
+            is_read: true,
+            keyspace: &self.keyspace,
+            partition_key,
+            sort_key,
+        }
     }
 }
 
 impl KeyRequest for ExplainRequest {
     fn touch(&self) -> Touch<'_> {
         let (partition_key, sort_key) = (self.key.partition_key(), self.key.sort_key());
-        Touch { verb: "explain", is_write: false, keyspace: &self.keyspace, partition_key, sort_key }
+        Touch {
+            verb: "explain",
+            is_write: false,
+            is_read: true,
+            keyspace: &self.keyspace,
+            partition_key,
+            sort_key,
+        }
     }
 }
 
 impl KeyRequest for ScanRequest {
     fn touch(&self) -> Touch<'_> {
         let partition_key = self.partition_key.as_deref().unwrap_or_default();
-        Touch { verb: "scan", is_write: false, keyspace: &self.keyspace, partition_key, sort_key: &[] }
+        Touch {
+            verb: "scan",
+            is_write: false,
+            is_read: true,
+            keyspace: &self.keyspace,
+            partition_key,
+            sort_key: &[],
+        }
     }
 }
 
@@ -271,12 +306,14 @@ impl Guard {
         if who == Identity::Anonymous && map.access.audited.is_empty() {
             return Ok(Entry::default());
         }
-        let Touch { verb, is_write, keyspace, partition_key, sort_key } = request.touch();
+        let Touch { verb, is_write, is_read, keyspace, partition_key, sort_key } = request.touch();
         let target = Target { keyspace: map.keyspace(keyspace).map(|known| known.id), partition_key };
         let event = || Event { keyspace: Some(keyspace.to_owned()), ..event(who, caller, verb) };
-        let (need, right) =
-            if is_write { (Need::Write(target), "write") } else { (Need::Read(target), "read") };
-        if !who.may(need) {
+        let needs = [
+            is_write.then_some((Need::Write(target), "write")),
+            is_read.then_some((Need::Read(target), "read")),
+        ];
+        if let Some((_, right)) = needs.into_iter().flatten().find(|(need, _)| !who.may(*need)) {
             let keys = if partition_key.is_empty() { "all keys" } else { "this key" };
             return Err(self.deny(
                 caller,

@@ -5,6 +5,7 @@
 //! So a second frontend, for another protocol, needs no change in the node.
 
 pub mod batch;
+pub mod conditional;
 pub mod guard;
 pub mod requests;
 pub mod valid;

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::conditional::{Conditional, ConditionalDone};
 use crate::types::ids::RequestId;
 use crate::types::key::Key;
 use crate::types::policy::Level;
-use crate::types::time::ClockReading;
+use crate::types::time::{ClockReading, WallMs};
 use crate::version::hlc::Stamp;
 use crate::version::record::{Live, Payload};
 
@@ -43,6 +44,20 @@ pub struct WriteRequest {
     /// The time from the first use of the request id to the end of `timeout`, if the client has told it. Unlike the age of the
     /// id, it stays the same while the write waits.
     pub id_span: Option<Duration>,
+    /// When a timed request id was made. It is read before the guard replaces the id by a hash.
+    pub id_time: Option<WallMs>,
+    /// Whether the client says that no earlier attempt can take effect.
+    pub is_first_attempt: bool,
+    /// `None` for a plain put or delete.
+    pub conditional: Option<Box<Conditional>>,
+}
+
+impl WriteRequest {
+    /// The length of the new value and of the one in the condition.
+    pub fn bytes(&self) -> usize {
+        let condition = self.conditional.as_deref().and_then(Conditional::condition);
+        self.payload.bytes() + condition.map_or(0, |condition| condition.bytes())
+    }
 }
 
 /// The result of a write that succeeded.
@@ -62,6 +77,15 @@ pub struct WriteDone {
     pub stamp: u64,
     /// The clock of the node that answers the client, if the write had a request id.
     pub clock: Option<ClockReading>,
+    /// Set exactly if the request was conditional.
+    pub conditional: Option<Box<ConditionalDone>>,
+}
+
+impl WriteDone {
+    /// The length of the value that a failed condition has found.
+    pub fn bytes(&self) -> usize {
+        self.conditional.as_ref().and_then(|done| done.current.as_ref()).map_or(0, |live| live.value.len())
+    }
 }
 
 /// The request of a client to read a key.

@@ -52,6 +52,7 @@ impl WriteRequest {
     /// `value_limit` is the largest value that the node accepts, in bytes.
     pub fn validate(self, value_limit: usize) -> Result<Valid<WriteRequest>, Invalid> {
         Invalid::check_max("value", self.payload.bytes(), value_limit, "bytes")?;
+        self.conditional.as_ref().map_or(Ok(()), |conditional| conditional.check(value_limit))?;
         Invalid::check_max("context", self.context.len(), limits::CONTEXT_BYTES, "bytes")?;
         let timeout = self.timeout.min(limits::TIMEOUT_MAX);
         Ok(Valid(WriteRequest { keyspace: keyspace(self.keyspace)?, timeout, ..self }))

@@ -115,7 +115,7 @@ pub struct CreateArgs {
     /// How concurrent writes are resolved; can't be changed later.
     ///
     /// lww keeps the last one, siblings keeps all.
-    #[arg(long, default_value = "lww", value_parser = ["lww", "siblings"])]
+    #[arg(long, default_value = "lww", value_parser = ["lww", "siblings", "cas"])]
     conflicts: String,
     /// Replicas of each key. [default: 3]
     ///

@@ -236,6 +236,7 @@ impl PutArgs {
         let client = global.client()?;
         let context = self.write.context(&client, global.keyspace(), &key).await?;
         let request = proto::PutRequest {
+            first_attempt: false,
             keyspace: global.keyspace().to_owned(),
             key: key.partition_key().clone(),
             sort: key.sort_key().clone(),
@@ -270,6 +271,7 @@ impl DelArgs {
         let client = global.client()?;
         let context = self.write.context(&client, global.keyspace(), &key).await?;
         let request = proto::DeleteRequest {
+            first_attempt: false,
             keyspace: global.keyspace().to_owned(),
             key: key.partition_key().clone(),
             sort: key.sort_key().clone(),

@@ -58,6 +58,7 @@ pub mod admission;
 pub mod antientropy;
 pub mod cluster;
 pub mod config;
+pub mod consensus;
 pub mod hinted;
 pub mod host;
 pub mod lifecycle;

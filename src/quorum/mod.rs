@@ -23,6 +23,7 @@
 //! - With `2 r <= n` a read writes back only to the replicas that it asked. A later read may ask others and
 //!   return something older.
 
+pub mod cas;
 pub mod choice;
 pub mod forward;
 pub mod inquiry;

@@ -14,18 +14,21 @@ use crate::version::session::Floor;
 /// A replica's answer to a get: its record, or `None` if it has none.
 pub type Single = Option<Arc<Record>>;
 
-fn merge_records<'a>(records: impl Iterator<Item = &'a Arc<Record>>) -> Option<Single> {
+/// Merges what `answers` replicas have of one key. A `cas` version stays a vote only if all of them have voted for it.
+fn merge_records<'a>(records: impl Iterator<Item = &'a Arc<Record>>, answers: usize) -> Option<Single> {
     let mut merged: Single = None;
+    let mut equal = 1;
     for record in records {
         match &mut merged {
             None => merged = Some(record.clone()),
-            Some(have) if Arc::ptr_eq(have, record) || **have == **record => {}
+            Some(have) if Arc::ptr_eq(have, record) || **have == **record => equal += 1,
             Some(have) => {
                 Arc::make_mut(have).merge(record).ok()?;
             }
         }
     }
-    Some(merged)
+    let disputed = merged.as_ref().filter(|_| equal < answers).and_then(|merged| merged.without_vote());
+    Some(disputed.map(Arc::new).or(merged))
 }
 
 /// Whether a replica whose record is `have` lacks something that the record `merged` has. This compares the
@@ -46,7 +49,7 @@ impl Readable for Single {
         if canary::is_on(Canary::NotFoundWins) && answers.iter().any(|answer| answer.is_none()) {
             return Some(None);
         }
-        merge_records(answers.iter().filter_map(|a| a.as_ref()))
+        merge_records(answers.iter().filter_map(|a| a.as_ref()), answers.len())
     }
 
     fn missing(&self, answer: &Single) -> Option<Arc<Record>> {
@@ -107,7 +110,7 @@ impl Readable for RecordPage {
         }
         let mut entries = BTreeMap::new();
         for (key, records) in by_key {
-            let merged = merge_records(records.into_iter())?;
+            let merged = merge_records(records.into_iter(), answers.len())?;
             entries.extend(merged.map(|record| (key.clone(), record)));
         }
         let more = cut || answers.iter().any(|page| page.more);

@@ -72,8 +72,9 @@ pub fn apply(
     memory: &RequestMemory,
 ) -> Result<ApplyResult, LoadError> {
     let forever = (!fresh && canary::is_on(Canary::ExpiryForgotten)).then(|| without_expiry(incoming));
+    let altered = forever.or_else(|| incoming.without_vote().map(with_bytes));
     let (incoming, bytes) =
-        forever.as_ref().map_or((incoming, bytes), |(record, bytes)| (record, &bytes[..]));
+        altered.as_ref().map_or((incoming, bytes), |(record, bytes)| (record, &bytes[..]));
     let replace = |before| {
         let change = Change { before, after: Some(incoming.digest()), dead_since: incoming.dead_since() };
         ApplyResult::sound(ApplyOutcome::Changed(batch(key, None, bytes)), Some(change))
@@ -165,7 +166,12 @@ fn without_expiry(record: &Record) -> (Record, Vec<u8>) {
     match &mut record {
         Record::Lww(version) => version.expires_at = None,
         Record::Siblings(set) => set.iter_mut().for_each(|sibling| sibling.expires_at = None),
+        Record::Cas(version) => std::sync::Arc::make_mut(version).register.expires_at = None,
     }
+    with_bytes(record)
+}
+
+fn with_bytes(record: Record) -> (Record, Vec<u8>) {
     let bytes = codec::encode_record(&record);
     (record, bytes)
 }

@@ -168,7 +168,8 @@ fn put_bound(batch: &mut Batch, bound: Option<Stamp>) {
     }
 }
 
-fn put_number(batch: &mut Batch, name: &str, number: u64) {
+/// Stores a number that [`stored_number`] reads.
+pub fn put_number(batch: &mut Batch, name: &str, number: u64) {
     let key = schema::meta_key(name);
     let value = schema::seal(&key, &number.to_be_bytes());
     batch.put(key, value);
@@ -276,6 +277,7 @@ pub fn mint_onto(
     let minted = match write.conflicts {
         Conflicts::Lww => Ok(mint_lww(minter, now, write, old.map(|old| old.record.summary()))),
         Conflicts::Siblings => mint_sibling(minter, now, write, old),
+        Conflicts::Cas => unreachable!("the writes of a `cas` keyspace go to `node::consensus`"),
     };
     if minted.is_err() {
         minter.forget_leases();

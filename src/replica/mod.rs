@@ -44,6 +44,7 @@ pub mod last_purge;
 pub mod mint;
 pub mod pace;
 pub mod places;
+pub mod promises;
 pub mod quarantine;
 pub mod refill;
 pub mod request_index;

@@ -270,6 +270,7 @@ pub fn heal(storage: &dyn Storage, storage_key: &[u8], held: &[Record]) -> Resul
         }
     }
     let Some(record) = merged else { return Ok(Healing::NoVersion) };
+    let record = record.without_vote().unwrap_or(record);
     let mut batch = Batch::new();
     batch.put(storage_key, stored::encode(storage_key, None, &codec::encode_record(&record)));
     let change = Change { before: None, after: Some(record.digest()), dead_since: record.dead_since() };

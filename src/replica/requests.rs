@@ -146,6 +146,7 @@ pub fn entry_of(storage_key: &[u8], record: &Record, now: WallMs) -> Option<Reme
 fn told_by(record: &Record, id: RequestId) -> Option<WriteOutcome> {
     let set = match record {
         Record::Siblings(set) => set,
+        Record::Cas(_) => return None,
         Record::Lww(version) => {
             let outcome = WriteOutcome { print: None, stamp: version.stamp, dot: None };
             return (version.request == Some(id)).then_some(outcome);

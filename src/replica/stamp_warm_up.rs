@@ -60,13 +60,14 @@ impl WarmUp {
     /// Reads the next records.
     pub fn step(&self, storage: &dyn Storage) -> WarmUpStep {
         let mut versions = Vec::new();
-        let (mut records, mut bytes, mut last, mut has_siblings) = (0, 0, self.from.clone(), false);
+        let (mut records, mut bytes, mut last, mut is_not_lww) = (0, 0, self.from.clone(), false);
         let is_over = |records, bytes| records >= STEP_RECORDS || bytes >= STEP_BYTES;
         let end = [schema::RECORD_TAG + 1];
         let read =
             storage.scan(Bound::Included(&self.from), Bound::Excluded(&end), false, &mut |key, value| {
                 let stored = stored::decode(key, value);
-                has_siblings = matches!(stored, Ok(Stored { record: Record::Siblings(_), .. }));
+                is_not_lww =
+                    matches!(stored, Ok(Stored { record: Record::Siblings(_) | Record::Cas(_), .. }));
                 if let Ok(Stored { line: None, record: Record::Lww(version) }) = stored {
                     versions.push((key.to_vec(), version.order()));
                 }
@@ -78,7 +79,7 @@ impl WarmUp {
         let next = match read {
             Err(_) => end_of_partition(&last),
             Ok(()) if !is_over(records, bytes) => None,
-            Ok(()) if has_siblings || bytes > records * LARGE_BYTES => end_of_keyspace(&last),
+            Ok(()) if is_not_lww || bytes > records * LARGE_BYTES => end_of_keyspace(&last),
             Ok(()) => Some([&last[..], &[0]].concat()),
         };
         let rest = next.and_then(|from| WarmUp::at(from, self.bytes_left.saturating_sub(bytes)));

@@ -272,6 +272,7 @@ impl ClusterMap {
             id = KeyspaceId(last.unwrap_or(0) + 1);
         }
         let keyspace = spec.resolve(id, self.layout.members.len())?;
+        self.check_level_for(&keyspace)?;
         Invalid::check_max("keyspace", self.keyspaces.len() + 1, limits::KEYSPACES_MAX, "keyspaces")?;
         let mut map = self.clone();
         map.version = MapVersion(self.version.0.saturating_add(1));
@@ -280,6 +281,19 @@ impl ClusterMap {
         map.place_keyspace(&keyspace)?;
         map.keyspaces.push(keyspace);
         Ok(map)
+    }
+
+    /// Refuses a keyspace that nodes of an older release could not read.
+    fn check_level_for(&self, keyspace: &Keyspace) -> Result<(), Invalid> {
+        if keyspace.conflicts != Conflicts::Cas || self.level.brings().cas {
+            return Ok(());
+        }
+        let problem = format!(
+            "`cas` needs level 5, but the cluster has level {}: all nodes must run this release and be connected \
+             (`quoral status --wide` shows them)",
+            self.level
+        );
+        Err(Invalid::new("conflicts", problem))
     }
 
     /// The quorum of a keyspace in a list with `n` owners. While its number of replicas changes, a keyspace has a
@@ -409,6 +423,7 @@ impl ClusterMap {
         }
         for keyspace in &self.keyspaces {
             keyspace.validate(members.len())?;
+            self.check_level_for(keyspace)?;
         }
         self.check_access()?;
         self.check_changes()

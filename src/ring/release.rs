@@ -41,13 +41,15 @@ pub struct Brings {
     pub witnesses: bool,
     /// Whether the cluster map can have users and rights (`src/ring/access.rs`).
     pub access: bool,
+    /// Whether there can be `cas` keyspaces, with their records and questions (`src/quorum/cas/mod.rs`).
+    pub cas: bool,
 }
 
 impl ReleaseLevel {
     /// The level of the first releases, and of each first map. It is also the oldest that this release speaks.
     pub const FIRST: ReleaseLevel = ReleaseLevel(1);
     /// The level of this release.
-    pub const NEWEST: ReleaseLevel = ReleaseLevel(4);
+    pub const NEWEST: ReleaseLevel = ReleaseLevel(5);
 
     /// The level that a message names. Releases of the first level do not name it, which is read as 0.
     pub fn of_wire(level: u32) -> ReleaseLevel {
@@ -68,6 +70,7 @@ impl ReleaseLevel {
             request_packs: level >= 3,
             witnesses: level >= 3,
             access: level >= 4,
+            cas: level >= 5,
         }
     }
 }

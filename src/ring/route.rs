@@ -6,7 +6,7 @@ use super::layout::ClusterMap;
 use super::transition::owners_version::OwnersVersion;
 use super::transition::replicas::Replicas;
 use crate::types::error::Invalid;
-use crate::types::ids::{NodeId, PartitionId, TreeId};
+use crate::types::ids::{KeyspaceId, NodeId, PartitionId, TreeId};
 use crate::types::key::Position;
 use crate::types::policy::{Keyspace, Level};
 
@@ -38,6 +38,11 @@ impl Route {
         let replicas = replicas_of(&map, &keyspace, partition);
         let homes = replicas.nodes();
         Some(Route { map, keyspace, position, partition, replicas, homes })
+    }
+
+    /// Does the same as [`Route::find`] for the keyspace with this id.
+    pub fn of_key(map: Arc<ClusterMap>, keyspace: KeyspaceId, partition_key: &[u8]) -> Option<Route> {
+        Route::find(map.clone(), &map.keyspace_by_id(keyspace)?.name, partition_key)
     }
 
     /// The replicas of another partition of the same keyspace, for a scan that goes through all partitions.

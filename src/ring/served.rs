@@ -10,6 +10,7 @@ use super::layout::ClusterMap;
 use super::transition::assignment::Owner;
 use super::transition::tables::Table;
 use crate::types::ids::{KeyspaceId, NodeId, PartitionId};
+use crate::types::policy::Conflicts;
 
 /// What clients of one keyspace can't do, if they use its own `r` and `w`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -124,7 +125,12 @@ impl ClusterMap {
                     if lists().any(|list| list.read < quorum(list).r.into()) {
                         of.unreadable += *partitions;
                     }
-                    if lists().any(|list| list.write < quorum(list).w.into()) {
+                    let writers = |list: &Count| match keyspace.conflicts {
+                        Conflicts::Lww | Conflicts::Siblings => list.write,
+                        // Each write reads the key first.
+                        Conflicts::Cas => list.write.min(list.read),
+                    };
+                    if lists().any(|list| writers(list) < quorum(list).w.into()) {
                         of.unwritable += *partitions;
                     }
                 }

@@ -46,7 +46,32 @@ pub fn of_questions(questions: &[proto::Operation]) -> u32 {
             Some(operation::Kind::HoldDead(dead) | operation::Kind::PurgeDead(dead)) => {
                 dead.records.iter().for_each(|record| add_all(&mut sum, [&record.suffix, &record.digest]));
             }
-            _ => {}
+            Some(
+                operation::Kind::Prepare(body)
+                | operation::Kind::Accept(body)
+                | operation::Kind::Propose(body),
+            ) => add(&mut sum, body),
+            Some(operation::Kind::Fence(number)) => sum.update(&number.to_be_bytes()),
+            // These bring nothing that is stored. They are listed, so that a new kind can't be forgotten.
+            None
+            | Some(
+                operation::Kind::Fetch(_)
+                | operation::Kind::Page(_)
+                | operation::Kind::Forward(_)
+                | operation::Kind::Ping(_)
+                | operation::Kind::Hints(_)
+                | operation::Kind::FindRequest(_)
+                | operation::Kind::CompareRoots(_)
+                | operation::Kind::CompareNodes(_)
+                | operation::Kind::CompareItems(_)
+                | operation::Kind::FetchItems(_)
+                | operation::Kind::TransferRecords(_)
+                | operation::Kind::AskCopies(_)
+                | operation::Kind::RunRepair(_)
+                | operation::Kind::Proofs(_)
+                | operation::Kind::Disk(_)
+                | operation::Kind::Workers(_),
+            ) => {}
         }
     }
     sum.finalize()
@@ -65,7 +90,11 @@ pub fn of_answers(answers: &[proto::Answer]) -> u32 {
                 add_entries(&mut sum, &page.entries);
             }
             Some(answer::Kind::Transferred(page)) => add_entries(&mut sum, &page.entries),
-            Some(answer::Kind::Remembered(outcome) | answer::Kind::HeldDead(outcome)) => {
+            Some(
+                answer::Kind::Remembered(outcome)
+                | answer::Kind::HeldDead(outcome)
+                | answer::Kind::Cas(outcome),
+            ) => {
                 add(&mut sum, outcome);
             }
             _ => {}

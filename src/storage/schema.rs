@@ -72,6 +72,8 @@ pub const META_TAG: u8 = b'm';
 /// The name under which the bound of the hybrid logical clock is stored: every stamp that this node has
 /// issued is below it (known failure F13).
 pub const META_CLOCK_BOUND: &str = "clock_bound";
+/// No promise of this node has a greater ballot number (`src/replica/promises.rs`).
+pub const META_BALLOT_BOUND: &str = "ballot_bound";
 /// The name under which the lease of births is stored: every birth (number of a series of dots) that this
 /// node has used is at most this number.
 pub const META_BIRTH_LEASE: &str = "birth_lease";

@@ -64,6 +64,14 @@ pub struct Metrics {
     pub session_answer_bytes: Gauge<i64>,
     /// Requests that this node sent on to a home replica.
     pub forwarded: Counter,
+    /// A write with a head start needs none.
+    pub cas_prepares: Counter,
+    /// Writes that wait together share one.
+    pub cas_versions: Counter,
+    /// Restarts and fences cause a few too.
+    pub cas_outbid: Counter,
+    /// At most twice `CAS_PROMISES`.
+    pub cas_promises: Gauge,
     /// Reads for which the replicas gave different answers.
     pub read_repairs: Counter,
     /// Records that reads wrote to replicas that lacked them (read repair).
@@ -195,6 +203,26 @@ impl Default for Metrics {
                 "requests_forwarded",
                 "Requests that this node sent on to a home replica of the key",
                 Counter::default()
+            ),
+            cas_prepares: register!(
+                "cas_prepares",
+                "Rounds in which this node asked for promises for a key of a cas keyspace",
+                Counter::default()
+            ),
+            cas_versions: register!(
+                "cas_versions",
+                "Versions of keys in cas keyspaces that this node has proposed",
+                Counter::default()
+            ),
+            cas_outbid: register!(
+                "cas_outbid",
+                "Replies that a ballot of this node was too low. Many show that coordinators compete for a key",
+                Counter::default()
+            ),
+            cas_promises: register!(
+                "cas_promises",
+                "Promises for keys of cas keyspaces that this node had in memory when it made the last one",
+                Gauge::default()
             ),
             read_repairs: register!(
                 "read_repairs",

@@ -18,6 +18,8 @@ pub enum Conflicts {
     /// All concurrent versions are kept as siblings, until a write with a context that covers them replaces
     /// them.
     Siblings,
+    /// The writes of a key have one order, and each can depend on the one before ("compare and set").
+    Cas,
 }
 
 impl fmt::Display for Conflicts {
@@ -25,6 +27,7 @@ impl fmt::Display for Conflicts {
         f.write_str(match self {
             Conflicts::Lww => "lww",
             Conflicts::Siblings => "siblings",
+            Conflicts::Cas => "cas",
         })
     }
 }
@@ -35,7 +38,8 @@ impl FromStr for Conflicts {
         match text {
             "lww" => Ok(Conflicts::Lww),
             "siblings" => Ok(Conflicts::Siblings),
-            other => Err(Invalid::new("conflicts", format!("must be lww or siblings, not {other:?}"))),
+            "cas" => Ok(Conflicts::Cas),
+            other => Err(Invalid::new("conflicts", format!("must be lww, siblings or cas, not {other:?}"))),
         }
     }
 }
@@ -164,8 +168,34 @@ impl Keyspace {
         if self.ttl_ms == Some(0) {
             return Err(Invalid::new("ttl", "is 0 ms, must be at least 1 ms"));
         }
-        Ok(())
+        self.check_quorum(self.n, self.r, self.w)
     }
+
+    /// Refuses numbers that the conflict policy does not allow.
+    pub fn check_quorum(&self, n: u8, r: u8, w: u8) -> Result<(), Invalid> {
+        match self.conflicts {
+            Conflicts::Lww | Conflicts::Siblings => Ok(()),
+            Conflicts::Cas => {
+                check_cas_quorum("r", r, n, self.sloppy).and(check_cas_quorum("w", w, n, self.sloppy))
+            }
+        }
+    }
+}
+
+/// Refuses anything but a majority of the `n` home replicas. `field` is `r` or `w`.
+pub fn check_cas_quorum(field: &str, asked: u8, n: u8, is_sloppy: bool) -> Result<(), Invalid> {
+    if is_sloppy {
+        return Err(Invalid::new(
+            "sloppy",
+            "is not possible in a `cas` keyspace, where only home replicas vote",
+        ));
+    }
+    let majority = n / 2 + 1;
+    if asked != majority {
+        let problem = format!("is {asked}, but a `cas` keyspace always uses a majority: {majority} of {n}");
+        return Err(Invalid::new(field, problem));
+    }
+    Ok(())
 }
 
 /// Checks the name of a keyspace, node or zone: 1 to 64 characters of `a-z A-Z 0-9 . _ -`.

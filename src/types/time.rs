@@ -74,7 +74,7 @@ impl fmt::Display for Mono {
 }
 
 /// A point in time by the monotonic clock of one node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ClockReading {
     /// The run of the node's process. Clocks of different runs can't be compared.
     pub process: Nonce,

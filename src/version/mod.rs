@@ -1,12 +1,13 @@
 //! Versions: what a replica stores for one key, and how the copies of two replicas are merged into one.
 //!
-//! **Two policies.** The keyspace decides which kind of record its keys have:
+//! **Three policies.** The keyspace decides which kind of record its keys have:
 //!
 //! - An `lww` record ("last write wins") holds one version. Versions are ordered by their stamp, and by node
 //!   id if the stamps are equal. Merging keeps the greater one.
 //! - A `siblings` record holds all concurrent versions. Each version has a *dot*, which is its unique name,
 //!   and a *past*, which is the set of dots that the write replaced. Merging keeps a version unless the past
 //!   of another version contains its dot.
+//! - A `cas` record holds one version, which a majority of the replicas must accept ([`cas`]). Merging keeps the greater ballot.
 //!
 //! **Example.** A client reads a key and gets the versions A and B together with a *context*, the set of dots
 //! {A, B}. It merges the two values and writes C with that context. The past of C is {A, B}, so every replica
@@ -34,9 +35,11 @@
 //! merge, [`codec`] their encoded form, [`session`] the tokens with which a client reads its own writes, and
 //! [`median`] compares the wall clocks of the cluster.
 
+pub mod cas;
 pub mod codec;
 pub mod dvv;
 pub mod hlc;
 pub mod median;
+pub mod payload;
 pub mod record;
 pub mod session;

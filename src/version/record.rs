@@ -6,34 +6,19 @@
 //!    another if its past contains the other's dot or request id.) No request id occurs twice.
 //! 3. A record has at least one version. The record of a deleted key has a tombstone.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::cas::version::{CasBallot, CasVersion};
 use super::dvv::{Context, Dot};
 use super::hlc::Stamp;
+pub use super::payload::Payload;
 use crate::canary::{self, Canary};
 use crate::types::ids::{NodeId, RequestId};
 use crate::types::policy::Conflicts;
 use crate::types::time::WallMs;
-
-/// What a write stored: a value or a tombstone.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Payload {
-    /// A value.
-    Value(Bytes),
-    /// A tombstone: the write was a delete.
-    Tombstone,
-}
-
-impl Payload {
-    /// The length of the value in bytes, or 0 for a tombstone.
-    pub fn bytes(&self) -> usize {
-        match self {
-            Payload::Value(value) => value.len(),
-            Payload::Tombstone => 0,
-        }
-    }
-}
 
 /// The only version of an `lww` record.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -80,6 +65,8 @@ pub enum Record {
     Lww(LwwVersion),
     /// The record of a `siblings` keyspace: all concurrent versions, sorted by dot.
     Siblings(Vec<Sibling>),
+    /// The record of a `cas` keyspace: the version with the greatest ballot, which need not be decided.
+    Cas(Arc<CasVersion>),
 }
 
 /// A hash of the names of a record's versions. Two replicas with equal digests hold the same versions. An
@@ -91,6 +78,11 @@ impl Digest {
     /// The digest of a record that has this `lww` version.
     pub fn of_lww((stamp, node): LwwOrder) -> Digest {
         Digest::of(blake3::Hasher::new().update(&stamp.0.to_be_bytes()).update(&node.0.to_be_bytes()))
+    }
+
+    fn of_cas(CasBallot { epoch, number, process, sequel }: CasBallot) -> Digest {
+        let parts = [epoch.0, number.0, process.0, sequel.into()].map(u64::to_be_bytes);
+        Digest::of(blake3::Hasher::new().update(parts.as_flattened()))
     }
 
     fn of(hasher: &blake3::Hasher) -> Digest {
@@ -202,7 +194,24 @@ impl Record {
         match self {
             Record::Lww(_) => Conflicts::Lww,
             Record::Siblings(_) => Conflicts::Siblings,
+            Record::Cas(_) => Conflicts::Cas,
         }
+    }
+
+    /// The version of a record that must be of a `cas` keyspace.
+    pub fn cas(&self) -> Result<&Arc<CasVersion>, PolicyMismatch> {
+        match self {
+            Record::Cas(version) => Ok(version),
+            Record::Lww(_) | Record::Siblings(_) => {
+                Err(PolicyMismatch { have: self.conflicts(), got: Conflicts::Cas })
+            }
+        }
+    }
+
+    /// What another replica may store of this record, if that is not the record itself: the vote of a replica is its own.
+    pub fn without_vote(&self) -> Option<Record> {
+        let voted = self.cas().ok().filter(|version| version.is_vote)?;
+        Some(Record::Cas(Arc::new(CasVersion { is_vote: false, ..CasVersion::clone(voted) })))
     }
 
     /// Merges `other` into this record. Returns whether this record changed.
@@ -219,6 +228,13 @@ impl Record {
                 Ok(false)
             }
             (Record::Siblings(mine), Record::Siblings(theirs)) => Ok(merge_siblings(mine, theirs)),
+            (Record::Cas(mine), Record::Cas(theirs)) => {
+                let is_newer = theirs.ballot > mine.ballot;
+                if is_newer {
+                    *mine = theirs.clone();
+                }
+                Ok(is_newer)
+            }
             (mine, theirs) => Err(PolicyMismatch { have: mine.conflicts(), got: theirs.conflicts() }),
         }
     }
@@ -227,6 +243,9 @@ impl Record {
     pub fn live(&self, now: WallMs) -> Vec<Live> {
         match self {
             Record::Lww(v) => live(&v.payload, v.stamp, v.expires_at, now).into_iter().collect(),
+            Record::Cas(v) => {
+                live(&v.register.payload, v.register.stamp, v.register.expires_at, now).into_iter().collect()
+            }
             Record::Siblings(set) => {
                 set.iter().filter_map(|s| live(&s.payload, s.stamp, s.expires_at, now)).collect()
             }
@@ -253,6 +272,7 @@ impl Record {
     pub fn stamp(&self) -> Stamp {
         match self {
             Record::Lww(v) => v.stamp,
+            Record::Cas(v) => v.register.stamp,
             Record::Siblings(set) => set.iter().map(|s| s.stamp).max().unwrap_or_default(),
         }
     }
@@ -260,7 +280,7 @@ impl Record {
     /// The number of versions in the record, including tombstones.
     pub fn versions(&self) -> usize {
         match self {
-            Record::Lww(_) => 1,
+            Record::Lww(_) | Record::Cas(_) => 1,
             Record::Siblings(set) => set.len(),
         }
     }
@@ -269,6 +289,7 @@ impl Record {
     pub fn has_value(&self) -> bool {
         match self {
             Record::Lww(v) => v.payload != Payload::Tombstone,
+            Record::Cas(v) => v.register.value().is_some(),
             Record::Siblings(set) => set.iter().any(|s| s.payload != Payload::Tombstone),
         }
     }
@@ -277,6 +298,7 @@ impl Record {
     pub fn payload_bytes(&self) -> usize {
         match self {
             Record::Lww(v) => v.payload.bytes(),
+            Record::Cas(v) => v.register.payload.bytes(),
             Record::Siblings(set) => set.iter().map(|s| s.payload.bytes()).sum(),
         }
     }
@@ -286,6 +308,7 @@ impl Record {
     pub fn digest(&self) -> Digest {
         let set = match self {
             Record::Lww(version) => return Digest::of_lww(version.order()),
+            Record::Cas(version) => return Digest::of_cas(version.ballot),
             Record::Siblings(set) => set,
         };
         let mut hasher = blake3::Hasher::new();
@@ -313,6 +336,7 @@ impl Record {
         };
         match self {
             Record::Lww(v) => dead(&v.payload, v.stamp, v.expires_at),
+            Record::Cas(v) => dead(&v.register.payload, v.register.stamp, v.register.expires_at),
             Record::Siblings(set) => {
                 let versions = set.iter().map(|s| dead(&s.payload, s.stamp, s.expires_at));
                 versions.reduce(|a, b| Some(a?.max(b?))).flatten()
@@ -333,7 +357,10 @@ impl Record {
 
     /// Returns the invariant that this record breaks, if there is one. Every decoded record is checked.
     pub fn problem(&self) -> Option<&'static str> {
-        let Record::Siblings(set) = self else { return None };
+        let set = match self {
+            Record::Siblings(set) => set,
+            Record::Lww(_) | Record::Cas(_) => return None,
+        };
         if set.is_empty() {
             return Some("a record without a version");
         }

@@ -40,6 +40,8 @@ impl Floor {
     pub fn of(record: &Record) -> Floor {
         match record {
             Record::Lww(version) => Floor::Lww(version.stamp, version.node),
+            // No token has such a key, because each get of it finds the latest write.
+            Record::Cas(version) => Floor::Lww(version.register.stamp, NodeId::UNSET),
             Record::Siblings(set) => Floor::Siblings(set.iter().map(|s| (s.dot, s.request)).collect()),
         }
     }

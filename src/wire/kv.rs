@@ -14,6 +14,7 @@ use crate::types::ids::{Nonce, RequestId};
 use crate::types::key::Key;
 use crate::types::policy::Level;
 use crate::types::time::{ClockReading, Mono};
+use crate::version::cas::receipts::time_of;
 use crate::version::record::{Live, Payload};
 
 fn level(field: &str, name: i32) -> Result<Level, Invalid> {
@@ -53,6 +54,7 @@ pub fn put_request(
         None => None,
     };
     let timeout = valid::timeout(message.timeout_ms, of_call);
+    let id = request_id(&message.request_id)?;
     WriteRequest {
         keyspace: message.keyspace,
         key: Key::new(message.key, message.sort)?,
@@ -60,7 +62,10 @@ pub fn put_request(
         context: message.context,
         w,
         ttl_ms: (message.ttl_ms > 0).then_some(message.ttl_ms),
-        request_id: request_id(&message.request_id)?,
+        request_id: id,
+        id_time: id.and_then(time_of),
+        is_first_attempt: message.first_attempt,
+        conditional: None,
         sloppy: message.sloppy,
         session: message.session,
         timeout,
@@ -81,6 +86,7 @@ pub fn delete_request(
         None => None,
     };
     let timeout = valid::timeout(message.timeout_ms, of_call);
+    let id = request_id(&message.request_id)?;
     WriteRequest {
         keyspace: message.keyspace,
         key: Key::new(message.key, message.sort)?,
@@ -88,7 +94,10 @@ pub fn delete_request(
         context: message.context,
         w,
         ttl_ms: None,
-        request_id: request_id(&message.request_id)?,
+        request_id: id,
+        id_time: id.and_then(time_of),
+        is_first_attempt: message.first_attempt,
+        conditional: None,
         sloppy: message.sloppy,
         session: message.session,
         timeout,
@@ -155,17 +164,17 @@ pub fn scan_request(
 
 /// Encodes the result of a put as a message.
 pub fn put_response(done: WriteDone) -> proto::PutResponse {
-    let WriteDone { context, w, acks, sloppy, stamp, session, clock } = done;
+    let WriteDone { context, w, acks, sloppy, stamp, session, clock, conditional: _ } = done;
     proto::PutResponse { context, w, acks, sloppy, stamp, session, clock: clock.map(clock_to_wire) }
 }
 
 /// Encodes the result of a delete as a message.
 pub fn delete_response(done: WriteDone) -> proto::DeleteResponse {
-    let WriteDone { context, w, acks, sloppy, stamp, session, clock } = done;
+    let WriteDone { context, w, acks, sloppy, stamp, session, clock, conditional: _ } = done;
     proto::DeleteResponse { context, w, acks, sloppy, stamp, session, clock: clock.map(clock_to_wire) }
 }
 
-fn sibling(live: Live) -> proto::Sibling {
+pub(super) fn sibling(live: Live) -> proto::Sibling {
     let expires_at_ms = expires_for_wire(live.expires_at);
     proto::Sibling { value: live.value, stamp: live.stamp.0, expires_at_ms }
 }

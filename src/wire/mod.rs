@@ -3,6 +3,7 @@
 //! A node forwards a client's write in the client's own message, and reports to other nodes in the messages of `status`. So
 //! `frontend` and `rpc` share this code, and neither needs the other.
 
+pub mod conditional;
 pub mod failure;
 pub mod kv;
 pub mod reports;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::reader::paths;
 
 /// The folders of `src/node` and their levels. A folder may import itself and folders of a lower level.
-const FOLDERS: [(&str, u8); 13] = [
+const FOLDERS: [(&str, u8); 14] = [
     ("host", 1),
     ("config", 1),
     ("admission", 2),
@@ -16,12 +16,13 @@ const FOLDERS: [(&str, u8); 13] = [
     ("peers", 3),
     ("cluster", 4),
     ("hinted", 4),
-    ("antientropy", 5),
-    ("maintenance", 5),
-    ("rebalance", 6),
-    ("requests", 6),
-    ("service", 7),
-    ("lifecycle", 8),
+    ("consensus", 5),
+    ("antientropy", 6),
+    ("maintenance", 6),
+    ("rebalance", 7),
+    ("requests", 7),
+    ("service", 8),
+    ("lifecycle", 9),
 ];
 
 /// The module that a file is, as a path from the root of its crate: `src/ring/mod.rs` is `["ring"]`.

@@ -72,6 +72,7 @@ fn write_with(seen: &codec::ClientContext, held: &[u8]) {
     let mut minter = Minter::new(MINTER.0, MINTER.1, clock, 0);
     // A node makes no version for a request id that the context covers, or that a stored version has.
     let is_stored = |id: RequestId| match &held {
+        Some(Record::Cas(_)) => unreachable!("no such record is minted"),
         Some(Record::Siblings(set)) => {
             set.iter().any(|sibling| sibling.request == Some(id) || sibling.past.has_request(id))
         }
@@ -97,6 +98,7 @@ fn write_with(seen: &codec::ClientContext, held: &[u8]) {
         let now = stored::load(&storage, &storage_key).expect("the new version can be read");
         let now = now.expect("it was written").record;
         let holds = match &now {
+            Record::Cas(_) => unreachable!("no such record is minted"),
             Record::Lww(version) => version.stamp == minted.stamp && version.payload == payload,
             Record::Siblings(set) => {
                 set.iter().any(|sibling| Some(sibling.dot) == minted.dot && sibling.payload == payload)

@@ -79,6 +79,7 @@ fn operation(operation: proto::Operation) {
         };
     }
     match read(operation) {
+        Some(Asked::Acceptor(..) | Asked::Propose(..) | Asked::Fence(..)) => {}
         Some(Asked::Store(store, _)) => {
             a_key("default", &store.key);
             drop(record(&store.record));

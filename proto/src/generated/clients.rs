@@ -91,6 +91,11 @@ pub struct PutRequest {
     /// replica that had lost its disk before that time need not refuse the write.
     #[prost(uint64, optional, tag = "14")]
     pub age_ms: ::core::option::Option<u64>,
+    /// True if no earlier attempt with this request id can have taken effect, or can still do so. It counts in `cas`
+    /// keyspaces, and only with a timed id: the bytes 0x51 0xC5, the milliseconds since 1970 in 6 bytes (big endian), and 8
+    /// random bytes. Of all other writes with an id, one key takes 1 024 in ten minutes, because it must remember each.
+    #[prost(bool, tag = "15")]
+    pub first_attempt: bool,
     /// How many replicas must acknowledge the write. If it is not set, the keyspace's w counts.
     #[prost(oneof = "put_request::Acks", tags = "6, 7")]
     pub acks: ::core::option::Option<put_request::Acks>,
@@ -162,6 +167,8 @@ pub struct DeleteRequest {
     pub first_sent: ::core::option::Option<ClockReading>,
     #[prost(uint64, optional, tag = "12")]
     pub age_ms: ::core::option::Option<u64>,
+    #[prost(bool, tag = "13")]
+    pub first_attempt: bool,
     #[prost(oneof = "delete_request::Acks", tags = "5, 6")]
     pub acks: ::core::option::Option<delete_request::Acks>,
 }
@@ -192,6 +199,111 @@ pub struct DeleteResponse {
     pub session: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "7")]
     pub clock: ::core::option::Option<ClockReading>,
+}
+/// What a key must hold for a write to take effect. A value that has expired counts as absent.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Precondition {
+    #[prost(oneof = "precondition::Kind", tags = "1, 2, 3")]
+    pub kind: ::core::option::Option<precondition::Kind>,
+}
+/// Nested message and enum types in `Precondition`.
+pub mod precondition {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        /// The key has no value. Must be true.
+        #[prost(bool, tag = "1")]
+        Absent(bool),
+        /// The key has a value with this stamp.
+        #[prost(uint64, tag = "2")]
+        Stamp(u64),
+        /// The key has exactly this value.
+        #[prost(bytes, tag = "3")]
+        Value(::prost::bytes::Bytes),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PutIfRequest {
+    #[prost(message, optional, tag = "1")]
+    pub put: ::core::option::Option<PutRequest>,
+    /// Required.
+    #[prost(message, optional, tag = "2")]
+    pub condition: ::core::option::Option<Precondition>,
+    /// If the key has a value, the new one expires when that would have. `put.ttl_ms` then only counts for an absent key.
+    #[prost(bool, tag = "3")]
+    pub keep_ttl: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteIfRequest {
+    #[prost(message, optional, tag = "1")]
+    pub delete: ::core::option::Option<DeleteRequest>,
+    /// Required.
+    #[prost(message, optional, tag = "2")]
+    pub condition: ::core::option::Option<Precondition>,
+}
+/// Fields without a comment mean the same as in PutRequest.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddRequest {
+    #[prost(string, tag = "1")]
+    pub keyspace: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub sort: ::prost::bytes::Bytes,
+    /// May be negative.
+    #[prost(sint64, tag = "4")]
+    pub amount: i64,
+    /// Nothing is written if the sum would be less than `min`, or greater than `max`.
+    #[prost(sint64, optional, tag = "5")]
+    pub min: ::core::option::Option<i64>,
+    #[prost(sint64, optional, tag = "6")]
+    pub max: ::core::option::Option<i64>,
+    /// Only counts if the key is absent. A number that is there keeps its time of expiry.
+    #[prost(uint64, tag = "7")]
+    pub ttl_ms: u64,
+    #[prost(uint64, tag = "8")]
+    pub timeout_ms: u64,
+    #[prost(bytes = "bytes", tag = "9")]
+    pub request_id: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "10")]
+    pub first_attempt: bool,
+}
+/// Fields without a comment mean the same as in PutRequest.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TouchRequest {
+    #[prost(string, tag = "1")]
+    pub keyspace: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub sort: ::prost::bytes::Bytes,
+    /// Counted from now. 0 means the keyspace's own, and is refused if the keyspace has none.
+    #[prost(uint64, tag = "4")]
+    pub ttl_ms: u64,
+    /// Optional: a stamp or a value that the key must have. The holder of a lock renews only its own.
+    #[prost(message, optional, tag = "5")]
+    pub condition: ::core::option::Option<Precondition>,
+    #[prost(uint64, tag = "6")]
+    pub timeout_ms: u64,
+    #[prost(bytes = "bytes", tag = "7")]
+    pub request_id: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "8")]
+    pub first_attempt: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConditionalResponse {
+    /// False if the condition did not hold, the sum was out of bounds, or there was no value to touch. Then this request has
+    /// changed nothing, and never will.
+    #[prost(bool, tag = "1")]
+    pub applied: bool,
+    /// If applied: the stamp of this write. It is greater than that of each earlier write of the key.
+    #[prost(uint64, tag = "2")]
+    pub stamp: u64,
+    /// If not applied: what the key holds. Not set if it is absent. A repeated request is told what is there now.
+    #[prost(message, optional, tag = "3")]
+    pub current: ::core::option::Option<Sibling>,
+    /// Only for Add: the sum if applied, and otherwise the number that is there.
+    #[prost(sint64, tag = "4")]
+    pub number: i64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetRequest {
@@ -241,7 +353,7 @@ pub struct Sibling {
 pub struct GetResponse {
     #[prost(bool, tag = "1")]
     pub found: bool,
-    /// In an lww keyspace one value. In a siblings keyspace all concurrent values. Empty if the key was not
+    /// In an lww or cas keyspace one value. In a siblings keyspace all concurrent values. Empty if the key was not
     /// found.
     #[prost(message, repeated, tag = "2")]
     pub siblings: ::prost::alloc::vec::Vec<Sibling>,
@@ -331,7 +443,7 @@ pub struct ScanResponse {
 /// One request of a batch.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BatchItem {
-    #[prost(oneof = "batch_item::Request", tags = "1, 2, 3")]
+    #[prost(oneof = "batch_item::Request", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub request: ::core::option::Option<batch_item::Request>,
 }
 /// Nested message and enum types in `BatchItem`.
@@ -344,6 +456,14 @@ pub mod batch_item {
         Get(super::GetRequest),
         #[prost(message, tag = "3")]
         Delete(super::DeleteRequest),
+        #[prost(message, tag = "4")]
+        PutIf(super::PutIfRequest),
+        #[prost(message, tag = "5")]
+        DeleteIf(super::DeleteIfRequest),
+        #[prost(message, tag = "6")]
+        Add(super::AddRequest),
+        #[prost(message, tag = "7")]
+        Touch(super::TouchRequest),
     }
 }
 /// Items of one key run in the order of the list. Other items run at the same time, in any order.
@@ -376,7 +496,7 @@ pub struct RequestError {
 /// The outcome of one item.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BatchStatus {
-    #[prost(oneof = "batch_status::Outcome", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "batch_status::Outcome", tags = "1, 2, 3, 4, 5")]
     pub outcome: ::core::option::Option<batch_status::Outcome>,
 }
 /// Nested message and enum types in `BatchStatus`.
@@ -391,6 +511,8 @@ pub mod batch_status {
         Delete(super::DeleteResponse),
         #[prost(message, tag = "4")]
         Error(super::RequestError),
+        #[prost(message, tag = "5")]
+        Conditional(super::ConditionalResponse),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -404,7 +526,7 @@ pub struct SessionRequest {
     /// Chosen by the client. It must differ from the ids of all requests on this stream that have no answer yet.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    #[prost(oneof = "session_request::Request", tags = "2, 3, 4")]
+    #[prost(oneof = "session_request::Request", tags = "2, 3, 4, 5, 6, 7, 8")]
     pub request: ::core::option::Option<session_request::Request>,
 }
 /// Nested message and enum types in `SessionRequest`.
@@ -417,6 +539,14 @@ pub mod session_request {
         Get(super::GetRequest),
         #[prost(message, tag = "4")]
         Delete(super::DeleteRequest),
+        #[prost(message, tag = "5")]
+        PutIf(super::PutIfRequest),
+        #[prost(message, tag = "6")]
+        DeleteIf(super::DeleteIfRequest),
+        #[prost(message, tag = "7")]
+        Add(super::AddRequest),
+        #[prost(message, tag = "8")]
+        Touch(super::TouchRequest),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -424,7 +554,7 @@ pub struct SessionResponse {
     /// The id of the request that this answers.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    #[prost(oneof = "session_response::Outcome", tags = "2, 3, 4, 5")]
+    #[prost(oneof = "session_response::Outcome", tags = "2, 3, 4, 5, 6")]
     pub outcome: ::core::option::Option<session_response::Outcome>,
 }
 /// Nested message and enum types in `SessionResponse`.
@@ -439,6 +569,8 @@ pub mod session_response {
         Delete(super::DeleteResponse),
         #[prost(message, tag = "5")]
         Error(super::RequestError),
+        #[prost(message, tag = "6")]
+        Conditional(super::ConditionalResponse),
     }
 }
 /// A number of replicas, by name.
@@ -691,6 +823,95 @@ pub mod kv_client {
             req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Kv", "Session"));
             self.inner.streaming(req, path, codec).await
         }
+        /// Writes a value if a condition holds.
+        pub async fn put_if(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PutIfRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConditionalResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Kv/PutIf");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Kv", "PutIf"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Deletes a key if a condition holds.
+        pub async fn delete_if(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteIfRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConditionalResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Kv/DeleteIf");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Kv", "DeleteIf"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Adds to the decimal number that a key holds. An absent key counts as 0. Returns INVALID_ARGUMENT if the value is no
+        /// number, or if the sum does not fit into 64 bits with a sign.
+        pub async fn add(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AddRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConditionalResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Kv/Add");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Kv", "Add"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Gives a value a new time to live and a new stamp, if it is still there.
+        pub async fn touch(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TouchRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConditionalResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Kv/Touch");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Kv", "Touch"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -752,6 +973,39 @@ pub mod kv_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::SessionRequest>>,
         ) -> std::result::Result<tonic::Response<Self::SessionStream>, tonic::Status>;
+        /// Writes a value if a condition holds.
+        async fn put_if(
+            &self,
+            request: tonic::Request<super::PutIfRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConditionalResponse>,
+            tonic::Status,
+        >;
+        /// Deletes a key if a condition holds.
+        async fn delete_if(
+            &self,
+            request: tonic::Request<super::DeleteIfRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConditionalResponse>,
+            tonic::Status,
+        >;
+        /// Adds to the decimal number that a key holds. An absent key counts as 0. Returns INVALID_ARGUMENT if the value is no
+        /// number, or if the sum does not fit into 64 bits with a sign.
+        async fn add(
+            &self,
+            request: tonic::Request<super::AddRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConditionalResponse>,
+            tonic::Status,
+        >;
+        /// Gives a value a new time to live and a new stamp, if it is still there.
+        async fn touch(
+            &self,
+            request: tonic::Request<super::TouchRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConditionalResponse>,
+            tonic::Status,
+        >;
     }
     /// Reads and writes keys. Any node answers for any key.
     ///
@@ -1090,6 +1344,178 @@ pub mod kv_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quoral.v1.Kv/PutIf" => {
+                    #[allow(non_camel_case_types)]
+                    struct PutIfSvc<T: Kv>(pub Arc<T>);
+                    impl<T: Kv> tonic::server::UnaryService<super::PutIfRequest>
+                    for PutIfSvc<T> {
+                        type Response = super::ConditionalResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PutIfRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Kv>::put_if(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PutIfSvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quoral.v1.Kv/DeleteIf" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeleteIfSvc<T: Kv>(pub Arc<T>);
+                    impl<T: Kv> tonic::server::UnaryService<super::DeleteIfRequest>
+                    for DeleteIfSvc<T> {
+                        type Response = super::ConditionalResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeleteIfRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Kv>::delete_if(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeleteIfSvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quoral.v1.Kv/Add" => {
+                    #[allow(non_camel_case_types)]
+                    struct AddSvc<T: Kv>(pub Arc<T>);
+                    impl<T: Kv> tonic::server::UnaryService<super::AddRequest>
+                    for AddSvc<T> {
+                        type Response = super::ConditionalResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AddRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Kv>::add(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AddSvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quoral.v1.Kv/Touch" => {
+                    #[allow(non_camel_case_types)]
+                    struct TouchSvc<T: Kv>(pub Arc<T>);
+                    impl<T: Kv> tonic::server::UnaryService<super::TouchRequest>
+                    for TouchSvc<T> {
+                        type Response = super::ConditionalResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TouchRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Kv>::touch(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TouchSvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -1629,7 +2055,7 @@ pub struct KeyspaceInfo {
     pub id: u32,
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
-    /// lww or siblings.
+    /// lww, siblings or cas.
     #[prost(string, tag = "3")]
     pub conflicts: ::prost::alloc::string::String,
     #[prost(uint32, tag = "4")]

@@ -160,7 +160,7 @@ pub struct Operation {
     pub until_us: u64,
     #[prost(
         oneof = "operation::Kind",
-        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31"
+        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 40, 41, 42, 43"
     )]
     pub kind: ::core::option::Option<operation::Kind>,
 }
@@ -212,6 +212,15 @@ pub mod operation {
         /// Deletes these records, if they are still the same.
         #[prost(message, tag = "31")]
         PurgeDead(super::DeadRecords),
+        /// The questions of `cas` keyspaces, from level 5 on. `src/rpc/messages/cas.rs` says how they are encoded.
+        #[prost(bytes, tag = "40")]
+        Prepare(::prost::bytes::Bytes),
+        #[prost(bytes, tag = "41")]
+        Accept(::prost::bytes::Bytes),
+        #[prost(bytes, tag = "42")]
+        Propose(::prost::bytes::Bytes),
+        #[prost(uint64, tag = "43")]
+        Fence(u64),
     }
 }
 /// Stores a record by merging it with the one that is there.
@@ -468,7 +477,7 @@ pub struct Answer {
     pub id: u64,
     #[prost(
         oneof = "answer::Kind",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 22, 23, 30, 31"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 22, 23, 30, 31, 40"
     )]
     pub kind: ::core::option::Option<answer::Kind>,
 }
@@ -524,6 +533,9 @@ pub mod answer {
         /// How many records were deleted.
         #[prost(uint32, tag = "31")]
         PurgedDead(u32),
+        /// To `prepare`, `accept`, `propose` and `fence`.
+        #[prost(bytes, tag = "40")]
+        Cas(::prost::bytes::Bytes),
     }
 }
 /// The result for a root that was not found equal.

@@ -223,6 +223,7 @@ impl Counts {
         };
         match record {
             Record::Lww(version) => count(&version.payload, version.expires_at),
+            Record::Cas(version) => count(&version.register.payload, version.register.expires_at),
             Record::Siblings(set) => set.iter().for_each(|s| count(&s.payload, s.expires_at)),
         }
     }

@@ -20,6 +20,7 @@ use crate::replica::stored::{Line, Stored};
 use crate::types::ids::NodeId;
 use crate::types::key::Key;
 use crate::types::time::WallMs;
+use crate::version::cas::version::CasVersion;
 use crate::version::dvv::{Actor, Context, Dot};
 use crate::version::hlc::Stamp;
 use crate::version::record::{Payload, Record};
@@ -52,6 +53,7 @@ struct Version<'a> {
 /// The name of a version, which depends on the conflict policy of the keyspace.
 enum Name<'a> {
     Lww(NodeId),
+    Cas(&'a CasVersion),
     Sibling(&'a Dot, &'a Context),
 }
 
@@ -62,6 +64,12 @@ fn versions(record: &Record) -> Vec<Version<'_>> {
             stamp: v.stamp,
             payload: &v.payload,
             expires_at: v.expires_at,
+        }],
+        Record::Cas(v) => vec![Version {
+            name: Name::Cas(v),
+            stamp: v.register.stamp,
+            payload: &v.register.payload,
+            expires_at: v.register.expires_at,
         }],
         Record::Siblings(set) => set
             .iter()
@@ -202,6 +210,10 @@ fn version_json(version: &Version<'_>, now: WallMs) -> Value {
         Name::Lww(node) => {
             set("node", node.to_string().into());
         }
+        Name::Cas(cas) => {
+            set("ballot", cas.ballot.to_string().into());
+            set("voted", cas.is_vote.into());
+        }
         Name::Sibling(dot, past) => {
             set("dot", dot_json(&dot.actor, dot.counter));
             let up_to: Vec<Value> = past.vector().iter().map(|(actor, top)| dot_json(actor, *top)).collect();
@@ -225,6 +237,10 @@ fn version_json(version: &Version<'_>, now: WallMs) -> Value {
 fn version_text(version: &Version<'_>, now: WallMs) -> String {
     let mut rows = Vec::new();
     match &version.name {
+        Name::Cas(cas) => {
+            rows.push(("ballot", cas.ballot.to_string()));
+            rows.push(("voted", if cas.is_vote { "yes" } else { "no, it is a copy" }.into()));
+        }
         Name::Lww(node) => rows.push(("version", format!("{}@{node}", version.stamp))),
         Name::Sibling(dot, past) => {
             rows.push(("dot", dot_text(&dot.actor, &dot.counter.to_string())));

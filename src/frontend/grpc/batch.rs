@@ -17,6 +17,7 @@ use crate::api::valid::{self, Valid, ValidItem};
 use crate::proto::{self, batch_item, batch_status, session_request, session_response};
 use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::limits;
+use crate::wire::conditional::{ConditionalMessage, conditional_response};
 use crate::wire::failure::{code, failure_detail};
 use crate::wire::kv;
 
@@ -28,6 +29,19 @@ enum Request {
     Put(proto::PutRequest),
     Get(proto::GetRequest),
     Delete(proto::DeleteRequest),
+    Conditional(ConditionalMessage),
+}
+
+impl Request {
+    /// The keyspace and the timeout, which a batch fills in.
+    fn inherited(&mut self) -> Option<(&mut String, &mut u64)> {
+        match self {
+            Request::Put(put) => Some((&mut put.keyspace, &mut put.timeout_ms)),
+            Request::Get(get) => Some((&mut get.keyspace, &mut get.timeout_ms)),
+            Request::Delete(delete) => Some((&mut delete.keyspace, &mut delete.timeout_ms)),
+            Request::Conditional(message) => message.inherited(),
+        }
+    }
 }
 
 fn validate(request: Request, of_call: Option<Duration>, value_limit: usize) -> Result<ValidItem, Failure> {
@@ -35,12 +49,13 @@ fn validate(request: Request, of_call: Option<Duration>, value_limit: usize) -> 
         Request::Put(put) => kv::put_request(put, of_call, value_limit).map(Item::Write),
         Request::Get(get) => kv::get_request(get, of_call).map(Item::Get),
         Request::Delete(delete) => kv::delete_request(delete, of_call).map(Item::Write),
+        Request::Conditional(message) => message.request(of_call, value_limit).map(Item::Write),
     };
     Ok(item?)
 }
 
 fn missing() -> Failure {
-    Invalid::new("request", "is missing: must be a put, a get or a delete").into()
+    Invalid::new("request", "is missing: must be a put, a get or a delete, or a conditional write").into()
 }
 
 /// Validates a batch, and each of its items.
@@ -55,29 +70,25 @@ pub fn batch_request(
     // The name is validated before it is copied to the items, because an invalid one may have megabytes.
     let keyspace = valid::keyspace(keyspace);
     let one = |item: proto::BatchItem| {
-        let or_batches = |of_item: &mut String, item_timeout_ms: &mut u64| {
+        let mut request = match item.request.ok_or_else(missing)? {
+            batch_item::Request::Put(put) => Request::Put(put),
+            batch_item::Request::Get(get) => Request::Get(get),
+            batch_item::Request::Delete(delete) => Request::Delete(delete),
+            batch_item::Request::PutIf(message) => Request::Conditional(ConditionalMessage::PutIf(message)),
+            batch_item::Request::DeleteIf(message) => {
+                Request::Conditional(ConditionalMessage::DeleteIf(message))
+            }
+            batch_item::Request::Add(message) => Request::Conditional(ConditionalMessage::Add(message)),
+            batch_item::Request::Touch(message) => Request::Conditional(ConditionalMessage::Touch(message)),
+        };
+        if let Some((of_item, item_timeout_ms)) = request.inherited() {
             if of_item.is_empty() {
                 *of_item = keyspace.clone()?;
             }
             if *item_timeout_ms == 0 {
                 *item_timeout_ms = timeout_ms;
             }
-            Ok::<(), Invalid>(())
-        };
-        let request = match item.request.ok_or_else(missing)? {
-            batch_item::Request::Put(mut put) => {
-                or_batches(&mut put.keyspace, &mut put.timeout_ms)?;
-                Request::Put(put)
-            }
-            batch_item::Request::Get(mut get) => {
-                or_batches(&mut get.keyspace, &mut get.timeout_ms)?;
-                Request::Get(get)
-            }
-            batch_item::Request::Delete(mut delete) => {
-                or_batches(&mut delete.keyspace, &mut delete.timeout_ms)?;
-                Request::Delete(delete)
-            }
-        };
+        }
         validate(request, of_call, value_limit)
     };
     Ok(BatchRequest::of(items.into_iter().map(one).collect(), valid::timeout(timeout_ms, of_call))?)
@@ -92,6 +103,12 @@ pub fn session_item(
         session_request::Request::Put(put) => Request::Put(put),
         session_request::Request::Get(get) => Request::Get(get),
         session_request::Request::Delete(delete) => Request::Delete(delete),
+        session_request::Request::PutIf(message) => Request::Conditional(ConditionalMessage::PutIf(message)),
+        session_request::Request::DeleteIf(message) => {
+            Request::Conditional(ConditionalMessage::DeleteIf(message))
+        }
+        session_request::Request::Add(message) => Request::Conditional(ConditionalMessage::Add(message)),
+        session_request::Request::Touch(message) => Request::Conditional(ConditionalMessage::Touch(message)),
     };
     // The stream of a session has no deadline. Each request on it has its own.
     validate(request, None, value_limit)
@@ -113,10 +130,11 @@ pub fn request_error(failure: &Failure) -> proto::RequestError {
 
 /// Encodes the outcomes of a batch as a message.
 pub fn batch_response(outcomes: Vec<ItemOutcome>) -> proto::BatchResponse {
-    use batch_status::Outcome::{Delete, Error, Get, Put};
+    use batch_status::Outcome::{Conditional, Delete, Error, Get, Put};
     let one = |outcome| match outcome {
         Ok(ItemDone::Put(done)) => Put(kv::put_response(done)),
         Ok(ItemDone::Delete(done)) => Delete(kv::delete_response(done)),
+        Ok(ItemDone::Conditional(done)) => Conditional(conditional_response(done)),
         Ok(ItemDone::Get(done)) => Get(kv::get_response(done)),
         Err(failure) => Error(request_error(&failure)),
     };
@@ -126,10 +144,11 @@ pub fn batch_response(outcomes: Vec<ItemOutcome>) -> proto::BatchResponse {
 
 /// Encodes the outcome of a request in a session as a message.
 pub fn session_response(id: u64, outcome: ItemOutcome) -> proto::SessionResponse {
-    use session_response::Outcome::{Delete, Error, Get, Put};
+    use session_response::Outcome::{Conditional, Delete, Error, Get, Put};
     let outcome = match outcome {
         Ok(ItemDone::Put(done)) => Put(kv::put_response(done)),
         Ok(ItemDone::Delete(done)) => Delete(kv::delete_response(done)),
+        Ok(ItemDone::Conditional(done)) => Conditional(conditional_response(done)),
         Ok(ItemDone::Get(done)) => Get(kv::get_response(done)),
         Err(failure) => Error(request_error(&failure)),
     };

@@ -1,4 +1,4 @@
-//! *Direct calls*: puts, gets and deletes that are decoded and answered without tonic's server code.
+//! *Direct calls*: calls for one key that are decoded and answered without tonic's server code.
 //!
 //! That code can handle every kind of gRPC call, so it makes several buffers, maps and boxed futures for each one. A small call
 //! needs none of them, because its message arrives in one HTTP/2 frame. Every other call goes to tonic: one whose message comes
@@ -14,6 +14,7 @@ use tonic::metadata::GRPC_CONTENT_TYPE;
 use super::call::Call;
 use crate::api::HeldBytes;
 use crate::proto;
+use crate::wire::conditional::ConditionalMessage;
 
 /// In gRPC each message follows a head of this many bytes: a flag that says whether it is compressed, and its length.
 pub const HEAD_BYTES: usize = 5;
@@ -27,6 +28,14 @@ pub enum Method {
     Get,
     /// `quoral.v1.Kv/Delete`.
     Delete,
+    /// `quoral.v1.Kv/PutIf`.
+    PutIf,
+    /// `quoral.v1.Kv/DeleteIf`.
+    DeleteIf,
+    /// `quoral.v1.Kv/Add`.
+    Add,
+    /// `quoral.v1.Kv/Touch`.
+    Touch,
 }
 
 /// The decoded message of a direct call.
@@ -38,6 +47,8 @@ pub enum DirectCall {
     Get(proto::GetRequest),
     /// A delete.
     Delete(proto::DeleteRequest),
+    /// The box keeps the futures of the other calls small.
+    Conditional(Box<ConditionalMessage>),
 }
 
 /// The answer to a direct call that has succeeded.
@@ -65,6 +76,10 @@ impl Method {
             "/quoral.v1.Kv/Put" => Method::Put,
             "/quoral.v1.Kv/Get" => Method::Get,
             "/quoral.v1.Kv/Delete" => Method::Delete,
+            "/quoral.v1.Kv/PutIf" => Method::PutIf,
+            "/quoral.v1.Kv/DeleteIf" => Method::DeleteIf,
+            "/quoral.v1.Kv/Add" => Method::Add,
+            "/quoral.v1.Kv/Touch" => Method::Touch,
             _ => return None,
         };
         headers.get("grpc-encoding").is_none_or(|encoding| encoding == "identity").then_some(method)
@@ -78,10 +93,15 @@ impl Method {
         }
         // Without this copy, a key that is kept for a while would keep a whole buffer of the connection in memory.
         let message = Bytes::copy_from_slice(message);
+        let boxed = |message| DirectCall::Conditional(Box::new(message));
         match self {
             Method::Put => Message::decode(message).ok().map(DirectCall::Put),
             Method::Get => Message::decode(message).ok().map(DirectCall::Get),
             Method::Delete => Message::decode(message).ok().map(DirectCall::Delete),
+            Method::PutIf => Message::decode(message).ok().map(ConditionalMessage::PutIf).map(boxed),
+            Method::DeleteIf => Message::decode(message).ok().map(ConditionalMessage::DeleteIf).map(boxed),
+            Method::Add => Message::decode(message).ok().map(ConditionalMessage::Add).map(boxed),
+            Method::Touch => Message::decode(message).ok().map(ConditionalMessage::Touch).map(boxed),
         }
     }
 }

@@ -19,6 +19,7 @@ use crate::api::{HeldBytes, KvHandler, ScanEntry, ScanPage, ScanRequest, WriteDo
 use crate::frontend::admission::hold;
 use crate::proto::{self, kv_server::Kv};
 use crate::types::error::Invalid;
+use crate::wire::conditional::{ConditionalMessage, conditional_response};
 use crate::wire::kv;
 
 /// The most pages of one scan that wait for a slow client.
@@ -51,6 +52,8 @@ impl Stream for Pages {
         }))
     }
 }
+
+type ConditionalAnswer = Result<Response<proto::ConditionalResponse>, Status>;
 
 /// The gRPC service `Kv` of one node.
 pub struct KvService<H> {
@@ -87,6 +90,27 @@ impl<H: KvHandler> KvService<H> {
         self.write(call, kv::delete_request(message, call.time)).await.map(kv::delete_response)
     }
 
+    /// Runs a conditional write. One that took effect holds no bytes, so it can't fail for lack of room for its answer.
+    async fn run_conditional(
+        &self,
+        call: &Call,
+        message: ConditionalMessage,
+    ) -> Result<(proto::ConditionalResponse, Option<HeldBytes>), Status> {
+        let done = self.write(call, message.request(call.time, self.node.value_limit())).await?;
+        let held = (done.bytes() > 0).then(|| hold(&*self.node, Some(&call.admitted), done.bytes()));
+        Ok((conditional_response(done), held.transpose().map_err(|f| convert::status(&f))?))
+    }
+
+    async fn conditional(&self, request: Request<ConditionalMessage>) -> ConditionalAnswer {
+        let (call, message) = split(request)?;
+        let (response, held) = self.run_conditional(&call, message).await?;
+        let mut response = Response::new(response);
+        if let Some(held) = held {
+            response.extensions_mut().insert(held);
+        }
+        Ok(response)
+    }
+
     /// Runs a get. What it has found counts as unread bytes of the client until the second result is dropped.
     async fn read(
         &self,
@@ -107,6 +131,10 @@ impl<H: KvHandler> DirectCalls for KvService<H> {
             DirectCall::Get(message) => {
                 let (response, held) = self.read(call, message).await?;
                 DirectAnswer::new(&response, Some(held))
+            }
+            DirectCall::Conditional(message) => {
+                let (response, held) = Box::pin(self.run_conditional(call, *message)).await?;
+                DirectAnswer::new(&response, held)
             }
             DirectCall::Delete(message) => DirectAnswer::new(&self.run_delete(call, message).await?, None),
         }
@@ -181,6 +209,22 @@ impl<H: KvHandler> Kv for KvService<H> {
         self.run_delete(&call, message).await.map(Response::new)
     }
 
+    async fn put_if(&self, request: Request<proto::PutIfRequest>) -> ConditionalAnswer {
+        self.conditional(request.map(ConditionalMessage::PutIf)).await
+    }
+
+    async fn delete_if(&self, request: Request<proto::DeleteIfRequest>) -> ConditionalAnswer {
+        self.conditional(request.map(ConditionalMessage::DeleteIf)).await
+    }
+
+    async fn add(&self, request: Request<proto::AddRequest>) -> ConditionalAnswer {
+        self.conditional(request.map(ConditionalMessage::Add)).await
+    }
+
+    async fn touch(&self, request: Request<proto::TouchRequest>) -> ConditionalAnswer {
+        self.conditional(request.map(ConditionalMessage::Touch)).await
+    }
+
     type ScanStream = Pin<Box<dyn Stream<Item = Result<proto::ScanResponse, Status>> + Send>>;
 
     async fn scan(&self, request: Request<proto::ScanRequest>) -> Result<Response<Self::ScanStream>, Status> {
@@ -205,9 +249,10 @@ impl<H: KvHandler> Kv for KvService<H> {
         let mut outcomes = outcomes.map_err(|f| convert::status(&f))?;
         let found = outcomes.iter().flatten().map(ItemDone::bytes).sum();
         let held = hold(&*self.node, Some(&call.admitted), found).or_else(|failure| {
-            // If the result is too large to hold, the writes of the batch still succeed. Its gets fail, and
-            // the client can repeat them.
-            let found = outcomes.iter_mut().filter(|outcome| matches!(outcome, Ok(ItemDone::Get(_))));
+            // If the result is too large to hold, the writes of the batch still succeed. Its gets and failed conditions
+            // get an error, and the client can repeat them.
+            let has_read = |done: &ItemDone| matches!(done, ItemDone::Get(_)) || done.bytes() > 0;
+            let found = outcomes.iter_mut().filter(|outcome| outcome.as_ref().is_ok_and(has_read));
             found.for_each(|outcome| *outcome = Err(failure.clone()));
             self.node.hold(0, true)
         });

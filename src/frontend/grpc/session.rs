@@ -155,6 +155,17 @@ impl<H: KvHandler> Session<H> {
         }
     }
 
+    /// Takes room for the value that a failed condition has found. Without room the request fails, as it has changed nothing.
+    fn room_for_unmet(&self, bytes: usize) -> Result<Option<Found>, Failure> {
+        if bytes == 0 {
+            return Ok(None);
+        }
+        let needed = u32::try_from(bytes.min(self.answer_room)).expect("a room has fewer bytes than 4 GiB");
+        let room = self.answer_bytes.clone().try_acquire_many_owned(needed);
+        let room = room.map_err(|_| Failure::early(Cause::Overloaded(RETRY_DELAY)))?;
+        Ok(Some(Found { room, _held: self.hold(bytes)? }))
+    }
+
     /// Counts the bytes that a get has found as unread by the client.
     fn hold(&self, bytes: usize) -> Result<api::HeldBytes, Failure> {
         hold(&*self.node, self.client.as_ref(), bytes)
@@ -282,14 +293,17 @@ async fn answer<H: KvHandler>(
     let session = held.session.clone();
     let outcome = match item {
         Item::Write(request) => {
-            let done = ItemDone::of_write(&request.payload);
+            let done = ItemDone::of_write(&request);
             let _turn = tokio::select! {
                 biased;
                 () = answers.closed() => return,
                 turn = take(&session.under_way, 1, SESSION_WIDTH) => turn,
             };
             let run = |timeout| session.node.write(&session.caller, request.clone().within(timeout));
-            while_overloaded(request.timeout, run).await.map(done)
+            while_overloaded(request.timeout, run).await.and_then(|written| {
+                held.found(session.room_for_unmet(written.bytes())?);
+                Ok(done(written))
+            })
         }
         Item::Get(request) => {
             let (outcome, found) = tokio::select! {

@@ -200,7 +200,7 @@ impl Admission {
 
     /// Accepts a put or delete. It counts with its bytes, and in the share of its key.
     pub fn admit_write(&self, request: &WriteRequest) -> Result<Admitted<'_>, Failure> {
-        self.admit_key(&request.keyspace, request.key.partition_key(), request.payload.bytes())
+        self.admit_key(&request.keyspace, request.key.partition_key(), request.bytes())
     }
 
     /// Accepts a get. It counts with as many bytes as recent gets have found, and in the share of its key.

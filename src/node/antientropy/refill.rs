@@ -7,7 +7,7 @@
 //! The task runs on every node. If the disk is complete, the task only waits until another node says that it
 //! is not. A refill goes on after a restart, because its progress is stored.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,12 +18,16 @@ use super::schedule::Repairs;
 use crate::antientropy::progress::{Progress, Purpose};
 use crate::antientropy::shared::{Selection, SharedTree, shared_trees};
 use crate::node::cluster::maps::Maps;
+use crate::node::consensus::Consensus;
 use crate::node::peers::links::Links;
 use crate::node::store::Committer;
 use crate::replica::refill::Refill;
+use crate::ring::layout::ClusterMap;
+use crate::ring::preflist::homes;
 use crate::storage::Batch;
 use crate::telemetry::workers::Work;
 use crate::types::ids::{NodeId, TreeId};
+use crate::types::policy::Conflicts;
 
 /// The trees are refilled in groups of this size.
 const AT_A_TIME: usize = 8;
@@ -45,6 +49,8 @@ pub struct Refiller {
     pub maps: Arc<Maps>,
     /// The other nodes.
     pub links: Arc<Links>,
+    /// Sets the fence for `cas` keyspaces.
+    pub consensus: Arc<Consensus>,
     /// Whether the other nodes have admitted this one.
     pub admitted: watch::Receiver<bool>,
 }
@@ -57,11 +63,13 @@ impl Refiller {
         }
         let mut due = self.links.refill_due();
         let mut could_decide_since = Instant::now();
+        let mut fenced = BTreeSet::new();
         loop {
             // A peer that was away when this node was admitted may say later that the disk replaces a lost
             // one.
             let now = self.repairs.parts.trees.clock.wall();
             if let Some(batch) = self.refill.begin(now) {
+                fenced.clear();
                 self.write(batch).await;
             }
             let barrier = self.refill.barrier().filter(|barrier| self.maps.current().version < *barrier);
@@ -85,7 +93,7 @@ impl Refiller {
                 self.refill.give_up_vote();
             }
             if is_filling {
-                self.round().await;
+                self.round(&mut fenced).await;
                 if !self.refill.is_filling() {
                     tracing::info!("the refill of this node is complete: its answers count in reads");
                     let parts = &self.repairs.parts;
@@ -107,8 +115,31 @@ impl Refiller {
         self.maps.current().voters().all(|voter| voter == self.maps.me || self.links.up(voter).is_some())
     }
 
+    /// Leaves out the trees of `cas` keyspaces whose home replicas were not all part of one fence (rule 7 of
+    /// `src/quorum/cas/mod.rs`). `fenced` has the nodes of the last fence. A new one is set if that can help.
+    async fn keep_fenced<T>(
+        &self,
+        map: &ClusterMap,
+        wanted: &mut BTreeMap<TreeId, T>,
+        fenced: &mut BTreeSet<NodeId>,
+    ) {
+        let is_within = |tree: &TreeId, nodes: &BTreeSet<NodeId>| {
+            let cas =
+                map.keyspace_by_id(tree.keyspace).filter(|keyspace| keyspace.conflicts == Conflicts::Cas);
+            cas.is_none_or(|keyspace| {
+                homes(map, keyspace, tree.partition).iter().all(|home| nodes.contains(home))
+            })
+        };
+        let members = map.layout.members.iter().map(|member| member.id);
+        let up = members.filter(|node| *node == self.maps.me || self.links.up(*node).is_some()).collect();
+        if wanted.keys().any(|tree| !is_within(tree, fenced) && is_within(tree, &up)) {
+            *fenced = self.consensus.fence(&Vec::from_iter(up)).await;
+        }
+        wanted.retain(|tree, _| is_within(tree, fenced));
+    }
+
     /// Takes the missing records from each peer that can be reached.
-    async fn round(&self) {
+    async fn round(&self, fenced: &mut BTreeSet<NodeId>) {
         let map = self.maps.current();
         let me = self.maps.me;
         let mut stored = Instant::now();
@@ -123,6 +154,7 @@ impl Refiller {
                 wanted.entry(one.tree).or_default().push((peer, one));
             }
         }
+        self.keep_fenced(&map, &mut wanted, fenced).await;
         let wanted: Vec<Vec<(NodeId, SharedTree)>> = wanted.into_values().collect();
         for some in wanted.chunks(AT_A_TIME) {
             let mut of_peers: BTreeMap<NodeId, Vec<SharedTree>> = BTreeMap::new();

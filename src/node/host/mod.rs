@@ -23,6 +23,7 @@
 pub mod datadir;
 pub mod env;
 pub mod files;
+pub mod inbox;
 pub mod log_pace;
 pub mod owner;
 pub mod tasks;

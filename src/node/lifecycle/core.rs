@@ -14,6 +14,7 @@ use crate::node::antientropy::schedule::Repairs;
 use crate::node::cluster::maps::Maps;
 use crate::node::cluster::upgrades::Upgrades;
 use crate::node::config::Config;
+use crate::node::consensus::Consensus;
 use crate::node::hinted::Hints;
 use crate::node::host::env::{Clock, ClusterClock, Env};
 use crate::node::maintenance::keyspaces::Sweeper;
@@ -60,6 +61,8 @@ pub struct Core {
     pub admission: Arc<Admission>,
     /// Which disks are full.
     pub disks: Arc<Disks>,
+    /// The protocol of `cas` keyspaces.
+    pub consensus: Arc<Consensus>,
     /// The greatest age of a message between nodes that may still be stored. An older one might bring back a
     /// purged key.
     pub message_age: Duration,
@@ -104,6 +107,7 @@ impl Core {
             map: self.maps.watch(),
             maps: self.maps.clone(),
             choice: Arc::default(),
+            consensus: self.consensus.clone(),
             turns: Turns::new(self.me.nonce),
             read_repair: config.repair.read_repair,
             message_age: self.message_age,
@@ -186,6 +190,7 @@ impl Core {
     /// The job that purges tombstones, and a view of the tombstones that are due.
     pub fn reaper(&self, grace: Duration) -> (Reaper, watch::Receiver<DueTombstones>) {
         let parts = tombstones::ReaperParts {
+            consensus: self.consensus.clone(),
             me: self.me.node,
             map: self.maps.watch(),
             committer: self.committer.clone(),
@@ -203,6 +208,7 @@ impl Core {
     /// The jobs that find and heal damaged records.
     pub fn scrubber(&self, config: &Config) -> Arc<Scrubber> {
         let parts = scrub::ScrubParts {
+            consensus: self.consensus.clone(),
             me: self.me.node,
             map: self.maps.watch(),
             committer: self.committer.clone(),

@@ -40,6 +40,7 @@ use crate::node::cluster::maps::{Maps, stored_name};
 use crate::node::cluster::ownership::Ownership;
 use crate::node::cluster::speaker::Speaker;
 use crate::node::config::Config;
+use crate::node::consensus::Consensus;
 use crate::node::hinted::Hints;
 use crate::node::host::env::{Clock as _, ClusterClock, Env};
 use crate::node::host::files;
@@ -178,7 +179,9 @@ impl Node {
         let admission = Arc::new(Admission::new(serving_seen.clone(), clock.clone(), &config.limits));
         let maps = Maps::new(me.node, env.clone(), committer.clone(), map, refill.clone());
         let message_age = Duration::from_millis(config.repair.message_age_ms);
+        let consensus = Consensus::load(&maps, &links, &hints, clock.clone(), &metrics)?;
         let core = Core {
+            consensus,
             me,
             env,
             clock,
@@ -322,6 +325,7 @@ impl Node {
         node.tasks.spawn("reachability", node.joining().watch(place.clone()));
         node.tasks.spawn("own address", place.tell(node.serving.subscribe()));
         let refiller = Refiller {
+            consensus: core.consensus.clone(),
             refill: core.refill.clone(),
             repairs: repairs.clone(),
             maps: core.maps.clone(),

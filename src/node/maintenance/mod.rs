@@ -14,6 +14,7 @@
 //! Caveat: tombstones are not purged, and damaged records are not healed, while a home replica of the key is
 //! away. Both jobs try again later.
 
+pub mod cas_purge;
 pub mod keyspaces;
 pub mod request_ids;
 pub mod scrub;

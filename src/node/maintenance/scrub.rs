@@ -9,12 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, OnceCell, mpsc, watch};
 use tokio::task::JoinSet;
 
 use crate::machine::Machine as _;
 use crate::node::admission::Admission;
 use crate::node::config::RepairConfig;
+use crate::node::consensus::Consensus;
 use crate::node::host::env::{Clock, CommitMode};
 use crate::node::peers::links::Links;
 use crate::node::store::Committer;
@@ -33,6 +34,7 @@ use crate::telemetry::workers::{Work, WorkState};
 use crate::types::error::Cause;
 use crate::types::ids::NodeId;
 use crate::types::limits::{HEAL_AGAIN, HEAL_NO_VERSION_AGAIN, HEALINGS_AT_ONCE};
+use crate::types::policy::Conflicts;
 use crate::types::time::Mono;
 use crate::version::codec;
 use crate::version::record::Record;
@@ -51,6 +53,8 @@ pub struct ScrubParts {
     pub committer: Committer,
     /// The other nodes.
     pub links: Arc<Links>,
+    /// Sets the fence before a record of a `cas` keyspace is healed.
+    pub consensus: Arc<Consensus>,
     /// Whether clients are served.
     pub admission: Arc<Admission>,
     /// The clocks.
@@ -273,14 +277,16 @@ impl Scrubber {
 
     async fn heal_all(&self, due: Vec<Vec<u8>>) -> Vec<(Vec<u8>, Attempt)> {
         let mut under_way = JoinSet::new();
+        let fence = Arc::new(OnceCell::new());
         let mut done = Vec::new();
         for key in due {
+            let fence = fence.clone();
             if under_way.len() == HEALINGS_AT_ONCE {
                 done.extend(under_way.join_next().await.and_then(Result::ok));
             }
             let parts = self.parts.clone();
             under_way.spawn(async move {
-                let attempt = parts.heal(&key).await;
+                let attempt = parts.heal(&key, &fence).await;
                 (key, attempt)
             });
         }
@@ -293,7 +299,7 @@ impl Scrubber {
 
 impl ScrubParts {
     /// Attempts to heal the record under this storage key.
-    async fn heal(&self, storage_key: &[u8]) -> Attempt {
+    async fn heal(&self, storage_key: &[u8], fence: &OnceCell<BTreeSet<NodeId>>) -> Attempt {
         let map = self.map.borrow().clone();
         let Some((partition, id, _)) = schema::split_record_key(storage_key) else {
             return Attempt::NoVersion;
@@ -310,9 +316,18 @@ impl ScrubParts {
         if !all.contains(&self.me) {
             return Attempt::NoVersion;
         }
-        let others: BTreeSet<NodeId> = all.into_iter().filter(|node| *node != self.me).collect();
+        let others: BTreeSet<NodeId> = all.iter().copied().filter(|node| *node != self.me).collect();
         if others.iter().any(|node| self.links.up(*node).is_none()) {
             return Attempt::Waits;
+        }
+        // The damaged record was a vote, and stood for a promise. Neither may count in a round that is still open. A fence ends the
+        // rounds of all keys, so the records of one pass share it.
+        if keyspace.conflicts == Conflicts::Cas {
+            let members: Vec<NodeId> = map.layout.members.iter().map(|member| member.id).collect();
+            let fenced = fence.get_or_init(|| self.consensus.fence(&members)).await;
+            if !all.iter().all(|home| fenced.contains(home)) {
+                return Attempt::Waits;
+            }
         }
         self.ask_all(&key, others).await
     }

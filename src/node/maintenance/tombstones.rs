@@ -16,9 +16,11 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 
+use super::cas_purge::{Candidate, clear_for_purge};
 use crate::canary::{self, Canary};
 use crate::machine::Machine as _;
 use crate::node::admission::Admission;
+use crate::node::consensus::Consensus;
 use crate::node::host::env::{Clock, CommitMode};
 use crate::node::peers::links::Links;
 use crate::node::store::Committer;
@@ -39,7 +41,7 @@ use crate::tombstone::reap::{Effect, Event, Reap};
 use crate::types::error::Cause;
 use crate::types::ids::{NodeId, TreeId};
 use crate::types::limits::{
-    REAP_GATHERED, REAP_GATHERED_BYTES, REAP_INTERVAL_MAX, REAP_MARGIN, REAP_RECORDS,
+    REAP_GATHERED, REAP_GATHERED_BYTES, REAP_INTERVAL_MAX, REAP_MARGIN, REAP_RECORDS, REQUEST_MEMORY,
 };
 use crate::types::time::WallMs;
 use crate::version::codec;
@@ -146,6 +148,8 @@ pub struct ReaperParts {
     pub committer: Committer,
     /// The other nodes.
     pub links: Arc<Links>,
+    /// Decides the tombstones of `cas` keyspaces.
+    pub consensus: Arc<Consensus>,
     /// Which trees of a lost disk are not refilled yet.
     pub refill: Arc<Refill>,
     /// Whether clients are served.
@@ -317,20 +321,55 @@ impl Reaper {
         Ok(has_read)
     }
 
+    /// The positions of the records that may be purged if all `voters` confirm them again. Removes those records of a `cas` keyspace
+    /// from the batch that need a new version first.
+    async fn ripe(&mut self, batch: &mut DeadBatch, voters: &[NodeId]) -> BTreeSet<usize> {
+        let now = self.parts.clock.mono();
+        let doomed = || batch.records.iter().map(|dead| &dead.doomed);
+        let mut ripe = self.confirmed.ripe(doomed(), now, self.parts.message_age + REAP_MARGIN);
+        if batch.records.iter().all(|dead| dead.record.cas().is_err()) {
+            return ripe;
+        }
+        let unpinned = self.confirmed.ripe(doomed(), now, REQUEST_MEMORY);
+        let mut candidates = Vec::new();
+        for (at, dead) in batch.records.iter().enumerate() {
+            let Ok(version) = dead.record.cas() else { continue };
+            let is_ripe = ripe.contains(&at) && (version.receipts.pinned() == 0 || unpinned.contains(&at));
+            if is_ripe || dead.record.has_value() {
+                candidates.push(Candidate { at, storage_key: &dead.doomed.storage_key, version });
+            }
+        }
+        let tried: BTreeSet<usize> = candidates.iter().map(|candidate| candidate.at).collect();
+        let cleared = clear_for_purge(&self.parts.consensus, batch.tree.keyspace, voters, candidates).await;
+        ripe.clear();
+        for (at, dead) in std::mem::take(&mut batch.records).into_iter().enumerate() {
+            if cleared.contains(&at) {
+                ripe.insert(batch.records.len());
+            } else if tried.contains(&at) {
+                continue;
+            }
+            batch.records.push(dead);
+        }
+        ripe
+    }
+
     /// Leads the collection of some records. Adds those that are not purged to `waiting`.
-    async fn reap(&mut self, batch: DeadBatch, waiting: &mut DueTombstones) {
+    async fn reap(&mut self, mut batch: DeadBatch, waiting: &mut DueTombstones) {
         let clock = self.parts.clock.clone();
         let map = self.parts.map.borrow().clone();
         let Some(voters) = map.purge_voters(batch.tree) else { return };
         let owners = voters.version;
+        let due = batch.records.len();
+        let mut ripe = self.ripe(&mut batch, &voters.nodes).await;
+        waiting.add(due - batch.records.len(), 0, BTreeSet::new());
+        if batch.records.is_empty() {
+            return;
+        }
         let others: Vec<NodeId> = voters
             .nodes
             .into_iter()
             .filter(|node| *node != self.parts.me && !canary::is_on(Canary::PurgedUnasked))
             .collect();
-        let rest = self.parts.message_age + REAP_MARGIN;
-        let doomed = batch.records.iter().map(|dead| &dead.doomed);
-        let mut ripe = self.confirmed.ripe(doomed, clock.mono(), rest);
         if canary::is_on(Canary::PurgedUnasked) || canary::is_on(Canary::PurgedAtOnce) {
             ripe = (0..batch.records.len()).collect();
         }

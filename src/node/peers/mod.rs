@@ -23,4 +23,5 @@ pub mod ask;
 pub mod contacts;
 pub mod hello;
 pub mod links;
+pub mod refusals;
 pub mod rekey;

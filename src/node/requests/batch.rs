@@ -91,28 +91,34 @@ impl Coordinator {
         match item {
             Item::Write(request) => {
                 let verb = if request.payload == Payload::Tombstone { Verb::Delete } else { Verb::Put };
-                let done = ItemDone::of_write(&request.payload);
+                let done = ItemDone::of_write(&request);
                 let result = self.run_write(request, permit, true).await;
                 self.count(verb, began, &result);
-                result.map(done)
+                count_answer(done(result?), found)
             }
             Item::Get(request) => {
                 check_room(found.load(Ordering::Acquire))?;
                 let result = self.run_get(request, permit).await;
                 self.count(Verb::Get, began, &result);
                 let done = ItemDone::Get(result?);
-                let bytes = done.bytes();
-                self.admission.found(bytes);
-                let all = found.fetch_add(bytes, Ordering::AcqRel) + bytes;
-                if let Err(failure) = check_room(all) {
-                    // The smaller answers of other gets may still fit.
-                    found.fetch_sub(bytes, Ordering::AcqRel);
-                    return Err(failure);
-                }
-                Ok(done)
+                self.admission.found(done.bytes());
+                count_answer(done, found)
             }
         }
     }
+}
+
+/// Adds the bytes that a get or a failed condition has found to those of its batch. Neither has changed anything, so it can still fail.
+fn count_answer(done: ItemDone, found: &AtomicUsize) -> ItemOutcome {
+    let bytes = done.bytes();
+    if bytes > 0
+        && let Err(failure) = check_room(found.fetch_add(bytes, Ordering::AcqRel) + bytes)
+    {
+        // The smaller answers of other items may still fit.
+        found.fetch_sub(bytes, Ordering::AcqRel);
+        return Err(failure);
+    }
+    Ok(done)
 }
 
 /// Refuses the result of a get if the answer of the batch has no room for it.

@@ -2,10 +2,10 @@
 //! what the client is told if no answer comes.
 
 use super::Coordinator;
-use super::refusals::Refusals;
 use crate::api::{WriteDone, WriteRequest};
 use crate::machine::Machine;
 use crate::node::peers::ask::AskError;
+use crate::node::peers::refusals::Refusals;
 use crate::quorum::forward::{Effect, Event, Forward, ForwardOutcome, Patience, Plan};
 use crate::ring::route::Route;
 use crate::rpc::link::NotSent;

@@ -56,11 +56,15 @@ impl Coordinator {
         route: &Route,
         deadline: Mono,
     ) -> Result<GetDone, Failure> {
+        let has_siblings = match route.keyspace.conflicts {
+            Conflicts::Lww => false,
+            Conflicts::Siblings => true,
+            Conflicts::Cas => return self.get_cas(request, route, deadline).await,
+        };
         let r = route.r(request.r)?;
         let fallbacks = self.fallbacks(route, request.sloppy);
         let tag = codec::key_tag(route.position, request.key.sort_key());
         let key = StoredKey::new(route.partition, route.keyspace.id, request.key.clone());
-        let has_siblings = route.keyspace.conflicts == Conflicts::Siblings;
         let storage_key = has_siblings.then(|| key.storage_key.clone());
         let token = RequestSession::of(request.session.as_ref(), route, &key.storage_key)?;
         let need = token.as_ref().map(RequestSession::need).unwrap_or_default();

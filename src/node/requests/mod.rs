@@ -12,10 +12,10 @@
 //! - [`put_driver`] carries out what the state machine of a put asks for.
 //! - [`get`] runs gets, and [`scan`] the pages of a scan. Both are reads: [`read_driver`] runs their state
 //!   machine, and [`readings`] has the differences between the two.
-//! - [`inbox`] brings the answers of replicas to a put or a read.
+//! - [`cas`] runs the requests of `cas` keyspaces, whose writes use none of the above.
 //! - [`batch`] runs many requests that came in one message.
 //! - [`context`] and [`session`] decode what a client knows about its keys, and encode what it knows after
-//!   the request. [`refusals`] collects the reasons for the error message.
+//!   the request.
 //!
 //! Caveats:
 //! - A write with a request id goes to the first home replica, even if the node that the client has asked is
@@ -30,14 +30,13 @@
 //!   possible.
 
 pub mod batch;
+pub mod cas;
 pub mod context;
 pub mod forward;
 pub mod get;
-pub mod inbox;
 pub mod put_driver;
 pub mod read_driver;
 pub mod readings;
-pub mod refusals;
 pub mod repeat;
 pub mod scan;
 pub mod session;
@@ -53,6 +52,7 @@ use self::turns::Turns;
 use crate::api::guard::Permit;
 use crate::node::admission::Admission;
 use crate::node::cluster::maps::Maps;
+use crate::node::consensus::Consensus;
 use crate::node::hinted::Hints;
 use crate::node::host::env::Clock;
 use crate::node::peers::links::Links;
@@ -101,6 +101,8 @@ pub struct Coordinator {
     pub choice: Arc<Mutex<Choice>>,
     /// The writes in progress that have a request id.
     pub turns: Turns,
+    /// Runs the commands of `cas` keyspaces.
+    pub consensus: Arc<Consensus>,
     /// Whether reads repair the replicas that lack something. Tests switch this off to check the other ways
     /// of repair.
     pub read_repair: bool,

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use super::Coordinator;
-use super::inbox::{Inbox, InboxSender, inbox};
-use super::refusals::Refusals;
 use crate::machine::Machine;
+use crate::node::host::inbox::{Inbox, InboxSender, inbox};
+use crate::node::peers::refusals::Refusals;
 use crate::node::store::job::{Incoming, Job, Origin};
 use crate::node::store::withheld::OwnVersions;
 use crate::quorum::put::{self, Answer, Effect, Event};

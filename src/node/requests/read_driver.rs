@@ -9,10 +9,10 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use smallvec::SmallVec;
 
 use super::Coordinator;
-use super::inbox::{Inbox, InboxSender, inbox};
-use super::refusals::Refusals;
 use crate::machine::Machine;
 use crate::node::host::env::Clock;
+use crate::node::host::inbox::{Inbox, InboxSender, inbox};
+use crate::node::peers::refusals::Refusals;
 use crate::node::store::Committer;
 use crate::node::store::job::{Incoming, Job, Origin};
 use crate::node::store::shown::Shown;

@@ -20,11 +20,11 @@ use tokio::task::JoinSet;
 use super::Coordinator;
 use super::context::context_of_write;
 use super::read_driver::Repairs;
-use super::refusals::Refusals;
 use super::session::RequestSession;
 use super::turns::Turn;
 use crate::api::WriteDone;
 use crate::machine::Machine;
+use crate::node::peers::refusals::Refusals;
 use crate::node::store::withheld::OwnVersions;
 use crate::quorum::inquiry::{self, Fate, Inquiry};
 use crate::quorum::recall::{Effect, Event, Memory, Plan, Recall};
@@ -346,7 +346,7 @@ impl Coordinator {
             // it.
             (Conflicts::Lww, _) => Some(Floor::Lww(outcome.stamp, NodeId(0))),
             (Conflicts::Siblings, Some(dot)) => Some(Floor::Siblings(vec![(dot, Some(named.id))])),
-            (Conflicts::Siblings, None) => None,
+            (Conflicts::Siblings, None) | (Conflicts::Cas, _) => None,
         };
         plan.floor = match (floor, need.floor) {
             (Some(write), Some(session)) => Some(write.and(session)),
@@ -391,6 +391,7 @@ impl Coordinator {
             stamp: outcome.stamp.0,
             session: session.unwrap_or_default(),
             clock: None,
+            conditional: None,
         }))
     }
 }

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::Coordinator;
+use super::cas::majority;
 use super::context::context_of;
 use super::read_driver::Repairs;
 use super::readings::PageReading;
@@ -30,6 +31,7 @@ use crate::types::error::{Failure, Invalid};
 use crate::types::ids::{KeyspaceId, PartitionId};
 use crate::types::key::Position;
 use crate::types::limits::{SCAN_PAGE_BYTES, SCAN_PAGE_ITEMS};
+use crate::types::policy::{Conflicts, Level};
 use crate::types::time::WallMs;
 use crate::version::codec;
 
@@ -209,15 +211,29 @@ impl Coordinator {
             // One record more than needed shows whether there is another page.
             items: (most - progress.entries.len()).max(SCAN_FETCH_MIN) + 1,
         };
-        let plan = self.read_plan(&at, request.r, 0, &[], deadline)?;
         let reading = PageReading { request: page, owners: at.owners() };
-        Ok(self.read(plan, reading, Repairs::AsConfigured).await?.answer)
+        match route.keyspace.conflicts {
+            Conflicts::Lww | Conflicts::Siblings => {
+                let plan = self.read_plan(&at, request.r, 0, &[], deadline)?;
+                Ok(self.read(plan, reading, Repairs::AsConfigured).await?.answer)
+            }
+            Conflicts::Cas => {
+                majority(&at, "r", request.r, None)?;
+                let plan = self.read_plan(&at, Some(Level::Quorum), 0, &[], deadline)?;
+                let merged = self.read(plan, reading, Repairs::Never).await?.answer;
+                self.settle_page(&at, merged, deadline).await
+            }
+        }
     }
 
     /// Adds the live records of `page` to the entries. Returns whether the partition has more records, and
     /// whether some records of the page were left for the next one.
     fn take(&self, progress: &mut Progress, page: RecordPage, most: usize, route: &Route) -> (bool, bool) {
-        let now = self.clock.wall();
+        let now = match route.keyspace.conflicts {
+            Conflicts::Lww | Conflicts::Siblings => self.clock.wall(),
+            // The page is settled, and only the coordinator of a key may let its value expire.
+            Conflicts::Cas => WallMs(0),
+        };
         let records: Vec<_> = match page.reverse {
             true => page.entries.into_iter().rev().collect(),
             false => page.entries.into_iter().collect(),

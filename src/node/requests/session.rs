@@ -68,7 +68,7 @@ impl RequestSession {
     pub fn wrote(mut self, now: WallMs, conflicts: Conflicts, wrote: &Wrote<'_>) -> Bytes {
         let WriteOutcome { stamp, dot, .. } = wrote.outcome;
         let floor = match conflicts {
-            Conflicts::Lww => Floor::Lww(stamp, wrote.by),
+            Conflicts::Lww | Conflicts::Cas => Floor::Lww(stamp, wrote.by),
             Conflicts::Siblings => Floor::Siblings(dot.map(|dot| (dot, wrote.id)).into_iter().collect()),
         };
         let missing = self.missing(wrote.holders);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Coordinator;
+use super::cas::needs_cas;
 use super::context::{client_context, context_of_write};
 use super::put_driver::{PutDone, PutTerms};
 use super::repeat::IdentifiedWrite;
@@ -88,6 +89,11 @@ impl Coordinator {
     ) -> Result<WriteDone, Failure> {
         let deadline = self.clock.mono() + request.timeout;
         let mut route = self.route(permit, &request.keyspace, request.key.partition_key())?;
+        match (route.keyspace.conflicts, &request.conditional) {
+            (Conflicts::Cas, _) => return Box::pin(self.write_cas(request, &route, deadline)).await,
+            (Conflicts::Lww | Conflicts::Siblings, Some(_)) => return Err(needs_cas(&route).into()),
+            (Conflicts::Lww | Conflicts::Siblings, None) => {}
+        }
         let is_named = request.request_id.is_some();
         let mut is_in_doubt = false;
         let mut tried = Tried::default();
@@ -293,6 +299,7 @@ impl Coordinator {
             stamp: minted.stamp.0,
             session: session.unwrap_or_default(),
             clock: None,
+            conditional: None,
         })
     }
 

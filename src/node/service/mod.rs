@@ -20,6 +20,7 @@
 //! - A write that another node has forwarded counts like the write of a client. So it can be refused because
 //!   of too much load on this node.
 
+pub mod cas;
 mod changes;
 pub mod clients;
 pub mod operators;

@@ -240,12 +240,13 @@ impl NodeService {
     }
 }
 
-/// The versions of a record, for people: `stamp@node`, or one dot for each sibling. `(deleted)` marks a
+/// The versions of a record, for people: `stamp@node`, `stamp@ballot`, or one dot for each sibling. `(deleted)` marks a
 /// tombstone.
 pub fn describe(record: &Record) -> String {
     let mark = |payload: &Payload| if *payload == Payload::Tombstone { " (deleted)" } else { "" };
     match record {
         Record::Lww(v) => format!("{}@{}{}", v.stamp, v.node, mark(&v.payload)),
+        Record::Cas(v) => format!("{}@{}{}", v.register.stamp, v.ballot, mark(&v.register.payload)),
         Record::Siblings(set) => {
             let one = |s: &Sibling| {
                 let actor = s.dot.actor;

@@ -110,7 +110,7 @@ impl Peers {
         }
     }
 
-    fn refuse<Q: Question>(&self, reply: Reply<Q>, refusal: PeerRefusal) {
+    pub(super) fn refuse<Q: Question>(&self, reply: Reply<Q>, refusal: PeerRefusal) {
         self.coordinator.metrics.peer_refusals.inc();
         reply.refuse(refusal);
     }
@@ -228,6 +228,9 @@ impl Peers {
             Asked::Standing(reply) => reply.send(self.standing.report(&self.maps.current())),
             Asked::Disk(reply) => reply.send(self.standing.disk.report()),
             Asked::Workers(question, reply) => reply.finish(self.workers.answer(&question)),
+            Asked::Acceptor(question, reply) => self.ask_acceptor(from, question, reply),
+            Asked::Propose(question, reply) => self.propose(from, *question, reply),
+            Asked::Fence(question, reply) => self.fence(question, reply),
             Asked::Ping(reply) => reply.send(()),
         }
     }

@@ -114,7 +114,7 @@ fn refusal_of_read(cause: Cause) -> PeerRefusal {
     }
 }
 
-fn refusal_of(cause: Cause) -> PeerRefusal {
+pub(super) fn refusal_of(cause: Cause) -> PeerRefusal {
     match cause {
         Cause::Overloaded(_) => PeerRefusal::new(Reason::Overloaded, "the commit queue is full"),
         Cause::OwnersChanged(why) => PeerRefusal::new(Reason::OwnersChanged, why),
@@ -360,6 +360,10 @@ impl Replica {
         let answer = match found {
             Ok(found) => found.map(move |copy| match copy {
                 None => FetchAnswer::Nothing,
+                // The digest does not show that this is only a copy, and the asking node must not count it as a vote.
+                Some(copy) if copy.record.cas().is_ok_and(|version| !version.is_vote) => {
+                    FetchAnswer::Record(copy.bytes)
+                }
                 Some(copy) if have == Some(copy.record.digest()) => FetchAnswer::Same,
                 Some(copy) => FetchAnswer::Record(copy.bytes),
             }),

@@ -1,6 +1,6 @@
 //! The jobs of the commit thread.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,17 +8,21 @@ use tokio::sync::mpsc;
 
 use super::withheld::OwnVersions;
 use crate::antientropy::forest::Health;
+use crate::quorum::cas::messages::Response;
 use crate::replica::apply::ApplyOutcome;
 use crate::replica::mint::{Mint, Minted};
 use crate::replica::places::Condition;
+use crate::replica::promises::Promises;
 use crate::replica::requests::RememberedRequest;
 use crate::ring::layout::ClusterMap;
 use crate::ring::transition::place;
+use crate::ring::transition::stake::Refusal;
 use crate::storage::{Batch, Write, schema};
 use crate::tombstone::due::DeadRecord;
 use crate::types::error::Cause;
 use crate::types::ids::{KeyspaceId, TreeId};
 use crate::types::time::{Mono, WallMs};
+use crate::version::cas::version::{BallotNumber, CasVersion};
 use crate::version::hlc::Stamp;
 use crate::version::record::Record;
 
@@ -55,6 +59,10 @@ pub enum Job {
     Mint(Mint, OwnVersions, OnMade, Done<Minted>),
     /// Merge a record that came from another node.
     Apply(Incoming, Done<ApplyOutcome>),
+    /// Store a version of a `cas` key, unless a promise forbids it.
+    Accept(Vote, Done<Response>),
+    /// Store a new bound of the promises, if one is needed. The result is that bound.
+    BoundPromises(Arc<Mutex<Promises>>, Done<Option<BallotNumber>>),
     /// Merge records of a page that came from another node, from the record with this number on.
     Page(Arc<IncomingPage>, usize, Done<PagePart>),
     /// Write a part of the node's own state.
@@ -122,6 +130,16 @@ pub struct Incoming {
     pub entry: Option<RememberedRequest>,
 }
 
+/// A version for which a coordinator asks this node's vote.
+#[allow(missing_docs)]
+pub struct Vote {
+    pub promises: Arc<Mutex<Promises>>,
+    pub storage_key: Vec<u8>,
+    pub version: Arc<CasVersion>,
+    /// The version, encoded as a record.
+    pub bytes: Bytes,
+}
+
 /// How far a transfer is with a page.
 pub enum PagePosition {
     /// The refill of a lost disk stores its position like this.
@@ -177,6 +195,8 @@ pub fn refuse(job: Job, cause: Cause) {
     match job {
         Job::Mint(.., done) => done(Err(cause)),
         Job::Apply(_, done) => done(Err(cause)),
+        Job::Accept(_, done) => done(Err(cause)),
+        Job::BoundPromises(_, done) => done(Err(cause)),
         Job::Page(_, _, done) => done(Err(cause)),
         Job::Write(_, done) => done(Err(cause)),
         Job::Tend(_, done) => done(Err(cause)),
@@ -187,6 +207,14 @@ pub fn refuse(job: Job, cause: Cause) {
         Job::Follow(_, _, done) => done(Err(cause)),
         Job::Place(_, _, done) => done(Err(cause)),
         Job::If(_, job) => refuse(*job, cause),
+    }
+}
+
+/// The cause for a node that may not use its copy. Only if the asking node is behind is there a newer map that it could wait for.
+pub fn place_cause(refusal: Refusal) -> Cause {
+    match refusal {
+        Refusal::AskerIsBehind => Cause::OwnersChanged(refusal.to_string()),
+        _ => Cause::NotServing(refusal.to_string()),
     }
 }
 
@@ -207,6 +235,7 @@ pub fn check(job: &Job) {
         ),
         Job::Mint(Mint { storage_key, .. }, ..)
         | Job::Apply(Incoming { storage_key, .. }, _)
+        | Job::Accept(Vote { storage_key, .. }, _)
         | Job::SetAside(storage_key, _)
         | Job::Restore(storage_key, ..) => {
             assert!(is_record(storage_key), "a record is stored where no read would find it");
@@ -219,7 +248,7 @@ pub fn check(job: &Job) {
             );
         }
         Job::If(_, job) => check(job),
-        Job::Tend(..) | Job::Follow(..) | Job::Place(..) | Job::Forget(..) => {}
+        Job::Tend(..) | Job::Follow(..) | Job::Place(..) | Job::Forget(..) | Job::BoundPromises(..) => {}
     }
 }
 
@@ -227,11 +256,12 @@ pub fn check(job: &Job) {
 pub fn stamp_of(job: &Job) -> Option<Stamp> {
     match job {
         Job::Apply(incoming, _) => Some(incoming.record.stamp()),
+        Job::Accept(vote, _) => Some(vote.version.register.stamp),
         Job::Page(page, ..) => page.records.iter().map(|incoming| incoming.record.stamp()).max(),
         Job::Restore(_, held, _) => held.iter().map(Record::stamp).max(),
         Job::If(_, job) => stamp_of(job),
         Job::Mint(..) | Job::Write(..) | Job::Tend(..) | Job::Purge(..) | Job::SetAside(..) => None,
-        Job::Follow(..) | Job::Place(..) | Job::Forget(..) => None,
+        Job::Follow(..) | Job::Place(..) | Job::Forget(..) | Job::BoundPromises(..) => None,
     }
 }
 
@@ -244,9 +274,10 @@ pub fn dropped_keyspace(job: &Job, map: &ClusterMap) -> Option<KeyspaceId> {
         Job::If(_, job) => return dropped_keyspace(job, map),
         Job::Mint(write, ..) => &write.storage_key,
         Job::Apply(incoming, _) => &incoming.storage_key,
+        Job::Accept(vote, _) => &vote.storage_key,
         Job::SetAside(..) | Job::Restore(..) => return None,
         Job::Write(..) | Job::Tend(..) | Job::Purge(..) => return None,
-        Job::Follow(..) | Job::Place(..) | Job::Forget(..) => return None,
+        Job::Follow(..) | Job::Place(..) | Job::Forget(..) | Job::BoundPromises(..) => return None,
     };
     let (_, keyspace) = schema::split_range(storage_key)?;
     (map.has_dropped(keyspace)).then_some(keyspace)

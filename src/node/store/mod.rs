@@ -5,7 +5,7 @@
 //!    this record". The jobs wait in a queue.
 //! 2. The commit thread gets all jobs that wait, as one *group* ([`groups`]). It carries them out one after the other,
 //!    and syncs the storage once for all of them. `writer.rs` does this, and has the invariants. [`versions`] has
-//!    the part that makes new versions.
+//!    the part that makes new versions, and [`votes`] that for `cas` keyspaces.
 //! 3. Then each job is acknowledged. So many small writes share the cost of one sync.
 //!
 //! Reads don't use the queue. They read the storage directly, so they may see a write that is not synced yet.
@@ -46,6 +46,7 @@ pub mod samples;
 pub mod shown;
 pub mod trees;
 pub mod versions;
+pub mod votes;
 pub mod warm_up;
 pub mod withheld;
 pub mod writer;
@@ -70,7 +71,6 @@ use crate::storage::{Batch, Storage};
 use crate::tombstone::due::DeadRecord;
 use crate::types::error::Cause;
 use crate::types::limits::{COMMIT_GROUP, COMMIT_QUEUE, RETRY_DELAY};
-use crate::types::policy::Durability;
 use crate::version::hlc::Stamp;
 
 /// Hands jobs to the commit thread. A clone is cheap and uses the same thread.
@@ -194,7 +194,7 @@ impl Committer {
     /// If the record that was just read under `key` may not be durable yet, returns the group of jobs to wait
     /// for.
     pub fn unsynced_group(&self, key: &[u8]) -> Option<u64> {
-        if self.writer.durability == Durability::Interval || canary::is_on(Canary::UnsyncedRead) {
+        if canary::is_on(Canary::UnsyncedRead) {
             return None;
         }
         let unsynced = lock(&self.writer.unsynced);
@@ -203,9 +203,6 @@ impl Committer {
 
     /// If anything that was just read may not be durable yet, returns the group of jobs to wait for.
     pub fn any_unsynced_group(&self) -> Option<u64> {
-        if self.writer.durability == Durability::Interval {
-            return None;
-        }
         let unsynced = lock(&self.writer.unsynced);
         (!unsynced.keys.is_empty()).then_some(unsynced.group)
     }

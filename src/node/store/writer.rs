@@ -27,7 +27,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use tokio::sync::{Notify, watch};
 
 use super::disks::{CHECKED_TWICE_BYTES, has_room_for};
-use super::job::{Done, EarlyVersions, Incoming, Job, Origin, dropped_keyspace, refuse, stamp_of};
+use super::job::{
+    Done, EarlyVersions, Incoming, Job, Origin, dropped_keyspace, place_cause, refuse, stamp_of,
+};
 use super::withheld::Withheld;
 use crate::antientropy::forest::{Forest, Health, STORE_AFTER};
 use crate::canary::{self, Canary};
@@ -45,7 +47,6 @@ use crate::replica::stamp_cache::StampCache;
 use crate::replica::stored::{self, LoadError};
 use crate::ring::layout::ClusterMap;
 use crate::ring::release::ReleaseLevel;
-use crate::ring::transition::stake::Refusal;
 use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::telemetry::metrics::Metrics;
 use crate::tombstone::due::DeadRecord;
@@ -292,7 +293,8 @@ impl Writer {
     pub(super) fn sync(&self, group: Group) -> Results {
         let Group { number, acknowledge, wrote, clock_bound, .. } = group;
         assert!(number > *self.synced.borrow(), "groups are synced in the order in which they were written");
-        let result = if wrote && self.durability == Durability::Always {
+        let is_forced = || !lock(&self.unsynced).keys.is_empty();
+        let result = if wrote && (self.durability == Durability::Always || is_forced()) {
             self.storage.sync().map_err(|error| Cause::InDoubt(error.to_string()))
         } else {
             Ok(())
@@ -334,6 +336,8 @@ impl Writer {
                 once_synced(minted, done)
             }
             Job::Apply(incoming, done) => once_synced(self.apply(&incoming, wrote), done),
+            Job::Accept(vote, done) => once_synced(self.accept(&vote, wrote), done),
+            Job::BoundPromises(promises, done) => once_synced(self.bound_promises(&promises, wrote), done),
             Job::Page(page, from, done) => once_synced(self.store_page(&page, from, wrote), done),
             Job::Write(batch, done) => once_synced(self.write(&batch, wrote), done),
             Job::Purge(doomed, done) => once_synced(self.purge(&doomed, wrote), done),
@@ -348,12 +352,7 @@ impl Writer {
                 match checked {
                     Ok(()) => self.run_job(*job, early, wrote),
                     Err(refusal) => {
-                        // Only if the asking node is behind is there a newer map that it could wait for.
-                        let cause = match refusal {
-                            Refusal::AskerIsBehind => Cause::OwnersChanged(refusal.to_string()),
-                            _ => Cause::NotServing(refusal.to_string()),
-                        };
-                        refuse(*job, cause);
+                        refuse(*job, place_cause(refusal));
                         None
                     }
                 }
@@ -458,6 +457,9 @@ impl Writer {
             && !has_room_for(&*self.storage, storage_key, record, bytes.len())
         {
             return Err(self.disk_full());
+        }
+        if let Record::Cas(_) = **record {
+            self.force_sync(storage_key);
         }
         let cached = self.cached_version(storage_key);
         let applied =

@@ -70,6 +70,7 @@ impl Refill {
             let unwritable = match keyspace.conflicts {
                 Conflicts::Lww => unheard.map(|(partition, _)| *partition).collect(),
                 Conflicts::Siblings => BTreeSet::new(),
+                Conflicts::Cas => missing().map(|(partition, _)| *partition).collect(),
             };
             let gap = Gap { unreadable: missing().map(|(partition, _)| *partition).collect(), unwritable };
             if !gap.unreadable.is_empty() {

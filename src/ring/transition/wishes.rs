@@ -204,10 +204,11 @@ impl ClusterMap {
             }
             Wish::Replicas(id, quorum) => {
                 let known = self.keyspace_by_id(*id);
-                known.ok_or_else(|| Invalid::new("keyspace", format!("there is no keyspace {id}")))?;
+                let known =
+                    known.ok_or_else(|| Invalid::new("keyspace", format!("there is no keyspace {id}")))?;
                 let is_valid = quorum.is_valid(usize::from(quorum.n));
                 let refused = || Invalid::new("n", "r and w must be from 1 to n, and n from 1 to 15");
-                if is_valid { Ok(()) } else { Err(refused()) }
+                if is_valid { known.check_quorum(quorum.n, quorum.r, quorum.w) } else { Err(refused()) }
             }
         }
     }

@@ -1,5 +1,6 @@
 //! Decodes the questions of other nodes.
 
+use super::cas::{AskAcceptor, Fence, Motion, Propose};
 use super::disk::AskDisk;
 use super::forward::{self, Forward};
 use super::owners::AskCopies;
@@ -13,6 +14,7 @@ use crate::proto::{self, operation};
 use crate::replica::scan::PageRequest;
 use crate::types::ids::KeyspaceId;
 use crate::types::key::Key;
+use crate::version::cas::version::BallotNumber;
 
 /// A question of another node, with an object that sends the answer back.
 #[allow(missing_docs)]
@@ -36,6 +38,9 @@ pub enum Asked {
     Disk(Reply<AskDisk>),
     Workers(AskWorkers, Reply<AskWorkers>),
     Ping(Reply<Ping>),
+    Acceptor(AskAcceptor, Reply<AskAcceptor>),
+    Propose(Box<Propose>, Reply<Propose>),
+    Fence(Fence, Reply<Fence>),
 }
 
 /// Combines a decoded question with the object that sends its answer. If the question could not be decoded,
@@ -69,6 +74,9 @@ impl Asked {
         };
         let key =
             move || Key::new(key, sort).map_err(|invalid| PeerRefusal::bad_request(invalid.to_string()));
+        let ask_acceptor = |key: Result<Key, _>, motion: Result<Motion, _>| {
+            Ok(AskAcceptor { keyspace, key: key?, motion: motion? })
+        };
         match kind {
             operation::Kind::Store(store) => {
                 accept(key().and_then(|key| Store::read(keyspace, key, store)), slot, Asked::Store)
@@ -113,6 +121,17 @@ impl Asked {
             operation::Kind::PurgeDead(dead) => {
                 accept(tombstones::read(keyspace, dead).map(PurgeDead), slot, Asked::PurgeDead)
             }
+            operation::Kind::Prepare(body) => {
+                accept(ask_acceptor(key(), Motion::read_prepare(&body)), slot, Asked::Acceptor)
+            }
+            operation::Kind::Accept(body) => {
+                accept(ask_acceptor(key(), Motion::read_accept(body)), slot, Asked::Acceptor)
+            }
+            operation::Kind::Propose(body) => {
+                let propose = key().and_then(|key| Propose::read(keyspace, key, &body));
+                accept(propose, slot, |propose, reply| Asked::Propose(Box::new(propose), reply))
+            }
+            operation::Kind::Fence(number) => accept(Ok(Fence(BallotNumber(number))), slot, Asked::Fence),
             operation::Kind::Hints(_) => accept(Ok(AskHints), slot, |_, reply| Asked::Hints(reply)),
             operation::Kind::RunRepair(run) => accept(RunRepair::read(run), slot, Asked::RunRepair),
             operation::Kind::Proofs(_) => accept(Ok(AskStanding), slot, |_, reply| Asked::Standing(reply)),

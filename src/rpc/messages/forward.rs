@@ -144,11 +144,11 @@ impl Question for Forward {
         Some(match kind? {
             forwarded::Kind::Put(done) => {
                 let proto::PutResponse { context, w, acks, sloppy, stamp, session, clock: _ } = done;
-                Ok(WriteDone { context, w, acks, sloppy, stamp, session, clock: None })
+                Ok(WriteDone { context, w, acks, sloppy, stamp, session, clock: None, conditional: None })
             }
             forwarded::Kind::Delete(done) => {
                 let proto::DeleteResponse { context, w, acks, sloppy, stamp, session, clock: _ } = done;
-                Ok(WriteDone { context, w, acks, sloppy, stamp, session, clock: None })
+                Ok(WriteDone { context, w, acks, sloppy, stamp, session, clock: None, conditional: None })
             }
             forwarded::Kind::Failed(failed) => Err(failure_of_forward(failed)),
         })

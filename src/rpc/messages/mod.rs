@@ -17,6 +17,7 @@
 //! - [`maps`]: the cluster map, and votes on the next one.
 
 pub mod asked;
+pub mod cas;
 pub mod disk;
 pub mod forward;
 pub mod hello;

@@ -226,6 +226,9 @@ fn a_forwarded_write_arrives() {
         timeout: std::time::Duration::from_millis(70),
         first_sent: None,
         id_span: Some(Duration::from_secs(3_600)),
+        id_time: None,
+        is_first_attempt: false,
+        conditional: None,
     };
     let delete = WriteRequest { payload: Payload::Tombstone, ttl_ms: None, ..request.clone() };
     let [request, delete] = [request, delete].map(|write| write.validate(1).expect("valid"));
@@ -237,6 +240,7 @@ fn a_forwarded_write_arrives() {
         session: "t".into(),
         stamp: 4,
         clock: None,
+        conditional: None,
     };
     let take = |asked| match asked {
         Asked::Forward(forward, reply) => Some((*forward, reply)),

@@ -153,6 +153,7 @@ enum Id {
 
 fn ids(record: &Record) -> BTreeSet<Id> {
     match record {
+        Record::Cas(_) => unreachable!("these tests make none"),
         Record::Lww(v) => [Id::Lww(v.stamp, v.node)].into(),
         Record::Siblings(set) => {
             let past = |s: &Sibling| s.request.map(|_| s.past.clone());
@@ -277,6 +278,7 @@ proptest! {
             }
         };
         match &mut emptied {
+Record::Cas(_) => unreachable!("these tests make none"),
             Record::Lww(v) => empty(&mut v.payload, v.expires_at),
             Record::Siblings(set) => set.iter_mut().for_each(|s| empty(&mut s.payload, s.expires_at)),
         }

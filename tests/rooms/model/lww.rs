@@ -106,6 +106,7 @@ struct Cluster {
 
 fn order_of(record: &Record) -> Order {
     match record {
+        Record::Cas(_) => unreachable!("this model makes none"),
         Record::Lww(version) => version.order(),
         Record::Siblings(_) => unreachable!("the model makes no siblings"),
     }

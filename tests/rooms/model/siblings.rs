@@ -125,6 +125,7 @@ fn empty() -> Rc<Record> {
 
 fn versions(record: &Record) -> &[Sibling] {
     match record {
+        Record::Cas(_) => unreachable!("this model makes none"),
         Record::Siblings(set) => set,
         Record::Lww(_) => unreachable!("the model makes no lww record"),
     }

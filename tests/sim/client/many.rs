@@ -203,6 +203,7 @@ fn request_of(message: Message) -> session_request::Request {
 
 fn status_of(status: proto::BatchStatus) -> Answer {
     match status.outcome.expect("a status says something") {
+        batch_status::Outcome::Conditional(_) => unreachable!("none was sent"),
         batch_status::Outcome::Put(put) => Answer::Wrote(put.context, put.stamp),
         batch_status::Outcome::Delete(delete) => Answer::Wrote(delete.context, delete.stamp),
         batch_status::Outcome::Get(get) => Answer::Found(get),
@@ -212,6 +213,7 @@ fn status_of(status: proto::BatchStatus) -> Answer {
 
 fn response_of(response: proto::SessionResponse) -> Answer {
     match response.outcome.expect("an answer says something") {
+        session_response::Outcome::Conditional(_) => unreachable!("none was sent"),
         session_response::Outcome::Put(put) => Answer::Wrote(put.context, put.stamp),
         session_response::Outcome::Delete(delete) => Answer::Wrote(delete.context, delete.stamp),
         session_response::Outcome::Get(get) => Answer::Found(get),

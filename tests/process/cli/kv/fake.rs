@@ -254,6 +254,34 @@ impl Kv for Fake {
         })
     }
 
+    async fn put_if(
+        &self,
+        _: Request<quoral::proto::PutIfRequest>,
+    ) -> Result<Response<quoral::proto::ConditionalResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn delete_if(
+        &self,
+        _: Request<quoral::proto::DeleteIfRequest>,
+    ) -> Result<Response<quoral::proto::ConditionalResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn add(
+        &self,
+        _: Request<quoral::proto::AddRequest>,
+    ) -> Result<Response<quoral::proto::ConditionalResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn touch(
+        &self,
+        _: Request<quoral::proto::TouchRequest>,
+    ) -> Result<Response<quoral::proto::ConditionalResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn delete(&self, request: Request<DeleteRequest>) -> Result<Response<DeleteResponse>, Status> {
         let request = request.into_inner();
         let mut state = lock(&self.0);
@@ -299,6 +327,9 @@ impl Kv for Fake {
                     continue;
                 }
                 let done = match request.expect("a request") {
+                    Asked::PutIf(_) | Asked::DeleteIf(_) | Asked::Add(_) | Asked::Touch(_) => {
+                        Err(Status::invalid_argument("request: is missing"))
+                    }
                     Asked::Put(put) => {
                         fake.put(Request::new(put)).await.map(|a| Outcome::Put(a.into_inner()))
                     }

@@ -61,6 +61,11 @@ pub fn inbox<T>() -> (InboxSender<T>, Inbox<T>) {
 }
 
 impl<T> Inbox<T> {
+    /// The next message, if one has arrived.
+    pub fn try_next(&mut self) -> Option<T> {
+        self.sender.queue().messages.pop_front()
+    }
+
     /// Waits for the next message. Returns `None` if there is none at the time `until`.
     pub async fn next(&mut self, clock: &dyn Clock, until: Option<Mono>) -> Option<T> {
         poll_fn(|cx| {

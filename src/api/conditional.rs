@@ -1,0 +1,58 @@
+//! What a write has in addition if it depends on what is there. Only `cas` keyspaces take such writes.
+
+use crate::types::error::Invalid;
+use crate::version::cas::command::{Addition, Precondition};
+use crate::version::record::Live;
+
+/// How a write depends on what is there.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum Conditional {
+    /// A put or a delete, as the payload of the request says.
+    If { condition: Precondition, keeps_ttl: bool },
+    /// The payload is an empty value, and is not written.
+    Add(Addition),
+    /// The payload is an empty value, and is not written.
+    Touch(Option<Precondition>),
+}
+
+impl Conditional {
+    /// The bounds of an `add` are not among these.
+    pub fn condition(&self) -> Option<&Precondition> {
+        match self {
+            Conditional::If { condition, .. } => Some(condition),
+            Conditional::Touch(condition) => condition.as_ref(),
+            Conditional::Add(_) => None,
+        }
+    }
+
+    /// Refuses what could never take effect.
+    pub(super) fn check(&self, value_limit: usize) -> Result<(), Invalid> {
+        match self {
+            Conditional::Add(Addition { min: Some(min), max: Some(max), .. }) if min > max => {
+                Err(Invalid::new("min", format!("is {min}, over the max of {max}")))
+            }
+            Conditional::Touch(Some(Precondition::Absent)) => Err(Invalid::new(
+                "condition",
+                "must be a stamp or a value, because an absent key can't be touched",
+            )),
+            _ => Invalid::check_max(
+                "condition",
+                self.condition().map_or(0, Precondition::bytes),
+                value_limit,
+                "bytes",
+            ),
+        }
+    }
+}
+
+/// The part of a result that only such writes have.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ConditionalDone {
+    /// If false, the write has changed nothing, and never will.
+    pub applied: bool,
+    /// What is there, if the write was not applied.
+    pub current: Option<Live>,
+    /// The sum of an `add`, or the number that is there.
+    pub number: i64,
+}

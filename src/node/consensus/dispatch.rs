@@ -1,0 +1,165 @@
+//! Brings a command to the first home replica of its key that can be reached, so that coordinators seldom compete.
+//! `src/quorum/forward.rs` decides when the next one is asked.
+//!
+//! Invariant: once an attempt of a write may have taken effect, later ones are marked as repeats, and no failure says "not applied".
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+
+use super::Consensus;
+use crate::machine::Machine as _;
+use crate::node::peers::ask::AskError;
+use crate::node::peers::refusals::Refusals;
+use crate::quorum::cas::messages::Decision;
+use crate::quorum::forward::{Effect, Event, Forward, ForwardOutcome, Patience, Plan};
+use crate::ring::route::Route;
+use crate::rpc::messages::Reason;
+use crate::rpc::messages::cas::Propose;
+use crate::rpc::messages::owners::BasedOn;
+use crate::storage::schema::StoredKey;
+use crate::types::error::{Applied, Cause, Failure};
+use crate::types::key::Key;
+use crate::types::time::Mono;
+use crate::version::cas::command::Command;
+
+/// How many keys of a scan or a purge are settled at a time. They share their syncs.
+const SETTLED_AT_ONCE: usize = 64;
+
+fn mark_as_repeat(command: &mut Command) {
+    if let Command::Write(write) = command {
+        write.attempt.is_first = false;
+    }
+}
+
+impl Consensus {
+    /// Runs a command, on any node. If the owners of the key change meanwhile, it goes on with the new ones.
+    pub async fn run(
+        self: &Arc<Self>,
+        route: &Route,
+        key: &Key,
+        mut command: Command,
+        deadline: Mono,
+    ) -> Result<Decision, Failure> {
+        let mut newer = None;
+        let mut is_in_doubt = false;
+        loop {
+            let route = newer.as_ref().unwrap_or(route);
+            let failure = match self.run_at_homes(route, key, command.clone(), deadline).await {
+                Ok(decision) => return Ok(decision),
+                Err(failure) => failure,
+            };
+            if failure.applied == Applied::Maybe {
+                is_in_doubt = true;
+                mark_as_repeat(&mut command);
+            }
+            newer =
+                route.under(self.maps.current()).filter(|newer| newer.owners().epoch > route.owners().epoch);
+            if newer.is_none() || self.acceptor.clock.mono() >= deadline {
+                return Err(match command {
+                    Command::Read => Failure { applied: Applied::No, ..failure },
+                    Command::Write(_) if is_in_doubt => failure.in_doubt(),
+                    Command::Write(_) => failure,
+                });
+            }
+        }
+    }
+
+    /// Reads keys of one partition through their coordinator, so that each has a decided version that has not expired. The results
+    /// come in any order, each with the tag of its key.
+    pub async fn settle<T: Send + 'static>(
+        self: &Arc<Self>,
+        route: &Route,
+        keys: Vec<(T, Key)>,
+        deadline: Mono,
+    ) -> Vec<(T, Result<Decision, Failure>)> {
+        let mut running = JoinSet::new();
+        let mut settled = Vec::with_capacity(keys.len());
+        for (tag, key) in keys {
+            let consensus = self.clone();
+            let route = route.clone();
+            running.spawn(async move { (tag, consensus.run(&route, &key, Command::Read, deadline).await) });
+            if running.len() == SETTLED_AT_ONCE {
+                settled.extend(std::mem::take(&mut running).join_all().await);
+            }
+        }
+        settled.extend(running.join_all().await);
+        settled
+    }
+
+    async fn run_at_homes(
+        self: &Arc<Self>,
+        route: &Route,
+        key: &Key,
+        mut command: Command,
+        deadline: Mono,
+    ) -> Result<Decision, Failure> {
+        let clock = &self.acceptor.clock;
+        let mut homes = route.homes.clone();
+        homes.retain(|node| self.is_reachable(*node));
+        homes.sort_by_cached_key(|node| self.links.is_silent(*node));
+        let mut machine = Forward::new(Plan { homes, deadline, patience: Patience::HalfOfIt });
+        let refusals = Refusals::default();
+        let mut effects = Vec::new();
+        let mut event = Event::Start;
+        loop {
+            machine.checked_step(clock.mono(), event, &mut effects);
+            let (to, wait, timeout) = match effects.pop().expect("a command is sent, or it has an outcome") {
+                Effect::Send { to, wait, timeout } => (to, wait, timeout),
+                Effect::Finish(ForwardOutcome::Failed(failure)) => return Err(*failure),
+                Effect::Finish(ForwardOutcome::Unknown(node)) => {
+                    return Err(Failure { silent: vec![node], ..self.no_majority(route, Applied::Maybe) });
+                }
+                Effect::Finish(ForwardOutcome::NotTaken { .. }) => {
+                    return Err(refusals.explain(self.no_majority(route, Applied::No)));
+                }
+            };
+            let answer = if to == self.me {
+                let key = StoredKey::new(route.partition, route.keyspace.id, key.clone());
+                Ok(self.coordinate(route, key, command.clone(), deadline).await)
+            } else {
+                self.acceptor.metrics.forwarded.inc();
+                let question = Propose {
+                    keyspace: route.keyspace.id,
+                    key: key.clone(),
+                    command: command.clone(),
+                    timeout,
+                };
+                Box::pin(self.links.ask_unless_silent(to, BasedOn { owners: route.owners(), question }, wait))
+                    .await
+            };
+            event = match answer {
+                Ok(Ok(decision)) => return Ok(decision),
+                Ok(Err(failure)) => Event::Failed(Box::new(failure)),
+                Err(AskError::Late | AskError::Lost | AskError::Nonsense) => {
+                    mark_as_repeat(&mut command);
+                    Event::Silent
+                }
+                Err(error @ (AskError::NotSent(_) | AskError::Refused(_))) => {
+                    if matches!(&error, AskError::Refused(refusal) if refusal.reason == Reason::OwnersChanged)
+                    {
+                        self.catch_up(to, Duration::from_micros(deadline.micros_since(clock.mono()))).await;
+                    }
+                    refusals.add(to, &error.to_string());
+                    Event::NotTaken
+                }
+            };
+        }
+    }
+
+    pub(super) fn no_majority(&self, route: &Route, applied: Applied) -> Failure {
+        let cause = match applied {
+            Applied::No => Cause::Unavailable,
+            Applied::Maybe => Cause::TooFewAcks,
+        };
+        let alive = route.homes.iter().filter(|node| self.is_reachable(**node)).count();
+        Failure {
+            applied,
+            required: route.replicas.owners.quorum.usual().w.into(),
+            alive: u32::try_from(alive).unwrap_or(u32::MAX),
+            layout_version: route.map.layout.version,
+            ..Failure::early(cause)
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Runs the protocol of `cas` keyspaces (`src/quorum/cas/mod.rs`), for the requests of clients and for background jobs.
+//!
+//! - [`dispatch`] brings a command to the coordinator of its key.
+//! - [`queues`] has a queue for each key that is being written here, and the head starts of those that just were.
+//! - [`driver`] is the task that runs the coordinator's machine for one such key.
+//! - [`acceptor`] is this node's part as a replica.
+//! - [`fence`] raises the low-water marks of several nodes.
+
+pub mod acceptor;
+pub mod dispatch;
+pub mod driver;
+pub mod fence;
+pub mod queues;
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use self::acceptor::Acceptor;
+use self::queues::Queues;
+use crate::node::cluster::maps::Maps;
+use crate::node::hinted::Hints;
+use crate::node::host::env::Clock;
+use crate::node::peers::links::Links;
+use crate::replica::mint::stored_number;
+use crate::replica::promises::Promises;
+use crate::replica::stored::LoadError;
+use crate::storage::schema;
+use crate::telemetry::metrics::Metrics;
+use crate::types::ids::NodeId;
+use crate::version::cas::version::BallotNumber;
+
+/// What the protocol uses of its node.
+#[allow(missing_docs)]
+pub struct Consensus {
+    me: NodeId,
+    pub acceptor: Arc<Acceptor>,
+    pub links: Arc<Links>,
+    pub maps: Arc<Maps>,
+    hints: Arc<Hints>,
+    queues: Mutex<Queues>,
+}
+
+impl Consensus {
+    /// Reads the bound of the promises that this node has made before its start.
+    pub fn load(
+        maps: &Arc<Maps>,
+        links: &Arc<Links>,
+        hints: &Arc<Hints>,
+        clock: Arc<dyn Clock>,
+        metrics: &Arc<Metrics>,
+    ) -> Result<Arc<Consensus>, LoadError> {
+        let committer = maps.committer.clone();
+        let bound = BallotNumber(stored_number(committer.storage(), schema::META_BALLOT_BOUND)?);
+        let promises = Arc::new(Mutex::new(Promises::new(bound)));
+        let acceptor = Arc::new(Acceptor {
+            promises,
+            committer,
+            refill: maps.refill.clone(),
+            clock,
+            metrics: metrics.clone(),
+        });
+        Ok(Arc::new(Consensus {
+            me: maps.me,
+            acceptor,
+            links: links.clone(),
+            maps: maps.clone(),
+            hints: hints.clone(),
+            queues: Mutex::default(),
+        }))
+    }
+
+    fn is_reachable(&self, node: NodeId) -> bool {
+        node == self.me || self.links.up(node).is_some()
+    }
+
+    /// Fetches the newer cluster map that `node` has. If that fails, the next refusal leads here again.
+    async fn catch_up(&self, node: NodeId, within: Duration) {
+        let _ = tokio::time::timeout(within, Box::pin(self.maps.pull(&self.links, node))).await;
+    }
+}

@@ -1,0 +1,205 @@
+//! Runs the requests of `cas` keyspaces.
+//!
+//! A write becomes a command for `src/node/consensus`. A get or a page is read like any other, but writes nothing back. If its
+//! replicas don't show that a version is decided, or its value has expired, that key becomes a command too.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::Coordinator;
+use super::context::{client_context, context_of_stamp};
+use super::read_driver::Repairs;
+use crate::api::conditional::{Conditional, ConditionalDone};
+use crate::api::{GetDone, GetRequest, WriteDone, WriteRequest};
+use crate::quorum::page::RecordPage;
+use crate::ring::route::Route;
+use crate::storage::schema::{self, StoredKey};
+use crate::types::error::{Cause, Failure, Invalid};
+use crate::types::limits::{CAS_PINNED_RECEIPTS, RETRY_DELAY};
+use crate::types::policy::{Level, check_cas_quorum};
+use crate::types::time::Mono;
+use crate::version::cas::command::{CasWrite, Command, CommandResult, Mutation, number_in};
+use crate::version::cas::receipts::{Attempt, Obstacle, Outcome};
+use crate::version::cas::version::Register;
+use crate::version::hlc::Stamp;
+use crate::version::record::{Live, Payload, Record};
+use crate::version::session::Session;
+
+/// Refuses what asks for other replicas than a majority. Returns the majority.
+pub(super) fn majority(
+    route: &Route,
+    field: &str,
+    level: Option<Level>,
+    sloppy: Option<bool>,
+) -> Result<u32, Invalid> {
+    let n = route.keyspace.n;
+    check_cas_quorum(field, level.unwrap_or(Level::Quorum).resolve(field, n)?, n, sloppy == Some(true))?;
+    Ok(route.replicas.owners.quorum.usual().w.into())
+}
+
+/// The error for a conditional write to any other keyspace.
+pub(super) fn needs_cas(route: &Route) -> Invalid {
+    let problem = format!(
+        "{:?} has conflicts = \"{}\", but conditions, add, touch and locks need \"cas\": \
+         `quoral keyspace create NAME --conflicts cas` makes such a keyspace",
+        route.keyspace.name, route.keyspace.conflicts
+    );
+    Invalid::new("keyspace", problem)
+}
+
+/// Each answer is the latest here, so the token learns nothing. It may still have keys of other keyspaces.
+fn same_session(token: Option<&Bytes>) -> Result<Bytes, Invalid> {
+    token.map_or(Ok(Bytes::new()), |token| Ok(Session::decode(token)?.encode().into()))
+}
+
+fn live(register: &Register) -> Option<Live> {
+    Some(Live { value: register.value()?.clone(), stamp: register.stamp, expires_at: register.expires_at })
+}
+
+/// The stamp and the sum of a write that took effect, or `None` if its condition failed.
+fn effect_of(outcome: Result<Outcome, Obstacle>) -> Result<Option<(Stamp, i64)>, Failure> {
+    let like = |cause, text| Failure::early(Cause::Forwarded { like: Box::new(cause), text });
+    let range = || format!("from {} to {}", i64::MIN, i64::MAX);
+    Err(match outcome {
+        Ok(Outcome::Applied { stamp, sum }) => return Ok(Some((stamp, sum))),
+        Ok(Outcome::Unchanged) => return Ok(None),
+        Ok(Outcome::NotANumber) => {
+            Invalid::new("key", format!("its value is not a whole decimal number {}", range())).into()
+        }
+        Ok(Outcome::Overflow) => {
+            Invalid::new("amount", format!("the sum would overflow: it must be {}", range())).into()
+        }
+        Err(Obstacle::IdTaken) => Invalid::new("request_id", "was used for another write of this key").into(),
+        Err(Obstacle::Forgotten) => {
+            let text = "the key was written so often since an earlier attempt that its outcome is forgotten";
+            like(Cause::TooFewAcks, text.into()).in_doubt()
+        }
+        Err(Obstacle::TooManyPinned) => {
+            let text = format!(
+                "this key already remembers {CAS_PINNED_RECEIPTS} request ids for ten minutes: let the client choose the \
+                 id, or send a timed id with `first_attempt` (see docs/conditional.md)"
+            );
+            like(Cause::Overloaded(RETRY_DELAY), text)
+        }
+    })
+}
+
+impl Coordinator {
+    pub(super) async fn write_cas(
+        &self,
+        request: WriteRequest,
+        route: &Route,
+        deadline: Mono,
+    ) -> Result<WriteDone, Failure> {
+        let w = majority(route, "w", request.w, request.sloppy)?;
+        client_context(&request.context, route, &request.key)?;
+        let session = same_session(request.session.as_ref())?;
+        let write = self.cas_write(&request, route)?;
+        let is_add = matches!(write.mutation, Mutation::Add(_));
+        let decision = self.consensus.run(route, &request.key, Command::Write(write), deadline).await?;
+        let CommandResult { outcome, found } = decision.result;
+        let effect = effect_of(outcome)?;
+        let there = || if is_add { number_in(found.value()).unwrap_or(0) } else { 0 };
+        let (stamp, number) = effect.unwrap_or_else(|| (Stamp::default(), there()));
+        let done = || Box::new(ConditionalDone { applied: effect.is_some(), current: live(&found), number });
+        let conditional = request.conditional.is_some().then(done);
+        let context =
+            if conditional.is_some() { Bytes::new() } else { context_of_stamp(stamp, route, &request.key) };
+        Ok(WriteDone {
+            context,
+            w,
+            acks: w,
+            sloppy: false,
+            session,
+            stamp: stamp.0,
+            clock: None,
+            conditional,
+        })
+    }
+
+    fn cas_write(&self, request: &WriteRequest, route: &Route) -> Result<CasWrite, Invalid> {
+        let ttl_ms = request.ttl_ms.or(route.keyspace.ttl_ms);
+        let conditional = request.conditional.as_deref();
+        let mutation = match (conditional, &request.payload) {
+            (Some(Conditional::Add(addition)), _) => Mutation::Add(*addition),
+            (Some(Conditional::Touch(_)), _) if ttl_ms.is_none() => {
+                return Err(Invalid::new("ttl", "must be given for a touch, because the keyspace has none"));
+            }
+            (Some(Conditional::Touch(_)), _) => Mutation::Touch,
+            (_, Payload::Tombstone) => Mutation::Delete,
+            // A head start keeps the value. Without the copy, it would keep the whole message of a batch in memory.
+            (Some(Conditional::If { keeps_ttl: true, .. }), Payload::Value(value)) => {
+                Mutation::Update(Bytes::copy_from_slice(value))
+            }
+            (Some(Conditional::If { .. }) | None, Payload::Value(value)) => {
+                Mutation::Put(Bytes::copy_from_slice(value))
+            }
+        };
+        let attempt = match request.request_id {
+            Some(id) => Attempt { id, id_time: request.id_time, is_first: request.is_first_attempt },
+            None => Attempt { id: self.turns.new_id(), id_time: Some(self.clock.wall()), is_first: true },
+        };
+        Ok(CasWrite {
+            mutation,
+            condition: conditional.and_then(Conditional::condition).cloned(),
+            ttl_ms,
+            attempt,
+        })
+    }
+
+    /// What the merged answers of a majority say, if it may be told (rules 3 and 12 of `src/quorum/cas/mod.rs`).
+    fn decided<'a>(&self, route: &Route, merged: &'a Record) -> Option<&'a Register> {
+        let version = merged.cas().ok().filter(|version| version.is_vote_in(route.owners().epoch))?;
+        Some(&version.register).filter(|register| !register.has_expired(self.clock.wall()))
+    }
+
+    pub(super) async fn get_cas(
+        self: &Arc<Self>,
+        request: &GetRequest,
+        route: &Route,
+        deadline: Mono,
+    ) -> Result<GetDone, Failure> {
+        let r = majority(route, "r", request.r, request.sloppy)?;
+        let session = same_session(request.session.as_ref())?;
+        let key = StoredKey::new(route.partition, route.keyspace.id, request.key.clone());
+        let plan = self.read_plan(route, Some(Level::Quorum), 0, &[], deadline)?;
+        let done = self.read(plan, self.key_reading(route, key, false), Repairs::Never).await?;
+        let register = match done.answer.as_deref().map(|merged| self.decided(route, merged)) {
+            None => Register::ABSENT,
+            Some(Some(register)) => register.clone(),
+            Some(None) => {
+                Box::pin(self.consensus.run(route, &request.key, Command::Read, deadline)).await?.result.found
+            }
+        };
+        let stamp = (register != Register::ABSENT).then_some(register.stamp);
+        Ok(GetDone {
+            siblings: live(&register).into_iter().collect(),
+            tombstone_stamp: stamp.filter(|_| register.value().is_none()),
+            context: stamp.map(|stamp| context_of_stamp(stamp, route, &request.key)).unwrap_or_default(),
+            r,
+            replies: done.replies,
+            sloppy: false,
+            session,
+        })
+    }
+
+    /// Replaces the values in a merged page that may not be told. The result is only good for the answer to the client.
+    pub(super) async fn settle_page(
+        &self,
+        route: &Route,
+        mut page: RecordPage,
+        deadline: Mono,
+    ) -> Result<RecordPage, Failure> {
+        let open = page.entries.iter().filter(|(_, merged)| self.decided(route, merged).is_none());
+        let keys =
+            open.filter_map(|(suffix, _)| Some((suffix.clone(), schema::split_suffix(suffix)?))).collect();
+        for (suffix, decision) in self.consensus.settle(route, keys, deadline).await {
+            let found = decision?.result.found;
+            if let Some(Record::Cas(version)) = page.entries.get_mut(&suffix).map(Arc::make_mut) {
+                Arc::make_mut(version).register = found;
+            }
+        }
+        Ok(page)
+    }
+}

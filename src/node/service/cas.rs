@@ -1,0 +1,61 @@
+//! Answers the questions of other nodes about `cas` keyspaces, by passing them to `src/node/consensus`.
+
+use std::time::Duration;
+
+use super::peers::Peers;
+use super::replica::{refusal_of, tree_of};
+use crate::node::cluster::ownership::Role;
+use crate::ring::route::Route;
+use crate::rpc::messages::cas::{AskAcceptor, Fence, Propose};
+use crate::rpc::messages::{PeerRefusal, Reply};
+use crate::rpc::service::Sender;
+use crate::storage::schema::StoredKey;
+use crate::types::ids::KeyspaceId;
+use crate::types::key::Key;
+use crate::types::policy::Conflicts;
+
+impl Peers {
+    fn own_cas_key(&self, from: &Sender, keyspace: KeyspaceId, key: Key) -> Result<StoredKey, PeerRefusal> {
+        match self.ownership.keyspace(&self.maps.current(), keyspace)?.conflicts {
+            Conflicts::Cas => self.ownership.key(from, keyspace, key, Role::Home),
+            Conflicts::Lww | Conflicts::Siblings => {
+                Err(PeerRefusal::bad_request("keyspace: is not a `cas` one"))
+            }
+        }
+    }
+
+    pub(super) fn ask_acceptor(&self, from: &Sender, question: AskAcceptor, reply: Reply<AskAcceptor>) {
+        let storage_key = match self.own_cas_key(from, question.keyspace, question.key) {
+            Ok(key) => key.storage_key,
+            Err(refusal) => return self.refuse(reply, refusal),
+        };
+        let tree = tree_of(&storage_key).expect("the storage key of a record begins with its tree");
+        self.coordinator.admission.note_served();
+        let done = Box::new(|answer: Result<_, _>| reply.finish(answer.map_err(refusal_of)));
+        self.coordinator.consensus.acceptor.answer(tree, storage_key, question.motion, done);
+    }
+
+    pub(super) fn propose(&self, from: &Sender, question: Propose, reply: Reply<Propose>) {
+        let Propose { keyspace, key, command, timeout } = question;
+        let key = match self.own_cas_key(from, keyspace, key) {
+            Ok(key) => key,
+            Err(refusal) => return self.refuse(reply, refusal),
+        };
+        let Some(route) = Route::of_key(self.maps.current(), keyspace, key.key.partition_key()) else {
+            return self.refuse(reply, PeerRefusal::stale_layout(format!("keyspace {keyspace} was dropped")));
+        };
+        let coordinator = self.coordinator.clone();
+        let deadline = coordinator.clock.mono() + timeout.min(from.patience().unwrap_or(Duration::MAX));
+        tokio::spawn(async move {
+            reply.send(match coordinator.admission.admit(command.bytes()) {
+                Ok(_admitted) => coordinator.consensus.coordinate(&route, key, command, deadline).await,
+                Err(failure) => Err(failure),
+            });
+        });
+    }
+
+    pub(super) fn fence(&self, Fence(number): Fence, reply: Reply<Fence>) {
+        let acceptor = self.coordinator.consensus.acceptor.clone();
+        tokio::spawn(async move { reply.finish(acceptor.fence(number).await.map_err(refusal_of)) });
+    }
+}

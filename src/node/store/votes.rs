@@ -1,0 +1,94 @@
+//! What the commit thread does for `cas` keyspaces: it accepts versions, and stores the bound of the promises
+//! (`src/replica/promises.rs`). Both are synced before they are told, also with `durability = "interval"`.
+
+use std::sync::{Arc, Mutex};
+
+use super::Committer;
+use super::job::{Job, Vote};
+use super::writer::{Writer, fingerprint, load_cause, lock};
+use crate::quorum::cas::messages::Response;
+use crate::replica::mint::put_number;
+use crate::replica::promises::{KeyHash, Promises};
+use crate::replica::stored::{self, LoadError};
+use crate::storage::{Batch, StorageError, schema};
+use crate::types::error::Cause;
+use crate::types::policy::Durability;
+use crate::version::cas::version::BallotNumber;
+use crate::version::record::{Change, Record};
+
+impl Committer {
+    /// Fails as [`Cause::DiskFull`] if this node would refuse a value of this size.
+    pub fn check_room(&self, bytes: usize) -> Result<(), Cause> {
+        self.writer().check_room(bytes)
+    }
+
+    /// Returns when all earlier votes are on the disk, with a bound of all ballots that this node has seen.
+    pub async fn secure_promises(&self, promises: &Arc<Mutex<Promises>>) -> Result<(), Cause> {
+        if let Some(bound) = self.ask(|done| Job::BoundPromises(promises.clone(), done)).await? {
+            lock(promises).bound_is_stored(bound);
+        }
+        Ok(())
+    }
+}
+
+impl Writer {
+    /// Must be called before the key is written. Its group is then synced with any durability, and readers wait for that.
+    pub(super) fn force_sync(&self, key: &[u8]) {
+        if self.durability == Durability::Interval {
+            lock(&self.unsynced).keys.insert(fingerprint(key));
+        }
+    }
+
+    fn check_room(&self, bytes: usize) -> Result<(), Cause> {
+        match self.storage.check_room(bytes as u64) {
+            Err(StorageError::Full) => Err(self.disk_full()),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn bound_promises(
+        &self,
+        promises: &Mutex<Promises>,
+        wrote: &mut bool,
+    ) -> Result<Option<BallotNumber>, Cause> {
+        let Some(bound) = lock(promises).wanted_bound() else { return Ok(None) };
+        let mut batch = Batch::new();
+        put_number(&mut batch, schema::META_BALLOT_BOUND, bound.0);
+        self.force_sync(&schema::meta_key(schema::META_BALLOT_BOUND));
+        self.write(&batch, wrote).map(|()| Some(bound))
+    }
+
+    pub(super) fn accept(&self, vote: &Vote, wrote: &mut bool) -> Result<Response, Cause> {
+        let Vote { promises, storage_key, version, bytes } = vote;
+        // The promise has just read this record, or the last vote has written it. So it is in a cache.
+        let old = stored::load(&*self.storage, storage_key).map_err(|error| {
+            if let LoadError::Damaged(_) = error {
+                self.suspect(storage_key);
+            }
+            load_cause(&error)
+        })?;
+        let old = old.map(|old| old.record);
+        let grows = version.register.payload.bytes() > old.as_ref().map_or(0, Record::payload_bytes);
+        if grows {
+            self.check_room(bytes.len())?;
+        }
+        let stored =
+            old.as_ref().map(Record::cas).transpose().map_err(|bad| Cause::Storage(bad.to_string()))?;
+        let record = Record::Cas(version.clone());
+        let before = old.as_ref().map(Record::digest);
+        let change = Change { before, after: Some(record.digest()), dead_since: record.dead_since() };
+        let mut batch = Batch::new();
+        batch.put(storage_key.clone(), stored::encode(storage_key, None, bytes));
+
+        let key = KeyHash::of(storage_key);
+        if let Err(greatest) =
+            lock(promises).begin_accept(key, version.ballot, stored.map(|stored| stored.ballot))
+        {
+            return Ok(Response::Outbid(greatest));
+        }
+        self.force_sync(storage_key);
+        let written = self.write_record(storage_key, &mut batch, Some(change), wrote);
+        lock(promises).end_accept(written.is_ok().then_some(version.ballot));
+        written.map(|()| Response::Accepted)
+    }
+}

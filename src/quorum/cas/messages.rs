@@ -1,0 +1,93 @@
+//! The events and effects of the coordinator's machine.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::quorum::tally::Tally;
+use crate::types::error::Applied;
+use crate::types::ids::NodeId;
+use crate::types::time::Mono;
+use crate::version::cas::command::{Command, CommandResult};
+use crate::version::cas::draft::Moment;
+use crate::version::cas::version::{BallotNumber, CasBallot, CasVersion};
+
+/// The driver's name for a command, under which the machine answers it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct CommandId(pub u64);
+
+/// Counts the questions of one machine, so that it can ignore late answers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+pub struct Poll(pub u64);
+
+/// What a replica says. Nodes send this type to each other.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Response {
+    /// With its version, which is on its disk.
+    Promised(Option<Arc<CasVersion>>),
+    /// The vote is on its disk.
+    Accepted,
+    /// The ballot is too low. The next one should have a greater number than this.
+    Outbid(BallotNumber),
+}
+
+/// A ballot that a majority has promised and that is still unused (rule 13). It must go to one machine only.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[allow(missing_docs)]
+pub struct HeadStart {
+    pub ballot: CasBallot,
+    /// The decided version that the majority had then.
+    pub base: Option<Arc<CasVersion>>,
+    /// After this time a low-water mark has probably passed the ballot. Safety does not depend on it.
+    pub until: Mono,
+}
+
+/// What the machine needs for one attempt to decide a version.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Plan {
+    /// Never used before, and of the epoch in which `voters` are the owners.
+    pub ballot: CasBallot,
+    /// That of this node. A head start at or below it would be outbid.
+    pub low_water: BallotNumber,
+    /// A majority of each list of owners. Those that can't be reached have failed already.
+    pub voters: Tally,
+    /// Commands are judged at this time.
+    pub moment: Moment,
+    /// Chooses the pause if the ballot is outbid.
+    pub random: u64,
+}
+
+/// What can happen to the machine.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum Event {
+    /// A command arrives, and must be answered by this time.
+    Submit(CommandId, Command, Mono),
+    /// Allowed only while the machine wants a plan.
+    Begin(Plan),
+    /// `None` if the replica has refused, or its link is broken.
+    Heard(Poll, NodeId, Option<Response>),
+    /// The time of the machine's alarm has come.
+    Alarm,
+}
+
+/// The answer to a command. Nodes send this type to each other.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Decision {
+    /// For the client.
+    pub result: CommandResult,
+    /// That of the decided version, for the purge of tombstones. `None` if the key has no record.
+    pub ballot: Option<CasBallot>,
+}
+
+/// What the machine asks its driver to do. Questions go to all voters of the last plan.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Effect {
+    /// Ask for promises.
+    Prepare(Poll, CasBallot),
+    /// Ask for votes.
+    Accept(Poll, Arc<CasVersion>),
+    /// A majority has voted for the last version. Replicas that miss it may get a hint.
+    Decided,
+    /// Each command gets exactly one. The error says that no majority was found in time.
+    Answer(CommandId, Result<Decision, Applied>),
+}

@@ -1,0 +1,40 @@
+//! Gives each key of a `cas` keyspace one order of writes: Paxos for each key, without a log or a leader (CASPaxos, arXiv
+//! 1802.07000).
+//!
+//! The first home replica that can be reached coordinates. It asks all home replicas to *promise* a new *ballot*, and each answers
+//! with its version. The coordinator runs the commands that wait on the newest version of a majority, and sends the result. A replica
+//! that *accepts* it has *voted*. With the votes of a majority on disk, the version is *decided*.
+//!
+//! # Rules
+//!
+//! 1. **A replica accepts nothing below its promise or its version.** A promise that comes between the check and the write waits
+//!    for the write. Otherwise two writers both get the ticket.
+//! 2. **Promises live in memory, and a *low-water mark* stands for those that are forgotten.** Nothing at or below it is promised
+//!    or accepted. At a start it is a stored bound of all promises. Otherwise a restart loses a write.
+//! 3. **A get or a failed condition tells only what is decided.** Unless a majority shows votes for one version, the newest one is
+//!    first written under a new ballot, and keeps its stamp. Otherwise the next get returns something older.
+//! 4. **Once a version was sent for a write, the write is answered only when a newer version is decided**, or as "maybe". Otherwise
+//!    the client hears "no", and its write appears later.
+//! 5. **A version carries the outcomes of its key's latest writes** (`src/version/cas/receipts.rs`). Otherwise a retry counts twice.
+//! 6. **A copy is no vote.** Hints, anti-entropy, transfers and healing keep the version with the greatest ballot, decided or not.
+//!    Paxos allows a coordinator to build on any such version. But if copies counted in rule 3, half a write would seem decided.
+//! 7. **A replica that has lost its disk, or a record, takes no part until it has copied the newest version of all others. Before it
+//!    copies, it sets a *fence*:** all home replicas raise their low-water marks to the greatest ballot number of any of them.
+//!    Otherwise a promise or a vote of the lost disk still counts.
+//! 8. **A tombstone is purged only if it is decided, all replicas hold it, and their low-water marks have reached its ballot.**
+//!    Otherwise a late version revives the key.
+//! 9. **A replica promises and accepts only ballots of its own epoch.** Otherwise former owners acknowledge a write.
+//! 10. **The epoch is the first part of a ballot.** Otherwise an unfinished write of former owners beats a newer one.
+//! 11. **While the owners change, each step needs a majority of both lists, and only votes of the present epoch count in rule 3.** New
+//!     owners copy as in any keyspace (`src/ring/transition/mod.rs`), and promise nothing while they may not answer reads.
+//! 12. **A value expires when a coordinator decides its tombstone.** Otherwise it comes back for a reader whose clock is behind.
+//! 13. **The coordinator of a decided version may use the ballot's successor without asking.** That *head start* makes its next
+//!     write one round trip. It proves nothing about the present, so a command that writes nothing can't use it.
+//!
+//! [`proposer`] is the coordinator's machine, and `src/replica/promises.rs` the replica's part. `src/node/consensus` drives both.
+//!
+//! Caveat: by rules 6 and 11, the first get of a key after a repair or a change of its owners costs a write. In return, none of
+//! the jobs that copy records needs to know this protocol.
+
+pub mod messages;
+pub mod proposer;

@@ -1,0 +1,264 @@
+//! The coordinator of one key. It makes one version at a time, and the commands that arrive meanwhile share the next one.
+//!
+//! Invariants:
+//! 1. A ballot is sent with one version at most.
+//! 2. A command is answered only from replies to questions that were sent after it had arrived.
+//! 3. A command fails as [`Applied::No`] only if no version with its effect was sent.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::messages::{CommandId, Decision, Effect, Event, HeadStart, Plan, Poll, Response};
+use crate::machine::Machine;
+use crate::quorum::tally::{Tally, Verdict};
+use crate::types::error::Applied;
+use crate::types::ids::NodeId;
+use crate::types::limits::{CAS_BATCH, CAS_PROMISE_LIFE};
+use crate::types::time::Mono;
+use crate::version::cas::command::{Command, CommandResult};
+use crate::version::cas::draft::Draft;
+use crate::version::cas::receipts::{Outcome, Serial};
+use crate::version::cas::version::{CasBallot, CasVersion};
+
+/// The longest pause after the first lost ballot, in microseconds. A rival needs about this long for a round on a fast disk.
+const FIRST_PAUSE_US: u64 = 4_000;
+/// The pause doubles this often, which gives half a second.
+const DOUBLINGS: u32 = 7;
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct Pending {
+    id: CommandId,
+    command: Command,
+    deadline: Mono,
+    /// The earliest version that was sent with an effect of this command.
+    sent_in: Option<Serial>,
+    /// By the latest draft.
+    result: Option<CommandResult>,
+}
+
+impl Pending {
+    fn failure(&self) -> Effect {
+        Effect::Answer(self.id, Err(if self.sent_in.is_some() { Applied::Maybe } else { Applied::No }))
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum Phase {
+    Preparing {
+        newest: Option<Arc<CasVersion>>,
+        /// Whether all promises so far have shown a vote for `newest`, or all have shown nothing.
+        is_unanimous: bool,
+    },
+    Accepting(Arc<CasVersion>),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct Round {
+    plan: Plan,
+    tally: Tally,
+    phase: Phase,
+    /// Until when the promises of this round give a head start.
+    until: Mono,
+}
+
+/// The state machine. Its driver sends [`Event::Begin`] whenever [`Proposer::wants_plan`], and [`Event::Alarm`] at [`Proposer::alarm`].
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+pub struct Proposer {
+    /// The commands of the round. They stay here when it is outbid.
+    batch: Vec<Pending>,
+    queue: VecDeque<Pending>,
+    round: Option<Round>,
+    poll: Poll,
+    head_start: Option<HeadStart>,
+    /// Ballots that were outbid since the last answer.
+    losses: u32,
+    paused_until: Option<Mono>,
+}
+
+impl Proposer {
+    /// `head_start` is what the last machine for this key has left.
+    pub fn new(head_start: Option<HeadStart>) -> Proposer {
+        Proposer { head_start, ..Proposer::default() }
+    }
+
+    /// For the next machine of this key.
+    pub fn take_head_start(&mut self) -> Option<HeadStart> {
+        self.head_start.take()
+    }
+
+    /// Whether all commands are answered.
+    pub fn is_idle(&self) -> bool {
+        self.batch.is_empty() && self.queue.is_empty()
+    }
+
+    /// The driver should first submit all commands that have arrived, so that they share the version.
+    pub fn wants_plan(&self) -> bool {
+        !self.is_idle() && self.round.is_none() && self.paused_until.is_none()
+    }
+
+    /// The next deadline, or the end of a pause.
+    pub fn alarm(&self) -> Option<Mono> {
+        self.batch.iter().chain(&self.queue).map(|pending| pending.deadline).chain(self.paused_until).min()
+    }
+
+    /// After this time nobody waits for the replies of this round.
+    pub fn round_deadline(&self) -> Option<Mono> {
+        self.batch.iter().map(|pending| pending.deadline).max()
+    }
+
+    fn begin(&mut self, now: Mono, plan: Plan, effects: &mut Vec<Effect>) {
+        assert!(self.wants_plan(), "two rounds of one key would compete");
+        self.expire(now, effects);
+        let room = (CAS_BATCH - self.batch.len()).min(self.queue.len());
+        self.batch.extend(self.queue.drain(..room));
+        if self.batch.is_empty() || plan.voters.verdict() == Verdict::Impossible {
+            return self.fail(effects);
+        }
+        let is_usable = |head: &HeadStart| {
+            head.ballot.epoch == plan.ballot.epoch && head.ballot.number > plan.low_water && now < head.until
+        };
+        if let Some(head) = self.head_start.take().filter(is_usable) {
+            let draft = self.draft(head.base.as_deref(), &plan);
+            if draft.is_changed() {
+                return self.propose(draft.finish(head.ballot), plan, head.until, effects);
+            }
+        }
+        self.poll.0 += 1;
+        effects.push(Effect::Prepare(self.poll, plan.ballot));
+        let phase = Phase::Preparing { newest: None, is_unanimous: true };
+        self.round = Some(Round { tally: plan.voters.clone(), plan, phase, until: now + CAS_PROMISE_LIFE });
+    }
+
+    fn draft(&mut self, base: Option<&CasVersion>, plan: &Plan) -> Draft {
+        let mut draft = Draft::new(base, plan.moment);
+        for pending in &mut self.batch {
+            pending.result = Some(draft.run(&pending.command, pending.sent_in));
+        }
+        draft
+    }
+
+    fn propose(&mut self, version: CasVersion, plan: Plan, until: Mono, effects: &mut Vec<Effect>) {
+        let serial = version.receipts.serial();
+        for pending in &mut self.batch {
+            if let Some(CommandResult { outcome: Ok(Outcome::Applied { .. }), .. }) = pending.result {
+                pending.sent_in = Some(pending.sent_in.map_or(serial, |earlier| earlier.min(serial)));
+            }
+        }
+        let version = Arc::new(version);
+        self.poll.0 += 1;
+        effects.push(Effect::Accept(self.poll, version.clone()));
+        self.round =
+            Some(Round { tally: plan.voters.clone(), plan, phase: Phase::Accepting(version), until });
+    }
+
+    fn hear(&mut self, now: Mono, from: NodeId, response: Option<Response>, effects: &mut Vec<Effect>) {
+        let Some(mut round) = self.round.take() else { return };
+        let ballot = round.plan.ballot;
+        match (&mut round.phase, response) {
+            // The round does not wait for the others, because one of them may be silent.
+            (_, Some(Response::Outbid(_))) => return self.lose(now, &round),
+            (Phase::Preparing { newest, is_unanimous }, Some(Response::Promised(found))) => {
+                if ballot_of(&found) >= Some(ballot) {
+                    return self.lose(now, &round);
+                }
+                *is_unanimous &= round.tally.acks() == 0 || ballot_of(&found) == ballot_of(newest);
+                *is_unanimous &= found.as_ref().is_none_or(|found| found.is_vote_in(ballot.epoch));
+                if ballot_of(&found) > ballot_of(newest) {
+                    *newest = found;
+                }
+                round.tally.ack(from);
+            }
+            (Phase::Accepting(_), Some(Response::Accepted)) => round.tally.ack(from),
+            (_, None | Some(Response::Promised(_) | Response::Accepted)) => round.tally.fail(from),
+        }
+        match round.tally.verdict() {
+            Verdict::Pending => self.round = Some(round),
+            Verdict::Impossible => self.fail(effects),
+            Verdict::Met => self.advance(round, effects),
+        }
+    }
+
+    fn advance(&mut self, Round { plan, phase, until, .. }: Round, effects: &mut Vec<Effect>) {
+        let (decided, unused) = match phase {
+            Phase::Preparing { newest, is_unanimous } => {
+                let draft = self.draft(newest.as_deref(), &plan);
+                let was_sent = self.batch.iter().any(|pending| pending.sent_in.is_some());
+                // Rules 3 and 4.
+                if draft.is_changed() || !is_unanimous || was_sent {
+                    return self.propose(draft.finish(plan.ballot), plan, until, effects);
+                }
+                (newest, Some(plan.ballot))
+            }
+            Phase::Accepting(version) => {
+                effects.push(Effect::Decided);
+                let successor = version.ballot.successor();
+                (Some(version), successor)
+            }
+        };
+        effects.extend(self.batch.drain(..).map(|pending| {
+            let result = pending.result.expect("each command of the batch was part of the draft");
+            Effect::Answer(pending.id, Ok(Decision { result, ballot: ballot_of(&decided) }))
+        }));
+        self.head_start = unused.map(|ballot| HeadStart { ballot, base: decided, until });
+        self.losses = 0;
+    }
+
+    /// A first ballot that gets no promise was probably just too low. After any other loss there is a rival, which needs time.
+    fn lose(&mut self, now: Mono, round: &Round) {
+        if self.losses > 0 || matches!(round.phase, Phase::Accepting(_)) {
+            let longest = FIRST_PAUSE_US << self.losses.min(DOUBLINGS);
+            self.paused_until = Some(now + Duration::from_micros(round.plan.random % longest));
+        }
+        self.losses = self.losses.saturating_add(1);
+    }
+
+    fn fail(&mut self, effects: &mut Vec<Effect>) {
+        effects.extend(self.batch.drain(..).map(|pending| pending.failure()));
+    }
+
+    fn expire(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+        let mut has_time = |pending: &Pending| {
+            effects.extend((pending.deadline <= now).then(|| pending.failure()));
+            now < pending.deadline
+        };
+        self.batch.retain(&mut has_time);
+        self.queue.retain(has_time);
+        self.paused_until.take_if(|until| *until <= now);
+        if self.batch.is_empty() {
+            self.round = None;
+        }
+    }
+}
+
+fn ballot_of(version: &Option<Arc<CasVersion>>) -> Option<CasBallot> {
+    version.as_ref().map(|version| version.ballot)
+}
+
+impl Machine for Proposer {
+    type Event = Event;
+    type Effect = Effect;
+
+    fn step(&mut self, now: Mono, event: Event, effects: &mut Vec<Effect>) {
+        match event {
+            Event::Submit(id, command, deadline) => {
+                self.queue.push_back(Pending { id, command, deadline, sent_in: None, result: None });
+            }
+            Event::Begin(plan) => self.begin(now, plan, effects),
+            Event::Heard(poll, from, response) if poll == self.poll => {
+                self.hear(now, from, response, effects)
+            }
+            Event::Heard(..) => {}
+            Event::Alarm => self.expire(now, effects),
+        }
+    }
+
+    fn check_invariants(&self) {
+        assert!(self.batch.len() <= CAS_BATCH, "a version would have too many receipts");
+        if let Some(round) = &self.round {
+            assert!(self.head_start.is_none(), "a ballot could be used for a second version");
+            assert!(!self.batch.is_empty(), "no deadline would end this round");
+            round.tally.check_invariants();
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! The questions of `cas` keyspaces (`src/quorum/cas/mod.rs`).
+//!
+//! Each body is one field of bytes: a record, or a `postcard` encoding of the types that the machines use. So the checksum of a
+//! message covers all of it, and no field can be left out.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::forward;
+use super::question::{PeerRefusal, Question, on_key, on_keyspace};
+use crate::proto::{self, answer, forwarded, operation};
+use crate::quorum::cas::messages::{Decision, Response};
+use crate::types::error::{Failure, Invalid};
+use crate::types::ids::KeyspaceId;
+use crate::types::key::Key;
+use crate::types::limits::{TIMEOUT_MAX, VALUE_BYTES_MAX};
+use crate::version::cas::command::Command;
+use crate::version::cas::version::{BallotNumber, CasBallot, CasVersion};
+use crate::version::codec;
+use crate::wire::failure::failure_of_forward;
+
+fn encode(body: &impl Serialize) -> Bytes {
+    postcard::to_extend(body, Vec::with_capacity(256)).expect("a Vec takes any body").into()
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, PeerRefusal> {
+    match postcard::take_from_bytes(bytes) {
+        Ok((body, [])) => Ok(body),
+        _ => Err(PeerRefusal::bad_request("the body of a question about a `cas` key can't be decoded")),
+    }
+}
+
+fn read_answer<T: DeserializeOwned>(answer: answer::Kind) -> Option<T> {
+    let answer::Kind::Cas(bytes) = answer else { return None };
+    decode(&bytes).ok()
+}
+
+/// The two phases of Paxos.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Motion {
+    /// Asks for a promise.
+    Prepare(CasBallot),
+    /// Asks for a vote. The bytes are the version as a record, which is encoded once for all replicas.
+    Accept(Arc<CasVersion>, Bytes),
+}
+
+impl Motion {
+    pub(super) fn read_prepare(body: &[u8]) -> Result<Motion, PeerRefusal> {
+        decode(body).map(Motion::Prepare)
+    }
+
+    pub(super) fn read_accept(body: Bytes) -> Result<Motion, PeerRefusal> {
+        let record = codec::decode_record(&body).map_err(|bad| PeerRefusal::bad_request(bad.to_string()))?;
+        let version = record.cas().map_err(|bad| PeerRefusal::bad_request(bad.to_string()))?;
+        Ok(Motion::Accept(version.clone(), body))
+    }
+}
+
+/// The question of a coordinator to a home replica.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct AskAcceptor {
+    pub keyspace: KeyspaceId,
+    pub key: Key,
+    pub motion: Motion,
+}
+
+impl Question for AskAcceptor {
+    type Answer = Response;
+    type Context = ();
+
+    fn context(&self) {}
+
+    fn into_wire(self) -> proto::Operation {
+        let kind = match self.motion {
+            Motion::Prepare(ballot) => operation::Kind::Prepare(encode(&ballot)),
+            Motion::Accept(_, record) => operation::Kind::Accept(record),
+        };
+        on_key(self.keyspace, &self.key, kind)
+    }
+
+    fn write_answer((): (), response: Response) -> answer::Kind {
+        answer::Kind::Cas(encode(&response))
+    }
+
+    fn read_answer((): (), answer: answer::Kind) -> Option<Response> {
+        read_answer(answer)
+    }
+}
+
+/// Sends a command to the coordinator of its key, which never sends it on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct Propose {
+    pub keyspace: KeyspaceId,
+    pub key: Key,
+    pub command: Command,
+    pub timeout: Duration,
+}
+
+impl Propose {
+    pub(super) fn read(keyspace: KeyspaceId, key: Key, body: &[u8]) -> Result<Propose, PeerRefusal> {
+        let (command, timeout): (Command, Duration) = decode(body)?;
+        // A command has up to two values: the new one, and that of its condition.
+        let checked = Invalid::check_max("command", command.bytes(), 2 * VALUE_BYTES_MAX, "bytes");
+        checked.map_err(|invalid| PeerRefusal::bad_request(invalid.to_string()))?;
+        Ok(Propose { keyspace, key, command, timeout: timeout.min(TIMEOUT_MAX) })
+    }
+}
+
+impl Question for Propose {
+    type Answer = Result<Decision, Failure>;
+    type Context = ();
+
+    fn context(&self) {}
+
+    fn into_wire(self) -> proto::Operation {
+        on_key(self.keyspace, &self.key, operation::Kind::Propose(encode(&(self.command, self.timeout))))
+    }
+
+    fn write_answer((): (), answer: Self::Answer) -> answer::Kind {
+        match answer {
+            Ok(decision) => answer::Kind::Cas(encode(&decision)),
+            Err(failure) => forward::failed(&failure),
+        }
+    }
+
+    fn read_answer((): (), answer: answer::Kind) -> Option<Self::Answer> {
+        match answer {
+            answer::Kind::Forwarded(proto::Forwarded { kind: Some(forwarded::Kind::Failed(failed)) }) => {
+                Some(Err(failure_of_forward(failed)))
+            }
+            answer => read_answer(answer).map(Ok),
+        }
+    }
+}
+
+/// Asks a node to raise its low-water mark to this number, for all keys. The answer is the greatest number that it has seen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Fence(pub BallotNumber);
+
+impl Question for Fence {
+    type Answer = BallotNumber;
+    type Context = ();
+
+    fn context(&self) {}
+
+    fn into_wire(self) -> proto::Operation {
+        on_keyspace(KeyspaceId(0), operation::Kind::Fence(self.0.0))
+    }
+
+    fn write_answer((): (), greatest: BallotNumber) -> answer::Kind {
+        answer::Kind::Cas(encode(&greatest))
+    }
+
+    fn read_answer((): (), answer: answer::Kind) -> Option<BallotNumber> {
+        read_answer(answer)
+    }
+}

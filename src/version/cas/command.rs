@@ -1,0 +1,126 @@
+//! What a client asks of one key in a `cas` keyspace, and what it is told. Nodes send these types to each other, so new variants go
+//! to the end, and need a new level.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::receipts::{Attempt, Obstacle, Outcome};
+use super::version::Register;
+use crate::version::hlc::Stamp;
+
+/// What a key must hold for a command to take effect.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Precondition {
+    /// Nothing, or a tombstone.
+    Absent,
+    /// A value with this stamp. The stamp of a tombstone does not count, because a purge would change the result.
+    Stamp(Stamp),
+    /// Exactly these bytes.
+    Value(Bytes),
+}
+
+impl Precondition {
+    /// An expired value must have been replaced before.
+    pub fn holds(&self, register: &Register) -> bool {
+        match self {
+            Precondition::Absent => register.value().is_none(),
+            Precondition::Stamp(stamp) => register.value().is_some() && register.stamp == *stamp,
+            Precondition::Value(value) => register.value() == Some(value),
+        }
+    }
+
+    /// For the limits on values and memory.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Precondition::Value(value) => value.len(),
+            Precondition::Absent | Precondition::Stamp(_) => 0,
+        }
+    }
+}
+
+/// What an `add` adds. The bounds are those of the sum, and are included.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub struct Addition {
+    pub amount: i64,
+    pub min: Option<i64>,
+    pub max: Option<i64>,
+}
+
+/// How a write changes a key.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Mutation {
+    /// The time to live begins anew.
+    Put(Bytes),
+    /// A put that keeps the time of expiry of the value that it replaces.
+    Update(Bytes),
+    /// Writes a tombstone, also if the key is absent.
+    Delete,
+    /// Keeps the time of expiry, like `Update`.
+    Add(Addition),
+    /// Puts the value that is there.
+    Touch,
+}
+
+/// One attempt of a client's write.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub struct CasWrite {
+    pub mutation: Mutation,
+    pub condition: Option<Precondition>,
+    /// The keyspace's own is already filled in.
+    pub ttl_ms: Option<u64>,
+    pub attempt: Attempt,
+}
+
+impl CasWrite {
+    /// A hash that shows when a request id is used for another write. It leaves out the time to live, which a retry may compute anew.
+    pub fn print(&self) -> [u8; 4] {
+        let hasher = postcard::to_io(&(&self.mutation, &self.condition), blake3::Hasher::new());
+        let hash = hasher.expect("a hasher takes any bytes").finalize();
+        *hash.as_bytes().first_chunk().expect("a hash has 32 bytes")
+    }
+
+    /// The bytes that need room on the disks, if the write brings any.
+    pub fn value(&self) -> Option<&Bytes> {
+        match &self.mutation {
+            Mutation::Put(value) | Mutation::Update(value) => Some(value),
+            Mutation::Delete | Mutation::Add(_) | Mutation::Touch => None,
+        }
+    }
+}
+
+/// One entry in the queue of a key.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Command {
+    /// A get whose replicas have disagreed, or whose value has expired.
+    Read,
+    /// Plain puts and deletes too.
+    Write(CasWrite),
+}
+
+impl Command {
+    /// For the limits on memory.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Command::Read => 0,
+            Command::Write(write) => {
+                write.value().map_or(0, Bytes::len) + write.condition.as_ref().map_or(0, Precondition::bytes)
+            }
+        }
+    }
+}
+
+/// The result of a command. It may be told only when its version is decided.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct CommandResult {
+    /// A read has [`Outcome::Unchanged`].
+    pub outcome: Result<Outcome, Obstacle>,
+    /// What the key held, if the outcome is [`Outcome::Unchanged`].
+    pub found: Register,
+}
+
+/// The number in a value, or 0 for an absent key. Blanks and line ends around it are allowed, as `echo 5` leaves one.
+pub fn number_in(value: Option<&Bytes>) -> Option<i64> {
+    value.map_or(Some(0), |value| std::str::from_utf8(value.trim_ascii()).ok()?.parse().ok())
+}

@@ -1,0 +1,124 @@
+//! Makes the next version of a key from the newest one and some commands, each of which sees the result of those before it.
+//!
+//! Invariants:
+//! 1. Each write that takes effect gets a greater stamp than the one before.
+//! 2. No command sees a value that has expired.
+
+use super::command::{Addition, CasWrite, Command, CommandResult, Mutation, number_in};
+use super::receipts::{Obstacle, Outcome, Receipts, Serial};
+use super::version::{CasBallot, CasVersion, Register, ValueKind};
+use crate::types::time::{ClockReading, WallMs};
+use crate::version::hlc::Stamp;
+use crate::version::payload::Payload;
+
+/// The clocks of the coordinator, at a moment when all commands of the version had arrived.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Moment {
+    /// Values expire by this one.
+    pub wall: WallMs,
+    /// Greater than all stamps that the node has seen. So a key's stamp also grows across the purge of its tombstone.
+    pub stamp: Stamp,
+    /// Receipts age by this one.
+    pub mono: ClockReading,
+}
+
+/// A version in the making.
+#[derive(Debug, Clone)]
+pub struct Draft {
+    register: Register,
+    receipts: Receipts,
+    now: Moment,
+    is_aging: bool,
+    is_changed: bool,
+}
+
+impl Draft {
+    /// `base` is `None` for a key without a record.
+    pub fn new(base: Option<&CasVersion>, now: Moment) -> Draft {
+        let none = Receipts::default();
+        let receipts = base.map_or(&none, |base| &base.receipts);
+        let mut draft = Draft {
+            register: base.map_or(Register::ABSENT, |base| base.register.clone()),
+            receipts: receipts.next(now.mono),
+            now,
+            is_aging: receipts.is_made_by(now.mono.process),
+            is_changed: false,
+        };
+        if draft.register.has_expired(now.wall) {
+            draft.set(Payload::Tombstone, None);
+        }
+        draft
+    }
+
+    /// Carries out one command. See [`Receipts::find`] for `sent_in`.
+    pub fn run(&mut self, command: &Command, sent_in: Option<Serial>) -> CommandResult {
+        let outcome = match command {
+            Command::Read => Ok(Outcome::Unchanged),
+            Command::Write(write) => self.write_once(write, sent_in),
+        };
+        // Without a version of this process, the pinned receipts would never grow old.
+        self.is_changed |= outcome == Err(Obstacle::TooManyPinned) && !self.is_aging;
+        let found = if outcome == Ok(Outcome::Unchanged) { self.register.clone() } else { Register::ABSENT };
+        CommandResult { outcome, found }
+    }
+
+    /// Whether the results are true only if this version is decided.
+    pub fn is_changed(&self) -> bool {
+        self.is_changed
+    }
+
+    /// The version, as the replicas that accept it will store it.
+    pub fn finish(mut self, ballot: CasBallot) -> CasVersion {
+        if self.register == Register::ABSENT {
+            // The grace of a tombstone begins at its stamp.
+            self.set(Payload::Tombstone, None);
+        }
+        self.receipts.trim();
+        CasVersion { ballot, is_vote: true, register: self.register, receipts: self.receipts }
+    }
+
+    fn write_once(&mut self, write: &CasWrite, sent_in: Option<Serial>) -> Result<Outcome, Obstacle> {
+        let print = write.print();
+        if let Some(earlier) = self.receipts.find(write.attempt, print, sent_in)? {
+            return Ok(earlier);
+        }
+        let outcome = self.write(write);
+        self.is_changed |= self.receipts.add(write.attempt, print, outcome);
+        Ok(outcome)
+    }
+
+    fn write(&mut self, write: &CasWrite) -> Outcome {
+        if write.condition.as_ref().is_some_and(|condition| !condition.holds(&self.register)) {
+            return Outcome::Unchanged;
+        }
+        let old = self.register.value();
+        let anew = write.ttl_ms.map(|ttl| WallMs(self.now.wall.0.saturating_add(ttl)));
+        let kept = if old.is_some() { self.register.expires_at } else { anew };
+        let stamp = match (&write.mutation, old) {
+            (Mutation::Put(value), _) | (Mutation::Touch, Some(value)) => {
+                self.set(Payload::Value(value.clone()), anew)
+            }
+            (Mutation::Update(value), _) => self.set(Payload::Value(value.clone()), kept),
+            (Mutation::Delete, _) => self.set(Payload::Tombstone, None),
+            (Mutation::Add(addition), _) => return self.add(*addition, kept),
+            (Mutation::Touch, None) => return Outcome::Unchanged,
+        };
+        Outcome::Applied { stamp, sum: 0 }
+    }
+
+    fn add(&mut self, Addition { amount, min, max }: Addition, expires_at: Option<WallMs>) -> Outcome {
+        let Some(number) = number_in(self.register.value()) else { return Outcome::NotANumber };
+        let Some(sum) = number.checked_add(amount) else { return Outcome::Overflow };
+        if min.is_some_and(|min| sum < min) || max.is_some_and(|max| sum > max) {
+            return Outcome::Unchanged;
+        }
+        Outcome::Applied { stamp: self.set(Payload::Value(sum.to_string().into()), expires_at), sum }
+    }
+
+    fn set(&mut self, payload: Payload, expires_at: Option<WallMs>) -> Stamp {
+        let stamp = self.register.stamp.next().max(self.now.stamp);
+        self.register = Register { stamp, payload, kind: ValueKind::Bytes, expires_at };
+        self.is_changed = true;
+        stamp
+    }
+}

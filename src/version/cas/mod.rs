@@ -1,0 +1,13 @@
+//! The records of `cas` keyspaces, and what a command does to one. `src/quorum/cas/mod.rs` describes the protocol that puts them
+//! in order.
+//!
+//! - [`version`] is what a replica stores.
+//! - [`command`] has what clients ask for, and what they are told.
+//! - [`draft`] is the pure function from a version and some commands to the next version and their answers. A new kind of command
+//!   needs a variant in the one file, and an arm in the other.
+//! - [`receipts`] lets a command that is sent again take effect once.
+
+pub mod command;
+pub mod draft;
+pub mod receipts;
+pub mod version;

@@ -1,0 +1,205 @@
+//! The outcomes of a key's latest writes, by request id. They are part of each version, so they are decided with it, and go
+//! wherever it goes.
+//!
+//! A busy key can't keep ten minutes of them. These rules let it forget, and still apply no write twice:
+//! 1. A *timed* request id says when it was made. The receipt of its first attempt is soon dropped, and the key keeps the latest
+//!    time of all dropped ids. A repeat whose id is not later than that may have taken effect, so it is refused. All attempts have
+//!    the same id, so a wrong clock can only cause a needless refusal.
+//! 2. Any other attempt leaves a *pinned* receipt, which stays for ten minutes, because the first attempt may still be on its way.
+//!    It does so even if its condition fails. When too many are pinned, such attempts are refused.
+//! 3. The ten minutes are measured by the *age* of the key. That grows only by the monotonic clock of one process, between two
+//!    versions that this process has made. So it can be slow, but no step of a wall clock shortens it.
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::ids::{Nonce, RequestId};
+use crate::types::limits::{CAS_PINNED_RECEIPTS, CAS_RECEIPT_VERSIONS, CAS_RECEIPTS, REQUEST_MEMORY};
+use crate::types::time::{ClockReading, WallMs};
+use crate::version::hlc::Stamp;
+
+/// The first two bytes of a timed request id. Six bytes of time follow.
+const TIMED_ID: u128 = 0x51C5;
+/// Later times, from the year 2248 on, show that an id has the two bytes only by chance.
+const TIME_BITS: u32 = 43;
+
+/// When a request id was made, if it is a timed one.
+pub fn time_of(id: RequestId) -> Option<WallMs> {
+    let time = (id.0 >> 64) as u64 & ((1 << 48) - 1);
+    (id.0 >> 112 == TIMED_ID && time >> TIME_BITS == 0).then_some(WallMs(time))
+}
+
+/// Which sending of a write this is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Attempt {
+    /// A write without an id gets one from the node that receives it.
+    pub id: RequestId,
+    /// By the clock of whoever made the id.
+    pub id_time: Option<WallMs>,
+    /// No earlier attempt can take effect. A sender that repeats this one must not believe it any more if it says "unchanged".
+    pub is_first: bool,
+}
+
+impl Attempt {
+    /// The time under which the receipt may be dropped. `None` if it must be pinned.
+    fn droppable(self) -> Option<WallMs> {
+        self.id_time.filter(|_| self.is_first)
+    }
+}
+
+/// What came of a write. A repeat is told the same.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Outcome {
+    /// It took effect.
+    Applied {
+        /// Each write of a version has its own.
+        stamp: Stamp,
+        /// 0 unless it was an `add`.
+        sum: i64,
+    },
+    /// The condition did not hold, the sum was out of bounds, or there was nothing to touch.
+    Unchanged,
+    /// An `add` found other bytes.
+    NotANumber,
+    /// The sum of an `add` needs more than 64 bits.
+    Overflow,
+}
+
+/// Why an attempt is not judged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Obstacle {
+    /// An earlier attempt may have taken effect (rule 1).
+    Forgotten,
+    /// Its id is that of another write.
+    IdTaken,
+    /// There is no room for its receipt (rule 2).
+    TooManyPinned,
+}
+
+/// Counts the versions of a key since its last purge.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+pub struct Serial(pub u64);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+struct Origin {
+    /// `None` for a pinned receipt.
+    id_time: Option<WallMs>,
+    serial: Serial,
+    age_ms: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+struct Receipt {
+    #[serde(with = "postcard::fixint::be")]
+    id: u128,
+    print: [u8; 4],
+    outcome: Outcome,
+    origin: Origin,
+}
+
+/// The receipts of one version.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub struct Receipts {
+    serial: Serial,
+    age_ms: u64,
+    /// The process that made this version, and its monotonic clock then, in milliseconds.
+    made: Option<(Nonce, u64)>,
+    /// Each field is the greatest of all receipts that were dropped before their time.
+    dropped: Option<Origin>,
+    /// The oldest is first.
+    kept: Vec<Receipt>,
+}
+
+impl Receipts {
+    /// The receipts with which the next version begins.
+    pub fn next(&self, now: ClockReading) -> Receipts {
+        let now_ms = now.at.0 / 1_000;
+        let own = self.made.filter(|_| self.is_made_by(now.process));
+        let age_ms = self.age_ms.saturating_add(own.map_or(0, |(_, then)| now_ms.saturating_sub(then)));
+        let is_young =
+            |origin: &Origin| u128::from(age_ms.saturating_sub(origin.age_ms)) <= REQUEST_MEMORY.as_millis();
+        let mut kept = Vec::with_capacity(self.kept.len() + 1);
+        kept.extend(self.kept.iter().filter(|receipt| is_young(&receipt.origin)));
+        Receipts {
+            serial: Serial(self.serial.0.saturating_add(1)),
+            age_ms,
+            made: Some((now.process, now_ms)),
+            dropped: self.dropped.filter(is_young),
+            kept,
+        }
+    }
+
+    /// If not, the age of the key stands still until `process` has made a version.
+    pub fn is_made_by(&self, process: Nonce) -> bool {
+        self.made.is_some_and(|(maker, _)| maker == process)
+    }
+
+    /// That of the version which has these receipts.
+    pub fn serial(&self) -> Serial {
+        self.serial
+    }
+
+    /// The memory that they take.
+    pub fn bytes(&self) -> usize {
+        self.kept.capacity() * size_of::<Receipt>()
+    }
+
+    /// A tombstone that has any must not be purged within ten minutes.
+    pub fn pinned(&self) -> usize {
+        self.kept.iter().filter(|receipt| receipt.origin.id_time.is_none()).count()
+    }
+
+    /// The outcome of an earlier attempt, or `None` if this one must be judged. `sent_in` is the first version in which the
+    /// coordinator itself has sent this attempt, without learning whether it was decided.
+    pub fn find(
+        &self,
+        attempt: Attempt,
+        print: [u8; 4],
+        sent_in: Option<Serial>,
+    ) -> Result<Option<Outcome>, Obstacle> {
+        if let Some(receipt) = self.kept.iter().find(|receipt| receipt.id == attempt.id.0) {
+            return if receipt.print == print { Ok(Some(receipt.outcome)) } else { Err(Obstacle::IdTaken) };
+        }
+        let may_be_dropped = |dropped: Origin| match attempt.droppable() {
+            Some(_) => sent_in.is_some_and(|serial| serial <= dropped.serial),
+            None => attempt.id_time.is_some() && attempt.id_time <= dropped.id_time,
+        };
+        if self.dropped.is_some_and(may_be_dropped) {
+            return Err(Obstacle::Forgotten);
+        }
+        if attempt.droppable().is_none() && self.pinned() >= CAS_PINNED_RECEIPTS {
+            return Err(Obstacle::TooManyPinned);
+        }
+        Ok(None)
+    }
+
+    /// Returns false if the outcome needs no receipt.
+    pub fn add(&mut self, attempt: Attempt, print: [u8; 4], outcome: Outcome) -> bool {
+        let id_time = attempt.droppable();
+        let is_needed = id_time.is_none() || matches!(outcome, Outcome::Applied { .. });
+        if is_needed {
+            let origin = Origin { id_time, serial: self.serial, age_ms: self.age_ms };
+            self.kept.push(Receipt { id: attempt.id.0, print, outcome, origin });
+        }
+        is_needed
+    }
+
+    /// Drops what is over the limits.
+    pub fn trim(&mut self) {
+        self.trim_to(CAS_RECEIPTS, CAS_RECEIPT_VERSIONS);
+    }
+
+    /// Keeps the pinned receipts, the latest `count` others, and all of the latest `versions`. Any numbers are safe.
+    pub fn trim_to(&mut self, count: usize, versions: u64) {
+        let mut surplus = (self.kept.len() - self.pinned()).saturating_sub(count);
+        self.kept.retain(|Receipt { origin, .. }| {
+            let is_recent = self.serial.0.saturating_sub(origin.serial.0) < versions;
+            if surplus == 0 || is_recent || origin.id_time.is_none() {
+                return true;
+            }
+            surplus -= 1;
+            let id_time = origin.id_time.max(self.dropped.and_then(|dropped| dropped.id_time));
+            self.dropped = Some(Origin { id_time, ..*origin });
+            false
+        });
+    }
+}
