@@ -4,6 +4,7 @@
 //! redirects and changes these. A step has three bytes: its kind, a node, and the address of a node.
 
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -141,7 +142,10 @@ pub fn delivered(data: &[u8]) -> usize {
         }
         // A real socket cuts off what does not fit into the buffer.
         datagram.truncate(SEALED_BYTES);
-        let is_real = wire.traffic().sent.contains(&datagram);
+        // libFuzzer learns the bytes that are compared. It would put a real datagram into a later input, where it seems forged.
+        let hash = |bytes: &[u8]| BuildHasherDefault::<DefaultHasher>::new().hash_one(bytes);
+        let arriving = hash(&datagram);
+        let is_real = wire.traffic().sent.iter().any(|sent| hash(sent) == arriving);
         let sent_before = wire.traffic().sent.len();
         wire.traffic().arriving = Some((datagram, other));
         let mut buffer = [0; GOSSIP_PACKET_BYTES];
