@@ -16,10 +16,11 @@
 //! 3. [`peers`] has the connections to the other nodes. Questions to them go through `src/node/peers/ask.rs`.
 //! 4. [`cluster`] knows the cluster map and which nodes are alive. [`hinted`] keeps the writes that other
 //!    nodes have missed, and delivers them later.
-//! 5. [`requests`] runs the requests of clients. The background jobs are on the same level: [`antientropy`]
+//! 5. [`consensus`] decides the versions of keys in `cas` keyspaces.
+//! 6. [`requests`] runs the requests of clients. The background jobs are on the same level: [`antientropy`]
 //!    makes replicas equal, and [`maintenance`] cleans up the disk.
-//! 6. [`service`] is the entrance: everything that clients, operators and other nodes may ask.
-//! 7. [`lifecycle`] makes all these parts from a configuration, starts them, and stops them.
+//! 7. [`service`] is the entrance: everything that clients, operators and other nodes may ask.
+//! 8. [`lifecycle`] makes all these parts from a configuration, starts them, and stops them.
 //!
 //! # The way of a put
 //!
