@@ -39,6 +39,8 @@ pub(crate) struct History {
     pub(crate) began: Instant,
     /// Whether this is the first attempt of a write with a request id. Then no other one follows for a while.
     pub(crate) is_alone: bool,
+    /// Whether all earlier attempts have ended, and were surely not applied.
+    pub(crate) is_first: bool,
 }
 
 impl Attempt {
@@ -67,6 +69,11 @@ impl Attempt {
         copies.are_none().then(|| millis(self.history.began.elapsed()))
     }
 
+    /// For the field `first_attempt` of a write. If that were wrongly true, a `cas` key could apply the write twice.
+    pub(crate) fn is_first(&self, copies: &Copies) -> bool {
+        self.history.is_first && copies.are_none()
+    }
+
     /// Sends the request that `request` makes on the stream to the chosen node.
     pub(crate) async fn on_stream(
         self,
@@ -87,9 +94,18 @@ impl Attempt {
         let stream = streams.to(&self.endpoint, self.connection_number, &self.known_cluster, || self.kv());
         match stream.send_unless_crowded(request(&self)).await {
             Ok(Some(outcome)) => return Ok(self.answered(outcome)),
-            Err(error) if !error.forbids_streams() => return Err(error),
+            // A stream that was accepted may have delivered the request. Then the call would be a second attempt.
+            Err(error) if !error.forbids_streams() || stream.was_accepted() => return Err(error),
             Ok(None) | Err(_) => {}
         }
+        self.by_call(request).await
+    }
+
+    /// Sends the request that `request` makes as a gRPC call of its own.
+    pub(crate) async fn by_call(
+        self,
+        request: impl Fn(&Attempt) -> session_request::Request,
+    ) -> Result<Response<session_response::Outcome>, StreamError> {
         let call = streams::call(self.kv(), &self.known_cluster, &self.endpoint.login, request(&self));
         let outcome = Box::pin(call).await;
         Ok(self.answered(outcome.map_err(StreamError::Call)?))

@@ -13,14 +13,15 @@ use tokio::time::Instant;
 
 use crate::attempt::Attempt;
 use crate::client::Answered;
+use crate::conditional::Conditional;
 use crate::error::Error;
-use crate::item::{Item, Outcome};
+use crate::item::{Item, MixedOutcome, Outcome};
 use crate::keyspace::Keyspace;
 use crate::op::Op;
 use crate::proto::{self, batch_status};
 use crate::request::Answer;
 use crate::streams::wrong_kind_of_answer;
-use crate::values::{Found, Key, Written};
+use crate::values::{Found, Key, Verdict, Written};
 
 impl Keyspace {
     /// Begins a batch: many puts, gets and deletes in one message.
@@ -81,6 +82,11 @@ impl Batch {
         self
     }
 
+    /// Adds a conditional write, an add or a touch. If its condition fails, the other items still run.
+    pub fn conditional(self, write: impl Into<Conditional>) -> MixedBatch {
+        MixedBatch(self).conditional(write)
+    }
+
     /// How long the whole batch may take, with all its attempts. The default is the client's timeout.
     pub fn timeout(mut self, timeout: Duration) -> Batch {
         self.timeout = Some(timeout);
@@ -102,7 +108,7 @@ impl Batch {
 
     /// The keys of deletes that lack a context are read first, in a batch of their own. If such a read fails, its error is the
     /// outcome of the delete.
-    async fn send(mut self) -> Result<Vec<Result<Outcome, Error>>, Error> {
+    async fn send(mut self) -> Result<Vec<Result<MixedOutcome, Error>>, Error> {
         if self.keyspace.session.is_some() || self.items.iter().any(|item| item.in_session) {
             return Err(Error::invalid("batch: can't be part of a session"));
         }
@@ -123,8 +129,8 @@ impl Batch {
         let mut failed = Vec::new();
         for (place, read) in places.into_iter().zip(reads.send_as_it_is(deadline).await?) {
             match read {
-                Ok(Outcome::Found(found)) => self.items[place].cover(found.context),
-                Ok(Outcome::Written(_)) => failed.push((place, wrong_kind_of_answer())),
+                Ok(MixedOutcome::Found(found)) => self.items[place].cover(found.context),
+                Ok(_) => failed.push((place, wrong_kind_of_answer())),
                 Err(error) => failed.push((place, error)),
             }
         }
@@ -139,7 +145,7 @@ impl Batch {
         Ok(outcomes)
     }
 
-    async fn send_as_it_is(self, deadline: Instant) -> Result<Vec<Result<Outcome, Error>>, Error> {
+    async fn send_as_it_is(self, deadline: Instant) -> Result<Vec<Result<MixedOutcome, Error>>, Error> {
         let send = |attempt: Attempt| {
             let one = |item: &Item| proto::BatchItem { request: Some(item.for_batch(&attempt)) };
             let items = self.items.iter().map(one).collect();
@@ -150,27 +156,30 @@ impl Batch {
         // The batch goes to a home replica of its first item.
         let key = self.items.first().map(Item::routing_key);
         let client = &self.keyspace.client;
-        let sent = client.send_request(self.op(), key, deadline, send);
-        let Answered { answer, attempts } = sent.await?;
-        let ops = self.items.iter().map(|item| item.op);
-        Ok(answer.statuses.into_iter().zip(ops).map(|(status, op)| outcome(status, op, attempts)).collect())
+        // See invariant 2 of `conditional.rs`.
+        let hedge_after =
+            client.settings().hedge_after.filter(|_| !self.items.iter().any(Item::is_conditional));
+        let sent = client.send_hedged(self.op(), key, deadline, hedge_after, send);
+        let Answered { answer, attempts, has_doubt } = sent.await?;
+        let one = |(status, item): (_, &Item)| {
+            outcome(status, item.op, attempts)
+                .map_err(|error| if item.is_conditional() { error.of_conditional() } else { error })
+                .map_err(|error| if has_doubt && item.op != Op::Read { error.after_doubt() } else { error })
+        };
+        Ok(answer.statuses.into_iter().zip(&self.items).map(one).collect())
     }
 }
 
-fn outcome(status: proto::BatchStatus, op: Op, attempts: u32) -> Result<Outcome, Error> {
+fn outcome(status: proto::BatchStatus, op: Op, attempts: u32) -> Result<MixedOutcome, Error> {
+    use batch_status::Outcome as Message;
     match status.outcome {
-        Some(batch_status::Outcome::Put(put)) => Ok(Outcome::Written(Written::from_put(put, attempts))),
-        Some(batch_status::Outcome::Delete(delete)) => {
-            Ok(Outcome::Written(Written::from_delete(delete, attempts)))
-        }
-        Some(batch_status::Outcome::Get(get)) => Ok(Outcome::Found(Found::new(get, attempts))),
-        Some(batch_status::Outcome::Error(error)) => {
-            Err(Error { attempts, ..Error::from_request(error, op) })
-        }
+        Some(Message::Put(put)) => Ok(MixedOutcome::Written(Written::from_put(put, attempts))),
+        Some(Message::Delete(delete)) => Ok(MixedOutcome::Written(Written::from_delete(delete, attempts))),
+        Some(Message::Get(get)) => Ok(MixedOutcome::Found(Found::new(get, attempts))),
+        Some(Message::Conditional(answer)) => Ok(MixedOutcome::Verdict(Verdict::new(answer, attempts))),
+        Some(Message::Error(error)) => Err(Error { attempts, ..Error::from_request(error, op) }),
         // A newer server may have outcomes that this client does not know.
-        Some(batch_status::Outcome::Conditional(_)) | None => {
-            Err(Error::from_request(proto::RequestError::default(), op))
-        }
+        None => Err(Error::from_request(proto::RequestError::default(), op)),
     }
 }
 
@@ -179,6 +188,48 @@ impl IntoFuture for Batch {
     type IntoFuture = Answer<Vec<Result<Outcome, Error>>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.send())
+        let plain = |outcome: Result<MixedOutcome, Error>| match outcome? {
+            MixedOutcome::Written(written) => Ok(Outcome::Written(written)),
+            MixedOutcome::Found(found) => Ok(Outcome::Found(found)),
+            MixedOutcome::Verdict(_) => Err(wrong_kind_of_answer()),
+        };
+        Box::pin(async move { Ok(self.send().await?.into_iter().map(plain).collect()) })
+    }
+}
+
+/// A [`Batch`] that may have conditional writes, and so has one more kind of outcome. [`Batch::conditional`] or `from` makes it.
+#[derive(Debug, Clone)]
+#[must_use = "a batch is sent when it is awaited"]
+pub struct MixedBatch(Batch);
+
+impl From<Batch> for MixedBatch {
+    fn from(batch: Batch) -> MixedBatch {
+        MixedBatch(batch)
+    }
+}
+
+impl MixedBatch {
+    /// As [`Batch::conditional`].
+    pub fn conditional(self, write: impl Into<Conditional>) -> MixedBatch {
+        self.item(write.into().item)
+    }
+
+    /// As [`Batch::item`].
+    pub fn item(self, item: impl Into<Item>) -> MixedBatch {
+        MixedBatch(self.0.item(item))
+    }
+
+    /// As [`Batch::timeout`].
+    pub fn timeout(self, timeout: Duration) -> MixedBatch {
+        MixedBatch(self.0.timeout(timeout))
+    }
+}
+
+impl IntoFuture for MixedBatch {
+    type Output = Result<Vec<Result<MixedOutcome, Error>>, Error>;
+    type IntoFuture = Answer<Vec<Result<MixedOutcome, Error>>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.0.send())
     }
 }

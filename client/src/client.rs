@@ -9,7 +9,7 @@
 //! 4. A request is sent only on a connection whose node belongs to the client's cluster, as far as the node tells. The
 //!    exception is a client that has one endpoint and no cluster yet, because it has nothing to mix up.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::mem::take;
 use std::pin::{Pin, pin};
@@ -36,8 +36,8 @@ use crate::route::{Candidate, Health, RoutingKey, RoutingTable, pick};
 use crate::streams::Streams;
 
 type Check<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>;
-/// The names of the `lww` keyspaces, and until when they may be used.
-type LwwKeyspaces = Option<(Instant, BTreeSet<String>)>;
+/// The `conflicts` of the keyspaces by name, and until when they may be used.
+type Policies = Option<(Instant, BTreeMap<String, String>)>;
 
 /// How long a complete routing table is used before it is refreshed.
 const TABLE_LIFETIME: Duration = Duration::from_secs(30);
@@ -91,7 +91,7 @@ struct Shared {
     next_refresh: Mutex<Option<Instant>>,
     /// How long the present table may be used.
     table_lifetime: Mutex<Duration>,
-    lww_keyspaces: Mutex<LwwKeyspaces>,
+    policies: Mutex<Policies>,
 }
 
 /// Exists while a refresh runs in the background. When it is dropped, the next refresh may begin. It is also
@@ -109,6 +109,8 @@ pub(crate) struct Answered<T> {
     pub answer: T,
     /// How many attempts the request took, including the first.
     pub attempts: u32,
+    /// Whether an attempt besides the one that was answered may have been applied.
+    pub has_doubt: bool,
 }
 
 /// Counts how often one request was sent to each endpoint.
@@ -157,7 +159,7 @@ impl Client {
             is_refreshing: AtomicBool::default(),
             next_refresh: Mutex::default(),
             table_lifetime: Mutex::default(),
-            lww_keyspaces: Mutex::default(),
+            policies: Mutex::default(),
         };
         Client { shared: Arc::new(shared) }
     }
@@ -229,12 +231,17 @@ impl Client {
         &self.shared.streams
     }
 
-    pub(crate) fn lww_keyspaces(&self) -> MutexGuard<'_, LwwKeyspaces> {
-        lock(&self.shared.lww_keyspaces)
+    pub(crate) fn policies(&self) -> MutexGuard<'_, Policies> {
+        lock(&self.shared.policies)
     }
 
     pub(crate) fn settings(&self) -> &Settings {
         &self.shared.settings
+    }
+
+    /// When a stream ends, all requests on it lose their answers. So only those go on it that can be sent again.
+    pub(crate) fn may_stream(&self, op: Op) -> bool {
+        self.settings().streams && self.settings().retries.attempts > 1 && op != Op::Write
     }
 
     /// The deadline of a request that begins now. If the request has no timeout of its own, the client's
@@ -254,11 +261,28 @@ impl Client {
     /// Sends a request until it is answered, or the error is final, or time, attempts or budget are used up.
     ///
     /// The request goes to a home replica of `key` if there is one, otherwise to any node.
-    pub(crate) async fn send_request<T, E, F, Fut>(
+    pub(crate) fn send_request<T, E, F, Fut>(
         &self,
         op: Op,
         key: Option<RoutingKey<'_>>,
         deadline: Instant,
+        send: F,
+    ) -> impl Future<Output = Result<Answered<T>, Error>>
+    where
+        E: AttemptError,
+        F: Fn(Attempt) -> Fut,
+        Fut: Future<Output = Result<Response<T>, E>>,
+    {
+        self.send_hedged(op, key, deadline, self.settings().hedge_after, send)
+    }
+
+    /// Does the same as [`Client::send_request`]. Without `hedge_after`, only one attempt is awaited at a time.
+    pub(crate) async fn send_hedged<T, E, F, Fut>(
+        &self,
+        op: Op,
+        key: Option<RoutingKey<'_>>,
+        deadline: Instant,
+        hedge_after: Option<Duration>,
         send: F,
     ) -> Result<Answered<T>, Error>
     where
@@ -288,14 +312,15 @@ impl Client {
             endpoint.note_chosen(sent);
             tries.add(&endpoint);
             attempts += 1;
-            let history = History { began, is_alone: op == Op::NamedWrite && attempts == 1 };
+            let unhedged = attempts;
+            let is_alone = op == Op::NamedWrite && attempts == 1;
+            let history = History { began, is_alone, is_first: !failed.may_be_applied };
             // The attempt is a large future. It is pinned here, so that it is not copied again.
             let first = pin!(self.attempt(&endpoint, op, deadline, history, send));
             // Only requests for a key are sent twice, because others may be long jobs.
             let is_repeatable =
                 key.is_some() && op != Op::Write && attempts < self.settings().retries.attempts;
-            let patience =
-                self.settings().hedge_after.filter(|_| is_repeatable).map(|after| after.max(alone_left()));
+            let patience = hedge_after.filter(|_| is_repeatable).map(|after| after.max(alone_left()));
             let second = || {
                 if !has_time_for_attempt(deadline.saturating_duration_since(Instant::now()), time_total) {
                     // It is too late for a hedge. With this wait, the request ends before the next decision.
@@ -306,16 +331,16 @@ impl Client {
                 other.note_chosen(Instant::now());
                 tries.add(&other);
                 attempts += 1;
-                Ok(async move {
-                    self.attempt(&other, op, deadline, History { began, is_alone: false }, send).await
-                })
+                let history = History { began, is_alone: false, is_first: false };
+                Ok(async move { self.attempt(&other, op, deadline, history, send).await })
             };
             let Hedged { outcome, other_error, is_first_silent } = hedge(first, patience, second).await;
             if is_first_silent {
                 endpoint.note_silence();
             }
+            let has_doubt = failed.may_be_applied || attempts > unhedged;
             let error = match outcome {
-                Ok(answer) => return Ok(Answered { answer, attempts }),
+                Ok(answer) => return Ok(Answered { answer, attempts, has_doubt }),
                 Err(error) => error,
             };
             if let Some(error) = other_error {

@@ -41,6 +41,11 @@ impl NewKeyspace {
         NewKeyspace::with_conflicts(name.into(), "siblings")
     }
 
+    /// A keyspace in which each key has one order of writes, so that a write can have a condition. It always uses a majority.
+    pub fn cas(name: impl Into<String>) -> NewKeyspace {
+        NewKeyspace::with_conflicts(name.into(), "cas")
+    }
+
     fn with_conflicts(name: String, conflicts: &str) -> NewKeyspace {
         NewKeyspace(proto::CreateKeyspaceRequest { name, conflicts: conflicts.into(), ..Default::default() })
     }

@@ -219,6 +219,35 @@ impl Error {
         }
     }
 
+    /// Makes the error for a caller that has lost a key to other clients.
+    pub(crate) fn aborted(message: impl Into<String>) -> Error {
+        Error { reached: Reached::Node, attempts: 1, ..Error::new(Code::Aborted, message) }
+    }
+
+    /// Corrects the error of one attempt, when another attempt may have been applied.
+    pub(crate) fn after_doubt(self) -> Error {
+        if self.applied == Applied::Maybe {
+            return self;
+        }
+        // What a node says of its own attempt would contradict the rest.
+        let what = self.message.strip_suffix(NOTHING_APPLIED).unwrap_or(&self.message);
+        let message = format!("{what}; another attempt may have been applied");
+        Error { applied: Applied::Maybe, message, ..self }
+    }
+
+    /// Explains how an older node refuses a conditional write: it lacks the call, or sees an empty item in a batch or a stream.
+    pub(crate) fn of_conditional(self) -> Error {
+        let is_empty_item =
+            self.code == Code::InvalidArgument && self.message.starts_with("request: is missing");
+        if self.code != Code::Unimplemented && !is_empty_item {
+            return self;
+        }
+        let effect = if self.surely_not_applied() { NOTHING_APPLIED } else { MAY_BE_APPLIED };
+        let message =
+            format!("the node runs a release without conditional writes, and must be upgraded{effect}");
+        Error { code: Code::Unimplemented, message, ..self }
+    }
+
     /// Whether the request surely changed nothing: [`Error::applied`] is [`Applied::No`].
     pub fn surely_not_applied(&self) -> bool {
         self.applied == Applied::No
@@ -364,7 +393,7 @@ pub(crate) struct FailedAttempts {
     /// The error of the attempt that came furthest. If several attempts came equally far, it is the last one.
     most_telling: Option<Error>,
     /// Whether any attempt may have been applied.
-    may_be_applied: bool,
+    pub may_be_applied: bool,
     /// Whether any attempt had a connection.
     has_connected: bool,
 }
@@ -386,15 +415,8 @@ impl FailedAttempts {
 
     /// The error of the whole request.
     pub fn into_error(self, attempts: u32) -> Error {
-        let mut error = self.most_telling.unwrap_or_else(|| Error::unreachable("no endpoint was tried"));
-        if self.may_be_applied && error.applied == Applied::No {
-            error.applied = Applied::Maybe;
-            // What a node says of its own attempt would contradict the rest.
-            let what = error.message.strip_suffix(NOTHING_APPLIED).unwrap_or(&error.message);
-            error.message = format!("{what}; another attempt may have been applied");
-        }
-        error.attempts = attempts;
-        error
+        let error = self.most_telling.unwrap_or_else(|| Error::unreachable("no endpoint was tried"));
+        Error { attempts, ..if self.may_be_applied { error.after_doubt() } else { error } }
     }
 }
 

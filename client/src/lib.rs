@@ -72,6 +72,12 @@
 //! id: with [`Put::unnamed`] for one write, or with [`Builder::request_ids`] for all. Such a write is sent again only if it
 //! was surely not applied.
 //!
+//! # Conditional writes
+//!
+//! In a keyspace made by [`NewKeyspace::cas`], a write can depend on what the key holds: see [`Conditional`], [`Keyspace::add`],
+//! [`Keyspace::touch`], [`Keyspace::modify`] and [`Keyspace::lock`]. There "applied once" has no exception. Conditional writes are
+//! sent again after an error, but not because a node is silent.
+//!
 //! # Many requests at once
 //!
 //! Small requests that may be sent again share one stream to each node ([`Builder::streams`]). For the client and the
@@ -96,6 +102,7 @@ mod batch;
 mod builder;
 mod client;
 mod cluster;
+mod conditional;
 mod connection;
 mod copies;
 mod covering;
@@ -106,6 +113,8 @@ mod hedge;
 mod identity;
 mod item;
 mod keyspace;
+mod lock;
+mod modify;
 mod op;
 mod pipeline;
 pub mod proto;
@@ -125,15 +134,18 @@ mod values;
 struct Examples;
 
 pub use attempt::Attempt;
-pub use batch::Batch;
+pub use batch::{Batch, MixedBatch};
 pub use builder::Builder;
 pub use client::Client;
 pub use cluster::NewKeyspace;
+pub use conditional::{Add, Conditional, Touch};
 pub use credentials::Credentials;
 pub use error::{Applied, Code, Conflict, Error, Reached};
 pub use identity::KnownCluster;
-pub use item::{Item, Outcome};
+pub use item::{Item, MixedOutcome, Outcome};
 pub use keyspace::Keyspace;
+pub use lock::{HeldLock, Lock};
+pub use modify::Modify;
 pub use op::Op;
 pub use pipeline::Pipeline;
 pub use proto::{KeyspaceInfo, NodeStatus, StatusResponse};
@@ -142,4 +154,4 @@ pub use retry::RetryPolicy;
 pub use scan::{Entry, Page, Pages, Scan};
 pub use session::Session;
 pub use update::Update;
-pub use values::{Context, Found, Key, Level, Sibling, Stamp, Written};
+pub use values::{Context, Found, Key, Level, Sibling, Stamp, Verdict, Written};

@@ -10,13 +10,14 @@ use std::sync::Arc;
 
 use crate::attempt::Attempt;
 use crate::client::{Answered, Client};
+use crate::conditional::{Conditional, verdict};
 use crate::error::Error;
 use crate::item::{Item, Outcome};
 use crate::keyspace::Keyspace;
 use crate::proto::session_response;
 use crate::request::{Delete, Get, Put};
 use crate::streams::{Streams, wrong_kind_of_answer};
-use crate::values::{Found, Written};
+use crate::values::{Found, Verdict, Written};
 
 /// Sends many requests at once, over one stream to each node. It comes from [`Client::pipeline`].
 ///
@@ -74,6 +75,14 @@ impl Pipeline {
         }
     }
 
+    /// Sends a conditional write, an add or a touch through the pipeline.
+    pub async fn conditional(&self, write: impl Into<Conditional>) -> Result<Verdict, Error> {
+        let item = write.into().item;
+        let deadline = self.client.deadline(item.timeout);
+        let send = |attempt: Attempt| attempt.on_stream(&self.streams, |attempt| item.for_stream(attempt));
+        verdict(self.client.send_hedged(item.op, Some(item.routing_key()), deadline, None, send).await)
+    }
+
     /// Sends a put, get or delete with its options.
     ///
     /// Fails with `INVALID_ARGUMENT` if the request was made in a [`Session`](crate::Session), whose requests
@@ -90,7 +99,7 @@ impl Pipeline {
         }
         let send = |attempt: Attempt| attempt.on_stream(&self.streams, |attempt| item.for_stream(attempt));
         let sent = self.client.send_request(item.op, Some(item.routing_key()), deadline, send);
-        let Answered { answer, attempts } = sent.await?;
+        let Answered { answer, attempts, .. } = sent.await?;
         Ok(match answer {
             session_response::Outcome::Put(put) => Outcome::Written(Written::from_put(put, attempts)),
             session_response::Outcome::Delete(delete) => {

@@ -6,7 +6,7 @@
 
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -26,7 +26,7 @@ use crate::streams::wrong_kind_of_answer;
 use crate::values::{Context, Found, Key, Level, Stamp, Written};
 
 /// A request with more bytes gets a call of its own, so that the small ones on the stream need not wait for it.
-const STREAMED_BYTES_MAX: usize = 16 << 10;
+pub(crate) const STREAMED_BYTES_MAX: usize = 16 << 10;
 
 /// The future that a request becomes when it is awaited.
 pub type Answer<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
@@ -44,7 +44,16 @@ impl RequestId {
         RequestId(rand::random())
     }
 
-    fn to_bytes(self) -> Bytes {
+    /// Makes an id that says when it was made: a marker, six bytes of milliseconds since 1970, and eight random bytes. A key of a `cas`
+    /// keyspace can forget such ids early, and still refuse their repeats.
+    fn timed() -> RequestId {
+        let now_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, millis) & ((1 << 48) - 1);
+        RequestId(
+            (0x51C5 << 112 | u128::from(now_ms) << 64 | u128::from(rand::random::<u64>())).to_be_bytes(),
+        )
+    }
+
+    pub(crate) fn to_bytes(self) -> Bytes {
         Bytes::copy_from_slice(&self.0)
     }
 }
@@ -52,7 +61,7 @@ impl RequestId {
 impl Keyspace {
     /// Writes a value.
     ///
-    /// In an `lww` keyspace it replaces the key's value. In a `siblings` keyspace it replaces what its
+    /// In an `lww` or `cas` keyspace it replaces the key's value. In a `siblings` keyspace it replaces what its
     /// [`context`](Put::context) covers; without a context it replaces nothing, and the key has one more
     /// value.
     ///
@@ -108,7 +117,7 @@ impl Keyspace {
 
     /// Deletes a key.
     ///
-    /// In an `lww` keyspace it deletes the key's value. In a `siblings` keyspace it deletes what its
+    /// In an `lww` or `cas` keyspace it deletes the key's value. In a `siblings` keyspace it deletes what its
     /// [`context`](Delete::context) covers. Without a context the client reads the key first, and deletes the values that it
     /// finds. An empty context covers nothing.
     pub fn delete(&self, key: impl Into<Key>) -> Delete {
@@ -131,10 +140,10 @@ impl Keyspace {
         }
     }
 
-    /// Makes a random request id. Returns no bytes if the client sends its writes without ids.
+    /// Returns no bytes if the client sends its writes without ids.
     fn new_request_id(&self) -> Bytes {
         match self.client.settings().request_ids {
-            true => RequestId::random().to_bytes(),
+            true => RequestId::timed().to_bytes(),
             false => Bytes::new(),
         }
     }
@@ -204,10 +213,11 @@ macro_rules! write_options {
                 self
             }
 
-            /// Sets the request id, which is random by default.
+            /// Sets the request id, which the client makes by default.
             ///
             /// With a known id another process can send the same write again, within 10 minutes, and it is
-            /// still applied once. An id must not be used for another key or value.
+            /// still applied once. An id must not be used for another key or value. One key of a `cas` keyspace takes 1 024
+            /// writes with such an id, or clones of writes, in ten minutes.
             pub fn request_id(mut self, id: RequestId) -> Self {
                 self.message.request_id = id.to_bytes();
                 self.copies.note();
@@ -262,12 +272,19 @@ impl Put {
         self
     }
 
+    /// A copy that does not count as one. This put may be sent only after the copy was surely not applied.
+    pub(crate) fn stand_in(&self) -> Put {
+        let copies = if self.copies.are_none() { Copies::default() } else { self.copies.clone() };
+        Put { keyspace: self.keyspace.clone(), message: self.message.clone(), copies, ..*self }
+    }
+
     /// The message for one attempt.
     fn message(&self, attempt: &Attempt, session: Option<Bytes>) -> proto::PutRequest {
         let timeout_ms = attempt.timeout_ms();
         let first_sent = attempt.first_sent().filter(|_| self.copies.are_none());
         let age_ms = attempt.age_ms(&self.copies);
-        proto::PutRequest { timeout_ms, session, first_sent, age_ms, ..self.message.clone() }
+        let first_attempt = attempt.is_first(&self.copies);
+        proto::PutRequest { timeout_ms, session, first_sent, age_ms, first_attempt, ..self.message.clone() }
     }
 
     async fn send_as_call<T>(self, convert: Convert<proto::PutResponse, T>) -> Result<T, Error> {
@@ -281,7 +298,7 @@ impl Put {
         };
         let key = &self.message.key;
         let sent = send(&self.keyspace, self.op(), key, self.timeout, send_attempt, |answer| &answer.session);
-        let Answered { answer, attempts } = sent.await?;
+        let Answered { answer, attempts, .. } = sent.await?;
         Ok(convert(answer, attempts))
     }
 }
@@ -320,7 +337,15 @@ impl Delete {
         let timeout_ms = attempt.timeout_ms();
         let first_sent = attempt.first_sent().filter(|_| self.copies.are_none());
         let age_ms = attempt.age_ms(&self.copies);
-        proto::DeleteRequest { timeout_ms, session, first_sent, age_ms, ..self.message.clone() }
+        let first_attempt = attempt.is_first(&self.copies);
+        proto::DeleteRequest {
+            timeout_ms,
+            session,
+            first_sent,
+            age_ms,
+            first_attempt,
+            ..self.message.clone()
+        }
     }
 
     async fn send_as_call<T>(self, convert: Convert<proto::DeleteResponse, T>) -> Result<T, Error> {
@@ -334,7 +359,7 @@ impl Delete {
         };
         let key = &self.message.key;
         let sent = send(&self.keyspace, self.op(), key, self.timeout, send_attempt, |answer| &answer.session);
-        let Answered { answer, attempts } = sent.await?;
+        let Answered { answer, attempts, .. } = sent.await?;
         Ok(convert(answer, attempts))
     }
 }
@@ -416,7 +441,7 @@ impl Get {
         };
         let key = &self.message.key;
         let sent = send(&self.keyspace, self.op(), key, self.timeout, send_attempt, |answer| &answer.session);
-        let Answered { answer, attempts } = sent.await?;
+        let Answered { answer, attempts, .. } = sent.await?;
         Ok(convert(answer, attempts))
     }
 }
@@ -424,14 +449,9 @@ impl Get {
 macro_rules! sent_when_awaited {
     ($($request:ident, $response:ident;)*) => {$(
         impl $request {
-            /// Whether the request goes on the client's stream. When a stream ends, all requests on it lose their
-            /// answers. So only those go on it that can be sent again.
             fn is_streamed(&self) -> bool {
-                let settings = self.keyspace.client.settings();
-                settings.streams
-                    && settings.retries.attempts > 1
+                self.keyspace.client.may_stream(self.op())
                     && self.keyspace.session.is_none()
-                    && self.op() != Op::Write
                     && self.message.encoded_len() <= STREAMED_BYTES_MAX
             }
 

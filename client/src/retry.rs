@@ -57,7 +57,7 @@ impl RetryPolicy {
 
     /// The pause after a number of attempts: "full jitter", as in Marc Brooker's "Exponential Backoff And
     /// Jitter" (AWS Architecture Blog, 2015). `random` is between 0 and 1.
-    fn pause(&self, attempts: u32, random: f64) -> Duration {
+    pub(crate) fn pause(&self, attempts: u32, random: f64) -> Duration {
         let doublings = attempts.saturating_sub(1).min(20);
         let bound = self.backoff.saturating_mul(1 << doublings).min(self.backoff_max);
         bound.mul_f64(random.clamp(0.0, 1.0))

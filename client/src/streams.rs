@@ -152,6 +152,7 @@ struct InFlight {
     waiting: HashMap<u64, oneshot::Sender<session_response::Outcome>>,
     /// How the stream ended. `None` while it is open.
     end: Option<Status>,
+    was_accepted: bool,
 }
 
 /// The place of one request on a stream.
@@ -227,6 +228,7 @@ impl NodeStream {
             });
             let status = match kv.session(login.sign(cluster.request(requests))).await {
                 Ok(answers) => {
+                    reader.0.in_flight().was_accepted = true;
                     let mut answers = answers.into_inner();
                     loop {
                         match answers.message().await {
@@ -279,6 +281,11 @@ impl NodeStream {
             session_response::Outcome::Error(error) => Err(StreamError::Refused(error)),
             outcome => Ok(outcome),
         }
+    }
+
+    /// Whether the other end has answered the opening of the stream without an error.
+    pub fn was_accepted(&self) -> bool {
+        self.shared.in_flight().was_accepted
     }
 
     fn is_open(&self) -> bool {

@@ -2,7 +2,8 @@
 //!
 //! The read and the write are each sent again if that is safe. The merge runs once. Unlike compare-and-swap,
 //! an update needs no loop: the write carries the context of the read, so it can't fail because of another
-//! client's write. In a `siblings` keyspace both values are kept.
+//! client's write. In a `siblings` keyspace both values are kept. In a `cas` keyspace the write has a condition instead, and
+//! [`crate::modify`] has the loop.
 
 use std::future::IntoFuture;
 use std::time::Duration;
@@ -10,10 +11,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::error::Error;
+use crate::error::{Code, Error};
 use crate::keyspace::Keyspace;
+use crate::modify::if_unchanged;
 use crate::request::{Answer, Get, Put};
-use crate::values::{Found, Key, Level, Written};
+use crate::values::{Context, Found, Key, Level, Written};
 
 impl Keyspace {
     /// Reads a key, lets `merge` make one value of all values that were found, and replaces them by that
@@ -22,6 +24,9 @@ impl Keyspace {
     /// If another client writes the key in the meantime, its value is kept as a second value, and the next
     /// update merges it. This is true of `siblings` keyspaces only. In an `lww` keyspace one of two updates
     /// at the same time is lost.
+    ///
+    /// In a `cas` keyspace the value keeps its time of expiry, and is written only if the key is unchanged. Otherwise the error is
+    /// `ABORTED`, because `merge` can be called only once. [`Keyspace::modify`] tries again by itself.
     ///
     /// ```no_run
     /// # async fn f(carts: quoral_client::Keyspace) -> Result<(), quoral_client::Error> {
@@ -107,10 +112,31 @@ where
         Box::pin(async move {
             let deadline = self.keyspace.client.deadline(self.timeout);
             let time_left = || deadline.saturating_duration_since(Instant::now());
+            let conflicts = self.keyspace.client.conflicts_of(self.keyspace.name(), deadline).await?;
             let found = self.get.timeout(time_left()).await?;
-            let mut put = self.put;
+            let mut put = self.put.timeout(time_left());
             put.message.value = (self.merge)(&found).into();
+            match conflicts.as_deref() {
+                Some("lww" | "siblings") => {}
+                Some(_) => return replace(put, &found).await,
+                // A plain put would lose updates in a `cas` keyspace. Other keyspaces and older nodes refuse a condition.
+                None => match replace(put.stand_in(), &found).await {
+                    Err(error)
+                        if error.surely_not_applied()
+                            && matches!(error.code, Code::InvalidArgument | Code::Unimplemented) => {}
+                    result => return result,
+                },
+            }
             put.context(found.context).timeout(time_left()).await
         })
     }
+}
+
+/// Sends the write of an update in a `cas` keyspace, where reads and writes need the same majority.
+async fn replace(put: Put, found: &Found) -> Result<Written, Error> {
+    let verdict = if_unchanged(put, found.siblings.first()).await?;
+    let conflict = "update: another writer came first (`modify` would try again); nothing was applied";
+    let stamp = verdict.stamp.ok_or_else(|| Error::aborted(conflict))?;
+    let attempts = verdict.attempts;
+    Ok(Written { context: Context::default(), w: found.r, acks: found.r, sloppy: false, stamp, attempts })
 }

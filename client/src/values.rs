@@ -166,7 +166,7 @@ impl From<proto::Sibling> for Sibling {
 /// The answer to a get.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
-    /// The concurrent values of the key. Empty if the key has no value, and at most one in an `lww` keyspace.
+    /// The concurrent values of the key. Empty if the key has no value, and at most one in an `lww` or `cas` keyspace.
     pub siblings: Vec<Sibling>,
     /// The context that covers all these values. It also covers deletes, so it may have content although the
     /// key has no value.
@@ -205,7 +205,7 @@ impl Found {
 
     /// The single value of the key, or `None` if it has none.
     ///
-    /// Several concurrent values are an error. That can't happen in an `lww` keyspace.
+    /// Several concurrent values are an error. That can't happen in an `lww` or `cas` keyspace.
     pub fn one(&self) -> Result<Option<&Bytes>, Conflict> {
         match self.siblings.as_slice() {
             [] => Ok(None),
@@ -242,6 +242,33 @@ impl Written {
     pub(crate) fn from_delete(answer: proto::DeleteResponse, attempts: u32) -> Written {
         let proto::DeleteResponse { context, w, acks, sloppy, stamp, session: _, clock: _ } = answer;
         Written { context: Context(context), w, acks, sloppy, stamp: Stamp(stamp), attempts }
+    }
+}
+
+/// The answer to a conditional write.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[must_use = "a failed condition is no error, so look at `applied`"]
+#[non_exhaustive]
+pub struct Verdict {
+    /// False if the condition failed, the sum was out of bounds, or there was nothing to touch. Then the write has changed nothing,
+    /// and never will.
+    pub applied: bool,
+    /// The stamp of the write, if it was applied. It is greater than that of each earlier write of the key.
+    pub stamp: Option<Stamp>,
+    /// What the key holds, if the write was not applied and the key has a value. After a retry this may be newer than the value
+    /// that made the condition fail.
+    pub current: Option<Sibling>,
+    /// The sum of an `add` that was applied, and otherwise the number that it found. 0 for other writes.
+    pub number: i64,
+    /// How many attempts the write took, including the first.
+    pub attempts: u32,
+}
+
+impl Verdict {
+    pub(crate) fn new(answer: proto::ConditionalResponse, attempts: u32) -> Verdict {
+        let proto::ConditionalResponse { applied, stamp, current, number } = answer;
+        let stamp = applied.then_some(Stamp(stamp));
+        Verdict { applied, stamp, current: current.map(Sibling::from), number, attempts }
     }
 }
 
