@@ -11,11 +11,14 @@
 
 from . import aio as aio
 from .client import Client, Session
+from .conditional import Add, Added, ConditionalItem, DeleteIf, PutIf, Touch
 from .errors import (
     AlreadyExists,
     Applied,
+    ConditionFailed,
     Conflict,
     InvalidArgument,
+    LockLost,
     NotFound,
     OtherCluster,
     Overloaded,
@@ -25,28 +28,39 @@ from .errors import (
     Unavailable,
     Unknown,
 )
+from .lock import AsyncHeldLock, HeldLock
 from .types import Delete, Entry, Get, Got, Item, Keyspace, Put, Sibling, Written
 
 __all__ = [
+    "Add",
+    "Added",
     "AlreadyExists",
     "Applied",
+    "AsyncHeldLock",
     "Client",
+    "ConditionFailed",
+    "ConditionalItem",
     "Conflict",
     "Delete",
+    "DeleteIf",
     "Entry",
     "Get",
     "Got",
+    "HeldLock",
     "InvalidArgument",
     "Item",
     "Keyspace",
+    "LockLost",
     "NotFound",
     "OtherCluster",
     "Overloaded",
     "PermissionDenied",
     "Put",
+    "PutIf",
     "QuoralError",
     "Session",
     "Sibling",
+    "Touch",
     "Unauthenticated",
     "Unavailable",
     "Unknown",

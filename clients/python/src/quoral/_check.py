@@ -46,6 +46,13 @@ def integer(name: str, value: Any) -> int:
     raise _type_error(name, value, "int")
 
 
+def flag(name: str, value: Any) -> bool:
+    """For switches that must not be turned off by a stray None."""
+    if isinstance(value, bool):
+        return value
+    raise _type_error(name, value, "bool")
+
+
 def seconds(name: str, value: Any) -> float:
     """For durations."""
     if isinstance(value, numbers.Real) and not isinstance(value, bool):

@@ -16,7 +16,7 @@ import random
 import threading
 import time
 from dataclasses import dataclass, replace
-from typing import Any, Callable, FrozenSet, Generator, List, Optional, Sequence, Tuple, TypeVar, Union
+from typing import Any, Callable, Dict, Generator, List, Optional, Sequence, Tuple, TypeVar, Union
 
 from google.protobuf.message import Message
 
@@ -25,8 +25,9 @@ from . import _wire as wire
 from ._decide import ALONE, NODE_SHARE, Attempts, Budget, Endpoints, FailedAttempt, another_node_may_help
 from ._identity import FORBIDDEN, QUESTION_AWAITED, KnownCluster, Metadata
 from ._route import REFRESH_EVERY, REFRESH_EVERY_INCOMPLETE, REFRESH_RETRY, RoutingTable
+from .conditional import ConditionalItem, DeleteIf, PutIf
 from .errors import Applied, InvalidArgument, QuoralError, Unavailable, Unknown
-from .types import Delete, Entry, Get, Got, Item, Keyspace, Put, Written
+from .types import Delete, Entry, Get, Got, Keyspace, Put, Written
 from .v1 import cluster_pb2, kv_pb2
 
 #: Entries that one page of a scan has at most.
@@ -35,8 +36,8 @@ PAGE_MAX = 1_000
 PROBE_TIMEOUT = 1.0
 #: Seconds after which a request looks again whether another one has learnt the cluster of an endpoint.
 CHECK_POLL = 0.005
-#: Seconds for which the client relies on a list of the lww keyspaces. A keyspace may be dropped and made again.
-LWW_KNOWN_FOR = 1.0
+#: Seconds for which the client relies on the policies of keyspaces. A keyspace may be dropped and made again.
+POLICIES_KNOWN_FOR = 1.0
 
 T = TypeVar("T")
 
@@ -117,8 +118,8 @@ class Core:
         self._refresh_at: Optional[float] = clock()
         #: Requests that were routed. Reads use it to take turns among the home replicas.
         self._routed = 0
-        #: Until when the list of the lww keyspaces may be used, and their names.
-        self._lww: Tuple[float, FrozenSet[str]] = (clock(), frozenset())
+        #: Until when the policies may be used, and `conflicts` by the name of the keyspace.
+        self._policies: Tuple[float, Dict[str, str]] = (clock(), {})
         self._timeout = timeout
         self._clock = clock
         self._random_share = random_share
@@ -139,6 +140,9 @@ class Core:
         """When a request that begins now must end. None means the client's own timeout."""
         return self._clock() + (self._timeout if timeout is None else check.seconds("timeout", timeout))
 
+    def now(self) -> float:
+        return self._clock()
+
     def time_left(self, deadline: float) -> float:
         return deadline - self._clock()
 
@@ -152,6 +156,7 @@ class Core:
         repeatable: bool = False,
         alone: bool = False,
         hedged: bool = False,
+        mark_first: Optional[Callable[[Any, bool], None]] = None,
         keyspace: str = "",
         key: Optional[bytes] = None,
     ) -> Operation[Any]:
@@ -160,7 +165,8 @@ class Core:
         `make` returns the message for an attempt; its argument is the time that the node has, in seconds. If
         `key`, the partition key, is given and its home replicas are known, the request goes to one of them.
         `alone` says that the request is a write, and that nobody else knows its request id. With `hedged` a second
-        node is asked if the first one is silent. Raises the `QuoralError` that fits the failure.
+        node is asked if the first one is silent. `mark_first` gets each message, and whether no other attempt may take
+        effect. Raises the `QuoralError` that fits the failure.
         """
         began = self._clock()
         homes = self._home_endpoints(keyspace, key, reads)
@@ -177,6 +183,8 @@ class Core:
         known = self._known
         # The endpoint that has just answered a question about its cluster. It gets the next call.
         asked: Optional[int] = None
+        # The attempts that may have taken effect, or still can.
+        may_apply: set[Call] = set()
         while True:
             if ended is None:
                 now = self._clock()
@@ -198,12 +206,15 @@ class Core:
                     ended = yield Wait(min(limit, CHECK_POLL), for_check=longest)
                     continue
                 if question is None:
-                    message = make(limit * NODE_SHARE)
+                    message: Any = make(limit * NODE_SHARE)
+                    if mark_first:
+                        mark_first(message, not may_apply)
                     if alone:
                         message.age_ms = int((now - began) * 1000)
                         with self._lock:
                             self._set_first_sent(message, endpoint, attempts, began)
                     call = Call(endpoint, method, message, limit, attempts.patience(now), self._metadata())
+                    may_apply.add(call)
                 else:
                     call = Call(endpoint, question, question.request(), limit, attempts.patience(now))
                 attempts.in_progress.append(endpoint)
@@ -225,6 +236,12 @@ class Core:
                         waited = yield Wait(attempts.patience(now))
                         ended = waited or (yield from self._wait_until_hedge(attempts))
                     continue
+            if len(may_apply) > 1 and _is_unchanged_by_first(call, answer):
+                # Another attempt may still apply the write, so only a repeat can tell (rule 10 of `_decide.py`).
+                may_apply.remove(call)
+                attempts.in_progress.remove(call.endpoint)
+                ended = (yield Wait(None)) if attempts.in_progress else None
+                continue
             if not isinstance(answer, FailedAttempt):
                 with self._lock:
                     self._endpoints.answered(call.endpoint, now)
@@ -237,6 +254,10 @@ class Core:
                             call.endpoint, answer.clock.process, answer.clock.at_us, now
                         )
                 return answer
+            if answer.applied is Applied.NO:
+                may_apply.discard(call)
+            if answer.code == "UNIMPLEMENTED" and method in wire.CONDITIONAL:
+                answer = replace(answer, message=wire.TOO_OLD)
             with self._lock:
                 self._notice_newer_layout(answer, now)
                 if known and answer.details is None:
@@ -253,6 +274,23 @@ class Core:
                 ended = yield Wait(None)
             else:
                 raise wire.error_of(attempts.failure_to_report(), attempts.applied(), keyspace)
+
+    def _isolated(self, request: Operation[T]) -> Operation[T]:
+        """Runs a request that may follow a hedged one in the same operation. The slower call of that one is still in
+        progress, and its answer must not be taken for an answer to this request."""
+        own: List[Effect] = []
+        ended: Optional[Ended] = None
+        while True:
+            try:
+                effect = request.send(ended)
+            except StopIteration as done:
+                answer: T = done.value
+                return answer
+            own.append(effect)
+            until = None if effect.patience is None else self._clock() + effect.patience
+            ended = yield effect
+            while ended is not None and ended[0] not in own:
+                ended = yield Wait(None if until is None else max(0.0, self.time_left(until)))
 
     def _pick(self, now: float, attempts: Attempts, homes: Sequence[int]) -> Optional[int]:
         """The endpoint for the next attempt, or None to wait until another request has learnt the endpoint's cluster.
@@ -359,9 +397,13 @@ class Core:
                 self._refresh_at = self._clock() + next_in
 
     def put(self, item: Put, deadline: float, token: Optional[Token] = None) -> Operation[Written]:
+        if isinstance(item, PutIf):
+            return self.conditional(item, deadline)
         return self._write(wire.PUT, wire.put_request(item), item, deadline, token)
 
     def delete(self, item: Delete, deadline: float, token: Optional[Token] = None) -> Operation[Written]:
+        if isinstance(item, DeleteIf):
+            return (yield from self.conditional(item, deadline))
         request = wire.delete_request(item)
         if (yield from self._lacks_context(item, "", deadline)):
             got = yield from self.get(_get_before(item), deadline, token)
@@ -370,20 +412,43 @@ class Core:
 
     def _lacks_context(self, item: Delete, keyspace: str, deadline: float) -> Operation[bool]:
         """Whether the key must be read first: in a siblings keyspace, a delete without a context deletes nothing.
-        The read does no harm in an lww keyspace, so the answer is True if the kind is unknown."""
-        name = item.keyspace or keyspace or "default"
-        if item.context is not None or name == "default":
+        The read does no harm in other keyspaces, so the answer is True if the policy is unknown."""
+        if item.context is not None or isinstance(item, DeleteIf):
             return False
-        until, lww = self._lww
+        return (yield from self.conflicts(item.keyspace or keyspace, deadline)) not in ("lww", "cas")
+
+    def conflicts(self, keyspace: Optional[str], deadline: float) -> Operation[Optional[str]]:
+        """The policy of a keyspace. None if the keyspace is very new, or if the client may not list keyspaces."""
+        if not keyspace or keyspace == "default":
+            return "lww"
+        until, policies = self._policies
         if self._clock() >= until:
             try:
-                lww = frozenset(info.name for info in (yield from self.keyspaces(deadline)) if info.conflicts == "lww")
+                policies = {info.name: info.conflicts for info in (yield from self.keyspaces(deadline))}
             except QuoralError as error:
                 if error.code not in FORBIDDEN:
                     raise
-                lww = frozenset()
-            self._lww = self._clock() + LWW_KNOWN_FOR, lww
-        return name not in lww
+                policies = {}
+            self._policies = self._clock() + POLICIES_KNOWN_FOR, policies
+        return policies.get(keyspace)
+
+    def conditional(self, item: ConditionalItem, deadline: float) -> Operation[Written]:
+        """Sends a conditional write. It needs no session's token, because a cas key never goes backwards."""
+        method, request = wire.conditional_request(item)
+        sending = self.request(
+            method,
+            _with_time_and_token(request, None),
+            deadline,
+            repeatable=wire.repeatable(item),
+            hedged=True,
+            mark_first=_mark_first if wire.has_own_request_id(item) else None,
+            keyspace=item.keyspace or "",
+            key=check.to_bytes("key", item.key),
+        )
+        outcome = wire.conditional_outcome(item, (yield from self._isolated(sending)))
+        if isinstance(outcome, QuoralError):
+            raise outcome
+        return outcome
 
     def _write(
         self,
@@ -393,23 +458,25 @@ class Core:
         deadline: float,
         token: Optional[Token],
     ) -> Operation[Written]:
-        answer = yield from self.request(
+        sending = self.request(
             method,
             _with_time_and_token(request, token),
             deadline,
             repeatable=wire.repeatable(item),
             alone=wire.has_own_request_id(item),
             hedged=token is None,
+            mark_first=_mark_first if wire.has_own_request_id(item) else None,
             keyspace=item.keyspace or "",
             key=check.to_bytes("key", item.key),
         )
+        answer = yield from self._isolated(sending)
         if token is not None:
             token.token = answer.session
         return wire.written(answer)
 
     def get(self, item: Get, deadline: float, token: Optional[Token] = None) -> Operation[Got]:
         request = wire.get_request(item)
-        answer = yield from self.request(
+        sending = self.request(
             wire.GET,
             _with_time_and_token(request, token),
             deadline,
@@ -418,12 +485,13 @@ class Core:
             keyspace=item.keyspace or "",
             key=check.to_bytes("key", item.key),
         )
+        answer = yield from self._isolated(sending)
         if token is not None:
             token.token = answer.session
         return wire.got(answer)
 
     def batch(
-        self, items: Sequence[Item], keyspace: str, deadline: float
+        self, items: Sequence[wire.AnyItem], keyspace: str, deadline: float
     ) -> Operation[List[Union[Written, Got, QuoralError]]]:
         """Sends a batch. The keys of deletes that lack a context are read first, in a batch of their own. If such a
         read fails, its error is the outcome of the delete."""
@@ -447,30 +515,34 @@ class Core:
         return [outcomes[index] for index in range(len(items))]
 
     def _send_batch(
-        self, request: kv_pb2.BatchRequest, items: Sequence[Item], keyspace: str, deadline: float
+        self, request: kv_pb2.BatchRequest, items: Sequence[wire.AnyItem], keyspace: str, deadline: float
     ) -> Operation[List[Union[Written, Got, QuoralError]]]:
         began = self._clock()
+        is_repeat = False
 
-        def make(seconds: float) -> Any:
-            message = _with_time_and_token(request, None)(seconds)
+        def mark_first(message: kv_pb2.BatchRequest, is_first: bool) -> None:
+            nonlocal is_repeat
+            is_repeat = not is_first
             for item, sent in zip(items, message.items):
                 if not isinstance(item, Get) and wire.has_own_request_id(item):
-                    write = sent.put if isinstance(item, Put) else sent.delete
-                    write.age_ms = int((self._clock() - began) * 1000)
-            return message
+                    write = wire.inner(sent)
+                    write.first_attempt = is_first
+                    if isinstance(item, (Put, Delete)):
+                        write.age_ms = int((self._clock() - began) * 1000)
 
         answer = yield from self.request(
             wire.BATCH,
-            make,
+            _with_time_and_token(request, None),
             deadline,
             reads=all(isinstance(item, Get) for item in items),
-            repeatable=all(wire.repeatable(item) for item in items),
+            repeatable=all(wire.repeatable(item) for item in items) and wire.keeps_order_if_repeated(request),
+            mark_first=mark_first,
             keyspace=keyspace,
         )
         if len(answer.statuses) != len(items):
             message = f"the node sent {len(answer.statuses)} outcomes for {len(items)} items"
             raise Unknown(message, applied=Applied.MAYBE)
-        return [_outcome(item, status, keyspace) for item, status in zip(items, answer.statuses)]
+        return [_outcome(item, status, keyspace, is_repeat) for item, status in zip(items, answer.statuses)]
 
     def page(
         self, request: kv_pb2.ScanRequest, cursor: bytes, limit: Optional[int], deadline: float
@@ -495,7 +567,7 @@ class Core:
         self, request: cluster_pb2.CreateKeyspaceRequest, deadline: float
     ) -> Operation[Keyspace]:
         answer = yield from self.request(wire.CREATE, lambda _: request, deadline, keyspace=request.name)
-        self._lww = self._clock(), frozenset()
+        self._policies = self._clock(), {}
         return wire.keyspace(answer.keyspace)
 
     def keyspaces(self, deadline: float) -> Operation[List[Keyspace]]:
@@ -528,6 +600,15 @@ class Scan:
         return entries
 
 
+def _mark_first(message: Message, is_first: bool) -> None:
+    wire.inner(message).first_attempt = is_first
+
+
+def _is_unchanged_by_first(call: Call, answer: object) -> bool:
+    is_unchanged = isinstance(answer, kv_pb2.ConditionalResponse) and not answer.applied
+    return is_unchanged and bool(wire.inner(call.request).first_attempt)
+
+
 def _get_before(item: Delete) -> Get:
     return Get(item.key, item.keyspace, item.sort, sloppy=item.sloppy)
 
@@ -551,15 +632,19 @@ def _with_time_and_token(request: Any, token: Optional[Token]) -> Callable[[floa
             # The thread of an earlier attempt may still use the first message, so this one is a copy.
             message = type(request)()
             message.CopyFrom(request)
-        message.timeout_ms = wire.milliseconds(seconds)
+        wire.inner(message).timeout_ms = wire.milliseconds(seconds)
         return message  # type: ignore[no-any-return]
 
     return make
 
 
-def _outcome(item: Item, status: kv_pb2.BatchStatus, keyspace: str) -> Union[Written, Got, QuoralError]:
-    """What became of one item of a batch."""
+def _outcome(
+    item: wire.AnyItem, status: kv_pb2.BatchStatus, keyspace: str, is_repeat: bool
+) -> Union[Written, Got, QuoralError]:
+    """What became of one item of a batch. `is_repeat` says that an earlier attempt may have applied it."""
     kind = status.WhichOneof("outcome")
+    if kind == "conditional":
+        return wire.conditional_outcome(item, status.conditional)
     if kind == "put":
         return wire.written(status.put)
     if kind == "delete":
@@ -567,5 +652,5 @@ def _outcome(item: Item, status: kv_pb2.BatchStatus, keyspace: str) -> Union[Wri
     if kind == "get":
         return wire.got(status.get)
     failure = wire.failed_item(status.error)
-    applied = Applied.NO if isinstance(item, Get) else failure.applied
+    applied = Applied.NO if isinstance(item, Get) else Applied.MAYBE if is_repeat else failure.applied
     return wire.error_of(failure, applied, item.keyspace or keyspace)

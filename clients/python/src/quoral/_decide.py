@@ -13,13 +13,15 @@ from 0 to 1, so tests can choose them.
    and another endpoint has not failed lately: then the load only moves.
 6. Once one attempt may have been applied, the request counts as "may have been applied". A write does not fail while
    one of its attempts is in progress.
-7. A get, put or delete does not wait for a node that is silent: after `HEDGE_AFTER` another node is asked too, if
+7. A request for one key does not wait for a node that is silent: after `HEDGE_AFTER` another node is asked too, if
    rule 2 allows it and more than half of the budget is left. The rest is for retries. If only that one node is
    silent, this costs nothing. If no other node may be asked yet, the client checks again later.
    At most two nodes are asked at the same time.
 8. The first attempt of a write may tell the node that it is the only one. Then no other attempt begins within
    `ALONE`, unless the node has answered or was never reached.
 9. A request ends at once when TLS has failed at each endpoint, because somebody must correct a setting first.
+10. An attempt says `first_attempt` exactly if the client has made its id, and no other attempt may take effect. A cas
+    key does not remember that such an attempt has changed nothing. So that answer counts only if it is still alone.
 """
 
 from __future__ import annotations

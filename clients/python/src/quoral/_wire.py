@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 import os
 import re
+import time
 from typing import Any, Dict, Iterator, Optional, Sequence, Tuple, Type, Union
 
 import grpc
@@ -15,9 +16,11 @@ from google.protobuf.message import DecodeError, Message
 
 from . import _check as check
 from ._decide import FailedAttempt
+from .conditional import UNSET, Add, Added, ConditionalItem, DeleteIf, IfStamp, IfValue, PutIf, Touch
 from .errors import (
     AlreadyExists,
     Applied,
+    ConditionFailed,
     Details,
     InvalidArgument,
     NotFound,
@@ -32,6 +35,13 @@ from .errors import (
 from .types import Delete, Entry, Get, Got, Item, Keyspace, Level, Put, RequestId, Sibling, Text, Written
 from .v1 import cluster_pb2, failure_pb2, kv_pb2
 
+AnyItem = Union[Item, ConditionalItem]
+
+#: A timed request id begins with these bytes. It lets a cas key forget old ids without applying a write twice.
+TIMED_ID = b"\x51\xc5"
+#: Part of a node's message for an item of a batch whose kind it does not know.
+UNKNOWN_ITEM = "is missing: must be a put"
+TOO_OLD = "the node does not know conditional writes: upgrade all nodes, and use a keyspace with conflicts = \"cas\""
 LEVELS = {"one": kv_pb2.ONE, "quorum": kv_pb2.QUORUM, "all": kv_pb2.ALL}
 CODES: Dict[int, str] = {code.value[0]: code.name for code in grpc.StatusCode}
 DETAILS_KEY = "grpc-status-details-bin"
@@ -76,6 +86,10 @@ class Method:
 PUT = Method("Kv", "Put", kv_pb2.PutRequest, kv_pb2.PutResponse)
 GET = Method("Kv", "Get", kv_pb2.GetRequest, kv_pb2.GetResponse)
 DELETE = Method("Kv", "Delete", kv_pb2.DeleteRequest, kv_pb2.DeleteResponse)
+PUT_IF = Method("Kv", "PutIf", kv_pb2.PutIfRequest, kv_pb2.ConditionalResponse)
+DELETE_IF = Method("Kv", "DeleteIf", kv_pb2.DeleteIfRequest, kv_pb2.ConditionalResponse)
+ADD = Method("Kv", "Add", kv_pb2.AddRequest, kv_pb2.ConditionalResponse)
+TOUCH = Method("Kv", "Touch", kv_pb2.TouchRequest, kv_pb2.ConditionalResponse)
 BATCH = Method("Kv", "Batch", kv_pb2.BatchRequest, kv_pb2.BatchResponse)
 SCAN = Method("Kv", "Scan", kv_pb2.ScanRequest, kv_pb2.ScanResponse)
 CREATE = Method(
@@ -87,7 +101,10 @@ LAYOUT = Method("Cluster", "Layout", cluster_pb2.LayoutRequest, cluster_pb2.Layo
 IDENTIFY = Method("Cluster", "Identify", cluster_pb2.IdentifyRequest, cluster_pb2.IdentifyResponse)
 #: `LAYOUT`, when it is called to learn the cluster of a node that lacks `IDENTIFY`.
 IDENTIFY_BY_LAYOUT = Method("Cluster", "Layout", cluster_pb2.LayoutRequest, cluster_pb2.LayoutResponse)
-METHODS = (PUT, GET, DELETE, BATCH, SCAN, CREATE, LIST, STATUS, LAYOUT, IDENTIFY)
+#: The conditional writes, each with its field in an item of a batch.
+CONDITIONAL = {PUT_IF: "put_if", DELETE_IF: "delete_if", ADD: "add", TOUCH: "touch"}
+CONDITIONAL_ITEMS = (PutIf, DeleteIf, Add, Touch)
+METHODS = (PUT, GET, DELETE, BATCH, SCAN, CREATE, LIST, STATUS, LAYOUT, IDENTIFY, *CONDITIONAL)
 
 
 def milliseconds(seconds: float) -> int:
@@ -108,21 +125,21 @@ def _add_level(fields: Dict[str, Any], name: str, level: Optional[Level]) -> Non
 
 def _request_id(request_id: RequestId) -> bytes:
     if isinstance(request_id, str) and request_id == "auto":
-        return os.urandom(16)
+        return TIMED_ID + (time.time_ns() // 1_000_000).to_bytes(6, "big") + os.urandom(8)
     return b"" if request_id is None else check.only_bytes("request_id", request_id)
 
 
-def _key_fields(item: Item) -> Dict[str, Any]:
+def _key_fields(item: AnyItem) -> Dict[str, Any]:
     return {
         "keyspace": "" if item.keyspace is None else check.string("keyspace", item.keyspace),
         "key": check.to_bytes("key", item.key),
         "sort": check.to_bytes("sort", item.sort),
-        "sloppy": item.sloppy,
     }
 
 
 def _write_fields(item: Union[Put, Delete]) -> Dict[str, Any]:
     fields = _key_fields(item)
+    fields["sloppy"] = item.sloppy
     fields["context"] = b"" if item.context is None else check.only_bytes("context", item.context)
     fields["request_id"] = _request_id(item.request_id)
     _add_level(fields, "w", item.w)
@@ -148,21 +165,76 @@ def delete_request(item: Delete) -> kv_pb2.DeleteRequest:
 
 def get_request(item: Get) -> kv_pb2.GetRequest:
     fields = _key_fields(item)
+    fields["sloppy"] = item.sloppy
     _add_level(fields, "r", item.r)
     return kv_pb2.GetRequest(**fields)
 
 
-def _batch_item(item: Item) -> kv_pb2.BatchItem:
+def has_condition(if_absent: bool, if_stamp: IfStamp, if_value: IfValue) -> bool:
+    count = check.flag("if_absent", if_absent) + (if_stamp is not UNSET) + (if_value is not UNSET)
+    if count > 1:
+        raise InvalidArgument("a write takes only one of if_absent, if_stamp and if_value")
+    return count == 1
+
+
+def _condition(if_absent: bool, if_stamp: IfStamp, if_value: IfValue) -> kv_pb2.Precondition:
+    if not has_condition(if_absent, if_stamp, if_value):
+        raise InvalidArgument("PutIf, DeleteIf and keep_ttl need one of if_absent, if_stamp and if_value")
+    if if_absent or if_stamp is None or if_value is None:
+        return kv_pb2.Precondition(absent=True)
+    if if_stamp is not UNSET:
+        return kv_pb2.Precondition(stamp=_within("if_stamp", if_stamp, 0, 2**64 - 1))
+    return kv_pb2.Precondition(value=check.to_bytes("if_value", if_value))
+
+
+def _within(name: str, number: int, least: int = -(2**63), most: int = 2**63 - 1) -> int:
+    if not least <= check.integer(name, number) <= most:
+        raise InvalidArgument(f"{name} is {number}, must be from {least} to {most}")
+    return int(number)
+
+
+def conditional_request(item: ConditionalItem) -> Tuple[Method, Any]:
+    if isinstance(item, (PutIf, DeleteIf)):
+        condition = _condition(item.if_absent, item.if_stamp, item.if_value)
+        if isinstance(item, DeleteIf):
+            return DELETE_IF, kv_pb2.DeleteIfRequest(delete=delete_request(item), condition=condition)
+        return PUT_IF, kv_pb2.PutIfRequest(put=put_request(item), condition=condition, keep_ttl=item.keep_ttl)
+    fields = _key_fields(item)
+    fields.update(ttl_ms=_ttl_ms(item.ttl), request_id=_request_id(item.request_id))
+    if isinstance(item, Add):
+        fields["min"] = None if item.min is None else _within("min", item.min)
+        fields["max"] = None if item.max is None else _within("max", item.max)
+        return ADD, kv_pb2.AddRequest(amount=_within("amount", item.amount), **fields)
+    if has_condition(False, item.if_stamp, item.if_value):
+        fields["condition"] = _condition(False, item.if_stamp, item.if_value)
+    return TOUCH, kv_pb2.TouchRequest(**fields)
+
+
+def inner(message: Any) -> Any:
+    """The part of a request that has its timeout and its request id."""
+    if isinstance(message, kv_pb2.BatchItem):
+        message = getattr(message, str(message.WhichOneof("request")))
+    if isinstance(message, kv_pb2.PutIfRequest):
+        return message.put
+    return message.delete if isinstance(message, kv_pb2.DeleteIfRequest) else message
+
+
+def _batch_item(item: AnyItem) -> kv_pb2.BatchItem:
+    # These come first, because a `PutIf` is also a `Put`.
+    if isinstance(item, CONDITIONAL_ITEMS):
+        method, request = conditional_request(item)
+        return kv_pb2.BatchItem(**{CONDITIONAL[method]: request})
     if isinstance(item, Put):
         return kv_pb2.BatchItem(put=put_request(item))
     if isinstance(item, Delete):
         return kv_pb2.BatchItem(delete=delete_request(item))
     if isinstance(item, Get):
         return kv_pb2.BatchItem(get=get_request(item))
-    raise TypeError(f"the item is of type {type(item).__name__}, must be quoral.Put, Get or Delete")
+    kind = type(item).__name__
+    raise TypeError(f"the item is of type {kind}, must be quoral.Put, Get or Delete, or a conditional write")
 
 
-def batch_request(items: Sequence[Item], keyspace: str) -> kv_pb2.BatchRequest:
+def batch_request(items: Sequence[AnyItem], keyspace: str) -> kv_pb2.BatchRequest:
     request = kv_pb2.BatchRequest(keyspace=check.string("keyspace", keyspace))
     for index, item in enumerate(items):
         try:
@@ -172,12 +244,29 @@ def batch_request(items: Sequence[Item], keyspace: str) -> kv_pb2.BatchRequest:
     return request
 
 
-def repeatable(item: Item) -> bool:
+def repeatable(item: AnyItem) -> bool:
     """Whether the item can be sent twice and still has the effect of sending it once."""
-    return isinstance(item, Get) or item.request_id is not None
+    return isinstance(item, Get) or bool(item.request_id)
 
 
-def has_own_request_id(item: Union[Put, Delete]) -> bool:
+def keeps_order_if_repeated(batch: kv_pb2.BatchRequest) -> bool:
+    """False if a conditional write is followed by another write of its key. If its condition has failed at first, a
+    repeat would judge it again, after the later write."""
+    conditional_keys: set[Tuple[str, bytes, bytes]] = set()
+    for item in batch.items:
+        kind = item.WhichOneof("request")
+        is_conditional = kind in CONDITIONAL.values()
+        if is_conditional or (conditional_keys and kind != "get"):
+            write = inner(item)
+            key = write.keyspace or batch.keyspace, write.key, write.sort
+            if key in conditional_keys:
+                return False
+            if is_conditional:
+                conditional_keys.add(key)
+    return True
+
+
+def has_own_request_id(item: Union[Put, Delete, Add, Touch]) -> bool:
     """Whether the write gets a new request id. Somebody else may use an id that the caller has chosen, for example
     the caller itself when it sends the write again."""
     return isinstance(item.request_id, str) and item.request_id == "auto"
@@ -243,6 +332,15 @@ def written(answer: Union[kv_pb2.PutResponse, kv_pb2.DeleteResponse]) -> Written
     return Written(
         context=answer.context, w=answer.w, acks=answer.acks, sloppy=answer.sloppy, stamp=answer.stamp
     )
+
+
+def conditional_outcome(item: AnyItem, answer: kv_pb2.ConditionalResponse) -> Union[Written, ConditionFailed]:
+    if not answer.applied:
+        current = _siblings([answer.current])[0] if answer.HasField("current") else None
+        return ConditionFailed(current, answer.number if isinstance(item, Add) else None)
+    if isinstance(item, Add):
+        return Added(context=b"", w=0, acks=0, sloppy=False, stamp=answer.stamp, number=answer.number)
+    return Written(context=b"", w=0, acks=0, sloppy=False, stamp=answer.stamp)
 
 
 def entry(message: kv_pb2.ScanEntry) -> Entry:
@@ -371,6 +469,8 @@ def failed_item(error: kv_pb2.RequestError) -> FailedAttempt:
     """Why an item of a batch failed."""
     code = CODES.get(error.code, "UNKNOWN")
     applied, details = _from_failure(error.failure)
+    if code == "INVALID_ARGUMENT" and UNKNOWN_ITEM in error.message:
+        return FailedAttempt("UNIMPLEMENTED", TOO_OLD, applied, details)
     delay = error.retry_delay_ms / 1000 if error.retry_delay_ms else None
     return FailedAttempt(code, error.message, applied, details, delay)
 

@@ -7,18 +7,23 @@ types for each client. A test checks that they are equal.
 
 from __future__ import annotations
 
+import math
 import os
 import threading
 import weakref
-from typing import Callable, Iterable, Iterator, List, Optional, Sequence, TypeVar, Union
+from contextlib import AbstractContextManager
+from typing import Callable, Iterable, Iterator, List, Optional, Sequence, TypeVar, Union, cast
 
-from . import _check as check
 from . import _core as core
 from . import _wire as wire
 from ._blocking import Runner
 from ._credentials import Credentials, Path
 from ._identity import KnownCluster
+from ._lease import Lease
+from ._update import Update
+from .conditional import UNSET, Add, Added, ConditionalItem, DeleteIf, IfStamp, IfValue, PutIf, Touch
 from .errors import QuoralError
+from .lock import HeldLock
 from .types import Delete, Entry, Get, Got, Item, Keyspace, Level, Put, RequestId, Text, Written
 
 T = TypeVar("T")
@@ -47,6 +52,10 @@ class _KeyRequests:
         ttl: Optional[float] = None,
         sloppy: Optional[bool] = None,
         request_id: RequestId = "auto",
+        if_absent: bool = False,
+        if_stamp: IfStamp = UNSET,
+        if_value: IfValue = UNSET,
+        keep_ttl: bool = False,
         timeout: Optional[float] = None,
     ) -> Written:
         """Writes a value. Returns when `w` replicas have it on stable storage.
@@ -54,8 +63,14 @@ class _KeyRequests:
         In a siblings keyspace the write replaces the versions that `context` covers. Without a context it
         replaces nothing, and the value is kept beside the others. `ttl` and `timeout` are in seconds. For
         `w`, `ttl` and `sloppy`, None means the keyspace's setting.
+
+        In a cas keyspace the write can have one condition, and raises `ConditionFailed` if that does not hold. None as
+        `if_stamp` or `if_value` means that the key must be absent. With a condition and `keep_ttl`, the new value
+        expires when the old one would have.
         """
         item = Put(key, value, keyspace, sort, context, w, ttl, sloppy, request_id)
+        if wire.has_condition(if_absent, if_stamp, if_value) or keep_ttl:
+            item = PutIf(**vars(item), if_absent=if_absent, if_stamp=if_stamp, if_value=if_value, keep_ttl=keep_ttl)
         deadline = self._core.deadline(timeout)
         return self._run(self._core.put(item, deadline, self._token), deadline)
 
@@ -84,14 +99,21 @@ class _KeyRequests:
         w: Optional[Level] = None,
         sloppy: Optional[bool] = None,
         request_id: RequestId = "auto",
+        if_absent: bool = False,
+        if_stamp: IfStamp = UNSET,
+        if_value: IfValue = UNSET,
         timeout: Optional[float] = None,
     ) -> Written:
         """Deletes a key.
 
         In a siblings keyspace it deletes the versions that `context` covers. Without a context it reads the key
         first, and deletes the versions that it finds. A value that somebody else writes meanwhile stays.
+
+        In a cas keyspace it can have one condition, like `put`.
         """
         item = Delete(key, keyspace, sort, context, w, sloppy, request_id)
+        if wire.has_condition(if_absent, if_stamp, if_value):
+            item = DeleteIf(**vars(item), if_absent=if_absent, if_stamp=if_stamp, if_value=if_value)
         deadline = self._core.deadline(timeout)
         return self._run(self._core.delete(item, deadline, self._token), deadline)
 
@@ -113,13 +135,60 @@ class _KeyRequests:
         `merge` gets a list of the values, which may be empty, and returns the new value. In a siblings
         keyspace a value that somebody else writes at the same time is kept beside the new one, for the next
         merge. In an lww keyspace the last write wins.
+
+        In a cas keyspace the result is written only if the key is unchanged. Otherwise `merge` is called again, until
+        `timeout` is over. Without `ttl` the value keeps its time of expiry. To write nothing, raise an exception in
+        `merge`. After `Unknown` the change was made once or not at all.
         """
         deadline = self._core.deadline(timeout)
-        item = Get(key, keyspace, sort, r, sloppy)
-        got = self._run(self._core.get(item, deadline, self._token), deadline)
-        value = check.to_bytes("the value that merge returned", merge(got.values))
-        put = Put(key, value, keyspace, sort, got.context, w, ttl, sloppy)
-        return self._run(self._core.put(put, deadline, self._token), deadline)
+        update = Update(self._core, Put(key, b"", keyspace, sort, None, w, ttl, sloppy), r, deadline, self._token)
+        self._run(update.read(), deadline)
+        written = None
+        while written is None:
+            written = self._run(update.write(merge(update.values)), deadline)
+        return written
+
+    def add(
+        self,
+        key: Text,
+        amount: int = 1,
+        *,
+        keyspace: str = "default",
+        sort: Text = b"",
+        min: Optional[int] = None,
+        max: Optional[int] = None,
+        ttl: Optional[float] = None,
+        request_id: RequestId = "auto",
+        timeout: Optional[float] = None,
+    ) -> Added:
+        """Adds to the decimal number that a key of a cas keyspace holds. An absent key counts as 0.
+
+        Raises `ConditionFailed` if the sum would be below `min` or above `max`. `ttl` only counts if the key is
+        absent: a number that is there keeps its time of expiry.
+        """
+        item = Add(key, amount, keyspace, sort, min, max, ttl, request_id)
+        deadline = self._core.deadline(timeout)
+        return cast(Added, self._run(self._core.conditional(item, deadline), deadline))
+
+    def touch(
+        self,
+        key: Text,
+        *,
+        keyspace: str = "default",
+        sort: Text = b"",
+        ttl: Optional[float] = None,
+        if_stamp: IfStamp = UNSET,
+        if_value: IfValue = UNSET,
+        request_id: RequestId = "auto",
+        timeout: Optional[float] = None,
+    ) -> Written:
+        """Gives a value of a cas keyspace a new stamp, and `ttl` seconds from now. None means the keyspace's setting.
+
+        Raises `ConditionFailed` if the key is absent, or if the condition does not hold.
+        """
+        item = Touch(key, keyspace, sort, ttl, if_stamp, if_value, request_id)
+        deadline = self._core.deadline(timeout)
+        return self._run(self._core.conditional(item, deadline), deadline)
 
 
 class Session(_KeyRequests):
@@ -215,14 +284,31 @@ class Client(_KeyRequests):
         """Starts a session, or continues the session that `token` comes from."""
         return Session(self, token)
 
+    def lock(
+        self, key: Text, *, keyspace: str = "default", sort: Text = b"", ttl: float = 30.0, wait: Optional[float] = None
+    ) -> AbstractContextManager[HeldLock]:
+        """Holds a lock in a cas keyspace during a `with` block, and renews it in the background.
+
+        If the holder dies, the lock is free within `ttl` seconds. If somebody else still has it after `wait` seconds,
+        `ConditionFailed` is raised; None means no limit. A lost lock does not interrupt the block, which should call
+        `check` between its steps. The end of the block raises `LockLost` too. The lock is not reentrant.
+        """
+        held = HeldLock(Lease(self._core, key, keyspace, sort, ttl, wait))
+        return held._hold(lambda op: self._run(op, math.inf))
+
     def batch(
-        self, items: Iterable[Item], *, keyspace: str = "default", timeout: Optional[float] = None
+        self,
+        items: Iterable[Union[Item, ConditionalItem]],
+        *,
+        keyspace: str = "default",
+        timeout: Optional[float] = None,
     ) -> List[Union[Written, Got, QuoralError]]:
-        """Sends up to 1 000 puts, gets and deletes in one message. Returns the outcomes in order.
+        """Sends up to 1 000 gets and writes in one message. Returns the outcomes in order.
 
         This is not a transaction: if an item fails, its outcome is the error, and the other items are still
         carried out. Items with the same key are carried out in their order. In a siblings keyspace, a delete
-        without a context deletes the versions that the key had before the batch.
+        without a context deletes the versions that the key had before the batch. A failed condition is an outcome
+        too: its `ConditionFailed` is returned, not raised.
         """
         listed = list(items)
         deadline = self._core.deadline(timeout)
@@ -268,7 +354,7 @@ class Client(_KeyRequests):
     ) -> Keyspace:
         """Creates a keyspace. Raises `AlreadyExists` if there is one of this name.
 
-        `conflicts` is `lww` or `siblings`. For `n`, `r` and `w`, 0 means the default. `ttl` is in seconds,
+        `conflicts` is `lww`, `siblings` or `cas`. For `n`, `r` and `w`, 0 means the default. `ttl` is in seconds,
         and None means that values don't expire.
         """
         request = wire.create_request(name, conflicts, n, r, w, sloppy, ttl)

@@ -9,7 +9,10 @@ from __future__ import annotations
 
 import enum
 from dataclasses import dataclass
-from typing import Optional, Sequence, Tuple
+from typing import TYPE_CHECKING, Any, Optional, Sequence, Tuple
+
+if TYPE_CHECKING:
+    from .types import Sibling
 
 
 class Applied(enum.Enum):
@@ -133,3 +136,31 @@ class Conflict(QuoralError):
         super().__init__(f"the key has {len(values)} concurrent values, and one was asked for")
         self.values = values
         self.context = context
+
+
+class ConditionFailed(QuoralError):
+    """A condition did not hold, a sum was out of bounds, or there was no value to touch. The write has changed nothing,
+    and never will. The attributes say what the key holds; they are None if it is absent."""
+
+    def __init__(self, current: Optional[Sibling], number: Optional[int] = None) -> None:
+        # The message leaves out the value, which may be long or secret.
+        if number is not None:
+            message = f"the sum would be out of bounds: the number is {number}"
+        elif current is None:
+            message = "the condition does not hold: the key is absent"
+        else:
+            message = f"the condition does not hold: the key has a value with stamp {current.stamp}"
+        super().__init__(message, code="OK")
+        self.current = current
+        self.value = current.value if current else None
+        self.stamp = current.stamp if current else None
+        #: Only for an add: the number that is there, which is 0 for an absent key.
+        self.number = number
+
+    def __reduce__(self) -> Tuple[Any, ...]:
+        # Process pools pickle errors. By default the message would be passed as `current`.
+        return type(self), (self.current, self.number)
+
+
+class LockLost(QuoralError):
+    """Somebody else may have held the lock since it was acquired. What the holder did meanwhile is not undone."""

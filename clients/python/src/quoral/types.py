@@ -11,8 +11,8 @@ from .errors import Conflict
 Text = Union[str, bytes, bytearray, memoryview]
 #: How many replicas must answer: a number, or `one`, `quorum` (more than half) or `all` of them.
 Level = Union[int, Literal["one", "quorum", "all"]]
-#: 16 bytes that identify a write, so that it is applied once even if it is sent twice. `auto` means random
-#: bytes, and None means that the write has no id.
+#: 16 bytes that identify a write, so that it is applied once even if it is sent twice. `auto` means a new
+#: id, and None means that the write has no id.
 RequestId = Union[bytes, None, Literal["auto"]]
 
 
@@ -33,7 +33,7 @@ class Got:
 
     #: False if the key has no value.
     found: bool
-    #: All concurrent values of the key. An lww keyspace has at most one.
+    #: All concurrent values of the key. An lww or cas keyspace has at most one.
     siblings: Tuple[Sibling, ...]
     #: Covers all versions that were read, deletions too. A write with this context replaces them.
     context: bytes
@@ -55,10 +55,16 @@ class Got:
             raise Conflict(self.values, self.context)
         return self.siblings[0].value if self.siblings else None
 
+    @property
+    def stamp(self) -> Optional[int]:
+        """The stamp of `value`, for `if_stamp`. None if there is no value."""
+        return None if self.value is None else self.siblings[0].stamp
+
 
 @dataclass(frozen=True)
 class Written:
-    """The answer to a put or delete."""
+    """The answer to a write. With a condition, and for an add or a touch, the node tells only `stamp`: then
+    `context` is empty, and `w` and `acks` are 0."""
 
     #: Covers this write and the versions that it replaced.
     context: bytes
@@ -88,13 +94,20 @@ class Entry:
             raise Conflict([sibling.value for sibling in self.siblings], self.context)
         return self.siblings[0].value
 
+    @property
+    def stamp(self) -> int:
+        """The stamp of `value`, for `if_stamp`."""
+        if len(self.siblings) != 1:
+            raise Conflict([sibling.value for sibling in self.siblings], self.context)
+        return self.siblings[0].stamp
+
 
 @dataclass(frozen=True)
 class Keyspace:
     """A keyspace: a set of keys with one policy."""
 
     name: str
-    #: `lww` (the last write wins) or `siblings` (concurrent values are all kept).
+    #: `lww` (the last write wins), `siblings` (concurrent values are all kept) or `cas` (writes can have conditions).
     conflicts: str
     #: Replicas of each key.
     n: int

@@ -19,7 +19,7 @@ QUORUM: Level
 ALL: Level
 
 class PutRequest(_message.Message):
-    __slots__ = ("keyspace", "key", "sort", "value", "context", "w", "w_level", "ttl_ms", "timeout_ms", "sloppy", "request_id", "session", "first_sent", "age_ms")
+    __slots__ = ("keyspace", "key", "sort", "value", "context", "w", "w_level", "ttl_ms", "timeout_ms", "sloppy", "request_id", "session", "first_sent", "age_ms", "first_attempt")
     KEYSPACE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     SORT_FIELD_NUMBER: _ClassVar[int]
@@ -34,6 +34,7 @@ class PutRequest(_message.Message):
     SESSION_FIELD_NUMBER: _ClassVar[int]
     FIRST_SENT_FIELD_NUMBER: _ClassVar[int]
     AGE_MS_FIELD_NUMBER: _ClassVar[int]
+    FIRST_ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     keyspace: str
     key: bytes
     sort: bytes
@@ -48,7 +49,8 @@ class PutRequest(_message.Message):
     session: bytes
     first_sent: ClockReading
     age_ms: int
-    def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., sort: _Optional[bytes] = ..., value: _Optional[bytes] = ..., context: _Optional[bytes] = ..., w: _Optional[int] = ..., w_level: _Optional[_Union[Level, str]] = ..., ttl_ms: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., sloppy: bool = ..., request_id: _Optional[bytes] = ..., session: _Optional[bytes] = ..., first_sent: _Optional[_Union[ClockReading, _Mapping]] = ..., age_ms: _Optional[int] = ...) -> None: ...
+    first_attempt: bool
+    def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., sort: _Optional[bytes] = ..., value: _Optional[bytes] = ..., context: _Optional[bytes] = ..., w: _Optional[int] = ..., w_level: _Optional[_Union[Level, str]] = ..., ttl_ms: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., sloppy: bool = ..., request_id: _Optional[bytes] = ..., session: _Optional[bytes] = ..., first_sent: _Optional[_Union[ClockReading, _Mapping]] = ..., age_ms: _Optional[int] = ..., first_attempt: bool = ...) -> None: ...
 
 class ClockReading(_message.Message):
     __slots__ = ("process", "at_us")
@@ -77,7 +79,7 @@ class PutResponse(_message.Message):
     def __init__(self, context: _Optional[bytes] = ..., w: _Optional[int] = ..., acks: _Optional[int] = ..., sloppy: bool = ..., stamp: _Optional[int] = ..., session: _Optional[bytes] = ..., clock: _Optional[_Union[ClockReading, _Mapping]] = ...) -> None: ...
 
 class DeleteRequest(_message.Message):
-    __slots__ = ("keyspace", "key", "sort", "context", "w", "w_level", "timeout_ms", "sloppy", "request_id", "session", "first_sent", "age_ms")
+    __slots__ = ("keyspace", "key", "sort", "context", "w", "w_level", "timeout_ms", "sloppy", "request_id", "session", "first_sent", "age_ms", "first_attempt")
     KEYSPACE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     SORT_FIELD_NUMBER: _ClassVar[int]
@@ -90,6 +92,7 @@ class DeleteRequest(_message.Message):
     SESSION_FIELD_NUMBER: _ClassVar[int]
     FIRST_SENT_FIELD_NUMBER: _ClassVar[int]
     AGE_MS_FIELD_NUMBER: _ClassVar[int]
+    FIRST_ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     keyspace: str
     key: bytes
     sort: bytes
@@ -102,7 +105,8 @@ class DeleteRequest(_message.Message):
     session: bytes
     first_sent: ClockReading
     age_ms: int
-    def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., sort: _Optional[bytes] = ..., context: _Optional[bytes] = ..., w: _Optional[int] = ..., w_level: _Optional[_Union[Level, str]] = ..., timeout_ms: _Optional[int] = ..., sloppy: bool = ..., request_id: _Optional[bytes] = ..., session: _Optional[bytes] = ..., first_sent: _Optional[_Union[ClockReading, _Mapping]] = ..., age_ms: _Optional[int] = ...) -> None: ...
+    first_attempt: bool
+    def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., sort: _Optional[bytes] = ..., context: _Optional[bytes] = ..., w: _Optional[int] = ..., w_level: _Optional[_Union[Level, str]] = ..., timeout_ms: _Optional[int] = ..., sloppy: bool = ..., request_id: _Optional[bytes] = ..., session: _Optional[bytes] = ..., first_sent: _Optional[_Union[ClockReading, _Mapping]] = ..., age_ms: _Optional[int] = ..., first_attempt: bool = ...) -> None: ...
 
 class DeleteResponse(_message.Message):
     __slots__ = ("context", "w", "acks", "sloppy", "stamp", "session", "clock")
@@ -121,6 +125,90 @@ class DeleteResponse(_message.Message):
     session: bytes
     clock: ClockReading
     def __init__(self, context: _Optional[bytes] = ..., w: _Optional[int] = ..., acks: _Optional[int] = ..., sloppy: bool = ..., stamp: _Optional[int] = ..., session: _Optional[bytes] = ..., clock: _Optional[_Union[ClockReading, _Mapping]] = ...) -> None: ...
+
+class Precondition(_message.Message):
+    __slots__ = ("absent", "stamp", "value")
+    ABSENT_FIELD_NUMBER: _ClassVar[int]
+    STAMP_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    absent: bool
+    stamp: int
+    value: bytes
+    def __init__(self, absent: bool = ..., stamp: _Optional[int] = ..., value: _Optional[bytes] = ...) -> None: ...
+
+class PutIfRequest(_message.Message):
+    __slots__ = ("put", "condition", "keep_ttl")
+    PUT_FIELD_NUMBER: _ClassVar[int]
+    CONDITION_FIELD_NUMBER: _ClassVar[int]
+    KEEP_TTL_FIELD_NUMBER: _ClassVar[int]
+    put: PutRequest
+    condition: Precondition
+    keep_ttl: bool
+    def __init__(self, put: _Optional[_Union[PutRequest, _Mapping]] = ..., condition: _Optional[_Union[Precondition, _Mapping]] = ..., keep_ttl: bool = ...) -> None: ...
+
+class DeleteIfRequest(_message.Message):
+    __slots__ = ("delete", "condition")
+    DELETE_FIELD_NUMBER: _ClassVar[int]
+    CONDITION_FIELD_NUMBER: _ClassVar[int]
+    delete: DeleteRequest
+    condition: Precondition
+    def __init__(self, delete: _Optional[_Union[DeleteRequest, _Mapping]] = ..., condition: _Optional[_Union[Precondition, _Mapping]] = ...) -> None: ...
+
+class AddRequest(_message.Message):
+    __slots__ = ("keyspace", "key", "sort", "amount", "min", "max", "ttl_ms", "timeout_ms", "request_id", "first_attempt")
+    KEYSPACE_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    SORT_FIELD_NUMBER: _ClassVar[int]
+    AMOUNT_FIELD_NUMBER: _ClassVar[int]
+    MIN_FIELD_NUMBER: _ClassVar[int]
+    MAX_FIELD_NUMBER: _ClassVar[int]
+    TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    FIRST_ATTEMPT_FIELD_NUMBER: _ClassVar[int]
+    keyspace: str
+    key: bytes
+    sort: bytes
+    amount: int
+    min: int
+    max: int
+    ttl_ms: int
+    timeout_ms: int
+    request_id: bytes
+    first_attempt: bool
+    def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., sort: _Optional[bytes] = ..., amount: _Optional[int] = ..., min: _Optional[int] = ..., max: _Optional[int] = ..., ttl_ms: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., request_id: _Optional[bytes] = ..., first_attempt: bool = ...) -> None: ...
+
+class TouchRequest(_message.Message):
+    __slots__ = ("keyspace", "key", "sort", "ttl_ms", "condition", "timeout_ms", "request_id", "first_attempt")
+    KEYSPACE_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    SORT_FIELD_NUMBER: _ClassVar[int]
+    TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    CONDITION_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    FIRST_ATTEMPT_FIELD_NUMBER: _ClassVar[int]
+    keyspace: str
+    key: bytes
+    sort: bytes
+    ttl_ms: int
+    condition: Precondition
+    timeout_ms: int
+    request_id: bytes
+    first_attempt: bool
+    def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., sort: _Optional[bytes] = ..., ttl_ms: _Optional[int] = ..., condition: _Optional[_Union[Precondition, _Mapping]] = ..., timeout_ms: _Optional[int] = ..., request_id: _Optional[bytes] = ..., first_attempt: bool = ...) -> None: ...
+
+class ConditionalResponse(_message.Message):
+    __slots__ = ("applied", "stamp", "current", "number")
+    APPLIED_FIELD_NUMBER: _ClassVar[int]
+    STAMP_FIELD_NUMBER: _ClassVar[int]
+    CURRENT_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    applied: bool
+    stamp: int
+    current: Sibling
+    number: int
+    def __init__(self, applied: bool = ..., stamp: _Optional[int] = ..., current: _Optional[_Union[Sibling, _Mapping]] = ..., number: _Optional[int] = ...) -> None: ...
 
 class GetRequest(_message.Message):
     __slots__ = ("keyspace", "key", "sort", "r", "r_level", "timeout_ms", "sloppy", "session")
@@ -219,14 +307,22 @@ class ScanResponse(_message.Message):
     def __init__(self, entries: _Optional[_Iterable[_Union[ScanEntry, _Mapping]]] = ..., cursor: _Optional[bytes] = ...) -> None: ...
 
 class BatchItem(_message.Message):
-    __slots__ = ("put", "get", "delete")
+    __slots__ = ("put", "get", "delete", "put_if", "delete_if", "add", "touch")
     PUT_FIELD_NUMBER: _ClassVar[int]
     GET_FIELD_NUMBER: _ClassVar[int]
     DELETE_FIELD_NUMBER: _ClassVar[int]
+    PUT_IF_FIELD_NUMBER: _ClassVar[int]
+    DELETE_IF_FIELD_NUMBER: _ClassVar[int]
+    ADD_FIELD_NUMBER: _ClassVar[int]
+    TOUCH_FIELD_NUMBER: _ClassVar[int]
     put: PutRequest
     get: GetRequest
     delete: DeleteRequest
-    def __init__(self, put: _Optional[_Union[PutRequest, _Mapping]] = ..., get: _Optional[_Union[GetRequest, _Mapping]] = ..., delete: _Optional[_Union[DeleteRequest, _Mapping]] = ...) -> None: ...
+    put_if: PutIfRequest
+    delete_if: DeleteIfRequest
+    add: AddRequest
+    touch: TouchRequest
+    def __init__(self, put: _Optional[_Union[PutRequest, _Mapping]] = ..., get: _Optional[_Union[GetRequest, _Mapping]] = ..., delete: _Optional[_Union[DeleteRequest, _Mapping]] = ..., put_if: _Optional[_Union[PutIfRequest, _Mapping]] = ..., delete_if: _Optional[_Union[DeleteIfRequest, _Mapping]] = ..., add: _Optional[_Union[AddRequest, _Mapping]] = ..., touch: _Optional[_Union[TouchRequest, _Mapping]] = ...) -> None: ...
 
 class BatchRequest(_message.Message):
     __slots__ = ("keyspace", "items", "timeout_ms")
@@ -251,16 +347,18 @@ class RequestError(_message.Message):
     def __init__(self, code: _Optional[int] = ..., message: _Optional[str] = ..., failure: _Optional[_Union[_failure_pb2.Failure, _Mapping]] = ..., retry_delay_ms: _Optional[int] = ...) -> None: ...
 
 class BatchStatus(_message.Message):
-    __slots__ = ("put", "get", "delete", "error")
+    __slots__ = ("put", "get", "delete", "error", "conditional")
     PUT_FIELD_NUMBER: _ClassVar[int]
     GET_FIELD_NUMBER: _ClassVar[int]
     DELETE_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
+    CONDITIONAL_FIELD_NUMBER: _ClassVar[int]
     put: PutResponse
     get: GetResponse
     delete: DeleteResponse
     error: RequestError
-    def __init__(self, put: _Optional[_Union[PutResponse, _Mapping]] = ..., get: _Optional[_Union[GetResponse, _Mapping]] = ..., delete: _Optional[_Union[DeleteResponse, _Mapping]] = ..., error: _Optional[_Union[RequestError, _Mapping]] = ...) -> None: ...
+    conditional: ConditionalResponse
+    def __init__(self, put: _Optional[_Union[PutResponse, _Mapping]] = ..., get: _Optional[_Union[GetResponse, _Mapping]] = ..., delete: _Optional[_Union[DeleteResponse, _Mapping]] = ..., error: _Optional[_Union[RequestError, _Mapping]] = ..., conditional: _Optional[_Union[ConditionalResponse, _Mapping]] = ...) -> None: ...
 
 class BatchResponse(_message.Message):
     __slots__ = ("statuses",)
@@ -269,27 +367,37 @@ class BatchResponse(_message.Message):
     def __init__(self, statuses: _Optional[_Iterable[_Union[BatchStatus, _Mapping]]] = ...) -> None: ...
 
 class SessionRequest(_message.Message):
-    __slots__ = ("id", "put", "get", "delete")
+    __slots__ = ("id", "put", "get", "delete", "put_if", "delete_if", "add", "touch")
     ID_FIELD_NUMBER: _ClassVar[int]
     PUT_FIELD_NUMBER: _ClassVar[int]
     GET_FIELD_NUMBER: _ClassVar[int]
     DELETE_FIELD_NUMBER: _ClassVar[int]
+    PUT_IF_FIELD_NUMBER: _ClassVar[int]
+    DELETE_IF_FIELD_NUMBER: _ClassVar[int]
+    ADD_FIELD_NUMBER: _ClassVar[int]
+    TOUCH_FIELD_NUMBER: _ClassVar[int]
     id: int
     put: PutRequest
     get: GetRequest
     delete: DeleteRequest
-    def __init__(self, id: _Optional[int] = ..., put: _Optional[_Union[PutRequest, _Mapping]] = ..., get: _Optional[_Union[GetRequest, _Mapping]] = ..., delete: _Optional[_Union[DeleteRequest, _Mapping]] = ...) -> None: ...
+    put_if: PutIfRequest
+    delete_if: DeleteIfRequest
+    add: AddRequest
+    touch: TouchRequest
+    def __init__(self, id: _Optional[int] = ..., put: _Optional[_Union[PutRequest, _Mapping]] = ..., get: _Optional[_Union[GetRequest, _Mapping]] = ..., delete: _Optional[_Union[DeleteRequest, _Mapping]] = ..., put_if: _Optional[_Union[PutIfRequest, _Mapping]] = ..., delete_if: _Optional[_Union[DeleteIfRequest, _Mapping]] = ..., add: _Optional[_Union[AddRequest, _Mapping]] = ..., touch: _Optional[_Union[TouchRequest, _Mapping]] = ...) -> None: ...
 
 class SessionResponse(_message.Message):
-    __slots__ = ("id", "put", "get", "delete", "error")
+    __slots__ = ("id", "put", "get", "delete", "error", "conditional")
     ID_FIELD_NUMBER: _ClassVar[int]
     PUT_FIELD_NUMBER: _ClassVar[int]
     GET_FIELD_NUMBER: _ClassVar[int]
     DELETE_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
+    CONDITIONAL_FIELD_NUMBER: _ClassVar[int]
     id: int
     put: PutResponse
     get: GetResponse
     delete: DeleteResponse
     error: RequestError
-    def __init__(self, id: _Optional[int] = ..., put: _Optional[_Union[PutResponse, _Mapping]] = ..., get: _Optional[_Union[GetResponse, _Mapping]] = ..., delete: _Optional[_Union[DeleteResponse, _Mapping]] = ..., error: _Optional[_Union[RequestError, _Mapping]] = ...) -> None: ...
+    conditional: ConditionalResponse
+    def __init__(self, id: _Optional[int] = ..., put: _Optional[_Union[PutResponse, _Mapping]] = ..., get: _Optional[_Union[GetResponse, _Mapping]] = ..., delete: _Optional[_Union[DeleteResponse, _Mapping]] = ..., error: _Optional[_Union[RequestError, _Mapping]] = ..., conditional: _Optional[_Union[ConditionalResponse, _Mapping]] = ...) -> None: ...

@@ -47,6 +47,26 @@ class KvStub(object):
                 request_serializer=quoral_dot_v1_dot_kv__pb2.SessionRequest.SerializeToString,
                 response_deserializer=quoral_dot_v1_dot_kv__pb2.SessionResponse.FromString,
                 )
+        self.PutIf = channel.unary_unary(
+                '/quoral.v1.Kv/PutIf',
+                request_serializer=quoral_dot_v1_dot_kv__pb2.PutIfRequest.SerializeToString,
+                response_deserializer=quoral_dot_v1_dot_kv__pb2.ConditionalResponse.FromString,
+                )
+        self.DeleteIf = channel.unary_unary(
+                '/quoral.v1.Kv/DeleteIf',
+                request_serializer=quoral_dot_v1_dot_kv__pb2.DeleteIfRequest.SerializeToString,
+                response_deserializer=quoral_dot_v1_dot_kv__pb2.ConditionalResponse.FromString,
+                )
+        self.Add = channel.unary_unary(
+                '/quoral.v1.Kv/Add',
+                request_serializer=quoral_dot_v1_dot_kv__pb2.AddRequest.SerializeToString,
+                response_deserializer=quoral_dot_v1_dot_kv__pb2.ConditionalResponse.FromString,
+                )
+        self.Touch = channel.unary_unary(
+                '/quoral.v1.Kv/Touch',
+                request_serializer=quoral_dot_v1_dot_kv__pb2.TouchRequest.SerializeToString,
+                response_deserializer=quoral_dot_v1_dot_kv__pb2.ConditionalResponse.FromString,
+                )
 
 
 class KvServicer(object):
@@ -100,6 +120,38 @@ class KvServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def PutIf(self, request, context):
+        """The next four calls need a keyspace with `conflicts = "cas"`, and the rights `read` and `write`. A condition that does
+        not hold is no error: the status is OK, and the answer says what is there.
+
+        Writes a value if a condition holds.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DeleteIf(self, request, context):
+        """Deletes a key if a condition holds.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Add(self, request, context):
+        """Adds to the decimal number that a key holds. An absent key counts as 0. Returns INVALID_ARGUMENT if the value is no
+        number, or if the sum does not fit into 64 bits with a sign.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Touch(self, request, context):
+        """Gives a value a new time to live and a new stamp, if it is still there.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_KvServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -132,6 +184,26 @@ def add_KvServicer_to_server(servicer, server):
                     servicer.Session,
                     request_deserializer=quoral_dot_v1_dot_kv__pb2.SessionRequest.FromString,
                     response_serializer=quoral_dot_v1_dot_kv__pb2.SessionResponse.SerializeToString,
+            ),
+            'PutIf': grpc.unary_unary_rpc_method_handler(
+                    servicer.PutIf,
+                    request_deserializer=quoral_dot_v1_dot_kv__pb2.PutIfRequest.FromString,
+                    response_serializer=quoral_dot_v1_dot_kv__pb2.ConditionalResponse.SerializeToString,
+            ),
+            'DeleteIf': grpc.unary_unary_rpc_method_handler(
+                    servicer.DeleteIf,
+                    request_deserializer=quoral_dot_v1_dot_kv__pb2.DeleteIfRequest.FromString,
+                    response_serializer=quoral_dot_v1_dot_kv__pb2.ConditionalResponse.SerializeToString,
+            ),
+            'Add': grpc.unary_unary_rpc_method_handler(
+                    servicer.Add,
+                    request_deserializer=quoral_dot_v1_dot_kv__pb2.AddRequest.FromString,
+                    response_serializer=quoral_dot_v1_dot_kv__pb2.ConditionalResponse.SerializeToString,
+            ),
+            'Touch': grpc.unary_unary_rpc_method_handler(
+                    servicer.Touch,
+                    request_deserializer=quoral_dot_v1_dot_kv__pb2.TouchRequest.FromString,
+                    response_serializer=quoral_dot_v1_dot_kv__pb2.ConditionalResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -245,5 +317,73 @@ class Kv(object):
         return grpc.experimental.stream_stream(request_iterator, target, '/quoral.v1.Kv/Session',
             quoral_dot_v1_dot_kv__pb2.SessionRequest.SerializeToString,
             quoral_dot_v1_dot_kv__pb2.SessionResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def PutIf(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/quoral.v1.Kv/PutIf',
+            quoral_dot_v1_dot_kv__pb2.PutIfRequest.SerializeToString,
+            quoral_dot_v1_dot_kv__pb2.ConditionalResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def DeleteIf(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/quoral.v1.Kv/DeleteIf',
+            quoral_dot_v1_dot_kv__pb2.DeleteIfRequest.SerializeToString,
+            quoral_dot_v1_dot_kv__pb2.ConditionalResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def Add(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/quoral.v1.Kv/Add',
+            quoral_dot_v1_dot_kv__pb2.AddRequest.SerializeToString,
+            quoral_dot_v1_dot_kv__pb2.ConditionalResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def Touch(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/quoral.v1.Kv/Touch',
+            quoral_dot_v1_dot_kv__pb2.TouchRequest.SerializeToString,
+            quoral_dot_v1_dot_kv__pb2.ConditionalResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
