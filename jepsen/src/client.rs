@@ -6,6 +6,8 @@
 //! There are three kinds of answers: the operation took effect, it certainly did not, or its outcome is
 //! unknown. A read changes nothing, so a read without an answer counts as one that did not take effect.
 
+pub mod cas;
+
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -229,7 +231,7 @@ impl Client {
             async move { attempt.cluster().drop_keyspace(attempt.request(request)).await }
         };
         let dropped = self.admins[node].call_within(Op::Write, params.timeout + PATIENCE, send).await;
-        admin_answer(dropped.map(|_| ()))
+        call_answer(dropped.map(|_| ()))
     }
 
     /// Creates a keyspace with three replicas and `r = w = 2` through a node. Returns the keyspace's id.
@@ -243,7 +245,7 @@ impl Client {
             async move { attempt.cluster().create_keyspace(attempt.request(request)).await }
         };
         let made = self.admins[node].call_within(Op::Write, params.timeout + PATIENCE, send).await;
-        admin_answer(made.map(|made| made.keyspace.map_or(0, |keyspace| keyspace.id)))
+        call_answer(made.map(|made| made.keyspace.map_or(0, |keyspace| keyspace.id)))
     }
 
     /// Asks a node for the id of a keyspace. `None` if the node knows no keyspace with this name.
@@ -308,7 +310,7 @@ fn words(error: &Error) -> String {
     format!("{:?}: {error}", error.code)
 }
 
-fn admin_answer<T>(answer: Result<T, Error>) -> Answer<T> {
+fn call_answer<T>(answer: Result<T, Error>) -> Answer<T> {
     match answer {
         Ok(done) => Answer::Ok(done),
         Err(error) if error.surely_not_applied() => Answer::Fail(words(&error)),

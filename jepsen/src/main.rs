@@ -97,7 +97,8 @@ struct TestArgs {
     /// What the clients do; `list` shows all workloads.
     #[arg(long, default_value = "register")]
     workload: String,
-    /// The nemeses, separated by commas; `none` for a run without faults. `list` shows all.
+    /// The nemeses, separated by commas; `none` for a run without faults. `list` shows their names, and
+    /// `all` takes each of them, in an order that the seed decides.
     #[arg(long, value_delimiter = ',', default_value = "kill,partition")]
     nemesis: Vec<String>,
     #[command(flatten)]
@@ -116,10 +117,10 @@ struct AllArgs {
         default_value = "none;kill;pause;partition;loss,delay,jitter,duplicate;clock;clock-day,clock-start;power;\
                          fsync-error,slow-fsync;full-disk,full-disk-restart;open-files,log-pipe;restart;\
                          kill,partition,pause;members;addresses;members,partition,kill;\
-                         wipe,kill;replicas,kill;kill-when-ready;key;key,members,partition,kill"
+                         wipe,kill;damage,kill;replicas,kill;kill-when-ready;key;key,members,partition,kill"
     )]
     nemeses: Vec<String>,
-    /// Make five runs of 30 seconds or less that work on any machine, as `./check` does. A nemesis that this machine
+    /// Make six runs of 30 seconds or less that work on any machine, as `./check` does. A nemesis that this machine
     /// does not allow is left out, and no run fails because the machine is slow.
     #[arg(long, conflicts_with_all = ["workloads", "nemeses", "time", "timeout_ms", "rate", "secure"])]
     short: bool,
@@ -137,7 +138,7 @@ struct Short {
 
 /// The runs of `--short`. They contain each kind of model, and each kind of fault that takes little time. At
 /// least one nemesis of each run works on any machine.
-const SHORT: [Short; 5] = [
+const SHORT: [Short; 6] = [
     Short {
         workload: "register",
         nemeses: &["kill", "pause", "partition", "key"],
@@ -153,6 +154,7 @@ const SHORT: [Short; 5] = [
     },
     Short { workload: "lww-skewed", nemeses: &["clock", "clock-day", "kill"], seconds: 25, secure: true },
     Short { workload: "register", nemeses: &["members"], seconds: 12, secure: true },
+    Short { workload: "cas", nemeses: &["kill", "partition", "damage"], seconds: 12, secure: false },
 ];
 
 fn main() -> ExitCode {
@@ -223,13 +225,14 @@ async fn one(
 ) -> Result<Finished, String> {
     let found = workload::by_name(workload)
         .ok_or_else(|| format!("--workload: {workload:?} is unknown; `list` shows all workloads"))?;
+    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    let seed = common.seed.unwrap_or_else(|| now.map_or(0, |now| now.as_secs()));
+    let nemeses = if nemeses == ["all"] { nemesis::shuffled(seed) } else { nemeses };
     let nemeses: Vec<String> =
         nemeses.into_iter().filter(|name| name != "none" && !name.is_empty()).collect();
     if let Some(unknown) = nemeses.iter().find(|name| nemesis::by_name(name).is_none()) {
         return Err(format!("--nemesis: {unknown:?} is unknown; `list` shows all nemeses"));
     }
-    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    let seed = common.seed.unwrap_or_else(|| now.map_or(0, |now| now.as_secs()));
     let time = Duration::from_secs(common.time);
     // Checks the time first, because building the binary may take minutes.
     schedule::turns(seed, nemeses.len(), time)?;

@@ -267,8 +267,6 @@ async fn observe(
         );
         workers.spawn(run_client(workload.clone(), worker, keys.clone(), stop.clone(), pause, turn));
     }
-    let mut rng = StdRng::seed_from_u64(plan.seed);
-    let turns = schedule::turns(plan.seed, nemeses.len(), plan.time)?;
     let reads = Reads { client: client.clone(), keyspace: KEYSPACE.into(), patience: plan.required.patience };
     let audited = if settings.drops_keyspace { "default" } else { KEYSPACE };
     let audit = Audit::new(client.clone(), recorder.clone(), audited);
@@ -279,7 +277,7 @@ async fn observe(
         troubles: Troubles::default(),
         was_changing: false,
     };
-    run_nemeses(cluster, nemeses, &mut witness, &turns, plan.time, &mut rng).await;
+    run_parts(cluster, nemeses, &mut witness, plan, settings.purges).await?;
     let Witness { audit, mut troubles, .. } = witness;
     stop.store(true, Ordering::Release);
     while let Some(ended) = workers.join_next().await {
@@ -359,6 +357,33 @@ async fn run_client(
         workload.step(&mut worker, key).await;
         tokio::time::sleep(pause.mul_f64(rng.random_range(0.0..2.0))).await;
     }
+}
+
+/// A clock that was ahead leaves all later stamps ahead, and no tombstone is purged until their time has come. So if a long run
+/// needs purges, only its second half has faults of clocks.
+async fn run_parts(
+    cluster: &mut Cluster,
+    nemeses: &mut [Nemesis],
+    witness: &mut Witness,
+    plan: &Plan,
+    purges: bool,
+) -> Result<(), String> {
+    const LONG: Duration = Duration::from_secs(180);
+    let mut rng = StdRng::seed_from_u64(plan.seed);
+    let mut time = plan.time;
+    let early: Vec<usize> = (0..nemeses.len()).filter(|at| !nemeses[*at].needs().clocks).collect();
+    if purges
+        && (1..nemeses.len()).contains(&early.len())
+        && time >= LONG.max(schedule::least(nemeses.len()) * 2)
+    {
+        time /= 2;
+        let mut turns = schedule::turns(!plan.seed, early.len(), time)?;
+        turns.iter_mut().flat_map(|turn| &mut turn.nemeses).for_each(|which| *which = early[*which]);
+        run_nemeses(cluster, nemeses, witness, &turns, time, &mut rng).await;
+    }
+    let turns = schedule::turns(plan.seed, nemeses.len(), time)?;
+    run_nemeses(cluster, nemeses, witness, &turns, time, &mut rng).await;
+    Ok(())
 }
 
 /// Starts and stops nemeses as planned, until the time is over.

@@ -14,6 +14,7 @@ use super::{
 use crate::edn::Edn;
 use crate::history::Kind;
 
+mod cas;
 mod modes;
 mod pair;
 mod reports;
@@ -26,6 +27,7 @@ pub fn canaries() -> Vec<Canary> {
     [registers(), repeats(), clients(), collections(), causes(), measures(), modes::all(), reports::all()]
         .into_iter()
         .flatten()
+        .chain(cas::all())
         .collect()
 }
 
@@ -282,6 +284,10 @@ mod tests {
             "applied-once",
             "availability",
             "batches",
+            "cas-counter",
+            "cas-lock",
+            "cas-register",
+            "cas-unique",
             "causal",
             "changes-end",
             "composed",
@@ -294,6 +300,7 @@ mod tests {
             "never-from-nowhere",
             "register-atomic",
             "register-regular",
+            "same-answer",
             "sessions",
             "set-full",
             "stale",

@@ -23,7 +23,7 @@ use crate::history::{History, Kind, Operation, Period};
 /// the rest allows for delays.
 pub const SLACK: u64 = 600_000_000;
 /// How long moved clocks have an effect after they were set right, in nanoseconds.
-const AFTERMATH: u64 = 3_000_000_000;
+pub(super) const AFTERMATH: u64 = 3_000_000_000;
 
 /// Checks the times to live.
 #[derive(Debug, Clone, Copy, Default)]

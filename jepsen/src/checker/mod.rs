@@ -10,6 +10,7 @@
 //! | `lww`, `r + w <= n`, or sloppy, or blind writes with wrong clocks | `Stale` |
 //! | `siblings` with contexts | `Causal` |
 //! | sessions, with any `r` and `w` | `Sessions`, `Durable` |
+//! | `cas` | `cas::Share`, `cas::SameAnswer` |
 //! | batches | `Batches`, and the checkers of the items' own mode |
 //! | values that expire | `Expiry`, `Stamps` |
 //! | a keyspace that is dropped and created again | `Lives` |
@@ -35,6 +36,7 @@
 mod availability;
 mod batches;
 pub mod canary;
+pub mod cas;
 mod causal;
 mod compose;
 mod convergence;

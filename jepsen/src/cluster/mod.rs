@@ -18,6 +18,7 @@
 //! A program that uses namespaces must call [`crate::network::enter_hub`] first, before it has other threads.
 
 pub mod clock;
+pub mod commit_log;
 mod control;
 pub mod disk;
 pub mod idle_connections;

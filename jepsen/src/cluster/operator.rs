@@ -102,6 +102,18 @@ impl Operator {
         .await
     }
 
+    /// Lets the node with this number and name begin a scrub.
+    ///
+    /// # Errors
+    ///
+    /// The node does not answer.
+    pub async fn scrub(&self, node: usize, name: &str) -> Result<(), Error> {
+        let begin = proto::WorkersRequest { node: name.into(), begin: "scrub".into() };
+        self.call(node, SLOW_WITHIN, begin, |mut to, request| async move { to.workers(request).await })
+            .await
+            .map(drop)
+    }
+
     /// Creates a keyspace through a node.
     ///
     /// # Errors

@@ -17,6 +17,7 @@
 pub mod addresses;
 pub mod clock;
 pub mod clock_hours;
+pub mod damage;
 pub mod disk;
 pub mod environment;
 mod fault;
@@ -28,7 +29,9 @@ pub mod procedures;
 pub mod process;
 mod victims;
 
+use rand::SeedableRng as _;
 use rand::rngs::StdRng;
+use rand::seq::SliceRandom as _;
 
 use crate::cluster::Cluster;
 use crate::edn::Edn;
@@ -132,7 +135,7 @@ impl Nemesis {
 }
 
 /// The names of all nemeses.
-pub const NAMES: [&str; 30] = [
+pub const NAMES: [&str; 31] = [
     "kill",
     "pause",
     "restart",
@@ -160,10 +163,19 @@ pub const NAMES: [&str; 30] = [
     "members",
     "addresses",
     "wipe",
+    "damage",
     "replicas",
     "kill-when-ready",
     "key",
 ];
+
+/// All names. Only neighbours in the list act together, so each seed gives other pairs.
+#[must_use]
+pub fn shuffled(seed: u64) -> Vec<String> {
+    let mut names = NAMES.map(String::from).to_vec();
+    names.shuffle(&mut StdRng::seed_from_u64(seed));
+    names
+}
 
 /// The nemesis with this name.
 #[must_use]
@@ -196,6 +208,7 @@ pub fn by_name(name: &str) -> Option<Nemesis> {
         "addresses" => Nemesis::new(addresses::Addresses),
         "members" => Nemesis::new(members::Members::default()),
         "wipe" => Nemesis::new(procedures::Wipe),
+        "damage" => Nemesis::new(damage::Damage::default()),
         "replicas" => Nemesis::new(procedures::Replicas::default()),
         "kill-when-ready" => Nemesis::new(procedures::KillWhenReady::default()),
         "key" => Nemesis::new(key::Key),
@@ -221,7 +234,7 @@ mod tests {
             let settings = crate::workload::by_name(workload).expect("it exists").settings();
             by_name(nemesis).expect("it exists").suits(&settings).is_ok()
         };
-        assert!(NAMES.into_iter().all(|nemesis| suits(nemesis, "register")));
+        assert!(NAMES.into_iter().all(|nemesis| suits(nemesis, "register") && suits(nemesis, "cas")));
         assert!(!suits("wipe", "sessions"));
         assert!(!suits("kill-when-ready", "register-regular"));
         assert!(!suits("replicas", "recreate"));

@@ -11,8 +11,8 @@ pub struct Keys {
     in_use: Vec<Slot>,
     /// The number of the next new key.
     next: u64,
-    /// How many steps a key may get.
-    steps: RangeInclusive<u32>,
+    /// How many steps a key may get. The keys take these ranges in turns.
+    steps: Vec<RangeInclusive<u32>>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -24,8 +24,14 @@ struct Slot {
 impl Keys {
     /// `width` keys at a time, each for `fewest` to `most` steps.
     pub fn new(width: usize, fewest: u32, most: u32) -> Keys {
-        assert!(width > 0 && fewest > 0 && fewest <= most, "each key gets at least one step");
-        Keys { in_use: vec![Slot::default(); width], next: 0, steps: fewest..=most }
+        Keys::in_turns(width, vec![fewest..=most])
+    }
+
+    /// The same for keys of several kinds: key `k` has the range at `k % steps.len()`.
+    pub fn in_turns(width: usize, steps: Vec<RangeInclusive<u32>>) -> Keys {
+        let has_steps = steps.iter().all(|range| *range.start() > 0 && !range.is_empty());
+        assert!(width > 0 && has_steps, "each key gets at least one step");
+        Keys { in_use: vec![Slot::default(); width], next: 0, steps }
     }
 
     /// Draws the key for the next step.
@@ -33,7 +39,8 @@ impl Keys {
         let at = rng.random_range(0..self.in_use.len());
         let slot = &mut self.in_use[at];
         if slot.steps_left == 0 {
-            *slot = Slot { key: self.next, steps_left: rng.random_range(self.steps.clone()) };
+            let steps = self.steps[self.next as usize % self.steps.len()].clone();
+            *slot = Slot { key: self.next, steps_left: rng.random_range(steps) };
             self.next += 1;
         }
         slot.steps_left -= 1;

@@ -6,6 +6,7 @@
 
 mod append;
 mod batch;
+mod cas;
 mod counter;
 mod keys;
 mod merge;
@@ -20,11 +21,11 @@ mod worker;
 
 pub use keys::Keys;
 pub use settings::{KEYSPACE, Settings, Work, Workload};
-pub use worker::Worker;
+pub use worker::{KEY_PREFIX, Worker};
 
 /// All workloads.
 pub fn all() -> Vec<Box<dyn Workload>> {
-    vec![
+    let mut all: Vec<Box<dyn Workload>> = vec![
         Box::new(register::Register::atomic()),
         Box::new(register::Register::regular()),
         Box::new(register::Register::loose()),
@@ -41,7 +42,11 @@ pub fn all() -> Vec<Box<dyn Workload>> {
         Box::new(batch::Batch),
         Box::new(ttl::Ttl),
         Box::new(recreate::Recreate),
-    ]
+    ];
+    for cas in cas::Cas::all() {
+        all.push(Box::new(cas));
+    }
+    all
 }
 
 /// The workload with this name.

@@ -158,6 +158,7 @@ impl Workload for Register {
         };
         let mut settings = Settings::lww(self.name, self.about, keys).quorums(self.r, self.w);
         settings.config = if self.deletes { PURGING } else { "" };
+        settings.purges = self.deletes;
         settings.wants_clocks = self.moved_clocks;
         settings
     }

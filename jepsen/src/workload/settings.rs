@@ -46,6 +46,8 @@ pub struct Settings {
     pub wants_clocks: bool,
     /// Whether the clients drop the keyspace, so that others can't rely on it.
     pub drops_keyspace: bool,
+    /// Whether `config` lets tombstones be purged within a run.
+    pub purges: bool,
 }
 
 impl Settings {
@@ -57,6 +59,11 @@ impl Settings {
     /// A workload on a `siblings` keyspace.
     pub fn siblings(name: &'static str, about: &'static str, keys: Keys) -> Settings {
         Settings::new("siblings", name, about, keys)
+    }
+
+    /// A workload on a `cas` keyspace.
+    pub fn cas(name: &'static str, about: &'static str, keys: Keys) -> Settings {
+        Settings::new("cas", name, about, keys)
     }
 
     /// Three replicas, `r = w = 2`, and defaults for all other settings.
@@ -77,6 +84,7 @@ impl Settings {
             waits_for_hints: false,
             wants_clocks: false,
             drops_keyspace: false,
+            purges: false,
         }
     }
 

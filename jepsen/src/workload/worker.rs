@@ -11,6 +11,7 @@ use bytes::Bytes;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
+use super::cas::memory::CasMemory;
 use crate::client::{Answer, Client, Found, Item, Params, Status, Wrote};
 use crate::edn::Edn;
 use crate::history::{Kind, Process};
@@ -50,7 +51,8 @@ pub struct Worker {
     pub sessions: u64,
     /// The time to live of values that the thread writes. With `None` the keyspace decides.
     pub ttl: Option<Duration>,
-    client: Client,
+    pub(super) cas: CasMemory,
+    pub(super) client: Client,
     recorder: Recorder,
     keyspace: String,
     timeout: Duration,
@@ -61,9 +63,11 @@ pub struct Worker {
     /// How many threads there are.
     threads: u64,
     /// The node that gets the requests.
-    node: usize,
+    pub(super) node: usize,
 }
 
+/// Tells the keys of the history from those of audits and probes.
+pub const KEY_PREFIX: &str = "key-";
 /// The distance between the process numbers of two lanes. It is greater than any number of unknown outcomes.
 const LANE: u64 = 1 << 32;
 /// One of this many values is large.
@@ -95,6 +99,7 @@ impl Worker {
             session: None,
             sessions: 0,
             ttl: None,
+            cas: CasMemory::default(),
             client,
             recorder,
             keyspace,
@@ -130,7 +135,7 @@ impl Worker {
     }
 
     /// A request about a key, without its value.
-    fn params(&self, key: u64, level: Option<u32>) -> Params {
+    pub(super) fn params(&self, key: u64, level: Option<u32>) -> Params {
         Params {
             keyspace: self.keyspace.clone(),
             key: name_of(key),
@@ -309,7 +314,7 @@ impl Worker {
 }
 
 fn name_of(key: u64) -> String {
-    format!("key-{key}")
+    format!("{KEY_PREFIX}{key}")
 }
 
 fn named(extra: &[(&str, Edn)]) -> Extra {
