@@ -4,7 +4,7 @@
 //! the young one is full or old enough, the old one is forgotten, and the low-water mark rises above it.
 //!
 //! Invariants:
-//! 1. A ballot below one that was promised is never accepted, also after a restart.
+//! 1. A ballot below one that was promised in its epoch is never accepted, also after a restart.
 //! 2. At most twice `CAS_PROMISES` promises are in memory.
 
 use std::collections::BTreeMap;

@@ -133,7 +133,7 @@ impl Refiller {
         let members = map.layout.members.iter().map(|member| member.id);
         let up = members.filter(|node| *node == self.maps.me || self.links.up(*node).is_some()).collect();
         if wanted.keys().any(|tree| !is_within(tree, fenced) && is_within(tree, &up)) {
-            *fenced = self.consensus.fence(&Vec::from_iter(up)).await;
+            *fenced = self.consensus.fence().await;
         }
         wanted.retain(|tree, _| is_within(tree, fenced));
     }

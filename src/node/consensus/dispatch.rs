@@ -23,15 +23,10 @@ use crate::types::error::{Applied, Cause, Failure};
 use crate::types::key::Key;
 use crate::types::time::Mono;
 use crate::version::cas::command::Command;
+use crate::version::cas::receipts::Obstacle;
 
 /// How many keys of a scan or a purge are settled at a time. They share their syncs.
 const SETTLED_AT_ONCE: usize = 64;
-
-fn mark_as_repeat(command: &mut Command) {
-    if let Command::Write(write) = command {
-        write.attempt.is_first = false;
-    }
-}
 
 impl Consensus {
     /// Runs a command, on any node. If the owners of the key change meanwhile, it goes on with the new ones.
@@ -39,21 +34,24 @@ impl Consensus {
         self: &Arc<Self>,
         route: &Route,
         key: &Key,
-        mut command: Command,
+        command: Command,
         deadline: Mono,
     ) -> Result<Decision, Failure> {
         let mut newer = None;
         let mut is_in_doubt = false;
         loop {
             let route = newer.as_ref().unwrap_or(route);
-            let failure = match self.run_at_homes(route, key, command.clone(), deadline).await {
+            let failure = match self
+                .run_at_homes(route, key, command.clone(), &mut is_in_doubt, deadline)
+                .await
+            {
+                // The repeat was not judged, so an earlier attempt can still take effect.
+                Ok(decision) if is_in_doubt && decision.result.outcome == Err(Obstacle::TooManyPinned) => {
+                    Failure::early(Cause::TooFewAcks)
+                }
                 Ok(decision) => return Ok(decision),
                 Err(failure) => failure,
             };
-            if failure.applied == Applied::Maybe {
-                is_in_doubt = true;
-                mark_as_repeat(&mut command);
-            }
             newer =
                 route.under(self.maps.current()).filter(|newer| newer.owners().epoch > route.owners().epoch);
             if newer.is_none() || self.acceptor.clock.mono() >= deadline {
@@ -93,6 +91,7 @@ impl Consensus {
         route: &Route,
         key: &Key,
         mut command: Command,
+        is_in_doubt: &mut bool,
         deadline: Mono,
     ) -> Result<Decision, Failure> {
         let clock = &self.acceptor.clock;
@@ -109,12 +108,16 @@ impl Consensus {
                 Effect::Send { to, wait, timeout } => (to, wait, timeout),
                 Effect::Finish(ForwardOutcome::Failed(failure)) => return Err(*failure),
                 Effect::Finish(ForwardOutcome::Unknown(node)) => {
-                    return Err(Failure { silent: vec![node], ..self.no_majority(route, Applied::Maybe) });
+                    let unknown = Failure { silent: vec![node], ..self.no_majority(route, Applied::Maybe) };
+                    return Err(refusals.explain(unknown));
                 }
                 Effect::Finish(ForwardOutcome::NotTaken { .. }) => {
                     return Err(refusals.explain(self.no_majority(route, Applied::No)));
                 }
             };
+            if let Command::Write(write) = &mut command {
+                write.attempt.is_first &= !*is_in_doubt;
+            }
             let answer = if to == self.me {
                 let key = StoredKey::new(route.partition, route.keyspace.id, key.clone());
                 Ok(self.coordinate(route, key, command.clone(), deadline).await)
@@ -131,11 +134,13 @@ impl Consensus {
             };
             event = match answer {
                 Ok(Ok(decision)) => return Ok(decision),
-                Ok(Err(failure)) => Event::Failed(Box::new(failure)),
-                Err(AskError::Late | AskError::Lost | AskError::Nonsense) => {
-                    mark_as_repeat(&mut command);
+                // That coordinator may be cut off from the other replicas. The next one finds out what became of the write.
+                Ok(Err(failure)) if failure.applied == Applied::Maybe => {
+                    refusals.add(to, &failure.problem());
                     Event::Silent
                 }
+                Ok(Err(failure)) => Event::Failed(Box::new(failure)),
+                Err(AskError::Late | AskError::Lost | AskError::Nonsense) => Event::Silent,
                 Err(error @ (AskError::NotSent(_) | AskError::Refused(_))) => {
                     if matches!(&error, AskError::Refused(refusal) if refusal.reason == Reason::OwnersChanged)
                     {
@@ -145,6 +150,7 @@ impl Consensus {
                     Event::NotTaken
                 }
             };
+            *is_in_doubt |= event == Event::Silent;
         }
     }
 

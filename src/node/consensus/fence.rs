@@ -13,9 +13,11 @@ use crate::version::cas::version::BallotNumber;
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
 impl Consensus {
-    /// Ends all rounds that these nodes have begun or heard of. Returns the nodes for which that has worked.
-    pub async fn fence(&self, nodes: &[NodeId]) -> BTreeSet<NodeId> {
-        let seen = self.raise_marks(nodes, BallotNumber::default()).await;
+    /// Ends all rounds that the members have begun or heard of. Returns the members for which that has worked.
+    pub async fn fence(&self) -> BTreeSet<NodeId> {
+        let members: Vec<NodeId> =
+            self.maps.current().layout.members.iter().map(|member| member.id).collect();
+        let seen = self.raise_marks(&members, BallotNumber::default()).await;
         let greatest = seen.values().max().copied().unwrap_or_default();
         let answered: Vec<NodeId> = seen.into_keys().collect();
         self.raise_marks(&answered, greatest).await.into_keys().collect()

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tokio::sync::OnceCell;
+
 use crate::node::consensus::Consensus;
 use crate::ring::route::Route;
 use crate::storage::schema::StoredKey;
@@ -19,10 +21,13 @@ pub(super) struct Candidate<'a> {
 
 /// Returns the positions of those records of one partition that `voters` may purge now. An expired value is replaced by a
 /// tombstone instead, and a tombstone that is not known to be decided is written again. A later pass finds both.
+///
+/// All voters must have held the tombstones before this pass began. `fence` has the nodes of the fence that its batches share.
 pub(super) async fn clear_for_purge(
     consensus: &Arc<Consensus>,
     keyspace: KeyspaceId,
     voters: &[NodeId],
+    fence: &OnceCell<BTreeSet<NodeId>>,
     candidates: Vec<Candidate<'_>>,
 ) -> BTreeSet<usize> {
     let keys: Vec<_> = candidates
@@ -42,11 +47,13 @@ pub(super) async fn clear_for_purge(
             decided.push(candidate);
         }
     }
-    // These ballots are old, so the marks end no round of another key.
     let Some(greatest) = decided.iter().map(|one| one.version.ballot.number).max() else {
         return BTreeSet::new();
     };
-    match consensus.raise_marks(voters, greatest).await.len() == voters.len() {
+    // The fence ends the rounds that have seen the deleted value. It can be below a tombstone that has come from former owners.
+    let fenced = fence.get_or_init(|| consensus.fence()).await;
+    let is_fenced = voters.iter().all(|voter| fenced.contains(voter));
+    match is_fenced && consensus.raise_marks(voters, greatest).await.len() == voters.len() {
         true => decided.iter().map(|one| one.at).collect(),
         false => BTreeSet::new(),
     }

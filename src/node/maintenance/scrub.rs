@@ -323,8 +323,7 @@ impl ScrubParts {
         // The damaged record was a vote, and stood for a promise. Neither may count in a round that is still open. A fence ends the
         // rounds of all keys, so the records of one pass share it.
         if keyspace.conflicts == Conflicts::Cas {
-            let members: Vec<NodeId> = map.layout.members.iter().map(|member| member.id).collect();
-            let fenced = fence.get_or_init(|| self.consensus.fence(&members)).await;
+            let fenced = fence.get_or_init(|| self.consensus.fence()).await;
             if !all.iter().all(|home| fenced.contains(home)) {
                 return Attempt::Waits;
             }

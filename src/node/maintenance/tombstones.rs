@@ -14,7 +14,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{OnceCell, mpsc, watch};
 
 use super::cas_purge::{Candidate, clear_for_purge};
 use crate::canary::{self, Canary};
@@ -169,6 +169,8 @@ pub struct Reaper {
     parts: ReaperParts,
     grace: Duration,
     confirmed: Confirmed,
+    /// The nodes of the fence for `cas` keyspaces, once this pass has needed one.
+    fence: OnceCell<BTreeSet<NodeId>>,
     due: watch::Sender<DueTombstones>,
 }
 
@@ -177,7 +179,7 @@ impl Reaper {
     /// is purged.
     pub fn new(parts: ReaperParts, grace: Duration) -> (Reaper, watch::Receiver<DueTombstones>) {
         let (due, seen) = watch::channel(DueTombstones::default());
-        (Reaper { parts, grace, confirmed: Confirmed::default(), due }, seen)
+        (Reaper { parts, grace, confirmed: Confirmed::default(), fence: OnceCell::new(), due }, seen)
     }
 
     /// Repeats passes for as long as the node runs.
@@ -210,6 +212,7 @@ impl Reaper {
 
     /// Goes through all records that are due. Returns how many still wait, and for which nodes.
     async fn pass(&mut self) -> DueTombstones {
+        self.fence.take();
         let mut waiting = DueTombstones::default();
         let grace = u64::try_from(self.grace.as_millis()).unwrap_or(u64::MAX);
         let due = WallMs(self.parts.clock.wall().0.saturating_sub(grace));
@@ -340,7 +343,9 @@ impl Reaper {
             }
         }
         let tried: BTreeSet<usize> = candidates.iter().map(|candidate| candidate.at).collect();
-        let cleared = clear_for_purge(&self.parts.consensus, batch.tree.keyspace, voters, candidates).await;
+        let cleared =
+            clear_for_purge(&self.parts.consensus, batch.tree.keyspace, voters, &self.fence, candidates)
+                .await;
         ripe.clear();
         for (at, dead) in std::mem::take(&mut batch.records).into_iter().enumerate() {
             if cleared.contains(&at) {

@@ -30,6 +30,7 @@ use crate::storage::Batch;
 use crate::telemetry::workers::{Work, WorkState};
 use crate::types::error::Cause;
 use crate::types::ids::{NodeId, TreeId};
+use crate::types::policy::Conflicts;
 use crate::types::time::{Mono, WallMs};
 
 /// How long a source may take to say how complete its copy is.
@@ -235,6 +236,11 @@ impl CopierParts {
     async fn hand_on(&self, tree: TreeId) -> bool {
         let map = self.receiver.map.borrow().clone();
         let Some(keyspace) = map.keyspace_by_id(tree.keyspace) else { return true };
+        match keyspace.conflicts {
+            Conflicts::Lww | Conflicts::Siblings => {}
+            // The owners have all that is decided. An undecided version can be younger than the tombstone that beat it, and was purged.
+            Conflicts::Cas => return true,
+        }
         let Some(replicas) = map.replicas(keyspace, tree.partition) else { return true };
         let needed = replicas.lists().map(|list| usize::from(list.quorum.w)).max().unwrap_or(1);
         let window = u64::try_from(self.hint_window.as_millis()).unwrap_or(u64::MAX);

@@ -21,8 +21,8 @@
 //! 7. **A replica that has lost its disk, or a record, takes no part until it has copied the newest version of all others. Before it
 //!    copies, it sets a *fence*:** all home replicas raise their low-water marks to the greatest ballot number of any of them.
 //!    Otherwise a promise or a vote of the lost disk still counts.
-//! 8. **A tombstone is purged only if it is decided, all replicas hold it, and their low-water marks have reached its ballot.**
-//!    Otherwise a late version revives the key.
+//! 8. **A tombstone is purged only if it is decided, and a fence was set after all replicas held it.** The marks must also reach its
+//!    ballot. Otherwise a late version, or a round that has seen the deleted value, revives the key.
 //! 9. **A replica promises and accepts only ballots of its own epoch.** Otherwise former owners acknowledge a write.
 //! 10. **The epoch is the first part of a ballot.** Otherwise an unfinished write of former owners beats a newer one.
 //! 11. **While the owners change, each step needs a majority of both lists, and only votes of the present epoch count in rule 3.** New
