@@ -168,6 +168,16 @@ impl Client {
         self.timeout
     }
 
+    /// For requests that `quoral-client` builds itself. They have the timeout that this client was made with.
+    pub fn keyspace(&self, name: &str) -> quoral_client::Keyspace {
+        self.inner.keyspace(name)
+    }
+
+    /// A [`routed`] client with the same endpoints and login.
+    pub fn routed(&self) -> Result<quoral_client::Client, CliError> {
+        routed(&self.endpoints, self.timeout, &self.access)
+    }
+
     /// A copy of this client whose calls take no longer than `longest`.
     pub fn within(&self, longest: Duration) -> Client {
         Client { timeout: self.timeout.min(longest), ..self.clone() }

@@ -175,6 +175,13 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     }
 }
 
+/// Parses a time to live. In a request, 0 would mean that of the keyspace.
+pub fn parse_ttl(text: &str) -> Result<Duration, String> {
+    Some(parse_duration(text)?)
+        .filter(|ttl| !ttl.is_zero())
+        .ok_or_else(|| "is 0, must be at least 1ms".to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

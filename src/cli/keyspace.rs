@@ -17,6 +17,7 @@ use crate::types::units;
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
   quoral keyspace create carts --conflicts siblings
+  quoral keyspace create shop --conflicts cas
   quoral keyspace create sessions --n 3 --r 1 --w 3 --ttl 30m
   quoral keyspace list
   quoral keyspace show carts -o json
@@ -114,7 +115,8 @@ pub struct CreateArgs {
     name: String,
     /// How concurrent writes are resolved; can't be changed later.
     ///
-    /// lww keeps the last one, siblings keeps all.
+    /// lww keeps the last one, siblings keeps all. cas puts them in one order, which conditions, add, touch and lock need; its r and
+    /// w are always a majority.
     #[arg(long, default_value = "lww", value_parser = ["lww", "siblings", "cas"])]
     conflicts: String,
     /// Replicas of each key. [default: 3]

@@ -3,6 +3,7 @@
 //! In a `siblings` keyspace `put` and `del` first read the key, and then write with the context from that
 //! read. So the write replaces the versions that the read has found. If another client writes a version in
 //! the meantime, that version is kept as a sibling. With `--context` or `--blind` nothing is read first.
+//! [`super::condition`] says what a write with a condition prints.
 //!
 //! Text: `get` writes the value as it is. On a terminal a newline follows, so that the prompt of the shell stands on
 //! a line of its own; in a pipe or a file nothing follows. `get --all` writes one line for each sibling, escaped as
@@ -20,12 +21,14 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::client::{Client, Kv};
+use super::condition::{self, ConditionArgs};
 use super::escape::{escape, excerpt};
 use super::global::Global;
 use super::outfile;
 use super::output::{self, CliError, CliResult, Exit, Op};
 use super::request::{
-    arg_bytes, delete_level, get, key_object, keyspace, millis, put_level, read_level, siblings_json,
+    arg_bytes, client_key, client_level, conflicts, delete_level, get, key_object, keyspace, millis,
+    put_level, read_level, show_key, siblings_json,
 };
 use crate::proto;
 use crate::types::error::Invalid;
@@ -54,10 +57,10 @@ pub struct WriteArgs {
     /// Context of the versions that the write replaces, in base64.
     ///
     /// `quoral get KEY -o json` prints it.
-    #[arg(long, value_name = "BASE64", conflicts_with = "blind")]
+    #[arg(long, value_name = "BASE64", conflicts_with_all = ["blind", "condition"])]
     pub context: Option<String>,
     /// In a siblings keyspace: replace nothing, and don't read the key first.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "condition")]
     pub blind: bool,
     /// Replicas that must acknowledge the write. [default: the keyspace's w]
     ///
@@ -74,6 +77,29 @@ pub struct WriteArgs {
     /// If the write is sent again with the same id, it is applied only once.
     #[arg(long, value_name = "HEX")]
     pub request_id: Option<RequestId>,
+    /// In a cas keyspace: only if the key has no value, else exit 4.
+    #[arg(long, group = "condition")]
+    if_absent: bool,
+    #[command(flatten)]
+    condition: ConditionArgs,
+}
+
+/// Gives the [`WriteArgs`] to a put or a delete of `quoral-client`, which have the same methods. `None` without a condition.
+macro_rules! conditional {
+    ($write:expr, $args:expr) => {{
+        let mut write = $write;
+        if let Some(w) = $args.w {
+            write = write.w(client_level(w));
+        }
+        if let Some(sloppy) = $args.sloppy {
+            write = write.sloppy(sloppy);
+        }
+        match ($args.condition.stamp(), $args.condition.value()) {
+            (Some(stamp), _) => Some(write.if_stamp(stamp)),
+            (None, Some(value)) => Some(write.if_value(value)),
+            (None, None) => $args.if_absent.then(|| write.if_absent()),
+        }
+    }};
 }
 
 /// Write a value.
@@ -82,6 +108,8 @@ pub struct WriteArgs {
   quoral put greeting hello
   quoral put photo --file cat.jpg --ttl 10m
   date | quoral put now
+  quoral put seat:7 Ada --if-absent --keyspace shop
+  quoral put order:1 shipped --if-value paid --keyspace shop
   quoral put cart '[\"milk\"]' --keyspace carts \\
     --context \"$(quoral get cart --keyspace carts -o json | jq -r .context)\"
 
@@ -107,6 +135,7 @@ pub struct PutArgs {
 #[command(after_help = "Examples:
   quoral get greeting
   quoral get photo --file cat.jpg
+  quoral get seat:7 --keyspace shop --stamp
   quoral get cart --keyspace carts --all
   quoral get cart --keyspace carts -o json
 
@@ -121,6 +150,9 @@ pub struct GetArgs {
     /// Print all siblings, one line each, with the escapes \\ \t \n \r \xHH.
     #[arg(long)]
     all: bool,
+    /// Print the stamp instead of the value, for --if-stamp.
+    #[arg(long, conflicts_with_all = ["all", "file"])]
+    stamp: bool,
     /// Write the value to this file instead of stdout.
     #[arg(long, value_name = "FILE", conflicts_with = "all")]
     file: Option<PathBuf>,
@@ -140,6 +172,7 @@ pub struct GetArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   quoral del greeting
+  quoral del seat:7 --if-value Ada --keyspace shop
   quoral del cart --keyspace carts --w all")]
 pub struct DelArgs {
     #[command(flatten)]
@@ -165,8 +198,9 @@ impl WriteArgs {
             return Ok(Bytes::new());
         }
         let info = keyspace(client, keyspace_name, "write").await?;
-        if info.conflicts != Conflicts::Siblings.to_string() {
-            return Ok(Bytes::new());
+        match conflicts(&info)? {
+            Conflicts::Lww | Conflicts::Cas => return Ok(Bytes::new()),
+            Conflicts::Siblings => {}
         }
         let request = proto::GetRequest {
             keyspace: keyspace_name.into(),
@@ -234,6 +268,13 @@ impl PutArgs {
         }
         let value = self.value(global)?;
         let client = global.client()?;
+        let put = client.keyspace(global.keyspace()).put(client_key(&key), value.clone());
+        if let Some(mut put) = conditional!(put, self.write) {
+            if let Some(ttl) = self.ttl {
+                put = put.ttl(ttl);
+            }
+            return condition::report(global, &key, &condition::send(put, self.write.request_id).await?);
+        }
         let context = self.write.context(&client, global.keyspace(), &key).await?;
         let request = proto::PutRequest {
             first_attempt: false,
@@ -269,6 +310,10 @@ impl DelArgs {
     pub async fn run(self, global: &Global) -> CliResult {
         let key = self.key.parse()?;
         let client = global.client()?;
+        let delete = client.keyspace(global.keyspace()).delete(client_key(&key));
+        if let Some(delete) = conditional!(delete, self.write) {
+            return condition::report(global, &key, &condition::send(delete, self.write.request_id).await?);
+        }
         let context = self.write.context(&client, global.keyspace(), &key).await?;
         let request = proto::DeleteRequest {
             first_attempt: false,
@@ -329,6 +374,7 @@ impl GetArgs {
                 let lines: String = siblings.iter().map(|s| escape(&s.value) + "\n").collect();
                 output::print(lines)?;
             }
+            [only] if self.stamp => output::print_line(only.stamp.to_string())?,
             [only] => match &self.file {
                 Some(path) => outfile::write(path, &only.value)?,
                 None => output::print_value(&only.value)?,
@@ -340,14 +386,6 @@ impl GetArgs {
         }
         Ok(found)
     }
-}
-
-fn show_key(key: &Key) -> String {
-    let mut text = excerpt(key.partition_key());
-    if !key.sort_key().is_empty() {
-        text = format!("{text} / {}", excerpt(key.sort_key()));
-    }
-    text
 }
 
 fn list_siblings(key: &Key, siblings: &[proto::Sibling]) {

@@ -32,7 +32,7 @@ use super::pages::Known;
 use super::progress::{Progress, thousands};
 use super::reader::{self, Batch, Chunk, Location, Options, Reader};
 use super::repeats::Repeats;
-use super::request::keyspace;
+use super::request::{conflicts, keyspace};
 use super::rows::Row;
 use super::sender::Sender;
 use crate::types::key::Key;
@@ -188,8 +188,8 @@ impl LoadArgs {
         };
         let checkpoint = size.map(|_| Checkpoint::of(&self.file, owner));
         let reader = self.reader(file, checkpoint.as_ref())?;
-        let siblings = info.conflicts == Conflicts::Siblings.to_string();
-        let sender = Arc::new(Sender::new(global, &known.endpoints, siblings, self.w, self.row_timeout)?);
+        let conflicts = conflicts(&info)?;
+        let sender = Arc::new(Sender::new(global, &known.endpoints, conflicts, self.w, self.row_timeout)?);
         let from = reader.point().clone();
         let share = size.map_or(0.0, |size| from.offset as f64 / (size as f64 * reader.expansion()).max(1.0));
         let mut load = Load {
@@ -199,7 +199,10 @@ impl LoadArgs {
             skip_bad: self.skip_bad,
             size,
             expansion: 1.0,
-            repeats: (!siblings).then(Repeats::default),
+            repeats: match conflicts {
+                Conflicts::Lww | Conflicts::Cas => Some(Repeats::default()),
+                Conflicts::Siblings => None,
+            },
             is_resumed: from.rows > 0,
             waiting: VecDeque::new(),
             in_flight: JoinSet::new(),

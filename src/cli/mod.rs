@@ -4,12 +4,14 @@
 //! a struct of clap arguments with a method `run(self, &Global) -> CliResult`. It prints its answer through
 //! `output`, and reaches the cluster through `client`. `quoral shell` runs many command lines in one process.
 
+pub mod add;
 pub mod bench;
 pub mod checkpoint;
 pub mod client;
 pub mod cluster;
 mod columns;
 pub mod completion;
+pub mod condition;
 pub mod config;
 pub mod dev;
 pub mod dump;
@@ -25,6 +27,7 @@ pub mod key;
 pub mod keyspace;
 pub mod kv;
 pub mod load;
+pub mod lock;
 mod login;
 pub mod manual;
 mod names;
@@ -44,6 +47,7 @@ pub mod serve;
 pub mod shell;
 pub mod signals;
 pub mod status;
+pub mod touch;
 pub mod user;
 pub mod workers;
 
@@ -93,6 +97,11 @@ enum Verb {
     Put(kv::PutArgs),
     Get(kv::GetArgs),
     Del(kv::DelArgs),
+    Add(add::AddArgs),
+    Touch(touch::TouchArgs),
+    Lock(lock::LockArgs),
+    #[command(hide = true)]
+    LockChild(lock::LockChildArgs),
     Scan(scan::ScanArgs),
     Load(load::LoadArgs),
     Dump(dump::DumpArgs),
@@ -204,7 +213,7 @@ impl Cli {
 impl Verb {
     fn run(self, global: &Global) -> CliResult {
         match self {
-            Verb::Serve(_) | Verb::Shell(_) if global.caller != Caller::Process => {
+            Verb::Serve(_) | Verb::Shell(_) | Verb::LockChild(_) if global.caller != Caller::Process => {
                 Err(CliError::usage("this command can't run in the shell"))
             }
             Verb::Dev(args) => block_on(args.run(global)),
@@ -213,6 +222,10 @@ impl Verb {
             Verb::Put(args) => global.run(args.run(global)),
             Verb::Get(args) => global.run(args.run(global)),
             Verb::Del(args) => global.run(args.run(global)),
+            Verb::Add(args) => global.run(args.run(global)),
+            Verb::Touch(args) => global.run(args.run(global)),
+            Verb::Lock(args) => block_on(args.run(global)),
+            Verb::LockChild(args) => args.run(),
             Verb::Scan(args) => global.run(args.run(global)),
             Verb::Load(args) => global.run(args.run(global)),
             Verb::Dump(args) => global.run(args.run(global)),

@@ -38,26 +38,50 @@ pub enum Output {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
     /// The command succeeded.
-    Done = 0,
+    Done,
     /// An error that has no exit code of its own.
-    Error = 1,
+    Error,
     /// Bad usage: an argument or a field of the request breaks a rule.
-    Usage = 2,
+    Usage,
     /// The key, record or keyspace does not exist.
-    NotFound = 3,
-    /// The key has several siblings where one value was asked for, or a name or version is already taken.
-    Conflict = 4,
+    NotFound,
+    /// The key has several siblings where one value was asked for, a condition has failed, or a name, version or lock is taken.
+    Conflict,
     /// The cluster could not carry out the request now. A write was surely not applied.
-    Unavailable = 5,
+    Unavailable,
     /// The outcome is unknown: the write may have been applied, or may still be applied later.
-    Unknown = 6,
+    Unknown,
     /// The caller is not logged in, lacks a right, or does not trust the node. A write was surely not applied.
-    Denied = 7,
+    Denied,
+    /// The command of `quoral lock` has failed with this code.
+    Command(u8),
+}
+
+impl Exit {
+    /// Passes on the exit code of another program.
+    pub fn of_command(code: i32) -> Exit {
+        if code == 0 { Exit::Done } else { Exit::Command(u8::try_from(code).unwrap_or(u8::MAX)) }
+    }
+
+    /// The number that the parent process sees.
+    pub fn code(self) -> u8 {
+        match self {
+            Exit::Done => 0,
+            Exit::Error => 1,
+            Exit::Usage => 2,
+            Exit::NotFound => 3,
+            Exit::Conflict => 4,
+            Exit::Unavailable => 5,
+            Exit::Unknown => 6,
+            Exit::Denied => 7,
+            Exit::Command(code) => code,
+        }
+    }
 }
 
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> ExitCode {
-        ExitCode::from(exit as u8)
+        ExitCode::from(exit.code())
     }
 }
 
@@ -113,7 +137,7 @@ impl CliError {
     pub fn new(exit: Exit, message: impl Into<String>) -> CliError {
         let code = match exit {
             Exit::Done => "OK",
-            Exit::Error => "FAILED_PRECONDITION",
+            Exit::Error | Exit::Command(_) => "FAILED_PRECONDITION",
             Exit::Usage => "INVALID_ARGUMENT",
             Exit::NotFound => "NOT_FOUND",
             Exit::Conflict => "ABORTED",
@@ -235,7 +259,8 @@ impl From<quoral_client::Error> for CliError {
         } else if error.reached == quoral_client::Reached::Nobody && message.contains("Timeout expired") {
             message += ". The node does not answer, and nothing was sent to it";
         }
-        if error.code == Code::Unimplemented {
+        // For a conditional write, the client has named the likelier cause already.
+        if error.code == Code::Unimplemented && !message.contains("conditional writes") {
             message = format!(
                 "the node does not know this request ({message}). Is this its port for clients? That is `listen.client`, \
                  by default 7400"
@@ -527,7 +552,7 @@ mod tests {
         ] {
             for (op, exit) in [(Op::Write, write), (Op::RepeatableWrite, write), (Op::Read, read)] {
                 let error = CliError::from_status(&status(code, detail), op);
-                assert_eq!(error.exit as u8, exit, "{code:?} {detail:?} {op:?}");
+                assert_eq!(error.exit.code(), exit, "{code:?} {detail:?} {op:?}");
                 let maybe = error.exit == Exit::Unknown;
                 assert_eq!(error.applied, if maybe { Applied::Maybe } else { Applied::No });
             }

@@ -9,10 +9,12 @@ use bytes::Bytes;
 use serde_json::{Map, Value};
 
 use super::client::{Client, Kv, Users};
+use super::escape::excerpt;
 use super::output::{self, CliError, Exit, Op};
 use crate::proto;
 use crate::types::error::Invalid;
-use crate::types::policy::Level;
+use crate::types::key::Key;
+use crate::types::policy::{Conflicts, Level};
 
 /// Decodes an argument to bytes. If `b64` is set, the argument is base64.
 pub fn arg_bytes(field: &str, argument: &OsString, b64: bool) -> Result<Bytes, Invalid> {
@@ -64,6 +66,30 @@ pub fn client_level(level: Level) -> quoral_client::Level {
         Level::Quorum => quoral_client::Level::Quorum,
         Level::All => quoral_client::Level::All,
     }
+}
+
+/// Converts a key to the type of `quoral-client`.
+pub fn client_key(key: &Key) -> quoral_client::Key {
+    quoral_client::Key { partition: key.partition_key().clone(), sort: key.sort_key().clone() }
+}
+
+/// A key for a message: escaped, and cut if it is long.
+pub fn show_key(key: &Key) -> String {
+    let mut text = excerpt(key.partition_key());
+    if !key.sort_key().is_empty() {
+        text = format!("{text} / {}", excerpt(key.sort_key()));
+    }
+    text
+}
+
+/// Fails for a policy of a newer release, because the right way to write there is unknown.
+pub fn conflicts(info: &proto::KeyspaceInfo) -> Result<Conflicts, CliError> {
+    let proto::KeyspaceInfo { name, conflicts, .. } = info;
+    conflicts.parse().map_err(|_| {
+        CliError::error(format!(
+            "keyspace {name:?} has conflicts = {conflicts:?}, which needs a newer `quoral`"
+        ))
+    })
 }
 
 /// Finds a keyspace by its name. Returns an error if it does not exist. `right` is the one that the command needs there.

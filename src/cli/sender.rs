@@ -3,7 +3,7 @@
 //! - Rows go to a home replica of their key, over one stream to each node. If that node fails, they go to
 //!   another one.
 //! - In an `lww` keyspace it does no harm to write the same value twice, so a failed row is simply sent
-//!   again.
+//!   again. The same holds for `cas`, where the put keeps the id that the client makes, because that costs nothing there.
 //! - In a `siblings` keyspace each attempt first reads the key, and writes nothing if the value is there
 //!   already. Other siblings stay. So a dump with siblings is restored exactly, and loading it twice doubles
 //!   nothing.
@@ -24,11 +24,11 @@ use tokio::time::{Instant, sleep};
 use super::client::{self, Worst, has_time};
 use super::global::Global;
 use super::output::{CliError, Exit};
-use super::request::client_level;
+use super::request::{client_key, client_level};
 use super::rows::Row;
 use crate::node::host::env::{Clock as _, SystemClock};
 use crate::types::limits::LOAD_ROWS_NAMED;
-use crate::types::policy::Level;
+use crate::types::policy::{Conflicts, Level};
 
 /// The first pause before a row is sent again. The pause doubles with each attempt.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
@@ -39,7 +39,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 pub struct Sender {
     pipeline: Pipeline,
     keyspace: Keyspace,
-    siblings: bool,
+    conflicts: Conflicts,
     w: Option<Level>,
     /// The longest time for one attempt to send a row.
     timeout: Duration,
@@ -76,7 +76,7 @@ impl Sender {
     pub fn new(
         global: &Global,
         endpoints: &[String],
-        siblings: bool,
+        conflicts: Conflicts,
         w: Option<Level>,
         row_timeout: Duration,
     ) -> Result<Sender, CliError> {
@@ -84,12 +84,15 @@ impl Sender {
         Ok(Sender {
             pipeline: client.pipeline(),
             keyspace: client.keyspace(global.keyspace()),
-            siblings,
+            conflicts,
             w,
             timeout: global.timeout(),
             row_timeout,
             left_out: AtomicU64::new(0),
-            names: AtomicU64::new(if siblings { LOAD_ROWS_NAMED } else { 0 }),
+            names: AtomicU64::new(match conflicts {
+                Conflicts::Siblings => LOAD_ROWS_NAMED,
+                Conflicts::Lww | Conflicts::Cas => 0,
+            }),
         })
     }
 
@@ -137,16 +140,13 @@ impl Sender {
 
     /// Makes one attempt to send a row.
     async fn attempt(&self, row: &Row, name: Option<RequestId>, end: Instant) -> Result<bool, CliError> {
-        let key = quoral_client::Key {
-            partition: row.key.partition_key().clone(),
-            sort: row.key.sort_key().clone(),
-        };
+        let key = client_key(&row.key);
         let ttl = row.expires_at_ms.map(|at| Duration::from_millis(at.saturating_sub(now_ms())));
         if ttl.is_some_and(|ttl| ttl.is_zero()) {
             self.left_out.fetch_add(1, Ordering::Relaxed);
             return Ok(false);
         }
-        if self.siblings {
+        if self.conflicts == Conflicts::Siblings {
             let found = self.pipeline.get(self.keyspace.get(key.clone()).timeout(self.within(end))).await?;
             if found.values().any(|value| *value == row.value) {
                 return Ok(true);
@@ -164,10 +164,11 @@ impl Sender {
             Some(w) => put.w(client_level(w)),
             None => put,
         };
-        let put = match name {
-            Some(name) => put.request_id(name),
-            None if self.siblings => put.unnamed(),
-            None => put.repeatable(),
+        let put = match (self.conflicts, name) {
+            (Conflicts::Lww, _) => put.repeatable(),
+            (Conflicts::Siblings, Some(name)) => put.request_id(name),
+            (Conflicts::Siblings, None) => put.unnamed(),
+            (Conflicts::Cas, _) => put,
         };
         self.pipeline.put(put).await?;
         Ok(true)

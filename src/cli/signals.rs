@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use rustix::process;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::Instant;
 
@@ -40,10 +41,15 @@ impl Signals {
 
     /// Waits for the next signal.
     pub async fn next(&mut self) {
+        self.next_kind().await;
+    }
+
+    /// Waits for the next signal, for a caller that passes it on.
+    pub async fn next_kind(&mut self) -> process::Signal {
         tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
-            Some(()) = async { self.hangup.as_mut()?.recv().await } => {}
+            _ = self.terminate.recv() => process::Signal::TERM,
+            _ = self.interrupt.recv() => process::Signal::INT,
+            Some(()) = async { self.hangup.as_mut()?.recv().await } => process::Signal::HUP,
         }
     }
 

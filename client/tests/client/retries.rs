@@ -345,3 +345,49 @@ async fn a_forgotten_connection_is_replaced() {
         assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
     }
 }
+
+#[tokio::test]
+async fn an_attempt_is_the_first_only_while_no_other_can_have_taken_effect() {
+    let (shared, nodes) = nodes(2).await;
+    let client = builder(&nodes).connect_lazy().expect("addresses");
+    let keys = client.keyspace("default");
+    let is_first = async |put: quoral_client::Put, is_piped| {
+        if is_piped { client.pipeline().put(put).await } else { put.await }.expect("put");
+        lock(&shared).last_put.clone().expect("a put").first_attempt
+    };
+    for is_piped in [false, true] {
+        assert!(is_first(keys.put("k", "v"), is_piped).await);
+        fail_first(&shared, "put", 1, || Fault::Before(unavailable()));
+        assert!(is_first(keys.put("k", "v"), is_piped).await);
+        fail_first(&shared, "put", 1, || Fault::After(unsure()));
+        assert!(!is_first(keys.put("k", "v"), is_piped).await);
+        assert!(!is_first(keys.put("k", "v").request_id(quoral_client::RequestId::random()), is_piped).await);
+        let put = keys.put("k", "v");
+        assert!(!is_first(put.clone(), is_piped).await && !is_first(put, is_piped).await);
+    }
+    keys.delete("k").await.expect("delete");
+    let delete = lock(&shared).last_delete.clone().expect("a delete");
+    assert!(delete.first_attempt && delete.request_id.starts_with(&[0x51, 0xC5]));
+}
+
+#[tokio::test]
+async fn a_conditional_write_is_not_hedged() {
+    let (shared, nodes) = nodes(2).await;
+    lock(&shared).stalls_streams = true;
+    let keys = keys(builder(&nodes).routing(false).hedge_after(Some(Duration::from_millis(1))));
+    let error = keys.add("k", 1).timeout(Duration::from_millis(500)).await.expect_err("no answer");
+    assert_eq!(error.attempts, 1);
+}
+
+/// The fake nodes refuse conditional writes as the releases before level 5 do.
+#[tokio::test]
+async fn an_older_node_never_writes_without_the_condition() {
+    let (shared, nodes) = nodes(1).await;
+    for streams in [false, true] {
+        let error =
+            keys(builder(&nodes).streams(streams)).put("k", "v").if_absent().await.expect_err("too old");
+        assert_eq!((error.code, error.applied), (Code::Unimplemented, Applied::No));
+        assert!(error.message.contains("must be upgraded"), "{error}");
+    }
+    assert!(lock(&shared).rows.is_empty());
+}

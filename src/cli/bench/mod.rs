@@ -39,7 +39,7 @@ use super::global::{Global, whole};
 use super::outfile;
 use super::output::{self, CliError, CliResult, Exit, note};
 use super::progress::thousands;
-use super::request::keyspace;
+use super::request::{conflicts, keyspace};
 use super::signals::Signals;
 use crate::types::limits;
 use crate::types::policy::{Conflicts, Level};
@@ -180,10 +180,13 @@ impl BenchArgs {
 
     /// Whether a keyspace keeps siblings. Returns an error if it does and the measurement would write to it.
     async fn is_of_siblings(&self, client: &Client, name: &str) -> Result<bool, CliError> {
-        let siblings = keyspace(client, name, "write").await?.conflicts == Conflicts::Siblings.to_string();
+        let siblings = match conflicts(&keyspace(client, name, "write").await?)? {
+            Conflicts::Siblings => true,
+            Conflicts::Lww | Conflicts::Cas => false,
+        };
         if siblings && self.workload.writes() {
             return Err(CliError::usage(format!(
-                "--keyspace: {name:?} keeps siblings, which bench would pile up; use an lww keyspace"
+                "--keyspace: {name:?} keeps siblings, which bench would pile up; use an lww or cas keyspace"
             )));
         }
         Ok(siblings)

@@ -356,7 +356,7 @@ mod tests {
     #[test]
     fn what_can_not_be_is_refused_and_leaves_nothing_behind() {
         let dir = tempfile::tempdir().expect("a directory");
-        assert_eq!(error(Site::open(dir.path(), &wanted(Some(3), Some(65_520), None))).exit as u8, 2);
+        assert_eq!(error(Site::open(dir.path(), &wanted(Some(3), Some(65_520), None))).exit.code(), 2);
         let refused = error(Site::open(dir.path(), &wanted(None, None, Some(100))));
         assert!(refused.message.contains("power of two"), "{refused}");
         assert!(!config_file(dir.path(), 1).exists());

@@ -3,6 +3,7 @@
 //! `kv` runs the verbs that read and write keys against a fake cluster, which fails when a test asks for it. The
 //! other files run `quoral dev`, a real cluster.
 
+mod conditional;
 mod dev;
 mod inspect;
 mod kv;

@@ -169,6 +169,33 @@ impl Observer {
         self.exit("any verb, --help", "status --help");
     }
 
+    fn conditional_writes(&mut self) {
+        self.json("keyspace create", "shop --conflicts cas --ttl 1h");
+        for (key, value) in KEYS.iter().zip(["text", "0xff"]) {
+            for (verb, arguments) in [
+                ("add", ""),
+                ("add", "--max 0"),
+                ("put", &format!("{value} --if-value 1")),
+                ("put", "other --if-absent"),
+                ("touch", ""),
+                ("touch", "--if-stamp 1"),
+                ("del", "--if-stamp 1"),
+                ("del", &format!("--if-value {value}")),
+            ] {
+                self.json(verb, &format!("{key} {arguments} --keyspace shop"));
+            }
+        }
+        self.exit("put, the condition holds", "put taken text --if-absent --keyspace shop");
+        self.exit("put, the condition fails", "put taken text --if-absent --keyspace shop");
+        self.exit("del, the condition fails", "del taken --if-value other --keyspace shop");
+        self.exit("add, out of bounds", "add nothing --max 0 --keyspace shop");
+        self.exit("touch, not found", "touch nothing --keyspace shop");
+        self.error("add, no number", "add taken --keyspace shop");
+        self.error("put, a condition in an lww keyspace", "put key value --if-absent");
+        let lock = format!("lock taken --wait 0 --keyspace shop {} -- true", self.target);
+        self.exit("lock, it is taken", &lock);
+    }
+
     fn cluster_key(&mut self, folder: &Path) {
         let secrets = format!("{:?}", folder.join("secrets"));
         for verb in ["key init", "key rotate", "key show"] {
@@ -296,6 +323,7 @@ fn json_fields_and_exit_codes_stay() {
     observer.error("config check, a wrong file", &format!("config check {:?}", node.log));
     observer.keyspaces();
     observer.keys(&node.dir);
+    observer.conditional_writes();
     observer.cluster_key(&node.dir);
     observer.bench();
     observer.state();

@@ -1,0 +1,49 @@
+//! `touch`: gives a value more time. Unlike a get and a put, it can't bring back a value that was deleted in between.
+
+use std::time::Duration;
+
+use clap::Args;
+
+use super::condition::{ConditionArgs, report};
+use super::global::{Global, parse_ttl};
+use super::kv::KeyArgs;
+use super::output::CliResult;
+use super::request::client_key;
+
+/// Give a value in a cas keyspace a new time to live.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  quoral touch session:7 --ttl 30m --keyspace sessions
+  quoral touch leader --ttl 10s --if-value host-a --keyspace locks
+
+The value gets a new stamp, too.
+
+Exit codes: 0 done, 4 the key has no value or the condition does not hold,
+5 unavailable, 6 the outcome is unknown.")]
+pub struct TouchArgs {
+    #[command(flatten)]
+    key: KeyArgs,
+    /// Time to live from now, such as 30m. [default: the keyspace's]
+    #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
+    ttl: Option<Duration>,
+    #[command(flatten)]
+    condition: ConditionArgs,
+}
+
+impl TouchArgs {
+    /// The node refuses the touch if neither it nor the keyspace has a time to live.
+    pub async fn run(self, global: &Global) -> CliResult {
+        let key = self.key.parse()?;
+        let mut touch = global.client()?.keyspace(global.keyspace()).touch(client_key(&key));
+        if let Some(ttl) = self.ttl {
+            touch = touch.ttl(ttl);
+        }
+        if let Some(stamp) = self.condition.stamp() {
+            touch = touch.if_stamp(stamp);
+        }
+        if let Some(value) = self.condition.value() {
+            touch = touch.if_value(value);
+        }
+        report(global, &key, &touch.await?)
+    }
+}
