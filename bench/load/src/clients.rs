@@ -27,6 +27,8 @@ pub enum System {
     QuoralNamed,
     /// Quoral's Rust client with its default settings: request ids, and one stream to each node.
     QuoralDefault,
+    /// The same client in the keyspace "cas", which must have that policy.
+    QuoralCas,
     /// Quoral, with all requests on one stream to each node.
     QuoralSession,
     /// Redis, with a connection for each request in flight. After each put, `WAIT 1` waits until a replica has it.
@@ -64,10 +66,15 @@ pub async fn connect(system: System, endpoints: &[String], count: usize) -> Resu
                 }
             }
         }
-        System::Quoral | System::QuoralNamed | System::QuoralDefault | System::QuoralSession => {
+        System::Quoral
+        | System::QuoralNamed
+        | System::QuoralDefault
+        | System::QuoralCas
+        | System::QuoralSession => {
             let client = quoral_client::Client::builder().endpoints(endpoints);
-            let client = client.streams(system == System::QuoralDefault).connect().await?;
-            let keyspace = client.keyspace("default");
+            let client =
+                client.streams(matches!(system, System::QuoralDefault | System::QuoralCas)).connect().await?;
+            let keyspace = client.keyspace(if system == System::QuoralCas { "cas" } else { "default" });
             clients.push(match system {
                 System::QuoralSession => Client::QuoralSession(client.pipeline(), keyspace),
                 _ => Client::Quoral { keyspace, named: system != System::Quoral },
@@ -121,6 +128,36 @@ impl Client {
             }
         }
         Ok(())
+    }
+
+    /// Writes if the key has this value already, or with `exists` false if it has none. Returns whether the condition held.
+    pub async fn put_if(&self, key: Bytes, value: Bytes, exists: bool) -> Result<bool> {
+        if let Client::Etcd(channel) = self {
+            let compare = EtcdCompare {
+                target: if exists { ETCD_VALUE } else { ETCD_CREATE_REVISION },
+                key: key.clone(),
+                create_revision: (!exists).then_some(0),
+                value: exists.then(|| value.clone()),
+            };
+            let put = EtcdRequestOp { put: Some(EtcdPutRequest { key, value }) };
+            let request = EtcdTxnRequest { compare: vec![compare], success: vec![put] };
+            return Ok(call::<_, EtcdTxnResponse>(channel, "/etcdserverpb.KV/Txn", request).await?.succeeded);
+        }
+        let put = self.keyspace()?.put(key, value.clone());
+        let conditional = if exists { put.if_value(value) } else { put.if_absent() };
+        Ok(conditional.await?.applied)
+    }
+
+    /// Returns the sum.
+    pub async fn add(&self, key: Bytes, amount: i64) -> Result<i64> {
+        Ok(self.keyspace()?.add(key, amount).await?.number)
+    }
+
+    fn keyspace(&self) -> Result<&Keyspace> {
+        let Client::Quoral { keyspace, .. } = self else {
+            return Err("this system lacks the operation".into());
+        };
+        Ok(keyspace)
     }
 
     /// Reads a value. It is an error if there is none.
@@ -206,4 +243,40 @@ struct EtcdRangeResponse {
 struct EtcdKeyValue {
     #[prost(bytes = "bytes", tag = "5")]
     value: Bytes,
+}
+
+const ETCD_CREATE_REVISION: i32 = 1;
+const ETCD_VALUE: i32 = 3;
+
+/// Without its field `result`, it tests for equality. An absent key has the revision 0.
+#[derive(Clone, PartialEq, Message)]
+struct EtcdCompare {
+    #[prost(int32, tag = "2")]
+    target: i32,
+    #[prost(bytes = "bytes", tag = "3")]
+    key: Bytes,
+    #[prost(int64, optional, tag = "5")]
+    create_revision: Option<i64>,
+    #[prost(bytes = "bytes", optional, tag = "7")]
+    value: Option<Bytes>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct EtcdRequestOp {
+    #[prost(message, tag = "2")]
+    put: Option<EtcdPutRequest>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct EtcdTxnRequest {
+    #[prost(message, repeated, tag = "1")]
+    compare: Vec<EtcdCompare>,
+    #[prost(message, repeated, tag = "2")]
+    success: Vec<EtcdRequestOp>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct EtcdTxnResponse {
+    #[prost(bool, tag = "2")]
+    succeeded: bool,
 }

@@ -2,10 +2,11 @@
 //! servers and runs this program for each measurement.
 //!
 //! A fixed number of requests is in flight: when one is answered, the next one is sent. All run on one thread, because
-//! the servers need the other cores of the machine. Each request takes a random key.
+//! the servers need the other cores of the machine.
 
 mod clients;
 mod echo;
+mod keys;
 
 use std::error::Error;
 use std::fs;
@@ -18,6 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, Interval, interval_at, sleep_until};
 
 use self::clients::{Client, System};
+use self::keys::{BUSY_KEY, Keys, Pattern};
 
 /// A command of this program.
 #[derive(Debug, Parser)]
@@ -26,7 +28,7 @@ enum Command {
     ServeEcho { address: SocketAddr },
     /// Write each key once.
     Fill(Load),
-    /// Send puts or gets for a while, and print how fast they were.
+    /// Send requests for a while, and print how fast they were.
     Measure {
         #[arg(value_enum)]
         operation: Operation,
@@ -49,6 +51,10 @@ enum Operation {
     Get,
     /// Half puts, half gets.
     Mixed,
+    /// A put with a condition that should hold.
+    PutIf,
+    /// Adds 1. With `--pattern busy` the sum is checked at the end.
+    Add,
 }
 
 #[derive(Debug, Args)]
@@ -63,6 +69,8 @@ struct Load {
     in_flight: usize,
     #[arg(long, default_value_t = 100_000)]
     keys: usize,
+    #[arg(long, value_enum, default_value_t = Pattern::Random)]
+    pattern: Pattern,
     #[arg(long, default_value_t = 100)]
     value_bytes: usize,
     /// Send this many requests a second, on schedule. The latency of a request counts from when it was due.
@@ -75,7 +83,44 @@ struct Load {
 struct Seen {
     /// The latencies of the successful requests in microseconds.
     latencies: Vec<u32>,
+    /// When they were answered, in microseconds after the start.
+    answered_at: Vec<u64>,
     errors: u64,
+    /// Conditions that did not hold. They don't count as successful.
+    unmet: u64,
+    /// These two also count the requests before and after the measured time, because all of them change a sum.
+    acknowledged: i64,
+    unknown: i64,
+}
+
+impl Seen {
+    fn include(&mut self, other: Seen) {
+        self.latencies.extend(other.latencies);
+        self.answered_at.extend(other.answered_at);
+        self.errors += other.errors;
+        self.unmet += other.unmet;
+        self.acknowledged += other.acknowledged;
+        self.unknown += other.unknown;
+    }
+
+    /// The longest time in which no request of any worker succeeded, in microseconds.
+    fn longest_pause(&mut self, measured: Duration) -> u64 {
+        self.answered_at.extend([0, measured.as_micros() as u64]);
+        self.answered_at.sort_unstable();
+        self.answered_at.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0)
+    }
+
+    fn check_sum(&self, growth: i64) -> Result<(), String> {
+        let Seen { acknowledged, unknown, .. } = *self;
+        let text = format!(
+            "the sum grew by {growth}: {acknowledged} adds were acknowledged, and {unknown} have an unknown outcome"
+        );
+        if !(acknowledged..=acknowledged + unknown).contains(&growth) {
+            return Err(format!("an add was lost or doubled: {text}"));
+        }
+        eprintln!("{text}");
+        Ok(())
+    }
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -129,23 +174,15 @@ async fn measure(
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let end = start + time;
     let mut workers = JoinSet::new();
-    for (worker, client) in
-        clients::connect(load.system, &load.endpoints, load.in_flight).await?.into_iter().enumerate()
-    {
-        // Each run takes other keys. Otherwise it would find those of the run before in the caches.
-        let random = Random((u64::from(std::process::id()) << 32) + worker as u64);
+    let clients = clients::connect(load.system, &load.endpoints, load.in_flight).await?;
+    let has_sum = matches!((operation, load.pattern), (Operation::Add, Pattern::Busy));
+    let sum_before = if has_sum { Some(clients[0].add(BUSY_KEY, 0).await?) } else { None };
+    for (worker, client) in clients.iter().cloned().enumerate() {
+        let keys = Keys::new(load, worker);
         let gap = load.rate.map(|rate| Duration::from_secs(1) / rate);
         let schedule =
             gap.map(|gap| interval_at(Instant::now() + gap * worker as u32, gap * load.in_flight as u32));
-        workers.spawn(work(
-            client,
-            operation,
-            random,
-            load.keys,
-            value(load.value_bytes),
-            start..end,
-            schedule,
-        ));
+        workers.spawn(work(client, operation, keys, value(load.value_bytes), start..end, schedule));
     }
     let own = [std::process::id()];
     sleep_until(start).await;
@@ -153,22 +190,26 @@ async fn measure(
     sleep_until(end).await;
     let (server_after, client_after) = (cpu_micros(pids)?, cpu_micros(&own)?);
 
-    let mut latencies = Vec::new();
-    let mut errors = 0;
-    while let Some(seen) = workers.join_next().await {
-        let seen = seen?;
-        latencies.extend(seen.latencies);
-        errors += seen.errors;
+    let mut seen = Seen::default();
+    while let Some(ended) = workers.join_next().await {
+        seen.include(ended?.ok_or("all old keys were used before the end: give more --keys")?);
     }
+    if let Some(before) = sum_before {
+        seen.check_sum(clients[0].add(BUSY_KEY, 0).await? - before)?;
+    }
+    let pause = seen.longest_pause(time);
+    let Seen { mut latencies, errors, unmet, .. } = seen;
     if latencies.is_empty() {
-        return Err(format!("no request succeeded, {errors} failed").into());
+        return Err(
+            format!("no request succeeded: {errors} failed, and {unmet} conditions did not hold").into()
+        );
     }
     latencies.sort_unstable();
     let count = latencies.len();
     let slowest = latencies[count - 1];
     println!(
         "{{\"per_second\": {:.0}, \"p50_us\": {}, \"p99_us\": {}, \"server_cpu_us\": {:.1}, \"client_cpu_us\": {:.1}, \
-         \"max_us\": {slowest}, \"errors\": {errors}}}",
+         \"max_us\": {slowest}, \"errors\": {errors}, \"unmet\": {unmet}, \"pause_us\": {pause}}}",
         count as f64 / time.as_secs_f64(),
         latencies[count / 2],
         latencies[count * 99 / 100],
@@ -178,16 +219,16 @@ async fn measure(
     Ok(())
 }
 
-/// Sends one request after the other until the end. Only answers that arrive in the `measured` time count.
+/// Sends one request after the other until the end. Only answers that arrive in the `measured` time count. Returns `None`
+/// if the keys run out.
 async fn work(
     mut client: Client,
     operation: Operation,
-    mut random: Random,
-    keys: usize,
+    mut keys: Keys,
     value: Bytes,
     measured: std::ops::Range<Instant>,
     mut schedule: Option<Interval>,
-) -> Seen {
+) -> Option<Seen> {
     let mut seen = Seen::default();
     loop {
         let sent = match &mut schedule {
@@ -195,18 +236,31 @@ async fn work(
             None => Instant::now(),
         };
         if sent >= measured.end {
-            return seen;
+            return Some(seen);
         }
-        let key = key(random.next() as usize % keys);
+        let (key, exists) = keys.take()?;
         let result = match operation {
-            Operation::Put => client.put(key, value.clone()).await,
-            Operation::Mixed if random.next().is_multiple_of(2) => client.put(key, value.clone()).await,
-            Operation::Get | Operation::Mixed => client.get(key).await,
+            Operation::Put => client.put(key, value.clone()).await.map(|()| true),
+            Operation::Mixed if keys.random.next().is_multiple_of(2) => {
+                client.put(key, value.clone()).await.map(|()| true)
+            }
+            Operation::Get | Operation::Mixed => client.get(key).await.map(|()| true),
+            Operation::PutIf => client.put_if(key, value.clone(), exists).await,
+            Operation::Add => client.add(key, 1).await.map(|_| true),
         };
         let answered = Instant::now();
+        match &result {
+            Ok(applied) => seen.acknowledged += i64::from(*applied),
+            Err(error) if error.downcast_ref().is_some_and(quoral_client::Error::surely_not_applied) => {}
+            Err(_) => seen.unknown += 1,
+        }
         match result {
             _ if !measured.contains(&answered) => {}
-            Ok(()) => seen.latencies.push((answered - sent).as_micros() as u32),
+            Ok(true) => {
+                seen.latencies.push((answered - sent).as_micros() as u32);
+                seen.answered_at.push((answered - measured.start).as_micros() as u64);
+            }
+            Ok(false) => seen.unmet += 1,
             Err(error) => {
                 if seen.errors == 0 {
                     eprintln!("{error}");
