@@ -154,7 +154,7 @@ const SHORT: [Short; 6] = [
     },
     Short { workload: "lww-skewed", nemeses: &["clock", "clock-day", "kill"], seconds: 25, secure: true },
     Short { workload: "register", nemeses: &["members"], seconds: 12, secure: true },
-    Short { workload: "cas", nemeses: &["kill", "partition", "damage"], seconds: 12, secure: false },
+    Short { workload: "cas", nemeses: &["kill", "partition", "damage"], seconds: 10, secure: false },
 ];
 
 fn main() -> ExitCode {

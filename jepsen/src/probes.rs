@@ -98,7 +98,8 @@ pub async fn wait_for_hints(cluster: &Cluster, patience: Duration) {
     }
 }
 
-/// Reads each key through each node. Returns a text for each read that got no answer in time.
+/// Reads each key through each node. Returns a text for each read that got no answer in time. The time begins
+/// with the first failure, because a long run has so many keys that reading them takes longer than `patience`.
 pub async fn final_reads(
     workload: &dyn Workload,
     reader: &mut Worker,
@@ -107,11 +108,11 @@ pub async fn final_reads(
     patience: Duration,
 ) -> Vec<String> {
     let mut unread = Vec::new();
-    let end = Instant::now() + patience;
+    let mut first_failure = None;
     for key in 0..keys {
         for node in nodes.iter().copied() {
             while !workload.final_read(reader, key, node).await {
-                if Instant::now() > end {
+                if first_failure.get_or_insert_with(Instant::now).elapsed() > patience {
                     unread.push(format!("key {key} through n{}", node + 1));
                     break;
                 }

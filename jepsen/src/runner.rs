@@ -368,7 +368,7 @@ async fn run_parts(
     plan: &Plan,
     purges: bool,
 ) -> Result<(), String> {
-    const LONG: Duration = Duration::from_secs(180);
+    const LONG: Duration = Duration::from_secs(120);
     let mut rng = StdRng::seed_from_u64(plan.seed);
     let mut time = plan.time;
     let early: Vec<usize> = (0..nemeses.len()).filter(|at| !nemeses[*at].needs().clocks).collect();

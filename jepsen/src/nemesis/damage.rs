@@ -6,10 +6,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
+use rand::seq::SliceRandom as _;
 use tokio::time::{Instant, sleep};
 
 use super::fault::{Act, Fault, Needs};
-use super::victims::{choose, names, no_node};
+use super::victims::{names, no_node};
 use crate::client::{Client, Params};
 use crate::cluster::commit_log::CommitLog;
 use crate::cluster::{Cluster, READY_WITHIN};
@@ -89,8 +90,9 @@ impl Fault for Damage {
     fn start<'a>(&'a mut self, cluster: &'a mut Cluster, rng: &'a mut StdRng) -> Act<'a> {
         Box::pin(async move {
             cluster.settle().await?;
-            let members = cluster.members();
-            for node in choose(rng, &members, members.len()) {
+            let mut members = cluster.members();
+            members.shuffle(rng);
+            for node in members {
                 cluster.kill(node).await;
                 let keys = damage(cluster, node).await;
                 cluster.start_node(node).await?;

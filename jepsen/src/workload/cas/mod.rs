@@ -57,8 +57,9 @@ impl Workload for Cas {
     fn settings(&self) -> Settings {
         let steps = self.purposes.iter().map(|purpose| match purpose {
             Purpose::Unique => 4..=10,
-            // These get more writes than a key keeps receipts.
-            Purpose::Register | Purpose::Counter | Purpose::Lock => 60..=200,
+            Purpose::Lock => 10..=80,
+            // A long life has more writes than a key keeps receipts. A short one may have no retry, which delays the purge.
+            Purpose::Register | Purpose::Counter => 10..=160,
         });
         Settings {
             config: PURGING,
@@ -71,8 +72,8 @@ impl Workload for Cas {
         Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(TICK_MS - attempts::wall_ms() % TICK_MS)).await;
             if worker.rng.random_bool(REVISITS) {
-                let stride = self.purposes.len() as u64;
-                key -= stride * worker.rng.random_range(0..=REVISITED_KEYS.min(key / stride));
+                let back = self.purposes.len() as u64 * worker.rng.random_range(1..=REVISITED_KEYS);
+                key = key.checked_sub(back).unwrap_or(key);
             }
             match Purpose::of(key, self.purposes) {
                 _ if worker.rng.random_bool(0.25) => _ = reads::read(worker, key).await,
