@@ -9,7 +9,9 @@
 //! `UPDATE_GOLDEN=1 cargo test --test rooms golden` writes into the scripts what the machines do now. Read the
 //! difference before you commit it.
 
+mod acceptor;
 mod background;
+mod cas;
 mod founding;
 mod owners;
 mod quorum;
@@ -127,7 +129,7 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 18] = [
+const MACHINES: [(&str, Begin); 22] = [
     ("put", quorum::put),
     ("read", quorum::read),
     ("forward", quorum::forward),
@@ -146,6 +148,10 @@ const MACHINES: [(&str, Begin); 18] = [
     ("agenda", rebalance::agenda),
     ("founder", founding::founder),
     ("sessions", replay::sessions),
+    ("proposer", cas::proposer),
+    ("acceptor", acceptor::acceptor),
+    ("cas-get", cas::get),
+    ("receipts", cas::receipts),
 ];
 
 /// Runs a script. Returns it with the effects that the machines really asked for.
@@ -185,10 +191,10 @@ fn every_machine_does_what_its_scripts_say() {
     let entries = entries.chain(folder("src/antientropy/scripts")).chain(folder("src/tombstone/scripts"));
     let entries = entries.chain(folder("src/replica/scripts")).chain(folder("src/rebalance/scripts"));
     let entries = entries.chain(folder("src/ring/transition/scripts")).chain(folder("src/ring/scripts"));
-    let entries = entries.chain(folder("src/security/scripts"));
+    let entries = entries.chain(folder("src/security/scripts")).chain(folder("src/quorum/cas/scripts"));
     let mut scripts: Vec<PathBuf> = entries.map(|e| e.expect("an entry").path()).collect();
     scripts.sort();
-    assert!(scripts.len() >= 93, "some scripts are missing");
+    assert!(scripts.len() >= 109, "some scripts are missing");
     for path in scripts {
         let text = std::fs::read_to_string(&path).expect("a script");
         assert!(text.starts_with("# Rule "), "{}: the first line states the rule", path.display());

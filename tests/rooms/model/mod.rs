@@ -8,6 +8,7 @@
 //! Each model has canaries: the same search without one of the rules must find the fault that the rule
 //! prevents.
 
+mod cas;
 mod founding;
 mod lww;
 mod owners;
@@ -73,6 +74,9 @@ impl Hasher for Mixer {
         self.write_u64(number.into());
     }
     fn write_u16(&mut self, number: u16) {
+        self.write_u64(number.into());
+    }
+    fn write_u32(&mut self, number: u32) {
         self.write_u64(number.into());
     }
     fn write_usize(&mut self, number: usize) {

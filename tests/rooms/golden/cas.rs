@@ -1,0 +1,216 @@
+//! The words of the scripts for the coordinator, the gets and the receipts of `cas` keys.
+//!
+//! A ballot `1.5.0` is an epoch, a number and a sequel. A version `1.5.0:7` is a vote for the value 7, whose stamp is the ballot's
+//! number. `:copy` or `:expires=100` may follow. `none` is a missing record, and `sent` the last version that the coordinator sent.
+//! A write is `add 1 id=3` or `set 7 id=3`, perhaps with `if=absent`, `if=5`, `repeat` or `untimed`. The id is also its time.
+
+use quoral::quorum::cas::messages::{CommandId, Effect, Event, Plan, Poll, Response};
+use quoral::quorum::cas::proposer::Proposer;
+use quoral::quorum::read::Readable;
+use quoral::quorum::tally::Tally;
+use quoral::types::ids::{MapVersion, Nonce, RequestId};
+use quoral::types::time::ClockReading;
+use quoral::version::cas::command::{Addition, CasWrite, Command, CommandResult, Mutation, Precondition};
+use quoral::version::cas::draft::{Draft, Moment};
+use quoral::version::cas::receipts::{Attempt, Outcome, Receipts};
+use quoral::version::cas::version::{BallotNumber, CasBallot, CasVersion, Register};
+
+use super::*;
+
+const DEADLINE: Mono = Mono(5_000);
+
+fn number(words: &[&str], name: &str) -> Option<u64> {
+    options(words).get(name).map(|text| text.parse().expect("a number"))
+}
+
+pub fn ballot(text: &str) -> CasBallot {
+    let parts: Vec<u32> = text.split('.').map(|part| part.parse().expect("a ballot like 1.5.0")).collect();
+    CasBallot {
+        epoch: MapVersion(parts[0].into()),
+        number: BallotNumber(parts[1].into()),
+        process: Nonce(1),
+        sequel: parts[2],
+    }
+}
+
+pub fn version(text: &str) -> Option<Arc<CasVersion>> {
+    let parts: Vec<&str> = text.split(':').collect();
+    let payload = match *parts.get(1)? {
+        "tombstone" => Payload::Tombstone,
+        value => Payload::Value(value.to_owned().into()),
+    };
+    let ballot = ballot(parts[0]);
+    let expires_at = number(&parts, "expires").map(WallMs);
+    let register = Register { stamp: Stamp(ballot.number.0), payload, expires_at, ..Register::ABSENT };
+    Some(Arc::new(CasVersion {
+        ballot,
+        is_vote: !parts.contains(&"copy"),
+        register,
+        receipts: Receipts::default(),
+    }))
+}
+
+fn command(words: &[&str]) -> Command {
+    let mutation = match *words {
+        ["get", ..] => return Command::Read,
+        ["set", value, ..] => Mutation::Put(value.to_owned().into()),
+        ["add", amount, ..] => {
+            Mutation::Add(Addition { amount: amount.parse().expect("a number"), min: None, max: None })
+        }
+        _ => panic!("not a command: {words:?}"),
+    };
+    let condition = options(words)
+        .remove("if")
+        .map(|old| if old == "absent" { Precondition::Absent } else { Precondition::Value(old.into()) });
+    let id = number(words, "id").expect("a write has an id");
+    let id_time = (!words.contains(&"untimed")).then_some(WallMs(id));
+    let attempt = Attempt { id: RequestId(id.into()), id_time, is_first: !words.contains(&"repeat") };
+    Command::Write(CasWrite { mutation, condition, ttl_ms: None, attempt })
+}
+
+fn moment(now: Mono, words: &[&str]) -> Moment {
+    let mono = ClockReading { process: Nonce(number(words, "process").unwrap_or(1)), at: now };
+    Moment { wall: WallMs(number(words, "wall").unwrap_or(0)), stamp: Stamp(1), mono }
+}
+
+fn show_ballot(ballot: CasBallot) -> String {
+    format!("{}.{}.{}", ballot.epoch.0, ballot.number.0, ballot.sequel)
+}
+
+fn show_value(register: &Register) -> String {
+    register.value().map_or("tombstone".into(), |value| value.escape_ascii().to_string())
+}
+
+pub fn show_version(version: &CasVersion) -> String {
+    let copy = if version.is_vote { "" } else { ":copy" };
+    format!("{}:{}{copy}", show_ballot(version.ballot), show_value(&version.register))
+}
+
+fn show_result(result: &CommandResult) -> String {
+    match result.outcome {
+        Ok(Outcome::Applied { stamp, sum }) => format!("applied stamp={} sum={sum}", stamp.0),
+        Ok(Outcome::Unchanged) => format!("unchanged found={}", show_value(&result.found)),
+        Ok(other) => format!("{other:?}"),
+        Err(obstacle) => format!("refused {obstacle:?}"),
+    }
+}
+
+#[derive(Default)]
+struct ProposerScript {
+    machine: Proposer,
+    commands: u64,
+    poll: Poll,
+    sent: Option<Arc<CasVersion>>,
+}
+
+/// The owners are n1, n2 and n3. `begin` names a second list with `next=`.
+pub fn proposer(_: &[&str]) -> Box<dyn Scripted> {
+    Box::<ProposerScript>::default()
+}
+
+impl ProposerScript {
+    fn event(&mut self, now: Mono, words: &[&str]) -> Event {
+        let heard = |from, response| Event::Heard(self.poll, node(from), Some(response));
+        match *words {
+            ["begin", text, ..] => {
+                let old = Tally::new(nodes("n1,n2,n3"), 2);
+                let voters = options(words).get("next").map_or(old.clone(), |next| old.and(nodes(next), 2));
+                let low_water = BallotNumber(number(words, "mark").unwrap_or(0));
+                Event::Begin(Plan {
+                    ballot: ballot(text),
+                    low_water,
+                    voters,
+                    moment: moment(now, words),
+                    random: 0,
+                })
+            }
+            ["promised", from, "sent"] => heard(from, Response::Promised(self.sent.clone())),
+            ["promised", from, text] => heard(from, Response::Promised(version(text))),
+            ["accepted", from] => heard(from, Response::Accepted),
+            ["outbid", from] => heard(from, Response::Outbid(BallotNumber(0))),
+            ["alarm"] => Event::Alarm,
+            _ => {
+                self.commands += 1;
+                Event::Submit(CommandId(self.commands), command(words), DEADLINE)
+            }
+        }
+    }
+
+    fn show(&mut self, effect: Effect) -> String {
+        match effect {
+            Effect::Prepare(poll, ballot) => {
+                self.poll = poll;
+                format!("prepare {}", show_ballot(ballot))
+            }
+            Effect::Accept(poll, version) => {
+                self.poll = poll;
+                let version = self.sent.insert(version);
+                format!("accept {} stamp={}", show_version(version), version.register.stamp.0)
+            }
+            Effect::Decided => "decided".into(),
+            Effect::Answer(id, Ok(decision)) => format!("answer {} {}", id.0, show_result(&decision.result)),
+            Effect::Answer(id, Err(applied)) => format!("answer {} failed applied={applied:?}", id.0),
+        }
+    }
+}
+
+impl Scripted for ProposerScript {
+    fn feed(&mut self, now: Mono, words: &[&str]) -> Vec<String> {
+        let event = self.event(now, words);
+        let mut effects = Vec::new();
+        self.machine.step(now, event, &mut effects);
+        self.machine.check_invariants();
+        effects.into_iter().map(|effect| self.show(effect)).collect()
+    }
+}
+
+struct GetScript(MapVersion);
+
+/// Each event lists the answers of a majority.
+pub fn get(plan: &[&str]) -> Box<dyn Scripted> {
+    Box::new(GetScript(MapVersion(number(plan, "epoch").expect("a get has an epoch"))))
+}
+
+impl Scripted for GetScript {
+    fn feed(&mut self, _: Mono, words: &[&str]) -> Vec<String> {
+        let answers: Vec<Single> =
+            words.iter().map(|text| version(text).map(Record::Cas).map(Arc::new)).collect();
+        let merged = Single::merge(&Vec::from_iter(&answers)).flatten().expect("some replica has a record");
+        let newest = merged.cas().expect("a `cas` record");
+        vec![format!("newest {} decided={}", show_value(&newest.register), newest.is_vote_in(self.0))]
+    }
+}
+
+struct ReceiptsScript {
+    keep: usize,
+    version: Option<CasVersion>,
+}
+
+/// Each write is a version of its own, which keeps `keep=` unpinned receipts. `pin N` is one version with N untimed writes.
+pub fn receipts(plan: &[&str]) -> Box<dyn Scripted> {
+    Box::new(ReceiptsScript { keep: options(plan)["keep"].parse().expect("a number"), version: None })
+}
+
+impl Scripted for ReceiptsScript {
+    fn feed(&mut self, now: Mono, words: &[&str]) -> Vec<String> {
+        let mut draft = Draft::new(self.version.as_ref(), moment(now, words));
+        let mut lines = Vec::new();
+        if let ["pin", count] = words {
+            for id in 1_000..1_000 + count.parse::<u64>().expect("a number") {
+                draft.run(&command(&["add", "0", "untimed", &format!("id={id}")]), None);
+            }
+        } else {
+            lines.push(show_result(&draft.run(&command(words), None)));
+        }
+        if draft.is_changed() {
+            let version = self.version.insert(draft.finish(ballot("1.1.0")));
+            version.receipts.trim_to(self.keep, 0);
+            lines.push(format!(
+                "version value={} pinned={}",
+                show_value(&version.register),
+                version.receipts.pinned()
+            ));
+        }
+        lines
+    }
+}
