@@ -5,6 +5,7 @@
 //! separately. A later item of the same key may have been applied in the meantime, so the order of the batch
 //! would change.
 
+use std::collections::BTreeSet;
 use std::future::IntoFuture;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use tokio::time::Instant;
 use crate::attempt::Attempt;
 use crate::client::Answered;
 use crate::conditional::Conditional;
-use crate::error::Error;
+use crate::error::{Code, Error};
 use crate::item::{Item, MixedOutcome, Outcome};
 use crate::keyspace::Keyspace;
 use crate::op::Op;
@@ -83,6 +84,8 @@ impl Batch {
     }
 
     /// Adds a conditional write, an add or a touch. If its condition fails, the other items still run.
+    ///
+    /// If a later item writes the same key, the batch is not sent again after a lost answer, because their order could change.
     pub fn conditional(self, write: impl Into<Conditional>) -> MixedBatch {
         MixedBatch(self).conditional(write)
     }
@@ -97,13 +100,23 @@ impl Batch {
     /// that is safe for every item.
     fn op(&self) -> Op {
         let has = |op| self.items.iter().any(|item| item.op == op);
-        if has(Op::Write) {
+        if has(Op::Write) || self.writes_after_a_condition() {
             Op::Write
         } else if has(Op::NamedWrite) {
             Op::NamedWrite
         } else {
             Op::Read
         }
+    }
+
+    /// A node forgets a first attempt whose condition has failed. A repeat would judge it again after the later write of its key, and
+    /// could apply it out of order.
+    fn writes_after_a_condition(&self) -> bool {
+        let mut judged = BTreeSet::new();
+        self.items.iter().filter(|item| item.op != Op::Read).any(|item| match item.is_conditional() {
+            true => !judged.insert(item.full_key()),
+            false => judged.contains(&item.full_key()),
+        })
     }
 
     /// The keys of deletes that lack a context are read first, in a batch of their own. If such a read fails, its error is the
@@ -162,12 +175,18 @@ impl Batch {
         let sent = client.send_hedged(self.op(), key, deadline, hedge_after, send);
         let Answered { answer, attempts, has_doubt } = sent.await?;
         let one = |(status, item): (_, &Item)| {
-            outcome(status, item.op, attempts)
-                .map_err(|error| if item.is_conditional() { error.of_conditional() } else { error })
-                .map_err(|error| if has_doubt && item.op != Op::Read { error.after_doubt() } else { error })
+            outcome(status, item.op, attempts).map_err(|error| error_of_item(item, error, has_doubt))
         };
         Ok(answer.statuses.into_iter().zip(&self.items).map(one).collect())
     }
+}
+
+/// `has_doubt` says that another attempt of the batch may have been applied.
+fn error_of_item(item: &Item, error: Error, has_doubt: bool) -> Error {
+    // An invalid put is invalid in each attempt. Whether an `add` is invalid depends on the value that it finds.
+    let is_always_refused = error.code == Code::InvalidArgument && !item.is_conditional();
+    let error = if item.is_conditional() { error.of_conditional() } else { error };
+    if has_doubt && item.op != Op::Read && !is_always_refused { error.after_doubt() } else { error }
 }
 
 fn outcome(status: proto::BatchStatus, op: Op, attempts: u32) -> Result<MixedOutcome, Error> {

@@ -34,6 +34,7 @@ use crate::proto;
 use crate::retry::{Budget, Decision, RequestState, RetryPolicy, decide, has_time_for_attempt, is_node_gone};
 use crate::route::{Candidate, Health, RoutingKey, RoutingTable, pick};
 use crate::streams::Streams;
+use crate::tries::Tries;
 
 type Check<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>;
 /// The `conflicts` of the keyspaces by name, and until when they may be used.
@@ -111,27 +112,6 @@ pub(crate) struct Answered<T> {
     pub attempts: u32,
     /// Whether an attempt besides the one that was answered may have been applied.
     pub has_doubt: bool,
-}
-
-/// Counts how often one request was sent to each endpoint.
-#[derive(Default)]
-struct Tries(Vec<(Arc<Endpoint>, u32)>);
-
-impl Tries {
-    fn add(&mut self, endpoint: &Arc<Endpoint>) {
-        match self.0.iter_mut().find(|(known, _)| Arc::ptr_eq(known, endpoint)) {
-            Some((_, count)) => *count += 1,
-            None => self.0.push((endpoint.clone(), 1)),
-        }
-    }
-
-    fn of(&self, endpoint: &Arc<Endpoint>) -> u32 {
-        self.0.iter().find(|(known, _)| Arc::ptr_eq(known, endpoint)).map_or(0, |(_, count)| *count)
-    }
-
-    fn most(&self) -> u32 {
-        self.0.iter().map(|(_, count)| *count).max().unwrap_or(0)
-    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

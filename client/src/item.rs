@@ -109,22 +109,27 @@ impl Item {
     }
 
     pub(crate) fn routing_key(&self) -> RoutingKey<'_> {
+        let (keyspace, partition_key, _) = self.full_key();
+        RoutingKey { keyspace, partition_key }
+    }
+
+    /// The keyspace, the partition key and the sort key.
+    pub(crate) fn full_key(&self) -> (&str, &[u8], &[u8]) {
         use batch_item::Request;
-        let (keyspace, partition_key): (&str, &[u8]) = match &self.request {
+        match &self.request {
             Request::Put(put) | Request::PutIf(proto::PutIfRequest { put: Some(put), .. }) => {
-                (&put.keyspace, &put.key)
+                (&put.keyspace, &put.key, &put.sort)
             }
             Request::Delete(delete)
             | Request::DeleteIf(proto::DeleteIfRequest { delete: Some(delete), .. }) => {
-                (&delete.keyspace, &delete.key)
+                (&delete.keyspace, &delete.key, &delete.sort)
             }
-            Request::Get(get) => (&get.keyspace, &get.key),
-            Request::Add(add) => (&add.keyspace, &add.key),
-            Request::Touch(touch) => (&touch.keyspace, &touch.key),
+            Request::Get(get) => (&get.keyspace, &get.key, &get.sort),
+            Request::Add(add) => (&add.keyspace, &add.key, &add.sort),
+            Request::Touch(touch) => (&touch.keyspace, &touch.key, &touch.sort),
             // Any node refuses a condition without its write.
-            Request::PutIf(_) | Request::DeleteIf(_) => ("", &[]),
-        };
-        RoutingKey { keyspace, partition_key }
+            Request::PutIf(_) | Request::DeleteIf(_) => ("", &[], &[]),
+        }
     }
 
     /// The request as a message for this attempt of a batch.

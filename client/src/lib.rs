@@ -125,6 +125,7 @@ mod scan;
 mod session;
 mod streams;
 mod tls;
+mod tries;
 mod update;
 mod values;
 

@@ -109,11 +109,9 @@ impl Claim {
             (Some(token), _) => token,
             // An earlier try got no answer, but has taken effect.
             (None, Some(current)) if current.value == self.owner => current.stamp,
-            (None, current) => {
-                return Ok(Acquisition::Busy {
-                    holder: current.map(|current| current.value).unwrap_or_default(),
-                });
-            }
+            (None, Some(current)) => return Ok(Acquisition::Busy { holder: current.value }),
+            // The answer to a repeat shows what is there now.
+            (None, None) => return Ok(Acquisition::Busy { holder: "an owner that is just leaving".into() }),
         };
         // Much of the time to live may be over.
         let since = Instant::now();

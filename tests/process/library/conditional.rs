@@ -168,6 +168,10 @@ async fn a_lost_answer_causes_no_second_effect() {
         keys.batch().put("batched", "v").conditional(keys.add("ticket", 1)).await.expect("sent again");
     assert_eq!(outcomes[1].as_ref().expect_err("no number").applied, Applied::Maybe);
 
+    let keys = losing_an_answer(node, &shop, "ordered", "ordered", RetryPolicy::default()).await;
+    let batch = keys.batch().conditional(keys.delete("ordered").if_value("v")).item(keys.put("ordered", "v"));
+    assert_eq!(batch.await.expect_err("a repeat would delete after the put").applied, Applied::Maybe);
+
     let keys = losing_an_answer(node, &shop, "text", "changed", RetryPolicy::NEVER).await;
     let mut once = Some("changed");
     let modified = keys.modify("text", move |_| Some(once.take().expect("called once"))).await;
