@@ -62,7 +62,10 @@ fn add_verb(facts: &mut Facts, path: &str, verb: &Command, parent: Option<&Comma
     }
     // The verbs below `help` repeat the whole tree.
     for below in verb.get_subcommands().filter(|_| verb.get_name() != "help") {
-        add_verb(facts, &format!("{path} {}", below.get_name()), below, Some(verb));
+        // Only `lock` of the same binary calls this verb.
+        if below.get_name() != "lock-child" {
+            add_verb(facts, &format!("{path} {}", below.get_name()), below, Some(verb));
+        }
     }
 }
 
