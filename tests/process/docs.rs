@@ -3,6 +3,8 @@
 //! Each page begins in an empty folder with three new nodes, and its examples are run in their order. The tour follows the
 //! README, so these two share their nodes. `docs/examples.rs` says which blocks are run, and how their output is compared.
 //!
+//! `QUORAL_DOCS_PAGE=docs/tour.md` runs only that page, and those that share its nodes.
+//!
 //! The tests of the crate `quoral-client` compile the examples in Rust.
 //!
 //! What differs from a reader's terminal:
@@ -199,7 +201,8 @@ fn the_examples_of_the_documentation_work() {
     let python = python();
     let mut failures = Vec::new();
     let mut count = 0;
-    for group in pages() {
+    let only = std::env::var("QUORAL_DOCS_PAGE").ok();
+    for group in pages().into_iter().filter(|group| only.as_ref().is_none_or(|page| group.contains(page))) {
         let mut reader = Reader::new(python.clone());
         for page in group {
             let text =
@@ -219,7 +222,7 @@ fn the_examples_of_the_documentation_work() {
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    assert!(count > 20, "only {count} examples were found");
+    assert!(count > if only.is_some() { 0 } else { 20 }, "only {count} examples were found");
 }
 
 #[test]
