@@ -116,8 +116,8 @@ impl Cluster {
     /// Starts all nodes at once, with users in their first map. `access` gets that map, which has the ids of the keyspaces.
     pub fn with_access(setup: Setup, access: fn(&ClusterMap) -> Access) -> Cluster {
         // A real cluster begins with a vote. Here that would add a change of the map to each simulation.
-        let map = first_map(&config(0, &setup), &setup.spaces);
-        let first_map = ClusterMap { level: setup.level, access: Arc::new(access(&map)), ..map };
+        let map = first_map(&config(0, &setup), &setup);
+        let first_map = ClusterMap { access: Arc::new(access(&map)), ..map };
         Cluster::begin(setup, first_map)
     }
 

@@ -7,7 +7,7 @@ use quoral::canary::Canary;
 use quoral::ring::release::ReleaseLevel;
 use quoral::security::login::Mode;
 use quoral::types::limits;
-use quoral::types::policy::Conflicts;
+use quoral::types::policy::{Conflicts, Durability};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -105,7 +105,8 @@ impl Mix {
         !disks && !self.clocks && !self.wild_clocks && !self.clocks_back
     }
 
-    fn draw(rng: &mut StdRng) -> Mix {
+    /// Draws all kinds but the lost disk, which not every scenario can bear.
+    pub fn draw(rng: &mut StdRng) -> Mix {
         // With many kinds of faults, two rare kinds seldom meet. With few kinds they do.
         let often = one_of(rng, [0.15, 0.4, 0.75]);
         Mix {
@@ -155,7 +156,7 @@ pub struct Draw {
     pub chaos_ms: u64,
 }
 
-fn one_of<T: Copy, const N: usize>(rng: &mut StdRng, choices: [T; N]) -> T {
+pub fn one_of<T: Copy, const N: usize>(rng: &mut StdRng, choices: [T; N]) -> T {
     choices[rng.random_range(0..N)]
 }
 
@@ -216,6 +217,7 @@ pub fn draw(seed: u64, canary: Option<Canary>) -> Draw {
         spaces: spaces.into_iter().map(Arc::new).collect(),
         weather,
         sync_ms: one_of(rng, [0, 2, 10, 50]),
+        durability: Durability::Always,
         requests_limit: one_of(rng, [4, 16, 8_192, 8_192]),
         // Values have only a few bytes.
         bytes_limit: one_of(rng, [12, 64, limits::BYTES_IN_FLIGHT, limits::BYTES_IN_FLIGHT]),

@@ -9,6 +9,7 @@
 //! `QUORAL_SIM_LOG=quoral=debug` prints what the nodes log.
 
 mod canaries;
+mod cas;
 mod check;
 mod client;
 mod clock;

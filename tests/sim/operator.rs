@@ -40,7 +40,7 @@ impl Operator {
     }
 
     /// Runs the simulation until the operator's host has done a job.
-    fn run<T: 'static>(&self, cluster: &mut Cluster, job: impl Future<Output = T> + 'static) -> T {
+    pub fn run<T: 'static>(&self, cluster: &mut Cluster, job: impl Future<Output = T> + 'static) -> T {
         let result = Rc::new(RefCell::new(None));
         let slot = result.clone();
         let sent = self.jobs.send(Box::pin(async move { drop(slot.replace(Some(job.await))) }));

@@ -25,7 +25,6 @@ use quoral::storage::Storage;
 use quoral::storage::memory::MemoryStorage;
 use quoral::types::ids::{DiskId, Incarnation, NodeId};
 use quoral::types::limits;
-use quoral::types::policy::Durability;
 use turmoil::Sim;
 
 use super::{Setup, mix};
@@ -44,6 +43,8 @@ pub struct Host {
     pub storage: Arc<MemoryStorage>,
     /// How far its wall clock is ahead.
     pub offset: Offset,
+    /// Whether its node was told to leave the cluster. Then the others may refuse it at a start.
+    pub leaves: AtomicBool,
     /// How many times the host was started.
     pub(super) lives: AtomicU64,
     /// How many disks the host has lost.
@@ -66,6 +67,11 @@ impl Host {
     /// Lets the node propose a change of the cluster's nodes soon.
     pub fn edit(&self, edit: ClusterEdit) {
         self.edits.lock().expect("no panic while it is held").push_back(edit);
+    }
+
+    /// Whether a change that was ordered is not made yet.
+    pub fn has_edits(&self) -> bool {
+        !self.edits.lock().expect("no panic while it is held").is_empty()
     }
 
     /// Proposes the changes that were ordered. One that fails is tried again later.
@@ -104,7 +110,7 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
             name: name(index),
             zone: zone(index),
             data_dir: PathBuf::new(),
-            durability: Durability::Always,
+            durability: setup.durability,
         },
         listen: ListenConfig {
             client: any(7400),
@@ -145,9 +151,10 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
 }
 
 /// The cluster map that all nodes start with. It has a founding id, so that a simulation need not begin with a vote.
-pub(super) fn first_map(config: &Config, spaces: &[Arc<Space>]) -> ClusterMap {
+pub(super) fn first_map(config: &Config, setup: &Setup) -> ClusterMap {
     let mut map = bootstrap_map(config).and_then(|map| map.founded(0)).expect("a valid list");
-    for space in &spaces[1..] {
+    map.level = setup.level;
+    for space in &setup.spaces[1..] {
         let Space { name, conflicts, n, r, w, sloppy } = (**space).clone();
         let ttl_ms = (name == BRIEF).then_some(BRIEF_TTL_MS);
         let wanted = NewKeyspace { name, conflicts, n: Some(n), r: Some(r), w: Some(w), sloppy, ttl_ms };
@@ -187,6 +194,10 @@ async fn live(host: Arc<Host>, config: Config, map: ClusterMap, loss: Loss, seed
             drop(node);
             return pending().await;
         }
+        Err(StartError::Refused { .. }) if host.leaves.load(Ordering::Relaxed) => {
+            drop(node);
+            return pending().await;
+        }
         Err(other) => return Err(other.into()),
     }
     node.open().await;
@@ -218,6 +229,7 @@ pub(super) fn add_host(
         id: config.node.id,
         storage: Arc::new(MemoryStorage::new()),
         offset: Arc::new(AtomicU64::new(setup.offsets[index])),
+        leaves: AtomicBool::new(false),
         lives: AtomicU64::new(0),
         disks: AtomicU64::new(0),
         ready: AtomicBool::new(false),

@@ -6,6 +6,7 @@ use quoral::canary::Canary;
 use quoral::ring::release::ReleaseLevel;
 use quoral::security::login::Mode;
 use quoral::types::limits;
+use quoral::types::policy::Durability;
 
 use crate::draw::default_space;
 use crate::history::Space;
@@ -39,6 +40,8 @@ pub struct Setup {
     pub weather: Weather,
     /// How long a sync takes on a healthy disk, in milliseconds.
     pub sync_ms: u64,
+    /// Whether the nodes sync before they acknowledge a write.
+    pub durability: Durability,
     /// Most requests in progress at one node.
     pub requests_limit: usize,
     /// Most bytes of values in these requests.
@@ -66,6 +69,7 @@ impl Setup {
             spaces: vec![Arc::new(default_space(offsets.len())), Arc::new(siblings)],
             weather,
             sync_ms: 0,
+            durability: Durability::Always,
             requests_limit: limits::REQUESTS_IN_FLIGHT,
             bytes_limit: limits::BYTES_IN_FLIGHT,
             upkeep: Upkeep::USUAL,

@@ -1,0 +1,78 @@
+//! Whole nodes with a `cas` keyspace, under the faults of the swarm, and with damaged records and changing owners.
+//!
+//! [`scenario`] draws a seed, [`run`] plays it with the clients of [`workload`], and [`checker`] judges what they were told.
+//! [`scripts`] has short scenarios with one subject each. The environment variables are those of the swarm.
+
+mod checker;
+mod checker_tests;
+mod client;
+mod history;
+mod run;
+mod scenario;
+mod scripts;
+mod stage;
+mod workload;
+
+use quoral::canary::Canary;
+
+use self::run::Totals;
+use crate::processes::run_each;
+
+/// Its name must not contain that of the swarm, or the command for one would run both.
+const TEST: &str = "cas::seeds";
+
+fn replay(seed: u64) -> String {
+    let release = if cfg!(debug_assertions) { "" } else { " --release" };
+    format!("QUORAL_SIM_SEEDS={seed}..{} cargo test{release} --test sim {TEST} -- --nocapture", seed + 1)
+}
+
+/// Runs the seeds in `QUORAL_SIM_SEEDS`, or else a few. It goes on after a seed that fails or panics.
+#[test]
+fn seeds() {
+    let Some(seeds) = crate::seeds() else {
+        // Together these have a lost disk, damaged records, new owners and purges.
+        let failed = run_each(TEST, crate::SEEDS, vec!["2..4".into(), "15..16".into()]);
+        return assert!(
+            failed.is_empty(),
+            "the output above says what is wrong with these seeds: {failed:?}"
+        );
+    };
+    let mut totals = Totals::default();
+    let mut failed = Vec::new();
+    for seed in seeds.clone() {
+        let scenario = scenario::draw(seed);
+        println!("seed {seed}: {scenario}");
+        let played = std::panic::catch_unwind(|| run::run(&scenario));
+        let (counts, verdict) =
+            played.unwrap_or_else(|_| (Totals::default(), Err("a panic, see above".into())));
+        println!("    {counts}");
+        totals.extend(counts);
+        if let Err(text) = verdict {
+            println!("seed {seed} failed: {text}\nrun it again with:\n    {}", replay(seed));
+            failed.push(seed);
+        }
+    }
+    println!("{} seeds, {} failed; in all: {totals}", seeds.count(), failed.len());
+    assert!(failed.is_empty(), "these seeds failed: {failed:?}\n    {}", replay(failed[0]));
+}
+
+/// The drawn scenarios find a planted bug without a script that tells them how.
+#[test]
+#[ignore = "long: it runs scenarios until one fails"]
+fn a_drawn_scenario_finds_votes_that_are_not_synced() {
+    if !crate::canaries::has_canaries() {
+        return;
+    }
+    let mut with_blackouts =
+        (0..500).map(scenario::draw).filter(|one| one.blackout_after_ms.is_some() && one.setup.sync_ms > 5);
+    let finding = with_blackouts.find_map(|mut scenario| {
+        println!("seed {}", scenario.setup.seed);
+        scenario.setup.canary = Some(Canary::AckBeforeSync);
+        std::panic::catch_unwind(|| run::run(&scenario))
+            .ok()?
+            .1
+            .err()
+            .filter(|text| text.starts_with("no order"))
+    });
+    println!("{}", finding.expect("no seed finds the canary"));
+}
