@@ -98,8 +98,7 @@ pub async fn wait_for_hints(cluster: &Cluster, patience: Duration) {
     }
 }
 
-/// Reads each key through each node. Returns a text for each read that got no answer in time. The time begins
-/// with the first failure, because a long run has so many keys that reading them takes longer than `patience`.
+/// Reads each key through each node. Returns a text for each read that got no answer in time.
 pub async fn final_reads(
     workload: &dyn Workload,
     reader: &mut Worker,
@@ -108,11 +107,11 @@ pub async fn final_reads(
     patience: Duration,
 ) -> Vec<String> {
     let mut unread = Vec::new();
-    let mut first_failure = None;
+    let end = Instant::now() + patience;
     for key in 0..keys {
         for node in nodes.iter().copied() {
             while !workload.final_read(reader, key, node).await {
-                if first_failure.get_or_insert_with(Instant::now).elapsed() > patience {
+                if Instant::now() > end {
                     unread.push(format!("key {key} through n{}", node + 1));
                     break;
                 }
