@@ -2,14 +2,15 @@
 //!
 //! Invariants:
 //! 1. They have their own calls. An older node would ignore a new field of a put, and write without the condition.
-//! 2. They are never hedged. A node forgets a first attempt whose condition fails, so a hedge could take effect after the caller
-//!    has heard "not applied". A hedge would also gain little, because the other node forwards it to the same coordinator.
+//! 2. A node forgets a first attempt whose condition fails, so a hedge can still take effect. Then "not applied" is believed only
+//!    from a repeat, whose outcome the key remembers. A batch with such a write is not hedged.
 //! 3. Without a request id they are not sent again after a lost answer. The condition could fail because of the first attempt.
 
 use std::future::IntoFuture;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tonic::Response;
 
 use crate::attempt::{Attempt, millis};
 use crate::client::{Answered, Client};
@@ -21,7 +22,7 @@ use crate::proto::batch_item::Request;
 use crate::proto::precondition::Kind;
 use crate::proto::{self, session_response};
 use crate::request::{Answer, Delete, Put, RequestId, STREAMED_BYTES_MAX};
-use crate::streams::wrong_kind_of_answer;
+use crate::streams::{StreamError, wrong_kind_of_answer};
 use crate::values::{Key, Stamp, Verdict};
 
 /// A put or delete with a condition, as [`Put::if_absent`] makes it. An [`Add`] or a [`Touch`] converts into one.
@@ -182,13 +183,28 @@ impl Conditional {
                 false => attempt.by_call(request).await,
             }
         };
-        let deadline = client.deadline(item.timeout);
-        verdict(client.send_hedged(item.op, Some(item.routing_key()), deadline, None, send).await)
+        verdict(client, item, send).await
     }
 }
 
-pub(crate) fn verdict(sent: Result<Answered<session_response::Outcome>, Error>) -> Result<Verdict, Error> {
-    let Answered { answer, attempts, .. } = sent.map_err(Error::of_conditional)?;
+/// Sends a conditional write until its outcome is certain.
+pub(crate) async fn verdict<F>(
+    client: &Client,
+    item: &Item,
+    send: impl Fn(Attempt) -> F,
+) -> Result<Verdict, Error>
+where
+    F: Future<Output = Result<Response<session_response::Outcome>, StreamError>>,
+{
+    let deadline = client.deadline(item.timeout);
+    let ask = || client.send_request(item.op, Some(item.routing_key()), deadline, &send);
+    let Answered { mut answer, mut attempts, has_doubt } = ask().await.map_err(Error::of_conditional)?;
+    if has_doubt && matches!(&answer, session_response::Outcome::Conditional(judged) if !judged.applied) {
+        item.copies.note();
+        let repeat = Box::pin(ask()).await.map_err(Error::after_doubt)?;
+        answer = repeat.answer;
+        attempts += repeat.attempts;
+    }
     match answer {
         session_response::Outcome::Conditional(answer) => Ok(Verdict::new(answer, attempts)),
         _ => Err(wrong_kind_of_answer()),

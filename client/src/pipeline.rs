@@ -78,9 +78,8 @@ impl Pipeline {
     /// Sends a conditional write, an add or a touch through the pipeline.
     pub async fn conditional(&self, write: impl Into<Conditional>) -> Result<Verdict, Error> {
         let item = write.into().item;
-        let deadline = self.client.deadline(item.timeout);
         let send = |attempt: Attempt| attempt.on_stream(&self.streams, |attempt| item.for_stream(attempt));
-        verdict(self.client.send_hedged(item.op, Some(item.routing_key()), deadline, None, send).await)
+        verdict(&self.client, &item, send).await
     }
 
     /// Sends a put, get or delete with its options.

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::condition::{ConditionArgs, report};
+use super::condition::{ConditionArgs, report, send};
 use super::global::{Global, parse_ttl};
 use super::kv::KeyArgs;
 use super::output::CliResult;
 use super::request::client_key;
+use crate::types::ids::RequestId;
 
 /// Give a value in a cas keyspace a new time to live.
 #[derive(Debug, Args)]
@@ -28,6 +29,11 @@ pub struct TouchArgs {
     ttl: Option<Duration>,
     #[command(flatten)]
     condition: ConditionArgs,
+    /// Id of this write, 32 hex digits.
+    ///
+    /// If the write is sent again with the same id, it is applied only once.
+    #[arg(long, value_name = "HEX")]
+    request_id: Option<RequestId>,
 }
 
 impl TouchArgs {
@@ -44,6 +50,6 @@ impl TouchArgs {
         if let Some(value) = self.condition.value() {
             touch = touch.if_value(value);
         }
-        report(global, &key, &touch.await?)
+        report(global, &key, &send(touch, self.request_id).await?)
     }
 }

@@ -371,12 +371,11 @@ async fn an_attempt_is_the_first_only_while_no_other_can_have_taken_effect() {
 }
 
 #[tokio::test]
-async fn a_conditional_write_is_not_hedged() {
-    let (shared, nodes) = nodes(2).await;
-    lock(&shared).stalls_streams = true;
-    let keys = keys(builder(&nodes).routing(false).hedge_after(Some(Duration::from_millis(1))));
-    let error = keys.add("k", 1).timeout(Duration::from_millis(500)).await.expect_err("no answer");
-    assert_eq!(error.attempts, 1);
+async fn a_failed_condition_is_not_believed_while_its_hedge_can_take_effect() {
+    let (_shared, nodes) = nodes(2).await;
+    let keys =
+        keys(builder(&nodes).routing(false).streams(false).hedge_after(Some(Duration::from_millis(1))));
+    assert!(keys.add("k", 1).await.expect("an answer").applied);
 }
 
 /// The fake nodes refuse conditional writes as the releases before level 5 do.

@@ -58,6 +58,8 @@ pub struct State {
     pub forbids_streams: bool,
     /// Whether requests on streams get no answer.
     pub stalls_streams: bool,
+    /// How many adds have come that were no first attempts.
+    pub repeated_adds: tokio::sync::watch::Sender<u32>,
 }
 
 pub type Shared = Arc<Mutex<State>>;
@@ -268,11 +270,16 @@ impl Kv for Fake {
         Err(Status::unimplemented(""))
     }
 
+    /// A first attempt is out of bounds, and says so when its hedge has come. The hedge is applied, but only later repeats hear that.
     async fn add(
         &self,
-        _: Request<quoral::proto::AddRequest>,
+        request: Request<quoral::proto::AddRequest>,
     ) -> Result<Response<quoral::proto::ConditionalResponse>, Status> {
-        Err(Status::unimplemented(""))
+        let repeats = lock(&self.0).repeated_adds.clone();
+        let applied = !request.get_ref().first_attempt;
+        repeats.send_modify(|count| *count += u32::from(applied));
+        repeats.subscribe().wait_for(|count| *count > u32::from(applied)).await.expect("the sender lives");
+        Ok(Response::new(quoral::proto::ConditionalResponse { applied, ..Default::default() }))
     }
 
     async fn touch(
