@@ -16,6 +16,7 @@
 mod addresses;
 mod bad_input;
 mod batch;
+mod cas;
 mod cli;
 mod client;
 mod closed_log;

@@ -8,12 +8,16 @@ use quoral::frontend::grpc::{batch, convert};
 use quoral::storage::memory::MemoryStorage;
 use quoral::storage::{Batch, Storage as _, schema};
 use quoral::types::error::{Applied, Failure};
-use quoral::types::ids::{KeyspaceId, PartitionId};
+use quoral::types::ids::{KeyspaceId, MapVersion, Nonce, PartitionId};
 use quoral::types::key::Key;
 use quoral::types::limits;
 use quoral::types::policy::{Level, check_name};
-use quoral::types::time::WallMs;
+use quoral::types::time::{ClockReading, Mono, WallMs};
+use quoral::version::cas::command::Command;
+use quoral::version::cas::draft::{Draft, Moment};
+use quoral::version::cas::version::{BallotNumber, CasBallot, CasVersion};
 use quoral::version::codec;
+use quoral::version::hlc::Stamp;
 use quoral::version::record::Record;
 use quoral::wire;
 
@@ -35,12 +39,30 @@ pub fn put(storage: &MemoryStorage, key: &[u8], value: Vec<u8>) {
     storage.write(&batch).expect("memory has no limit");
 }
 
+/// Runs a command as the coordinator of a `cas` key does. Any version and any command must give a record that can be stored.
+pub fn next_version(base: Option<&CasVersion>, command: &Command) -> Record {
+    let process = Nonce(1);
+    let mut draft = Draft::new(
+        base,
+        Moment { wall: NOW, stamp: Stamp::at(NOW), mono: ClockReading { process, at: Mono(1 << 30) } },
+    );
+    draft.run(command, None);
+    let record = Record::Cas(
+        draft.finish(CasBallot { epoch: MapVersion(3), number: BallotNumber(7), process, sequel: 0 }).into(),
+    );
+    assert_eq!(codec::decode_record(&codec::encode_record(&record)).as_ref(), Ok(&record));
+    record
+}
+
 /// Decodes a record, and calls every function on it that a reader calls.
 pub fn record(bytes: &[u8]) -> Option<Record> {
     let record = codec::decode_record(bytes).ok()?;
     let again = codec::decode_record(&codec::encode_record(&record));
     assert_eq!(again.as_ref(), Ok(&record), "what was decoded can be stored again");
     assert_eq!(record.problem(), None);
+    if let Ok(version) = record.cas() {
+        next_version(Some(version), &Command::Read);
+    }
     assert!(record.live(NOW).len() <= record.versions());
     assert!(record.context().is_canonical());
     let _ = (record.stamp(), record.digest(), record.payload_bytes());

@@ -26,7 +26,7 @@ use quoral::version::hlc::Stamp;
 use quoral::version::record::{LwwVersion, Payload, Record};
 use quoral::wire;
 
-use super::checks::{a_key, put, record, write};
+use super::checks::{a_key, next_version, put, record, write};
 use super::parts::Parts;
 
 const CLUSTER: ClusterId = ClusterId(0x1122_3344_5566_7788_99aa_bbcc_ddee_ff00);
@@ -79,7 +79,12 @@ fn operation(operation: proto::Operation) {
         };
     }
     match read(operation) {
-        Some(Asked::Acceptor(..) | Asked::Propose(..) | Asked::Fence(..)) => {}
+        Some(Asked::Acceptor(question, _)) => again!(Acceptor, question),
+        Some(Asked::Propose(propose, _)) => {
+            next_version(None, &propose.command);
+            again!(Propose, propose);
+        }
+        Some(Asked::Fence(fence, _)) => again!(Fence, fence),
         Some(Asked::Store(store, _)) => {
             a_key("default", &store.key);
             drop(record(&store.record));

@@ -151,3 +151,19 @@ async fn a_stream_ends_when_its_token_is_revoked_or_expires() {
     assert_refused(&end.expect_err("revoked"), Code::Unauthenticated, &["revoked"]);
     assert_eq!(open(&secured, &token).await.1.err().map(|status| status.code()), Some(Code::Unauthenticated));
 }
+
+#[tokio::test]
+async fn a_write_that_tells_what_is_there_needs_both_rights() {
+    use crate::cas::{add, put_if};
+    let secured = Secured::made(1).start_with("");
+    secured.admin("keyspace create cas --conflicts cas");
+    let shop = secured.user(&secured.token("add shop --read cas:r --write cas:w --write cas:rw"));
+    let mut kv = KvClient::new(shop.channel(secured.node().client));
+    for (key, lacking) in [("r", "`write`"), ("w", "`read`")] {
+        let create = put_if(key, "1", proto::precondition::Kind::Absent(true));
+        assert_refused(&kv.put_if(create).await.expect_err(key), Code::PermissionDenied, &[lacking]);
+        assert_refused(&kv.add(add(key, 1)).await.expect_err(key), Code::PermissionDenied, &[lacking]);
+    }
+    assert!(kv.add(add("rw", 1)).await.expect("both rights").into_inner().applied);
+    kv.put(proto::PutRequest { keyspace: "cas".into(), ..put("w", "1") }).await.expect("it tells nothing");
+}

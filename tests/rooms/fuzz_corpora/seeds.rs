@@ -24,6 +24,7 @@ use quoral::ring::layout::{ClusterMap, Member, NewKeyspace};
 use quoral::ring::partition::Partitions;
 use quoral::ring::release::ReleaseLevel;
 use quoral::rpc::messages::Question;
+use quoral::rpc::messages::cas::Propose;
 use quoral::rpc::messages::owners::AskCopies;
 use quoral::rpc::messages::trees::{CompareLists, CompareNodes, CompareRoots, FetchRecords, TreeRoot};
 use quoral::storage::Write;
@@ -37,6 +38,8 @@ use quoral::types::ids::{
 use quoral::types::key::Key;
 use quoral::types::policy::Conflicts;
 use quoral::types::time::WallMs;
+use quoral::version::cas::command::{Addition, CasWrite, Command, Mutation};
+use quoral::version::cas::receipts::Attempt;
 use quoral::version::codec::{ClientContext, encode_context, encode_record, sealed_context};
 use quoral::version::dvv::{Actor, Context, Dot};
 use quoral::version::hlc::Stamp;
@@ -44,6 +47,7 @@ use quoral::version::record::{LwwVersion, Payload, Record, Sibling};
 use quoral::wire;
 
 use super::strangers;
+use super::targets::checks::next_version;
 use super::targets::parts::joined;
 use super::targets::{KEY_TAG, MINTER};
 
@@ -114,6 +118,12 @@ fn body(line: Option<Line>, record: &Record) -> Vec<u8> {
     quoral::storage::schema::open(b"key", &sealed).expect("was just sealed").to_vec()
 }
 
+fn add() -> Command {
+    let mutation = Mutation::Add(Addition { amount: 3, min: Some(0), max: None });
+    let attempt = Attempt { id: entry().id, id_time: None, is_first: false };
+    Command::Write(CasWrite { mutation, condition: None, ttl_ms: Some(1_000), attempt })
+}
+
 fn records() -> Seeds {
     let line = Line { incarnation: MINTER.1, birth: Birth(1), counter: 2 };
     let pair = |line, own: &Record, other: &Record| joined(&[&body(line, own)], &encode_record(other));
@@ -122,6 +132,7 @@ fn records() -> Seeds {
         ("lww-superseded", pair(None, &lww(6 << 16, "new"), &lww(5 << 16, "old"))),
         ("siblings", pair(Some(line), &siblings(), &later_siblings())),
         ("siblings-back", pair(Some(line), &later_siblings(), &siblings())),
+        ("cas", pair(None, &next_version(None, &add()), &next_version(None, &Command::Read))),
         ("two-policies", pair(Some(line), &siblings(), &lww(1 << 16, "x"))),
     ]
 }
@@ -220,6 +231,8 @@ fn client_requests() -> Seeds {
         timeout_ms: 100,
     };
     let session = |request| proto::SessionRequest { id: 300, request: Some(request) }.encode_to_vec();
+    let condition = Some(proto::Precondition { kind: Some(proto::precondition::Kind::Stamp(5 << 16)) });
+    let put_if = proto::PutIfRequest { put: Some(put()), condition, keep_ttl: true };
     let deadline = joined(&[b"250m"], &[]);
     let none = joined(&[b""], &[]);
     vec![
@@ -235,6 +248,7 @@ fn client_requests() -> Seeds {
         ("keyspace", of_kind(4, &none, &keyspace.encode_to_vec())),
         ("batch", of_kind(5, &deadline, &batch.encode_to_vec())),
         ("session-put", of_kind(6, &none, &session(proto::session_request::Request::Put(put())))),
+        ("session-put-if", of_kind(6, &none, &session(proto::session_request::Request::PutIf(put_if)))),
         ("session-get", of_kind(6, &none, &session(proto::session_request::Request::Get(get())))),
     ]
 }
@@ -355,6 +369,14 @@ fn operations() -> proto::Operations {
         Kind::RunRepair(proto::RunRepair { run: 7, keyspace_id: Some(1), partition: Some(3) }),
         Kind::Proofs(true),
         Kind::Workers("scrub".into()),
+        Kind::Accept(encode_record(&next_version(None, &add())).into()),
+        kind_of(Propose {
+            keyspace: quoral::types::ids::KeyspaceId(1),
+            key: super::targets::checks::key().0,
+            command: add(),
+            timeout: std::time::Duration::from_secs(1),
+        }),
+        Kind::Fence(7),
     ];
     proto::Operations {
         node_id: "00000000000000a1".into(),
