@@ -177,7 +177,7 @@ async fn a_bad_message_is_answered_and_the_session_goes_on() {
     send.send(Ok(SessionRequest { id: 1, request: None })).await.expect("it reads");
     assert_eq!(
         next(&mut answers).await,
-        (1, Err("request: is missing: must be a put, a get or a delete".into()))
+        (1, Err("request: is missing: must be a put, a get or a delete, or a conditional write".into()))
     );
     send.send(get(1, "")).await.expect("it reads");
     assert_eq!(next(&mut answers).await, (1, Err("key: must have at least 1 byte".into())));

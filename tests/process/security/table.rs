@@ -59,8 +59,14 @@ async fn is_allowed(secured: &Secured, dialer: &Dialer, port: &str, call: &str) 
                 .call(node.client, &path, &proto::ScanRequest { key: "k".into(), ..Default::default() })
                 .await
         }
-        // These four have the key in the same field.
-        (_, "Kv/Get" | "Kv/Put" | "Kv/Delete" | "Cluster/Explain") => {
+        // These two have the key and the condition in the same fields.
+        (_, "Kv/PutIf" | "Kv/DeleteIf") => {
+            let put = Some(proto::PutRequest { key: "k".into(), ..Default::default() });
+            let condition = Some(proto::Precondition { kind: Some(proto::precondition::Kind::Absent(true)) });
+            dialer.call(node.client, &path, &proto::PutIfRequest { put, condition, keep_ttl: false }).await
+        }
+        // These have the key in the same field.
+        (_, "Kv/Add" | "Kv/Touch" | "Kv/Get" | "Kv/Put" | "Kv/Delete" | "Cluster/Explain") => {
             dialer
                 .call(node.client, &path, &proto::GetRequest { key: "k".into(), ..Default::default() })
                 .await
