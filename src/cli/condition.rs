@@ -11,7 +11,7 @@ use quoral_client::{Conditional, Stamp, Verdict};
 use serde_json::{Map, Value};
 
 use super::escape::excerpt;
-use super::global::{Global, whole};
+use super::global::Global;
 use super::output::{self, CliError, CliResult, Exit};
 use super::request::{key_object, millis, show_key, siblings_json};
 use crate::proto;
@@ -24,11 +24,15 @@ pub struct ConditionArgs {
     /// In a cas keyspace: only if the value has this stamp, else exit 4.
     ///
     /// `quoral get KEY --stamp` prints it.
-    #[arg(long, value_name = "STAMP", value_parser = whole::<u64>(0..=u64::MAX), group = "condition")]
+    #[arg(long, value_name = "STAMP", value_parser = parse_stamp, group = "condition")]
     if_stamp: Option<u64>,
     /// In a cas keyspace: only if the key has this value, else exit 4.
     #[arg(long, value_name = "OLD", allow_negative_numbers = true, group = "condition")]
     if_value: Option<OsString>,
+}
+
+fn parse_stamp(text: &str) -> Result<u64, &'static str> {
+    text.trim().parse().map_err(|_| "must be the whole number that `quoral get KEY --stamp` prints")
 }
 
 impl ConditionArgs {

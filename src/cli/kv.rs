@@ -126,6 +126,9 @@ pub struct PutArgs {
     /// Time to live of the value, such as 10s or 7d.
     #[arg(long, value_name = "TIME", value_parser = super::global::parse_duration)]
     ttl: Option<Duration>,
+    /// With a condition: keep the time of expiry of the old value.
+    #[arg(long, requires = "condition")]
+    keep_ttl: bool,
     #[command(flatten)]
     write: WriteArgs,
 }
@@ -272,6 +275,9 @@ impl PutArgs {
         if let Some(mut put) = conditional!(put, self.write) {
             if let Some(ttl) = self.ttl {
                 put = put.ttl(ttl);
+            }
+            if self.keep_ttl {
+                put = put.keep_ttl();
             }
             return condition::report(global, &key, &condition::send(put, self.write.request_id).await?);
         }

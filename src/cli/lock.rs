@@ -8,8 +8,9 @@
 
 mod process_tree;
 
+use std::convert::Infallible;
 use std::ffi::OsString;
-use std::io::ErrorKind;
+use std::io::{ErrorKind, IsTerminal as _};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::Stdio;
 use std::time::Duration;
@@ -23,8 +24,9 @@ use self::process_tree::{ProcessTree, is_in_foreground};
 use super::global::{Caller, Global, parse_duration, parse_ttl};
 use super::kv::KeyArgs;
 use super::output::{CliError, CliResult, Exit, note};
-use super::request::client_key;
+use super::request::{client_key, show_key};
 use super::signals::Signals;
+use crate::types::key::Key;
 
 /// The longest time between SIGTERM and SIGKILL. If the key was deleted, another holder may be running already.
 const GRACE_MAX: Duration = Duration::from_secs(5);
@@ -63,7 +65,7 @@ fn lost(what_then: &str) -> CliError {
 }
 
 impl LockArgs {
-    /// Prints nothing but errors, because stdout belongs to the command.
+    /// Prints only to stderr, because stdout belongs to the command.
     pub async fn run(self, global: &Global) -> CliResult {
         let key = self.key.parse()?;
         // This client learns of all nodes, so the lock outlives the node that the user has named.
@@ -73,6 +75,7 @@ impl LockArgs {
         let held = tokio::select! {
             held = lock.wait(self.wait.unwrap_or(Duration::MAX)).into_future() => held.map_err(not_started)?,
             signal = signals.next_kind() => return Ok(by_signal(signal.as_raw())),
+            never = say_that_it_waits(&key) => match never {},
         };
         let exit = match self.start(global, &held) {
             Ok(child) => Ok(self.supervise(child, &held, &mut signals).await?),
@@ -131,6 +134,18 @@ impl LockArgs {
             }
         }
     }
+}
+
+/// Only on a terminal, because cron mails whatever a job prints.
+async fn say_that_it_waits(key: &Key) -> Infallible {
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    if std::io::stderr().is_terminal() {
+        note(format!(
+            "quoral: waiting for the lock {}; `quoral get` of this key shows its holder",
+            show_key(key)
+        ));
+    }
+    std::future::pending().await
 }
 
 /// Exit code 6 would say that the command may have run. At worst, the key stays taken until it expires.

@@ -289,8 +289,8 @@ impl ClusterMap {
             return Ok(());
         }
         let problem = format!(
-            "`cas` needs level 5, but the cluster has level {}: all nodes must run this release and be connected \
-             (`quoral status --wide` shows them)",
+            "`cas` needs level 5, but the cluster has level {}: it rises when all nodes have run this release for \
+             upgrade.settle_ms (`quoral status --wide` says what it waits for)",
             self.level
         );
         Err(Invalid::new("conflicts", problem))

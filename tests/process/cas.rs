@@ -60,7 +60,7 @@ async fn read(kv: &mut Kv, key: &str) -> proto::GetResponse {
 async fn buyers_at_all_nodes_share_a_stock_and_hear_the_same_after_a_crash() {
     let mut cluster = start(3);
     let nodes = cluster.all_clients();
-    kv(nodes[0]).put(plain("stock", "20\n")).await.expect("a put");
+    kv(nodes[0]).put(plain("stock", "\u{feff}20\r\n")).await.expect("a put");
     let buy = |shift: usize| {
         let nodes = nodes.clone();
         for_each((0..60).collect(), 30, move |buyer: usize| {
@@ -130,6 +130,12 @@ async fn bad_input_is_named_and_changes_nothing() {
     ] {
         assert_refused(&kv.put_if(request).await.expect_err(problem), Code::InvalidArgument, &[problem]);
     }
+    let with_context = proto::PutRequest { context: before[0].context.clone(), ..plain("text", "tea") };
+    assert_refused(
+        &kv.put(with_context).await.expect_err("a context"),
+        Code::InvalidArgument,
+        &["--if-stamp"],
+    );
     let touch = proto::TouchRequest { keyspace: "cas".into(), key: bytes("text"), ..Default::default() };
     assert_refused(&kv.touch(touch).await.expect_err("no ttl"), Code::InvalidArgument, &["ttl"]);
     assert_eq!([read(&mut kv, "text").await, read(&mut kv, "number").await], before);

@@ -94,6 +94,14 @@ impl Coordinator {
     ) -> Result<WriteDone, Failure> {
         let w = majority(route, "w", request.w, request.sloppy)?;
         client_context(&request.context, route, &request.key)?;
+        // Such a put would seem to replace only what its client has read. Older clients add a context to each delete by themselves.
+        if !request.context.is_empty()
+            && request.conditional.is_none()
+            && request.payload != Payload::Tombstone
+        {
+            let problem = "is no condition in a `cas` keyspace: leave it out, or write only if the key is unchanged (--if-stamp)";
+            return Err(Invalid::new("context", problem).into());
+        }
         let session = same_session(request.session.as_ref())?;
         let write = self.cas_write(&request, route)?;
         let is_add = matches!(write.mutation, Mutation::Add(_));

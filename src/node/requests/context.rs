@@ -38,7 +38,7 @@ pub fn context_of(record: &Record, key_tag: u32) -> Bytes {
     codec::encode_context(&context).into()
 }
 
-/// The context of a `cas` key. It replaces nothing, but programs that pass contexts around work in such a keyspace too.
+/// The context of a `cas` key. A plain put that brings it back is refused, so that a program made for `siblings` loses no update.
 pub fn context_of_stamp(stamp: Stamp, route: &Route, key: &Key) -> Bytes {
     let key_tag = codec::key_tag(route.position, key.sort_key());
     codec::encode_context(&ClientContext { key_tag, dots: Context::new(), stamp }).into()

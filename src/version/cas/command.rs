@@ -120,7 +120,9 @@ pub struct CommandResult {
     pub found: Register,
 }
 
-/// The number in a value, or 0 for an absent key. Blanks and line ends around it are allowed, as `echo 5` leaves one.
+/// The number in a value, or 0 for an absent key. Blanks, line ends and a byte order mark are allowed, as `echo` and editors add them.
 pub fn number_in(value: Option<&Bytes>) -> Option<i64> {
-    value.map_or(Some(0), |value| std::str::from_utf8(value.trim_ascii()).ok()?.parse().ok())
+    value.map_or(Some(0), |value| {
+        std::str::from_utf8(value).ok()?.trim_start_matches('\u{feff}').trim_ascii().parse().ok()
+    })
 }

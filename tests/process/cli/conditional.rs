@@ -71,6 +71,9 @@ fn a_failed_condition_exits_4_and_shows_what_is_there() {
     let stored = || shop.json(0, "get k")["siblings"][0].take();
     assert_eq!(written["stamp"], stored()["stamp"]);
     let expiry = stored()["expires_at_ms"].as_u64().expect("an expiry");
+    shop.run(0, "put k -1 --if-value -1 --keep-ttl");
+    assert_eq!(stored()["expires_at_ms"], expiry);
+    shop.run(2, "put k -1 --keep-ttl");
     shop.run(0, "touch k --ttl 2h");
     assert!(stored()["expires_at_ms"].as_u64() > Some(expiry + 3_000_000));
     shop.run(0, "del k --if-value -1");
