@@ -32,7 +32,7 @@ pub struct ConditionArgs {
 }
 
 fn parse_stamp(text: &str) -> Result<u64, &'static str> {
-    text.trim().parse().map_err(|_| "must be the whole number that `quoral get KEY --stamp` prints")
+    text.trim().parse().map_err(|_| "must be a whole number, as `quoral get KEY --stamp` prints it")
 }
 
 impl ConditionArgs {
