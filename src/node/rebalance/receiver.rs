@@ -103,6 +103,12 @@ impl ReceiverParts {
     /// Does the same as [`ReceiverParts::take`]. Returns also how many bytes the page had.
     async fn take_page(&self, question: PageQuestion) -> (Outcome, u64) {
         let PageQuestion { tree, source, after, place } = question;
+        let condition = match (place, self.map.borrow().owners_of(tree)) {
+            (Some(place), _) => Condition::Accepts(tree, place.ticket),
+            // This node may give the partition away and delete its copy before the page comes. Nothing would delete those records.
+            (None, Some(owners)) => Condition::Agrees(tree, owners),
+            (None, None) => return (Outcome::Failed, 0),
+        };
         let bytes = self.with_pace(|pace| pace.bytes());
         let began = self.clock.mono();
         // The age of the page counts from here, before any record in it is read.
@@ -134,7 +140,7 @@ impl ReceiverParts {
         let is_busy = is_busy || self.admission.is_busy();
         let turn = if is_busy { TRANSFER_TURN.1 } else { TRANSFER_TURN.0 };
         let (last, more) = (page.last.clone(), page.more);
-        let (outcome, stored_in) = match self.store(tree, page, until, turn, place).await {
+        let (outcome, stored_in) = match self.store(tree, page, until, turn, place, condition).await {
             Ok(stored_in) => (Outcome::Stored(last, more), stored_in),
             Err(problem) => {
                 tracing::debug!(%source, problem, ?tree, "a page of records can't be stored");
@@ -172,6 +178,7 @@ impl ReceiverParts {
         until: Mono,
         turn: Duration,
         place: Option<PlaceQuestion>,
+        condition: Condition,
     ) -> Result<Duration, String> {
         let TransferPage { entries, last, more } = page;
         if last.is_empty() && place.is_none() {
@@ -207,10 +214,9 @@ impl ReceiverParts {
                 PagePosition::Refill(position.write(tree))
             }
         };
-        let condition = place.map(|place| Condition::Accepts(tree, place.ticket));
         let count = records.len();
         let page = IncomingPage { tree, records, position, until, turn };
-        let stored = self.committer.store_page(page, condition).await.map_err(|cause| match cause {
+        let stored = self.committer.store_page(page, Some(condition)).await.map_err(|cause| match cause {
             Cause::NotBegun => "it was on its way for too long".to_string(),
             cause => format!("{cause:?}"),
         })?;

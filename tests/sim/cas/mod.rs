@@ -30,8 +30,9 @@ fn replay(seed: u64) -> String {
 #[test]
 fn seeds() {
     let Some(seeds) = crate::seeds() else {
-        // Together these have a lost disk, damaged records, new owners and purges.
-        let failed = run_each(TEST, crate::SEEDS, vec!["2..4".into(), "15..16".into()]);
+        // Together these have a lost disk, damaged records, new owners and purges. In the last one a page of a refill comes
+        // after its partition was given away.
+        let failed = run_each(TEST, crate::SEEDS, vec!["2..4".into(), "15..16".into(), "435..436".into()]);
         return assert!(
             failed.is_empty(),
             "the output above says what is wrong with these seeds: {failed:?}"
