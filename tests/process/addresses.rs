@@ -94,3 +94,41 @@ fn a_node_that_has_joined_finds_the_others_when_all_addresses_are_new() {
         if is_known { Ok(()) } else { Err(text) }
     });
 }
+
+/// The only founder has no list of the others, and one contact would give none of them a majority.
+#[test]
+fn nodes_that_have_all_joined_find_a_majority_when_all_addresses_are_new() {
+    let mut cluster = Cluster::start(1);
+    let founder = cluster.all_clients();
+    for number in 2..=4 {
+        let mut node = newcomer(&cluster, &format!("n{number}"), &format!("00000000000000a{number}"));
+        node.start();
+        wait_until_staged(&founder, &node.name);
+        cluster.nodes.push(node);
+    }
+    commit(&founder);
+    cluster.wait_ready();
+
+    cluster.kill_all();
+    (0..4).for_each(|index| move_node(&mut cluster, index));
+    let (first, joined) = cluster.nodes.split_first().expect("four nodes");
+    first.configure(
+        "",
+        &format!("partitions = 32\nnodes = [\n{}]\n", listed(&first.id, &first.name, first.peer)),
+    );
+    for node in joined {
+        let others =
+            cluster.nodes.iter().filter(|other| other.id != node.id).map(|other| other.peer.to_string());
+        node.configure("", &format!("join = {:?}\n", Vec::from_iter(others)));
+    }
+    cluster.start_all();
+    eventually(WITHIN, || {
+        let text = said(&cli(&[cluster.nodes[0].client], &["status", "--wide"]).0);
+        if cluster.nodes.iter().all(|node| text.contains(&node.peer.to_string())) {
+            Ok(())
+        } else {
+            Err(text)
+        }
+    });
+    cluster.wait_ready();
+}

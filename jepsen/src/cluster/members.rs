@@ -165,7 +165,7 @@ impl Cluster {
         }
         for at in nodes {
             let others: Vec<usize> = self.members().into_iter().filter(|other| other != at).collect();
-            self.configure(*at, &others[..others.len().min(1)])?;
+            self.configure(*at, &others)?;
             self.start_node(*at).await?;
         }
         Ok(())

@@ -2,7 +2,7 @@
 //!
 //! A machine or container may come back with another IP address. The node can still connect to the others, but they
 //! look for it at the old address. So the node proposes a cluster map with its new address. All other nodes follow
-//! the map. If all machines have new addresses, each node must find one other node first: by the bootstrap list of
+//! the map. If all machines have new addresses, each node must find a majority first: by the bootstrap list of
 //! its configuration, or by a name that leads to it.
 //!
 //! Invariant: a node puts an address into the map only after it has found itself there. So a wrong setting of
@@ -85,8 +85,8 @@ impl OwnPlace {
         };
         Some(format!(
             "no other node reaches this one, so it gets no writes. They look for it at {known}{mistake}. If this \
-             lasts, check that {advertised} leads to this node, and that bootstrap.nodes has the present address of \
-             at least one other node"
+             lasts, check that {advertised} leads to this node, and that bootstrap.nodes or bootstrap.join has the \
+             present addresses of the other nodes"
         ))
     }
 

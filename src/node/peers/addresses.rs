@@ -3,7 +3,7 @@
 //! The cluster map has an address for each node. When a node gets a new address, it changes the map itself
 //! (`src/node/lifecycle/own_address.rs`). But when several nodes get new addresses at once, they can't reach each
 //! other to change the map. Then the addresses in the bootstrap list of the configuration help: it is enough if
-//! each node finds one other node by it. So both are tried in turn, first the one in the map.
+//! the nodes find a majority by it. So both are tried in turn, first the one in the map.
 //!
 //! A node that has joined later has no such list, but `bootstrap.join`. That has addresses without ids, so the node asks
 //! who answers there (`src/node/peers/contacts.rs`), and adds the answer to the list.
