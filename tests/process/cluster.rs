@@ -21,9 +21,9 @@ pub const BINARY: &str = env!("CARGO_BIN_EXE_quoral");
 pub const READY_WITHIN: Duration = Duration::from_secs(60);
 /// How many lines of each log a failed test prints.
 const TAIL_LINES: usize = 40;
-/// The ports are between 10 240 and 32 000. The system takes higher ones for outgoing connections.
+/// Higher ports belong to `clients/python/tests/cluster.py`, which runs at the same time. Its ports seem free while a node is down.
 const PORTS_FROM: u16 = 10_240;
-const PORTS_TO: u16 = 32_000;
+const PORTS_TO: u16 = 30_280;
 
 /// Finds `count` consecutive ports that are free for TCP and UDP, and that no other cluster of this process
 /// uses. Returns the first.

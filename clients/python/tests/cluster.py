@@ -26,7 +26,8 @@ READY_WITHIN = 60.0
 def free_base(nodes: int) -> int:
     """Returns a base port for which all ports of the nodes are free.
 
-    All of them are below the range that the system uses for outgoing connections.
+    All of them are below the range that the system uses for outgoing connections, and above those of
+    tests/process/cluster.rs, which runs at the same time.
     """
     slots: Sequence[int] = range(30_280, 32_700, 40)
     first = os.getpid() % len(slots)
