@@ -333,6 +333,10 @@ impl Reaper {
         if batch.records.iter().all(|dead| dead.record.cas().is_err()) {
             return ripe;
         }
+        // No fence can be set without a voter. The records stay in the batch, whose question then shows for whom they wait.
+        if voters.iter().any(|voter| *voter != self.parts.me && self.parts.links.up(*voter).is_none()) {
+            return BTreeSet::new();
+        }
         let unpinned = self.confirmed.ripe(doomed(), now, REQUEST_MEMORY);
         let mut candidates = Vec::new();
         for (at, dead) in batch.records.iter().enumerate() {
