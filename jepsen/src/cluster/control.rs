@@ -273,6 +273,29 @@ impl Cluster {
         Ok(())
     }
 
+    /// Waits until `status` of each member has an answer from all others.
+    ///
+    /// # Errors
+    ///
+    /// A member does not reach another one in time.
+    pub async fn wait_linked(&self, within: Duration) -> Result<(), Error> {
+        let end = Instant::now() + within;
+        for at in self.members() {
+            while !self
+                .operator()
+                .status(at)
+                .await
+                .is_ok_and(|status| status.nodes.iter().all(|node| node.finished.is_some()))
+            {
+                if Instant::now() > end {
+                    return Err(Error::Unable(format!("{} does not reach all members", self.nodes[at].name)));
+                }
+                sleep(POLL).await;
+            }
+        }
+        Ok(())
+    }
+
     /// Repairs the network, the clocks, the disks and the processes. Returns when all members are ready. Nodes
     /// whose disks failed are restarted, because a node may stop trusting such a disk.
     ///

@@ -206,6 +206,8 @@ impl Fault for KillWhenReady {
     fn start<'a>(&'a mut self, cluster: &'a mut Cluster, rng: &'a mut StdRng) -> Act<'a> {
         Box::pin(async move {
             cluster.settle().await?;
+            // The partition before this turn is over only when its links are back. A kill before that would be a second fault.
+            cluster.wait_linked(READY_WITHIN).await?;
             let (after, behind) = self.disturb(cluster, rng).await?;
             let mut candidates = cluster.members();
             candidates.retain(|node| Some(*node) != behind);
