@@ -117,6 +117,7 @@ const ANSWERS: Envelope = Envelope {
         limit(&[21, 7, 1, 2], "proofs.gaps.gaps.unreadable", GAP_PARTITIONS, Numbers),
         limit(&[21, 7, 1, 3], "proofs.gaps.gaps.unwritable", GAP_PARTITIONS, Numbers),
         limit(&[21, 9, 2], "proofs.security.keys", REPORTED, Elements),
+        limit(&[21, 10], "proofs.linked", NODES, Numbers),
         limit(&[22, 5], "disk.newcomers", NODES, Elements),
         limit(&[23, 1], "workers.workers", REPORTED, Elements),
         limit(&[23, 1, 8], "workers.workers.waits_for", 4 * NODES, Elements),

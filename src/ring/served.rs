@@ -1,7 +1,8 @@
 //! In how many partitions clients can read and write, judged by what each node says that it can do.
 //!
 //! A get needs `r` owners of each list that is in use, and a put needs `w` of them. An owner does not count in the
-//! partitions that it refuses. In a keyspace with sloppy quorums other nodes can take the place of owners.
+//! partitions that it refuses. In a keyspace with sloppy quorums other nodes can take the place of owners. A write is also forwarded, so it
+//! succeeds if an owner reaches enough of the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -52,6 +53,15 @@ pub struct Handicaps {
 /// The members that answer and take requests. All others are *away*.
 pub type Working = BTreeMap<NodeId, Handicaps>;
 
+/// The ways around the cut links of one node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Bridges {
+    /// The node through which the requests come.
+    pub from: NodeId,
+    /// The first node of each pair has a link to the second, and `from` has none.
+    pub links: BTreeSet<(NodeId, NodeId)>,
+}
+
 impl Handicaps {
     /// The partitions in which the node refuses reads of at least one of the keyspaces that `is_wanted` accepts.
     pub fn unreadable(&self, is_wanted: impl Fn(&KeyspaceId) -> bool) -> BTreeSet<PartitionId> {
@@ -67,11 +77,16 @@ struct Count {
     owners: usize,
     read: usize,
     write: usize,
+    /// The most owners that one owner reaches over a bridge.
+    bridged: usize,
+    /// Whether the node through which the requests come is an owner.
+    is_local: bool,
 }
 
 /// What a member can do in one keyspace.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Replica<'a> {
+    id: NodeId,
     reads: bool,
     writes: bool,
     gap: Option<&'a Gap>,
@@ -79,11 +94,24 @@ struct Replica<'a> {
 
 /// How many partitions have each count, for their first list of owners and for the second one. `members` is in the order of
 /// the map.
-fn counts(table: &Table, members: &[Replica<'_>], is_sloppy: bool) -> BTreeMap<(Count, Option<Count>), u32> {
+fn counts(
+    table: &Table,
+    members: &[Replica<'_>],
+    is_sloppy: bool,
+    bridges: Option<&Bridges>,
+) -> BTreeMap<(Count, Option<Count>), u32> {
     let mut counts = BTreeMap::new();
     for (assignment, partition) in table.partitions.iter().zip((0..=u16::MAX).map(PartitionId)) {
         let count = |owners: &[Owner]| {
-            let mut count = Count { owners: owners.len(), read: 0, write: 0 };
+            let mut count = Count { owners: owners.len(), read: 0, write: 0, bridged: 0, is_local: false };
+            if let Some(Bridges { from, links }) = bridges {
+                let nodes = || owners.iter().map(|owner| &members[usize::from(owner.node)]);
+                let behind =
+                    |near: &Replica<'_>| nodes().filter(|far| links.contains(&(near.id, far.id))).count();
+                count.bridged =
+                    nodes().filter(|near| near.writes && near.gap.is_none()).map(behind).max().unwrap_or(0);
+                count.is_local = nodes().any(|node| node.id == *from);
+            }
             let mut add = |node: &Replica<'_>| {
                 let is_unreadable = node.gap.is_some_and(|gap| gap.unreadable.contains(&partition));
                 let is_unwritable = node.gap.is_some_and(|gap| gap.unwritable.contains(&partition));
@@ -103,13 +131,14 @@ fn counts(table: &Table, members: &[Replica<'_>], is_sloppy: bool) -> BTreeMap<(
 
 impl ClusterMap {
     /// What each keyspace can't do now, in the order of the map.
-    pub fn served(&self, working: &Working) -> Vec<Served> {
+    pub fn served(&self, working: &Working, bridges: Option<&Bridges>) -> Vec<Served> {
         let mut served = BTreeMap::new();
         for table in self.layout.owners.to_tables(&self.keyspaces) {
             // A table may have a thousand keyspaces, but the nodes treat most of them alike.
             let mut known = BTreeMap::new();
             for keyspace in table.keyspaces.keys().filter_map(|id| self.keyspace_by_id(*id)) {
                 let replica = |node: NodeId| Replica {
+                    id: node,
                     reads: working.contains_key(&node),
                     writes: working.get(&node).is_some_and(|of| !of.is_disk_full),
                     gap: working.get(&node).and_then(|of| of.gaps.get(&keyspace.id)).map(|gap| &**gap),
@@ -117,7 +146,7 @@ impl ClusterMap {
                 let members: Vec<_> = self.layout.members.iter().map(|member| replica(member.id)).collect();
                 let counts = known
                     .entry((members, keyspace.sloppy))
-                    .or_insert_with_key(|(members, is_sloppy)| counts(&table, members, *is_sloppy));
+                    .or_insert_with_key(|(members, is_sloppy)| counts(&table, members, *is_sloppy, bridges));
                 let mut of = Served { keyspace: keyspace.name.clone(), unreadable: 0, unwritable: 0 };
                 for ((first, second), partitions) in counts {
                     let lists = || std::iter::once(first).chain(second);
@@ -126,9 +155,11 @@ impl ClusterMap {
                         of.unreadable += *partitions;
                     }
                     let writers = |list: &Count| match keyspace.conflicts {
-                        Conflicts::Lww | Conflicts::Siblings => list.write,
+                        // An owner coordinates these writes itself.
+                        Conflicts::Lww | Conflicts::Siblings if list.is_local => list.write,
+                        Conflicts::Lww | Conflicts::Siblings => list.write + list.bridged,
                         // Each write reads the key first.
-                        Conflicts::Cas => list.write.min(list.read),
+                        Conflicts::Cas => list.write.min(list.read) + list.bridged,
                     };
                     if lists().any(|list| writers(list) < quorum(list).w.into()) {
                         of.unwritable += *partitions;
@@ -185,9 +216,18 @@ mod tests {
         ];
         for (nodes, default, carts) in cases {
             let of_node = |(id, node): (u64, &Option<Handicaps>)| Some((NodeId(id), node.clone()?));
-            let served = map.served(&(1..).zip(nodes).filter_map(of_node).collect());
+            let served = map.served(&(1..).zip(nodes).filter_map(of_node).collect(), None);
             let found: Vec<_> = served.iter().map(|of| (of.unreadable, of.unwritable)).collect();
             assert_eq!(found, [default, carts], "{nodes:?}");
         }
+    }
+
+    #[test]
+    fn writes_pass_a_bridge_and_reads_do_not() {
+        let working = [1, 2].map(|id| (NodeId(id), Handicaps::default())).into();
+        let bridges = Bridges { from: NodeId(1), links: [(NodeId(2), NodeId(3))].into() };
+        let served = &samples::map(4).served(&working, Some(&bridges))[0];
+        // Node 2 writes with node 3 in the partitions of 2, 3 and 4. Those of 1, 3 and 4 have no bridge.
+        assert_eq!((served.unreadable, served.unwritable), (8, 4));
     }
 }

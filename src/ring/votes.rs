@@ -48,7 +48,7 @@ impl ClusterMap {
         // A node that leaves hands its last writes on to `w` owners, which is possible where puts are.
         let leaving: Vec<NodeId> =
             change.leaving.keys().copied().filter(|node| working.contains_key(node)).collect();
-        let is_stuck = !change.is_aborted && self.served(working).iter().any(|of| of.unwritable > 0);
+        let is_stuck = !change.is_aborted && self.served(working, None).iter().any(|of| of.unwritable > 0);
         let away: Vec<NodeId> =
             self.owning().into_iter().filter(|node| !working.contains_key(node)).collect();
         (is_stuck && !leaving.is_empty() && !away.is_empty()).then(|| {

@@ -641,6 +641,9 @@ pub struct Proofs {
     /// Not set by releases below level 4.
     #[prost(message, optional, tag = "9")]
     pub security: ::core::option::Option<crate::NodeSecurity>,
+    /// The ids of the nodes to which this one has a working link.
+    #[prost(uint64, repeated, tag = "10")]
+    pub linked: ::prost::alloc::vec::Vec<u64>,
 }
 /// Where a node refuses requests although it is an owner.
 #[derive(Clone, PartialEq, ::prost::Message)]

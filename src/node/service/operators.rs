@@ -299,6 +299,7 @@ impl ClusterHandler for NodeService {
             let map = self.maps.current();
             let (hints, mut standing) = tokio::join!(self.hints(by), self.standing.of_cluster(&map));
             let working = self.working(&map, &standing);
+            let bridges = standing.bridges(self.me());
             let now = self.coordinator.clock.wall();
             let security_notes = posture::notes(&standing.postures(&map), now);
             let mut view = |member: &Member| {
@@ -330,7 +331,7 @@ impl ClusterHandler for NodeService {
             };
             let nodes: Vec<NodeView> = map.layout.members.iter().map(&mut view).collect();
             StatusView {
-                served: map.served(&working),
+                served: map.served(&working, Some(&bridges)),
                 map_problem: map.vote_problem(&working),
                 cluster_id: map.cluster.to_string(),
                 layout_version: map.layout.version.0,

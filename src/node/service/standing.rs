@@ -15,7 +15,7 @@ use crate::node::rebalance::own_disk::OwnDisk;
 use crate::node::store::disks::Disks;
 use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::{homes, with_same_homes};
-use crate::ring::served::{Gap, Gaps, Handicaps, Working};
+use crate::ring::served::{Bridges, Gap, Gaps, Handicaps, Working};
 use crate::rpc::messages::disk::{AskDisk, DiskReport};
 use crate::rpc::messages::status::{AskStanding, Standing};
 use crate::security::posture::{Posture, Report};
@@ -59,6 +59,20 @@ impl ClusterStanding {
         map.layout.members.iter().map(|member| (&*member.name, posture(member.id))).collect()
     }
 
+    /// The links of other nodes to those members that have not answered, and to which `from` has none.
+    pub fn bridges(&self, from: NodeId) -> Bridges {
+        let is_cut = |far| {
+            !self.nodes.contains_key(far)
+                && self.nodes.get(&from).is_some_and(|own| !own.linked.contains(far))
+        };
+        let links =
+            self.nodes.iter().flat_map(|(near, standing)| standing.linked.iter().map(move |far| (near, far)));
+        Bridges {
+            from,
+            links: links.filter(|(_, far)| is_cut(*far)).map(|(near, far)| (*near, *far)).collect(),
+        }
+    }
+
     /// What the nodes that have answered can't do. A node that is not admitted yet does not answer.
     pub fn working(&self, map: &ClusterMap) -> Working {
         let handicaps = |standing: &Standing| Handicaps {
@@ -87,9 +101,11 @@ impl OwnStanding {
         let parts = &self.repairs.parts;
         let mut gaps = self.maps.refill.gaps(map, parts.trees.me);
         parts.trees.committer.with_places(|places| places.add_gaps(&mut gaps));
+        let is_linked = |node: &NodeId| self.links.up(*node).is_some_and(|link| !link.is_silent());
         let posture = self.maps.env.tls.as_ref().map(|tls| tls.posture()).unwrap_or_default();
         Standing {
             security: Some(Posture { is_beyond_loopback: self.is_beyond_loopback, ..posture }),
+            linked: map.layout.members.iter().map(|member| member.id).filter(is_linked).collect(),
             gaps: Some(gaps),
             abstains: !self.maps.votes(),
             proved: self.repairs.proofs(map),

@@ -17,7 +17,7 @@ use crate::security::posture::Posture;
 use crate::telemetry::finished::FinishedRequests;
 use crate::telemetry::workers::{Work, WorkReport};
 use crate::tombstone::due::DueTombstones;
-use crate::types::ids::{KeyspaceId, PartitionId};
+use crate::types::ids::{KeyspaceId, NodeId, PartitionId};
 use crate::types::time::WallMs;
 use crate::wire::reports;
 
@@ -234,6 +234,8 @@ pub struct Standing {
     pub abstains: bool,
     /// `None` from releases below level 4.
     pub security: Option<Posture>,
+    /// The nodes to which it has a working link. Empty from releases below level 5.
+    pub linked: BTreeSet<NodeId>,
 }
 
 /// Each gap is sent once, with all keyspaces that have it.
@@ -279,6 +281,7 @@ impl Question for AskStanding {
             finished: answer.finished.map(reports::finished),
             gaps: answer.gaps.map(write_gaps),
             abstains: answer.abstains,
+            linked: answer.linked.into_iter().map(|node| node.0).collect(),
             security: answer.security.map(reports::security),
         })
     }
@@ -306,6 +309,7 @@ impl Question for AskStanding {
             failed: told.failed,
         };
         Some(Standing {
+            linked: told.linked.into_iter().map(NodeId).collect(),
             proved: told.proved_ms.into_iter().map(WallMs).collect(),
             refill: told.refill.map(refill),
             damage: told.damage.map(damage),

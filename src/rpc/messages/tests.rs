@@ -300,6 +300,7 @@ fn questions_for_operators_arrive() {
     let gap = |at| crate::ring::served::Gap { unreadable: [PartitionId(at)].into(), ..Default::default() };
     let gaps = [(1, 7), (2, 9), (3, 7)].map(|(keyspace, at)| (KeyspaceId(keyspace), gap(at).into()));
     let standing = Standing {
+        linked: [NodeId(7)].into(),
         gaps: Some(gaps.into()),
         abstains: true,
         security: Some(crate::security::posture::Posture {
