@@ -20,9 +20,22 @@ pub struct Copy {
 
 /// Reads the record under `key`.
 pub fn fetch(storage: &dyn Storage, key: &[u8]) -> Result<Option<Copy>, LoadError> {
+    fetch_with(storage, key, codec::decode_record)
+}
+
+/// Only the bytes of the result have the receipts of a `cas` version.
+pub fn fetch_for_get(storage: &dyn Storage, key: &[u8]) -> Result<Option<Copy>, LoadError> {
+    fetch_with(storage, key, codec::decode_for_get)
+}
+
+fn fetch_with(
+    storage: &dyn Storage,
+    key: &[u8],
+    decode: fn(&[u8]) -> Result<Record, codec::BadBytes>,
+) -> Result<Option<Copy>, LoadError> {
     let Some(value) = storage.get(key)? else { return Ok(None) };
     let (_, bytes) = stored::split(key, &value)?;
-    let record = Arc::new(codec::decode_record(bytes)?);
+    let record = Arc::new(decode(bytes)?);
     let start = value.len() - bytes.len();
     let mut bytes = Bytes::from(value);
     bytes.advance(start);

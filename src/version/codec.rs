@@ -9,6 +9,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::cas::receipts::Receipts;
+use super::cas::version::CasVersion;
 use super::dvv::Context;
 use super::record::{LwwOrder, Record};
 use crate::types::error::Invalid;
@@ -91,6 +93,15 @@ pub fn decode_record(bytes: &[u8]) -> Result<Record, BadBytes> {
         Some(problem) => Err(BadBytes::Invariant(problem)),
         None => Ok(record),
     }
+}
+
+/// Leaves out the receipts of a `cas` version, which are most of its bytes. Such a record must never be stored.
+pub fn decode_for_get(bytes: &[u8]) -> Result<Record, BadBytes> {
+    /// How `postcard` encodes the third variant of [`Record`].
+    const CAS: u8 = 2;
+    let [RECORD_MARKER, FORMAT_VERSION, CAS, version @ ..] = bytes else { return decode_record(bytes) };
+    let (ballot, is_vote, register) = postcard::from_bytes(version).map_err(|_| BadBytes::Body("record"))?;
+    Ok(Record::Cas(CasVersion { ballot, is_vote, register, receipts: Receipts::default() }.into()))
 }
 
 /// Reads only the stamp and the node of an encoded record. Returns `None` if it is not an `lww` record.

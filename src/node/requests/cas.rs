@@ -157,7 +157,7 @@ impl Coordinator {
     }
 
     /// What the merged answers of a majority say, if it may be told (rules 3 and 12 of `src/quorum/cas/mod.rs`).
-    fn decided<'a>(&self, route: &Route, merged: &'a Record) -> Option<&'a Register> {
+    pub(super) fn decided<'a>(&self, route: &Route, merged: &'a Record) -> Option<&'a Register> {
         let version = merged.cas().ok().filter(|version| version.is_vote_in(route.owners().epoch))?;
         Some(&version.register).filter(|register| !register.has_expired(self.clock.wall()))
     }
@@ -172,7 +172,7 @@ impl Coordinator {
         let session = same_session(request.session.as_ref())?;
         let key = StoredKey::new(route.partition, route.keyspace.id, request.key.clone());
         let plan = self.read_plan(route, Some(Level::Quorum), 0, &[], deadline)?;
-        let done = self.read(plan, self.key_reading(route, key, false), Repairs::Never).await?;
+        let done = self.read(plan, self.key_reading(route, key, true), Repairs::Never).await?;
         let register = match done.answer.as_deref().map(|merged| self.decided(route, merged)) {
             None => Register::ABSENT,
             Some(Some(register)) => register.clone(),

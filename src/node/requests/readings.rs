@@ -78,7 +78,7 @@ impl Reading for KeyReading {
 
     fn accept(&self, answer: FetchAnswer, own: Option<Single>) -> Option<Single> {
         match answer {
-            FetchAnswer::Record(bytes) => Some(Some(Arc::new(codec::decode_record(&bytes).ok()?))),
+            FetchAnswer::Record(bytes) => Some(Some(Arc::new(codec::decode_for_get(&bytes).ok()?))),
             FetchAnswer::Same => own,
             FetchAnswer::Nothing => Some(None),
             FetchAnswer::Damaged(_) => None,
@@ -86,6 +86,7 @@ impl Reading for KeyReading {
     }
 
     fn stores(&self, repair: Arc<Record>) -> Vec<(StoredKey, Arc<Record>)> {
+        // A `cas` record has lost its receipts here, so gets of such keyspaces write nothing back.
         vec![(self.key.clone(), repair)]
     }
 }

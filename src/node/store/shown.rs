@@ -13,6 +13,7 @@ use super::Committer;
 use crate::replica::fetch::{self, Copy};
 use crate::replica::stored::LoadError;
 use crate::storage::Storage;
+use crate::types::error::Cause;
 use crate::version::codec;
 
 /// Something that was read from the storage.
@@ -29,6 +30,16 @@ impl<T: Send + 'static> Shown<T> {
         match self {
             Shown::Now(found) => Shown::Now(convert(found)),
             Shown::Later(found) => Shown::Later(Box::pin(async move { found.await.map(convert) })),
+        }
+    }
+
+    /// Fails if it may never be shown.
+    pub async fn wait(self) -> Result<T, Cause> {
+        match self {
+            Shown::Now(found) => Ok(found),
+            Shown::Later(found) => {
+                found.await.ok_or_else(|| Cause::Storage("a write could not be stored durably".into()))
+            }
         }
     }
 
@@ -59,13 +70,14 @@ impl Committer {
         Ok(self.once_synced(self.unsynced_group(key), copy))
     }
 
-    /// Does the same as [`Committer::fetch`], but shows no version to which this node may still give another stamp.
+    /// Does the same as [`Committer::fetch`], but shows no version to which this node may still give another stamp. It is for
+    /// gets, and decodes no receipts.
     pub fn fetch_final(&self, storage: &dyn Storage, key: &[u8]) -> Result<Shown<Option<Copy>>, LoadError> {
         let withheld = &self.writer().withheld;
         let mut found_before = None;
         loop {
             let replacements = withheld.replacements();
-            let copy = fetch::fetch(storage, key)?;
+            let copy = fetch::fetch_for_get(storage, key)?;
             let stamp = copy.as_ref().and_then(|copy| withheld.own_stamp(&copy.record));
             if let Some(released) = stamp.and_then(|stamp| withheld.wait_for(stamp)) {
                 return Ok(Shown::Later(Box::pin(self.clone().once_released(key.to_vec(), released))));
