@@ -15,6 +15,7 @@ pub mod types;
 pub mod ring;
 pub mod version;
 // Layer 2: protocols between nodes, logins and rights, and the storage engines.
+pub mod feed;
 pub mod gossip;
 pub mod quorum;
 pub mod security;

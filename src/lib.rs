@@ -7,7 +7,7 @@
 
 // Layers 0 to 3, whose root is `src/core.rs`.
 pub use quoral_core::{
-    antientropy, canary, gossip, hinted, machine, quorum, rebalance, replica, ring, security, storage,
+    antientropy, canary, feed, gossip, hinted, machine, quorum, rebalance, replica, ring, security, storage,
     telemetry, tombstone, types, version,
 };
 

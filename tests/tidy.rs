@@ -18,13 +18,14 @@ mod circles;
 mod reader;
 
 /// Rooms and their layers. A room imports itself and rooms of a lower number.
-const LAYERS: [(&str, u8); 23] = [
+const LAYERS: [(&str, u8); 24] = [
     ("canary", 0),
     ("machine", 0),
     ("types", 0),
     ("version", 1),
     ("ring", 1),
     ("quorum", 2),
+    ("feed", 2),
     ("gossip", 2),
     ("security", 2),
     ("storage", 2),
@@ -96,7 +97,8 @@ const ROOT_DOCS: [&str; 6] =
     ["README.md", "SECURITY.md", "ARCHITECTURE.md", "STYLE.md", "CONTRIBUTING.md", "CHANGELOG.md"];
 
 /// Constants of others that the docs may name: gRPC's codes and health states.
-const FOREIGN_CONSTANTS: [&str; 11] = [
+const FOREIGN_CONSTANTS: [&str; 12] = [
+    "OUT_OF_RANGE",
     "PERMISSION_DENIED",
     "INVALID_ARGUMENT",
     "NOT_FOUND",

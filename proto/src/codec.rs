@@ -5,7 +5,7 @@
 //!
 //! A decoded request must not take much more memory than a node counts for it:
 //! 1. The items of a batch are counted before they are decoded. An item can have 2 bytes as encoded, and takes hundreds in memory.
-//!    So are the rights of a user. No other request has a repeated field.
+//!    So are the rights of a user, and the records of an import. No other request has a repeated field.
 //! 2. Keys and values point into the buffer in which they have arrived, and keep all of it in memory. So a message that consists
 //!    mostly of unknown or overwritten fields is copied without them.
 //! 3. The requests of a session are copied, because they would share their buffer with the requests before them.
@@ -20,11 +20,11 @@ use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
 use tonic_prost::ProstEncoder;
 
-use crate::{AddUserRequest, BatchRequest, RightsRequest, SessionRequest};
+use crate::{AddUserRequest, BatchRequest, ImportRequest, RightsRequest, SessionRequest};
 
 /// The most items in a batch. The server asserts that this is its own limit.
 pub const BATCH_ITEMS: usize = 1_000;
-/// The number of the field `items` of a batch, and of the field `rights` of the requests that have one.
+/// The number of the field `items` of a batch, and of the fields `rights` and `records` of the requests that have one.
 const ITEMS_FIELD: u32 = 2;
 /// A message may keep this many bytes in memory that belong to none of its fields.
 const UNUSED_BYTES: usize = 16 << 10;
@@ -76,8 +76,12 @@ impl<U: Message + Default + 'static> Decoder for BoundedDecoder<U> {
 
 fn decode<U: Message + Default + 'static>(mut bytes: Bytes) -> Result<U, Status> {
     let malformed = |error: DecodeError| Status::internal(error.to_string());
-    let with_lists =
-        [TypeId::of::<BatchRequest>(), TypeId::of::<AddUserRequest>(), TypeId::of::<RightsRequest>()];
+    let with_lists = [
+        TypeId::of::<BatchRequest>(),
+        TypeId::of::<AddUserRequest>(),
+        TypeId::of::<RightsRequest>(),
+        TypeId::of::<ImportRequest>(),
+    ];
     if with_lists.contains(&TypeId::of::<U>()) {
         let items = count_items(&bytes).map_err(malformed)?;
         if items > BATCH_ITEMS {

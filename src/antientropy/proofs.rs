@@ -313,7 +313,16 @@ mod tests {
     fn with_keyspace(map: &ClusterMap, n: u8) -> ClusterMap {
         let name = format!("space{}", map.keyspaces.len());
         let conflicts = Conflicts::Lww;
-        let new = NewKeyspace { name, conflicts, n: Some(n), r: None, w: None, sloppy: false, ttl_ms: None };
+        let new = NewKeyspace {
+            modes: Default::default(),
+            name,
+            conflicts,
+            n: Some(n),
+            r: None,
+            w: None,
+            sloppy: false,
+            ttl_ms: None,
+        };
         changed(map, KeyspaceChange::Create(new))
     }
 

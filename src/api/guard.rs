@@ -12,6 +12,7 @@ use tokio::sync::watch;
 
 use super::batch::{BatchRequest, Item};
 use super::conditional::Conditional;
+use super::feed::WatchRequest;
 use super::requests::{ExplainRequest, GetRequest, ScanRequest, WriteRequest};
 use super::valid::Valid;
 use crate::ring::access::Audited;
@@ -88,6 +89,16 @@ impl Permitted<WriteRequest> {
 /// The proof that a caller has the right `monitor`.
 #[derive(Debug, Clone, Copy)]
 pub struct AsMonitor(());
+
+/// The proof that a caller may say that a keyspace was backed up.
+pub struct AsBackup(KeyspaceId);
+
+impl AsBackup {
+    /// The caller may read all of it.
+    pub fn keyspace(&self) -> KeyspaceId {
+        self.0
+    }
+}
 
 /// The proof that a caller may make one change.
 pub struct AsAdmin {
@@ -227,6 +238,20 @@ impl KeyRequest for ScanRequest {
     }
 }
 
+impl KeyRequest for WatchRequest {
+    fn touch(&self) -> Touch<'_> {
+        let partition_key = self.partition_key.as_deref().unwrap_or_default();
+        Touch {
+            verb: "watch",
+            is_write: false,
+            is_read: true,
+            keyspace: &self.keyspace,
+            partition_key,
+            sort_key: &[],
+        }
+    }
+}
+
 /// Gives each user request ids of its own. Otherwise one user could find out which ids another has used, or use them first.
 fn own_id(user: &str, id: RequestId) -> RequestId {
     let hash = blake3::Hasher::new().update(&id.0.to_be_bytes()).update(user.as_bytes()).finalize();
@@ -349,6 +374,28 @@ impl Guard {
         let (map, mut request) = (self.map(), request.0);
         let entry = self.check(&map, caller, self.login(&map, caller)?, &mut request)?;
         Ok((Permitted { request, permit: Permit { next_keyspace: map.next_keyspace } }, entry))
+    }
+
+    /// Checks the request of an open stream by the current map. Only a refusal goes to the audit log.
+    pub fn permit_again<R: KeyRequest>(&self, caller: &Caller, request: Valid<R>) -> Result<(), Failure> {
+        self.permit(caller, request).map(|(_, mut entry)| entry.0 = None)
+    }
+
+    /// A confirmed backup silences an alarm, so a right to read is not enough.
+    pub fn backup(&self, caller: &Caller, keyspace: &str, id: KeyspaceId) -> Result<AsBackup, Failure> {
+        self.monitor(caller, "confirm backup")?;
+        let known = self.map().keyspace(keyspace).map(|known| known.id);
+        let need = Need::Read(Target { keyspace: known, partition_key: &[] });
+        self.require(
+            caller,
+            "confirm backup",
+            need,
+            &format!("`read` for all keys of keyspace {keyspace:?}"),
+        )?;
+        known
+            .filter(|known| *known == id)
+            .map(AsBackup)
+            .ok_or_else(|| Failure::early(Cause::UnknownKeyspace(keyspace.into())))
     }
 
     /// Checks each item of a batch, and replaces those that are not allowed by their refusal. There is an entry for each item.

@@ -6,6 +6,7 @@
 
 pub mod batch;
 pub mod conditional;
+pub mod feed;
 pub mod guard;
 pub mod requests;
 pub mod valid;
@@ -17,7 +18,8 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 use self::batch::{BatchRequest, ItemOutcome};
-use self::guard::{AsAdmin, AsMonitor, AsUserAdmin, Guard};
+use self::feed::{ImportRequest, WatchPage, WatchRequest};
+use self::guard::{AsAdmin, AsBackup, AsMonitor, AsUserAdmin, Guard};
 pub use self::requests::{
     ExplainRequest, GetDone, GetRequest, ScanEntry, ScanPage, ScanRequest, WriteDone, WriteRequest,
 };
@@ -29,6 +31,7 @@ use crate::replica::quarantine::DamageReport;
 use crate::replica::refill::RefillView;
 use crate::ring::keyspaces::KeyspaceChange;
 use crate::ring::layout::ClusterMap;
+use crate::ring::modes::ModesUpdate;
 use crate::ring::served::{Served, Working};
 use crate::ring::transition::room::KnownDisks;
 use crate::ring::transition::wishes::{ClusterEdit, EditError};
@@ -93,6 +96,28 @@ pub trait KvHandler: Guarded {
     ) -> BoxFuture<'a, Result<Vec<ItemOutcome>, Failure>>;
     /// The metrics of the node, in which the frontend counts sessions.
     fn metrics(&self) -> &Metrics;
+}
+
+/// An open stream of changes. It works only while it is asked for the next message.
+pub trait Watching: Send {
+    /// `None` after the last message. After an error, the stream must be dropped.
+    fn next(&mut self) -> BoxFuture<'_, Result<Option<WatchPage>, Failure>>;
+}
+
+/// Serves watchers and backups.
+pub trait FeedHandler: KvHandler {
+    /// Opens a stream, which checks the caller's rights for each message.
+    fn watch<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<WatchRequest>,
+    ) -> BoxFuture<'a, Result<Box<dyn Watching>, Failure>>;
+
+    /// After a failure some of the records may be stored, and the request can be repeated.
+    fn import(&self, by: AsAdmin, request: Valid<ImportRequest>) -> BoxFuture<'_, Result<(), Failure>>;
+
+    /// Tells all nodes that answer the mark of a complete backup.
+    fn confirm_backup(&self, by: AsBackup, mark: WallMs) -> BoxFuture<'_, Result<(), Failure>>;
 }
 
 /// What the command `status` shows about one node.
@@ -167,6 +192,10 @@ pub struct StatusView {
     pub map_problem: Option<String>,
     /// What an operator should know about TLS and keys.
     pub security_notes: Vec<String>,
+    /// The mark of the last backup of each keyspace that has one.
+    pub backups: Vec<(String, WallMs)>,
+    /// The keyspaces that are closed for a restore.
+    pub restoring: Vec<String>,
 }
 
 /// What a node knows about the others when an operator asks about a change of the cluster's nodes.
@@ -264,6 +293,7 @@ pub struct NewKeyspaceRequest {
     pub w: Option<u8>,
     pub sloppy: bool,
     pub ttl_ms: Option<u64>,
+    pub modes: ModesUpdate,
 }
 
 /// Why a keyspace was not created.

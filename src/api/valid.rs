@@ -8,6 +8,7 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use super::batch::{BatchRequest, Item};
+use super::feed::{ImportRequest, WatchRequest};
 use super::requests::{ExplainRequest, GetRequest, ScanRequest, WriteRequest};
 use crate::ring::layout::DEFAULT_KEYSPACE;
 use crate::types::error::{Failure, Invalid};
@@ -118,6 +119,23 @@ impl Valid<ScanRequest> {
     pub fn next_page(self, entries: usize, cursor: bytes::Bytes) -> Option<Self> {
         let limit = self.limit.map(|limit| limit.saturating_sub(entries as u64));
         (limit != Some(0)).then_some(Valid(ScanRequest { limit, cursor, ..self.0 }))
+    }
+}
+
+impl WatchRequest {
+    /// The cursor is checked by the coordinator.
+    pub fn validate(self) -> Result<Valid<WatchRequest>, Invalid> {
+        self.partition_key.iter().try_for_each(|key| check_partition_key(key))?;
+        Ok(Valid(WatchRequest { keyspace: keyspace(self.keyspace)?, ..self }))
+    }
+}
+
+impl ImportRequest {
+    /// The records are decoded by the coordinator, which knows the policy of the keyspace.
+    pub fn validate(self) -> Result<Valid<ImportRequest>, Invalid> {
+        check_name("restoring", &self.restoring)?;
+        Invalid::check_max("records", self.records.len(), limits::BATCH_ITEMS, "records")?;
+        Ok(Valid(ImportRequest { keyspace: keyspace(self.keyspace)?, ..self }))
     }
 }
 

@@ -167,6 +167,8 @@ impl CreateArgs {
             ttl => ttl.map_or(0, |ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
         };
         let request = proto::CreateKeyspaceRequest {
+            feed: false,
+            restoring: String::new(),
             name: self.name,
             conflicts: self.conflicts,
             n: self.n.unwrap_or(0),
@@ -200,7 +202,17 @@ impl UpdateArgs {
             ));
         }
         let ttl_ms = ttl.map(|ttl| ttl.0);
-        let request = proto::UpdateKeyspaceRequest { name, r, w, sloppy, ttl_ms, if_version, audit };
+        let request = proto::UpdateKeyspaceRequest {
+            feed: None,
+            restoring: None,
+            name,
+            r,
+            w,
+            sloppy,
+            ttl_ms,
+            if_version,
+            audit,
+        };
         let answer = global
             .client()?
             .call_cluster(Op::Write, |mut cluster| {
@@ -323,6 +335,8 @@ mod tests {
     #[test]
     fn keyspaces_are_shown() {
         let keyspace = proto::KeyspaceInfo {
+            feed: false,
+            restoring: String::new(),
             audit: "off".into(),
             id: 2,
             name: "carts".into(),

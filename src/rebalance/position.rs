@@ -59,6 +59,12 @@ fn each(storage: &dyn Storage, visit: &mut dyn FnMut(&[u8], &[u8])) -> Result<()
     })
 }
 
+/// Whether the last page of a tree is known to be stored.
+pub fn has_ended(storage: &dyn Storage, tree: TreeId) -> bool {
+    let key = key_of(tree);
+    storage.get(&key).ok().flatten().is_some_and(|value| Position::End.write(tree) == Write::Put(key, value))
+}
+
 /// Reads all stored positions. One that can't be read is left out, and its transfer begins again.
 pub fn load(storage: &dyn Storage) -> Result<BTreeMap<TreeId, Position>, StorageError> {
     let mut positions = BTreeMap::new();

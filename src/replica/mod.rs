@@ -40,6 +40,7 @@ pub mod copied;
 pub mod duplicates;
 pub mod fetch;
 pub mod heal;
+pub mod journal;
 pub mod last_purge;
 pub mod mint;
 pub mod pace;

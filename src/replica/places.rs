@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use super::journal::{self, Heads};
 use crate::machine::Machine;
 use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::homes;
@@ -26,6 +27,7 @@ use crate::ring::transition::tables::Owners;
 use crate::storage::{Storage, StorageError, Write, schema};
 use crate::types::ids::{KeyspaceId, MapVersion, NodeId, PartitionId, TreeId};
 use crate::types::time::{Mono, WallMs};
+use crate::version::hlc::Stamp;
 
 /// What must be true when the commit thread writes something for another node or a client. If it is not, nothing is
 /// written.
@@ -67,6 +69,8 @@ pub struct Places {
     changed: BTreeSet<TreeId>,
     /// What the places want to be done.
     effects: Vec<(TreeId, Effect)>,
+    /// The ends of the journals. A reader must see them together with the map and the gaps.
+    pub journals: Heads,
 }
 
 fn key_of(tree: TreeId) -> Vec<u8> {
@@ -112,6 +116,7 @@ impl Places {
             gaps: BTreeSet::new(),
             changed: BTreeSet::new(),
             effects: Vec::new(),
+            journals: journal::load(storage)?,
         };
         places.tell_all(&map, Mono(0), wall);
         Ok(places)
@@ -311,6 +316,22 @@ impl Places {
                 is_refilled: false,
             },
         }
+    }
+
+    /// The map under which the commit thread writes. The rest of the node gets it a moment later.
+    pub fn map(&self) -> &Arc<ClusterMap> {
+        &self.map
+    }
+
+    /// `None` if the keyspace does not have this feed, so that its changes are not listed there.
+    pub fn journal_end(&self, keyspace: KeyspaceId, feed: MapVersion) -> Option<Stamp> {
+        let is_on = self.map.modes.feeds.get(&keyspace) == Some(&feed);
+        is_on.then(|| self.journals.get(&feed).map_or(Stamp(0), |head| head.position))
+    }
+
+    /// The partitions of a keyspace that the node owns, but in which it refuses reads.
+    pub fn gaps_in(&self, keyspace: KeyspaceId) -> impl Iterator<Item = PartitionId> {
+        self.gaps.iter().filter(move |tree| tree.keyspace == keyspace).map(|tree| tree.partition)
     }
 
     /// Whether the node refuses reads in a place that it owns.

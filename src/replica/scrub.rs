@@ -111,6 +111,7 @@ fn check_entry(key: &[u8], value: &[u8], done: &mut ScrubStep) {
             | schema::OPEN_PACK_TAG
             | schema::REGION_TAG
             | schema::QUARANTINE_TAG
+            | schema::JOURNAL_TAG
             | schema::META_TAG),
         ) => {
             if let Err(damaged) = schema::open(key, value) {

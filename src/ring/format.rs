@@ -4,6 +4,7 @@
 //! Format 1 is that of the first releases. It has no plans, and one list of owners for each partition. Format 2 has
 //! everything but the level of the cluster (`src/ring/release.rs`). Format 3 has that too, and at its end the weights and
 //! zones that an abort restores, if there are any. Format 4 always has these, and then users and rights (`src/ring/access.rs`).
+//! Format 5 adds the modes of keyspaces (`src/ring/modes.rs`), and is used only while one has a mode.
 //!
 //! A map is written in the oldest format that has room for it. So format 2 begins when an operator first wants to
 //! change the nodes of the cluster, and format 3 when the cluster reaches level 2, which means that all members can
@@ -18,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::access::Access;
 use super::layout::{BadMap, ClusterMap, Layout, MAP_FORMAT, MAP_MARKER, Member};
+use super::modes::Modes;
 use super::partition::Partitions;
 use super::release::ReleaseLevel;
 use super::transition::plans::Plans;
@@ -31,6 +33,8 @@ const FIRST_FORMAT: u8 = 1;
 const SECOND_FORMAT: u8 = ReleaseLevel::FIRST.brings().map_format;
 /// The newest format of a map without users.
 const THIRD_FORMAT: u8 = 3;
+/// The newest format of a map without modes.
+const FOURTH_FORMAT: u8 = 4;
 
 /// A layout in format 1.
 #[derive(Serialize, Deserialize)]
@@ -87,6 +91,7 @@ impl From<FirstMap<'_>> for ClusterMap {
             plans: Box::default(),
             level: ReleaseLevel::FIRST,
             access: Arc::default(),
+            modes: Arc::default(),
         }
     }
 }
@@ -99,10 +104,14 @@ impl ClusterMap {
             None if self.level == ReleaseLevel::FIRST => {
                 postcard::to_extend(self, vec![MAP_MARKER, SECOND_FORMAT])
             }
-            None if *self.access != Access::default() => {
+            None if *self.access != Access::default() || *self.modes != Modes::default() => {
                 let none = BTreeMap::new();
                 let former = self.plans.change.as_ref().map_or(&none, |change| &change.former);
-                postcard::to_extend(&(self.level, self, former, &self.access), vec![MAP_MARKER, MAP_FORMAT])
+                let fourth = (self.level, self, former, &self.access);
+                match *self.modes == Modes::default() {
+                    true => postcard::to_extend(&fourth, vec![MAP_MARKER, FOURTH_FORMAT]),
+                    false => postcard::to_extend(&(fourth, &self.modes), vec![MAP_MARKER, MAP_FORMAT]),
+                }
             }
             None => {
                 let map = postcard::to_extend(&(self.level, self), vec![MAP_MARKER, THIRD_FORMAT]);
@@ -124,7 +133,7 @@ impl ClusterMap {
                 postcard::take_from_bytes::<FirstMap<'_>>(body).map(|(map, rest)| (map.into(), rest))
             }
             SECOND_FORMAT => postcard::take_from_bytes::<ClusterMap>(body),
-            THIRD_FORMAT | MAP_FORMAT => {
+            THIRD_FORMAT..=MAP_FORMAT => {
                 // The level comes first, so that a newer cluster is recognised whatever else has changed.
                 let level = postcard::take_from_bytes::<ReleaseLevel>(body);
                 if let Ok((level, _)) = level
@@ -142,8 +151,11 @@ impl ClusterMap {
                     if let Some(change) = &mut map.plans.change {
                         change.former = former;
                     }
-                    if *format == MAP_FORMAT {
+                    if *format >= FOURTH_FORMAT {
                         (map.access, rest) = postcard::take_from_bytes(rest)?;
+                    }
+                    if *format == MAP_FORMAT {
+                        (map.modes, rest) = postcard::take_from_bytes(rest)?;
                     }
                     Ok((map, rest))
                 })

@@ -168,11 +168,16 @@ pub fn staged(map: &ClusterMap, wish: &Wish) -> String {
 
 fn keyspaces(before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
     let one = |keyspace: &Keyspace, what: &str| format!("keyspace {:?} was {what}", keyspace.name);
+    let modes = |map: &ClusterMap, of: &Keyspace| {
+        (map.modes.feeds.get(&of.id).copied(), map.modes.restoring.get(&of.id).cloned())
+    };
     let dropped = before.keyspaces.iter().filter(|known| after.keyspace_by_id(known.id).is_none());
     let dropped = dropped.map(|keyspace| one(keyspace, "dropped"));
     let others = after.keyspaces.iter().filter_map(|keyspace| match before.keyspace_by_id(keyspace.id) {
         None => Some(one(keyspace, "created")),
-        Some(known) if known != keyspace => Some(one(keyspace, "changed")),
+        Some(known) if known != keyspace || modes(before, known) != modes(after, known) => {
+            Some(one(keyspace, "changed"))
+        }
         Some(_) => None,
     });
     dropped.chain(others).collect()

@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use super::access::Audited;
 use super::layout::{ClusterMap, DEFAULT_KEYSPACE, KeyspaceError, NewKeyspace};
+use super::modes::ModesUpdate;
 use super::transition::plans::Wish;
 use crate::types::error::Invalid;
 use crate::types::ids::{KeyspaceId, MapVersion};
@@ -39,6 +40,8 @@ pub struct KeyspaceUpdate {
     pub ttl_ms: Option<Option<u64>>,
     /// Which requests go to the audit log.
     pub audit: Option<Audited>,
+    /// Whether it has a feed, and whether it is closed.
+    pub modes: ModesUpdate,
 }
 
 /// A change that a user wants.
@@ -161,7 +164,8 @@ impl Edit {
         };
         new.validate(map.layout.members.len())?;
         let audit = update.audit.filter(|audit| *audit != map.access.audited(old.id));
-        if new == old && audit.is_none() {
+        let modes = map.modes.updated(old.id, &update.modes, MapVersion(map.version.0.saturating_add(1)));
+        if new == old && audit.is_none() && modes == map.modes {
             return Ok(Next::Done(old, map.version));
         }
         if self.doubt.is_some() {
@@ -170,7 +174,8 @@ impl Edit {
         let mut access = (*map.access).clone();
         access.audited.extend(audit.map(|audit| (old.id, audit)));
         access.audited.retain(|_, audit| *audit != Audited::Off);
-        let mut next = map.with_access(access)?;
+        let mut next = ClusterMap { modes, ..map.with_access(access)? };
+        next.check_modes()?;
         next.keyspaces.iter_mut().filter(|keyspace| keyspace.id == new.id).for_each(|k| *k = new.clone());
         next.plans.keep_quorums(&old, &new);
         Ok(Next::Propose(next, new))
@@ -194,6 +199,11 @@ impl Edit {
         let mut next = map.next_version()?;
         next.keyspaces.retain(|keyspace| keyspace.id != old.id);
         next.layout.owners.remove(old.id);
+        next.modes = map.modes.updated(
+            old.id,
+            &ModesUpdate { feed: Some(false), restoring: Some(String::new()) },
+            next.version,
+        );
         Arc::make_mut(&mut next.access).forget(old.id);
         if let Some(change) = &mut next.plans.change {
             change.quorums.remove(&old.id);

@@ -38,8 +38,14 @@ fn after(map: &ClusterMap, edit: &mut Edit) -> ClusterMap {
 fn an_update_changes_only_the_given_settings() {
     let map = after(&boot(), &mut create("carts"));
     let before = map.keyspace("carts").expect("made").clone();
-    let everything =
-        KeyspaceUpdate { r: Some(1), w: Some(3), sloppy: Some(true), ttl_ms: Some(Some(5)), audit: None };
+    let everything = KeyspaceUpdate {
+        modes: Default::default(),
+        r: Some(1),
+        w: Some(3),
+        sloppy: Some(true),
+        ttl_ms: Some(Some(5)),
+        audit: None,
+    };
     let mut edit = Edit::new(KeyspaceChange::Update("carts".into(), everything), None);
     let next = after(&map, &mut edit);
     let now = next.keyspace("carts").expect("there").clone();

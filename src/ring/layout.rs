@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use super::access::Access;
 pub use super::member::Member;
 use super::member::{check_addresses, check_members};
+use super::modes::{Modes, ModesUpdate};
 use super::partition::Partitions;
 use super::placement::{self, Wanted};
 use super::release::ReleaseLevel;
@@ -109,6 +110,9 @@ pub struct ClusterMap {
     /// Users and their rights. The encoded form has them behind all other fields.
     #[serde(skip)]
     pub access: Arc<Access>,
+    /// Feeds and restores. The encoded form has them behind the users.
+    #[serde(skip)]
+    pub modes: Arc<Modes>,
 }
 
 /// The settings of a new keyspace. A setting that is `None` gets its default.
@@ -128,6 +132,8 @@ pub struct NewKeyspace {
     pub sloppy: bool,
     /// How long a version lives, in milliseconds. `None` means for ever.
     pub ttl_ms: Option<u64>,
+    /// Whether it begins with a feed, or closed.
+    pub modes: ModesUpdate,
 }
 
 /// Why a keyspace was not created, changed or dropped.
@@ -216,6 +222,7 @@ impl ClusterMap {
             plans: Box::default(),
             level: ReleaseLevel::FIRST,
             access: Arc::default(),
+            modes: Arc::default(),
         };
         let default = NewKeyspace::with_defaults(DEFAULT_KEYSPACE, Conflicts::Lww);
         map.keyspaces.push(default.resolve(KeyspaceId(1), count)?);
@@ -271,6 +278,7 @@ impl ClusterMap {
             let last = self.keyspaces.iter().map(|keyspace| keyspace.id.0).max();
             id = KeyspaceId(last.unwrap_or(0) + 1);
         }
+        let modes = spec.modes.clone();
         let keyspace = spec.resolve(id, self.layout.members.len())?;
         self.check_level_for(&keyspace)?;
         Invalid::check_max("keyspace", self.keyspaces.len() + 1, limits::KEYSPACES_MAX, "keyspaces")?;
@@ -280,7 +288,13 @@ impl ClusterMap {
         map.next_keyspace = self.next_keyspace.max(KeyspaceId(id.0.checked_add(1).ok_or_else(used_up)?));
         map.place_keyspace(&keyspace)?;
         map.keyspaces.push(keyspace);
+        map.modes = self.modes.updated(id, &modes, map.version);
+        map.check_modes()?;
         Ok(map)
+    }
+
+    pub(super) fn check_modes(&self) -> Result<(), Invalid> {
+        self.modes.check(self.level, self.version, &self.keyspaces)
     }
 
     /// Refuses a keyspace that nodes of an older release could not read.
@@ -426,6 +440,7 @@ impl ClusterMap {
             self.check_level_for(keyspace)?;
         }
         self.check_access()?;
+        self.check_modes()?;
         self.check_changes()
     }
 }
@@ -433,7 +448,16 @@ impl ClusterMap {
 impl NewKeyspace {
     /// The settings of a keyspace with this name and conflict policy. All other settings have their defaults.
     pub fn with_defaults(name: &str, conflicts: Conflicts) -> NewKeyspace {
-        NewKeyspace { name: name.into(), conflicts, n: None, r: None, w: None, sloppy: false, ttl_ms: None }
+        NewKeyspace {
+            name: name.into(),
+            conflicts,
+            n: None,
+            r: None,
+            w: None,
+            sloppy: false,
+            ttl_ms: None,
+            modes: ModesUpdate::default(),
+        }
     }
 
     /// Fills in the defaults for a cluster with this number of nodes, and checks the policy.

@@ -51,6 +51,7 @@ pub mod joining;
 pub mod keyspaces;
 pub mod layout;
 pub mod member;
+pub mod modes;
 pub mod partition;
 pub mod placement;
 pub mod preflist;

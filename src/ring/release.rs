@@ -43,13 +43,15 @@ pub struct Brings {
     pub access: bool,
     /// Whether there can be `cas` keyspaces, with their records and questions (`src/quorum/cas/mod.rs`).
     pub cas: bool,
+    /// Whether there can be feeds and restores, with their journals and questions (`src/feed/mod.rs`).
+    pub feed: bool,
 }
 
 impl ReleaseLevel {
     /// The level of the first releases, and of each first map. It is also the oldest that this release speaks.
     pub const FIRST: ReleaseLevel = ReleaseLevel(1);
     /// The level of this release.
-    pub const NEWEST: ReleaseLevel = ReleaseLevel(5);
+    pub const NEWEST: ReleaseLevel = ReleaseLevel(6);
 
     /// The level that a message names. Releases of the first level do not name it, which is read as 0.
     pub fn of_wire(level: u32) -> ReleaseLevel {
@@ -64,13 +66,15 @@ impl ReleaseLevel {
             map_format: match level {
                 0 | 1 => 2,
                 2 | 3 => 3,
-                _ => 4,
+                4 | 5 => 4,
+                _ => 5,
             },
             identity_format: if level >= 2 { 3 } else { 2 },
             request_packs: level >= 3,
             witnesses: level >= 3,
             access: level >= 4,
             cas: level >= 5,
+            feed: level >= 6,
         }
     }
 }

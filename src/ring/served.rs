@@ -183,6 +183,7 @@ mod tests {
     #[test]
     fn a_partition_serves_while_enough_of_its_owners_work() {
         let sloppy = NewKeyspace {
+            modes: Default::default(),
             name: "carts".into(),
             conflicts: Conflicts::Siblings,
             n: Some(3),

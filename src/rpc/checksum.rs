@@ -49,7 +49,10 @@ pub fn of_questions(questions: &[proto::Operation]) -> u32 {
             Some(
                 operation::Kind::Prepare(body)
                 | operation::Kind::Accept(body)
-                | operation::Kind::Propose(body),
+                | operation::Kind::Propose(body)
+                | operation::Kind::ListJournal(body)
+                | operation::Kind::FetchListed(body)
+                | operation::Kind::BackupMarks(body),
             ) => add(&mut sum, body),
             Some(operation::Kind::Fence(number)) => sum.update(&number.to_be_bytes()),
             // These bring nothing that is stored. They are listed, so that a new kind can't be forgotten.
@@ -89,11 +92,16 @@ pub fn of_answers(answers: &[proto::Answer]) -> u32 {
             Some(answer::Kind::Page(page) | answer::Kind::Records(page)) => {
                 add_entries(&mut sum, &page.entries);
             }
-            Some(answer::Kind::Transferred(page)) => add_entries(&mut sum, &page.entries),
+            Some(answer::Kind::Transferred(page)) => {
+                add_entries(&mut sum, &page.entries);
+                // It is empty below level 6, and then adds nothing.
+                sum.update(&page.journal_end);
+            }
             Some(
                 answer::Kind::Remembered(outcome)
                 | answer::Kind::HeldDead(outcome)
-                | answer::Kind::Cas(outcome),
+                | answer::Kind::Cas(outcome)
+                | answer::Kind::Feed(outcome),
             ) => {
                 add(&mut sum, outcome);
             }

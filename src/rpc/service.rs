@@ -183,7 +183,9 @@ fn answer_bytes(answer: &proto::Answer) -> usize {
         }
         Some(answer::Kind::Page(page) | answer::Kind::Records(page)) => entry_bytes(&page.entries),
         Some(answer::Kind::Transferred(page)) => entry_bytes(&page.entries),
-        Some(answer::Kind::Forwarded(_) | answer::Kind::Cas(_)) => prost::Message::encoded_len(answer),
+        Some(answer::Kind::Forwarded(_) | answer::Kind::Cas(_) | answer::Kind::Feed(_)) => {
+            prost::Message::encoded_len(answer)
+        }
         _ => 16,
     }
 }

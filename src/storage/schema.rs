@@ -15,6 +15,7 @@
 //! - `g`, a pointer to a dead record: the time since when it is dead, in milliseconds (8), its storage key.
 //!   The value is empty.
 //! - `q`, the bytes of a damaged record (see `replica::quarantine`): the storage key of the record.
+//! - `j`, an entry of a journal (see `replica::journal`): the map version that switched the feed on (8), position (8).
 //! - `m`, a piece of the node's own state: its name. The value is mostly encoded with `postcard`.
 //!
 //! All values that are not empty have a checksum.
@@ -66,6 +67,8 @@ pub const REGION_TAG: u8 = b't';
 pub const DEAD_TAG: u8 = b'g';
 /// First byte of the key under which the bytes of a damaged record are kept.
 pub const QUARANTINE_TAG: u8 = b'q';
+/// First byte of the key of an entry of a journal.
+pub const JOURNAL_TAG: u8 = b'j';
 /// First byte of the key of a piece of the node's own state.
 pub const META_TAG: u8 = b'm';
 
@@ -121,13 +124,15 @@ pub const META_PLACES: &str = "places/";
 pub const META_PROOFS: &str = "proofs/";
 /// The name of an entry that exists if the node was stopped cleanly.
 pub const META_CLEAN: &str = "clean";
+/// The marks of the last backups, by keyspace.
+pub const META_BACKUPS: &str = "backups";
 
 const ESCAPE: u8 = 0;
 const ESCAPED_ZERO: u8 = 0xff;
 const END: u8 = 1;
 /// The number of bytes with which each record key begins: those of the first byte, the partition and the
 /// keyspace.
-const RANGE_BYTES: usize = 1 + 2 + 4;
+pub const RANGE_BYTES: usize = 1 + 2 + 4;
 const SLOT_BYTES: usize = 2;
 
 /// The slot of a partition key, which is the start of its hash. Records of a partition and keyspace are

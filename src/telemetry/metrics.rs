@@ -29,6 +29,13 @@ pub struct VerbLabels {
     pub verb: Verb,
 }
 
+/// Names of keyspaces need no escaping.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+#[allow(missing_docs)]
+pub struct KeyspaceLabels {
+    pub keyspace: String,
+}
+
 /// Why a hint was not stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
 #[allow(missing_docs)]
@@ -130,6 +137,12 @@ pub struct Metrics {
     pub swept_records: Counter,
     /// 1 while there may be more records of dropped keyspaces, otherwise 0.
     pub sweeping: Gauge<i64>,
+    /// Open streams of changes, also those of backups.
+    pub watchers: Gauge<i64>,
+    /// As of the last trim.
+    pub journal_bytes: Gauge<u64, AtomicU64>,
+    /// In seconds. A keyspace without a backup has none.
+    pub backup_age: Family<KeyspaceLabels, Gauge<u64, AtomicU64>>,
     /// How many requests of clients the node accepts at the same time. It adapts to the load.
     pub requests_limit: Gauge<u64, AtomicU64>,
     /// The shortest time that a request waited in a queue during the last period, in microseconds.
@@ -338,6 +351,21 @@ impl Default for Metrics {
                 "swept_records",
                 "Deleted records of dropped keyspaces",
                 Counter::default()
+            ),
+            watchers: register!(
+                "watchers",
+                "Open streams of changes, also those of backups",
+                Gauge::default()
+            ),
+            journal_bytes: register!(
+                "journal_bytes",
+                "Size of the journals from which changes are read",
+                Gauge::default()
+            ),
+            backup_age: register!(
+                "backup_age_seconds",
+                "Seconds since the mark of a keyspace's last backup",
+                Family::default()
             ),
             sweeping: register!(
                 "sweeping",

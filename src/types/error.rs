@@ -85,6 +85,8 @@ pub enum Cause {
     NoLogin(String),
     /// The caller lacks a right. The text names the user and the right.
     Denied(String),
+    /// The changes after a cursor are no longer known. The text says why.
+    FeedGap(String),
     /// The requested feature does not exist yet.
     Unbuilt(String),
     /// Another node ran the request, or an earlier attempt of it failed. This is the failure that was
@@ -164,7 +166,7 @@ impl Failure {
             Cause::Overloaded(_) => false,
             Cause::BehindSession | Cause::TooFewAcks | Cause::InDoubt(_) | Cause::TooManySiblings(_) => false,
             Cause::NotBegun | Cause::NotArrived | Cause::AnswerFull(_) => false,
-            Cause::NoLogin(_) | Cause::Denied(_) => false,
+            Cause::FeedGap(_) | Cause::NoLogin(_) | Cause::Denied(_) => false,
             Cause::Invalid(_) | Cause::UnknownKeyspace(_) | Cause::Unbuilt(_) | Cause::Forwarded { .. } => {
                 false
             }
@@ -230,6 +232,9 @@ impl Failure {
             Cause::NotServing(state) => format!("this node is {state}"),
             Cause::NoLogin(why) => format!("not logged in: {why}"),
             Cause::Denied(why) => format!("not allowed: {why}"),
+            Cause::FeedGap(why) => {
+                format!("the stream of changes has a gap, and must begin again from the start: {why}")
+            }
             Cause::Unbuilt(what) => format!("{what} is not built yet"),
             Cause::Forwarded { text, .. } => text.clone(),
         };
@@ -248,7 +253,7 @@ impl Failure {
             (_, Cause::Invalid(_) | Cause::AnswerFull(_) | Cause::TooManySiblings(_)) => "",
             (_, Cause::UnknownKeyspace(_) | Cause::Unbuilt(_) | Cause::NoLogin(_) | Cause::Denied(_)) => "",
             // If `applied` is `No`, these causes are failures of reads, and reads never change anything.
-            (_, Cause::TooFewAcks | Cause::BehindSession) => "",
+            (_, Cause::TooFewAcks | Cause::BehindSession | Cause::FeedGap(_)) => "",
             (Applied::No, _) => "; nothing was applied",
         }
     }

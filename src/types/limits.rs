@@ -372,6 +372,21 @@ pub const SCAN_PAGE_ITEMS: usize = 1_000;
 /// When a page of a scan has this many bytes of records, no more are added.
 pub const SCAN_PAGE_BYTES: usize = 1 << 20;
 
+/// The streams of changes that one node serves. Each takes up to 1 MiB of memory, and asks the other nodes ten times a second.
+pub const WATCHERS: i64 = 256;
+/// The entries that a node lists for a reader at a time.
+pub const FEED_LISTED: usize = 1_000;
+/// With long keys a listing ends at this size.
+pub const FEED_LISTED_BYTES: usize = 256 << 10;
+/// A cursor needs about 30 bytes for each node.
+pub const FEED_CURSOR_BYTES: usize = 64 * NODES_MAX;
+/// How long a reader waits for a node, and for the lookups of a round.
+pub const FEED_ANSWER_WITHIN: Duration = Duration::from_secs(3);
+/// The journals of a node together. An entry takes about 50 bytes and its key.
+pub const JOURNAL_BYTES_DEFAULT: u64 = 1 << 30;
+/// The message of an import has room for the largest record.
+pub const IMPORT_BYTES: usize = RECORD_BYTES_MAX + (16 << 20);
+
 /// A node counts as busy for this long after it has done something for a client. While it is busy, background jobs rest
 /// longer.
 pub const BUSY_AFTER_REQUEST: Duration = Duration::from_secs(1);

@@ -42,4 +42,5 @@ pub mod hlc;
 pub mod median;
 pub mod payload;
 pub mod record;
+pub mod restored;
 pub mod session;

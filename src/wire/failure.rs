@@ -25,6 +25,7 @@ pub fn code(failure: &Failure) -> Code {
         Cause::Storage(_) | Cause::InDoubt(_) => Code::Internal,
         Cause::NoLogin(_) => Code::Unauthenticated,
         Cause::Denied(_) => Code::PermissionDenied,
+        Cause::FeedGap(_) => Code::OutOfRange,
         Cause::Unbuilt(_) => Code::Unimplemented,
         Cause::Forwarded { .. } => Code::Internal,
     }

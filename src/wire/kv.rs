@@ -174,7 +174,8 @@ pub fn delete_response(done: WriteDone) -> proto::DeleteResponse {
     proto::DeleteResponse { context, w, acks, sloppy, stamp, session, clock: clock.map(clock_to_wire) }
 }
 
-pub(super) fn sibling(live: Live) -> proto::Sibling {
+/// One value with its stamp and its time of expiry.
+pub fn sibling(live: Live) -> proto::Sibling {
     let expires_at_ms = expires_for_wire(live.expires_at);
     proto::Sibling { value: live.value, stamp: live.stamp.0, expires_at_ms }
 }

@@ -160,7 +160,7 @@ pub struct Operation {
     pub until_us: u64,
     #[prost(
         oneof = "operation::Kind",
-        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 40, 41, 42, 43"
+        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 40, 41, 42, 43, 50, 51, 52"
     )]
     pub kind: ::core::option::Option<operation::Kind>,
 }
@@ -221,6 +221,13 @@ pub mod operation {
         Propose(::prost::bytes::Bytes),
         #[prost(uint64, tag = "43")]
         Fence(u64),
+        /// From level 6 on. src/rpc/messages/feed.rs encodes the bodies.
+        #[prost(bytes, tag = "50")]
+        ListJournal(::prost::bytes::Bytes),
+        #[prost(bytes, tag = "51")]
+        FetchListed(::prost::bytes::Bytes),
+        #[prost(bytes, tag = "52")]
+        BackupMarks(::prost::bytes::Bytes),
     }
 }
 /// Stores a record by merging it with the one that is there.
@@ -477,7 +484,7 @@ pub struct Answer {
     pub id: u64,
     #[prost(
         oneof = "answer::Kind",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 22, 23, 30, 31, 40"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 22, 23, 30, 31, 40, 50"
     )]
     pub kind: ::core::option::Option<answer::Kind>,
 }
@@ -536,6 +543,9 @@ pub mod answer {
         /// To `prepare`, `accept`, `propose` and `fence`.
         #[prost(bytes, tag = "40")]
         Cas(::prost::bytes::Bytes),
+        /// The answer to `list_journal`, `fetch_listed` or `backup_marks`.
+        #[prost(bytes, tag = "50")]
+        Feed(::prost::bytes::Bytes),
     }
 }
 /// The result for a root that was not found equal.
@@ -733,6 +743,9 @@ pub struct Transferred {
     /// Whether the answering node serves clients now. Then the caller asks less often.
     #[prost(bool, tag = "4")]
     pub busy: bool,
+    /// If the keyspace has a feed: where the journal of the answering node ended after the page was read.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub journal_end: ::prost::bytes::Bytes,
 }
 /// How complete a node's copy of one tree is (see src/ring/transition/place.rs). Versions are those of the cluster map;
 /// 0 means that there is none.

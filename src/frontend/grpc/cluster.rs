@@ -154,6 +154,12 @@ impl<H: ClusterHandler> Cluster for ClusterService<H> {
             change,
             staged: u64::try_from(map.plans.staged.len()).unwrap_or(u64::MAX),
             security_notes: view.security_notes,
+            backups: view
+                .backups
+                .into_iter()
+                .map(|(keyspace, mark)| proto::LastBackup { keyspace, mark_ms: mark.0 })
+                .collect(),
+            restoring: view.restoring,
             routing_only: false,
         }))
     }

@@ -11,6 +11,7 @@ use crate::api::{NewKeyspaceRequest, RepairProgress, RepairRequest};
 use crate::proto;
 use crate::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate};
 use crate::ring::layout::{ClusterMap, Member};
+use crate::ring::modes::ModesUpdate;
 use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::limits;
 use crate::types::policy::{Conflicts, Keyspace, check_name};
@@ -57,6 +58,11 @@ fn parse_grpc_timeout(text: &str) -> Option<Duration> {
     }
 }
 
+fn modes(feed: Option<bool>, restoring: Option<String>) -> Result<ModesUpdate, Invalid> {
+    restoring.iter().filter(|name| !name.is_empty()).try_for_each(|name| check_name("restoring", name))?;
+    Ok(ModesUpdate { feed, restoring })
+}
+
 /// Validates the request for a new keyspace.
 pub fn new_keyspace(message: proto::CreateKeyspaceRequest) -> Result<NewKeyspaceRequest, Invalid> {
     let small = |field: &str, count: u32| match u8::try_from(count) {
@@ -76,6 +82,7 @@ pub fn new_keyspace(message: proto::CreateKeyspaceRequest) -> Result<NewKeyspace
         sloppy: message.sloppy,
         ttl_ms: (message.ttl_ms > 0).then_some(message.ttl_ms),
         name: message.name,
+        modes: modes(message.feed.then_some(true), Some(message.restoring).filter(|name| !name.is_empty()))?,
     })
 }
 
@@ -92,9 +99,13 @@ pub fn keyspace_update(message: proto::UpdateKeyspaceRequest) -> Result<Keyspace
         sloppy: message.sloppy,
         ttl_ms: message.ttl_ms.map(|ttl| (ttl > 0).then_some(ttl)),
         audit: message.audit.map(|text| text.parse()).transpose()?,
+        modes: modes(message.feed, message.restoring)?,
     };
     if update == KeyspaceUpdate::default() {
-        return Err(Invalid::new("update", "is empty: one of r, w, sloppy, ttl_ms and audit must be given"));
+        return Err(Invalid::new(
+            "update",
+            "is empty: one of r, w, sloppy, ttl_ms, audit, feed and restoring must be given",
+        ));
     }
     Ok(KeyspaceChange::Update(message.name, update))
 }
@@ -133,6 +144,8 @@ pub fn keyspace_info(map: &ClusterMap, keyspace: &Keyspace) -> proto::KeyspaceIn
         sloppy: keyspace.sloppy,
         ttl_ms: keyspace.ttl_ms.unwrap_or(0),
         audit: map.access.audited(keyspace.id).to_string(),
+        feed: map.modes.feeds.contains_key(&keyspace.id),
+        restoring: map.modes.restoring.get(&keyspace.id).cloned().unwrap_or_default(),
     }
 }
 

@@ -11,6 +11,7 @@ pub mod call;
 pub mod cluster;
 pub mod convert;
 pub mod direct;
+pub mod feed;
 pub mod goaway;
 pub mod http2;
 pub mod identity;

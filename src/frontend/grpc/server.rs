@@ -13,11 +13,15 @@ use tonic_health::server::{HealthReporter, HealthService};
 use tower::{Service, ServiceExt as _};
 
 use super::cluster::ClusterService;
+use super::feed::FeedService;
 use super::kv::KvService;
 use super::users::UsersService;
-use crate::api::{ClusterHandler, KvHandler};
-use crate::proto::{self, cluster_server::ClusterServer, kv_server::KvServer, users_server::UsersServer};
-use crate::types::limits::{MESSAGE_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::api::{ClusterHandler, FeedHandler, KvHandler};
+use crate::proto::{
+    self, cluster_server::ClusterServer, feed_server::FeedServer, kv_server::KvServer,
+    users_server::UsersServer,
+};
+use crate::types::limits::{IMPORT_BYTES, MESSAGE_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// The services whose health is reported by name.
 pub const SERVICES: [&str; 2] = ["quoral.v1.Kv", "quoral.v1.Cluster"];
@@ -34,7 +38,7 @@ pub fn health(reporter: &HealthReporter) -> HealthServer<HealthService> {
 }
 
 /// Makes all services of the client port, which pass requests to `node`.
-pub fn routes<H: KvHandler + ClusterHandler>(
+pub fn routes<H: FeedHandler + ClusterHandler>(
     node: &Arc<H>,
     reporter: &HealthReporter,
 ) -> Result<ClientRoutes<H>, tonic_reflection::server::Error> {
@@ -48,6 +52,7 @@ pub fn routes<H: KvHandler + ClusterHandler>(
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let others = Routes::new(ClusterServer::new(ClusterService::new(node.clone())))
         .add_service(UsersServer::new(UsersService(node.clone())))
+        .add_service(FeedServer::new(FeedService(node.clone())).max_decoding_message_size(IMPORT_BYTES))
         .add_service(health(reporter))
         .add_service(reflection().build_v1()?)
         .add_service(reflection().build_v1alpha()?)

@@ -173,16 +173,20 @@ impl Admission {
         self.admit_many(1, bytes)
     }
 
+    /// Refuses while the node starts or stops. Unlike a request, this does not make the node busy.
+    pub fn check_serving(&self) -> Result<(), Failure> {
+        let state = match &*self.serving.borrow() {
+            Serving::Ready => return Ok(()),
+            Serving::Starting(why) | Serving::StandBy(why) => format!("starting: {why}"),
+            Serving::Draining => "stopping".into(),
+        };
+        Err(Failure::early(Cause::NotServing(state)))
+    }
+
     /// Accepts several requests, all or none of them. More requests than the limit are accepted when nothing
     /// else is in progress.
     pub fn admit_many(&self, requests: usize, bytes: usize) -> Result<Admitted<'_>, Failure> {
-        match &*self.serving.borrow() {
-            Serving::Ready => {}
-            Serving::Starting(why) | Serving::StandBy(why) => {
-                return Err(Failure::early(Cause::NotServing(format!("starting: {why}"))));
-            }
-            Serving::Draining => return Err(Failure::early(Cause::NotServing("stopping".into()))),
-        }
+        self.check_serving()?;
         let admitted = Admitted { by: self, requests, bytes, key: None };
         let others = self.requests.fetch_add(requests, Ordering::AcqRel);
         let before = self.bytes.fetch_add(bytes, Ordering::AcqRel);

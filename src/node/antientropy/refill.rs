@@ -17,10 +17,12 @@ use tokio::time::Instant;
 use super::schedule::Repairs;
 use crate::antientropy::progress::{Progress, Purpose};
 use crate::antientropy::shared::{Selection, SharedTree, shared_trees};
+use crate::feed::entry::Gap;
 use crate::node::cluster::maps::Maps;
 use crate::node::consensus::Consensus;
 use crate::node::peers::links::Links;
 use crate::node::store::Committer;
+use crate::rebalance::position;
 use crate::replica::refill::Refill;
 use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::homes;
@@ -142,6 +144,18 @@ impl Refiller {
     async fn round(&self, fenced: &mut BTreeSet<NodeId>) {
         let map = self.maps.current();
         let me = self.maps.me;
+        let all = map
+            .modes
+            .feeds
+            .keys()
+            .flat_map(|id| map.partitions.all().map(|partition| TreeId { partition, keyspace: *id }));
+        let is_alone = |tree: &TreeId| {
+            map.keyspace_by_id(tree.keyspace).is_some_and(|of| homes(&map, of, tree.partition) == [me])
+        };
+        let lost: Vec<TreeId> = all.filter(|tree| self.refill.lacks(*tree) && is_alone(tree)).collect();
+        if self.note_gaps(&lost).await.is_none() {
+            return;
+        }
         let mut stored = Instant::now();
         let mut to_store = None;
         // The trees are refilled one after the other, each from all peers. So the first trees are complete
@@ -186,9 +200,27 @@ impl Refiller {
         let undone = self.repairs.pass(peer, some, &progress, Purpose::Refill).await;
         self.refill.count(progress.borrow().healed);
         done.retain(|tree| undone.iter().all(|shared| shared.tree != *tree));
+        self.note_gaps(&done).await?;
         let batch = self.refill.taken(peer, &done, &map, self.maps.me);
         self.show();
         batch
+    }
+
+    /// Must succeed before these trees count again. Only the pointer of a page leads a reader to deletes that are purged (rule 6 of
+    /// `src/feed/mod.rs`).
+    async fn note_gaps(&self, trees: &[TreeId]) -> Option<()> {
+        let map = self.maps.current();
+        for &tree in trees {
+            if map.modes.feeds.contains_key(&tree.keyspace)
+                && !self
+                    .committer()
+                    .read_in_background(move |_, storage| position::has_ended(storage, tree))
+                    .await
+            {
+                self.committer().note_gap(tree.keyspace, Gap::Refilled).await.ok()?;
+            }
+        }
+        Some(())
     }
 
     fn committer(&self) -> &Committer {

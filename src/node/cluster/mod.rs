@@ -18,6 +18,7 @@
 //! works with one map from its beginning to its end, and two nodes with different layouts refuse each other's
 //! reads and writes.
 
+pub mod backups;
 pub mod decrees;
 pub mod founding;
 pub mod gossip;

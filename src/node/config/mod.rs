@@ -55,7 +55,7 @@ struct Key {
 }
 
 /// All keys, in the order in which `config show` prints them.
-const KEYS: [Key; 47] = {
+const KEYS: [Key; 48] = {
     const fn key(
         section: &'static str,
         name: &'static str,
@@ -190,6 +190,9 @@ const KEYS: [Key; 47] = {
         key("storage", "cache_bytes", "memory for cached data", |c| c.storage.cache_bytes.to_string()),
         key("storage", "stamp_cache_bytes", "memory for stamps, so that a put needs no read; 0: off", |c| {
             c.storage.stamp_cache_bytes.to_string()
+        }),
+        key("storage", "journal_bytes", "disk for the changes that watchers and backups read", |c| {
+            c.storage.journal_bytes.to_string()
         }),
         key(
             "storage",

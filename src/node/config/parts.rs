@@ -239,6 +239,8 @@ pub struct StorageConfig {
     pub cache_bytes: u64,
     /// The most memory for the stamps of `lww` records that were written lately, in bytes.
     pub stamp_cache_bytes: u64,
+    /// The most that the journals of all feeds take together, in bytes. A tenth of the disk is a limit too.
+    pub journal_bytes: u64,
     /// The space of deleted data is freed only when the files of the engine have this many bytes, or when the disk is
     /// full. 0 means only on a full disk.
     pub compact_bytes: u64,

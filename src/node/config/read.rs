@@ -91,6 +91,9 @@ pub(crate) fn read(values: &mut Values, file: &Path) -> Option<Config> {
         stamp_cache_bytes: values
             .number("storage.stamp_cache_bytes", 0..=limits::STAMP_CACHE_BYTES_MAX, "bytes")
             .unwrap_or(2 * cache_bytes.min(limits::CACHE_BYTES_SHARE_MAX)),
+        journal_bytes: values
+            .number("storage.journal_bytes", 0..=limits::CACHE_BYTES_MAX, "bytes")
+            .unwrap_or(limits::JOURNAL_BYTES_DEFAULT),
         compact_bytes: values
             .number("storage.compact_bytes", 0..=limits::CACHE_BYTES_MAX, "bytes")
             .unwrap_or(limits::COMPACT_BYTES_DEFAULT),

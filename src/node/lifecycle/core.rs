@@ -132,7 +132,7 @@ impl Core {
     /// The part of the node that gives other nodes the records that they lack.
     pub fn source(&self) -> Arc<Source> {
         Source::new(
-            self.me.node,
+            self.links.clone(),
             self.committer.clone(),
             self.refill.clone(),
             self.admission.clone(),

@@ -34,6 +34,7 @@ use crate::node::admission::overload::govern;
 use crate::node::admission::{Admission, Serving};
 use crate::node::antientropy::refill::Refiller;
 use crate::node::antientropy::runs::Runs;
+use crate::node::cluster::backups::LastBackups;
 use crate::node::cluster::founding::catch_up;
 use crate::node::cluster::gossip::{self, GossipHandle, Standing};
 use crate::node::cluster::maps::{Maps, stored_name};
@@ -45,6 +46,7 @@ use crate::node::hinted::Hints;
 use crate::node::host::env::{Clock as _, ClusterClock, Env};
 use crate::node::host::files;
 use crate::node::host::tasks::Tasks;
+use crate::node::maintenance::journals::trim_journals;
 use crate::node::maintenance::request_ids::forget_requests;
 use crate::node::peers::addresses::ListedAddresses;
 use crate::node::peers::contacts::look_for_others;
@@ -226,6 +228,7 @@ impl Node {
             due_tombstones,
             links: core.links.clone(),
             is_beyond_loopback: config.listen.is_beyond_loopback(),
+            backups: LastBackups::load(&core.maps, &core.links)?,
         });
         let scrubber = core.scrubber(config);
         let workers = Arc::new(OwnWorkers { coordinator: coordinator.clone(), scrubber: scrubber.clone() });
@@ -351,6 +354,8 @@ impl Node {
         node.tasks.spawn("cluster maps", core.maps.clone().follow(core.links.clone(), gossip));
         node.tasks.spawn("sweeper", core.sweeper().run());
         node.tasks.spawn("request ids", forget_requests(core.committer.clone()));
+        let trim = trim_journals(core.committer.clone(), config.storage.journal_bytes, core.metrics.clone());
+        node.tasks.spawn("journals", trim);
         node.tasks.spawn("repairs", repairs.run());
         node.tasks.spawn("reaper", reaper.run());
         node.tasks.spawn("healer", scrubber.clone().heal());

@@ -31,6 +31,7 @@ pub async fn run(service: Arc<NodeService>, clock: Arc<ClusterClock>, metrics: A
         let disk_bytes = coordinator.disks.check(coordinator.committer.storage(), &metrics);
         let load = coordinator.admission.requests();
         metrics.map_version.set(map.version.0);
+        service.standing.backups.show(&metrics);
         let clock_error = clock.error_ms();
         if metrics.clock_error.set(clock_error) == 0 && clock_error != 0 {
             tracing::warn!("{}", clock_problem(clock_error));

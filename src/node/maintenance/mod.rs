@@ -15,6 +15,7 @@
 //! away. Both jobs try again later.
 
 pub mod cas_purge;
+pub mod journals;
 pub mod keyspaces;
 pub mod request_ids;
 pub mod scrub;

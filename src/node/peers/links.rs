@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tonic::transport::Channel;
 
 use super::addresses::ListedAddresses;
+use crate::feed::entry::JournalId;
 use crate::node::host::env::{Clock as _, ClusterClock, CommitMode, Env};
 use crate::node::host::tasks::Tasks;
 use crate::node::store::Committer;
@@ -324,6 +325,11 @@ impl Links {
     /// The current life of this node's data.
     pub fn life(&self) -> Life {
         *self.life.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The name under which readers know the journals of this node.
+    pub fn journal(&self) -> JournalId {
+        JournalId { node: self.me.node, life: self.life().incarnation }
     }
 
     /// Sets the life of this node's data that later greetings name.

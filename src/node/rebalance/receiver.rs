@@ -126,7 +126,7 @@ impl ReceiverParts {
             Err(error) => (Err(error), 0),
         };
         let answered = self.clock.mono();
-        let Transferred { page, is_busy } = match answer {
+        let answer = match answer {
             Ok(answer) => answer,
             Err(AskError::Refused(refusal)) if refusal.reason == Reason::BadRequest => {
                 tracing::info!(%source, %refusal, "a peer gives no pages of records");
@@ -137,10 +137,10 @@ impl ReceiverParts {
                 return (Outcome::Failed, 0);
             }
         };
-        let is_busy = is_busy || self.admission.is_busy();
+        let is_busy = answer.is_busy || self.admission.is_busy();
         let turn = if is_busy { TRANSFER_TURN.1 } else { TRANSFER_TURN.0 };
-        let (last, more) = (page.last.clone(), page.more);
-        let (outcome, stored_in) = match self.store(tree, page, until, turn, place, condition).await {
+        let (last, more) = (answer.page.last.clone(), answer.page.more);
+        let (outcome, stored_in) = match self.store(tree, answer, until, turn, place, condition).await {
             Ok(stored_in) => (Outcome::Stored(last, more), stored_in),
             Err(problem) => {
                 tracing::debug!(%source, problem, ?tree, "a page of records can't be stored");
@@ -174,14 +174,14 @@ impl ReceiverParts {
     async fn store(
         &self,
         tree: TreeId,
-        page: TransferPage,
+        answer: Transferred,
         until: Mono,
         turn: Duration,
         place: Option<PlaceQuestion>,
         condition: Condition,
     ) -> Result<Duration, String> {
-        let TransferPage { entries, last, more } = page;
-        if last.is_empty() && place.is_none() {
+        let TransferPage { entries, last, more } = answer.page;
+        if last.is_empty() && place.is_none() && answer.pointer.is_none() {
             // The source has no more records. If that is forgotten at a restart, it is asked once more.
             return Ok(Duration::ZERO);
         }
@@ -198,7 +198,7 @@ impl ReceiverParts {
                 storage_key,
                 record: Arc::new(record),
                 bytes,
-                origin: Origin::Copy,
+                origin: Origin::Page,
                 old_hint: None,
                 entry: None,
             })
@@ -215,7 +215,7 @@ impl ReceiverParts {
             }
         };
         let count = records.len();
-        let page = IncomingPage { tree, records, position, until, turn };
+        let page = IncomingPage { tree, records, source: answer.pointer, position, until, turn };
         let stored = self.committer.store_page(page, Some(condition)).await.map_err(|cause| match cause {
             Cause::NotBegun => "it was on its way for too long".to_string(),
             cause => format!("{cause:?}"),

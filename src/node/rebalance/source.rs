@@ -13,18 +13,18 @@ use tokio::sync::Semaphore;
 use crate::node::admission::Admission;
 use crate::node::cluster::ownership::check_tree;
 use crate::node::host::env::CommitMode;
+use crate::node::peers::links::Links;
 use crate::node::store::Committer;
 use crate::replica::refill::{REFILLING, Refill};
 use crate::replica::transfer;
 use crate::ring::layout::ClusterMap;
 use crate::rpc::messages::transfer::{TransferRecords, Transferred};
 use crate::rpc::messages::{PeerRefusal, Reason, Reply};
-use crate::types::ids::NodeId;
 use crate::types::limits::TRANSFERS_OF_SOURCE;
 
 /// This node as a source of transfers.
 pub struct Source {
-    me: NodeId,
+    links: Arc<Links>,
     committer: Committer,
     refill: Arc<Refill>,
     admission: Arc<Admission>,
@@ -35,14 +35,14 @@ pub struct Source {
 impl Source {
     /// A source that reads no page yet.
     pub fn new(
-        me: NodeId,
+        links: Arc<Links>,
         committer: Committer,
         refill: Arc<Refill>,
         admission: Arc<Admission>,
         mode: CommitMode,
     ) -> Arc<Source> {
         let turns = Semaphore::new(TRANSFERS_OF_SOURCE);
-        Arc::new(Source { me, committer, refill, admission, mode, turns })
+        Arc::new(Source { links, committer, refill, admission, mode, turns })
     }
 
     /// Answers a question for a page.
@@ -52,7 +52,7 @@ impl Source {
         question: TransferRecords,
         reply: Reply<TransferRecords>,
     ) {
-        if let Err(refusal) = check_tree(map, self.me, question.tree) {
+        if let Err(refusal) = check_tree(map, self.links.journal().node, question.tree) {
             return reply.refuse(refusal);
         }
         if self.refill.lacks(question.tree) {
@@ -66,6 +66,7 @@ impl Source {
         let storage_failed = || PeerRefusal::storage("the records can't be read");
         let _turn = self.turns.acquire().await.map_err(|_| storage_failed())?;
         let committer = self.committer.clone();
+        let keyspace = question.tree.keyspace;
         let read = self.mode.run_apart(move || {
             let TransferRecords { tree, after, records, bytes } = question;
             transfer::page(committer.storage(), tree, &after, records, bytes)
@@ -73,11 +74,13 @@ impl Source {
         let read = read.await.ok_or_else(storage_failed)?;
         let (page, left_out) = read.map_err(|error| PeerRefusal::storage(error.to_string()))?;
         left_out.iter().for_each(|(key, error)| self.committer.suspect(key, error));
+        let pointer =
+            self.committer.pointer(keyspace, self.links.journal()).await.map_err(|_| storage_failed())?;
         if let Some(group) = self.committer.any_unsynced_group()
             && !self.committer.wait_synced(group).await
         {
             return Err(PeerRefusal::storage("a sync has failed"));
         }
-        Ok(Transferred { page, is_busy: self.admission.is_busy() })
+        Ok(Transferred { page, pointer, is_busy: self.admission.is_busy() })
     }
 }

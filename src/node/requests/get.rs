@@ -108,7 +108,7 @@ impl Coordinator {
 
     /// Removes late copies of replaced writes from the merged answers of several replicas. A replica that was
     /// unreachable may still have one.
-    async fn remove_late_copies(
+    pub(super) async fn remove_late_copies(
         &self,
         storage_key: Vec<u8>,
         record: &mut Arc<Record>,

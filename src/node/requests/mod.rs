@@ -13,6 +13,7 @@
 //! - [`get`] runs gets, and [`scan`] the pages of a scan. Both are reads: [`read_driver`] runs their state
 //!   machine, and [`readings`] has the differences between the two.
 //! - [`cas`] runs the requests of `cas` keyspaces, whose writes use none of the above.
+//! - [`feed`] serves watchers, backups and restores.
 //! - [`batch`] runs many requests that came in one message.
 //! - [`context`] and [`session`] decode what a client knows about its keys, and encode what it knows after
 //!   the request.
@@ -32,6 +33,7 @@
 pub mod batch;
 pub mod cas;
 pub mod context;
+pub mod feed;
 pub mod forward;
 pub mod get;
 pub mod put_driver;
@@ -115,9 +117,11 @@ impl Coordinator {
     /// Finds the replicas of a partition key.
     pub fn route(&self, permit: Permit, keyspace: &str, partition_key: &[u8]) -> Result<Route, Failure> {
         let map = self.map.borrow().clone();
-        Route::find(map, keyspace, partition_key)
+        let route = Route::find(map, keyspace, partition_key)
             .filter(|route| permit.holds_for(route.keyspace.id))
-            .ok_or_else(|| Failure::early(Cause::UnknownKeyspace(keyspace.to_owned())))
+            .ok_or_else(|| Failure::early(Cause::UnknownKeyspace(keyspace.to_owned())))?;
+        route.map.modes.check_open(&route.keyspace)?;
+        Ok(route)
     }
 
     /// The route of a request under a newer cluster map in which the partition has other owners. `knows` is a node

@@ -21,6 +21,8 @@ pub fn describe_keyspace_change(change: &KeyspaceChange) -> (&str, Option<String
                 setting("w", new.w),
                 setting("sloppy", Some(new.sloppy)),
                 setting("ttl_ms", new.ttl_ms),
+                setting("feed", new.modes.feed),
+                setting("restoring", new.modes.restoring.as_ref()),
             ],
         ),
         KeyspaceChange::Update(name, update) => (
@@ -31,6 +33,8 @@ pub fn describe_keyspace_change(change: &KeyspaceChange) -> (&str, Option<String
                 setting("sloppy", update.sloppy),
                 setting("ttl_ms", update.ttl_ms.map(Option::unwrap_or_default)),
                 setting("audit", update.audit),
+                setting("feed", update.modes.feed),
+                setting("restoring", update.modes.restoring.as_ref()),
             ],
         ),
         KeyspaceChange::Drop(name) => return (name, None),

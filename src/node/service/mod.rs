@@ -23,6 +23,7 @@
 pub mod cas;
 mod changes;
 pub mod clients;
+pub mod feed;
 pub mod operators;
 pub mod peers;
 pub mod repair;

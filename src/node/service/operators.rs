@@ -297,7 +297,11 @@ impl ClusterHandler for NodeService {
     fn status(&self, by: AsMonitor) -> BoxFuture<'_, StatusView> {
         Box::pin(async move {
             let map = self.maps.current();
-            let (hints, mut standing) = tokio::join!(self.hints(by), self.standing.of_cluster(&map));
+            let (hints, mut standing, ()) = tokio::join!(
+                self.hints(by),
+                self.standing.of_cluster(&map),
+                self.standing.backups.exchange()
+            );
             let working = self.working(&map, &standing);
             let bridges = standing.bridges(self.me());
             let now = self.coordinator.clock.wall();
@@ -331,6 +335,13 @@ impl ClusterHandler for NodeService {
             };
             let nodes: Vec<NodeView> = map.layout.members.iter().map(&mut view).collect();
             StatusView {
+                backups: self.standing.backups.by_name(),
+                restoring: map
+                    .modes
+                    .restoring
+                    .keys()
+                    .filter_map(|id| Some(map.keyspace_by_id(*id)?.name.clone()))
+                    .collect(),
                 served: map.served(&working, Some(&bridges)),
                 map_problem: map.vote_problem(&working),
                 cluster_id: map.cluster.to_string(),
@@ -465,8 +476,8 @@ impl ClusterHandler for NodeService {
         by: AsAdmin,
         request: NewKeyspaceRequest,
     ) -> BoxFuture<'_, Result<(Keyspace, u64), CreateKeyspaceError>> {
-        let NewKeyspaceRequest { name, conflicts, n, r, w, sloppy, ttl_ms } = request;
-        let change = KeyspaceChange::Create(NewKeyspace { name, conflicts, n, r, w, sloppy, ttl_ms });
+        let NewKeyspaceRequest { name, conflicts, n, r, w, sloppy, ttl_ms, modes } = request;
+        let change = KeyspaceChange::Create(NewKeyspace { name, conflicts, n, r, w, sloppy, ttl_ms, modes });
         let (name, detail) = describe_keyspace_change(&change);
         audited(by.begin(Some(name), detail), async move {
             let _admitted = self.coordinator.admission.admit(0).map_err(CreateKeyspaceError::Failed)?;

@@ -231,6 +231,9 @@ impl Peers {
             Asked::Acceptor(question, reply) => self.ask_acceptor(from, question, reply),
             Asked::Propose(question, reply) => self.propose(from, *question, reply),
             Asked::Fence(question, reply) => self.fence(question, reply),
+            Asked::ListJournal(question, reply) => self.list_journal(question, reply),
+            Asked::FetchListed(question, reply) => self.fetch_listed(from, question, reply),
+            Asked::BackupMarks(marks, reply) => self.merge_backups(marks, reply),
             Asked::Ping(reply) => reply.send(()),
         }
     }

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 
 use crate::antientropy::proofs::{ALONE, UNPROVED, add};
 use crate::node::antientropy::schedule::Repairs;
+use crate::node::cluster::backups::LastBackups;
 use crate::node::cluster::maps::Maps;
 use crate::node::maintenance::scrub::damage;
 use crate::node::peers::links::Links;
@@ -42,6 +43,8 @@ pub struct OwnStanding {
     pub links: Arc<Links>,
     /// Whether one of the node's ports listens beyond loopback.
     pub is_beyond_loopback: bool,
+    /// How old the backups are.
+    pub backups: LastBackups,
 }
 
 /// The standing of the whole cluster.

@@ -8,6 +8,7 @@ use tokio::sync::mpsc;
 
 use super::withheld::OwnVersions;
 use crate::antientropy::forest::Health;
+use crate::feed::entry::{Gap, Pointer};
 use crate::quorum::cas::messages::Response;
 use crate::replica::apply::ApplyOutcome;
 use crate::replica::mint::{Mint, Minted};
@@ -67,6 +68,8 @@ pub enum Job {
     Page(Arc<IncomingPage>, usize, Done<PagePart>),
     /// Write a part of the node's own state.
     Write(Batch, Done<()>),
+    /// Add a gap to the journal of the keyspace, if it has a feed.
+    Gap(KeyspaceId, Gap, Done<()>),
     /// Continue to rebuild and store the Merkle trees. With `true`, store all that can be stored.
     Tend(bool, Done<Health>),
     /// Delete dead records that all home replicas have, except those that have changed since. The result is
@@ -109,8 +112,10 @@ pub enum Origin {
     /// A read of the key returns this version when enough replicas have stored it. If a greater stamp is there, the read
     /// must know.
     Read,
-    /// Another replica had it. It comes from a hint, a repair, or a transfer.
+    /// Another replica had it. It comes from a hint or a repair.
     Copy,
+    /// A copy in a page of a transfer. The journal has one entry for the whole page.
+    Page,
 }
 
 /// A record that came from another node.
@@ -174,6 +179,8 @@ pub struct IncomingPage {
     pub tree: TreeId,
     /// The records.
     pub records: Vec<Incoming>,
+    /// `None` if the source knew no feed for the keyspace.
+    pub source: Option<Pointer>,
     /// What must be stored with the page.
     pub position: PagePosition,
     /// After this time the page is not stored any more.
@@ -198,7 +205,7 @@ pub fn refuse(job: Job, cause: Cause) {
         Job::Accept(_, done) => done(Err(cause)),
         Job::BoundPromises(_, done) => done(Err(cause)),
         Job::Page(_, _, done) => done(Err(cause)),
-        Job::Write(_, done) => done(Err(cause)),
+        Job::Write(_, done) | Job::Gap(_, _, done) => done(Err(cause)),
         Job::Tend(_, done) => done(Err(cause)),
         Job::Purge(_, done) => done(Err(cause)),
         Job::Forget(_, done) => done(Err(cause)),
@@ -248,7 +255,12 @@ pub fn check(job: &Job) {
             );
         }
         Job::If(_, job) => check(job),
-        Job::Tend(..) | Job::Follow(..) | Job::Place(..) | Job::Forget(..) | Job::BoundPromises(..) => {}
+        Job::Tend(..)
+        | Job::Follow(..)
+        | Job::Place(..)
+        | Job::Forget(..)
+        | Job::BoundPromises(..)
+        | Job::Gap(..) => {}
     }
 }
 
@@ -261,7 +273,7 @@ pub fn stamp_of(job: &Job) -> Option<Stamp> {
         Job::Restore(_, held, _) => held.iter().map(Record::stamp).max(),
         Job::If(_, job) => stamp_of(job),
         Job::Mint(..) | Job::Write(..) | Job::Tend(..) | Job::Purge(..) | Job::SetAside(..) => None,
-        Job::Follow(..) | Job::Place(..) | Job::Forget(..) | Job::BoundPromises(..) => None,
+        Job::Follow(..) | Job::Place(..) | Job::Forget(..) | Job::BoundPromises(..) | Job::Gap(..) => None,
     }
 }
 
@@ -277,7 +289,9 @@ pub fn dropped_keyspace(job: &Job, map: &ClusterMap) -> Option<KeyspaceId> {
         Job::Accept(vote, _) => &vote.storage_key,
         Job::SetAside(..) | Job::Restore(..) => return None,
         Job::Write(..) | Job::Tend(..) | Job::Purge(..) => return None,
-        Job::Follow(..) | Job::Place(..) | Job::Forget(..) | Job::BoundPromises(..) => return None,
+        Job::Follow(..) | Job::Place(..) | Job::Forget(..) | Job::BoundPromises(..) | Job::Gap(..) => {
+            return None;
+        }
     };
     let (_, keyspace) = schema::split_range(storage_key)?;
     (map.has_dropped(keyspace)).then_some(keyspace)

@@ -14,6 +14,7 @@
 //!
 //! Some background jobs take care of what is stored:
 //! - [`damage`] sets damaged records aside and restores them.
+//! - [`journal`] lists the changes of keyspaces with a feed.
 //! - [`page`] stores many records that another node has sent together.
 //! - [`places`] follows the cluster map, and knows of which partitions this node may use its copy.
 //! - [`requests`] remembers the outcomes of writes with a request id, and forgets old ones.
@@ -36,6 +37,7 @@ pub mod flusher;
 pub mod groups;
 pub mod interval;
 pub mod job;
+pub mod journal;
 pub mod page;
 pub mod places;
 mod readers;

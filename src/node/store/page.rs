@@ -72,6 +72,7 @@ impl Writer {
             return Err(Cause::NotBegun);
         }
         let took = || Duration::from_micros(self.clock.mono().micros_since(began));
+        self.list_page(page, wrote)?;
         let mut new = 0;
         for (number, incoming) in page.records.iter().enumerate().skip(from) {
             let took = took();

@@ -70,6 +70,7 @@ impl Writer {
         batch: Batch,
         wrote: &mut bool,
     ) -> Result<(), Cause> {
+        self.begin_journals(&map, wrote)?;
         lock(&self.places).follow(map, self.clock.mono(), self.clock.wall());
         // The state of the places comes first. If a crash keeps only that, the node reads the older map, and follows
         // the newer one again.

@@ -340,6 +340,7 @@ impl Writer {
             Job::BoundPromises(promises, done) => once_synced(self.bound_promises(&promises, wrote), done),
             Job::Page(page, from, done) => once_synced(self.store_page(&page, from, wrote), done),
             Job::Write(batch, done) => once_synced(self.write(&batch, wrote), done),
+            Job::Gap(keyspace, gap, done) => once_synced(self.list_gap(keyspace, gap, wrote), done),
             Job::Purge(doomed, done) => once_synced(self.purge(&doomed, wrote), done),
             Job::Forget(most, done) => once_synced(self.forget_requests(most, wrote), done),
             Job::Tend(all, done) => once_synced(self.tend(all, wrote), done),
@@ -419,8 +420,8 @@ impl Writer {
         Ok(forest.health())
     }
 
-    /// Writes a batch that has a record in it, and updates the Merkle tree of the record.
-    pub(super) fn write_record(
+    /// Writes a batch that has a record in it, and updates the Merkle tree of the record. No feed hears of it.
+    pub(super) fn write_unlisted(
         &self,
         storage_key: &[u8],
         batch: &mut Batch,
@@ -486,7 +487,7 @@ impl Writer {
             (Origin::Read, ApplyOutcome::Unchanged, Some(stamp)) => {
                 return Ok(ApplyOutcome::Superseded(stamp));
             }
-            (Origin::Read | Origin::Copy, ApplyOutcome::Changed(_), _)
+            (Origin::Read | Origin::Copy | Origin::Page, ApplyOutcome::Changed(_), _)
                 if matches!(**record, Record::Lww(_)) =>
             {
                 let newest = lock(&self.minter).clock().last();
@@ -522,7 +523,8 @@ impl Writer {
                 if change.is_none() {
                     self.version_came(storage_key);
                 }
-                self.write_record(storage_key, batch, change, wrote)?;
+                let write = if *origin == Origin::Page { Self::write_unlisted } else { Self::write_record };
+                write(self, storage_key, batch, change, wrote)?;
             }
             _ => {}
         }

@@ -195,6 +195,7 @@ mod tests {
             [("logins", 3, 1, 3), ("events", 3, 3, 1), ("cache", 1, 1, 1), ("pairs", 2, 1, 2)]
         {
             let new = NewKeyspace {
+                modes: Default::default(),
                 name: name.into(),
                 conflicts: Conflicts::Lww,
                 n: Some(n),

@@ -2,6 +2,7 @@
 
 use super::cas::{AskAcceptor, Fence, Motion, Propose};
 use super::disk::AskDisk;
+use super::feed::{self, BackupMarks, FetchListed, ListJournal};
 use super::forward::{self, Forward};
 use super::owners::AskCopies;
 use super::question::{AnswerSlot, PeerRefusal, Question, Reply};
@@ -41,6 +42,9 @@ pub enum Asked {
     Acceptor(AskAcceptor, Reply<AskAcceptor>),
     Propose(Box<Propose>, Reply<Propose>),
     Fence(Fence, Reply<Fence>),
+    ListJournal(ListJournal, Reply<ListJournal>),
+    FetchListed(FetchListed, Reply<FetchListed>),
+    BackupMarks(BackupMarks, Reply<BackupMarks>),
 }
 
 /// Combines a decoded question with the object that sends its answer. If the question could not be decoded,
@@ -132,6 +136,9 @@ impl Asked {
                 accept(propose, slot, |propose, reply| Asked::Propose(Box::new(propose), reply))
             }
             operation::Kind::Fence(number) => accept(Ok(Fence(BallotNumber(number))), slot, Asked::Fence),
+            operation::Kind::ListJournal(body) => accept(feed::read(&body), slot, Asked::ListJournal),
+            operation::Kind::FetchListed(body) => accept(feed::read(&body), slot, Asked::FetchListed),
+            operation::Kind::BackupMarks(body) => accept(feed::read(&body), slot, Asked::BackupMarks),
             operation::Kind::Hints(_) => accept(Ok(AskHints), slot, |_, reply| Asked::Hints(reply)),
             operation::Kind::RunRepair(run) => accept(RunRepair::read(run), slot, Asked::RunRepair),
             operation::Kind::Proofs(_) => accept(Ok(AskStanding), slot, |_, reply| Asked::Standing(reply)),

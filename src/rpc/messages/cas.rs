@@ -23,7 +23,7 @@ use crate::version::cas::version::{BallotNumber, CasBallot, CasVersion};
 use crate::version::codec;
 use crate::wire::failure::failure_of_forward;
 
-fn encode(body: &impl Serialize) -> Bytes {
+pub(super) fn encode(body: &impl Serialize) -> Bytes {
     postcard::to_extend(body, Vec::with_capacity(256)).expect("a Vec takes any body").into()
 }
 

@@ -19,6 +19,7 @@
 pub mod asked;
 pub mod cas;
 pub mod disk;
+pub mod feed;
 pub mod forward;
 pub mod hello;
 pub mod maps;

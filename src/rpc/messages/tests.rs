@@ -198,7 +198,7 @@ fn questions_of_transfers_arrive() {
     let page = TransferPage { entries: vec![(b"k".to_vec(), "r".into())], last: b"l".to_vec(), more: true };
     for (after, page) in [(vec![], TransferPage::default()), (b"a".to_vec(), page)] {
         let question = TransferRecords { tree: TREE, after, records: 9, bytes: 5_000 };
-        assert_travels!(TransferRecords, question, Transferred { page, is_busy: true });
+        assert_travels!(TransferRecords, question, Transferred { page, is_busy: true, pointer: None });
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::question::{PeerRefusal, Question, on_keyspace};
 use super::records::{entries_of_wire, entries_to_wire, partition};
+use crate::feed::entry::Pointer;
 use crate::proto::{self, answer, operation};
 use crate::replica::transfer::TransferPage;
 use crate::types::ids::{KeyspaceId, TreeId};
@@ -27,6 +28,8 @@ pub struct Transferred {
     pub page: TransferPage,
     /// Whether the answering node serves clients now.
     pub is_busy: bool,
+    /// Covers the records, and the deletes that were purged before. `None` if the keyspace has no feed.
+    pub pointer: Option<Pointer>,
 }
 
 impl TransferRecords {
@@ -66,16 +69,18 @@ impl Question for TransferRecords {
             last: last.into(),
             more,
             busy: answer.is_busy,
+            journal_end: answer.pointer.map(|pointer| super::cas::encode(&pointer)).unwrap_or_default(),
         })
     }
 
     fn read_answer((): (), answer: answer::Kind) -> Option<Transferred> {
-        let answer::Kind::Transferred(proto::Transferred { entries, last, more, busy }) = answer else {
+        let answer::Kind::Transferred(proto::Transferred { entries, last, more, busy, journal_end }) = answer
+        else {
             return None;
         };
         // Without a last key the next question would be the same again, forever.
         let is_sound = !(last.is_empty() && (more || !entries.is_empty()));
         let page = TransferPage { entries: entries_of_wire(entries), last: last.to_vec(), more };
-        is_sound.then_some(Transferred { page, is_busy: busy })
+        is_sound.then_some(Transferred { page, is_busy: busy, pointer: super::feed::read(&journal_end).ok() })
     }
 }

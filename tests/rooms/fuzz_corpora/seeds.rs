@@ -212,6 +212,8 @@ fn client_requests() -> Seeds {
         ..Default::default()
     };
     let keyspace = proto::CreateKeyspaceRequest {
+        feed: false,
+        restoring: String::new(),
         name: "carts".into(),
         conflicts: "siblings".into(),
         n: 3,

@@ -137,6 +137,7 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
         hints: setup.upkeep.hints(),
         repair: setup.upkeep.repair(),
         storage: StorageConfig {
+            journal_bytes: 1 << 30,
             engine: Default::default(),
             cache_bytes: limits::CACHE_BYTES_DEFAULT,
             // Some nodes read each record before they replace it, as all do when their cache is too small.
@@ -157,7 +158,16 @@ pub(super) fn first_map(config: &Config, setup: &Setup) -> ClusterMap {
     for space in &setup.spaces[1..] {
         let Space { name, conflicts, n, r, w, sloppy } = (**space).clone();
         let ttl_ms = (name == BRIEF).then_some(BRIEF_TTL_MS);
-        let wanted = NewKeyspace { name, conflicts, n: Some(n), r: Some(r), w: Some(w), sloppy, ttl_ms };
+        let wanted = NewKeyspace {
+            modes: Default::default(),
+            name,
+            conflicts,
+            n: Some(n),
+            r: Some(r),
+            w: Some(w),
+            sloppy,
+            ttl_ms,
+        };
         map = map.with_keyspace(wanted).expect("a valid keyspace");
     }
     map

@@ -37,6 +37,7 @@ fn page(records: &[(&str, Record)], position: Position, until: Mono) -> Incoming
     };
     let records = records.iter().map(incoming).collect();
     IncomingPage {
+        source: None,
         tree: TREE,
         records,
         position: PagePosition::Refill(position.write(TREE)),

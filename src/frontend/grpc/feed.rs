@@ -1,0 +1,130 @@
+//! `quoral.v1.Feed`: turns messages into validated requests, and streams the changes.
+//!
+//! The next round of a watcher begins only when its client has room. So one that never reads costs two messages of memory, and no work.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use futures_core::Stream;
+use tokio::sync::mpsc;
+use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+
+use super::call::{Call, split};
+use super::convert;
+use crate::api::feed::{ImportRequest, KeyChange, WatchPage, WatchRequest};
+use crate::api::{FeedHandler, HeldBytes, ScanEntry, Watching, valid};
+use crate::frontend::admission::hold;
+use crate::proto::{self, feed_server::Feed};
+use crate::types::error::{Failure, Invalid};
+use crate::types::ids::KeyspaceId;
+use crate::types::key::Key;
+use crate::types::time::WallMs;
+use crate::wire::kv::sibling;
+
+/// The gRPC service of one node.
+pub struct FeedService<H>(pub Arc<H>);
+
+fn change(change: KeyChange) -> proto::Change {
+    let of = |key: Key| proto::Change {
+        key: key.partition_key().clone(),
+        sort: key.sort_key().clone(),
+        ..Default::default()
+    };
+    match change {
+        KeyChange::Whole(key, record) => proto::Change { record, ..of(key) },
+        KeyChange::Values(ScanEntry { key, siblings, context }) => {
+            proto::Change { siblings: siblings.into_iter().map(sibling).collect(), context, ..of(key) }
+        }
+    }
+}
+
+fn response(page: WatchPage) -> proto::WatchResponse {
+    proto::WatchResponse {
+        changes: page.changes.into_iter().map(change).collect(),
+        cursor: page.cursor,
+        mark_ms: page.mark.map_or(0, |mark| mark.0),
+        scanned: page.is_scanned,
+        partitions_left: u32::try_from(page.partitions_left).unwrap_or(u32::MAX),
+    }
+}
+
+async fn send_pages<H: FeedHandler>(
+    node: Arc<H>,
+    call: Call,
+    mut watching: Box<dyn Watching>,
+    send: mpsc::Sender<Result<(WatchPage, HeldBytes), Failure>>,
+) {
+    while let Ok(room) = send.reserve().await
+        && let Some(page) = watching.next().await.transpose()
+    {
+        let page = page.and_then(|page| {
+            let held = hold(&*node, Some(&call.admitted), page.changes.iter().map(KeyChange::bytes).sum())?;
+            Ok((page, held))
+        });
+        let has_failed = page.is_err();
+        room.send(page);
+        if has_failed {
+            return;
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl<H: FeedHandler> Feed for FeedService<H> {
+    type WatchStream = Pin<Box<dyn Stream<Item = Result<proto::WatchResponse, Status>> + Send>>;
+
+    async fn watch(
+        &self,
+        request: Request<proto::WatchRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let (call, proto::WatchRequest { keyspace, key, begin, cursor, whole, scan_only }) = split(request)?;
+        let unknown = |_| {
+            convert::invalid(Invalid::new("begin", format!("is {begin}, which this release does not know")))
+        };
+        let from_start = proto::WatchFrom::try_from(begin).map_err(unknown)? == proto::WatchFrom::Start;
+        let partition_key = Some(key).filter(|key| !key.is_empty());
+        let request = WatchRequest { keyspace, partition_key, from_start, cursor, whole, scan_only };
+        let watching = self.0.watch(&call.caller, request.validate().map_err(convert::invalid)?).await;
+        let (send, receive) = mpsc::channel(1);
+        tokio::spawn(send_pages(self.0.clone(), call, watching.map_err(|f| convert::status(&f))?, send));
+        let mut on_its_way = None;
+        Ok(Response::new(Box::pin(ReceiverStream::new(receive).map(move |page| {
+            let (page, held) = page.map_err(|f| convert::status(&f))?;
+            on_its_way.replace(held);
+            Ok(response(page))
+        }))))
+    }
+
+    async fn import(
+        &self,
+        request: Request<proto::ImportRequest>,
+    ) -> Result<Response<proto::ImportResponse>, Status> {
+        let (call, proto::ImportRequest { keyspace, records, restoring }) = split(request)?;
+        let by = self.0.guard().admin(&call.caller, "import").map_err(|f| convert::status(&f))?;
+        let records = records.into_iter().map(|one| Ok((Key::new(one.key, one.sort)?, one.record)));
+        let records = records.collect::<Result<_, Invalid>>().map_err(convert::invalid)?;
+        let request = ImportRequest { keyspace, restoring, records, timeout: valid::timeout(0, call.time) };
+        self.0
+            .import(by, request.validate().map_err(convert::invalid)?)
+            .await
+            .map_err(|f| convert::status(&f))?;
+        Ok(Response::new(proto::ImportResponse {}))
+    }
+
+    async fn confirm_backup(
+        &self,
+        request: Request<proto::ConfirmBackupRequest>,
+    ) -> Result<Response<proto::ConfirmBackupResponse>, Status> {
+        let (call, proto::ConfirmBackupRequest { keyspace, keyspace_id, mark_ms }) = split(request)?;
+        let keyspace = valid::keyspace(keyspace).map_err(convert::invalid)?;
+        let by = self
+            .0
+            .guard()
+            .backup(&call.caller, &keyspace, KeyspaceId(keyspace_id))
+            .map_err(|f| convert::status(&f))?;
+        self.0.confirm_backup(by, WallMs(mark_ms)).await.map_err(|f| convert::status(&f))?;
+        Ok(Response::new(proto::ConfirmBackupResponse {}))
+    }
+}

@@ -1,0 +1,125 @@
+//! Serves watchers and backups: checks their rights and that there is room for them. Also answers the nodes that serve them.
+
+use std::sync::Arc;
+
+use super::clients::NodeService;
+use super::peers::Peers;
+use super::replica::refusal_of;
+use crate::api::feed::{ImportRequest, WatchPage, WatchRequest};
+use crate::api::guard::{AsAdmin, AsBackup, Guard};
+use crate::api::valid::Valid;
+use crate::api::{FeedHandler, Watching};
+use crate::net::transport::BoxFuture;
+use crate::node::requests::feed::watch::Watch;
+use crate::ring::modes::check_level;
+use crate::rpc::messages::feed::{BackupMarks, FetchListed, ListJournal};
+use crate::rpc::messages::{PeerRefusal, Reply};
+use crate::rpc::service::Sender;
+use crate::security::login::Caller;
+use crate::telemetry::metrics::Metrics;
+use crate::types::error::{Cause, Failure};
+use crate::types::limits::{RETRY_DELAY, WATCHERS};
+use crate::types::time::WallMs;
+
+/// Counts a watcher until it is dropped.
+struct Seat(Arc<Metrics>);
+
+impl Seat {
+    fn take(metrics: &Arc<Metrics>) -> Result<Seat, Failure> {
+        let others = metrics.watchers.inc();
+        let seat = Seat(metrics.clone());
+        if others < WATCHERS {
+            return Ok(seat);
+        }
+        let text = format!("this node already serves {WATCHERS} watchers, which is the limit");
+        Err(Failure::early(Cause::Forwarded { like: Box::new(Cause::Overloaded(RETRY_DELAY)), text }))
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        self.0.watchers.dec();
+    }
+}
+
+/// A stream may be open for months, so the rights are checked before each message leaves.
+struct GuardedWatch {
+    watch: Watch,
+    guard: Arc<Guard>,
+    caller: Caller,
+    request: Valid<WatchRequest>,
+    _seat: Seat,
+}
+
+impl Watching for GuardedWatch {
+    fn next(&mut self) -> BoxFuture<'_, Result<Option<WatchPage>, Failure>> {
+        Box::pin(async move {
+            let page = self.watch.next().await?;
+            self.guard.permit_again(&self.caller, self.request.clone())?;
+            Ok(page)
+        })
+    }
+}
+
+impl FeedHandler for NodeService {
+    fn watch<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<WatchRequest>,
+    ) -> BoxFuture<'a, Result<Box<dyn Watching>, Failure>> {
+        Box::pin(async move {
+            let seat = Seat::take(&self.coordinator.metrics)?;
+            let (permitted, entry) = self.guard.permit(caller, request.clone())?;
+            let watch = Watch::open(self.coordinator.clone(), permitted).await;
+            entry.finish(&watch);
+            let guard = self.guard.clone();
+            Ok(Box::new(GuardedWatch { watch: watch?, guard, caller: caller.clone(), request, _seat: seat })
+                as Box<dyn Watching>)
+        })
+    }
+
+    fn import(&self, by: AsAdmin, request: Valid<ImportRequest>) -> BoxFuture<'_, Result<(), Failure>> {
+        Box::pin(async move {
+            let bytes = request.records.iter().map(|(key, record)| key.bytes() + record.len()).sum();
+            let _admitted = self.coordinator.admission.admit(bytes)?;
+            // A restore makes thousands of these calls. The audit log has the closing and the opening of its keyspace.
+            self.coordinator.import(&by, request.into_inner()).await
+        })
+    }
+
+    fn confirm_backup(&self, by: AsBackup, mark: WallMs) -> BoxFuture<'_, Result<(), Failure>> {
+        Box::pin(async move {
+            self.coordinator.admission.check_serving()?;
+            check_level(self.maps.current().level)?;
+            self.standing
+                .backups
+                .merge(BackupMarks([(by.keyspace(), mark)].into()))
+                .await
+                .map_err(Failure::early)?;
+            self.standing.backups.exchange().await;
+            Ok(())
+        })
+    }
+}
+
+impl Peers {
+    pub(super) fn list_journal(&self, question: ListJournal, reply: Reply<ListJournal>) {
+        let node = self.coordinator.clone();
+        tokio::spawn(async move { reply.finish(node.list_journal(question).await.map_err(refusal_of)) });
+    }
+
+    pub(super) fn fetch_listed(&self, from: &Sender, question: FetchListed, reply: Reply<FetchListed>) {
+        let Some(owners) = from.owners else {
+            return self.refuse(reply, PeerRefusal::bad_request("epoch: is missing"));
+        };
+        let node = self.coordinator.clone();
+        tokio::spawn(
+            async move { reply.finish(node.fetch_listed(owners, question).await.map_err(refusal_of)) },
+        );
+    }
+
+    pub(super) fn merge_backups(&self, marks: BackupMarks, reply: Reply<BackupMarks>) {
+        let standing = self.standing.clone();
+        tokio::spawn(async move { reply.finish(standing.backups.merge(marks).await.map_err(refusal_of)) });
+    }
+}

@@ -1,0 +1,52 @@
+//! Turns a record of a backup into one of a new keyspace, which may be in another cluster.
+//!
+//! Stamps, dots and times of expiry stay. Request ids go, because a repeated write would meet its id under another key. A `cas` version
+//! becomes a copy with the lowest epoch, because the epoch of another cluster could beat all new ballots. Its first read decides it.
+
+use std::sync::Arc;
+
+use super::cas::receipts::Receipts;
+use super::cas::version::{BallotNumber, CasBallot};
+use super::codec::{self, BadBytes};
+use super::hlc::Stamp;
+use super::record::{PolicyMismatch, Record};
+use crate::types::ids::{MapVersion, Nonce};
+use crate::types::policy::Conflicts;
+use crate::types::time::WallMs;
+
+/// Why a record can't be restored.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs)]
+pub enum Unfit {
+    #[error(transparent)]
+    Bytes(#[from] BadBytes),
+    #[error("is a record of policy {}, but the keyspace has {}", .0.got, .0.have)]
+    Policy(PolicyMismatch),
+    /// All clocks would follow it, and could run out of stamps.
+    #[error("has a stamp that no clock can have issued")]
+    Stamp,
+}
+
+/// Equal bytes give equal records, so an import can be repeated.
+pub fn restored(bytes: &[u8], conflicts: Conflicts) -> Result<Record, Unfit> {
+    let mut record = codec::decode_record(bytes)?;
+    if record.conflicts() != conflicts {
+        return Err(Unfit::Policy(PolicyMismatch { have: conflicts, got: record.conflicts() }));
+    }
+    if record.stamp() > Stamp::at(WallMs(u64::MAX)) {
+        return Err(Unfit::Stamp);
+    }
+    match &mut record {
+        Record::Lww(version) => version.request = None,
+        Record::Siblings(set) => set.iter_mut().for_each(|sibling| sibling.request = None),
+        Record::Cas(version) => {
+            let version = Arc::make_mut(version);
+            // Different versions of a key must have different ballots.
+            let process = Nonce(version.register.stamp.0);
+            version.ballot = CasBallot { epoch: MapVersion(0), number: BallotNumber(0), process, sequel: 0 };
+            version.is_vote = false;
+            version.receipts = Receipts::default();
+        }
+    }
+    Ok(record)
+}
