@@ -85,9 +85,9 @@ fn operation(operation: proto::Operation) {
             again!(Propose, propose);
         }
         Some(Asked::Fence(fence, _)) => again!(Fence, fence),
-        Some(Asked::ListJournal(fence, _)) => again!(Fence, fence),
-        Some(Asked::FetchListed(fence, _)) => again!(Fence, fence),
-        Some(Asked::BackupMarks(fence, _)) => again!(Fence, fence),
+        Some(Asked::ListJournal(question, _)) => again!(ListJournal, question),
+        Some(Asked::FetchListed(question, _)) => again!(FetchListed, question),
+        Some(Asked::BackupMarks(question, _)) => again!(BackupMarks, question),
         Some(Asked::Store(store, _)) => {
             a_key("default", &store.key);
             drop(record(&store.record));
