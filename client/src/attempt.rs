@@ -11,6 +11,7 @@ use crate::copies::Copies;
 use crate::endpoint::Endpoint;
 use crate::identity::KnownCluster;
 use crate::proto::cluster_client::ClusterClient;
+use crate::proto::feed_client::FeedClient;
 use crate::proto::kv_client::KvClient;
 use crate::proto::{self, session_request, session_response};
 use crate::streams::{self, StreamError, Streams};
@@ -125,6 +126,13 @@ impl Attempt {
     /// The generated client of the `Kv` service, on this connection.
     pub fn kv(&self) -> KvClient<Channel> {
         KvClient::new(self.channel.clone())
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// The generated client of the `Feed` service, on this connection.
+    pub fn feed(&self) -> FeedClient<Channel> {
+        FeedClient::new(self.channel.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }

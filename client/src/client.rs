@@ -273,8 +273,7 @@ impl Client {
         let time_total = deadline.saturating_duration_since(Instant::now());
         lock(&self.shared.budget).earn();
         self.refresh_if_due();
-        let turn =
-            if self.settings().in_order { 0 } else { self.shared.turn.fetch_add(1, Ordering::Relaxed) };
+        let turn = self.next_turn();
         let mut tries = Tries::default();
         let mut failed = FailedAttempts::default();
         let mut lost_an_answer = false;
@@ -381,8 +380,12 @@ impl Client {
         Err(silence.next_decision())
     }
 
+    pub(crate) fn next_turn(&self) -> usize {
+        if self.settings().in_order { 0 } else { self.shared.turn.fetch_add(1, Ordering::Relaxed) }
+    }
+
     /// Chooses the endpoint for the next attempt.
-    fn choose_endpoint(
+    pub(crate) fn choose_endpoint(
         &self,
         op: Op,
         key: Option<RoutingKey<'_>>,
@@ -418,7 +421,7 @@ impl Client {
     }
 
     /// Whether an endpoint is left that was tried less often than another and is not known to be unreachable.
-    fn has_untried_endpoint(&self, tries: &Tries) -> bool {
+    pub(crate) fn has_untried_endpoint(&self, tries: &Tries) -> bool {
         let now = Instant::now();
         let round = tries.most();
         let is_left = |endpoint: &Arc<Endpoint>| {
@@ -428,7 +431,7 @@ impl Client {
     }
 
     /// Sends a request once, to one endpoint.
-    async fn attempt<T, E, F, Fut>(
+    pub(crate) async fn attempt<T, E, F, Fut>(
         &self,
         endpoint: &Arc<Endpoint>,
         op: Op,
@@ -519,7 +522,7 @@ impl Client {
     }
 
     /// Begins to refresh the table in the background if the table is old enough, and no refresh is running.
-    fn refresh_if_due(&self) {
+    pub(crate) fn refresh_if_due(&self) {
         let is_due = lock(&self.shared.next_refresh).is_none_or(|at| Instant::now() >= at);
         if !is_due || !self.settings().routing || self.shared.is_refreshing.swap(true, Ordering::AcqRel) {
             return;

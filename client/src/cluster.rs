@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::attempt::{Attempt, millis};
 use crate::client::Client;
 use crate::endpoint::Endpoint;
-use crate::error::{Code, Error};
+use crate::error::{Applied, Code, Error};
 use crate::identity::KnownCluster;
 use crate::op::Op;
 use crate::proto::cluster_client::ClusterClient;
@@ -82,6 +82,12 @@ impl NewKeyspace {
         self
     }
 
+    /// Whether the changes of the keyspace can be [watched](crate::Keyspace::watch). The default is `false`.
+    pub fn feed(mut self, feed: bool) -> NewKeyspace {
+        self.0.feed = feed;
+        self
+    }
+
     /// The first setting in which an existing keyspace differs from this one. A number that was not set
     /// agrees with every value.
     fn first_difference(&self, existing: &KeyspaceInfo) -> Option<&'static str> {
@@ -94,6 +100,8 @@ impl NewKeyspace {
             ("w", differs(wanted.w, existing.w)),
             ("sloppy", wanted.sloppy != existing.sloppy),
             ("ttl", wanted.ttl_ms != existing.ttl_ms),
+            // An operator may switch the feed on for backups. That must not stop a program that needs none.
+            ("feed", wanted.feed && !existing.feed),
         ];
         checks.into_iter().find(|(_, differs)| *differs).map(|(setting, _)| setting)
     }
@@ -128,13 +136,33 @@ impl Client {
         };
         let created = self.send_request(Op::Write, None, deadline, send).await?.answer;
         self.wait_until_known(&new.0.name, deadline).await;
-        created.keyspace.ok_or_else(|| Error::invalid("create_keyspace: the answer has no keyspace"))
+        let created =
+            created.keyspace.ok_or_else(|| Error::invalid("create_keyspace: the answer has no keyspace"))?;
+        if new.0.feed && !created.feed {
+            let error = Error::without_feeds();
+            let message = format!("keyspace {}: was created without a feed: {error}", new.0.name);
+            return Err(Error { message, applied: Applied::Maybe, ..error });
+        }
+        Ok(created)
+    }
+
+    /// Switches the feed of a keyspace on or off. [`KeyspaceInfo::feed`] shows it. Switching it off ends all its watches, and their
+    /// cursors can't be used again.
+    pub async fn set_feed(&self, keyspace: &str, feed: bool) -> Result<KeyspaceInfo, Error> {
+        let name = self.keyspace(keyspace).name().to_owned();
+        let request = proto::UpdateKeyspaceRequest { name, feed: Some(feed), ..Default::default() };
+        let send = |attempt: Attempt| {
+            let request = attempt.request(request.clone());
+            async move { attempt.cluster().update_keyspace(request).await }
+        };
+        let updated = self.call(Op::Write, send).await?.keyspace;
+        updated.filter(|info| info.feed == feed).ok_or_else(Error::without_feeds)
     }
 
     /// Creates a keyspace unless it exists already.
     ///
     /// Fails with `INVALID_ARGUMENT` if a keyspace of this name exists with another policy. Of `n`, `r` and
-    /// `w` only those are compared that were set.
+    /// `w` only those are compared that were set, and a feed that was not asked for is no difference.
     pub async fn ensure_keyspace(&self, new: NewKeyspace) -> Result<KeyspaceInfo, Error> {
         let existing = match self.create_keyspace(new.clone()).await {
             Err(error) if error.code == Code::AlreadyExists => {

@@ -77,6 +77,7 @@ pub struct Error {
     /// first attempt.
     pub attempts: u32,
     pub(crate) is_other_cluster: bool,
+    pub(crate) is_gap: bool,
 }
 
 impl Error {
@@ -94,6 +95,7 @@ impl Error {
             retry_after: None,
             attempts: 0,
             is_other_cluster: false,
+            is_gap: false,
         }
     }
 
@@ -162,6 +164,8 @@ impl Error {
         if applied == Applied::Maybe && !message.contains("may ") {
             message.push_str(MAY_BE_APPLIED);
         }
+        // gRPC itself uses this code for a message that is too large, but adds no detail.
+        let is_gap = status.code() == Code::OutOfRange && failure.is_some();
         let failure = failure.unwrap_or_default();
         // The transport has several codes for a broken connection. To the caller they all mean the same.
         let code = if reached == Reached::Node { status.code() } else { Code::Unavailable };
@@ -170,6 +174,7 @@ impl Error {
             reached,
             retry_after,
             is_other_cluster,
+            is_gap,
             required: failure.required,
             received: failure.received,
             alive: failure.alive,
@@ -246,6 +251,26 @@ impl Error {
         let message =
             format!("the node runs a release without conditional writes, and must be upgraded{effect}");
         Error { code: Code::Unimplemented, message, ..self }
+    }
+
+    /// Makes the error for a node that has no service `Feed`, or has ignored the setting `feed`.
+    pub(crate) fn without_feeds() -> Error {
+        let message = "the node runs a release without feeds and backups, and must be upgraded";
+        Error { reached: Reached::Node, attempts: 1, ..Error::new(Code::Unimplemented, message) }
+    }
+
+    /// Explains how an older node refuses a call of the service `Feed`: with a code, but without words.
+    pub(crate) fn of_feed(self) -> Error {
+        if self.code != Code::Unimplemented || self.message != format!("{:?}", self.code) {
+            return self;
+        }
+        Error { message: Error::without_feeds().message, ..self }
+    }
+
+    /// Whether a watch can't go on, because the changes after its cursor are no longer known. Deletes may be among them. So forget
+    /// all that the watch has brought, and begin again with [`Watch::from_start`](crate::Watch::from_start) and no cursor.
+    pub fn is_gap(&self) -> bool {
+        self.is_gap
     }
 
     /// Whether the request surely changed nothing: [`Error::applied`] is [`Applied::No`].
@@ -458,6 +483,12 @@ mod tests {
             assert_eq!(applied(&calm), Applied::Maybe);
         }
         assert_eq!(error_of(&Status::unavailable("gone"), Op::Read).applied, Applied::No);
+    }
+
+    #[test]
+    fn a_message_that_is_too_large_is_no_gap() {
+        assert!(error_of(&node_status(Code::OutOfRange, proto::Applied::No), Op::Read).is_gap());
+        assert!(!error_of(&Status::out_of_range("message length too large"), Op::Read).is_gap());
     }
 
     #[test]

@@ -78,6 +78,10 @@
 //! [`Keyspace::touch`], [`Keyspace::modify`] and [`Keyspace::lock`]. There "applied once" has no exception. Conditional writes are
 //! sent again after an error, but not because a node is silent.
 //!
+//! # Changes
+//!
+//! [`Keyspace::watch`] follows the changes of a keyspace with a feed, for example to fill a cache or a search index.
+//!
 //! # Many requests at once
 //!
 //! Small requests that may be sent again share one stream to each node ([`Builder::streams`]). For the client and the
@@ -98,6 +102,7 @@
 #![warn(missing_docs)]
 
 mod attempt;
+mod backup;
 mod batch;
 mod builder;
 mod client;
@@ -118,6 +123,7 @@ mod modify;
 mod op;
 mod pipeline;
 pub mod proto;
+mod raw_watch;
 mod request;
 pub mod retry;
 pub mod route;
@@ -128,6 +134,7 @@ mod tls;
 mod tries;
 mod update;
 mod values;
+mod watch;
 
 /// So that the tests of this crate compile the Rust examples of the documentation.
 #[cfg(doctest)]
@@ -150,9 +157,11 @@ pub use modify::Modify;
 pub use op::Op;
 pub use pipeline::Pipeline;
 pub use proto::{KeyspaceInfo, NodeStatus, StatusResponse};
+pub use raw_watch::RawWatch;
 pub use request::{Answer, Delete, Get, Put, RequestId};
 pub use retry::RetryPolicy;
 pub use scan::{Entry, Page, Pages, Scan};
 pub use session::Session;
 pub use update::Update;
 pub use values::{Context, Found, Key, Level, Sibling, Stamp, Verdict, Written};
+pub use watch::{Change, Watch, WatchPage, Watcher};

@@ -116,7 +116,7 @@ pub enum Decision {
 }
 
 /// Whether it is safe and useful to send a request again after this error.
-fn may_repeat(op: Op, error: &Error) -> bool {
+pub(crate) fn may_repeat(op: Op, error: &Error) -> bool {
     let is_overloaded = error.code == Code::ResourceExhausted && error.retry_after.is_some();
     match error.reached {
         Reached::Nobody => true,

@@ -20,6 +20,14 @@ impl Tries {
         self.0.iter().find(|(known, _)| Arc::ptr_eq(known, endpoint)).map_or(0, |(_, count)| *count)
     }
 
+    /// Counts one try for this endpoint and none for the others, so that they come first.
+    pub fn keep_only(&mut self, address: &str) {
+        self.0.retain_mut(|(known, count)| {
+            *count = 1;
+            &*known.address == address
+        });
+    }
+
     pub fn most(&self) -> u32 {
         self.0.iter().map(|(_, count)| *count).max().unwrap_or(0)
     }
