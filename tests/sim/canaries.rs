@@ -40,7 +40,7 @@ pub fn has_canaries() -> bool {
 const CHOICE: &str = "QUORAL_SIM_CANARY";
 
 /// Whether a canary is to be tried: one of those that the environment variable names, or any if it is not set.
-fn is_wanted(canary: Canary) -> bool {
+pub fn is_wanted(canary: Canary) -> bool {
     let only = std::env::var(CHOICE).ok();
     only.is_none_or(|only| only.split(',').any(|name| name == format!("{canary:?}")))
 }

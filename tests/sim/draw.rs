@@ -225,6 +225,7 @@ pub fn draw(seed: u64, canary: Option<Canary>) -> Draw {
         canary,
         level: ReleaseLevel::NEWEST,
         mode: Mode::Off,
+        journal_bytes: None,
     };
     let more = More::draw(seed);
     if more.streams {

@@ -18,6 +18,7 @@ mod cluster;
 mod cost;
 mod deletes;
 mod draw;
+mod feed;
 mod founding;
 mod hints;
 mod history;

@@ -151,6 +151,7 @@ pub fn script(canary: Canary) -> Script {
         Canary::ExpiryForgotten => ("G5", World { name: BRIEF, ..World::LWW }, &[
             Stop(&[C]), Done(Put(A, 2)), Start(&[C]), Age(TIMEOUT_MS + BRIEF_TTL_MS + APART_MS + 10), Done(Get(C, 1)),
         ]),
+        _ => unreachable!("{canary:?} needs a watcher, see tests/sim/feed"),
     };
     Script { rule, world, steps }
 }

@@ -253,7 +253,7 @@ fn message_of(request: &Request, common: proto::PutRequest) -> Message {
     }
 }
 
-fn found(sibling: &proto::Sibling) -> Found {
+pub fn found(sibling: &proto::Sibling) -> Found {
     let value = String::from_utf8_lossy(&sibling.value).parse().expect("every value is a number");
     let expires_ms = if sibling.expires_at_ms == 0 { u64::MAX } else { sibling.expires_at_ms - EPOCH_MS };
     Found { value, stamp: sibling.stamp, expires_ms }

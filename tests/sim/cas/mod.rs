@@ -5,28 +5,31 @@
 
 mod checker;
 mod checker_tests;
-mod client;
-mod history;
-mod run;
-mod scenario;
+pub mod client;
+pub mod history;
+pub mod run;
+pub mod scenario;
 mod scripts;
-mod stage;
+pub mod stage;
 mod workload;
+
+use std::ops::Range;
 
 use quoral::canary::Canary;
 
-use self::run::Totals;
+use self::run::{Played, Totals};
+use self::scenario::Scenario;
 use crate::processes::run_each;
 
 /// Its name must not contain that of the swarm, or the command for one would run both.
 const TEST: &str = "cas::seeds";
 
-fn replay(seed: u64) -> String {
+fn replay(test: &str, seed: u64) -> String {
     let release = if cfg!(debug_assertions) { "" } else { " --release" };
-    format!("QUORAL_SIM_SEEDS={seed}..{} cargo test{release} --test sim {TEST} -- --nocapture", seed + 1)
+    format!("QUORAL_SIM_SEEDS={seed}..{} cargo test{release} --test sim {test} -- --nocapture", seed + 1)
 }
 
-/// Runs the seeds in `QUORAL_SIM_SEEDS`, or else a few. It goes on after a seed that fails or panics.
+/// Runs the seeds in `QUORAL_SIM_SEEDS`, or else a few.
 #[test]
 fn seeds() {
     let Some(seeds) = crate::seeds() else {
@@ -38,23 +41,28 @@ fn seeds() {
             "the output above says what is wrong with these seeds: {failed:?}"
         );
     };
+    play_each(TEST, seeds, scenario::draw, run::run);
+}
+
+/// Goes on after a seed that fails or panics. `test` is the name of the test that replays one.
+pub fn play_each(test: &str, seeds: Range<u64>, draw: fn(u64) -> Scenario, run: fn(&Scenario) -> Played) {
     let mut totals = Totals::default();
     let mut failed = Vec::new();
     for seed in seeds.clone() {
-        let scenario = scenario::draw(seed);
+        let scenario = draw(seed);
         println!("seed {seed}: {scenario}");
-        let played = std::panic::catch_unwind(|| run::run(&scenario));
+        let played = std::panic::catch_unwind(|| run(&scenario));
         let (counts, verdict) =
             played.unwrap_or_else(|_| (Totals::default(), Err("a panic, see above".into())));
         println!("    {counts}");
         totals.extend(counts);
         if let Err(text) = verdict {
-            println!("seed {seed} failed: {text}\nrun it again with:\n    {}", replay(seed));
+            println!("seed {seed} failed: {text}\nrun it again with:\n    {}", replay(test, seed));
             failed.push(seed);
         }
     }
     println!("{} seeds, {} failed; in all: {totals}", seeds.count(), failed.len());
-    assert!(failed.is_empty(), "these seeds failed: {failed:?}\n    {}", replay(failed[0]));
+    assert!(failed.is_empty(), "these seeds failed: {failed:?}\n    {}", replay(test, failed[0]));
 }
 
 /// The drawn scenarios find a planted bug without a script that tells them how.

@@ -8,7 +8,6 @@ use quoral::ring::transition::plans::{Departure, Wish};
 use quoral::ring::transition::quorum::Quorum;
 use quoral::ring::transition::wishes::ClusterEdit;
 
-use super::client::KEYSPACE;
 use super::history::{Action, Answer, Request};
 use super::scenario::{Change, Scenario};
 use super::stage::Stage;
@@ -27,7 +26,7 @@ const IDLE_KEYS: u64 = 6;
 pub struct Totals(BTreeMap<String, u64>);
 
 impl Totals {
-    fn add(&mut self, name: &str, count: u64) {
+    pub fn add(&mut self, name: &str, count: u64) {
         if count > 0 {
             *self.0.entry(name.into()).or_default() += count;
         }
@@ -44,19 +43,20 @@ impl fmt::Display for Totals {
     }
 }
 
-struct Run<'a> {
+pub struct Run<'a> {
     scenario: &'a Scenario,
-    stage: Stage,
-    totals: Totals,
+    pub stage: Stage,
+    pub totals: Totals,
     /// The metrics of each node at the last look. They begin at 0 after each restart.
     metrics: BTreeMap<(usize, &'static str), u64>,
 }
 
-/// Returns what has happened, and the first thing that was wrong.
-pub fn run(scenario: &Scenario) -> (Totals, Result<(), String>) {
-    let stage = Stage::new(scenario.setup.clone());
-    let mut run = Run { scenario, stage, totals: Totals::default(), metrics: BTreeMap::new() };
-    run.chaos();
+/// What has happened, and the first thing that was wrong.
+pub type Played = (Totals, Result<(), String>);
+
+pub fn run(scenario: &Scenario) -> Played {
+    let mut run = Run::new(scenario);
+    run.chaos(|_| {});
     let recovered = run.calm();
     run.count_metrics();
     run.count_operations();
@@ -64,7 +64,7 @@ pub fn run(scenario: &Scenario) -> (Totals, Result<(), String>) {
     (run.totals, run.stage.judge().and(recovered))
 }
 
-fn unfinished_change(stage: &Stage) -> Option<String> {
+pub fn unfinished_change(stage: &Stage) -> Option<String> {
     let cluster = &stage.cluster;
     let proposer = &cluster.hosts[0];
     let is_done = proposer.service().is_some() && !proposer.has_edits() && is_over(cluster);
@@ -82,7 +82,13 @@ fn unpurged(stage: &Stage) -> Option<String> {
 }
 
 impl Run<'_> {
-    fn chaos(&mut self) {
+    pub fn new(scenario: &Scenario) -> Run<'_> {
+        let stage = Stage::new(scenario.setup.clone());
+        Run { scenario, stage, totals: Totals::default(), metrics: BTreeMap::new() }
+    }
+
+    /// `each_tick` is called after the faults of the tick.
+    pub fn chaos(&mut self, mut each_tick: impl FnMut(&Cluster)) {
         let scenario = self.scenario;
         let seed = scenario.setup.seed;
         let client = self.stage.client.clone();
@@ -115,6 +121,7 @@ impl Run<'_> {
             let Stage { cluster, ahead_ms, .. } = &mut self.stage;
             cluster.step();
             plan.act(cluster);
+            each_tick(cluster);
             *ahead_ms = cluster
                 .hosts
                 .iter()
@@ -168,7 +175,7 @@ impl Run<'_> {
             }
             Change::Replicas(n) => {
                 self.totals.add("change.replicas", 1);
-                let keyspace = cluster.first_map.keyspace(KEYSPACE).expect("it is in the first map");
+                let keyspace = cluster.first_map.keyspaces.last().expect("a map has keyspaces");
                 Wish::Replicas(keyspace.id, Quorum { n, r: n / 2 + 1, w: n / 2 + 1 })
             }
         };
@@ -176,13 +183,19 @@ impl Run<'_> {
         cluster.hosts[0].edit(ClusterEdit::Commit(cluster.now_ms()));
     }
 
-    fn calm(&mut self) -> Result<(), String> {
+    /// Ends all faults, and waits for the clients, the change of the owners and the refills.
+    pub fn recover(&mut self) -> Result<(), String> {
         let stage = &mut self.stage;
         stage.cluster.heal();
         stage.join();
         // A link that a fault has broken counts as up until its node has noticed the silence.
         stage.cluster.run_for(1_500);
-        stage.wait_out(|stage| unfinished_change(stage).or_else(|| stage.unfilled()))?;
+        stage.wait_out(|stage| unfinished_change(stage).or_else(|| stage.unfilled()))
+    }
+
+    fn calm(&mut self) -> Result<(), String> {
+        self.recover()?;
+        let stage = &mut self.stage;
         // Anti-entropy and purges need no help from requests. But only a read would find a damaged record this soon.
         if self.scenario.setup.upkeep.interval_ms > 0 && self.scenario.damaged.is_none() {
             stage.wait_out(|stage| stage.unequal().or_else(|| unpurged(stage)))?;
@@ -210,7 +223,7 @@ impl Run<'_> {
         failed.map_or(Ok(()), |operation| Err(format!("a request fails in the calm phase: {operation}")))
     }
 
-    fn count_metrics(&mut self) {
+    pub fn count_metrics(&mut self) {
         for (node, host) in self.stage.cluster.hosts.iter().enumerate() {
             let Some(service) = host.service() else { continue };
             let metrics = &service.coordinator.metrics;

@@ -20,6 +20,7 @@ pub enum Change {
     /// It is always the first change, because the plan of faults must know all hosts.
     Join,
     Leave(usize),
+    /// For the last keyspace of the setup.
     Replicas(u8),
 }
 
@@ -46,7 +47,7 @@ pub struct Scenario {
 impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Setup { zones, spaces, durability, upkeep, .. } = &self.setup;
-        write!(f, "{} nodes, n={}, {} clients, ", zones.len(), spaces[1].n, self.clients)?;
+        write!(f, "{} nodes, {}, {} clients, ", zones.len(), spaces[spaces.len() - 1], self.clients)?;
         write!(f, "durability={durability} {upkeep}, changes {:?}", self.changes)
     }
 }

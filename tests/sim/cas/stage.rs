@@ -47,7 +47,7 @@ pub struct Stage {
     /// The most that any clock has been ahead.
     pub ahead_ms: u64,
     tasks: Vec<JoinHandle<()>>,
-    operator: Operator,
+    pub operator: Operator,
     pub cluster: Cluster,
 }
 

@@ -20,6 +20,7 @@ use quoral::node::lifecycle::node::{Disk, Node};
 use quoral::node::lifecycle::{bootstrap_map, starting_map};
 use quoral::node::service::clients::NodeService;
 use quoral::ring::layout::{ClusterMap, NewKeyspace};
+use quoral::ring::modes::ModesUpdate;
 use quoral::ring::transition::wishes::ClusterEdit;
 use quoral::storage::Storage;
 use quoral::storage::memory::MemoryStorage;
@@ -137,7 +138,7 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
         hints: setup.upkeep.hints(),
         repair: setup.upkeep.repair(),
         storage: StorageConfig {
-            journal_bytes: 1 << 30,
+            journal_bytes: setup.journal_bytes.unwrap_or(1 << 30),
             engine: Default::default(),
             cache_bytes: limits::CACHE_BYTES_DEFAULT,
             // Some nodes read each record before they replace it, as all do when their cache is too small.
@@ -158,8 +159,9 @@ pub(super) fn first_map(config: &Config, setup: &Setup) -> ClusterMap {
     for space in &setup.spaces[1..] {
         let Space { name, conflicts, n, r, w, sloppy } = (**space).clone();
         let ttl_ms = (name == BRIEF).then_some(BRIEF_TTL_MS);
+        let has_feed = setup.journal_bytes.is_some() && setup.spaces.last() == Some(space);
         let wanted = NewKeyspace {
-            modes: Default::default(),
+            modes: ModesUpdate { feed: Some(has_feed), restoring: None },
             name,
             conflicts,
             n: Some(n),

@@ -54,6 +54,8 @@ pub struct Setup {
     pub level: ReleaseLevel,
     /// Whether the nodes require logins. They never have a key, so they use no TLS.
     pub mode: Mode,
+    /// If this is set, the last keyspace has a feed, of which each node keeps so many bytes.
+    pub journal_bytes: Option<u64>,
 }
 
 impl Setup {
@@ -76,6 +78,7 @@ impl Setup {
             canary: None,
             level: ReleaseLevel::NEWEST,
             mode: Mode::Off,
+            journal_bytes: None,
         }
     }
 }
