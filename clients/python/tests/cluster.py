@@ -57,7 +57,7 @@ def binary() -> str:
 class Cluster:
     """Nodes are numbered from 0. A secure cluster has cluster.key, ca.pem and an administrator's token in `secrets`."""
 
-    def __init__(self, nodes: int = 3, secure: bool = False) -> None:
+    def __init__(self, nodes: int = 3, secure: bool = False, partitions: int = 256) -> None:
         self.binary = binary()
         self.base = free_base(nodes)
         self.endpoints = [f"127.0.0.1:{self.base + 10 * node}" for node in range(nodes)]
@@ -66,16 +66,16 @@ class Cluster:
         self.secrets = self.folder / "secrets"
         self._is_secure = secure
         self._nodes: Dict[int, subprocess.Popen[bytes]] = {}
-        self._make_files(nodes)
+        self._make_files(nodes, partitions)
         for node in range(nodes):
             self.start(node)
         self.await_alive()
 
-    def _make_files(self, nodes: int) -> None:
+    def _make_files(self, nodes: int, partitions: int) -> None:
         """Runs `quoral dev` until it is ready, and stops it again."""
         command = [self.binary, "dev", "--nodes", str(nodes), "--base-port", str(self.base), "--dir"]
         dev = subprocess.Popen(
-            [*command, str(self.folder), *(["--secure"] if self._is_secure else [])],
+            [*command, str(self.folder), "--partitions", str(partitions), *(["--secure"] if self._is_secure else [])],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

@@ -77,6 +77,23 @@ class SecureTest(unittest.TestCase):
         path.chmod(mode)
         return path
 
+    def test_a_watch_logs_in_and_needs_the_rights_of_a_scan(self) -> None:
+        with quoral.Client(cluster.endpoints, TIMEOUT, key_file=cluster.secrets / "cluster.key") as admin:
+            await_true(lambda: error_of(lambda: admin.set_feed("default", True)) is None)
+
+        async def first_page() -> quoral.WatchPage:
+            async with quoral.aio.Client(cluster.endpoints, TIMEOUT, ca_file=ca_file, token=token) as client:
+                async with client.watch("shop:watched") as pages:
+                    return await pages.__anext__()
+
+        cursor = loop.run_until_complete(first_page()).cursor
+        with quoral.Client(cluster.endpoints, TIMEOUT, ca_file=ca_file, token=token) as client:
+            client.put("shop:watched", "v")
+            with client.watch("shop:watched", cursor=cursor) as pages:
+                self.assertEqual(next(change.value for page in pages for change in page.changes), b"v")
+            with self.assertRaises(quoral.PermissionDenied), client.watch("other"):
+                pass
+
     def other_key(self) -> pathlib.Path:
         """Makes the key of another cluster."""
         run("key", "init", self.folder / "other")

@@ -10,6 +10,7 @@
 """
 
 from . import aio as aio
+from .changes import Change, WatchPage
 from .client import Client, Session
 from .conditional import Add, Added, ConditionalItem, DeleteIf, PutIf, Touch
 from .errors import (
@@ -17,6 +18,7 @@ from .errors import (
     Applied,
     ConditionFailed,
     Conflict,
+    FeedGap,
     InvalidArgument,
     LockLost,
     NotFound,
@@ -37,6 +39,7 @@ __all__ = [
     "AlreadyExists",
     "Applied",
     "AsyncHeldLock",
+    "Change",
     "Client",
     "ConditionFailed",
     "ConditionalItem",
@@ -44,6 +47,7 @@ __all__ = [
     "Delete",
     "DeleteIf",
     "Entry",
+    "FeedGap",
     "Get",
     "Got",
     "HeldLock",
@@ -64,6 +68,7 @@ __all__ = [
     "Unauthenticated",
     "Unavailable",
     "Unknown",
+    "WatchPage",
     "Written",
     "aio",
 ]

@@ -15,11 +15,12 @@ channel of the first call is closed. This ends the call, and the caller returns 
 from __future__ import annotations
 
 import collections
+import contextlib
 import queue
 import threading
 import time
 from concurrent.futures import Future
-from typing import Any, Callable, Deque, Dict, List, Optional, Set, Tuple, TypeVar
+from typing import Any, Callable, Deque, Dict, Iterator, List, Optional, Set, Tuple, TypeVar
 
 import grpc
 
@@ -65,6 +66,9 @@ class _Line:
             return next(answer, None) or wire.SCAN.response()
         finally:
             answer.cancel()
+
+    def stream(self, call: core.Call) -> Any:
+        return self._stubs[call.method.path](call.request, metadata=call.metadata + self._credentials.metadata)
 
     def is_outdated(self) -> bool:
         return False
@@ -224,6 +228,17 @@ class Runner:
 
     def close(self) -> None:
         self._lines.close_all()
+
+    @contextlib.contextmanager
+    def stream(self, call: core.Call) -> Iterator[Any]:
+        """Keeps a call without a deadline open during a `with` block. Gives gRPC's object for it."""
+        line = self._lines.take(call.endpoint)
+        stream = line.stream(call)
+        try:
+            yield stream
+        finally:
+            stream.cancel()
+            self._lines.give_back(call.endpoint, line)
 
     def run(self, op: core.Operation[T]) -> T:
         """Carries out an operation, and returns its answer."""

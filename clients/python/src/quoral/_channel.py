@@ -64,7 +64,7 @@ def stubs(channel: Union[grpc.Channel, grpc.aio.Channel]) -> Stubs:
     """Makes the functions that call a node through this channel."""
     made: Stubs = {}
     for method in wire.METHODS:
-        make = channel.unary_stream if method is wire.SCAN else channel.unary_unary
+        make = channel.unary_stream if method in (wire.SCAN, wire.WATCH) else channel.unary_unary
         made[method.path] = make(
             method.path,
             request_serializer=method.request.SerializeToString,

@@ -26,7 +26,7 @@ from ._decide import ALONE, NODE_SHARE, Attempts, Budget, Endpoints, FailedAttem
 from ._identity import FORBIDDEN, QUESTION_AWAITED, KnownCluster, Metadata
 from ._route import REFRESH_EVERY, REFRESH_EVERY_INCOMPLETE, REFRESH_RETRY, RoutingTable
 from .conditional import ConditionalItem, DeleteIf, PutIf
-from .errors import Applied, InvalidArgument, QuoralError, Unavailable, Unknown
+from .errors import Applied, InvalidArgument, NotFound, QuoralError, Unavailable, Unknown
 from .types import Delete, Entry, Get, Got, Keyspace, Put, Written
 from .v1 import cluster_pb2, kv_pb2
 
@@ -274,6 +274,27 @@ class Core:
                 ended = yield Wait(None)
             else:
                 raise wire.error_of(attempts.failure_to_report(), attempts.applied(), keyspace)
+
+    def stream_call(self, method: wire.Method, message: Message, deadline: float) -> Operation[Call]:
+        """Finds a node of the client's cluster, as for a read. Returns the call instead of making it, because a stream
+        outlives the operation."""
+        steps = self.request(method, lambda _: message, deadline, reads=True)
+        effect = next(steps)
+        while not (isinstance(effect, Call) and effect.method is method):
+            effect = steps.send((yield effect))
+        return effect
+
+    def stream_advanced(self, endpoint: int) -> None:
+        """Forgets the failures of the node, which would otherwise add up over months."""
+        with self._lock:
+            self._endpoints.answered(endpoint, self._clock())
+
+    def stream_failed(self, endpoint: int) -> None:
+        """Makes the next `stream_call` prefer another node."""
+        with self._lock:
+            self._endpoints.failed(endpoint, self._clock())
+            if self._known:
+                self._known.doubt(endpoint)
 
     def _isolated(self, request: Operation[T]) -> Operation[T]:
         """Runs a request that may follow a hedged one in the same operation. The slower call of that one is still in
@@ -568,7 +589,24 @@ class Core:
     ) -> Operation[Keyspace]:
         answer = yield from self.request(wire.CREATE, lambda _: request, deadline, keyspace=request.name)
         self._policies = self._clock(), {}
+        if request.feed and not answer.keyspace.feed:
+            message = f"the keyspace was created without a feed, because {wire.NO_FEEDS}"
+            raise Unknown(message, applied=Applied.MAYBE, code="UNIMPLEMENTED")
         return wire.keyspace(answer.keyspace)
+
+    def set_feed(self, keyspace: str, on: bool, deadline: float) -> Operation[None]:
+        request = cluster_pb2.UpdateKeyspaceRequest(name=check.string("keyspace", keyspace), feed=check.flag("on", on))
+        answer = yield from self.request(wire.UPDATE, lambda _: request, deadline, repeatable=True, keyspace=keyspace)
+        if on and not answer.keyspace.feed:
+            raise QuoralError(wire.NO_FEEDS, code="UNIMPLEMENTED")
+
+    def has_feed(self, keyspace: str, deadline: float) -> Operation[bool]:
+        name = check.string("keyspace", keyspace) or "default"
+        answer = yield from self.request(wire.LIST, lambda _: cluster_pb2.ListKeyspacesRequest(), deadline, reads=True)
+        for info in answer.keyspaces:
+            if info.name == name:
+                return bool(info.feed)
+        raise NotFound(f"there is no keyspace {name!r}", code="NOT_FOUND", keyspace=name)
 
     def keyspaces(self, deadline: float) -> Operation[List[Keyspace]]:
         request = cluster_pb2.ListKeyspacesRequest()

@@ -16,6 +16,7 @@ from google.protobuf.message import DecodeError, Message
 
 from . import _check as check
 from ._decide import FailedAttempt
+from .changes import Change, WatchPage
 from .conditional import UNSET, Add, Added, ConditionalItem, DeleteIf, IfStamp, IfValue, PutIf, Touch
 from .errors import (
     AlreadyExists,
@@ -33,7 +34,7 @@ from .errors import (
     Unknown,
 )
 from .types import Delete, Entry, Get, Got, Item, Keyspace, Level, Put, RequestId, Sibling, Text, Written
-from .v1 import cluster_pb2, failure_pb2, kv_pb2
+from .v1 import cluster_pb2, failure_pb2, feed_pb2, kv_pb2
 
 AnyItem = Union[Item, ConditionalItem]
 
@@ -42,6 +43,7 @@ TIMED_ID = b"\x51\xc5"
 #: Part of a node's message for an item of a batch whose kind it does not know.
 UNKNOWN_ITEM = "is missing: must be a put"
 TOO_OLD = "the node does not know conditional writes: upgrade all nodes, and use a keyspace with conflicts = \"cas\""
+NO_FEEDS = "the node does not know feeds: upgrade all nodes"
 LEVELS = {"one": kv_pb2.ONE, "quorum": kv_pb2.QUORUM, "all": kv_pb2.ALL}
 CODES: Dict[int, str] = {code.value[0]: code.name for code in grpc.StatusCode}
 DETAILS_KEY = "grpc-status-details-bin"
@@ -92,9 +94,11 @@ ADD = Method("Kv", "Add", kv_pb2.AddRequest, kv_pb2.ConditionalResponse)
 TOUCH = Method("Kv", "Touch", kv_pb2.TouchRequest, kv_pb2.ConditionalResponse)
 BATCH = Method("Kv", "Batch", kv_pb2.BatchRequest, kv_pb2.BatchResponse)
 SCAN = Method("Kv", "Scan", kv_pb2.ScanRequest, kv_pb2.ScanResponse)
+WATCH = Method("Feed", "Watch", feed_pb2.WatchRequest, feed_pb2.WatchResponse)
 CREATE = Method(
     "Cluster", "CreateKeyspace", cluster_pb2.CreateKeyspaceRequest, cluster_pb2.CreateKeyspaceResponse
 )
+UPDATE = Method("Cluster", "UpdateKeyspace", cluster_pb2.UpdateKeyspaceRequest, cluster_pb2.UpdateKeyspaceResponse)
 LIST = Method("Cluster", "ListKeyspaces", cluster_pb2.ListKeyspacesRequest, cluster_pb2.ListKeyspacesResponse)
 STATUS = Method("Cluster", "Status", cluster_pb2.StatusRequest, cluster_pb2.StatusResponse)
 LAYOUT = Method("Cluster", "Layout", cluster_pb2.LayoutRequest, cluster_pb2.LayoutResponse)
@@ -104,7 +108,7 @@ IDENTIFY_BY_LAYOUT = Method("Cluster", "Layout", cluster_pb2.LayoutRequest, clus
 #: The conditional writes, each with its field in an item of a batch.
 CONDITIONAL = {PUT_IF: "put_if", DELETE_IF: "delete_if", ADD: "add", TOUCH: "touch"}
 CONDITIONAL_ITEMS = (PutIf, DeleteIf, Add, Touch)
-METHODS = (PUT, GET, DELETE, BATCH, SCAN, CREATE, LIST, STATUS, LAYOUT, IDENTIFY, *CONDITIONAL)
+METHODS = (PUT, GET, DELETE, BATCH, SCAN, WATCH, CREATE, UPDATE, LIST, STATUS, LAYOUT, IDENTIFY, *CONDITIONAL)
 
 
 def milliseconds(seconds: float) -> int:
@@ -299,8 +303,25 @@ def scan_request(
     )
 
 
+def watch_request(keyspace: str, key: Optional[Text], begin: str, cursor: Optional[bytes]) -> feed_pb2.WatchRequest:
+    if check.string("begin", begin) not in ("now", "start"):
+        raise InvalidArgument(f"begin is {begin!r}, must be now or start")
+    request = feed_pb2.WatchRequest(
+        keyspace=check.string("keyspace", keyspace),
+        key=b"" if key is None else check.to_bytes("key", key),
+        begin=feed_pb2.WATCH_FROM_START if begin == "start" else feed_pb2.WATCH_FROM_NOW,
+        cursor=b"" if cursor is None else check.only_bytes("cursor", cursor),
+    )
+    if key is not None and not request.key:
+        raise InvalidArgument("key is empty, must have at least 1 byte; leave it out to watch the whole keyspace")
+    # A file that was cut short would otherwise make the watcher skip changes in silence.
+    if cursor is not None and not request.cursor:
+        raise InvalidArgument("cursor is empty, must be the cursor of a page, or None")
+    return request
+
+
 def create_request(
-    name: str, conflicts: str, n: int, r: int, w: int, sloppy: bool, ttl: Optional[float]
+    name: str, conflicts: str, n: int, r: int, w: int, sloppy: bool, ttl: Optional[float], feed: bool = False
 ) -> cluster_pb2.CreateKeyspaceRequest:
     return cluster_pb2.CreateKeyspaceRequest(
         name=check.string("name", name),
@@ -310,6 +331,7 @@ def create_request(
         w=check.integer("w", w),
         sloppy=sloppy,
         ttl_ms=_ttl_ms(ttl),
+        feed=check.flag("feed", feed),
     )
 
 
@@ -345,6 +367,11 @@ def conditional_outcome(item: AnyItem, answer: kv_pb2.ConditionalResponse) -> Un
 
 def entry(message: kv_pb2.ScanEntry) -> Entry:
     return Entry(message.key, message.sort, _siblings(message.siblings), message.context)
+
+
+def watch_page(message: feed_pb2.WatchResponse) -> WatchPage:
+    changes = tuple(Change(one.key, one.sort, _siblings(one.siblings), one.context) for one in message.changes)
+    return WatchPage(changes, message.cursor, message.mark_ms or None, message.partitions_left)
 
 
 def keyspace(info: cluster_pb2.KeyspaceInfo) -> Keyspace:

@@ -17,6 +17,7 @@ from typing import (
     Callable,
     Iterable,
     List,
+    Literal,
     Optional,
     Sequence,
     Set,
@@ -33,7 +34,10 @@ from . import _wire as wire
 from ._credentials import Credentials, Path
 from ._identity import KnownCluster
 from ._lease import Lease
+from ._streams import AsyncPages
 from ._update import Update
+from ._watch import Watcher
+from .changes import WatchPage
 from .conditional import UNSET, Add, Added, ConditionalItem, DeleteIf, IfStamp, IfValue, PutIf, Touch
 from .errors import QuoralError
 from .lock import AsyncHeldLock
@@ -367,6 +371,26 @@ class Client(_KeyRequests):
             for entry in await self._run(scan.next_page(deadline), deadline):
                 yield entry
 
+    def watch(
+        self,
+        key: Optional[Text] = None,
+        *,
+        keyspace: str = "default",
+        begin: Literal["now", "start"] = "now",
+        cursor: Optional[bytes] = None,
+        retry_for: Optional[float] = 60.0,
+    ) -> AbstractAsyncContextManager[AsyncIterator[WatchPage]]:
+        """Follows the changes of a keyspace with a feed, or of one partition key, during a `with` block.
+
+        The block gets an endless iterator of pages. With `begin="now"` they have the writes that begin after the block
+        was entered, and with "start" also all that is stored. With the `cursor` of a page they go on after that page,
+        and `begin` does not count. `FeedGap` is raised if those changes are no longer known.
+
+        Entering the block takes at most the client's timeout. If a node fails later, another one continues. If none
+        can for `retry_for` seconds, the last error is raised; None means no limit.
+        """
+        return AsyncPages(self, Watcher(self._core, wire.watch_request(keyspace, key, begin, cursor), retry_for))
+
     async def create_keyspace(
         self,
         name: str,
@@ -377,16 +401,27 @@ class Client(_KeyRequests):
         w: int = 0,
         sloppy: bool = False,
         ttl: Optional[float] = None,
+        feed: bool = False,
         timeout: Optional[float] = None,
     ) -> Keyspace:
         """Creates a keyspace. Raises `AlreadyExists` if there is one of this name.
 
         `conflicts` is `lww`, `siblings` or `cas`. For `n`, `r` and `w`, 0 means the default. `ttl` is in seconds,
-        and None means that values don't expire.
+        and None means that values don't expire. With `feed` its changes can be watched.
         """
-        request = wire.create_request(name, conflicts, n, r, w, sloppy, ttl)
+        request = wire.create_request(name, conflicts, n, r, w, sloppy, ttl, feed)
         deadline = self._core.deadline(timeout)
         return await self._run(self._core.create_keyspace(request, deadline), deadline)
+
+    async def set_feed(self, keyspace: str, on: bool, *, timeout: Optional[float] = None) -> None:
+        """Switches the feed of a keyspace on or off. Switching it off ends all its watches and cursors."""
+        deadline = self._core.deadline(timeout)
+        await self._run(self._core.set_feed(keyspace, on, deadline), deadline)
+
+    async def has_feed(self, keyspace: str, *, timeout: Optional[float] = None) -> bool:
+        """Whether the changes of a keyspace can be watched. Raises `NotFound` if there is no such keyspace."""
+        deadline = self._core.deadline(timeout)
+        return await self._run(self._core.has_feed(keyspace, deadline), deadline)
 
     async def keyspaces(self, *, timeout: Optional[float] = None) -> List[Keyspace]:
         """Lists all keyspaces."""
@@ -395,9 +430,12 @@ class Client(_KeyRequests):
 
     async def _run(self, op: core.Operation[T], deadline: float) -> T:
         # The deadline is not used here, because the operation itself ends by then.
+        self._refresh_if_due()
+        return await self._carry_out(op)
+
+    def _refresh_if_due(self) -> None:
         if self._core.refresh_is_due():
             self._refreshing = asyncio.get_running_loop().create_task(self._carry_out(self._core.refresh()))
-        return await self._carry_out(op)
 
     async def _carry_out(self, op: core.Operation[T]) -> T:
         ended: Optional[core.Ended] = None
@@ -438,7 +476,8 @@ class Client(_KeyRequests):
     def _send(self, call: core.Call) -> Any:
         """Begins to call a node. Returns gRPC's object for the call."""
         send = self._stubs_of(call.endpoint)[call.method.path]
-        return send(call.request, timeout=call.timeout, metadata=call.metadata + self._credentials.metadata)
+        timeout = None if call.method is wire.WATCH else call.timeout
+        return send(call.request, timeout=timeout, metadata=call.metadata + self._credentials.metadata)
 
     def _stubs_of(self, endpoint: int) -> channels.Stubs:
         """The functions that call an endpoint. The channel is made when they are first needed, because it

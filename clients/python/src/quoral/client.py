@@ -12,7 +12,7 @@ import os
 import threading
 import weakref
 from contextlib import AbstractContextManager
-from typing import Callable, Iterable, Iterator, List, Optional, Sequence, TypeVar, Union, cast
+from typing import Callable, Iterable, Iterator, List, Literal, Optional, Sequence, TypeVar, Union, cast
 
 from . import _core as core
 from . import _wire as wire
@@ -20,7 +20,10 @@ from ._blocking import Runner
 from ._credentials import Credentials, Path
 from ._identity import KnownCluster
 from ._lease import Lease
+from ._streams import Pages
 from ._update import Update
+from ._watch import Watcher
+from .changes import WatchPage
 from .conditional import UNSET, Add, Added, ConditionalItem, DeleteIf, IfStamp, IfValue, PutIf, Touch
 from .errors import QuoralError
 from .lock import HeldLock
@@ -340,6 +343,26 @@ class Client(_KeyRequests):
             deadline = self._core.deadline(timeout)
             yield from self._run(scan.next_page(deadline), deadline)
 
+    def watch(
+        self,
+        key: Optional[Text] = None,
+        *,
+        keyspace: str = "default",
+        begin: Literal["now", "start"] = "now",
+        cursor: Optional[bytes] = None,
+        retry_for: Optional[float] = 60.0,
+    ) -> AbstractContextManager[Iterator[WatchPage]]:
+        """Follows the changes of a keyspace with a feed, or of one partition key, during a `with` block.
+
+        The block gets an endless iterator of pages. With `begin="now"` they have the writes that begin after the block
+        was entered, and with "start" also all that is stored. With the `cursor` of a page they go on after that page,
+        and `begin` does not count. `FeedGap` is raised if those changes are no longer known.
+
+        Entering the block takes at most the client's timeout. If a node fails later, another one continues. If none
+        can for `retry_for` seconds, the last error is raised; None means no limit.
+        """
+        return Pages(self, Watcher(self._core, wire.watch_request(keyspace, key, begin, cursor), retry_for))
+
     def create_keyspace(
         self,
         name: str,
@@ -350,16 +373,27 @@ class Client(_KeyRequests):
         w: int = 0,
         sloppy: bool = False,
         ttl: Optional[float] = None,
+        feed: bool = False,
         timeout: Optional[float] = None,
     ) -> Keyspace:
         """Creates a keyspace. Raises `AlreadyExists` if there is one of this name.
 
         `conflicts` is `lww`, `siblings` or `cas`. For `n`, `r` and `w`, 0 means the default. `ttl` is in seconds,
-        and None means that values don't expire.
+        and None means that values don't expire. With `feed` its changes can be watched.
         """
-        request = wire.create_request(name, conflicts, n, r, w, sloppy, ttl)
+        request = wire.create_request(name, conflicts, n, r, w, sloppy, ttl, feed)
         deadline = self._core.deadline(timeout)
         return self._run(self._core.create_keyspace(request, deadline), deadline)
+
+    def set_feed(self, keyspace: str, on: bool, *, timeout: Optional[float] = None) -> None:
+        """Switches the feed of a keyspace on or off. Switching it off ends all its watches and cursors."""
+        deadline = self._core.deadline(timeout)
+        self._run(self._core.set_feed(keyspace, on, deadline), deadline)
+
+    def has_feed(self, keyspace: str, *, timeout: Optional[float] = None) -> bool:
+        """Whether the changes of a keyspace can be watched. Raises `NotFound` if there is no such keyspace."""
+        deadline = self._core.deadline(timeout)
+        return self._run(self._core.has_feed(keyspace, deadline), deadline)
 
     def keyspaces(self, *, timeout: Optional[float] = None) -> List[Keyspace]:
         """Lists all keyspaces."""
@@ -368,10 +402,13 @@ class Client(_KeyRequests):
 
     def _run(self, op: core.Operation[T], deadline: float) -> T:
         # The deadline is not used here, because the operation itself ends by then.
+        self._refresh_if_due()
+        return self._runner.run(op)
+
+    def _refresh_if_due(self) -> None:
         if self._core.refresh_is_due():
             # A daemon thread does not keep the program running when the main thread ends.
             threading.Thread(target=self._refresh, name="quoral-refresh", daemon=True).start()
-        return self._runner.run(op)
 
     def _refresh(self) -> None:
         try:

@@ -162,5 +162,10 @@ class ConditionFailed(QuoralError):
         return type(self), (self.current, self.number)
 
 
+class FeedGap(QuoralError):
+    """The changes after a watcher's cursor are no longer known. Forget all that it has brought, because deletes may be
+    missing. Then watch again with `begin="start"` and no cursor."""
+
+
 class LockLost(QuoralError):
     """Somebody else may have held the lock since it was acquired. What the holder did meanwhile is not undone."""

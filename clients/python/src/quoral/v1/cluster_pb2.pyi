@@ -322,7 +322,7 @@ class KeyspaceService(_message.Message):
     def __init__(self, keyspace: _Optional[str] = ..., unreadable: _Optional[int] = ..., unwritable: _Optional[int] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("cluster_id", "layout_version", "map_version", "partitions", "nodes", "answered_by", "proved_ms", "now_ms", "release_level", "upgrade", "keyspaces", "change", "staged", "map_problem", "security_notes", "routing_only")
+    __slots__ = ("cluster_id", "layout_version", "map_version", "partitions", "nodes", "answered_by", "proved_ms", "now_ms", "release_level", "upgrade", "keyspaces", "change", "staged", "map_problem", "security_notes", "routing_only", "backups", "restoring")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_VERSION_FIELD_NUMBER: _ClassVar[int]
     MAP_VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -339,6 +339,8 @@ class StatusResponse(_message.Message):
     MAP_PROBLEM_FIELD_NUMBER: _ClassVar[int]
     SECURITY_NOTES_FIELD_NUMBER: _ClassVar[int]
     ROUTING_ONLY_FIELD_NUMBER: _ClassVar[int]
+    BACKUPS_FIELD_NUMBER: _ClassVar[int]
+    RESTORING_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     layout_version: int
     map_version: int
@@ -355,7 +357,17 @@ class StatusResponse(_message.Message):
     map_problem: str
     security_notes: _containers.RepeatedScalarFieldContainer[str]
     routing_only: bool
-    def __init__(self, cluster_id: _Optional[str] = ..., layout_version: _Optional[int] = ..., map_version: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., answered_by: _Optional[str] = ..., proved_ms: _Optional[_Iterable[int]] = ..., now_ms: _Optional[int] = ..., release_level: _Optional[int] = ..., upgrade: _Optional[str] = ..., keyspaces: _Optional[_Iterable[_Union[KeyspaceService, _Mapping]]] = ..., change: _Optional[_Union[NodesChange, _Mapping]] = ..., staged: _Optional[int] = ..., map_problem: _Optional[str] = ..., security_notes: _Optional[_Iterable[str]] = ..., routing_only: bool = ...) -> None: ...
+    backups: _containers.RepeatedCompositeFieldContainer[LastBackup]
+    restoring: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, cluster_id: _Optional[str] = ..., layout_version: _Optional[int] = ..., map_version: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., answered_by: _Optional[str] = ..., proved_ms: _Optional[_Iterable[int]] = ..., now_ms: _Optional[int] = ..., release_level: _Optional[int] = ..., upgrade: _Optional[str] = ..., keyspaces: _Optional[_Iterable[_Union[KeyspaceService, _Mapping]]] = ..., change: _Optional[_Union[NodesChange, _Mapping]] = ..., staged: _Optional[int] = ..., map_problem: _Optional[str] = ..., security_notes: _Optional[_Iterable[str]] = ..., routing_only: bool = ..., backups: _Optional[_Iterable[_Union[LastBackup, _Mapping]]] = ..., restoring: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class LastBackup(_message.Message):
+    __slots__ = ("keyspace", "mark_ms")
+    KEYSPACE_FIELD_NUMBER: _ClassVar[int]
+    MARK_MS_FIELD_NUMBER: _ClassVar[int]
+    keyspace: str
+    mark_ms: int
+    def __init__(self, keyspace: _Optional[str] = ..., mark_ms: _Optional[int] = ...) -> None: ...
 
 class LayoutRequest(_message.Message):
     __slots__ = ()
@@ -396,7 +408,7 @@ class LayoutResponse(_message.Message):
     def __init__(self, cluster_id: _Optional[str] = ..., map_version: _Optional[int] = ..., layout_version: _Optional[int] = ..., members: _Optional[_Iterable[_Union[LayoutMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[PartitionOwners, _Mapping]]] = ...) -> None: ...
 
 class KeyspaceInfo(_message.Message):
-    __slots__ = ("id", "name", "conflicts", "n", "r", "w", "sloppy", "ttl_ms", "audit")
+    __slots__ = ("id", "name", "conflicts", "n", "r", "w", "sloppy", "ttl_ms", "audit", "feed", "restoring")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     CONFLICTS_FIELD_NUMBER: _ClassVar[int]
@@ -406,6 +418,8 @@ class KeyspaceInfo(_message.Message):
     SLOPPY_FIELD_NUMBER: _ClassVar[int]
     TTL_MS_FIELD_NUMBER: _ClassVar[int]
     AUDIT_FIELD_NUMBER: _ClassVar[int]
+    FEED_FIELD_NUMBER: _ClassVar[int]
+    RESTORING_FIELD_NUMBER: _ClassVar[int]
     id: int
     name: str
     conflicts: str
@@ -415,10 +429,12 @@ class KeyspaceInfo(_message.Message):
     sloppy: bool
     ttl_ms: int
     audit: str
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., conflicts: _Optional[str] = ..., n: _Optional[int] = ..., r: _Optional[int] = ..., w: _Optional[int] = ..., sloppy: bool = ..., ttl_ms: _Optional[int] = ..., audit: _Optional[str] = ...) -> None: ...
+    feed: bool
+    restoring: str
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., conflicts: _Optional[str] = ..., n: _Optional[int] = ..., r: _Optional[int] = ..., w: _Optional[int] = ..., sloppy: bool = ..., ttl_ms: _Optional[int] = ..., audit: _Optional[str] = ..., feed: bool = ..., restoring: _Optional[str] = ...) -> None: ...
 
 class CreateKeyspaceRequest(_message.Message):
-    __slots__ = ("name", "conflicts", "n", "r", "w", "sloppy", "ttl_ms")
+    __slots__ = ("name", "conflicts", "n", "r", "w", "sloppy", "ttl_ms", "feed", "restoring")
     NAME_FIELD_NUMBER: _ClassVar[int]
     CONFLICTS_FIELD_NUMBER: _ClassVar[int]
     N_FIELD_NUMBER: _ClassVar[int]
@@ -426,6 +442,8 @@ class CreateKeyspaceRequest(_message.Message):
     W_FIELD_NUMBER: _ClassVar[int]
     SLOPPY_FIELD_NUMBER: _ClassVar[int]
     TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    FEED_FIELD_NUMBER: _ClassVar[int]
+    RESTORING_FIELD_NUMBER: _ClassVar[int]
     name: str
     conflicts: str
     n: int
@@ -433,7 +451,9 @@ class CreateKeyspaceRequest(_message.Message):
     w: int
     sloppy: bool
     ttl_ms: int
-    def __init__(self, name: _Optional[str] = ..., conflicts: _Optional[str] = ..., n: _Optional[int] = ..., r: _Optional[int] = ..., w: _Optional[int] = ..., sloppy: bool = ..., ttl_ms: _Optional[int] = ...) -> None: ...
+    feed: bool
+    restoring: str
+    def __init__(self, name: _Optional[str] = ..., conflicts: _Optional[str] = ..., n: _Optional[int] = ..., r: _Optional[int] = ..., w: _Optional[int] = ..., sloppy: bool = ..., ttl_ms: _Optional[int] = ..., feed: bool = ..., restoring: _Optional[str] = ...) -> None: ...
 
 class CreateKeyspaceResponse(_message.Message):
     __slots__ = ("keyspace", "map_version")
@@ -444,7 +464,7 @@ class CreateKeyspaceResponse(_message.Message):
     def __init__(self, keyspace: _Optional[_Union[KeyspaceInfo, _Mapping]] = ..., map_version: _Optional[int] = ...) -> None: ...
 
 class UpdateKeyspaceRequest(_message.Message):
-    __slots__ = ("name", "r", "w", "sloppy", "ttl_ms", "if_version", "audit")
+    __slots__ = ("name", "r", "w", "sloppy", "ttl_ms", "if_version", "audit", "feed", "restoring")
     NAME_FIELD_NUMBER: _ClassVar[int]
     R_FIELD_NUMBER: _ClassVar[int]
     W_FIELD_NUMBER: _ClassVar[int]
@@ -452,6 +472,8 @@ class UpdateKeyspaceRequest(_message.Message):
     TTL_MS_FIELD_NUMBER: _ClassVar[int]
     IF_VERSION_FIELD_NUMBER: _ClassVar[int]
     AUDIT_FIELD_NUMBER: _ClassVar[int]
+    FEED_FIELD_NUMBER: _ClassVar[int]
+    RESTORING_FIELD_NUMBER: _ClassVar[int]
     name: str
     r: int
     w: int
@@ -459,7 +481,9 @@ class UpdateKeyspaceRequest(_message.Message):
     ttl_ms: int
     if_version: int
     audit: str
-    def __init__(self, name: _Optional[str] = ..., r: _Optional[int] = ..., w: _Optional[int] = ..., sloppy: bool = ..., ttl_ms: _Optional[int] = ..., if_version: _Optional[int] = ..., audit: _Optional[str] = ...) -> None: ...
+    feed: bool
+    restoring: str
+    def __init__(self, name: _Optional[str] = ..., r: _Optional[int] = ..., w: _Optional[int] = ..., sloppy: bool = ..., ttl_ms: _Optional[int] = ..., if_version: _Optional[int] = ..., audit: _Optional[str] = ..., feed: bool = ..., restoring: _Optional[str] = ...) -> None: ...
 
 class UpdateKeyspaceResponse(_message.Message):
     __slots__ = ("keyspace", "map_version")
