@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::entry::{After, FeedKey, JournalId, Listing};
+use crate::canary::{self, Canary};
 use crate::types::error::Invalid;
 use crate::types::ids::{ClusterId, KeyspaceId, MapVersion, NodeId, PartitionId};
 use crate::types::limits::{FEED_CURSOR_BYTES, REQUEST_MEMORY, TIMEOUT_MAX};
@@ -61,6 +62,8 @@ pub struct Cursor {
     pub floor: Stamp,
     pub scan: Scan,
     pub bookmarks: BTreeMap<JournalId, Bookmark>,
+    /// Whether a round has sent a change. From then on the reader may have a key that the scan finds deleted.
+    pub has_changes: bool,
 }
 
 /// What a new reader wants first.
@@ -82,8 +85,9 @@ impl Cursor {
         let relies_on_scan = matches!(scan, Scan::After(_));
         let bookmarks =
             ends.iter().map(|of| (of.journal, Bookmark { position: of.end, relies_on_scan })).collect();
+        let back = if canary::is_on(Canary::LookBackOff) { Duration::ZERO } else { back };
         let floor = Stamp::at(WallMs(began.0.saturating_sub(back.as_millis() as u64)));
-        Cursor { subject, began, floor, scan, bookmarks }
+        Cursor { subject, began, floor, scan, bookmarks, has_changes: false }
     }
 
     /// The reader needs no entry of the journal up to this position.

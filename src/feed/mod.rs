@@ -17,8 +17,8 @@
 //! 3. If that get finds another version than the entry names, the node of the entry is asked as a *witness*, even while it copies or
 //!    is refilled. What only a witness has is stored on a majority, and read again. If the node has given the partition away, all
 //!    copies are witnesses. Without this rule the get could come before the write has spread, and the entry would be used up.
-//! 4. A mark needs the journals of `n − w + 1` owners of each partition. Owners count as in a get: complete, in the reader's epoch,
-//!    and in both lists.
+//! 4. A mark needs the journals of `n − w + 1` owners of each partition, and of a majority. Owners count as in a get: complete, in the
+//!    reader's epoch, and in both lists.
 //! 5. A page of a transfer makes one entry, a *pointer* to the end of its source's journal. A reader passes the pointer if it had read
 //!    that far before it asked for the pointer. So moved records are neither missed nor sent again.
 //! 6. A *gap* ends the stream: entries that are trimmed or damaged, a pointer into a journal that is gone unread, a copy that was
@@ -33,7 +33,9 @@
 //!
 //! - A sloppy write, one with a lower `w`, and one that has failed come when a home replica stores them. Marks don't cover them.
 //! - A mark is a time of the serving node's clock. Rule 9 trusts that clocks differ by less than some minutes.
-//! - A key that can't be read holds up the journal that names it.
+//! - A key that can't be read holds up the journal that names it. So does a pointer whose source is down, and a witness that is down.
+//!   A reader that was behind during a transfer may therefore get no mark until all nodes are back.
+//! - A new life keeps the entries of the old one, because it keeps the records. Readers get those changes again.
 
 pub mod cursor;
 pub mod entry;

@@ -12,6 +12,7 @@ use super::entry::{Entry, FeedKey, Gap, JournalId, Listed, Listing, ShortDigest}
 use super::lookup::{Found, Wanted};
 use super::marks::{Marks, Moment};
 use super::topology::Topology;
+use crate::canary::{self, Canary};
 use crate::machine::Machine;
 use crate::types::ids::{MapVersion, NodeId};
 use crate::types::time::{Mono, WallMs};
@@ -68,7 +69,7 @@ struct Round {
 }
 
 /// The state of one stream.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Reader {
     cursor: Cursor,
     topology: Arc<Topology>,
@@ -123,13 +124,14 @@ impl Reader {
 
     fn claim(&self, journal: JournalId, listed: &Listed) -> Option<(Claim, ShortDigest)> {
         let Entry::Changed(key, digest) = &listed.entry else { return None };
-        let is_kept = self.holders(key).any(|(node, since)| *node == journal.node && *since <= listed.map);
+        let is_kept = self.holders(key).any(|(node, since)| *node == journal.node && *since <= listed.map)
+            || canary::is_on(Canary::FormerOwnerAsked);
         Some((Claim { key: key.clone(), journal, moved: (!is_kept).then_some(listed.map) }, *digest))
     }
 
     /// Rule 9. Returns whether the reader has gone back.
     fn rewind(&mut self, node: NodeId) -> bool {
-        let relied = self.cursor.relies_on_scan(node);
+        let relied = self.cursor.relies_on_scan(node) && !canary::is_on(Canary::MissedPageIgnored);
         if relied {
             self.cursor
                 .bookmarks
@@ -160,6 +162,7 @@ impl Reader {
                 _ if listed.map > self.topology.map => {}
                 Entry::Gap(gap) => return Err((listing.journal.node, gap)),
                 Entry::Changed(..) => continue,
+                Entry::Page(..) if canary::is_on(Canary::PointerIgnored) => continue,
                 Entry::Page(_, source) if source.position <= self.cursor.position(source.journal) => continue,
                 Entry::Page(_, source) if self.is_gone(source.journal) => {
                     return Err((source.journal.node, Gap::Gone));
@@ -186,6 +189,9 @@ impl Reader {
             }
         }
         claims.retain(|claim, (_, digest)| !self.was_sent_last(&claim.key, Some(*digest)));
+        if canary::is_on(Canary::EndsNotedLate) && !matches!(self.cursor.scan, Scan::Ended(_)) {
+            claims.clear();
+        }
         let mut wanted: BTreeMap<&FeedKey, (usize, BTreeSet<_>)> = BTreeMap::new();
         for (claim, (rank, digest)) in &claims {
             let (first, expected) = wanted.entry(&claim.key).or_insert((*rank, BTreeSet::new()));
@@ -209,6 +215,7 @@ impl Reader {
     fn is_covered(&self, claim: &Claim, digest: ShortDigest, found: &Found) -> bool {
         let has_answered = |node: &NodeId| found.witnesses.iter().any(|witness| witness.node == *node);
         found.digest() == Some(digest)
+            || canary::is_on(Canary::WitnessUnheard)
             || match claim.moved {
                 None => found.witnesses.contains(&claim.journal),
                 Some(_) => self.holders(&claim.key).all(|(node, _)| has_answered(node)),
@@ -237,8 +244,11 @@ impl Reader {
         }
         for (key, found) in found {
             let digest = found.digest();
-            if !self.was_sent_last(&key, digest) {
+            if !self.was_sent_last(&key, digest)
+                && (digest.is_some() || !canary::is_on(Canary::PurgedKeyUnsent))
+            {
                 self.recent[0].insert(hash(&key), digest);
+                self.cursor.has_changes = true;
                 effects.push(Effect::Change(key, found));
             }
         }

@@ -9,7 +9,7 @@ use crate::types::ids::{MapVersion, NodeId, PartitionId};
 use crate::types::policy::Keyspace;
 
 /// The nodes that have one partition.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Holders {
     /// Those that count for requests.
     pub replicas: Replicas,
@@ -18,7 +18,7 @@ pub struct Holders {
 }
 
 /// The members, and the holders of the partitions that a reader wants.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 #[allow(missing_docs)]
 pub struct Topology {
     pub map: MapVersion,
@@ -46,13 +46,13 @@ impl Topology {
     }
 }
 
-/// So many owners of a list have each acknowledged write among them. Fewer than `min(r, w)` may all have slept through a change
-/// of the owners (rule 5 of `src/ring/transition/mod.rs`).
+/// So many owners of a list have each acknowledged write among them, and each version that a lookup has returned.
 pub fn owners_for_mark(Quorum { n, r, w }: Quorum) -> u8 {
-    (n - w + 1).max(r.min(w))
+    (n - w + 1).max(owners_for_get(Quorum { n, r, w }))
 }
 
-/// A read of so many owners of a list returns nothing older than the one before.
+/// A read of so many owners of a list returns nothing older than the one before. Fewer than `min(r, w)` may all have slept through a
+/// change of the owners (rule 5 of `src/ring/transition/mod.rs`).
 pub fn owners_for_get(Quorum { n, r, w }: Quorum) -> u8 {
     (n / 2 + 1).max(r.min(w))
 }

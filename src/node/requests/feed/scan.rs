@@ -14,7 +14,7 @@ use super::lookup::Inquiry;
 use crate::feed::cursor::Cursor;
 use crate::feed::entry::{FeedKey, ShortDigest};
 use crate::feed::lookup::{Found, Wanted};
-use crate::feed::topology::{owners_for_get, owners_for_mark};
+use crate::feed::topology::owners_for_mark;
 use crate::node::peers::refusals::Refusals;
 use crate::node::requests::Coordinator;
 use crate::replica::scan::{PageBytes, PageRequest};
@@ -23,7 +23,9 @@ use crate::rpc::messages::owners::BasedOn;
 use crate::storage::schema;
 use crate::types::error::{Cause, Failure};
 use crate::types::ids::NodeId;
+use crate::types::limits::TIMEOUT_MAX;
 use crate::types::policy::Conflicts;
+use crate::types::time::WallMs;
 use crate::version::codec;
 
 /// Some records of one partition.
@@ -69,7 +71,7 @@ impl Coordinator {
             .filter_map(|(node, page)| Some((node, page.map_err(|why| refusals.add(node, &why)).ok()?)));
         let pages: BTreeMap<NodeId, PageBytes> = answers.collect();
         for list in route.replicas.lists() {
-            let required = owners_for_get(list.quorum).max(owners_for_mark(list.quorum)).into();
+            let required = owners_for_mark(list.quorum).into();
             let received = list.nodes.iter().filter(|node| pages.contains_key(node)).count() as u32;
             if received < required {
                 return Err(refusals.explain(Failure {
@@ -104,7 +106,12 @@ impl Coordinator {
                 copies.entry(suffix.into()).or_default().push((node, record));
             }
         }
+        let trials_since = WallMs(self.clock.wall().0.saturating_sub(2 * TIMEOUT_MAX.as_millis() as u64));
         let is_settled = |record: &Bytes| match route.keyspace.conflicts {
+            // An owner that has not answered can still make the coordinator give a young version another stamp.
+            Conflicts::Lww if covered.len() < route.homes.len() => {
+                codec::lww_order(record).is_some_and(|(stamp, _)| stamp.wall() < trials_since)
+            }
             Conflicts::Lww | Conflicts::Siblings => true,
             Conflicts::Cas => {
                 codec::decode_record(record).is_ok_and(|record| self.decided(route, &record).is_some())

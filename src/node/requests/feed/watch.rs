@@ -326,16 +326,18 @@ impl Watch {
             }
             (None, None) => {
                 self.round_due = self.now();
+                // It is compared with positions of other nodes, whose clocks may be ahead.
+                let clock = self.node.committer.with_minter(|minter| minter.clock().clone());
                 Scan::Ended(
-                    Stamp::at(self.node.clock.wall())
-                        .max(self.node.committer.with_minter(|minter| minter.clock().last())),
+                    Stamp::at(WallMs(self.node.clock.wall().0 + clock.max_skew_ms())).max(clock.last()),
                 )
             }
         };
         let changes = page.records.into_iter().map(|(suffix, record)| self.change(&suffix, record));
         let mut changes = changes.collect::<Result<Vec<_>, _>>()?;
-        // A round may have sent a value of such a key. Then a later round sends its delete.
-        changes.retain(|change| !matches!(change, KeyChange::Values(entry) if entry.siblings.is_empty()));
+        if !self.reader.cursor().has_changes {
+            changes.retain(|change| !matches!(change, KeyChange::Values(entry) if entry.siblings.is_empty()));
+        }
         self.step(Event::Scanned(page.covered, next));
         self.stall = None;
         Ok(WatchPage { changes, is_scanned: true, ..WatchPage::default() })
