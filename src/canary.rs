@@ -1,7 +1,7 @@
 //! Canaries: bugs that tests switch on, to see whether the checks of the test suite find them.
 //!
 //! The code of a bug stands where the real bug would be: `if canary::is_on(Canary::X) { … }`. All are off
-//! until a test in the same process calls [`plant`]. `tests/sim` asserts that each of them is found.
+//! until a test in the same process calls [`plant`]. `tests/sim` and `tests/rooms` assert that each is found.
 //!
 //! In a release build [`is_on`] is a constant `false`, so the compiler removes the bugs. Only a build with
 //! `--cfg quoral_canaries` keeps them.
@@ -74,10 +74,59 @@ pub enum Canary {
     LostDiskAnswers,
     /// A record that arrives by repair loses its time to live, so it never expires (known failure F08).
     ExpiryForgotten,
+    /// Rule 1 of the feed: a record that comes by a hint or a repair gets no entry in the journal.
+    RepairUnlisted,
+    /// Rule 1 of the feed: two entries get the same position if the clock has not moved.
+    PositionTwice,
+    /// Rule 2 of the feed: a reader hears nothing of a key that has no record any more.
+    PurgedKeyUnsent,
+    /// Rule 2 of the feed: the copy of a witness is sent although no get has returned it.
+    WitnessBelieved,
+    /// Rule 3 of the feed: any get uses up an entry, even if the node of the entry has not answered.
+    WitnessUnheard,
+    /// Rule 3 of the feed: only the node of an entry is a witness, even if it has given the partition away.
+    FormerOwnerAsked,
+    /// Rule 4 of the feed: a mark needs one journal less.
+    MarkOfTooFew,
+    /// Rule 4 of the feed: an owner that lacks records counts for a mark.
+    MarkOfIncomplete,
+    /// Rule 4 of the feed: an owner counts for a mark whatever its map is.
+    MarkOfOtherEpoch,
+    /// Rule 5 of the feed: a reader passes a pointer before it has read the journal of the source.
+    PointerIgnored,
+    /// Rule 6 of the feed: a listing skips missing entries without a gap.
+    TrimUnnoticed,
+    /// Rule 7 of the feed: the position in the journal of a lost disk is used for the new disk.
+    LifeIgnored,
+    /// Rule 8 of the feed: entries that are made during the scan are skipped.
+    EndsNotedLate,
+    /// Rule 9 of the feed: a reader never goes back in a journal whose end it has noted.
+    MissedPageIgnored,
+    /// Rule 9 of the feed: an unknown journal is read only from the reader's start on.
+    LookBackOff,
 }
 
 impl Canary {
-    /// All canaries.
+    /// The canaries for the rules of `src/feed/mod.rs`. Only a reader of a feed can notice them.
+    pub const FEED: [Canary; 15] = [
+        Canary::RepairUnlisted,
+        Canary::PositionTwice,
+        Canary::PurgedKeyUnsent,
+        Canary::WitnessBelieved,
+        Canary::WitnessUnheard,
+        Canary::FormerOwnerAsked,
+        Canary::MarkOfTooFew,
+        Canary::MarkOfIncomplete,
+        Canary::MarkOfOtherEpoch,
+        Canary::PointerIgnored,
+        Canary::TrimUnnoticed,
+        Canary::LifeIgnored,
+        Canary::EndsNotedLate,
+        Canary::MissedPageIgnored,
+        Canary::LookBackOff,
+    ];
+
+    /// All canaries but those of [`Canary::FEED`].
     pub const ALL: [Canary; 26] = [
         Canary::AckBeforeSync,
         Canary::UnsyncedRead,

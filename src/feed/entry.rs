@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::canary::{self, Canary};
 use crate::types::ids::{Incarnation, MapVersion, NodeId, PartitionId};
 use crate::version::hlc::Stamp;
 use crate::version::record::Digest;
@@ -99,7 +100,10 @@ impl After {
 
     /// The position for a node with this life.
     pub fn in_life(&self, life: Incarnation) -> Stamp {
-        self.known.iter().find(|(known, _)| *known == life).map_or(self.otherwise, |(_, position)| *position)
+        self.known
+            .iter()
+            .find(|(known, _)| *known == life || canary::is_on(Canary::LifeIgnored))
+            .map_or(self.otherwise, |(_, position)| *position)
     }
 }
 

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::entry::{FeedKey, JournalId, ShortDigest};
+use crate::canary::{self, Canary};
 use crate::machine::Machine;
 use crate::types::ids::NodeId;
 use crate::types::time::Mono;
@@ -96,6 +97,11 @@ impl Machine for Lookup {
         let witnesses: BTreeSet<NodeId> = others.map(|(node, _)| node).collect();
         let got = self.found.record.as_deref();
         self.ahead.retain(|copy| got.is_none_or(|got| got.clone().merge(copy) == Ok(true)));
+        if canary::is_on(Canary::WitnessBelieved)
+            && let Some(copy) = self.ahead.pop()
+        {
+            self.found.record = Some(copy);
+        }
         effects.push(if !witnesses.is_empty() {
             Effect::Ask(witnesses)
         } else if self.ahead.is_empty() {

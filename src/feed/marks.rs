@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::entry::{JournalId, Listing};
 use super::topology::{Topology, owners_for_mark};
+use crate::canary::{self, Canary};
 use crate::types::ids::{MapVersion, NodeId, PartitionId};
 use crate::types::time::{Mono, WallMs};
 use crate::version::hlc::Stamp;
@@ -59,13 +60,17 @@ impl Marks {
         let mut mark: Option<Moment> = None;
         for (partition, holders) in &topology.partitions {
             let same_epoch = holders.replicas.version.epoch..=topology.map;
-            let counts =
-                |target: &&Target| same_epoch.contains(&target.map) && !target.incomplete.contains(partition);
+            let counts = |target: &&Target| {
+                (same_epoch.contains(&target.map) || canary::is_on(Canary::MarkOfOtherEpoch))
+                    && (!target.incomplete.contains(partition) || canary::is_on(Canary::MarkOfIncomplete))
+            };
             for list in holders.replicas.lists() {
                 let reached = list.nodes.iter().filter_map(|node| self.reached.get(node));
                 let mut times: Vec<Moment> = reached.filter(counts).map(|target| target.asked).collect();
                 times.sort_unstable();
-                let time = times[times.len().checked_sub(owners_for_mark(list.quorum).into())?];
+                let needed =
+                    (owners_for_mark(list.quorum) - u8::from(canary::is_on(Canary::MarkOfTooFew))).max(1);
+                let time = times[times.len().checked_sub(needed.into())?];
                 mark = Some(mark.map_or(time, |mark| mark.min(time)));
             }
         }

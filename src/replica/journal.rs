@@ -8,6 +8,7 @@ use std::ops::Bound::{Excluded, Included};
 
 use serde::{Deserialize, Serialize};
 
+use crate::canary::{self, Canary};
 use crate::feed::entry::{Entry, FeedKey, Gap, Listed};
 use crate::storage::{Batch, Storage, StorageError, Write, schema};
 use crate::types::ids::MapVersion;
@@ -30,7 +31,7 @@ struct Row {
 }
 
 /// The end of one journal.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Head {
     /// That of the last row, or 0.
     pub position: Stamp,
@@ -57,7 +58,8 @@ fn decode(key: &[u8], value: &[u8]) -> Option<Row> {
 impl Head {
     /// Returns the row, and the head that counts once it is written.
     pub fn append(self, feed: MapVersion, now: Stamp, map: MapVersion, entry: Entry) -> (Write, Head) {
-        let position = now.max(self.position.next());
+        let position =
+            now.max(if canary::is_on(Canary::PositionTwice) { self.position } else { self.position.next() });
         let row = Row { distance: position.0 - self.position.0, offset: self.offset, map, entry };
         let key = key_of(feed, position);
         let value = schema::seal(
@@ -113,7 +115,7 @@ pub fn list(
             else {
                 return false;
             };
-            if position.0.saturating_sub(distance) > reached.0 {
+            if position.0.saturating_sub(distance) > reached.0 && !canary::is_on(Canary::TrimUnnoticed) {
                 gap = Gap::Trimmed;
                 return false;
             }

@@ -523,7 +523,9 @@ impl Writer {
                 if change.is_none() {
                     self.version_came(storage_key);
                 }
-                let write = if *origin == Origin::Page { Self::write_unlisted } else { Self::write_record };
+                let is_unlisted = *origin == Origin::Page
+                    || (*origin == Origin::Copy && canary::is_on(Canary::RepairUnlisted));
+                let write = if is_unlisted { Self::write_unlisted } else { Self::write_record };
                 write(self, storage_key, batch, change, wrote)?;
             }
             _ => {}

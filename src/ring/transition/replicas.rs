@@ -16,7 +16,7 @@ use crate::types::ids::{NodeId, PartitionId, TreeId};
 use crate::types::policy::{Keyspace, Level};
 
 /// A list of owners, of which a request needs a quorum.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct OwnerList {
     /// The owners in order of preference.
     pub nodes: Vec<NodeId>,
@@ -52,7 +52,7 @@ impl OwnerList {
 }
 
 /// The replicas of a partition that a request needs.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Replicas {
     /// The version of the owners, which each message of the request carries.
     pub version: OwnersVersion,
