@@ -5,6 +5,7 @@
 //! `output`, and reaches the cluster through `client`. `quoral shell` runs many command lines in one process.
 
 pub mod add;
+pub mod backup;
 pub mod bench;
 pub mod checkpoint;
 pub mod client;
@@ -49,6 +50,7 @@ pub mod signals;
 pub mod status;
 pub mod touch;
 pub mod user;
+pub mod watch;
 pub mod workers;
 
 use std::ffi::OsString;
@@ -103,8 +105,11 @@ enum Verb {
     #[command(hide = true)]
     LockChild(lock::LockChildArgs),
     Scan(scan::ScanArgs),
+    Watch(watch::WatchArgs),
     Load(load::LoadArgs),
     Dump(dump::DumpArgs),
+    #[command(subcommand)]
+    Backup(backup::BackupVerb),
     Bench(bench::BenchArgs),
     // These verbs show the state of a cluster, or change it.
     #[command(subcommand)]
@@ -227,8 +232,10 @@ impl Verb {
             Verb::Lock(args) => block_on(args.run(global)),
             Verb::LockChild(args) => args.run(),
             Verb::Scan(args) => global.run(args.run(global)),
+            Verb::Watch(args) => block_on(args.run(global)),
             Verb::Load(args) => global.run(args.run(global)),
             Verb::Dump(args) => global.run(args.run(global)),
+            Verb::Backup(verb) => block_on(verb.run(global)),
             Verb::Bench(args) => block_on(args.run(global)),
             Verb::Keyspace(verb) => global.run(verb.run(global)),
             Verb::Explain(args) => global.run(args.run(global)),

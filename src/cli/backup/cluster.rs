@@ -1,0 +1,178 @@
+//! The cluster that is saved or restored.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use crate::cli::client::{self, Access, Client};
+use crate::cli::global::Global;
+use crate::cli::output::{CliError, Exit, Op};
+use crate::cli::progress::Progress;
+use crate::cli::request::millis;
+use crate::proto;
+use crate::types::time::WallMs;
+use crate::version::codec::decode_record;
+use crate::version::record::Live;
+
+/// The level of a cluster that has `Watch` and `Import`.
+const LEVEL: u32 = 6;
+/// An import is a thousand writes, so it gets more time than other requests.
+const IMPORT_WITHIN: Duration = Duration::from_secs(20);
+/// A node that is down must not hold up a restore for long.
+const MAP_KNOWN_WITHIN: Duration = Duration::from_secs(2);
+pub const ASK_EVERY: Duration = Duration::from_millis(20);
+
+pub struct Cluster {
+    pub client: Client,
+    /// Knows all nodes, so streams and imports go on when one dies.
+    pub routed: quoral_client::Client,
+    /// It differs after the loss of all disks, even if the configuration is the same.
+    pub id: String,
+    status: proto::StatusResponse,
+    asked: Instant,
+    access: Access,
+}
+
+async fn list_keyspaces(client: &Client) -> Result<proto::ListKeyspacesResponse, CliError> {
+    client
+        .call_cluster(Op::Read, |mut node| async move {
+            node.list_keyspaces(proto::ListKeyspacesRequest {}).await
+        })
+        .await
+}
+
+impl Cluster {
+    pub async fn of(global: &Global) -> Result<Cluster, CliError> {
+        Cluster::connect(&global.endpoints, global.client()?.timeout(), global.access()?).await
+    }
+
+    /// Waits up to `timeout` for a new cluster, which gets its level and its founding id a little after it is ready.
+    pub async fn connect(
+        endpoints: &[String],
+        timeout: Duration,
+        access: Access,
+    ) -> Result<Cluster, CliError> {
+        let client = Client::connect(endpoints, timeout, &access)?;
+        let until = Instant::now() + timeout;
+        loop {
+            let status = client
+                .call_cluster(Op::Read, |mut node| async move { node.status(proto::StatusRequest {}).await })
+                .await?;
+            let asked = Instant::now();
+            let ids = client
+                .call_cluster(
+                    Op::Read,
+                    |mut node| async move { node.identify(proto::IdentifyRequest {}).await },
+                )
+                .await?;
+            if !ids.founding_id.is_empty() && (status.routing_only || status.release_level >= LEVEL) {
+                let routed = client::routed(endpoints, timeout.max(IMPORT_WITHIN), &access)?;
+                routed.refresh().await?;
+                return Ok(Cluster {
+                    client,
+                    routed,
+                    id: format!("{}-{}", ids.cluster_id, ids.founding_id),
+                    status,
+                    asked,
+                    access,
+                });
+            }
+            if asked >= until {
+                let text = format!(
+                    "backups need a cluster of level {LEVEL}, but this one is starting or has nodes of an older release \
+                     (`quoral status --wide` says what it waits for)"
+                );
+                return Err(CliError::new(Exit::Unavailable, text));
+            }
+            sleep(ASK_EVERY).await;
+        }
+    }
+
+    /// The time by the nodes' clocks, which decide what has expired. It needs the right `monitor`.
+    pub fn now(&self) -> WallMs {
+        WallMs(self.status.now_ms.saturating_add(millis(self.asked.elapsed())))
+    }
+
+    /// How much of a scan is done after this message, from 0 to 1.
+    pub fn share(&self, message: &proto::WatchResponse) -> Option<f64> {
+        let is_known = message.partitions_left > 0 && self.status.partitions > 0;
+        is_known.then(|| 1.0 - f64::from(message.partitions_left) / f64::from(self.status.partitions))
+    }
+
+    pub fn has_logins(&self) -> bool {
+        self.status.routing_only
+            || self.status.nodes.iter().flat_map(|node| &node.security).any(|of| of.mode != "off")
+    }
+
+    pub async fn members(&self) -> Result<u32, CliError> {
+        let layout = self
+            .client
+            .call_cluster(Op::Read, |mut node| async move { node.layout(proto::LayoutRequest {}).await })
+            .await?;
+        Ok(layout.members.len() as u32)
+    }
+
+    pub async fn keyspaces(&self) -> Result<Vec<proto::KeyspaceInfo>, CliError> {
+        Ok(list_keyspaces(&self.client).await?.keyspaces)
+    }
+
+    pub async fn create(&self, request: &proto::CreateKeyspaceRequest) -> Result<(), CliError> {
+        let answer = self
+            .client
+            .call_cluster(Op::Write, |mut node| async move { node.create_keyspace(request.clone()).await })
+            .await?;
+        self.await_map(answer.map_version).await;
+        Ok(())
+    }
+
+    pub async fn update(&self, request: &proto::UpdateKeyspaceRequest) -> Result<(), CliError> {
+        let answer = self
+            .client
+            .call_cluster(Op::RepeatableWrite, |mut node| async move {
+                node.update_keyspace(request.clone()).await
+            })
+            .await?;
+        self.await_map(answer.map_version).await;
+        Ok(())
+    }
+
+    /// Waits until the nodes that answer have this map, so that a keyspace is closed or open on all of them.
+    async fn await_map(&self, version: u64) {
+        let one = |endpoint| async move {
+            let Ok(client) = Client::connect(&[endpoint], MAP_KNOWN_WITHIN, &self.access) else { return };
+            while list_keyspaces(&client).await.is_ok_and(|list| list.map_version < version) {
+                sleep(ASK_EVERY).await;
+            }
+        };
+        let _ =
+            tokio::time::timeout(MAP_KNOWN_WITHIN, join_all(self.routed.endpoints().into_iter().map(one)))
+                .await;
+    }
+
+    /// Shows `visit` each record of a keyspace, which may be closed, with the values that it has at the time `now`.
+    pub async fn scan(
+        &self,
+        keyspace: &str,
+        now: WallMs,
+        mut visit: impl FnMut(&proto::Change, &[Live]) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        let request = proto::WatchRequest {
+            keyspace: keyspace.into(),
+            whole: true,
+            scan_only: true,
+            ..Default::default()
+        };
+        let mut stream = self.routed.watch_raw(request);
+        let mut progress = Progress::new("restore", 0.0);
+        while let Some(message) = stream.next().await? {
+            for change in message.changes.iter().filter(|change| !change.record.is_empty()) {
+                let record = decode_record(&change.record)
+                    .map_err(|bad| CliError::error(format!("keyspace {keyspace:?}: {bad}")))?;
+                visit(change, &record.live(now))?;
+            }
+            progress.tell(&format!("checking {keyspace}"), self.share(&message));
+        }
+        Ok(())
+    }
+}

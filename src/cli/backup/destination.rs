@@ -1,0 +1,185 @@
+//! The keyspace that a restore fills: whether it may be used, and how it is closed and opened (rule 12).
+//!
+//! A restore first closes all its keyspaces, and then fills and opens them in the same order. So the cluster map alone shows how
+//! far a stopped restore has come: an open keyspace before a closed one is finished.
+
+use std::collections::BTreeSet;
+
+use super::cluster::Cluster;
+use super::fill::Source;
+use super::last_events::key_hash;
+use super::manifest::{Saved, Settings};
+use crate::cli::columns::count;
+use crate::cli::escape::excerpt;
+use crate::cli::output::{CliError, Exit, note};
+use crate::proto::{CreateKeyspaceRequest, KeyspaceInfo, UpdateKeyspaceRequest};
+use crate::ring::layout::DEFAULT_KEYSPACE;
+
+/// `default` is closed under this name until it is known to be empty. A restore that is stopped before that must check it again.
+const UNCHECKED: &str = "not-known-to-be-empty";
+/// A `default` with more tombstones does not count as empty, because their keys are held in memory.
+const TOMBSTONES_MAX: usize = 1_000_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum State {
+    Missing,
+    /// `default` can't be dropped, so it is filled in place if it is empty.
+    Default,
+    Begun,
+    Finished,
+}
+
+pub struct Destination {
+    pub saved: Saved,
+    pub name: String,
+    /// The name of this restore in the cluster map.
+    pub restoring: String,
+    pub settings: Settings,
+    pub state: State,
+}
+
+impl Destination {
+    fn taken(&self, problem: &str) -> CliError {
+        let text = format!(
+            "keyspace {:?} {problem}. A restore never overwrites data: `--keyspace {} --as NAME` restores it under another name",
+            self.name, self.saved.name
+        );
+        CliError { code: "ALREADY_EXISTS", ..CliError::new(Exit::Conflict, text) }
+    }
+
+    /// Finds the state, and the settings that the cluster allows. It changes nothing there.
+    pub fn fit(
+        &mut self,
+        existing: Option<&KeyspaceInfo>,
+        members: u32,
+        is_before_a_closed_one: bool,
+    ) -> Result<(), CliError> {
+        let Some(info) = existing else {
+            self.settings = self.settings.lowered_to(self.settings.n.min(members));
+            return Ok(());
+        };
+        let is_like_default =
+            info.name == DEFAULT_KEYSPACE && info.conflicts == self.settings.conflicts.to_string();
+        self.state =
+            match info.restoring.as_str() {
+                name if name == self.restoring => State::Begun,
+                "" if is_before_a_closed_one => State::Finished,
+                "" | UNCHECKED if is_like_default => State::Default,
+                "" => return Err(self.taken(&format!("exists, with the policy {}", info.conflicts))),
+                _ => return Err(self.taken(
+                    "is closed for another restore, which goes on if you run its command again without --at",
+                )),
+            };
+        if info.n != self.settings.n {
+            self.settings = Settings { n: info.n, r: info.r, w: info.w, ..self.settings.clone() };
+        }
+        Ok(())
+    }
+
+    /// The error has the exit code `Conflict` if the keyspace has a value, or a tombstone that could hide one of the backup.
+    pub async fn check_empty(&self, cluster: &Cluster, source: &Source) -> Result<(), CliError> {
+        let mut deleted = BTreeSet::new();
+        let scan = cluster.scan(&self.name, cluster.now(), |change, values| {
+            deleted.insert(key_hash(&change.key, &change.sort));
+            if values.is_empty() && deleted.len() <= TOMBSTONES_MAX {
+                Ok(())
+            } else {
+                Err(self.taken("is not empty"))
+            }
+        });
+        scan.await?;
+        if deleted.is_empty() {
+            return Ok(());
+        }
+        let replay = source.replay(cluster.now(), async |event| {
+            if !deleted.contains(&key_hash(event.key, event.sort)) {
+                return Ok(());
+            }
+            Err(self.taken(&format!(
+                "still has the tombstone of key \"{}\", which would hide the restored value",
+                excerpt(event.key)
+            )))
+        });
+        replay.await.map(drop)
+    }
+
+    fn closed_for(&self, restoring: &str) -> UpdateKeyspaceRequest {
+        UpdateKeyspaceRequest {
+            name: self.name.clone(),
+            restoring: Some(restoring.into()),
+            ..Default::default()
+        }
+    }
+
+    /// Opens a `default` that a stopped restore had closed before it knew whether it was empty.
+    pub async fn give_back(&self, cluster: &Cluster) -> Result<(), CliError> {
+        if cluster.keyspaces().await?.iter().any(|info| info.name == self.name && info.restoring == UNCHECKED)
+        {
+            cluster.update(&self.closed_for("")).await?;
+        }
+        Ok(())
+    }
+
+    pub async fn close(&self, cluster: &Cluster, source: &Source) -> Result<(), CliError> {
+        let Settings { conflicts, n, r, w, sloppy, ttl_ms, .. } = self.settings;
+        let name = self.name.clone();
+        let before = self.saved.settings.n;
+        match self.state {
+            State::Begun | State::Finished => Ok(()),
+            State::Missing => {
+                if n != before {
+                    note(format!(
+                        "restore: {name} gets n = {n} instead of {before}, because the cluster has {}",
+                        count(n.into(), "node", "nodes")
+                    ));
+                }
+                let restoring = self.restoring.clone();
+                cluster
+                    .create(&CreateKeyspaceRequest {
+                        name,
+                        conflicts: conflicts.to_string(),
+                        n,
+                        r,
+                        w,
+                        sloppy,
+                        ttl_ms,
+                        feed: false,
+                        restoring,
+                    })
+                    .await
+            }
+            State::Default => {
+                if n != before {
+                    note(format!("restore: {name} keeps n = {n}, where the backup has {before}"));
+                }
+                cluster.update(&self.closed_for(UNCHECKED)).await?;
+                // A client may have written since the first check.
+                if let Err(error) = self.check_empty(cluster, source).await {
+                    return self.give_back(cluster).await.and(Err(error));
+                }
+                // Imports must reach the `w` replicas on which later reads rely.
+                cluster
+                    .update(&UpdateKeyspaceRequest {
+                        r: Some(r),
+                        w: Some(w),
+                        feed: Some(false),
+                        ..self.closed_for(&self.restoring)
+                    })
+                    .await
+            }
+        }
+    }
+
+    /// The feed begins only now, so that the imports make no entries in the journals.
+    pub async fn open(&self, cluster: &Cluster) -> Result<(), CliError> {
+        let Settings { sloppy, ttl_ms, feed, ref audit, .. } = self.settings;
+        let request = UpdateKeyspaceRequest {
+            sloppy: Some(sloppy),
+            ttl_ms: Some(ttl_ms),
+            feed: Some(feed),
+            audit: Some(audit.clone()),
+            ..self.closed_for("")
+        };
+        cluster.update(&request).await
+    }
+}

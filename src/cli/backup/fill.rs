@@ -1,0 +1,238 @@
+//! Imports a chain into a closed keyspace, and proves by a scan that both are equal.
+//!
+//! A stopped restore needs no checkpoint, and can go on from another machine. Keys are always imported in the same order, and only a few
+//! imports are in flight. So the number of keys in the keyspace tells how many at the beginning of that order are surely there.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use super::chain::{Chain, Checked};
+use super::cluster::Cluster;
+use super::last_events::{KEYS_IN_A_PASS, LastEvents};
+use super::manifest::Saved;
+use super::segment::Event;
+use super::store::{Store, joined};
+use super::sums::Sums;
+use crate::cli::output::{CliError, Exit, note};
+use crate::cli::progress::{Progress, thousands};
+use crate::cli::request::millis;
+use crate::proto;
+use crate::types::limits::CLOCK_SKEW_MAX;
+use crate::types::time::WallMs;
+use crate::version::codec::decode_record;
+
+const BATCH_RECORDS: usize = 1_000;
+const BATCH_BYTES: usize = 1 << 20;
+/// A few imports at a time keep the nodes busy while one of them waits for a disk.
+const BATCHES_IN_FLIGHT: usize = 4;
+/// Only large records reach this limit.
+const BYTES_IN_FLIGHT: usize = 16 << 20;
+/// An import is repeated for this long, which is enough for the restart of a node.
+const RETRY_FOR: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// The backup of a keyspace whose files are all good.
+pub struct Source {
+    chain: Chain,
+    keyspace: String,
+    /// The newest comes first.
+    files: Vec<Checked>,
+}
+
+impl Source {
+    pub async fn verify(store: &Store, saved: &Saved) -> Result<Source, CliError> {
+        let chain = Chain::list(store, &saved.chain).await?;
+        Ok(Source { files: chain.check(saved).await?, chain, keyspace: saved.name.clone() })
+    }
+
+    /// Shows `visit` the last event of each key that has a value at the time `now`.
+    pub async fn replay(
+        &self,
+        now: WallMs,
+        mut visit: impl AsyncFnMut(Event<'_>) -> Result<(), CliError>,
+    ) -> Result<Sums, CliError> {
+        let Source { chain, keyspace, files } = self;
+        let mut last = LastEvents::new(files.iter().map(|file| file.changed).sum(), KEYS_IN_A_PASS);
+        let all = last.passes() * files.iter().map(|file| file.scanned + file.changed).sum::<u64>();
+        let mut done = 0;
+        let mut sums = Sums::new(now);
+        let mut progress = Progress::new("restore", 0.0);
+        for pass in 0..last.passes() {
+            last.begin(pass);
+            let during_scan =
+                files.iter().skip_while(|file| file.scanned == 0).filter(|file| file.changed > 0);
+            let mut reader = chain.read(during_scan.map(|file| file.name));
+            while let Some((name, file)) = reader.recv().await {
+                let segment = chain.decode(name, file)?;
+                segment
+                    .events()
+                    .map_err(|why| chain.error(name, why))?
+                    .iter()
+                    .for_each(|event| last.announce(event));
+                progress.tell(&format!("{keyspace}, reading its changes"), None);
+            }
+            let mut reader = chain.read(files.iter().map(|file| file.name));
+            while let Some((name, file)) = reader.recv().await {
+                let segment = chain.decode(name, file)?;
+                let mut events = segment.events().map_err(|why| chain.error(name, why))?;
+                done += events.len();
+                events.reverse();
+                events.retain(|event| last.is_last(event) && !event.record.is_empty());
+                for event in events.into_iter().rev() {
+                    let values = decode_record(event.record)
+                        .map_err(|bad| chain.error(name, bad.to_string()))?
+                        .live(now);
+                    sums.add(event.key, event.sort, &values);
+                    if !values.is_empty() {
+                        drop(values);
+                        visit(event).await?;
+                    }
+                }
+                progress.tell(
+                    &format!("{keyspace}, {} keys", thousands(sums.keys)),
+                    Some(done as f64 / all as f64),
+                );
+            }
+        }
+        Ok(sums)
+    }
+
+    /// Returns the number of keys in the backup, and whether the keyspace is equal to it.
+    pub async fn compare(&self, cluster: &Cluster, keyspace: &str) -> Result<(u64, bool), CliError> {
+        let now = cluster.now();
+        let saved = self.replay(now, async |_| Ok(())).await?;
+        Ok((saved.keys, agree(cluster, &saved, &stored(cluster, keyspace, now).await?)))
+    }
+
+    /// Returns the number of keys. The keyspace stays closed.
+    pub async fn fill(
+        &self,
+        cluster: &Cluster,
+        keyspace: &str,
+        restoring: &str,
+        was_begun: bool,
+    ) -> Result<u64, CliError> {
+        let now = cluster.now();
+        let present = if was_begun { stored(cluster, keyspace, now).await?.keys } else { 0 };
+        let mut skipped = present.saturating_sub((BATCHES_IN_FLIGHT * BATCH_RECORDS) as u64);
+        if was_begun {
+            note(format!("restore: {keyspace} goes on behind key {}", thousands(skipped)));
+        }
+        loop {
+            let mut imports = Imports {
+                cluster,
+                keyspace,
+                restoring,
+                to_skip: skipped,
+                batch: Vec::new(),
+                bytes: 0,
+                in_flight: VecDeque::new(),
+            };
+            let saved = self.replay(now, async |event| imports.push(event).await).await?;
+            imports.finish().await?;
+            let found = stored(cluster, keyspace, now).await?;
+            if agree(cluster, &saved, &found) {
+                return Ok(saved.keys);
+            }
+            // Keys that were skipped may have been lost with a disk since.
+            if std::mem::take(&mut skipped) == 0 {
+                let text = format!(
+                    "its {} keys and their values are not the {} of the backup",
+                    found.keys, saved.keys
+                );
+                return Err(CliError::error(text));
+            }
+            note(format!("restore: {keyspace} lacks some of its earlier keys, so all are imported again"));
+        }
+    }
+}
+
+async fn stored(cluster: &Cluster, keyspace: &str, now: WallMs) -> Result<Sums, CliError> {
+    let mut sums = Sums::new(now);
+    let scan = cluster.scan(keyspace, now, |change, values| {
+        sums.add(&change.key, &change.sort, values);
+        Ok(())
+    });
+    scan.await.map(|()| sums)
+}
+
+fn agree(cluster: &Cluster, saved: &Sums, found: &Sums) -> bool {
+    saved.agree_after(found, WallMs(cluster.now().0.saturating_add(millis(CLOCK_SKEW_MAX))))
+}
+
+struct Imports<'a> {
+    cluster: &'a Cluster,
+    keyspace: &'a str,
+    restoring: &'a str,
+    to_skip: u64,
+    batch: Vec<proto::WholeRecord>,
+    bytes: usize,
+    /// Each has its size. The oldest is awaited first, so none falls far behind.
+    in_flight: VecDeque<(usize, JoinHandle<Result<(), CliError>>)>,
+}
+
+impl Imports<'_> {
+    async fn push(&mut self, event: Event<'_>) -> Result<(), CliError> {
+        if self.to_skip > 0 {
+            self.to_skip -= 1;
+            return Ok(());
+        }
+        // These are copies, because slices could keep a whole segment in memory for each record.
+        let [key, sort, record] = [event.key, event.sort, event.record].map(Bytes::copy_from_slice);
+        self.bytes += key.len() + sort.len() + record.len();
+        self.batch.push(proto::WholeRecord { key, sort, record });
+        if self.batch.len() < BATCH_RECORDS && self.bytes < BATCH_BYTES {
+            return Ok(());
+        }
+        self.send();
+        self.wait_for_fewer_than(BATCHES_IN_FLIGHT).await
+    }
+
+    fn send(&mut self) {
+        let records = std::mem::take(&mut self.batch);
+        let request = proto::ImportRequest {
+            keyspace: self.keyspace.into(),
+            records,
+            restoring: self.restoring.into(),
+        };
+        self.in_flight.push_back((
+            std::mem::take(&mut self.bytes),
+            tokio::spawn(import(self.cluster.routed.clone(), request)),
+        ));
+    }
+
+    async fn wait_for_fewer_than(&mut self, batches: usize) -> Result<(), CliError> {
+        while (self.in_flight.len() >= batches
+            || self.in_flight.iter().map(|(bytes, _)| bytes).sum::<usize>() > BYTES_IN_FLIGHT)
+            && let Some((_, oldest)) = self.in_flight.pop_front()
+        {
+            joined(oldest).await?;
+        }
+        Ok(())
+    }
+
+    async fn finish(mut self) -> Result<(), CliError> {
+        if !self.batch.is_empty() {
+            self.send();
+        }
+        self.wait_for_fewer_than(1).await
+    }
+}
+
+async fn import(client: quoral_client::Client, request: proto::ImportRequest) -> Result<(), CliError> {
+    let until = Instant::now() + RETRY_FOR;
+    loop {
+        match client.import(request.clone()).await.map_err(CliError::from) {
+            Err(error)
+                if matches!(error.exit, Exit::Unavailable | Exit::Unknown) && Instant::now() < until =>
+            {
+                sleep(RETRY_PAUSE).await
+            }
+            result => return result,
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! The backups of a store, and which of them a restore takes.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _, stream};
+
+use super::manifest::{MANIFEST_BYTES, Manifest, Saved, SavedUser};
+use super::names::{MANIFESTS, ManifestName};
+use super::store::{READS_IN_FLIGHT, Store};
+use crate::cli::output::CliError;
+use crate::types::time::WallMs;
+
+pub struct History {
+    pub store: Store,
+    /// The newest comes first.
+    pub names: Vec<ManifestName>,
+    in_flight: usize,
+}
+
+impl History {
+    pub async fn list(store: &Store) -> Result<History, CliError> {
+        let files = store.list(MANIFESTS).await?.files;
+        let mut names: Vec<_> = files.iter().filter_map(|(name, _)| ManifestName::parse(name)).collect();
+        names.sort_by(|a, b| b.cmp(a));
+        let are_small = files.iter().all(|(_, size)| *size <= (MANIFEST_BYTES / READS_IN_FLIGHT) as u64);
+        Ok(History { store: store.clone(), names, in_flight: if are_small { READS_IN_FLIGHT } else { 1 } })
+    }
+
+    /// Reads ahead only behind the newest manifest, which is usually the only one that is needed.
+    pub fn files(&self) -> impl Stream<Item = (ManifestName, Result<Bytes, CliError>)> + Unpin {
+        let read = move |name: ManifestName| async move {
+            (name, self.store.read(&name.path(), MANIFEST_BYTES).await)
+        };
+        let newest = stream::iter(self.names.first().copied()).map(read).buffered(1);
+        newest.chain(stream::iter(self.names.iter().copied().skip(1)).map(read).buffered(self.in_flight))
+    }
+
+    pub fn decode(&self, name: ManifestName, file: &[u8]) -> Result<Manifest, CliError> {
+        Manifest::decode(name, file).map_err(|why| self.store.error(&name.path(), why))
+    }
+
+    pub fn manifests(&self) -> impl Stream<Item = (ManifestName, Result<Manifest, CliError>)> + Unpin {
+        self.files().map(|(name, file)| (name, file.and_then(|file| self.decode(name, &file))))
+    }
+
+    /// A damaged manifest is an error, because an older one must not be restored in silence. Also returns the newest one that is used.
+    pub async fn select(
+        mut self,
+        only: Option<&str>,
+        at: Option<WallMs>,
+    ) -> Result<(ManifestName, Selection), CliError> {
+        let oldest = self
+            .names
+            .last()
+            .ok_or_else(|| self.store.lacks("backup: its folder `manifests` is empty or missing"))?
+            .ended;
+        self.names.retain(|name| at.is_none_or(|at| name.ended <= at));
+        let mut selection = Selection::default();
+        let mut newest = None;
+        let mut manifests = self.manifests();
+        while !selection.is_done
+            && let Some((name, manifest)) = manifests.next().await
+        {
+            selection.offer(manifest?, only);
+            newest = newest.or((!selection.keyspaces.is_empty()).then_some(name));
+        }
+        newest.map(|newest| (newest, selection)).ok_or_else(|| {
+            let by = at.map(|at| {
+                format!(" that had ended by {}; its oldest backup ended at {}", at.utc(), oldest.utc())
+            });
+            self.store.lacks(&(backup_of(only) + &by.unwrap_or_default()))
+        })
+    }
+}
+
+pub fn backup_of(only: Option<&str>) -> String {
+    only.map_or("backup".into(), |name| format!("backup of keyspace {name:?}"))
+}
+
+/// The newest backup of each keyspace.
+///
+/// The search for all keyspaces ends at a complete backup, so dropped ones stay dropped. That for one name goes on until it is found.
+#[derive(Debug, Default, PartialEq)]
+pub struct Selection {
+    pub cluster: Option<String>,
+    /// Each has the number of its backup.
+    pub keyspaces: BTreeMap<String, (u32, Saved)>,
+    pub users: Option<Vec<SavedUser>>,
+    pub is_done: bool,
+    /// Whether it surely has all keyspaces that were asked for.
+    pub is_complete: bool,
+}
+
+impl Selection {
+    /// Takes the manifests from the newest to the oldest.
+    pub fn offer(&mut self, mut manifest: Manifest, only: Option<&str>) {
+        manifest.keyspaces.retain(|saved| only.is_none_or(|name| name == saved.name));
+        self.is_done |= self.cluster.as_ref().is_some_and(|cluster| *cluster != manifest.cluster);
+        if self.is_done || manifest.keyspaces.is_empty() {
+            return;
+        }
+        for saved in manifest.keyspaces {
+            self.keyspaces.entry(saved.name.clone()).or_insert((manifest.number, saved));
+        }
+        self.cluster = Some(manifest.cluster);
+        self.users = self.users.take().or(manifest.users);
+        self.is_complete = manifest.complete || only.is_some();
+        self.is_done = self.is_complete;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dropped_keyspace_is_found_only_by_its_name() {
+        let history = [
+            Manifest::sample(4, "new", false, &["b"]),
+            Manifest::sample(3, "old", false, &["a"]),
+            Manifest::sample(2, "old", true, &["a", "b"]),
+            Manifest::sample(1, "old", true, &["a", "b", "dropped"]),
+        ];
+        let taken = |from: usize, only| {
+            let mut selection = Selection::default();
+            history[from..].iter().for_each(|manifest| selection.offer(manifest.clone(), only));
+            selection
+                .keyspaces
+                .iter()
+                .map(|(name, (number, _))| format!("{name}{number}"))
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(taken(0, None), ["b4"], "two clusters are not mixed");
+        assert_eq!(taken(1, None), ["a3", "b2"]);
+        assert_eq!(taken(0, Some("dropped")), ["dropped1"]);
+    }
+}

@@ -1,0 +1,109 @@
+//! `backup list`: shows what the manifests say. It reads no chain.
+
+use clap::Args;
+use futures_util::StreamExt as _;
+use serde_json::{Value, json};
+
+use super::history::{History, backup_of};
+use super::manifest::{Manifest, Saved};
+use super::names::ManifestName;
+use super::store::StoreArgs;
+use crate::cli::columns::{show_size, table};
+use crate::cli::global::Global;
+use crate::cli::output::{self, CliResult, Exit};
+use crate::cli::progress::{Progress, thousands};
+
+pub const HEAD: [&str; 5] = ["ENDED", "KEYSPACE", "KIND", "RECORDS", "SIZE"];
+/// A longer list is printed as several tables, which bounds the memory.
+const TABLE_ROWS: usize = 10_000;
+
+/// List the backups, the oldest first; exits 3 if there is none.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  quoral backup list /backups/quoral
+  quoral backup list s3://bucket/quoral --keyspace carts -o json
+
+`quoral backup restore --at` takes the times of the first column.")]
+pub struct ListArgs {
+    #[command(flatten)]
+    store: StoreArgs,
+}
+
+impl ListArgs {
+    /// The good backups are listed even if a manifest is damaged, because the user must then choose one of them.
+    pub(super) async fn run(self, global: &Global) -> CliResult {
+        let only = global.keyspace.as_deref();
+        let mut history = History::list(&self.store.open()?).await?;
+        history.names.reverse();
+        let mut result = Err(history.store.lacks(&backup_of(only)));
+        let mut damage = None;
+        let mut waiting = Vec::new();
+        let mut progress = Progress::new("list", 0.0);
+        let mut manifests = history.manifests().enumerate();
+        while let Some((done, (name, manifest))) = manifests.next().await {
+            let mut manifest = match manifest {
+                Ok(manifest) => manifest,
+                Err(error) if error.exit == Exit::Unavailable => return Err(error),
+                Err(error) => {
+                    if let Some(earlier) = damage.replace(error) {
+                        progress.note(&format!("list: {earlier}"));
+                    }
+                    continue;
+                }
+            };
+            manifest.keyspaces.retain(|saved| only.is_none_or(|name| name == saved.name));
+            if manifest.keyspaces.is_empty() {
+                continue;
+            }
+            result = Ok(Exit::Done);
+            if global.json() {
+                output::print_json(&to_json(name, &manifest))?;
+                continue;
+            }
+            progress.tell("manifests", Some(done as f64 / history.names.len() as f64));
+            waiting.extend(rows(&manifest));
+            if waiting.len() >= TABLE_ROWS {
+                progress.clear();
+                output::print(table(&HEAD, &std::mem::take(&mut waiting)))?;
+            }
+        }
+        progress.clear();
+        if !waiting.is_empty() {
+            output::print(table(&HEAD, &waiting))?;
+        }
+        damage.map_or(result, Err)
+    }
+}
+
+fn kind(saved: &Saved) -> &'static str {
+    if saved.incremental { "incremental" } else { "full" }
+}
+
+pub fn rows(manifest: &Manifest) -> Vec<Vec<String>> {
+    let row = |saved: &Saved| {
+        vec![
+            manifest.ended_ms.utc(),
+            saved.name.clone(),
+            kind(saved).into(),
+            thousands(saved.records),
+            show_size(saved.bytes),
+        ]
+    };
+    manifest.keyspaces.iter().map(row).collect()
+}
+
+pub fn to_json(name: ManifestName, manifest: &Manifest) -> Value {
+    let keyspace = |saved: &Saved| {
+        let Saved { name, mark_ms, records, bytes, .. } = saved;
+        json!({ "name": name, "kind": kind(saved), "mark_ms": mark_ms, "records": records, "bytes": bytes })
+    };
+    json!({
+        "manifest": name.path(),
+        "ended": manifest.ended_ms.utc(),
+        "ended_ms": manifest.ended_ms,
+        "cluster": manifest.cluster,
+        "complete": manifest.complete,
+        "users": manifest.users.as_ref().map(Vec::len),
+        "keyspaces": manifest.keyspaces.iter().map(keyspace).collect::<Vec<_>>(),
+    })
+}

@@ -1,0 +1,246 @@
+//! The manifest of one backup. The names of these fields are a stored format, which docs/backups.md describes.
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::names::{ChainName, ManifestName, SegmentName, check_hash, hash};
+use crate::types::limits::{ACCESS_BYTES, N_MAX};
+use crate::types::policy::{Conflicts, check_name};
+use crate::types::time::WallMs;
+
+/// The version of manifests and segments. A new kind of record needs a new version too.
+pub const FORMAT: u32 = 1;
+/// Users and rights are much longer in JSON than in the cluster map.
+pub const MANIFEST_BYTES: usize = 32 * ACCESS_BYTES;
+/// Changes of this size never end a chain. Otherwise each backup of a small keyspace would begin a new one.
+const SMALL_CHANGES: u64 = 1 << 20;
+/// A restore reads a file for each piece. This is about a week of one piece a minute.
+const PIECES_MAX: u32 = 10_000;
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Manifest {
+    pub format: u32,
+    pub number: u32,
+    pub ended_ms: WallMs,
+    /// The id and the founding id.
+    pub cluster: String,
+    /// Whether it has all open keyspaces, so that a missing one was dropped.
+    pub complete: bool,
+    /// Sorted by name.
+    pub keyspaces: Vec<Saved>,
+    /// `None` if the command had no right to list them.
+    pub users: Option<Vec<SavedUser>>,
+}
+
+/// One keyspace in a backup.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Saved {
+    pub name: String,
+    pub settings: Settings,
+    pub mark_ms: WallMs,
+    pub chain: ChainName,
+    pub tip: Tip,
+    /// Whether the chain is that of an earlier backup.
+    pub incremental: bool,
+    /// What this backup has added to the chain: events, and compressed bytes.
+    pub records: u64,
+    pub bytes: u64,
+}
+
+/// These fields of `KeyspaceInfo`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Settings {
+    pub conflicts: Conflicts,
+    pub n: u32,
+    pub r: u32,
+    pub w: u32,
+    pub sloppy: bool,
+    pub ttl_ms: u64,
+    pub audit: String,
+    pub feed: bool,
+}
+
+/// The end of a chain at some moment, with all that is needed to extend it.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+pub struct Tip {
+    /// `None` while the chain has no event.
+    pub segment: Option<SegmentName>,
+    /// In base64. It is empty before the first message, and in the middle of one.
+    pub cursor: String,
+    pub scan_only: bool,
+    pub pieces: u32,
+    pub records: u64,
+    /// The sizes of the events of the scan and of the feed, before compression.
+    pub scanned_bytes: u64,
+    pub changed_bytes: u64,
+    /// The size of all files up to `segment`.
+    pub stored_bytes: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SavedUser {
+    pub name: String,
+    pub rights: Vec<SavedRight>,
+}
+
+/// These fields of `UserRight`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SavedRight {
+    pub right: String,
+    pub keyspace: String,
+    pub prefix: Vec<u8>,
+}
+
+impl Tip {
+    /// Whether the next backup should be a piece of this chain. So a restore reads at most about twice the keyspace.
+    pub fn takes_a_piece(&self) -> bool {
+        !self.scan_only
+            && self.pieces < PIECES_MAX
+            && self.changed_bytes < self.scanned_bytes.max(SMALL_CHANGES)
+    }
+}
+
+/// Looks only at the version, because a newer format may have changed all else.
+fn check_format(json: &[u8]) -> Result<(), String> {
+    #[derive(Deserialize)]
+    struct Versioned {
+        format: u64,
+    }
+    match serde_json::from_slice(json) {
+        Ok(Versioned { format }) if format != u64::from(FORMAT) => Err(format!(
+            "has format {format}, but this release reads only format {FORMAT}; it needs a newer `quoral`"
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Decodes a manifest, or the header of a segment.
+pub fn from_json<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
+    check_format(json)?;
+    serde_json::from_slice(json).map_err(|error| format!("is not valid: {:.300}", error.to_string()))
+}
+
+impl Manifest {
+    pub fn encode(&self) -> (ManifestName, Vec<u8>) {
+        let mut bytes = serde_json::to_vec(self).expect("JSON can hold each field");
+        bytes.push(b'\n');
+        (ManifestName { number: self.number, ended: self.ended_ms, hash: hash(&bytes) }, bytes)
+    }
+
+    /// The error continues a sentence that begins with the file.
+    pub fn decode(name: ManifestName, bytes: &[u8]) -> Result<Manifest, String> {
+        check_hash(bytes, name.hash).map_err(|damage| match check_format(bytes) {
+            Ok(()) => damage,
+            Err(newer) => format!("{damage}. Or it {newer}"),
+        })?;
+        let manifest: Manifest = from_json(bytes)?;
+        if (manifest.number, manifest.ended_ms) != (name.number, name.ended) {
+            return Err("was renamed: it has another number or time than its name".into());
+        }
+        check_name("cluster", &manifest.cluster).map_err(|invalid| format!("is not valid: {invalid}"))?;
+        let is_sorted = manifest.keyspaces.is_sorted_by(|a, b| a.name < b.name);
+        if !is_sorted || !manifest.keyspaces.iter().all(Saved::is_valid) {
+            return Err(
+                "is not valid: a keyspace is out of order, or has an impossible name or setting".into()
+            );
+        }
+        Ok(manifest)
+    }
+}
+
+impl Saved {
+    fn is_valid(&self) -> bool {
+        let Settings { n, r, w, ref audit, .. } = self.settings;
+        let has_quorums = n <= N_MAX.into() && (1..=n).contains(&r) && (1..=n).contains(&w);
+        self.name == self.chain.keyspace && has_quorums && ["off", "writes", "all"].contains(&audit.as_str())
+    }
+}
+
+impl Settings {
+    /// The settings for `n` replicas, which are no more than before. Majorities stay majorities, and quorums that overlapped still do.
+    pub fn lowered_to(&self, n: u32) -> Settings {
+        let are_majorities = self.r == self.n / 2 + 1 && self.w == self.r;
+        let most = if are_majorities { n / 2 + 1 } else { n };
+        Settings { n, r: self.r.min(most), w: self.w.min(most), ..self.clone() }
+    }
+}
+
+#[cfg(test)]
+impl Manifest {
+    /// A backup that ended at the time `number`, with a new chain for each keyspace.
+    pub fn sample(number: u32, cluster: &str, complete: bool, keyspaces: &[&str]) -> Manifest {
+        let ended_ms = WallMs(number.into());
+        let saved = |name: &&str| Saved {
+            name: name.to_string(),
+            settings: Settings {
+                conflicts: Conflicts::Lww,
+                n: 3,
+                r: 2,
+                w: 2,
+                sloppy: false,
+                ttl_ms: 0,
+                audit: "off".into(),
+                feed: true,
+            },
+            mark_ms: ended_ms,
+            chain: ChainName { backup: number, began: ended_ms, nonce: 0, keyspace: name.to_string() },
+            tip: Tip::default(),
+            incremental: false,
+            records: 0,
+            bytes: 0,
+        };
+        Manifest {
+            format: FORMAT,
+            number,
+            ended_ms,
+            cluster: cluster.into(),
+            complete,
+            keyspaces: keyspaces.iter().map(saved).collect(),
+            users: None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn a_manifest_with_a_good_hash_is_checked_too() {
+        let manifest = Manifest::sample(1, "c", true, &["carts"]);
+        let (name, bytes) = manifest.encode();
+        assert_eq!(Manifest::decode(name, &bytes), Ok(manifest));
+        for (from, to, why) in [
+            ("\"format\":1", "\"format\":2", "newer"),
+            ("\"number\":1", "\"number\":2", "renamed"),
+            ("-carts", "-carts/../../..", "not a name inside"),
+            ("\"segment\":null", "\"segment\":\"../../other\"", "not a name inside"),
+            ("\"carts", "\"\\u001b[2J", "impossible"),
+            ("\"w\":2", "\"w\":4", "impossible"),
+        ] {
+            let bad = String::from_utf8_lossy(&bytes).replace(from, to).into_bytes();
+            let error = Manifest::decode(ManifestName { hash: hash(&bad), ..name }, &bad).expect_err(to);
+            assert!(error.contains(why), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_chain_ends_when_its_pieces_are_as_large_as_its_scan() {
+        let tip = |scanned_bytes, changed_bytes| Tip { scanned_bytes, changed_bytes, ..Tip::default() };
+        assert!(tip(0, 500).takes_a_piece() && tip(9 << 20, 8 << 20).takes_a_piece());
+        assert!(!tip(9 << 20, 9 << 20).takes_a_piece());
+        assert!(!Tip { pieces: PIECES_MAX, ..tip(0, 0) }.takes_a_piece());
+        assert!(!Tip { scan_only: true, ..tip(0, 0) }.takes_a_piece());
+    }
+
+    proptest! {
+        #[test]
+        fn lowered_quorums_still_overlap((n, r, w, to) in (1..8_u32).prop_flat_map(|n| (Just(n), 1..=n, 1..=n, 1..=n))) {
+            let old = Settings { n, r, w, ..Manifest::sample(1, "c", true, &["a"]).keyspaces.remove(0).settings };
+            let new = old.lowered_to(to);
+            prop_assert!(new.r <= to && new.w <= to && (r + w <= n || new.r + new.w > to));
+            prop_assert!(to < n || new == old);
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! `backup`: saves keyspaces to a folder or to S3, checks what is saved, and restores it.
+//!
+//! A *chain* has the events of one keyspace's stream (`src/feed/mod.rs`): a scan, and then a *piece* of the feed for each later backup.
+//! Each of its files names the one before, and has the cursor behind it. So a stopped backup goes on from its last file. A *manifest*
+//! is one backup: the users, and for each keyspace its settings, its mark and the last file of its chain.
+//!
+//! # Rules
+//!
+//! They continue those of the feed.
+//!
+//! 10. Files never change, and the manifest is written last. Each name has the hash of the content. So half a backup never counts,
+//!     and two commands can't overwrite each other's files, even on a server that ignores "only if absent".
+//! 11. A restore takes the last event of each key, and merges none. A merge would bring back a sibling that was deleted and purged.
+//! 12. A restore fills a keyspace that is closed to clients and purges, until a scan has found the keys and values of the backup.
+//! 13. An import names the key and not its partition, so the keyspace may have another name and the cluster another shape.
+//! 14. `cas` values get new ballots (`src/version/restored.rs`).
+//!
+//! Hashes find damage, but no forgery: whoever can write the files can make a backup with any content.
+
+mod chain;
+mod cluster;
+mod create;
+mod destination;
+mod drill;
+mod fill;
+mod folder;
+mod history;
+mod last_events;
+mod list;
+mod manifest;
+mod names;
+mod prune;
+mod restore;
+mod s3;
+mod save;
+mod segment;
+mod store;
+mod sums;
+mod times;
+mod users;
+mod verify;
+
+use clap::Subcommand;
+
+use super::global::Global;
+use super::output::{CliError, CliResult, Exit};
+use super::signals::Signals;
+
+/// Make, check and restore backups, in a folder or on S3.
+#[derive(Debug, Subcommand)]
+#[command(after_help = "Examples:
+  quoral backup create /backups/quoral
+  quoral backup create s3://bucket/quoral --every 1m --keep 14d
+  quoral backup drill /backups/quoral
+  quoral backup restore /backups/quoral --keyspace carts --as old --at 10m
+
+Each command works on all keyspaces, unless --keyspace names one. S3 takes
+AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL.")]
+#[allow(missing_docs, reason = "the help of each verb comes from its arguments")]
+pub enum BackupVerb {
+    Create(create::CreateArgs),
+    List(list::ListArgs),
+    Verify(verify::VerifyArgs),
+    Restore(restore::RestoreArgs),
+    Drill(drill::DrillArgs),
+}
+
+impl BackupVerb {
+    /// A signal drops the command, which lets a drill remove its node.
+    pub async fn run(self, global: &Global) -> CliResult {
+        let mut signals = Signals::new()?;
+        let stopped = match &self {
+            BackupVerb::Create(args) if args.is_endless() => Ok(Exit::Done),
+            BackupVerb::Create(_) | BackupVerb::Restore(_) => {
+                Err(CliError::error("stopped; the same command goes on from here"))
+            }
+            BackupVerb::List(_) | BackupVerb::Verify(_) | BackupVerb::Drill(_) => {
+                Err(CliError::error("stopped"))
+            }
+        };
+        let command = Box::pin(async {
+            match self {
+                BackupVerb::Create(args) => args.run(global).await,
+                BackupVerb::List(args) => args.run(global).await,
+                BackupVerb::Verify(args) => args.run(global).await,
+                BackupVerb::Restore(args) => args.run(global).await,
+                BackupVerb::Drill(args) => args.run(global).await,
+            }
+        });
+        tokio::select! {
+            result = command => result,
+            () = signals.next() => stopped,
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! The names of a backup's files.
+//!
+//! A name is parsed into its parts, and each path is written anew from those. So no manifest can name a file outside its backup.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::cli::escape::excerpt;
+use crate::types::policy::check_name;
+use crate::types::time::WallMs;
+
+pub const MANIFESTS: &str = "manifests";
+pub const CHAINS: &str = "chains";
+
+/// The first 128 bits of BLAKE3.
+pub fn hash(bytes: &[u8]) -> u128 {
+    u128::from_be_bytes(*blake3::hash(bytes).as_bytes().first_chunk().expect("a hash has 32 bytes"))
+}
+
+pub fn check_hash(bytes: &[u8], expected: u128) -> Result<(), String> {
+    if hash(bytes) == expected {
+        Ok(())
+    } else {
+        Err("is damaged or cut short: its hash is not the one in its name".into())
+    }
+}
+
+/// Backups are ordered by their numbers, so a clock that was wrong once does not hide the later ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ManifestName {
+    /// Backups that began at the same time have the same number.
+    pub number: u32,
+    pub ended: WallMs,
+    pub hash: u128,
+}
+
+/// The folder of a chain.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct ChainName {
+    /// The number of the backup that began it.
+    pub backup: u32,
+    pub began: WallMs,
+    pub nonce: u32,
+    pub keyspace: String,
+}
+
+/// A file in the folder of a chain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct SegmentName {
+    /// Counts from 1. Two commands that extend a chain at the same time use the same numbers.
+    pub number: u32,
+    pub hash: u128,
+}
+
+/// Refuses other spellings of the numbers, because they would lead to another path.
+fn spelled<N: ToString>(name: N, text: &str) -> Option<N> {
+    (name.to_string() == text).then_some(name)
+}
+
+impl ManifestName {
+    pub fn parse(text: &str) -> Option<ManifestName> {
+        let mut parts = text.strip_suffix(".json")?.split('-');
+        let number = parts.next()?.parse().ok()?;
+        let ended = WallMs(parts.next()?.parse().ok()?);
+        spelled(ManifestName { number, ended, hash: u128::from_str_radix(parts.next()?, 16).ok()? }, text)
+    }
+
+    pub fn path(&self) -> String {
+        format!("{MANIFESTS}/{self}")
+    }
+}
+
+impl ChainName {
+    pub fn parse(text: &str) -> Option<ChainName> {
+        let mut parts = text.splitn(4, '-');
+        let backup = parts.next()?.parse().ok()?;
+        let began = WallMs(parts.next()?.parse().ok()?);
+        let nonce = u32::from_str_radix(parts.next()?, 16).ok()?;
+        let keyspace = parts.next().filter(|name| check_name("keyspace", name).is_ok())?.to_owned();
+        spelled(ChainName { backup, began, nonce, keyspace }, text)
+    }
+
+    pub fn path(&self) -> String {
+        format!("{CHAINS}/{self}")
+    }
+
+    pub fn path_of(&self, segment: SegmentName) -> String {
+        format!("{CHAINS}/{self}/{segment}")
+    }
+}
+
+impl SegmentName {
+    pub fn parse(text: &str) -> Option<SegmentName> {
+        let (number, hash) = text.strip_suffix(".zst")?.split_once('-')?;
+        spelled(
+            SegmentName { number: number.parse().ok()?, hash: u128::from_str_radix(hash, 16).ok()? },
+            text,
+        )
+    }
+}
+
+impl fmt::Display for ManifestName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:08}-{}-{:032x}.json", self.number, self.ended.0, self.hash)
+    }
+}
+
+impl fmt::Display for ChainName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:08}-{}-{:08x}-{}", self.backup, self.began.0, self.nonce, self.keyspace)
+    }
+}
+
+impl fmt::Display for SegmentName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:08}-{:032x}.zst", self.number, self.hash)
+    }
+}
+
+macro_rules! stored_as_text {
+    ($name:ident) => {
+        impl TryFrom<String> for $name {
+            type Error = String;
+            fn try_from(text: String) -> Result<$name, String> {
+                $name::parse(&text)
+                    .ok_or_else(|| format!("\"{}\" is not a name inside a backup", excerpt(text.as_bytes())))
+            }
+        }
+
+        impl From<$name> for String {
+            fn from(name: $name) -> String {
+                name.to_string()
+            }
+        }
+    };
+}
+
+stored_as_text!(ChainName);
+stored_as_text!(SegmentName);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn no_name_leaves_its_folder(keyspace in "[a./\\\\-]{1,6}") {
+            let parsed = ChainName::parse(&format!("00000001-5-0000000a-{keyspace}"));
+            prop_assert_eq!(parsed.is_some(), !keyspace.contains(['/', '\\']));
+            let segment = SegmentName { number: 1, hash: 2 };
+            prop_assert_eq!(SegmentName::parse(&segment.to_string()), Some(segment));
+            prop_assert_eq!(SegmentName::parse(&format!("{keyspace}{segment}")), None);
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! `backup restore`: chooses the backup, and fills its keyspaces. Nothing is changed until all files and all keyspaces are checked.
+
+use clap::Args;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::cluster::Cluster;
+use super::destination::{Destination, State};
+use super::fill::Source;
+use super::history::History;
+use super::manifest::Saved;
+use super::names::ManifestName;
+use super::store::{Store, StoreArgs};
+use super::times::{now, parse_moment, show_span};
+use super::users;
+use crate::cli::columns::{count, table};
+use crate::cli::global::Global;
+use crate::cli::output::{self, CliError, CliResult, Exit, note};
+use crate::cli::progress::thousands;
+use crate::cli::request::millis;
+use crate::cli::user;
+use crate::proto::KeyspaceInfo;
+use crate::ring::layout::DEFAULT_KEYSPACE;
+use crate::types::policy::check_name;
+use crate::types::time::WallMs;
+
+/// Restore keyspaces; exits 4 if that would overwrite data.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  quoral backup restore s3://bucket/quoral --users
+  quoral backup restore /backups/quoral --at 2026-03-01T14:05:00Z
+  quoral backup restore /backups/quoral --keyspace carts --as old --at 10m
+
+It creates the keyspaces, and can fill a `default` that is empty. Each is closed
+to clients until it is complete. If the command is stopped, the same command
+goes on where it was.")]
+pub struct RestoreArgs {
+    #[command(flatten)]
+    store: StoreArgs,
+    /// Restore one keyspace under this name.
+    #[arg(long = "as", value_name = "NAME")]
+    new_name: Option<String>,
+    /// Take the last backup that had ended by then. [default: the newest]
+    ///
+    /// A time such as 2026-03-01T14:05:00Z, or how long ago, such as 10m.
+    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    at: Option<WallMs>,
+    /// Also restore users and their rights, without tokens.
+    #[arg(long)]
+    users: bool,
+}
+
+impl RestoreArgs {
+    pub(super) async fn run(self, global: &Global) -> CliResult {
+        let new_name = self.new_name.as_deref();
+        new_name.map_or(Ok(()), |name| check_name("--as", name))?;
+        let store = self.store.open()?;
+        let cluster = Cluster::of(global).await?;
+        let restore = Restore {
+            cluster: &cluster,
+            store: &store,
+            only: global.keyspace.as_deref(),
+            new_name,
+            at: self.at,
+            with_users: self.users,
+        };
+        let report = restore.run().await?;
+        report.print(global)?;
+        if report.users > 0 {
+            note("restore: tokens are not restored; `quoral user token add NAME` makes one");
+        }
+        if report.is_other_cluster {
+            note(
+                "restore: to save this cluster in the same place, run `quoral backup create` once with --new-cluster",
+            );
+        }
+        Ok(Exit::Done)
+    }
+}
+
+pub struct Restore<'a> {
+    pub cluster: &'a Cluster,
+    pub store: &'a Store,
+    pub only: Option<&'a str>,
+    pub new_name: Option<&'a str>,
+    pub at: Option<WallMs>,
+    pub with_users: bool,
+}
+
+pub struct Report {
+    manifest: ManifestName,
+    /// Each has its number of keys.
+    keyspaces: Vec<(Destination, u64)>,
+    users: u64,
+    is_other_cluster: bool,
+    began: WallMs,
+    took_ms: u64,
+}
+
+impl Restore<'_> {
+    pub async fn run(&self) -> Result<Report, CliError> {
+        let Restore { cluster, store, .. } = *self;
+        let clock = Instant::now();
+        let began = now();
+        let existing = cluster.keyspaces().await?;
+        let (manifest, selection) = self.history(&existing).await?.select(self.only, self.at).await?;
+        if !selection.is_complete && self.new_name.is_none() {
+            note("restore: the backup has only single keyspaces, and its cluster may have had more");
+        }
+        let mut saved_users = Vec::new();
+        if self.with_users {
+            saved_users = selection.users.ok_or_else(|| {
+                store.error(
+                    &manifest.path(),
+                    "has no users, because it was made without a login with the right `admin`",
+                )
+            })?;
+            // A missing right must show before anything is changed.
+            user::users(&cluster.client, "").await?;
+        }
+        let saved = selection.keyspaces.into_values().map(|(_, saved)| saved).collect();
+        let work = self.check(self.destinations(manifest, saved, &existing).await?).await?;
+        for (destination, source) in &work {
+            destination.close(cluster, source).await?;
+        }
+        // Rights need their keyspaces. They come before the data, so that nothing is left to do when the last keyspace is open.
+        let names = work.iter().map(|(to, _)| (to.saved.name.as_str(), to.name.as_str())).collect();
+        let users = if self.with_users { users::restore(cluster, &saved_users, &names).await? } else { 0 };
+        let mut keyspaces = Vec::new();
+        for (destination, source) in work {
+            let keys = self.finish(&destination, &source).await.map_err(|error| CliError {
+                message: format!(
+                    "the restore of {:?} is not complete: {error}. The same command goes on from here",
+                    destination.name
+                ),
+                ..error
+            })?;
+            keyspaces.push((destination, keys));
+        }
+        let is_other_cluster = selection.cluster.as_ref() != Some(&cluster.id);
+        Ok(Report { manifest, keyspaces, users, is_other_cluster, began, took_ms: millis(clock.elapsed()) })
+    }
+
+    /// The name of this restore in the cluster map. Only the same command with the same backup has the same name.
+    fn name(&self, manifest: ManifestName) -> String {
+        let options = format!("{}/{}", self.only.unwrap_or_default(), self.new_name.unwrap_or_default());
+        format!("{:032x}-{:08x}", manifest.hash, crc32fast::hash(options.as_bytes()))
+    }
+
+    /// Leaves out the backups that were made since this restore was stopped, because two backups must not be merged.
+    async fn history(&self, existing: &[KeyspaceInfo]) -> Result<History, CliError> {
+        let mut history = History::list(self.store).await?;
+        let is_begun = |manifest: &ManifestName| {
+            let name = self.name(*manifest);
+            existing.iter().any(|info| info.restoring == name)
+        };
+        if self.at.is_none()
+            && let Some(newer) = history.names.iter().position(is_begun)
+        {
+            note(format!("restore: going on with the backup of {}", history.names[newer].ended.utc()));
+            history.names.drain(..newer);
+        }
+        Ok(history)
+    }
+
+    async fn destinations(
+        &self,
+        manifest: ManifestName,
+        mut all: Vec<Saved>,
+        existing: &[KeyspaceInfo],
+    ) -> Result<Vec<Destination>, CliError> {
+        if self.new_name.is_some() && all.len() > 1 {
+            let names: Vec<&str> = all.iter().map(|saved| saved.name.as_str()).collect();
+            return Err(CliError::usage(format!(
+                "--as: needs --keyspace, because the backup has several: {}",
+                names.join(", ")
+            )));
+        }
+        // `default` comes first, because its second check can still refuse the restore.
+        all.sort_by_key(|saved| saved.name != DEFAULT_KEYSPACE);
+        let members = self.cluster.members().await?;
+        let mut destinations: Vec<Destination> = Vec::new();
+        for saved in all.into_iter().rev() {
+            let name = self.new_name.unwrap_or(&saved.name).to_owned();
+            let found = existing.iter().find(|info| info.name == name);
+            let mut next = Destination {
+                settings: saved.settings.clone(),
+                saved,
+                name,
+                restoring: self.name(manifest),
+                state: State::Missing,
+            };
+            next.fit(found, members, destinations.iter().any(|later| later.state == State::Begun))?;
+            destinations.insert(0, next);
+        }
+        Ok(destinations)
+    }
+
+    async fn check(&self, destinations: Vec<Destination>) -> Result<Vec<(Destination, Source)>, CliError> {
+        let has_others = destinations.len() > 1;
+        let mut work = Vec::new();
+        for destination in destinations {
+            let source = Source::verify(self.store, &destination.saved).await?;
+            if destination.state == State::Default
+                && let Err(error) = destination.check_empty(self.cluster, &source).await
+            {
+                destination.give_back(self.cluster).await?;
+                if error.exit != Exit::Conflict || destination.saved.tip.segment.is_some() || !has_others {
+                    return Err(error);
+                }
+                note(format!(
+                    "restore: {} stays as it is: it has data, and its backup has none",
+                    destination.name
+                ));
+                continue;
+            }
+            work.push((destination, source));
+        }
+        Ok(work)
+    }
+
+    /// Returns the number of keys.
+    async fn finish(&self, destination: &Destination, source: &Source) -> Result<u64, CliError> {
+        let Destination { name, restoring, state, .. } = destination;
+        if *state == State::Finished {
+            let (keys, is_equal) = source.compare(self.cluster, name).await?;
+            let how = if is_equal {
+                "is equal to the backup"
+            } else {
+                "differs from the backup: clients have written to it, or it was opened by hand"
+            };
+            note(format!("restore: {name} is open already, and stays as it is. It {how}"));
+            return Ok(keys);
+        }
+        let keys = source.fill(self.cluster, name, restoring, *state == State::Begun).await?;
+        destination.open(self.cluster).await.map(|()| keys)
+    }
+}
+
+impl Report {
+    pub fn print(&self, global: &Global) -> Result<(), CliError> {
+        let age_ms = self
+            .keyspaces
+            .iter()
+            .map(|(to, _)| self.began.0.saturating_sub(to.saved.mark_ms.0))
+            .max()
+            .unwrap_or(0);
+        if global.json() {
+            let one = |(to, keys): &(Destination, u64)| {
+                let Saved { name, mark_ms, .. } = &to.saved;
+                json!({ "name": to.name, "from": name, "keys": keys, "n": to.settings.n, "mark_ms": mark_ms })
+            };
+            return output::print_json(&json!({
+                "manifest": self.manifest.path(),
+                "keyspaces": self.keyspaces.iter().map(one).collect::<Value>(),
+                "users": self.users,
+                "age_ms": age_ms,
+                "took_ms": self.took_ms,
+            }));
+        }
+        let rows: Vec<_> = self
+            .keyspaces
+            .iter()
+            .map(|(to, keys)| vec![to.name.clone(), thousands(*keys), to.saved.mark_ms.utc()])
+            .collect();
+        output::print(table(&["KEYSPACE", "KEYS", "HAS ALL WRITES BEFORE"], &rows))?;
+        if self.users > 0 {
+            output::print_line(format!("{} restored.", count(self.users, "user is", "users are")))?;
+        }
+        output::print_line(format!(
+            "The data is {} old. The restore and its check took {}.",
+            show_span(age_ms),
+            show_span(self.took_ms)
+        ))
+    }
+}

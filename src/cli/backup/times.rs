@@ -1,0 +1,55 @@
+//! Times as the backup commands read and show them.
+
+use std::time::Duration;
+
+use chrono::DateTime;
+
+use crate::cli::global::parse_duration;
+use crate::cli::request::millis;
+use crate::node::host::env::{Clock as _, SystemClock};
+use crate::types::time::WallMs;
+
+/// The clock of this machine, which may differ from the cluster's.
+pub fn now() -> WallMs {
+    SystemClock::default().wall()
+}
+
+pub fn ago(time: Duration) -> WallMs {
+    WallMs(now().0.saturating_sub(millis(time)))
+}
+
+/// Parses `--at`. A time without a zone is refused, because a wrong guess would restore the wrong hour.
+pub fn parse_moment(text: &str) -> Result<WallMs, String> {
+    let date =
+        DateTime::parse_from_rfc3339(text).or_else(|_| DateTime::parse_from_str(text, "%Y-%m-%dT%H:%M%#z"));
+    let date = date.ok().and_then(|date| date.timestamp_millis().try_into().ok()).map(WallMs);
+    let earlier = parse_duration(text).ok().filter(|_| text.ends_with(char::is_alphabetic)).map(ago);
+    date.or(earlier).ok_or_else(|| {
+        "must be a time with its zone, such as 2026-03-01T14:05:00Z, or how long ago, such as 10m".into()
+    })
+}
+
+pub fn show_span(ms: u64) -> String {
+    match ms / 1_000 {
+        0..120 => format!("{:.1} s", ms as f64 / 1e3),
+        seconds @ 120..7_200 => format!("{} min", seconds / 60),
+        seconds @ 7_200..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_moment_has_a_zone_or_a_unit() {
+        for text in ["1970-01-02T00:00:00.000Z", "1970-01-02 02:00:00+02:00", "1970-01-02T00:00Z"] {
+            assert_eq!(parse_moment(text), Ok(WallMs(86_400_000)), "{text}");
+        }
+        assert!(parse_moment("1d").is_ok_and(|moment| moment < ago(Duration::from_secs(80_000))));
+        for text in ["", "1405", "2026-03-01T14:05:00", "2026-02-30T00:00:00Z", "1969-01-01T00:00:00Z"] {
+            assert!(parse_moment(text).is_err(), "{text}");
+        }
+    }
+}

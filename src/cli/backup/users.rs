@@ -1,0 +1,77 @@
+//! Saves and restores users with their rights. Tokens are left out, so a backup holds no login and revives no revoked one.
+
+use std::collections::BTreeMap;
+
+use super::cluster::Cluster;
+use super::manifest::{SavedRight, SavedUser};
+use crate::cli::client::Users;
+use crate::cli::output::{CliError, Exit, Op, note};
+use crate::cli::user::users;
+use crate::proto;
+
+/// Returns `None` if the caller may not list the users.
+pub async fn save(cluster: &Cluster, tells_why: bool) -> Result<Option<Vec<SavedUser>>, CliError> {
+    let right = |of: proto::UserRight| SavedRight {
+        right: of.right,
+        keyspace: of.keyspace,
+        prefix: of.prefix.into(),
+    };
+    let user = |user: proto::UserInfo| SavedUser {
+        name: user.name,
+        rights: user.rights.into_iter().map(right).collect(),
+    };
+    match users(&cluster.client, "").await {
+        Err(error) if error.exit == Exit::Denied => {
+            if tells_why && cluster.has_logins() {
+                note(format!("backup: the users are not saved: {error}"));
+            }
+            Ok(None)
+        }
+        all => Ok(Some(all?.into_iter().map(user).collect())),
+    }
+}
+
+/// `restored` has the old and the new name of each keyspace of this restore. Returns how many users were added or got rights.
+///
+/// A user who exists gets only the rights on those keyspaces, which their drop had taken away. Other rights may have been revoked on purpose.
+pub async fn restore(
+    cluster: &Cluster,
+    saved: &[SavedUser],
+    restored: &BTreeMap<&str, &str>,
+) -> Result<u64, CliError> {
+    let present = users(&cluster.client, "").await?;
+    let mut changed = 0;
+    for user in saved {
+        let name = user.name.clone();
+        let known = present.iter().find(|known| known.name == name);
+        let mut rights = Vec::new();
+        for SavedRight { right, keyspace, prefix } in &user.rights {
+            let keyspace = match restored.get(keyspace.as_str()) {
+                Some(new_name) => new_name.to_string(),
+                None if known.is_some() => continue,
+                None if keyspace.is_empty() || keyspace == "*" => keyspace.clone(),
+                None => {
+                    note(format!(
+                        "restore: user {name:?} gets no right {right:?} on {keyspace:?}, which is not part of this restore"
+                    ));
+                    continue;
+                }
+            };
+            rights.push(proto::UserRight { right: right.clone(), keyspace, prefix: prefix.clone().into() });
+        }
+        match known {
+            Some(known) if rights.iter().all(|right| known.rights.contains(right)) => continue,
+            Some(_) => {
+                let send = |mut users: Users, request| async move { users.grant_rights(request).await };
+                cluster.client.call_users(Op::Write, proto::RightsRequest { name, rights }, send).await?
+            }
+            None => {
+                let send = |mut users: Users, request| async move { users.add_user(request).await };
+                let request = proto::AddUserRequest { name, rights, expires_in_ms: 0, without_token: true };
+                cluster.client.call_users(Op::Write, request, send).await?
+            }
+        };
+        changed += 1;
+    }
+    Ok(changed)
+}
