@@ -170,13 +170,17 @@ impl Audience {
         }
     }
 
+    /// Also prints each gap, because one that rule 6 allows may still be avoidable.
     pub fn count(&self, totals: &mut Totals) {
         for watcher in self.watchers.iter().map(|watcher| watcher.borrow()) {
             for message in &watcher.messages {
                 totals.add("watch.changes", message.changes.len() as u64);
                 totals.add("watch.marks", message.mark.is_some().into());
             }
-            for (_, _, error) in &watcher.errors {
+            for (ms, _, error) in &watcher.errors {
+                if error.code() == Code::OutOfRange {
+                    println!("    {ms} ms, away={:?}: {}", watcher.away_ms, error.message());
+                }
                 let name = self.gap_in(error).map(|gap| format!("gap.{gap:?}"));
                 totals.add(&name.unwrap_or_else(|| format!("watch.{:?}", error.code())), 1);
             }

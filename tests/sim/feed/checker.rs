@@ -13,7 +13,7 @@ use crate::cas::client::TICK_MS;
 use crate::cas::history::{Action as CasAction, Answer, Operation};
 use crate::clock::EPOCH_MS;
 use crate::history::{Action, Op};
-use crate::upkeep::{BRIEF, BRIEF_TTL_MS};
+use crate::upkeep::{APART_MS, BRIEF, BRIEF_TTL_MS, SKEW_MS};
 
 pub const MISSED: &str = "a mark has passed a write";
 pub const BACKWARDS: &str = "a key goes backwards";
@@ -66,11 +66,18 @@ impl Write {
 /// Each node with each offset that its wall clock has had.
 pub type Clocks = BTreeSet<(usize, u64)>;
 
-/// The earliest simulated time at which the node's clock can have shown the mark.
+/// The earliest simulated time at which the node's clock can have shown the mark. `None` if that can't be within the call.
 pub fn time_of_mark(clocks: &Clocks, message: &Message) -> Option<u64> {
-    let own = clocks.iter().filter(|(node, _)| *node == message.node);
-    let times = own.filter_map(|(_, offset)| message.mark?.checked_sub(EPOCH_MS + offset));
-    times.filter(|ms| message.called_ms <= ms + TICK_MS && *ms <= message.at_ms + TICK_MS).min()
+    let shown_ms = message.mark?.checked_sub(EPOCH_MS)?;
+    // A node whose clock is far from the others uses a time that is half the allowed skew from their median.
+    let is_wild = clocks.iter().any(|(_, offset)| *offset > SKEW_MS / 2);
+    let offsets = clocks
+        .iter()
+        .filter(|(node, offset)| (is_wild || *node == message.node) && *offset < shown_ms + APART_MS);
+    let times = offsets.map(|(_, offset)| shown_ms.saturating_sub(*offset));
+    let pull_ms = if is_wild { SKEW_MS / 2 } else { 0 };
+    let earliest = times.clone().min()?.saturating_sub(pull_ms).max(message.called_ms);
+    (earliest <= (times.max()? + pull_ms).min(message.at_ms) + TICK_MS).then_some(earliest)
 }
 
 /// The key is empty if the problem is not about one.

@@ -1,4 +1,4 @@
-//! Short scenarios with one watcher of an `lww` keyspace. No gap is allowed.
+//! Short scenarios with one watcher of an `lww` keyspace. No gap is allowed unless a script says so.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quoral::canary::Canary;
+use quoral::feed::entry::Gap;
 use quoral::ring::transition::plans::{Departure, Wish};
 
 use super::audience::Audience;
@@ -33,9 +34,9 @@ struct Scene {
 }
 
 impl Scene {
-    fn new(seed: u64, upkeep: Upkeep, canary: Option<Canary>) -> Scene {
+    fn new(seed: u64, upkeep: Upkeep, journal_bytes: u64, canary: Option<Canary>) -> Scene {
         let mut setup =
-            Setup { upkeep, canary, journal_bytes: Some(JOURNAL_BYTES), ..stage::setup(seed, 3, 3) };
+            Setup { upkeep, canary, journal_bytes: Some(journal_bytes), ..stage::setup(seed, 3, 3) };
         setup.spaces[1] = Arc::new(Space { name: "watched".into(), ..default_space(3) });
         Scene { audience: Audience::default(), stage: Stage::new(setup) }
     }
@@ -113,7 +114,7 @@ fn play(script: fn(u64, Option<Canary>) -> Verdict, canaries: &[Canary]) {
 fn an_operators_work_ends_no_stream_and_repeats_under_one_percent() {
     const RECORDS: usize = 600;
     let script = |seed, canary| {
-        let mut scene = Scene::new(seed, Upkeep::USUAL, canary);
+        let mut scene = Scene::new(seed, Upkeep::USUAL, JOURNAL_BYTES, canary);
         // A stream remembers what its rounds have sent, which would hide repeats. So the records come by its scan.
         scene.write(0, Deed::Put, 0..RECORDS, 3);
         let watcher = scene.watch(Watcher::default());
@@ -151,7 +152,7 @@ fn an_operators_work_ends_no_stream_and_repeats_under_one_percent() {
 #[test]
 fn a_purged_delete_reaches_a_reader_that_has_paused() {
     let script = |seed, canary| {
-        let mut scene = Scene::new(seed, purging(0), canary);
+        let mut scene = Scene::new(seed, purging(0), JOURNAL_BYTES, canary);
         scene.write(0, Deed::Put, 0..3, 3);
         let watcher = scene.watch(Watcher::default());
         scene.judge()?;
@@ -171,7 +172,8 @@ fn a_purged_delete_reaches_a_reader_that_has_paused() {
 #[test]
 fn a_node_that_was_down_at_the_start_brings_what_only_it_has() {
     let script = |seed, canary| {
-        let mut scene = Scene::new(seed, Upkeep { window_ms: Some(0), ..Upkeep::USUAL }, canary);
+        let mut scene =
+            Scene::new(seed, Upkeep { window_ms: Some(0), ..Upkeep::USUAL }, JOURNAL_BYTES, canary);
         scene.stop(0).and(scene.stop(1))?;
         scene.write(2, Deed::Put, 0..10, 1);
         scene.start(0).and(scene.start(1)).and(scene.stop(2))?;
@@ -188,7 +190,7 @@ fn a_node_that_was_down_at_the_start_brings_what_only_it_has() {
 #[test]
 fn a_write_that_hints_have_spread_comes_without_its_coordinator() {
     let script = |seed, canary| {
-        let mut scene = Scene::new(seed, Upkeep::USUAL, canary);
+        let mut scene = Scene::new(seed, Upkeep::USUAL, JOURNAL_BYTES, canary);
         let watcher = scene.watch(Watcher::default());
         scene.judge()?;
         watcher.borrow_mut().away_ms = 0..u64::MAX;
@@ -201,4 +203,23 @@ fn a_write_that_hints_have_spread_comes_without_its_coordinator() {
         scene.judge()
     };
     play(script, &[Canary::RepairUnlisted]);
+}
+
+#[test]
+fn a_reader_whose_entries_are_trimmed_is_told() {
+    let script = |seed, canary| {
+        let mut scene = Scene::new(seed, Upkeep::USUAL, 500, canary);
+        let watcher = scene.watch(Watcher::default());
+        scene.judge()?;
+        watcher.borrow_mut().away_ms = 0..u64::MAX;
+        scene.write(0, Deed::Put, 0..30, 3);
+        // Each node trims once in a second.
+        scene.stage.cluster.run_for(2_000);
+        watcher.borrow_mut().away_ms = 0..0;
+        scene.audience.allowed.push(Gap::Trimmed);
+        scene.judge()?;
+        assert_eq!(watcher.borrow().streams().count(), 2);
+        Ok(())
+    };
+    play(script, &[Canary::TrimUnnoticed]);
 }
