@@ -24,3 +24,4 @@ pub mod own;
 pub mod refill;
 pub mod runs;
 pub mod schedule;
+mod unpaged;

@@ -15,14 +15,13 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::schedule::Repairs;
+use super::unpaged::{Unpaged, note_lost_trees};
 use crate::antientropy::progress::{Progress, Purpose};
 use crate::antientropy::shared::{Selection, SharedTree, shared_trees};
-use crate::feed::entry::Gap;
 use crate::node::cluster::maps::Maps;
 use crate::node::consensus::Consensus;
 use crate::node::peers::links::Links;
 use crate::node::store::Committer;
-use crate::rebalance::position;
 use crate::replica::refill::Refill;
 use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::homes;
@@ -66,6 +65,7 @@ impl Refiller {
         let mut due = self.links.refill_due();
         let mut could_decide_since = Instant::now();
         let mut fenced = BTreeSet::new();
+        let mut unpaged = Unpaged::default();
         loop {
             // A peer that was away when this node was admitted may say later that the disk replaces a lost
             // one.
@@ -95,7 +95,7 @@ impl Refiller {
                 self.refill.give_up_vote();
             }
             if is_filling {
-                self.round(&mut fenced).await;
+                self.round(&mut fenced, &mut unpaged).await;
                 if !self.refill.is_filling() {
                     tracing::info!("the refill of this node is complete: its answers count in reads");
                     let parts = &self.repairs.parts;
@@ -141,19 +141,10 @@ impl Refiller {
     }
 
     /// Takes the missing records from each peer that can be reached.
-    async fn round(&self, fenced: &mut BTreeSet<NodeId>) {
+    async fn round(&self, fenced: &mut BTreeSet<NodeId>, unpaged: &mut Unpaged) {
         let map = self.maps.current();
         let me = self.maps.me;
-        let all = map
-            .modes
-            .feeds
-            .keys()
-            .flat_map(|id| map.partitions.all().map(|partition| TreeId { partition, keyspace: *id }));
-        let is_alone = |tree: &TreeId| {
-            map.keyspace_by_id(tree.keyspace).is_some_and(|of| homes(&map, of, tree.partition) == [me])
-        };
-        let lost: Vec<TreeId> = all.filter(|tree| self.refill.lacks(*tree) && is_alone(tree)).collect();
-        if self.note_gaps(&lost).await.is_none() {
+        if note_lost_trees(&self.maps, &map).await.is_err() {
             return;
         }
         let mut stored = Instant::now();
@@ -169,6 +160,7 @@ impl Refiller {
             }
         }
         self.keep_fenced(&map, &mut wanted, fenced).await;
+        unpaged.hold_back(&self.maps, &self.links, &mut wanted).await;
         let wanted: Vec<Vec<(NodeId, SharedTree)>> = wanted.into_values().collect();
         for some in wanted.chunks(AT_A_TIME) {
             let mut of_peers: BTreeMap<NodeId, Vec<SharedTree>> = BTreeMap::new();
@@ -200,27 +192,9 @@ impl Refiller {
         let undone = self.repairs.pass(peer, some, &progress, Purpose::Refill).await;
         self.refill.count(progress.borrow().healed);
         done.retain(|tree| undone.iter().all(|shared| shared.tree != *tree));
-        self.note_gaps(&done).await?;
         let batch = self.refill.taken(peer, &done, &map, self.maps.me);
         self.show();
         batch
-    }
-
-    /// Must succeed before these trees count again. Only the pointer of a page leads a reader to deletes that are purged (rule 6 of
-    /// `src/feed/mod.rs`).
-    async fn note_gaps(&self, trees: &[TreeId]) -> Option<()> {
-        let map = self.maps.current();
-        for &tree in trees {
-            if map.modes.feeds.contains_key(&tree.keyspace)
-                && !self
-                    .committer()
-                    .read_in_background(move |_, storage| position::has_ended(storage, tree))
-                    .await
-            {
-                self.committer().note_gap(tree.keyspace, Gap::Refilled).await.ok()?;
-            }
-        }
-        Some(())
     }
 
     fn committer(&self) -> &Committer {
