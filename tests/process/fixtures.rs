@@ -10,6 +10,7 @@
 //! 3. A tombstone is purged only after two confirmations that are ten minutes apart, and no test runs that long.
 
 mod cas;
+mod feed;
 mod formats;
 mod users;
 
@@ -41,10 +42,10 @@ struct Fixture {
     cluster: Cluster,
 }
 
-/// The fixtures of an engine. A release that brings a new level must add its own, or this panics. Levels 4 and 5 have none, because
-/// they change none of these bytes. [`users`] and [`cas`] have what they add.
+/// The fixtures of an engine. A release that brings a new level must add its own, or this panics. Levels 4 to 6 have none, because
+/// they change none of these bytes. [`users`], [`cas`] and [`feed`] have what they add.
 fn fixtures(engine: &str) -> impl Iterator<Item = Fixture> {
-    let levels = (3..=ReleaseLevel::NEWEST.0).filter(|level| ![4, 5].contains(level));
+    let levels = (3..=ReleaseLevel::NEWEST.0).filter(|level| ![4, 5, 6].contains(level));
     levels.map(move |level| Fixture::unpack(format!("level-{level}-{engine}"), 3))
 }
 

@@ -17,7 +17,7 @@ const ROWS: [(&str, &[&str]); 11] = [
         "routing",
         &["Cluster/Status", "Cluster/Layout", "Cluster/ListKeyspaces", "Cluster/Identify", "Users/WhoAmI"],
     ),
-    ("get, scan", &["Kv/Get", "Kv/Scan", "Cluster/Explain"]),
+    ("get, scan", &["Kv/Get", "Kv/Scan", "Feed/Watch", "Cluster/Explain"]),
     ("put, delete", &["Kv/Put", "Kv/Delete"]),
     ("all of `status`", &["Cluster/Hints", "Cluster/Workers", "Cluster/Plan"]),
     (
@@ -28,6 +28,9 @@ const ROWS: [(&str, &[&str]); 11] = [
             "Cluster/DropKeyspace",
             "Cluster/ChangeNodes",
             "Cluster/Repair",
+            "Feed/Import",
+            // It needs two rights, and each user of the table has one.
+            "Feed/ConfirmBackup",
         ],
     ),
     (
