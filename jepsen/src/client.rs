@@ -7,6 +7,7 @@
 //! unknown. A read changes nothing, so a read without an answer counts as one that did not take effect.
 
 pub mod cas;
+mod feed;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -32,7 +32,8 @@
 //! read that shows the state of one replica. Such a read promises less than other reads.
 //!
 //! The `:f` of a nemesis is `:start-NAME` or `:stop-NAME`, or only `NAME` for a fault that has no duration.
-//! `:see-NAME` is no fault, but an observation of the runner ([`crate::audit`]).
+//! `:see-NAME` is no fault, but an observation of the runner ([`crate::audit`]) or of a watcher
+//! ([`crate::checker::watch`]).
 
 mod event;
 mod pairs;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 
 use crate::edn::Edn;
 use crate::history::{Event, History, Kind, Process};
@@ -43,6 +43,14 @@ impl Recorder {
     /// Adds an event of a nemesis.
     pub fn nemesis(&self, f: &str, value: Edn) {
         self.record(Process::Nemesis, Kind::Info, f, value, Extra::new());
+    }
+
+    /// The time of the history at which this machine's wall clock shows `wall`, or 0 if that is before the run.
+    pub fn time_of(&self, wall: SystemTime) -> u64 {
+        // The wall clock is read last. So a delay between the two readings can only make the result earlier.
+        let elapsed = self.lock().began.elapsed();
+        let time = (wall + elapsed).duration_since(SystemTime::now()).unwrap_or_default();
+        u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
     }
 
     /// Returns a value that was never returned before. The first one is 1.

@@ -11,7 +11,8 @@
 //! during the turn after its own. Then the nemeses pause until it has ended.
 //!
 //! Then everything is repaired. Each key is read through each node from all its replicas, and is then written
-//! once more. Finally the checkers judge the history.
+//! once more. Finally the checkers judge the history. They do so also if the cluster does not recover, which makes
+//! the run invalid.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -33,7 +34,7 @@ use crate::probes::{self, Reads};
 use crate::recorder::Recorder;
 use crate::report::{Outcome, Run, Test};
 use crate::schedule::{self, LEAST_HARM, LEAST_QUIET, LEAST_REST, Turn};
-use crate::workload::{KEYSPACE, Keys, Settings, Worker, Workload};
+use crate::workload::{KEYSPACE, Keys, Settings, Watchers, Worker, Workload};
 use quoral_client::proto;
 
 /// The options of a run.
@@ -107,7 +108,7 @@ pub struct Finished {
 /// # Errors
 ///
 /// The run could not be made: the time is too short for the nemeses or one of them does not suit the workload,
-/// which is checked before anything is started, or the cluster does not start or does not recover.
+/// which is checked before anything is started, or the cluster does not start.
 pub async fn run(workload: Arc<dyn Workload>, plan: &Plan) -> Result<Finished, String> {
     schedule::turns(plan.seed, plan.nemeses.len(), plan.time)?;
     let settings = workload.settings();
@@ -142,8 +143,8 @@ pub async fn run(workload: Arc<dyn Workload>, plan: &Plan) -> Result<Finished, S
     let is_secure = cluster.options().secure;
     let leaks = cluster.leaks().await;
     let stopped = cluster.stop().await;
-    let observed = result?;
-    stopped.map_err(|e| format!("stopping the cluster: {e}"))?;
+    let mut observed = result?;
+    observed.troubles.unusable.extend(stopped.err().map(|e| format!("stopping the cluster: {e}")));
     let test = Test {
         workload: settings.name.to_owned(),
         nemeses: requested,
@@ -234,8 +235,8 @@ struct Observed {
 struct Troubles {
     /// Starts and stops of nemeses that failed, with the reasons.
     failed: Vec<String>,
-    /// Nodes that did not answer reads although the fault allowed it, and nodes that others did not see as
-    /// alive at the end.
+    /// Nodes that did not answer reads although the fault allowed it, nodes that others did not see as
+    /// alive at the end, and why the cluster could not be repaired or stopped.
     unusable: Vec<String>,
 }
 
@@ -267,6 +268,10 @@ async fn observe(
         );
         workers.spawn(run_client(workload.clone(), worker, keys.clone(), stop.clone(), pause, turn));
     }
+    let watchers = settings
+        .keyspace
+        .feed
+        .then(|| Watchers::start(&client, &recorder, plan.seed, plan.required.patience));
     let reads = Reads { client: client.clone(), keyspace: KEYSPACE.into(), patience: plan.required.patience };
     let audited = if settings.drops_keyspace { "default" } else { KEYSPACE };
     let audit = Audit::new(client.clone(), recorder.clone(), audited);
@@ -283,14 +288,10 @@ async fn observe(
     while let Some(ended) = workers.join_next().await {
         ended.map_err(|e| format!("a client panicked: {e}"))?;
     }
-    cluster.heal_all().await.map_err(|e| format!("repairing the cluster: {e}"))?;
-    if cluster.options().spares > 0 {
-        cluster.clear_staged().await.map_err(|e| format!("after the repair: {e}"))?;
-        audit.end(&cluster.complete_change(plan.required.patience).await);
-    }
-    cluster.wait_ready(plan.required.patience).await.map_err(|e| format!("after the repair: {e}"))?;
-    if nemeses.iter().any(|nemesis| nemesis.needs().key) {
-        audit.end(&cluster.complete_rotation(plan.required.patience).await);
+    let acted = nemeses.iter().map(|nemesis| (nemesis.name().to_owned(), nemesis.acted())).collect();
+    if let Err(why) = recover(cluster, nemeses, &audit, plan.required.patience).await {
+        troubles.unusable.push(why);
+        return Ok(Observed { recorder, acted, troubles, unread: vec!["all keys".into()] });
     }
     troubles.unusable.extend(probes::not_seen_alive(cluster, plan.required.patience).await);
     let count = keys.lock().unwrap_or_else(PoisonError::into_inner).count();
@@ -302,9 +303,30 @@ async fn observe(
     }
     let members = cluster.members();
     let unread = probes::final_reads(&**workload, &mut reader, count, &members, plan.required.patience).await;
+    if let Some(watchers) = watchers {
+        watchers.finish().await?;
+    }
     probes::final_writes(&mut reader, count, &members, plan.required.patience).await;
-    let acted = nemeses.iter().map(|nemesis| (nemesis.name().to_owned(), nemesis.acted())).collect();
     Ok(Observed { recorder, acted, troubles, unread })
+}
+
+/// Ends all faults and changes, and waits until each node is ready.
+async fn recover(
+    cluster: &mut Cluster,
+    nemeses: &[Nemesis],
+    audit: &Audit,
+    patience: Duration,
+) -> Result<(), String> {
+    cluster.heal_all().await.map_err(|e| format!("repairing the cluster: {e}"))?;
+    if cluster.options().spares > 0 {
+        cluster.clear_staged().await.map_err(|e| format!("after the repair: {e}"))?;
+        audit.end(&cluster.complete_change(patience).await);
+    }
+    cluster.wait_ready(patience).await.map_err(|e| format!("after the repair: {e}"))?;
+    if nemeses.iter().any(|nemesis| nemesis.needs().key) {
+        audit.end(&cluster.complete_rotation(patience).await);
+    }
+    Ok(())
 }
 
 /// Creates the keyspace and the user of the clients, and waits until each node knows both. Returns the client of that user.

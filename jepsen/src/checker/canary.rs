@@ -18,6 +18,7 @@ mod cas;
 mod modes;
 mod pair;
 mod reports;
+mod watch;
 
 pub use pair::Canary;
 use pair::list;
@@ -28,6 +29,7 @@ pub fn canaries() -> Vec<Canary> {
         .into_iter()
         .flatten()
         .chain(cas::all())
+        .chain(watch::all())
         .collect()
 }
 
@@ -308,6 +310,7 @@ mod tests {
             "true-readiness",
             "true-status",
             "undisturbed",
+            "watch",
             "writable",
         ];
         assert_eq!(names.into_iter().collect::<Vec<_>>(), all);

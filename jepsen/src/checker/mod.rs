@@ -11,6 +11,7 @@
 //! | `siblings` with contexts | `Causal` |
 //! | sessions, with any `r` and `w` | `Sessions`, `Durable` |
 //! | `cas` | `cas::Share`, `cas::SameAnswer` |
+//! | a keyspace with a feed | `watch::Watch` |
 //! | batches | `Batches`, and the checkers of the items' own mode |
 //! | values that expire | `Expiry`, `Stamps` |
 //! | a keyspace that is dropped and created again | `Lives` |
@@ -60,6 +61,7 @@ mod stamps;
 mod undisturbed;
 mod value;
 mod verdict;
+pub mod watch;
 mod wgl;
 mod writable;
 mod zones;

@@ -7,9 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::outcome::{Outcome, Test};
-use crate::checker::{Valid, Verdict};
+use crate::checker::{Valid, Verdict, watch};
 use crate::history::Period;
 use crate::history::{Event, Kind, Process};
+
+/// Watchers have so many events that they would hide the faults.
+fn is_drawn_as_nemesis(event: &Event) -> bool {
+    event.process == Process::Nemesis && !event.f.starts_with(watch::EVENTS)
+}
 
 /// An operation of a client.
 #[derive(Debug, Clone, Copy)]
@@ -120,7 +125,7 @@ impl<'a> View<'a> {
             when,
             valid: outcome.valid(),
             verdicts: outcome.verdicts,
-            nemesis: events.iter().filter(|event| event.process == Process::Nemesis).collect(),
+            nemesis: events.iter().filter(|event| is_drawn_as_nemesis(event)).collect(),
             faults: faults.into_iter().cloned().collect(),
             fs: fs.into_iter().collect(),
             guilty: anomalies.flat_map(|anomaly| anomaly.events.iter().copied()).collect(),

@@ -17,10 +17,12 @@ mod sessions;
 mod set;
 mod settings;
 mod ttl;
+mod watchers;
 mod worker;
 
 pub use keys::Keys;
 pub use settings::{KEYSPACE, Settings, Work, Workload};
+pub use watchers::Watchers;
 pub use worker::{KEY_PREFIX, Worker};
 
 /// All workloads.
@@ -42,6 +44,7 @@ pub fn all() -> Vec<Box<dyn Workload>> {
         Box::new(batch::Batch),
         Box::new(ttl::Ttl),
         Box::new(recreate::Recreate),
+        Box::new(register::Register::watch()),
     ];
     for cas in cas::Cas::all() {
         all.push(Box::new(cas));

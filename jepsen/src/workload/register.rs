@@ -1,4 +1,4 @@
-//! Keys of an `lww` keyspace, used as registers: reads and writes, and in one workload also deletions.
+//! Keys of an `lww` keyspace, used as registers: reads and writes, and in two workloads also deletions.
 
 use bytes::Bytes;
 use rand::RngExt as _;
@@ -7,6 +7,7 @@ use super::keys::Keys;
 use super::reads;
 use super::settings::{Settings, Work, Workload};
 use super::worker::{Worker, digits, number};
+use crate::checker::watch::Watch;
 use crate::checker::{
     Checker, Convergence, Monotonic, NeverFromNowhere, RegisterAtomic, RegisterRegular, Stale, Stamps,
 };
@@ -35,6 +36,8 @@ pub struct Register {
     /// Whether the nodes' clocks are moved. All writes are then blind, so that only clocks decide which write
     /// wins.
     moved_clocks: bool,
+    /// Whether the keyspace has a feed. The runner then starts watchers.
+    feed: bool,
 }
 
 /// With these settings tombstones are purged after a few seconds. Nodes are away for longer than that, so a
@@ -44,7 +47,17 @@ const PURGING: &str = "[hints]\nwindow_ms = 4000\n\n[repair]\ninterval_ms = 2000
 
 impl Register {
     const fn new(name: &'static str, about: &'static str, model: Model, r: u32, w: u32) -> Register {
-        Register { name, about, model, r, w, deletes: false, many_keys: false, moved_clocks: false }
+        Register {
+            name,
+            about,
+            model,
+            r,
+            w,
+            deletes: false,
+            many_keys: false,
+            moved_clocks: false,
+            feed: false,
+        }
     }
 
     /// `r = w = 2`: an atomic register.
@@ -66,6 +79,16 @@ impl Register {
     pub const fn delete() -> Register {
         let own = Register::new("delete", "lww: deleted and written again", Model::Atomic, 2, 2);
         Register { deletes: true, ..own }
+    }
+
+    /// The same while watchers keep copies.
+    pub const fn watch() -> Register {
+        Register {
+            name: "watch",
+            about: "lww: watchers keep copies from the feed",
+            feed: true,
+            ..Register::delete()
+        }
     }
 
     /// Many keys with few operations each.
@@ -123,6 +146,16 @@ pub fn record_read(worker: &mut Worker, key: u64, answer: &Answer<Found>, extra:
     worker.complete("read", key, value, answer, &fields);
 }
 
+/// Leaves out the stamp of a tombstone. With many fresh tombstones, one may be purged between two final reads of its key.
+fn record_live(worker: &mut Worker, key: u64, answer: &Answer<Found>, extra: &[(&str, Edn)]) {
+    match answer {
+        Answer::Ok(found) if found.siblings.is_empty() => {
+            worker.complete("read", key, Edn::Nil, answer, extra)
+        }
+        _ => record_read(worker, key, answer, extra),
+    }
+}
+
 fn record_write(
     worker: &mut Worker,
     f: &str,
@@ -150,6 +183,8 @@ pub async fn write(worker: &mut Worker, key: u64, extra: &[(&str, Edn)]) {
 impl Workload for Register {
     fn settings(&self) -> Settings {
         let keys = match (self.many_keys, self.deletes) {
+            // Each key rests for seconds. Otherwise its next write would hide one that a watcher has missed.
+            _ if self.feed => Keys::new(200, 20, 60),
             (true, _) => Keys::new(100, 10, 100),
             // A read after a purge fits any deletion, so the checker must search. That is quick for short keys
             // only.
@@ -160,6 +195,9 @@ impl Workload for Register {
         settings.config = if self.deletes { PURGING } else { "" };
         settings.purges = self.deletes;
         settings.wants_clocks = self.moved_clocks;
+        settings.keyspace.feed = self.feed;
+        // A hint must not change a key between its final read and the last mark.
+        settings.waits_for_hints = self.feed;
         settings
     }
 
@@ -174,11 +212,14 @@ impl Workload for Register {
     }
 
     fn final_read<'a>(&'a self, worker: &'a mut Worker, key: u64, node: usize) -> Work<'a, bool> {
-        Box::pin(reads::final_read(worker, key, node, record_read))
+        Box::pin(reads::final_read(worker, key, node, if self.feed { record_live } else { record_read }))
     }
 
     fn checkers(&self) -> Vec<Box<dyn Checker>> {
         let mut all: Vec<Box<dyn Checker>> = vec![Box::new(NeverFromNowhere), Box::new(Convergence)];
+        if self.feed {
+            all.push(Box::new(Watch));
+        }
         match self.model {
             Model::Atomic => {
                 // Only their stamps tell deletions apart.
