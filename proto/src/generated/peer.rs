@@ -264,6 +264,10 @@ pub struct Store {
     /// its request id is remembered, even if a greater stamp is there. Older nodes ignore this field.
     #[prost(bool, tag = "8")]
     pub final_stamp: bool,
+    /// The reader of a feed has found the record on a node that may only copy the partition. It is stored only if both nodes
+    /// agree on `last_added` too.
+    #[prost(bool, tag = "9")]
+    pub witnessed: bool,
 }
 /// Reads a record.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -77,7 +77,7 @@ pub fn role_of_store(reason: StoreReason) -> Role {
         StoreReason::StandIn(home) => Role::Fallback(Some(home)),
         StoreReason::Exchange => Role::Replica,
         StoreReason::Write | StoreReason::FinalWrite => Role::Home,
-        StoreReason::Hint(_) | StoreReason::Read | StoreReason::Repair => Role::Home,
+        StoreReason::Hint(_) | StoreReason::Read | StoreReason::Repair | StoreReason::Witnessed => Role::Home,
     }
 }
 
@@ -168,7 +168,8 @@ impl Replica {
         self.links.observe_clock(record.stamp());
         // A repair is part of a read, which waits for it, so it is stored even if the disk is nearly full.
         // All other records can be sent again when there is room.
-        let can_wait = !matches!(store.reason, StoreReason::Read | StoreReason::Repair);
+        let can_wait =
+            !matches!(store.reason, StoreReason::Read | StoreReason::Repair | StoreReason::Witnessed);
         let bytes = store.record.len();
         let has_room =
             |storage: &dyn Storage| !can_wait || has_room_for(storage, &key.storage_key, &record, bytes);
@@ -268,7 +269,7 @@ impl Replica {
         };
         let job = Job::Apply(incoming, Box::new(done));
         match from.owners.zip(tree) {
-            Some((owners, tree)) if is_exchange => {
+            Some((owners, tree)) if is_exchange || store.reason == StoreReason::Witnessed => {
                 self.committer.submit_if(Condition::Agrees(tree, owners), job);
             }
             Some((owners, tree)) => self.committer.submit_if(Condition::Counts(tree, owners.epoch), job),

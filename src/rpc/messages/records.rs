@@ -33,6 +33,9 @@ pub enum StoreReason {
     Hint(WallMs),
     /// Anti-entropy has found that the receiving node lacks the record.
     Exchange,
+    /// The reader of a feed has the record from a witness. If that node only copied, and the change was aborted, the epoch is still the
+    /// same although the key may have been purged without it. So the receiver must agree on all holders.
+    Witnessed,
     /// The read of a key has found that the receiving node lacks the record, and waits until it is stored there. If the node
     /// has a version with a greater stamp, it answers with that.
     Read,
@@ -87,6 +90,8 @@ impl Store {
             StoreReason::Write
         } else if store.exchange {
             StoreReason::Exchange
+        } else if store.witnessed {
+            StoreReason::Witnessed
         } else if store.read {
             StoreReason::Read
         } else {
@@ -129,6 +134,7 @@ impl Question for Store {
             StoreReason::Hint(at) => store.hinted_at_ms = at.0.max(1),
             StoreReason::Exchange => store.exchange = true,
             StoreReason::Read => store.read = true,
+            StoreReason::Witnessed => store.witnessed = true,
             StoreReason::Repair => {}
         }
         on_key(self.keyspace, &self.key, operation::Kind::Store(store))

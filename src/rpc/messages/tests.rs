@@ -98,6 +98,7 @@ fn questions_about_records_arrive() {
         StoreReason::Exchange,
         StoreReason::Read,
         StoreReason::Repair,
+        StoreReason::Witnessed,
     ] {
         let store =
             Store { keyspace: KEYSPACE, key: key(), record: "R".into(), reason, remember: Some(entry) };

@@ -146,7 +146,7 @@ impl Coordinator {
         if self.clock.mono() >= until {
             return done(Err(Cause::TooFewAcks));
         }
-        if reason != StoreReason::Repair
+        if reason != StoreReason::Witnessed
             && let Err(cause) = self.committer.check_room(bytes.len())
         {
             return done(Err(cause));
@@ -161,7 +161,7 @@ impl Coordinator {
             entry: None,
         };
         let job = Job::Apply(incoming, Box::new(move |result| done(result.map(drop))));
-        self.committer.submit_if(Condition::Counts(route.tree(), route.owners().epoch), job);
+        self.committer.submit_if(Condition::Agrees(route.tree(), route.owners()), job);
     }
 }
 

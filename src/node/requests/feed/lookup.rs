@@ -136,8 +136,14 @@ impl Coordinator {
                 Effect::Get(ahead) => {
                     if !ahead.is_empty() {
                         let records = ahead.into_iter().map(|record| (key.clone(), record)).collect();
-                        Box::pin(self.store_all(route, records, StoreReason::Repair, owners_for_get, until))
-                            .await?;
+                        Box::pin(self.store_all(
+                            route,
+                            records,
+                            StoreReason::Witnessed,
+                            owners_for_get,
+                            until,
+                        ))
+                        .await?;
                     }
                     Event::Got(self.get_whole(route, &key, deadline).await?)
                 }
