@@ -14,6 +14,7 @@
 )]
 
 mod addresses;
+mod backup;
 mod bad_input;
 mod batch;
 mod cas;
@@ -26,6 +27,7 @@ mod crashes;
 mod dev;
 mod docs;
 mod errors;
+mod feed;
 mod fixtures;
 mod flips;
 mod founding;

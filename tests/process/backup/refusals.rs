@@ -1,0 +1,57 @@
+//! A restore never overwrites data, finds dropped keyspaces, and refuses what it can't understand.
+
+use super::place::Place;
+use super::{assert_same, content, start};
+
+#[test]
+fn default_is_filled_only_if_nothing_is_overwritten_or_hidden() {
+    let mut place = Place::folder();
+    let _cluster = start(&mut place, 1);
+    place.all(&[
+        "keyspace create one",
+        "keyspace create two --ttl 9d",
+        "keyspace create carts --conflicts siblings",
+    ]);
+    place.all(&["put a old --keyspace one", "put b 2 --keyspace two", "backup create PLACE", "put a new"]);
+    place.says(4, "backup restore PLACE", "exists");
+    place.says(4, "backup restore PLACE --keyspace one --as default", "is not empty");
+    place.exits(0, "del a");
+    place.says(4, "backup restore PLACE --keyspace one --as default", "tombstone of key \"a\"");
+    place.says(4, "backup restore PLACE --keyspace carts --as default", "policy lww");
+    place.exits(0, "backup restore PLACE --keyspace two --as default");
+    assert_same(&content(&place, "default"), &content(&place, "two"));
+    assert_eq!(place.json("keyspace show default")["ttl_ms"], 9 * 86_400_000);
+
+    place.all(&["keyspace drop one --yes", "backup create PLACE", "backup restore PLACE --keyspace one"]);
+    place.says(0, "get a --keyspace one", "old");
+    for (code, line, part) in [
+        (2, "restore PLACE --as copy", "needs --keyspace"),
+        (2, "restore PLACE --keyspace one --as a/b", "--as"),
+        (2, "restore PLACE --at 2026-03-01T14:05:00", "zone"),
+        (3, "restore PLACE --at 1d", "oldest backup"),
+        (3, "restore PLACE --keyspace other", "no backup of keyspace"),
+        (1, "restore PLACE --users", "has no users"),
+        (3, "create PLACE --keyspace other", "no keyspace"),
+        (2, "create PLACE --keep 14", "unit"),
+        (2, "create PLACE --every 0s", "at least"),
+        (2, "create other://bucket", "must be a folder"),
+        (3, "list nowhere", "no backup"),
+        (3, "verify nowhere", "no backup"),
+        (3, "drill nowhere", "no backup"),
+    ] {
+        place.says(code, &format!("backup {line}"), part);
+    }
+}
+
+#[test]
+fn a_gap_begins_a_new_chain_without_the_deleted_keys() {
+    let mut place = Place::folder();
+    let _cluster = start(&mut place, 1);
+    place.all(&["keyspace create shop --feed", "put old 1 --keyspace shop", "backup create PLACE"]);
+    place.all(&["keyspace drop shop --yes", "keyspace create shop --feed", "put new 1 --keyspace shop"]);
+    place.says(0, "backup create PLACE", "shop is scanned anew");
+    assert_eq!(place.json("backup create PLACE")["keyspaces"][1]["kind"], "incremental");
+    place.exits(0, "backup restore PLACE --keyspace shop --as copy");
+    assert_same(&content(&place, "copy"), &content(&place, "shop"));
+    assert_eq!(place.json("backup create PLACE --keyspace shop --full")["keyspaces"][0]["kind"], "full");
+}

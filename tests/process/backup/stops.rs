@@ -1,0 +1,72 @@
+//! Backups and restores go on where they were stopped. These tests make the states that a kill leaves, so they don't depend on timing.
+
+use quoral_client::{Client, Op, proto};
+
+use super::place::Place;
+use super::{assert_same, content, load, start};
+
+#[test]
+fn a_backup_goes_on_behind_its_last_file() {
+    let mut place = Place::folder();
+    let _cluster = start(&mut place, 1);
+    place.exits(0, "keyspace create large");
+    load(&place, "large", 60, &"v".repeat(100_000));
+    for copy in ["without-feed", "with-feed"] {
+        place.exits(0, "backup create PLACE --keyspace large");
+        let files = place.files("");
+        assert!(files.len() >= 3, "{files:?}");
+        files[1..].iter().for_each(|file| std::fs::remove_file(file).expect("removed"));
+        place.exits(3, "backup restore PLACE");
+        place.says(0, "backup create PLACE --keyspace large", "goes on behind record");
+        assert_eq!(
+            place.json("backup verify PLACE")["files"],
+            place.files("").len(),
+            "the first file is used"
+        );
+        assert_eq!(place.json(&format!("backup restore PLACE --as {copy}"))["keyspaces"][0]["keys"], 60);
+        std::fs::remove_dir_all(place.root()).expect("removed");
+        place.exits(0, "keyspace update large --feed");
+    }
+}
+
+/// Closes a keyspace as a restore of all keyspaces of this manifest does.
+#[tokio::main(flavor = "current_thread")]
+async fn close(place: &Place, keyspace: &str, manifest: &str) {
+    let hash = manifest.trim_end_matches(".json").rsplit('-').next().expect("a hash");
+    let restoring = Some(format!("{hash}-{:08x}", crc32fast::hash(b"/")));
+    let request = &proto::UpdateKeyspaceRequest { name: keyspace.into(), restoring, ..Default::default() };
+    let client = Client::builder()
+        .endpoints([&place.variables["QUORAL_ENDPOINTS"]])
+        .timeout(super::WITHIN / 4)
+        .connect()
+        .await
+        .expect("a client");
+    let closed = client.call(Op::Write, |attempt| async move {
+        attempt.cluster().update_keyspace(attempt.request(request.clone())).await
+    });
+    closed.await.expect("closed");
+}
+
+#[test]
+fn a_restore_goes_on_with_its_own_backup_and_opens_only_what_is_equal() {
+    let mut place = Place::folder();
+    let _cluster = start(&mut place, 1);
+    place.all(&["keyspace create shop", "put a 1"]);
+    load(&place, "shop", 4_200, "v");
+    let before = content(&place, "shop");
+    let backup = place.json("backup create PLACE");
+    let manifest = backup["manifest"].as_str().expect("a name");
+    close(&place, "shop", manifest);
+    place.says(2, "get k1 --keyspace shop", "closed");
+    place.exits(0, "put a newer");
+    place.says(0, "backup create PLACE", "shop is left out");
+    place.says(4, "backup restore PLACE --keyspace shop", "another restore");
+    place.says(0, "backup restore PLACE", "shop goes on behind key 200");
+    assert_same(&content(&place, "shop"), &before);
+    place.says(0, "get a", "newer");
+
+    place.exits(0, "put k1 other --keyspace shop");
+    close(&place, "shop", manifest);
+    place.says(1, "backup restore PLACE", "are not the 4200 of the backup");
+    place.says(2, "get k1 --keyspace shop", "closed");
+}
