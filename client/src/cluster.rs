@@ -155,7 +155,11 @@ impl Client {
             let request = attempt.request(request.clone());
             async move { attempt.cluster().update_keyspace(request).await }
         };
-        let updated = self.call(Op::Write, send).await?.keyspace;
+        let updated = match self.call(Op::Write, send).await {
+            // An older node does not see the only field of this update.
+            Err(error) if error.message.starts_with("update: is empty") => None,
+            answer => answer?.keyspace,
+        };
         updated.filter(|info| info.feed == feed).ok_or_else(Error::without_feeds)
     }
 

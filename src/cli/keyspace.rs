@@ -10,6 +10,7 @@ use super::output::{self, CliError, CliResult, Exit, Op};
 use super::request::{self, not_found};
 use crate::cli::columns;
 use crate::proto;
+use crate::types::error::Applied;
 use crate::types::limits::N_MAX;
 use crate::types::units;
 
@@ -24,6 +25,7 @@ use crate::types::units;
   quoral keyspace update sessions --r 2 --w 2 --ttl none
   quoral keyspace update carts --sloppy true --if-version 7
   quoral keyspace update carts --audit writes
+  quoral keyspace update carts --feed
   quoral keyspace drop carts --yes")]
 pub enum KeyspaceVerb {
     /// Create a keyspace; exits 4 if the name is taken.
@@ -70,6 +72,17 @@ pub struct UpdateArgs {
     /// Which requests to this keyspace the nodes write to their audit logs.
     #[arg(long, value_parser = ["off", "writes", "all"], value_name = "WHICH")]
     audit: Option<String>,
+    /// Switch the feed on, for watch and incremental backups.
+    #[arg(long, conflicts_with = "no_feed")]
+    feed: bool,
+    /// Switch the feed off; its cursors can't be used again.
+    #[arg(long)]
+    no_feed: bool,
+    /// Open a keyspace that a restore has left closed.
+    ///
+    /// Keys may be missing, and that restore can't go on afterwards.
+    #[arg(long)]
+    open: bool,
     /// Change it only if the cluster map has this version.
     ///
     /// `quoral keyspace list -o json` shows the version.
@@ -136,6 +149,9 @@ pub struct CreateArgs {
     /// Time to live of each value, such as 30m or 7d. [default: for ever]
     #[arg(long, value_parser = parse_duration, value_name = "TIME")]
     ttl: Option<Duration>,
+    /// Keep a feed of changes, for watch and incremental backups.
+    #[arg(long)]
+    feed: bool,
 }
 
 impl KeyspaceVerb {
@@ -167,7 +183,7 @@ impl CreateArgs {
             ttl => ttl.map_or(0, |ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
         };
         let request = proto::CreateKeyspaceRequest {
-            feed: false,
+            feed: self.feed,
             restoring: String::new(),
             name: self.name,
             conflicts: self.conflicts,
@@ -184,27 +200,28 @@ impl CreateArgs {
                 async move { cluster.create_keyspace(request).await }
             })
             .await?;
-        show(global, &in_answer(answer.keyspace)?)
+        show(global, &check_feed(in_answer(answer.keyspace)?, self.feed, "was created")?)
     }
 }
 
 impl UpdateArgs {
     async fn run(self, global: &Global) -> CliResult {
-        let UpdateArgs { name, n, r, w, sloppy, ttl, audit, if_version } = self;
+        let UpdateArgs { name, n, r, w, sloppy, ttl, audit, feed, no_feed, open, if_version } = self;
         if let Some(n) = n {
             return Err(CliError::usage(format!(
                 "--n: the number of replicas moves data, so it has a command of its own: quoral cluster replicas {name} {n}"
             )));
         }
-        if r.is_none() && w.is_none() && sloppy.is_none() && ttl.is_none() && audit.is_none() {
+        let has_mode = feed || no_feed || open;
+        if !has_mode && r.is_none() && w.is_none() && sloppy.is_none() && ttl.is_none() && audit.is_none() {
             return Err(CliError::usage(
-                "keyspace update: one of --r, --w, --sloppy, --ttl and --audit must be given",
+                "keyspace update: one of --r, --w, --sloppy, --ttl, --audit, --feed, --no-feed and --open must be given",
             ));
         }
         let ttl_ms = ttl.map(|ttl| ttl.0);
         let request = proto::UpdateKeyspaceRequest {
-            feed: None,
-            restoring: None,
+            feed: (feed || no_feed).then_some(feed),
+            restoring: open.then(String::new),
             name,
             r,
             w,
@@ -220,8 +237,8 @@ impl UpdateArgs {
                 async move { cluster.update_keyspace(request).await }
             })
             .await
-            .map_err(not_found)?;
-        show(global, &in_answer(answer.keyspace)?)
+            .map_err(|error| of_older_node(not_found(error)))?;
+        show(global, &check_feed(in_answer(answer.keyspace)?, feed, "is still")?)
     }
 }
 
@@ -261,6 +278,32 @@ fn in_answer(keyspace: Option<proto::KeyspaceInfo>) -> Result<proto::KeyspaceInf
     keyspace.ok_or_else(|| CliError::error("the answer has no keyspace"))
 }
 
+/// An update is never empty here. A node that says so has ignored all its fields.
+fn of_older_node(error: CliError) -> CliError {
+    if !error.message.starts_with("update: is empty") {
+        return error;
+    }
+    let message = "the node runs a release that does not know this setting, and must be upgraded".into();
+    CliError { message, ..error }
+}
+
+/// An older node ignores the field `feed`, and carries out the rest of the request.
+fn check_feed(
+    keyspace: proto::KeyspaceInfo,
+    is_wanted: bool,
+    state: &str,
+) -> Result<proto::KeyspaceInfo, CliError> {
+    if keyspace.feed || !is_wanted {
+        return Ok(keyspace);
+    }
+    let name = keyspace.name;
+    let error = CliError::error(format!(
+        "keyspace {name:?} {state} without a feed, because the node runs a release that has none. Upgrade all nodes, and then run \
+         `quoral keyspace update {name} --feed`"
+    ));
+    Err(CliError { code: "UNIMPLEMENTED", applied: Applied::Maybe, ..error })
+}
+
 async fn list(global: &Global) -> Result<proto::ListKeyspacesResponse, CliError> {
     let client = global.client()?;
     client
@@ -295,6 +338,8 @@ fn to_json(keyspace: &proto::KeyspaceInfo) -> Value {
         "sloppy": keyspace.sloppy,
         "ttl_ms": if keyspace.ttl_ms == 0 { Value::Null } else { keyspace.ttl_ms.into() },
         "audit": audit(keyspace),
+        "feed": keyspace.feed,
+        "restoring": (!keyspace.restoring.is_empty()).then_some(&keyspace.restoring),
     })
 }
 
@@ -304,7 +349,7 @@ fn audit(keyspace: &proto::KeyspaceInfo) -> &str {
 }
 
 fn to_text(keyspaces: &[proto::KeyspaceInfo]) -> String {
-    let rows: Vec<Vec<String>> = keyspaces
+    let mut rows: Vec<Vec<String>> = keyspaces
         .iter()
         .map(|keyspace| {
             vec![
@@ -315,13 +360,20 @@ fn to_text(keyspaces: &[proto::KeyspaceInfo]) -> String {
                 keyspace.w.to_string(),
                 if keyspace.sloppy { "yes" } else { "no" }.to_string(),
                 show_ttl(keyspace.ttl_ms),
-                audit(keyspace).to_owned(),
             ]
         })
         .collect();
-    let head = ["KEYSPACE", "CONFLICTS", "N", "R", "W", "SLOPPY", "TTL", "AUDIT"];
-    let is_audited = keyspaces.iter().any(|keyspace| audit(keyspace) != "off");
-    columns::table(if is_audited { &head } else { &head[..7] }, &rows)
+    let mut head = vec!["KEYSPACE", "CONFLICTS", "N", "R", "W", "SLOPPY", "TTL"];
+    let mut add_if_used = |title, usual: &str, cell: fn(&proto::KeyspaceInfo) -> &str| {
+        if keyspaces.iter().any(|keyspace| cell(keyspace) != usual) {
+            head.push(title);
+            rows.iter_mut().zip(keyspaces).for_each(|(row, keyspace)| row.push(cell(keyspace).to_owned()));
+        }
+    };
+    add_if_used("AUDIT", "off", audit);
+    add_if_used("FEED", "no", |keyspace| if keyspace.feed { "yes" } else { "no" });
+    add_if_used("RESTORING", "no", |keyspace| if keyspace.restoring.is_empty() { "no" } else { "yes" });
+    columns::table(&head, &rows)
 }
 
 fn show_ttl(ttl_ms: u64) -> String {
@@ -350,7 +402,7 @@ mod tests {
         let json = to_json(&keyspace);
         let expected = json!({
             "conflicts": "siblings", "id": 2, "n": 3, "name": "carts", "r": 2, "sloppy": true,
-            "ttl_ms": 5_400_000, "w": 2, "audit": "off",
+            "ttl_ms": 5_400_000, "w": 2, "audit": "off", "feed": false, "restoring": null,
         });
         assert_eq!(json, expected);
         assert_eq!(
@@ -359,6 +411,12 @@ mod tests {
         );
         let forever = proto::KeyspaceInfo { ttl_ms: 0, ..keyspace };
         assert_eq!(to_json(&forever)["ttl_ms"], Value::Null);
+    }
+
+    #[test]
+    fn a_feed_that_an_older_node_has_ignored_is_an_error() {
+        assert!(check_feed(proto::KeyspaceInfo::default(), false, "is still").is_ok());
+        assert!(check_feed(proto::KeyspaceInfo::default(), true, "is still").is_err());
     }
 
     #[test]

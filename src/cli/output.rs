@@ -53,6 +53,8 @@ pub enum Exit {
     Unknown,
     /// The caller is not logged in, lacks a right, or does not trust the node. A write was surely not applied.
     Denied,
+    /// The changes after a cursor are no longer known.
+    Gap,
     /// The command of `quoral lock` has failed with this code.
     Command(u8),
 }
@@ -74,6 +76,7 @@ impl Exit {
             Exit::Unavailable => 5,
             Exit::Unknown => 6,
             Exit::Denied => 7,
+            Exit::Gap => 8,
             Exit::Command(code) => code,
         }
     }
@@ -144,6 +147,7 @@ impl CliError {
             Exit::Unavailable => "UNAVAILABLE",
             Exit::Unknown => "DEADLINE_EXCEEDED",
             Exit::Denied => "PERMISSION_DENIED",
+            Exit::Gap => "OUT_OF_RANGE",
         };
         let applied = if exit == Exit::Unknown { Applied::Maybe } else { Applied::No };
         let message = message.into();
@@ -248,6 +252,7 @@ impl From<quoral_client::Error> for CliError {
             quoral_client::Applied::No => Applied::No,
             quoral_client::Applied::Maybe => Applied::Maybe,
         };
+        let exit = if error.is_gap() { Exit::Gap } else { exit_of(error.code, applied) };
         let mut message = error.message;
         if error.reached == quoral_client::Reached::Nobody {
             message = with_option_names(message);
@@ -259,15 +264,15 @@ impl From<quoral_client::Error> for CliError {
         } else if error.reached == quoral_client::Reached::Nobody && message.contains("Timeout expired") {
             message += ". The node does not answer, and nothing was sent to it";
         }
-        // For a conditional write, the client has named the likelier cause already.
-        if error.code == Code::Unimplemented && !message.contains("conditional writes") {
+        // For a conditional write or a feed, the client has named the likelier cause already.
+        if error.code == Code::Unimplemented && !message.contains("must be upgraded") {
             message = format!(
                 "the node does not know this request ({message}). Is this its port for clients? That is `listen.client`, \
                  by default 7400"
             );
         }
         CliError {
-            exit: exit_of(error.code, applied),
+            exit,
             code: code_name(error.code),
             message,
             applied,

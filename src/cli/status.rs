@@ -18,6 +18,7 @@ use self::json::{proved, to_json};
 use self::rates::Rates;
 use super::client::Client;
 use super::columns::{self, WIDTH, show_size};
+use super::escape::printable;
 use super::global::Global;
 use super::output::{self, CliError, CliResult, Exit, Op};
 use super::request::who_am_i;
@@ -26,6 +27,8 @@ use crate::types::time::WallMs;
 
 /// How often `--watch` shows the state again.
 const EVERY: Duration = Duration::from_secs(2);
+/// So many ages of backups fill about two lines.
+const BACKUPS_SHOWN: usize = 6;
 
 /// Show whether the cluster works, and the state of its nodes.
 ///
@@ -121,12 +124,31 @@ fn proved_text(at_ms: u64, now_ms: u64) -> String {
     match at_ms {
         0 => "-".into(),
         1 => "never".into(),
-        at_ms => match now_ms.saturating_sub(at_ms) / 1_000 {
-            seconds @ 0..600 => format!("{seconds} s"),
-            seconds @ 600..36_000 => format!("{} min", seconds / 60),
-            seconds => format!("{} h", seconds / 3_600),
-        },
+        at_ms => age_text(at_ms, now_ms),
     }
+}
+
+fn age_text(at_ms: u64, now_ms: u64) -> String {
+    match now_ms.saturating_sub(at_ms) / 1_000 {
+        seconds @ 0..600 => format!("{seconds} s"),
+        seconds @ 600..36_000 => format!("{} min", seconds / 60),
+        seconds => format!("{} h", seconds / 3_600),
+    }
+}
+
+/// The oldest backups come first, because they may need attention. `None` if no backup was confirmed.
+fn backups_line(status: &proto::StatusResponse, is_wide: bool) -> Option<String> {
+    let mut backups: Vec<&proto::LastBackup> = status.backups.iter().collect();
+    backups.sort_by_key(|backup| backup.mark_ms);
+    let one = |of: &&proto::LastBackup| {
+        format!("{} {} ago", printable(&of.keyspace), age_text(of.mark_ms, status.now_ms))
+    };
+    let mut parts: Vec<String> =
+        backups.iter().take(if is_wide { usize::MAX } else { BACKUPS_SHOWN }).map(one).collect();
+    if parts.len() < backups.len() {
+        parts.push(format!("and {} more (see --wide)", backups.len() - parts.len()));
+    }
+    (!parts.is_empty()).then(|| format!("last backup: {}", parts.join(", ")))
 }
 
 fn partitions_text(status: &proto::StatusResponse) -> String {
@@ -188,7 +210,7 @@ fn to_text(status: &proto::StatusResponse, is_wide: bool, rates: &str) -> String
         false => columns::table_within(WIDTH, &head[..8], &rows),
     };
     let mut text = columns::wrap(WIDTH, &verdict::text(status)) + &table + rates;
-    for line in notes::text(status).lines() {
+    for line in notes::text(status).lines().chain(backups_line(status, is_wide).as_deref()) {
         text += &columns::wrap(WIDTH, line);
     }
     if is_wide {

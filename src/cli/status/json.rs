@@ -73,6 +73,10 @@ pub fn to_json(status: &proto::StatusResponse, with_partitions: bool) -> Value {
         })
     };
     let served = |of: &proto::KeyspaceService| json!({ "name": of.keyspace, "unreadable": of.unreadable, "unwritable": of.unwritable });
+    let backup = |of: &proto::LastBackup| {
+        let age_ms = status.now_ms.saturating_sub(of.mark_ms);
+        json!({ "keyspace": of.keyspace, "mark_ms": of.mark_ms, "age_ms": age_ms })
+    };
     let mut all = json!({
         "cluster_id": status.cluster_id,
         "layout_version": status.layout_version,
@@ -85,6 +89,8 @@ pub fn to_json(status: &proto::StatusResponse, with_partitions: bool) -> Value {
         "security_notes": status.security_notes,
         "refusing": verdict::is_refusing(status),
         "keyspaces": status.keyspaces.iter().map(served).collect::<Vec<_>>(),
+        "backups": status.backups.iter().map(backup).collect::<Vec<_>>(),
+        "restoring": status.restoring,
         "change": change_json(status.change.as_ref()),
         "staged": status.staged,
         "nodes": status.nodes.iter().map(node).collect::<Vec<_>>(),

@@ -25,6 +25,7 @@ pub fn text(status: &proto::StatusResponse) -> String {
     if must_follow && !status.upgrade.is_empty() {
         _ = writeln!(text, "{}", status.upgrade);
     }
+    text.extend(status.restoring.iter().map(|name| closed_line(name)));
     text.extend(nodes().filter_map(full_disk_line));
     text.extend(nodes().filter_map(|node| refill_line(status, node)));
     text.extend(nodes().filter_map(catch_up_line));
@@ -33,6 +34,14 @@ pub fn text(status: &proto::StatusResponse) -> String {
     text.extend(nodes().map(progress));
     text.extend(status.security_notes.iter().map(|note| printable(note) + "\n"));
     text + &change_lines(status) + &map_lines(status) + &durability_line(status)
+}
+
+/// The verdict counts only replicas, so it does not show that such a keyspace refuses clients.
+fn closed_line(name: &str) -> String {
+    format!(
+        "keyspace {} is closed until its restore is complete; if `quoral backup restore` was stopped, run it again\n",
+        printable(name)
+    )
 }
 
 /// The lines about changes of the cluster's nodes: the one that goes on, and those that are staged.
