@@ -56,5 +56,29 @@ config: {}
 # How long a pod that is told to stop goes on while another node is not ready. 0: it stops at once.
 stopWaitSeconds: 3600
 
+# A CronJob that runs `quoral backup create`. It needs one target: `existingClaim` or `s3.url`. In a secure cluster it logs in
+# with the cluster's key.
+backup:
+  enabled: false
+  schedule: "0 3 * * *"
+  # How long backups are kept. "": for ever.
+  keep: 14d
+  # The default is all keyspaces.
+  keyspace: ""
+  # A PersistentVolumeClaim. The backups go to its folder NAME. The chart makes no claim, so `helm uninstall` deletes no backup.
+  existingClaim: ""
+  s3:
+    # s3://BUCKET/PREFIX
+    url: ""
+    # A Secret whose entries become variables: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+    existingSecret: ""
+    region: ""
+    # For other stores than Amazon's, such as https://s3.example.com.
+    endpoint: ""
+    # A ConfigMap with the file ca.crt, if the store's certificate is not from a public authority.
+    caConfigMap: ""
+  # The default requests 250m and 256Mi, with a limit of 512Mi.
+  resources: {}
+
 nodeSelector: {}
 tolerations: []
