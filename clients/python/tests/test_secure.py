@@ -79,19 +79,20 @@ class SecureTest(unittest.TestCase):
 
     def test_a_watch_logs_in_and_needs_the_rights_of_a_scan(self) -> None:
         with quoral.Client(cluster.endpoints, TIMEOUT, key_file=cluster.secrets / "cluster.key") as admin:
-            await_true(lambda: error_of(lambda: admin.set_feed("default", True)) is None)
+            await_true(lambda: error_of(lambda: admin.create_keyspace("watched", feed=True)) is None)
+        reader = administer("user", "add", "watcher", "--read", "watched:shop:", "--write", "watched:shop:")
 
         async def first_page() -> quoral.WatchPage:
-            async with quoral.aio.Client(cluster.endpoints, TIMEOUT, ca_file=ca_file, token=token) as client:
-                async with client.watch("shop:watched") as pages:
+            async with quoral.aio.Client(cluster.endpoints, TIMEOUT, ca_file=ca_file, token=reader) as client:
+                async with client.watch("shop:k", keyspace="watched") as pages:
                     return await pages.__anext__()
 
         cursor = loop.run_until_complete(first_page()).cursor
-        with quoral.Client(cluster.endpoints, TIMEOUT, ca_file=ca_file, token=token) as client:
-            client.put("shop:watched", "v")
-            with client.watch("shop:watched", cursor=cursor) as pages:
+        with quoral.Client(cluster.endpoints, TIMEOUT, ca_file=ca_file, token=reader) as client:
+            client.put("shop:k", "v", keyspace="watched")
+            with client.watch("shop:k", keyspace="watched", cursor=cursor) as pages:
                 self.assertEqual(next(change.value for page in pages for change in page.changes), b"v")
-            with self.assertRaises(quoral.PermissionDenied), client.watch("other"):
+            with self.assertRaises(quoral.PermissionDenied), client.watch("other", keyspace="watched"):
                 pass
 
     def other_key(self) -> pathlib.Path:

@@ -34,7 +34,24 @@ def setUpModule() -> None:
     client = quoral.Client(cluster.endpoints, TIMEOUT)
     unittest.addModuleCleanup(client.close)
     # A new cluster allows feeds when its nodes have agreed on their level.
-    await_true(lambda: error_of(lambda: client.set_feed("default", True)) is None)
+    await_true(lambda: error_of(lambda: client.create_keyspace("chat", feed=True)) is None)
+    await_feed("chat", True)
+
+
+def await_feed(keyspace: str, on: bool) -> None:
+    """Waits for all nodes. One that learns of a feed after a stream has begun would end that stream with a gap."""
+
+    def knows(endpoint: str) -> bool:
+        with quoral.Client(endpoint, TIMEOUT, routing=False) as one, contextlib.suppress(quoral.NotFound):
+            return one.has_feed(keyspace) == on
+        return False
+
+    await_true(lambda: all(map(knows, cluster.endpoints)))
+
+
+def switch_feed(keyspace: str, on: bool) -> None:
+    client.set_feed(keyspace, on)
+    await_feed(keyspace, on)
 
 
 def now_ms() -> int:
@@ -70,9 +87,9 @@ class WatchTest(unittest.TestCase):
             self.assertEqual(caught_up(pages)[0][b"b"], [])
 
     def test_one_key_from_now(self) -> None:
-        with client.watch("room") as pages:
-            client.put("room", "hello", sort=":1")
-            client.put("roomy", "other")
+        with client.watch("room", keyspace="chat") as pages:
+            client.put("room", "hello", sort=":1", keyspace="chat")
+            client.put("roomy", "other", keyspace="chat")
             self.assertEqual(caught_up(pages)[0], {b"room:1": [b"hello"]})
 
     def test_a_missing_feed_and_a_gap_have_their_errors(self) -> None:
@@ -82,24 +99,22 @@ class WatchTest(unittest.TestCase):
         client.create_keyspace("switched")
         with self.assertRaisesRegex(quoral.InvalidArgument, "feed"), client.watch(keyspace="switched"):
             pass
-        with quoral.Client(cluster.endpoints[0], TIMEOUT, routing=False) as one:
-            one.set_feed("switched", True)
-            await_true(lambda: one.has_feed("switched"))
-            with one.watch(keyspace="switched") as pages:
-                one.set_feed("switched", False)
-                await_true(lambda: not one.has_feed("switched"))
-                one.set_feed("switched", True)
-                # Reading on does not get past the gap.
-                for _ in range(2):
-                    self.assertRaises(quoral.FeedGap, caught_up, pages)
+        switch_feed("switched", True)
+        with client.watch(keyspace="switched") as pages:
+            switch_feed("switched", False)
+            self.assertRaises(quoral.InvalidArgument, lambda: [caught_up(pages) for _ in range(2)])
+            switch_feed("switched", True)
+            # Reading on does not get past the gap.
+            for _ in range(2):
+                self.assertRaises(quoral.FeedGap, next, pages)
 
     def test_it_goes_on_when_its_node_dies_or_freezes(self) -> None:
-        with client.watch("blocking") as pages:
+        with client.watch("blocking", keyspace="chat") as pages:
             for fail, recover in [(cluster.kill, cluster.start), (cluster.freeze, cluster.thaw)]:
                 node = serving_node(pages)
                 fail(node)
                 try:
-                    client.put("blocking", fail.__name__)
+                    client.put("blocking", fail.__name__, keyspace="chat")
                     self.assertEqual(caught_up(pages)[0], {b"blocking": [fail.__name__.encode()]})
                 finally:
                     recover(node)
@@ -107,11 +122,12 @@ class WatchTest(unittest.TestCase):
 
     def test_asyncio_goes_on_when_its_node_freezes(self) -> None:
         async def first_value() -> bytes | None:
-            async with quoral.aio.Client(cluster.endpoints, TIMEOUT) as awaited, awaited.watch("awaited") as pages:
+            awaited = quoral.aio.Client(cluster.endpoints, TIMEOUT)
+            async with awaited, awaited.watch("awaited", keyspace="chat") as pages:
                 self.addCleanup(cluster.await_alive)
                 self.addCleanup(cluster.thaw, serving_node(pages))
                 cluster.freeze(serving_node(pages))
-                await awaited.put("awaited", "v")
+                await awaited.put("awaited", "v", keyspace="chat")
                 async for page in pages:
                     if page.changes:
                         break
@@ -203,9 +219,9 @@ class SqliteCopyTest(unittest.TestCase):
         self.await_mark()
         await_true(lambda: not self.query("SELECT 1 FROM siblings WHERE key = CAST('short' AS BLOB)"))
         self.kill()
-        client.set_feed("gap", False)
+        switch_feed("gap", False)
         client.delete("old:0", keyspace="gap", w="all")
-        client.set_feed("gap", True)
+        switch_feed("gap", True)
         self.start()
         await_true(lambda: "building the copy anew" in self.log.read_text())
         self.await_mark()
