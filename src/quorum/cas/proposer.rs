@@ -132,8 +132,14 @@ impl Proposer {
 
     fn draft(&mut self, base: Option<&CasVersion>, plan: &Plan) -> Draft {
         let mut draft = Draft::new(base, plan.moment);
-        for pending in &mut self.batch {
-            pending.result = Some(draft.run(&pending.command, pending.sent_in));
+        // Reads run last, so that they find what the ballot of their decision names. A feed relies on that. Any order is
+        // linearizable, because all commands of a batch are concurrent.
+        for are_reads in [false, true] {
+            for pending in
+                self.batch.iter_mut().filter(|pending| (pending.command == Command::Read) == are_reads)
+            {
+                pending.result = Some(draft.run(&pending.command, pending.sent_in));
+            }
         }
         draft
     }

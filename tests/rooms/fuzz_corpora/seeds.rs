@@ -335,6 +335,7 @@ fn operations() -> proto::Operations {
             exchange: false,
             read: false,
             final_stamp: false,
+            witnessed: false,
         }),
         Kind::Fetch(proto::Fetch {
             have: Bytes::from_static(&[7; 16]),
@@ -354,6 +355,7 @@ fn operations() -> proto::Operations {
             exchange: true,
             read: false,
             final_stamp: false,
+            witnessed: false,
         }),
         Kind::FindRequest(proto::FindRequest {
             request_id: Bytes::from_static(&[7; 16]),
