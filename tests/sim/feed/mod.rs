@@ -48,11 +48,12 @@ fn watchers_keep_their_copies_in_forty_scenarios() {
     play_apart(0..40);
 }
 
-/// The drawn scenarios find these bugs without a script that tells them how.
+/// No script tells them how. The bugs that need a rare order of events are left to the model in `tests/rooms`.
 #[test]
 #[ignore = "long: it runs scenarios until one fails"]
-fn canaries_are_found_within_500_seeds() {
-    for canary in Canary::FEED.into_iter().filter(|canary| has_canaries() && is_wanted(*canary)) {
+fn drawn_scenarios_find_canaries() {
+    let canaries = [Canary::PositionTwice, Canary::EndsNotedLate];
+    for canary in canaries.into_iter().filter(|canary| has_canaries() && is_wanted(*canary)) {
         let finding = crate::seeds().unwrap_or(0..500).find_map(|seed| {
             let mut scenario = run::draw(seed);
             scenario.setup.canary = Some(canary);

@@ -137,7 +137,6 @@ pub fn run(scenario: &Scenario) -> Played {
     let has_departure = scenario.changes.iter().any(|change| matches!(change, Change::Leave(_)));
     let has_lost_source = scenario.faults.lost_disk && !scenario.changes.is_empty();
     audience.allowed.extend((has_departure || has_lost_source).then_some(Gap::Gone));
-    audience.allowed.extend(scenario.faults.lost_disk.then_some(Gap::Refilled));
     audience.allowed.extend((scenario.setup.journal_bytes < Some(JOURNAL_BYTES)).then_some(Gap::Trimmed));
     run.chaos(|cluster| {
         audience.note_clocks(cluster);

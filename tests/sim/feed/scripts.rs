@@ -1,4 +1,4 @@
-//! Short scenarios with one watcher of an `lww` keyspace. No gap is allowed unless a script says so.
+//! Short scenarios with one subject each. No gap is allowed unless a script says so.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -13,12 +13,13 @@ use quoral::ring::transition::plans::{Departure, Wish};
 use super::audience::Audience;
 use super::watcher::{Shared, Watcher};
 use super::{JOURNAL_BYTES, space_of};
+use crate::cas::history::{Action, Request};
 use crate::cas::run::unfinished_change;
 use crate::cas::scenario::purging;
 use crate::cas::stage::{self, Stage};
 use crate::check::state::holding;
 use crate::client::{Ask, Client, Deed, Part};
-use crate::cluster::{Cluster, Setup};
+use crate::cluster::{Cluster, Setup, Weather};
 use crate::draw::default_space;
 use crate::history::Space;
 use crate::owners::{commit, member};
@@ -222,4 +223,29 @@ fn a_reader_whose_entries_are_trimmed_is_told() {
         Ok(())
     };
     play(script, &[Canary::TrimUnnoticed]);
+}
+
+/// With slow links, the watcher's read of a `cas` key waits between writes, and all of them become one version. If the read returned
+/// a value from the middle of that version, no entry would be left to bring the last one.
+#[test]
+fn a_read_that_shares_a_version_with_writes_brings_the_last_of_them() {
+    let script = |seed, _| {
+        let mut setup = Setup { journal_bytes: Some(JOURNAL_BYTES), ..stage::setup(seed, 3, 3) };
+        // The replicas often differ, so the reads go to the coordinator.
+        setup.weather = Weather { latency_min: 30, latency_max: 60, ..setup.weather };
+        let mut scene = Scene { audience: Audience::default(), stage: Stage::new(setup) };
+        for number in 0..6 {
+            scene.watch(Watcher { node: number % 3, ..Watcher::default() });
+        }
+        scene.judge()?;
+        for turn in 0..300 {
+            let client = scene.stage.client.clone();
+            let request = Request::new(&format!("k{}", turn / 25), Action::Put(turn));
+            scene.stage.spawn([async move { drop(client.once(0, request).await) }]);
+            scene.stage.cluster.run_for(20);
+        }
+        scene.stage.join();
+        scene.judge()
+    };
+    play(script, &[]);
 }
