@@ -90,7 +90,9 @@ pub async fn wait_for_hints(cluster: &Cluster, patience: Duration) {
     while Instant::now() < end {
         for node in cluster.members() {
             let hints = cluster.operator().hints(node).await;
-            if hints.is_ok_and(|hints| hints.silent.is_empty() && hints.logs.is_empty()) {
+            // A log without hints is still listed if it has refused some.
+            if hints.is_ok_and(|hints| hints.silent.is_empty() && hints.logs.iter().all(|log| log.hints == 0))
+            {
                 return;
             }
         }
