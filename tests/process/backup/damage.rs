@@ -8,7 +8,7 @@ use super::place::Place;
 use super::{assert_same, content, load, start};
 use crate::cluster::{BINARY, said};
 
-fn each_damage_is_named(place: &Place) {
+fn each_damage_is_named(place: &mut Place) {
     place.all(&["keyspace create shop --feed", "keyspace create aa", "put a 1 --keyspace aa"]);
     for round in 0..3 {
         place.all(&[&format!("put k{round} v --keyspace shop"), "backup create PLACE --keep 1ms"]);
@@ -26,7 +26,8 @@ fn each_damage_is_named(place: &Place) {
     let map = place.json("keyspace list");
     for file in pieces.iter().chain(place.files("manifests").last()) {
         let name = file.file_name().expect("a name").to_string_lossy();
-        let is_refused = || {
+        let mut is_refused = || {
+            place.reload();
             place.says(1, "backup verify PLACE", &name);
             place.says(1, "backup restore PLACE", &name);
         };
@@ -47,14 +48,17 @@ fn each_damage_is_named(place: &Place) {
     let name = format!("00000009-1-{}.json", &blake3::hash(newer).to_hex()[..32]);
     let file = place.root().join("manifests").join(&name);
     fs::write(&file, newer).expect("written");
+    place.reload();
     for verb in ["create", "list", "verify", "restore", "drill"] {
         place.says(1, &format!("backup {verb} PLACE"), &format!("{name}: has format 2"));
     }
     fs::remove_file(file).expect("removed");
     assert_eq!(place.json("keyspace list")["keyspaces"], map["keyspaces"], "nothing was restored");
+    place.reload();
     place.all(&["backup verify PLACE", "backup restore PLACE"]);
     assert_same(&content(place, "shop"), &before);
     fs::remove_file(&pieces[1]).expect("removed");
+    place.reload();
     place.says(0, "backup create PLACE", "a file is missing");
 }
 
@@ -62,14 +66,14 @@ fn each_damage_is_named(place: &Place) {
 fn damage_in_a_folder_is_named() {
     let mut place = Place::folder();
     let _cluster = start(&mut place, 1);
-    each_damage_is_named(&place);
+    each_damage_is_named(&mut place);
 }
 
 #[test]
 fn damage_on_s3_and_wrong_keys_are_named() {
     let Some(mut place) = Place::s3() else { return };
     let _cluster = start(&mut place, 1);
-    each_damage_is_named(&place);
+    each_damage_is_named(&mut place);
     let files = place.files("");
     place.says(1, "backup create s3://other/quoral", "NoSuchBucket");
     place.variables.insert("AWS_SECRET_ACCESS_KEY", "wrong".into());

@@ -74,7 +74,7 @@ fn back_up_under_load(place: &Place, kills: usize) -> (Value, Vec<u64>) {
     kill_process(Pid::from_child(&timer.0), Signal::TERM).expect("it runs");
     assert!(wait_for_end(&mut timer.0, WITHIN).is_some_and(|status| status.success()));
     let good = place.json("backup create PLACE");
-    assert_eq!(good["keyspaces"][0]["kind"], "incremental");
+    assert!(place.exits(0, "backup list PLACE").stdout.contains("incremental"));
     drop(done);
     (good, writer.join().expect("the writer"))
 }

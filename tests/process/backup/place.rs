@@ -27,7 +27,7 @@ impl Drop for Running {
 pub struct Place {
     /// Commands get only these variables.
     pub variables: BTreeMap<&'static str, String>,
-    pub server: Option<Running>,
+    server: Option<Running>,
     /// Commands run here.
     pub dir: tempfile::TempDir,
     address: &'static str,
@@ -61,32 +61,25 @@ impl Place {
         }
         let mut place = Place { address: "s3://bucket/quoral", ..Place::folder() };
         let at = format!("127.0.0.1:{}", free_ports(1));
-        let mut server = Command::new("rclone");
-        server.args([
-            "serve",
-            "s3",
-            "served",
-            "--config=",
-            "--auth-key=test-key,test-secret",
-            "--dir-cache-time=0s",
-            "--addr",
-            &at,
-        ]);
-        place.server = Some(Running(
-            server
-                .current_dir(&place.dir)
-                .stdout(Stdio::null())
-                .stderr(Stdio::null())
-                .spawn()
-                .expect("rclone starts"),
-        ));
-        eventually(WITHIN, || TcpStream::connect(&at).map_err(|error| error.to_string()));
         place.variables.extend([
             ("AWS_ACCESS_KEY_ID", "test-key".into()),
             ("AWS_SECRET_ACCESS_KEY", "test-secret".into()),
             ("AWS_ENDPOINT_URL", format!("http://{at}")),
         ]);
+        place.reload();
         Some(place)
+    }
+
+    /// Starts the server anew, so that it sees what a test has done to its files. With `--dir-cache-time=0s` rclone would spin and hang.
+    pub fn reload(&mut self) {
+        let Some(url) = self.variables.get("AWS_ENDPOINT_URL") else { return };
+        let at = url.trim_start_matches("http://");
+        self.server.take();
+        let mut server = Command::new("rclone");
+        server.args(["serve", "s3", "served", "--config=", "--auth-key=test-key,test-secret", "--addr", at]);
+        server.current_dir(&self.dir).stdout(Stdio::null()).stderr(Stdio::null());
+        self.server = Some(Running(server.spawn().expect("rclone starts")));
+        eventually(WITHIN, || TcpStream::connect(at).map_err(|error| error.to_string()));
     }
 
     pub fn use_cluster(&mut self, cluster: &Cluster) {
