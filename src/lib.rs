@@ -17,6 +17,7 @@ pub mod frontend;
 pub mod net;
 pub mod proto;
 pub mod rpc;
+pub mod text;
 pub mod wire;
 // Layer 5: the running node.
 pub mod node;

@@ -18,7 +18,7 @@ mod circles;
 mod reader;
 
 /// Rooms and their layers. A room imports itself and rooms of a lower number.
-const LAYERS: [(&str, u8); 24] = [
+const LAYERS: [(&str, u8); 25] = [
     ("canary", 0),
     ("machine", 0),
     ("types", 0),
@@ -37,6 +37,7 @@ const LAYERS: [(&str, u8); 24] = [
     ("telemetry", 3),
     ("proto", 4),
     ("net", 4),
+    ("text", 4),
     ("api", 5),
     ("wire", 6),
     ("frontend", 7),

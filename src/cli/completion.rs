@@ -14,10 +14,10 @@ use std::sync::Arc;
 use clap::{Args, Command, FromArgMatches, ValueEnum};
 use clap_complete::engine::{ArgValueCandidates, CompletionCandidate, complete};
 
-use super::escape::is_plain;
 use super::global::Global;
 use super::names::Names;
 use super::output::{self, CliResult, Exit};
+use crate::text::escape::is_plain;
 
 /// The environment variable that holds the name of the shell that asks what can follow.
 pub const ASKED_BY: &str = "QUORAL_COMPLETE";

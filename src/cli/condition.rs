@@ -10,11 +10,11 @@ use clap::Args;
 use quoral_client::{Conditional, Stamp, Verdict};
 use serde_json::{Map, Value};
 
-use super::escape::excerpt;
 use super::global::Global;
 use super::output::{self, CliError, CliResult, Exit};
 use super::request::{key_object, millis, show_key, siblings_json};
 use crate::proto;
+use crate::text::escape::excerpt;
 use crate::types::ids::RequestId;
 use crate::types::key::Key;
 

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use serde_json::json;
 
-use super::escape::printable;
 use super::global::Global;
 use super::output::{self, CliError, CliResult, Exit};
 use crate::node::config::{Checked, ConfigError};
 use crate::node::lifecycle::security::check_files;
+use crate::text::escape::printable;
 
 /// Check or show the configuration of a node.
 #[derive(Debug, Subcommand)]

@@ -22,9 +22,9 @@ use super::output::{self, CliError, CliResult, Exit};
 use super::pages::{Known, Pages};
 use super::progress::Progress;
 use super::request::keyspace;
-use super::rows;
 use super::scan::scan_level;
 use crate::proto::{ScanRequest, ScanResponse};
+use crate::text::rows;
 use crate::types::key::Position;
 use crate::types::policy::Level;
 

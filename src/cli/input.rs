@@ -18,8 +18,6 @@ use crate::types::limits::ROW_LINE_BYTES;
 /// A file, a pipe, or a decoder of one of them.
 pub type Stream = Box<dyn Read + Send>;
 
-/// What Windows programs put before UTF-8 text.
-pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 const READ_BYTES: usize = 256 << 10;
 
 /// The first bytes of files that are easily mistaken for input, and what to say about them.

@@ -12,12 +12,12 @@ use serde_json::json;
 
 use super::columns::{self, WIDTH};
 use super::completion::quoted;
-use super::escape::printable;
 use super::global::Global;
 use super::output::{self, CliError, CliResult, Exit};
 use super::status;
 use crate::net::tls::key::{ClusterKeys, KeyError, Step};
 use crate::proto;
+use crate::text::escape::printable;
 
 /// The name of the secret file in the directory.
 pub(super) const KEY_FILE: &str = "cluster.key";

@@ -7,7 +7,7 @@
 //!
 //! Text: `get` writes the value as it is. On a terminal a newline follows, so that the prompt of the shell stands on
 //! a line of its own; in a pipe or a file nothing follows. `get --all` writes one line for each sibling, escaped as
-//! [`super::escape`] says. JSON: parts that are not UTF-8 are in base64, in a field whose
+//! [`crate::text::escape`] says. JSON: parts that are not UTF-8 are in base64, in a field whose
 //! name ends in `_b64`. Contexts are always in base64.
 
 use std::ffi::OsString;
@@ -22,7 +22,6 @@ use serde_json::{Value, json};
 
 use super::client::{Client, Kv};
 use super::condition::{self, ConditionArgs};
-use super::escape::{escape, excerpt};
 use super::global::Global;
 use super::outfile;
 use super::output::{self, CliError, CliResult, Exit, Op};
@@ -31,6 +30,7 @@ use super::request::{
     put_level, read_level, show_key, siblings_json,
 };
 use crate::proto;
+use crate::text::escape::{escape, excerpt};
 use crate::types::error::Invalid;
 use crate::types::ids::RequestId;
 use crate::types::key::Key;

@@ -16,7 +16,6 @@ pub mod condition;
 pub mod config;
 pub mod dev;
 pub mod dump;
-pub mod escape;
 pub mod explain;
 pub mod give_up;
 pub mod global;
@@ -40,7 +39,6 @@ pub mod reader;
 pub mod repair;
 mod repeats;
 pub mod request;
-pub mod rows;
 pub mod scan;
 mod script;
 pub mod sender;
@@ -48,6 +46,7 @@ pub mod serve;
 pub mod shell;
 pub mod signals;
 pub mod status;
+pub mod top;
 pub mod touch;
 pub mod user;
 pub mod watch;
@@ -127,6 +126,7 @@ enum Verb {
     Cluster(cluster::ClusterVerb),
     Transfers(cluster::TransfersArgs),
     Workers(workers::WorkersArgs),
+    Top(top::TopArgs),
     // These verbs decide who may do what.
     #[command(subcommand)]
     Key(key::KeyVerb),
@@ -175,7 +175,7 @@ fn run(arguments: &[OsString], shell: Option<&Global>) -> Exit {
         // The error repeats an argument, which may come from a script. clap would pass its escape sequences on.
         Err(error)
             if error.use_stderr()
-                && arguments.iter().any(|word| !escape::is_plain(&word.to_string_lossy())) =>
+                && arguments.iter().any(|word| !crate::text::escape::is_plain(&word.to_string_lossy())) =>
         {
             output::note(error.to_string().trim_end());
             return Exit::Usage;
@@ -247,6 +247,7 @@ impl Verb {
             Verb::GiveUp(args) => args.run(global),
             Verb::Cluster(verb) => global.run(verb.run(global)),
             Verb::Transfers(args) => global.run(args.run(global)),
+            Verb::Top(args) => global.run(args.run(global)),
             Verb::Workers(args) => global.run(args.run(global)),
             Verb::Key(verb) => global.run(verb.run(global)),
             Verb::User(verb) => global.run(verb.run(global)),

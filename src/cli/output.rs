@@ -20,9 +20,11 @@ use prost::Message as _;
 use serde_json::{Map, Value, json};
 use tonic::{Code, Status};
 
-use super::escape::{printable, write_json};
 use crate::proto;
+use crate::text::escape::{printable, write_json};
+pub use crate::text::rows::parse_base64;
 use crate::types::error::{Applied, Invalid};
+use crate::wire::failure::code_name;
 
 /// The format in which answers are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
@@ -410,29 +412,6 @@ fn describe(status: &Status, applied: Applied, op: Op) -> String {
     }
 }
 
-/// The name of a gRPC code in the protocol.
-pub fn code_name(code: Code) -> &'static str {
-    match code {
-        Code::Ok => "OK",
-        Code::Cancelled => "CANCELLED",
-        Code::Unknown => "UNKNOWN",
-        Code::InvalidArgument => "INVALID_ARGUMENT",
-        Code::DeadlineExceeded => "DEADLINE_EXCEEDED",
-        Code::NotFound => "NOT_FOUND",
-        Code::AlreadyExists => "ALREADY_EXISTS",
-        Code::PermissionDenied => "PERMISSION_DENIED",
-        Code::ResourceExhausted => "RESOURCE_EXHAUSTED",
-        Code::FailedPrecondition => "FAILED_PRECONDITION",
-        Code::Aborted => "ABORTED",
-        Code::OutOfRange => "OUT_OF_RANGE",
-        Code::Unimplemented => "UNIMPLEMENTED",
-        Code::Internal => "INTERNAL",
-        Code::Unavailable => "UNAVAILABLE",
-        Code::DataLoss => "DATA_LOSS",
-        Code::Unauthenticated => "UNAUTHENTICATED",
-    }
-}
-
 /// Writes to stdout and flushes it. If stdout is closed, the error has no message.
 pub fn print(bytes: impl AsRef<[u8]>) -> Result<(), CliError> {
     let mut out = io::stdout().lock();
@@ -484,11 +463,6 @@ pub fn insert_bytes(object: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
 /// Encodes a context in base64. It is printed in this form, and `--context` accepts it.
 pub fn context_text(context: &[u8]) -> String {
     BASE64.encode(context)
-}
-
-/// Decodes base64. The error names `field`.
-pub fn parse_base64(field: &str, text: &str) -> Result<Vec<u8>, Invalid> {
-    BASE64.decode(text).map_err(|e| Invalid::new(field, format!("is not base64: {e}")))
 }
 
 /// Writes bytes for a message: as text if they are UTF-8, otherwise as `base64:` and the encoded bytes.

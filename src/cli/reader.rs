@@ -22,9 +22,9 @@ use tokio::sync::mpsc;
 use self::json::Json;
 use self::table::Table;
 use super::checkpoint::LoadPoint;
-use super::escape::excerpt;
 use super::input::{Stream, Text};
-use super::rows::{self, Row};
+use crate::text::escape::excerpt;
+use crate::text::rows::{self, Row};
 use crate::types::error::Invalid;
 
 /// The largest number of rows in a batch.

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use serde_json::{Map, Value};
 
 use super::client::{Client, Kv, Users};
-use super::escape::excerpt;
 use super::output::{self, CliError, Exit, Op};
 use crate::proto;
+use crate::text::escape::excerpt;
 use crate::types::error::Invalid;
 use crate::types::key::Key;
 use crate::types::policy::{Conflicts, Level};

@@ -1,6 +1,6 @@
 //! `scan`: reads a range of sort keys of one partition key, or a whole keyspace, as a stream.
 //!
-//! Text: one line for each value, `key<TAB>sort<TAB>value`, each part escaped as [`super::escape`] says. A
+//! Text: one line for each value, `key<TAB>sort<TAB>value`, each part escaped as [`crate::text::escape`] says. A
 //! key with siblings has a line for each of them. JSON: one line for each key,
 //! `{"key","sort","siblings","context"}`.
 //!
@@ -13,12 +13,12 @@ use std::io::{self, BufWriter, Write};
 use clap::Args;
 use serde_json::json;
 
-use super::escape::{escape, write_json};
 use super::global::{Global, whole};
 use super::output::{self, CliError, CliResult, Exit};
 use super::pages::{Known, Pages};
 use super::request::{arg_bytes, key_object, siblings_json, wire_level};
 use crate::proto;
+use crate::text::escape::{escape, write_json};
 use crate::types::error::Invalid;
 use crate::types::key::check_partition_key;
 use crate::types::limits;

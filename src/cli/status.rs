@@ -3,10 +3,7 @@
 //! The text begins with a [`verdict`]: whether clients can read and write. A table of the nodes follows, and then the
 //! [`notes`]: one for each thing that needs attention. It fits into 80 columns.
 
-mod json;
-mod notes;
 mod rates;
-pub(super) mod verdict;
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -14,15 +11,17 @@ use std::time::Duration;
 use clap::Args;
 use tokio::time::Instant;
 
-use self::json::{proved, to_json};
 use self::rates::Rates;
 use super::client::Client;
 use super::columns::{self, WIDTH, show_size};
-use super::escape::printable;
 use super::global::Global;
 use super::output::{self, CliError, CliResult, Exit, Op};
 use super::request::who_am_i;
+use crate::frontend::status::json::{proved, to_json};
+use crate::frontend::status::notes;
+pub(super) use crate::frontend::status::verdict;
 use crate::proto;
+use crate::text::escape::printable;
 use crate::types::time::WallMs;
 
 /// How often `--watch` shows the state again.

@@ -8,7 +8,7 @@
 //! 1. Over the limit, a call is refused. Its front end answers with [`overloaded`].
 //! 2. A client that has fewer calls in progress than its share of the limit is accepted all the same, up to
 //!    twice the limit. So a client that floods the node does not shut out the others. A client is a
-//!    connection.
+//!    connection in gRPC, and an IP address in HTTP, where each call in progress has its own connection.
 //! 3. A call counts until its client has received the answer or is gone. So do the bytes that the call has
 //!    found ([`HeldBytes`]). A client may have a quarter of the node's bytes unread. Over that, its gets,
 //!    batches and scans are refused, and what they have already found is refused, too. So a client that does
@@ -30,6 +30,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use crate::api::batch::{ItemDone, ItemOutcome};
 use crate::api::{HeldBytes, KvHandler};
 use crate::types::error::{Cause, Failure};
 use crate::types::limits::RETRY_DELAY;
@@ -339,7 +340,7 @@ pub fn overloaded() -> Failure {
 }
 
 /// Counts bytes that a call has found as unread: for the node, and also for the client if it is known.
-pub fn hold<H: KvHandler>(
+pub fn hold<H: KvHandler + ?Sized>(
     node: &H,
     call: Option<&Arc<AdmittedCall>>,
     bytes: usize,
@@ -349,6 +350,21 @@ pub fn hold<H: KvHandler>(
         None => None,
     };
     Ok(HeldBytes { guard: Arc::new((node.hold(bytes, false)?, own)) })
+}
+
+/// Counts what a batch has found. If that is too much, its writes still succeed. Its gets and failed conditions get an error, and
+/// the client can repeat them.
+pub fn hold_batch<H: KvHandler + ?Sized>(
+    node: &H,
+    call: &Arc<AdmittedCall>,
+    outcomes: &mut [ItemOutcome],
+) -> Result<HeldBytes, Failure> {
+    hold(node, Some(call), outcomes.iter().flatten().map(ItemDone::bytes).sum()).or_else(|failure| {
+        let has_read = |done: &ItemDone| matches!(done, ItemDone::Get(_)) || done.bytes() > 0;
+        let found = outcomes.iter_mut().filter(|outcome| outcome.as_ref().is_ok_and(has_read));
+        found.for_each(|outcome| *outcome = Err(failure.clone()));
+        node.hold(0, true)
+    })
 }
 
 #[cfg(test)]

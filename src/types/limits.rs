@@ -42,6 +42,8 @@ pub const CLUSTER_NAME_DEFAULT: &str = "quoral";
 pub const NAME_BYTES: usize = 64;
 /// The most keyspaces in a cluster map. There is a limit because the map is always sent as a whole.
 pub const KEYSPACES_MAX: usize = 1_000;
+/// The most keyspaces whose requests the metrics count by name. Each costs Prometheus nine series for each node.
+pub const KEYSPACES_IN_METRICS: usize = 100;
 /// The most nodes in a cluster map.
 pub const NODES_MAX: usize = 1_000;
 /// The most members that vote on cluster maps, after the first change of the cluster's nodes. With nine voters in
@@ -447,9 +449,13 @@ pub const STAMP_CACHE_BYTES_MAX: u64 = 256 << 30;
 /// more CPU time to the disk.
 pub const RUNTIME_THREADS_MAX: usize = 64;
 
-/// The most open connections to the HTTP port. A further one replaces the oldest. The port is for a few
-/// programs that monitor the node, not for clients.
+/// The connections to the HTTP port that are reserved for programs that monitor the node. A further one replaces the oldest.
 pub const HTTP_CONNECTIONS: usize = 64;
+/// The most bytes of an HTTP request before its body. A scan with the longest keys and cursor needs half of them.
+pub const HTTP_HEAD_BYTES: usize = 32 << 10;
+/// The time in which an HTTP client must read its answer and send the next headers. Many proxies keep a connection for a minute,
+/// and must be the first to close it.
+pub const HTTP_IDLE: Duration = Duration::from_secs(75);
 /// The most connections to the client port that have not logged in, if the node requires logins. They also get at most a quarter
 /// of the port's places.
 pub const STRANGER_CONNECTIONS: usize = 256;
@@ -501,6 +507,17 @@ pub const GOSSIP_ADDRESS_BYTES: usize = 260;
 /// How many nodes gossip remembers, including dead ones. Further nodes are ignored. It is twice the number of
 /// nodes in a map.
 pub const GOSSIP_MEMBERS_MAX: usize = 2 * NODES_MAX;
+
+/// The most rows in each list of `top`.
+pub const TOP_ROWS: usize = 20;
+/// How many busy keys and keyspaces a node reports. They are more than are shown, because the sum over all nodes decides.
+pub const TOP_REPORTED: usize = 64;
+/// How many keys a node counts at a time. That finds each key with 0.4 % of its requests.
+pub const TOP_COUNTED_KEYS: usize = 256;
+/// The most waits that are kept of one request. Only a scan over many partitions asks more nodes.
+pub const TOP_WAITS: usize = 32;
+/// The longest encoded report of a node for `top`. It has room for full lists of the longest keys.
+pub const TOP_REPORT_BYTES: usize = 128 << 10;
 
 // How the limits must relate to each other.
 const _: () = assert!(VALUE_BYTES_DEFAULT <= VALUE_BYTES_MAX);

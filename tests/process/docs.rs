@@ -16,6 +16,7 @@
 mod examples;
 
 use std::fs::File;
+use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -209,6 +210,13 @@ fn the_examples_of_the_documentation_work() {
                 std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(&page)).expect(&page);
             let examples = examples(&text).unwrap_or_else(|error| panic!("{page}: {error}"));
             count += examples.len();
+            if page == "docs/http.md"
+                && !["curl", "jq"].iter().all(|tool| Command::new(tool).arg("--version").output().is_ok())
+            {
+                // The test harness would hide the output of `eprintln`.
+                let _ = writeln!(std::io::stderr(), "SKIPPED: {page}, whose examples need curl and jq");
+                continue;
+            }
             let is_compiled = page == "docs/clients.md";
             assert!(
                 is_compiled || !text.contains("```rust"),

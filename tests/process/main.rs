@@ -36,12 +36,15 @@ mod grpc_rules;
 mod hangups;
 mod health;
 mod hints;
+mod http;
 mod identity;
 mod keyspaces;
 mod late;
 mod library;
 mod load;
+mod logs;
 mod members;
+mod metrics;
 #[path = "../rooms/mounts.rs"]
 mod mounts;
 mod offered;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::cluster::{BINARY, Cluster, Node, cli, http_get, said};
 
 /// Starts a node whose process may have at most `files` open files.
-fn start_with_files(node: &mut Node, files: u32) {
+pub fn start_with_files(node: &mut Node, files: u32) {
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", &format!("ulimit -n {files} && exec \"$0\" \"$@\""), BINARY]);
     node.start_as(shell, File::create(&node.log).expect("a log").into());

@@ -10,10 +10,10 @@ use super::fill::Source;
 use super::last_events::key_hash;
 use super::manifest::{Saved, Settings};
 use crate::cli::columns::count;
-use crate::cli::escape::excerpt;
 use crate::cli::output::{CliError, Exit, note};
 use crate::proto::{CreateKeyspaceRequest, KeyspaceInfo, UpdateKeyspaceRequest};
 use crate::ring::layout::DEFAULT_KEYSPACE;
+use crate::text::escape::excerpt;
 
 /// `default` is closed under this name until it is known to be empty. A restore that is stopped before that must check it again.
 const UNCHECKED: &str = "not-known-to-be-empty";

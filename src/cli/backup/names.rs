@@ -6,7 +6,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cli::escape::excerpt;
+use crate::text::escape::excerpt;
 use crate::types::policy::check_name;
 use crate::types::time::WallMs;
 

@@ -15,7 +15,7 @@ use super::plan::Plan;
 use super::schedule::Schedule;
 use super::way::Way;
 use super::workload::{Draw, Operation};
-use crate::cli::output::code_name;
+use crate::wire::failure::code_name;
 
 /// How long an answer may take to arrive after the deadline of its request.
 const GRACE: Duration = Duration::from_millis(500);

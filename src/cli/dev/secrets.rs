@@ -11,11 +11,11 @@ use tokio::time::{Instant, sleep};
 
 use crate::cli::client::{Access, Client, Users};
 use crate::cli::completion::quoted;
-use crate::cli::escape::printable;
 use crate::cli::key::{self, CA_FILE, KEY_FILE, files};
 use crate::cli::output::{self, CliError, Exit, Op};
 use crate::cli::request::who_am_i;
 use crate::proto;
+use crate::text::escape::printable;
 use crate::types::limits::TIMEOUT_DEFAULT;
 
 /// The key file, as the configuration of a node names it.

@@ -274,6 +274,7 @@ fn config_text(nodes: &[BootstrapNode], number: usize, partitions: u32) -> Resul
         "# Written by `quoral dev`, which does not change it again.\n\
          [node]\nid = \"{}\"\nname = {}\nzone = {}\ndata_dir = \"data\"\n\n\
          [listen]\nclient = \"{}\"\npeer = \"{peer}\"\nhttp = \"{}\"\n\n\
+         [http]\napi = true\n\n\
          [bootstrap]\npartitions = {partitions}\nnodes = [\n",
         own.id,
         quoted(&own.name),

@@ -13,10 +13,10 @@
 use serde_json::{Map, Value, json};
 
 use super::offline::{FoundRecord, KeyLocation, Offline};
-use crate::cli::escape::excerpt;
 use crate::cli::explain::key_text;
 use crate::cli::output;
 use crate::replica::stored::{Line, Stored};
+use crate::text::escape::excerpt;
 use crate::types::ids::NodeId;
 use crate::types::key::Key;
 use crate::types::time::WallMs;

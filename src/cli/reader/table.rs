@@ -7,9 +7,9 @@ use std::io;
 
 use csv_core::{ReadFieldResult, ReaderBuilder};
 
-use crate::cli::escape::excerpt;
 use crate::cli::input::{Text, invalid};
-use crate::cli::rows::{self, Row};
+use crate::text::escape::excerpt;
+use crate::text::rows::{self, Row};
 use crate::types::error::Invalid;
 use crate::types::limits::ROW_FIELDS_MAX;
 

@@ -6,9 +6,9 @@ use std::os::unix::ffi::OsStringExt as _;
 use clap::Args;
 use serde_json::{Map, Value, json};
 
-use crate::cli::escape::{escape, printable};
 use crate::cli::output::{self, CliError};
 use crate::proto;
+use crate::text::escape::{escape, printable};
 use crate::types::time::WallMs;
 
 // A doc comment here would replace the description of each verb that has these options.

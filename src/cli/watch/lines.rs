@@ -7,10 +7,10 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::cli::escape::{escape, write_json};
 use crate::cli::output::context_text;
 use crate::cli::request::{key_object, siblings_json};
 use crate::proto::{Change, WatchResponse};
+use crate::text::escape::{escape, write_json};
 use crate::types::time::WallMs;
 
 /// A node sends about ten marks a second, also when nothing changes.

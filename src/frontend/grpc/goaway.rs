@@ -11,7 +11,7 @@ use tokio::sync::watch;
 /// client keeps a stream open or does not answer.
 const CLOSED_WITHIN: Duration = Duration::from_millis(250);
 
-/// The signal to all connections of the client port. All clones are the same signal.
+/// The signal to all connections of clients, also on the HTTP port. All clones are the same signal.
 #[derive(Clone, Default)]
 pub struct GoAway(watch::Sender<bool>);
 

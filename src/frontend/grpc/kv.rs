@@ -13,10 +13,9 @@ use super::call::{Call, split};
 use super::convert;
 use super::direct::{DirectAnswer, DirectCall, DirectCalls};
 use super::session::{self, Answers};
-use crate::api::batch::ItemDone;
 use crate::api::valid::Valid;
 use crate::api::{HeldBytes, KvHandler, ScanEntry, ScanPage, ScanRequest, WriteDone, WriteRequest};
-use crate::frontend::admission::hold;
+use crate::frontend::admission::{hold, hold_batch};
 use crate::proto::{self, kv_server::Kv};
 use crate::types::error::Invalid;
 use crate::wire::conditional::{ConditionalMessage, conditional_response};
@@ -247,15 +246,7 @@ impl<H: KvHandler> Kv for KvService<H> {
         let request = batch::batch_request(message, call.time, self.node.value_limit());
         let outcomes = self.node.batch(&call.caller, request.map_err(|f| convert::status(&f))?).await;
         let mut outcomes = outcomes.map_err(|f| convert::status(&f))?;
-        let found = outcomes.iter().flatten().map(ItemDone::bytes).sum();
-        let held = hold(&*self.node, Some(&call.admitted), found).or_else(|failure| {
-            // If the result is too large to hold, the writes of the batch still succeed. Its gets and failed conditions
-            // get an error, and the client can repeat them.
-            let has_read = |done: &ItemDone| matches!(done, ItemDone::Get(_)) || done.bytes() > 0;
-            let found = outcomes.iter_mut().filter(|outcome| outcome.as_ref().is_ok_and(has_read));
-            found.for_each(|outcome| *outcome = Err(failure.clone()));
-            self.node.hold(0, true)
-        });
+        let held = hold_batch(&*self.node, &call.admitted, &mut outcomes);
         let mut response = Response::new(batch::batch_response(outcomes));
         response.extensions_mut().insert(held.map_err(|f| convert::status(&f))?);
         Ok(response)

@@ -1,31 +1,18 @@
 //! HTTP for programs that monitor a node: `/healthz`, `/readyz` and `/metrics`.
 //!
-//! This server uses the listeners of `src/net`, so it also runs in the simulator. Healthy and ready are
-//! different: a node that waits for its peers is healthy and must not be restarted, but it is not ready.
+//! Healthy and ready are different: a node that waits for its peers is healthy and must not be restarted, but it is not ready.
 //!
-//! Every request is answered at once, even if other programs hold connections. When there are
-//! `HTTP_CONNECTIONS` connections, each new one replaces the oldest one. A monitoring program whose idle
-//! connection was closed opens another one.
-//!
-//! This port changes nothing. The two health checks need neither TLS nor a login, because probes have no secrets. `/metrics` needs
-//! the right `monitor`.
+//! The two health checks need neither TLS nor a login, because probes have no secrets. `/metrics` needs the right `monitor`.
 
-use std::future::Future;
-use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
-use axum::Router;
-use axum::extract::connect_info::Connected;
-use axum::extract::{ConnectInfo, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use axum::serve::IncomingStream;
-use tokio::sync::mpsc;
+use axum::{Extension, Router};
 
 use crate::api::Guarded;
-use crate::net::transport::Connection;
 use crate::security::login::{Caller, Transport};
 use crate::types::error::Cause;
 
@@ -37,21 +24,8 @@ pub trait HttpState: Guarded {
     fn metrics(&self) -> String;
 }
 
-/// Serves the three pages on `connections` until `shutdown` is done. Requests that are in progress at that time
-/// are still answered.
-pub async fn serve_http(
-    state: Arc<dyn HttpState>,
-    connections: mpsc::Receiver<Connection>,
-    shutdown: impl Future<Output = ()> + Send + 'static,
-) {
-    let pages = router(state).into_make_service_with_connect_info::<Client>();
-    let served = axum::serve(Accepted(connections), pages).with_graceful_shutdown(shutdown);
-    if let Err(error) = served.await {
-        tracing::warn!(%error, "the HTTP listener stopped");
-    }
-}
-
-fn router(state: Arc<dyn HttpState>) -> Router {
+/// The three routes.
+pub fn router(state: Arc<dyn HttpState>) -> Router {
     Router::new()
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(ready))
@@ -68,13 +42,11 @@ async fn ready(State(state): State<Arc<dyn HttpState>>) -> impl IntoResponse {
 
 async fn metrics(
     State(state): State<Arc<dyn HttpState>>,
-    ConnectInfo(Client(connection)): ConnectInfo<Client>,
+    Extension(caller): Extension<Caller>,
     headers: HeaderMap,
 ) -> Response {
-    let caller = connection.with_header(headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes));
     let Err(failure) = state.guard().monitor(&caller, "metrics") else {
-        let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-        return ([(header::CONTENT_TYPE, kind)], state.metrics()).into_response();
+        return super::metrics::answer(&headers, state.metrics());
     };
     let text = match caller.transport {
         Transport::Forbidden => "this page needs https, and a token with the right `monitor`\n".to_owned(),
@@ -89,46 +61,20 @@ async fn metrics(
     }
 }
 
-/// The connections of the port, in the form that axum needs.
-struct Accepted(mpsc::Receiver<Connection>);
-
-/// The other end of a connection.
-#[derive(Clone)]
-struct Client(Caller);
-
-impl Connected<IncomingStream<'_, Accepted>> for Client {
-    fn connect_info(stream: IncomingStream<'_, Accepted>) -> Client {
-        Client(stream.io().caller.clone())
-    }
-}
-
-impl axum::serve::Listener for Accepted {
-    type Io = Connection;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (Connection, SocketAddr) {
-        // The port closes only when the node stops.
-        let Some(connection) = self.0.recv().await else { return std::future::pending().await };
-        let address = connection.caller.address;
-        (connection, address)
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        // axum uses this address only for the debug text of a server. The listener does not know its address.
-        Ok(SocketAddr::from(([0, 0, 0, 0], 0)))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::sync::Mutex;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::sync::mpsc;
 
     use crate::api::guard::Guard;
+    use crate::frontend::grpc::goaway::GoAway;
+    use crate::frontend::http::server::serve;
     use crate::net::connections::tests::port;
+    use crate::net::transport::Connection;
     use crate::telemetry::process::ProcessMetrics;
-    use crate::types::limits::HTTP_CONNECTIONS;
+    use crate::types::limits::{HTTP_CONNECTIONS, HTTP_IDLE};
 
     struct Fake(Mutex<Result<String, String>>, Guard);
 
@@ -168,10 +114,8 @@ mod tests {
     async fn the_pages_say_how_the_node_is() {
         let (to, port) = open_port();
         let state = Arc::new(Fake(Mutex::new(Err("waiting for peers".into())), Guard::open()));
-        let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-        let served = tokio::spawn(serve_http(state.clone(), port, async {
-            let _ = stopped.await;
-        }));
+        let go_away = GoAway::default();
+        tokio::spawn(serve(port, router(state.clone()), None, go_away.clone()));
         let answer = ask(&to, "/readyz").await;
         assert!(answer.starts_with("HTTP/1.1 503") && answer.ends_with("waiting for peers\n"), "{answer}");
         assert!(ask(&to, "/healthz").await.starts_with("HTTP/1.1 200"));
@@ -179,17 +123,34 @@ mod tests {
         let answer = ask(&to, "/readyz").await;
         assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with("ready\n"), "{answer}");
         let answer = ask(&to, "/metrics").await;
-        assert!(answer.contains("openmetrics") && answer.ends_with("# EOF\n"), "{answer}");
+        assert!(answer.contains("quoral_up 1\n"), "{answer}");
         assert!(ask(&to, "/other").await.starts_with("HTTP/1.1 404"));
-        stop.send(()).expect("still served");
-        served.await.expect("stops when told");
+        go_away.send().await;
+        assert!(ask(&to, "/healthz").await.starts_with("HTTP/1.1 200"), "a node that stops is still healthy");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_clients_lose_their_connections() {
+        let (to, port) = open_port();
+        let state = Arc::new(Fake(Mutex::new(Ok("ready".into())), Guard::open()));
+        tokio::spawn(serve(port, router(state), None, GoAway::default()));
+        // The answer to the last one does not fit into the pipe, and is never read.
+        for said in ["", "GET /hea", "GET /metrics HTTP/1.1\r\nhost: q\r\n\r\n"] {
+            let (mut near, far) = tokio::io::duplex(64);
+            to.send(far).await.expect("the server takes it");
+            near.write_all(said.as_bytes()).await.expect("it is open");
+            tokio::time::sleep(HTTP_IDLE * 9 / 10).await;
+            near.write_all(b"G").await.expect("it is still open");
+            tokio::time::sleep(HTTP_IDLE / 5).await;
+            near.write_all(b"E").await.expect_err("single bytes don't keep it open");
+        }
     }
 
     #[tokio::test(start_paused = true)]
     async fn connections_that_are_held_make_nobody_wait() {
         let (to, port) = open_port();
         let state = Arc::new(Fake(Mutex::new(Ok("ready".into())), Guard::open()));
-        let served = tokio::spawn(serve_http(state, port, std::future::pending()));
+        let served = tokio::spawn(serve(port, router(state), None, GoAway::default()));
         let began = tokio::time::Instant::now();
         let mut held = Vec::new();
         for number in 0..3 * HTTP_CONNECTIONS {

@@ -1,3 +1,16 @@
-//! HTTP for programs that monitor a node: health checks and metrics.
+//! The HTTP port.
+//!
+//! - [`server`] serves the connections, and names the caller of each request.
+//! - [`health`] answers programs that monitor the node.
+//! - [`page`] shows people how the cluster is.
+//! - [`kv`] reads and writes keys, if the configuration has `http.api`.
+//! - [`origin`] keeps foreign web sites out, [`query`] reads parameters, and [`problem`] makes the answers for errors.
 
 pub mod health;
+pub mod kv;
+mod metrics;
+pub mod origin;
+pub mod page;
+pub mod problem;
+pub mod query;
+pub mod server;

@@ -38,8 +38,9 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 pub use self::parts::{
-    BootstrapConfig, BootstrapNode, ClockConfig, Config, HintsConfig, LimitsConfig, ListenConfig, LogConfig,
-    NodeConfig, RepairConfig, RuntimeConfig, SecurityConfig, StorageConfig, UpgradeConfig,
+    BootstrapConfig, BootstrapNode, ClockConfig, Config, HintsConfig, HttpConfig, LimitsConfig, ListenConfig,
+    LogConfig, LogFormat, NodeConfig, RepairConfig, RuntimeConfig, SecurityConfig, StorageConfig,
+    UpgradeConfig,
 };
 use self::values::Values;
 pub use self::values::{Problem, Source};
@@ -55,7 +56,7 @@ struct Key {
 }
 
 /// All keys, in the order in which `config show` prints them.
-const KEYS: [Key; 48] = {
+const KEYS: [Key; 51] = {
     const fn key(
         section: &'static str,
         name: &'static str,
@@ -86,6 +87,15 @@ const KEYS: [Key; 48] = {
         key("listen", "advertise_peer", "host:port at which other nodes reach this one", |c| {
             quote(c.listen.advertised_peer())
         }),
+        key("http", "api", "whether listen.http also reads and writes keys, below /v1", |c| {
+            c.http.api.to_string()
+        }),
+        key(
+            "http",
+            "hosts",
+            "further host names by which callers without a login may reach the page and /v1",
+            |c| toml::Value::from(c.http.hosts.clone()).to_string(),
+        ),
         key("bootstrap", "cluster", "name of the cluster", |c| quote(&c.bootstrap.cluster)),
         key("bootstrap", "partitions", "number of partitions, a power of two; can't be changed later", |c| {
             c.bootstrap.partitions.to_string()
@@ -207,6 +217,7 @@ const KEYS: [Key; 48] = {
             "error, warn, info, debug, trace or off; or several target=level, separated by commas",
             |c| quote(&c.log.level),
         ),
+        key("log", "format", "\"text\", or \"json\" for one object a line", |c| quote(c.log.format.name())),
         key(
             "upgrade",
             "settle_ms",

@@ -17,6 +17,8 @@ pub struct Config {
     pub node: NodeConfig,
     /// `[listen]`
     pub listen: ListenConfig,
+    /// `[http]`
+    pub http: HttpConfig,
     /// `[bootstrap]`
     pub bootstrap: BootstrapConfig,
     /// `[limits]`
@@ -37,6 +39,15 @@ pub struct Config {
     pub upgrade: UpgradeConfig,
     /// `[security]`
     pub security: SecurityConfig,
+}
+
+/// What the HTTP port serves, and to whom.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct HttpConfig {
+    /// Whether it reads and writes keys. This is off by default, so that an upgrade opens nothing.
+    pub api: bool,
+    /// Names that the header `Host` may have, besides those that the node knows for itself.
+    pub hosts: Vec<String>,
 }
 
 /// TLS, logins and the audit log.
@@ -265,4 +276,29 @@ pub struct UpgradeConfig {
 pub struct LogConfig {
     /// A level, or `target=level` for some targets, separated by commas.
     pub level: String,
+    /// The audit log is JSON in any case.
+    pub format: LogFormat,
+}
+
+/// The form of the log's lines.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum LogFormat {
+    #[default]
+    Text,
+    Json,
+}
+
+impl LogFormat {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            LogFormat::Text => "text",
+            LogFormat::Json => "json",
+        }
+    }
+
+    pub(super) fn parse(text: &str) -> Result<LogFormat, String> {
+        let found = [LogFormat::Text, LogFormat::Json].into_iter().find(|format| format.name() == text);
+        found.ok_or_else(|| format!("must be \"text\" or \"json\", not {text:?}"))
+    }
 }

@@ -13,8 +13,8 @@ use std::path::Path;
 use std::str::FromStr;
 
 use super::parts::{
-    BootstrapConfig, BootstrapNode, ClockConfig, Config, HintsConfig, LimitsConfig, ListenConfig, LogConfig,
-    NodeConfig, RepairConfig, RuntimeConfig, StorageConfig, UpgradeConfig,
+    BootstrapConfig, BootstrapNode, ClockConfig, Config, HintsConfig, HttpConfig, LimitsConfig, ListenConfig,
+    LogConfig, LogFormat, NodeConfig, RepairConfig, RuntimeConfig, StorageConfig, UpgradeConfig,
 };
 use super::values::{Source, Values};
 use super::{memory, security};
@@ -106,10 +106,16 @@ pub(crate) fn read(values: &mut Values, file: &Path) -> Option<Config> {
             .unwrap_or(millis(limits::UPGRADE_SETTLE_DEFAULT)),
     };
     let level = values.parsed("log.level", check_level).unwrap_or_else(|| "info".into());
+    let format = values.parsed("log.format", LogFormat::parse).unwrap_or_default();
     let security = security::read(values, file);
+    let http = HttpConfig {
+        api: values.flag("http.api").unwrap_or(false),
+        hosts: values.texts("http.hosts", security::host_name),
+    };
     let config = Config {
         node: node?,
         listen: listen?,
+        http,
         bootstrap: bootstrap?,
         limits,
         clock,
@@ -117,7 +123,7 @@ pub(crate) fn read(values: &mut Values, file: &Path) -> Option<Config> {
         repair,
         storage,
         runtime: RuntimeConfig { threads },
-        log: LogConfig { level },
+        log: LogConfig { level, format },
         upgrade,
         security,
     };

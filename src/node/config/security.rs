@@ -57,7 +57,7 @@ pub(super) fn read(values: &mut Values, file: &Path) -> SecurityConfig {
     security
 }
 
-fn host_name(text: &str) -> Result<String, String> {
+pub(super) fn host_name(text: &str) -> Result<String, String> {
     match ServerName::try_from(text.strip_prefix("*.").unwrap_or(text)) {
         Ok(_) => Ok(text.to_owned()),
         Err(_) => Err(format!("must be a host name or an IP address, without a port, not {text:?}")),
@@ -65,8 +65,8 @@ fn host_name(text: &str) -> Result<String, String> {
 }
 
 impl Config {
-    /// The settings of TLS, if the node has a key.
-    pub fn tls(&self) -> Option<Settings> {
+    /// The host names and IP addresses of this node.
+    pub fn own_names(&self) -> Vec<String> {
         let (security, listen) = (&self.security, &self.listen);
         let listed = self.bootstrap.nodes.iter().filter(|node| node.id == self.node.id);
         let addresses = [listen.advertised_client(), listen.advertised_peer()]
@@ -79,10 +79,16 @@ impl Config {
         names.extend(
             addresses.filter_map(host).chain(ips.map(|ip| ip.to_string())).chain(security.names.clone()),
         );
+        names.into_iter().collect()
+    }
+
+    /// The settings of TLS, if the node has a key.
+    pub fn tls(&self) -> Option<Settings> {
+        let security = &self.security;
         Some(Settings {
             mode: security.mode,
             key_file: security.key_file.clone()?,
-            names: names.into_iter().collect(),
+            names: self.own_names(),
             certificate: security.cert_file.clone().zip(security.cert_key_file.clone()).map(Into::into),
             client_ca_file: security.client_ca_file.clone(),
         })

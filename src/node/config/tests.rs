@@ -67,6 +67,13 @@ fn defaults_are_as_documented() {
 }
 
 #[test]
+fn a_variable_that_only_begins_like_the_section_http_is_ignored() {
+    assert_eq!(check(GOOD, &[("QUORAL_HTTP_PORT", "7402")]).map(|config| config.http.api), Ok(false));
+    assert_eq!(check(GOOD, &[("QUORAL_HTTP_API", "true")]).map(|config| config.http.api), Ok(true));
+    refuses(GOOD, &[("QUORAL_HTTP_APY", "true")], &["QUORAL_HTTP_API"]);
+}
+
+#[test]
 fn an_absolute_data_dir_stays() {
     let config = check(&with("\"data\"", "\"/var/q\""), &[]).expect("good");
     assert_eq!(config.node.data_dir, Path::new("/var/q"));
@@ -115,6 +122,7 @@ fn values_out_of_bounds_are_refused_with_limit_and_value() {
     refuses(&add("[clock]\nmax_skew_ms = 0"), &[], &["is 0", "from 1"]);
     refuses(&add("[storage]\ncache_bytes = 1048575"), &[], &["storage.cache_bytes", "1048576", "1048575"]);
     refuses(&add("[runtime]\nthreads = 0"), &[], &["runtime.threads", "is 0"]);
+    refuses(&add("[log]\nformat = \"xml\""), &[], &["log.format", "xml", "json"]);
     refuses(&add("[log]\nlevel = \"inof\""), &[], &["log.level", "inof", "info"]);
     refuses(&add("[listen]\nclient = \"localhost\""), &[], &["listen.client", "localhost"]);
     refuses(&add("[listen]\nclient = \"127.0.0.1:0\""), &[], &["listen.client", "port 0"]);

@@ -157,6 +157,10 @@ impl Values {
         };
         let key = rest[section.len() + 1..].to_lowercase();
         if !known.contains(&(section, key.as_str())) {
+            // Releases without this section ignore variables like QUORAL_HTTP_PORT, so they must not stop an upgraded node.
+            if section == "http" && variables::misspelt(rest, known).is_none() {
+                return;
+            }
             self.unknown(source, section, &key, known);
             if let (Some(problem), Some(meant)) =
                 (self.problems.last_mut(), variables::nearest_in(section, rest, known))

@@ -1,5 +1,4 @@
-//! The servers of a node: gRPC for clients and operators, gRPC for other nodes, and HTTP for health checks
-//! and metrics.
+//! The servers of a node: gRPC for clients and operators, gRPC for other nodes, and HTTP.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,7 +18,9 @@ use crate::frontend::grpc::http2::{self, KeepAlive, Services};
 use crate::frontend::grpc::identity;
 use crate::frontend::grpc::kv::KvService;
 use crate::frontend::grpc::{malformed, server};
-use crate::frontend::http::health::serve_http;
+use crate::frontend::http;
+use crate::frontend::http::kv::KvApi;
+use crate::frontend::http::origin::OwnHosts;
 use crate::net::connections::BoundedListener;
 use crate::net::tls::Tls;
 use crate::node::config::Config;
@@ -34,12 +35,18 @@ use crate::telemetry::metrics::Metrics;
 use crate::telemetry::process::Port;
 use crate::types::limits::TIMEOUT_MAX;
 
+/// With `http.api`, one of this many connections for clients belongs to the HTTP port.
+const HTTP_API_PART: usize = 5;
+
 /// The ports of a node. They are bound before anything else is done.
 pub struct Ports {
     client: BoundedListener,
     peer: BoundedListener,
     http: BoundedListener,
     tls: Option<Arc<Tls>>,
+    hosts: OwnHosts,
+    /// How many connections of the HTTP port may read and write keys. It is 0 without `http.api`.
+    api_places: usize,
 }
 
 /// Binds the ports.
@@ -54,12 +61,16 @@ pub async fn bind(
         let bound = bound.map_err(|error| StartError::Port { field, at, error: error.to_string() })?;
         Ok::<_, StartError>(BoundedListener::new(bound, port, places, &metrics.process))
     };
-    let client = listen("listen.client", config.listen.client, Port::Client, shares.client).await?;
+    let api_places = if config.http.api { shares.client / HTTP_API_PART } else { 0 };
+    let client =
+        listen("listen.client", config.listen.client, Port::Client, shares.client - api_places).await?;
     Ok(Ports {
         client: if config.security.mode == Mode::Required { client.requiring_logins() } else { client },
         tls: env.tls.clone(),
         peer: listen("listen.peer", config.listen.peer, Port::Peer, shares.peer).await?,
-        http: listen("listen.http", config.listen.http, Port::Http, shares.http).await?,
+        http: listen("listen.http", config.listen.http, Port::Http, shares.http + api_places).await?,
+        hosts: OwnHosts::new([config.own_names(), config.http.hosts.clone()].concat()),
+        api_places,
     })
 }
 
@@ -97,6 +108,11 @@ pub async fn serve(
     let peers = service::builder()
         .add_service(service::server(handlers.peers))
         .add_service(server::health(peer_health));
+    let pages = http::health::router(handlers.probes)
+        .merge(http::page::router(handlers.clients.clone(), ports.hosts.clone()));
+    let api = (ports.api_places > 0).then(|| {
+        KvApi::new(handlers.clients.clone(), handlers.call_admission.clone(), ports.hosts, ports.api_places)
+    });
     let (connections, accept) = ports.client.into_channel(ports.tls.clone());
     tasks.spawn("client connections", accept);
     let services = Services {
@@ -110,7 +126,7 @@ pub async fn serve(
         services,
         handlers.call_admission,
         CLIENTS_ALIVE,
-        handlers.go_away,
+        handlers.go_away.clone(),
     );
     tasks.spawn("client server", clients);
     let (connections, accept) = ports.peer.into_channel(ports.tls.clone());
@@ -124,6 +140,6 @@ pub async fn serve(
     });
     let (connections, accept) = ports.http.into_channel(ports.tls);
     tasks.spawn("http connections", accept);
-    tasks.spawn("http server", serve_http(handlers.probes, connections, std::future::pending()));
+    tasks.spawn("http server", http::server::serve(connections, pages, api, handlers.go_away));
     Ok(())
 }

@@ -3,6 +3,7 @@
 //! When a test ends, the logs and data directories of its nodes are searched for its secrets.
 
 mod certificates;
+mod http;
 mod rights;
 mod rolling;
 mod strangers;
@@ -275,11 +276,19 @@ impl Dialer {
 
     /// The whole answer to a GET, or nothing if the connection fails.
     async fn page(&self, to: SocketAddr, path: &str) -> String {
+        self.ask(to, &format!("GET {path}"), "").await
+    }
+
+    /// The same for any method and path.
+    async fn ask(&self, to: SocketAddr, request: &str, body: &str) -> String {
+        let length = body.len();
         let login =
             self.token.as_ref().map(|token| format!("authorization: Bearer {token}\r\n")).unwrap_or_default();
         let mut answer = String::new();
         if let Ok(mut stream) = self.connect(to).await {
-            let request = format!("GET {path} HTTP/1.1\r\nhost: node\r\n{login}connection: close\r\n\r\n");
+            let request = format!(
+                "{request} HTTP/1.1\r\nhost: node\r\n{login}content-length: {length}\r\nconnection: close\r\n\r\n{body}"
+            );
             let _ = stream.write_all(request.as_bytes()).await;
             let _ = stream.read_to_string(&mut answer).await;
         }

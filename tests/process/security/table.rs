@@ -11,7 +11,7 @@ use crate::client::failure;
 
 /// The rows of the table, with the calls or pages that each stands for. Calls get an empty message, but for those in
 /// [`is_allowed`]. A call that is allowed may fail for another reason.
-const ROWS: [(&str, &[&str]); 11] = [
+const ROWS: [(&str, &[&str]); 15] = [
     ("health checks", &["/grpc.health.v1.Health/Check", "/grpc.health.v1.Health/Watch"]),
     (
         "routing",
@@ -19,7 +19,7 @@ const ROWS: [(&str, &[&str]); 11] = [
     ),
     ("get, scan", &["Kv/Get", "Kv/Scan", "Feed/Watch", "Cluster/Explain"]),
     ("put, delete", &["Kv/Put", "Kv/Delete"]),
-    ("all of `status`", &["Cluster/Hints", "Cluster/Workers", "Cluster/Plan"]),
+    ("all of `status`", &["Cluster/Hints", "Cluster/Workers", "Cluster/Top", "Cluster/Plan"]),
     (
         "change keyspaces",
         &[
@@ -46,7 +46,11 @@ const ROWS: [(&str, &[&str]); 11] = [
         ],
     ),
     ("`/healthz`", &["/healthz", "/readyz"]),
-    ("`/metrics`", &["/metrics"]),
+    ("the files of", &["/", "/page/main.js"]),
+    ("a key's replicas", &["/page/data/key?key=k"]),
+    ("`/metrics`", &["/metrics", "/page/data/cluster", "/page/data/top"]),
+    ("get and scan", &["/v1/default"]),
+    ("put and delete", &["PUT /v1/default/h", "DELETE /v1/default/h"]),
     ("the protocol between nodes", &["Peer/Hello"]),
     ("gossip", &[]),
 ];
@@ -55,6 +59,9 @@ async fn is_allowed(secured: &Secured, dialer: &Dialer, port: &str, call: &str) 
     let node = secured.node();
     let path = if call.starts_with('/') { call.to_owned() } else { format!("/quoral.v1.{call}") };
     let status = match (port, call) {
+        ("HTTP", _) if call.contains(' ') => {
+            return dialer.ask(node.http, call, "").await.starts_with("HTTP/1.1 204");
+        }
         ("HTTP", _) => return dialer.page(node.http, call).await.starts_with("HTTP/1.1 200"),
         ("peer", _) => Dialer { name: PEER_NAME, ..dialer.clone() }.call(node.peer, &path, &()).await,
         (_, "Kv/Scan") => {
@@ -95,7 +102,7 @@ async fn each_cell_of_the_table_in_the_docs_is_true() {
     let secured = Secured::made(1);
     let company = foreign_key();
     secured.write("company.pem", &company);
-    let secured = secured.start_with("client_ca_file = \"../company.pem\"");
+    let secured = secured.start_with("client_ca_file = \"../company.pem\"\n[http]\napi = true");
     let key = secured.read("cluster.key");
     // A user's column holds for a token and for a certificate.
     let user = |name: &str, right: &str| {

@@ -146,9 +146,10 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
             compact_bytes: 0,
         },
         runtime: RuntimeConfig { threads: 1 },
+        http: Default::default(),
         upgrade: UpgradeConfig { settle_ms: 0 },
         security: SecurityConfig { mode: setup.mode, ..Default::default() },
-        log: LogConfig { level: "info".into() },
+        log: LogConfig { level: "info".into(), format: Default::default() },
     }
 }
 

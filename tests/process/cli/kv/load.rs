@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use bytes::Bytes;
-use quoral::cli::rows;
 use quoral::node::host::env::{Clock as _, SystemClock};
+use quoral::text::rows;
 
 use super::*;
 

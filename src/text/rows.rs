@@ -12,7 +12,7 @@
 //! 3. JSON is kept as text, and no tree is built of it. So numbers keep all digits, fields keep their order, and the
 //!    memory for a row follows its length.
 //!
-//! Rows carry neither stamps nor contexts.
+//! Rows carry neither stamps nor contexts. The scans and batches of the HTTP port have the same rows.
 
 use std::fmt;
 use std::io;
@@ -26,8 +26,6 @@ use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use super::escape::{excerpt, write_json};
-use super::input::BYTE_ORDER_MARK;
-use super::output::parse_base64;
 use crate::types::error::Invalid;
 use crate::types::key::Key;
 use crate::types::limits;
@@ -43,6 +41,8 @@ pub struct Row {
     pub expires_at_ms: Option<u64>,
 }
 
+/// What Windows programs put before UTF-8 text.
+pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// The names of a row's fields, without a key field.
 const FIELDS: [&str; 7] = ["key", "key_b64", "sort", "sort_b64", "value", "value_b64", "expires_at_ms"];
 /// As seconds, these are the times from 1973 to the year 5138. As milliseconds, they had passed by 1973.
@@ -180,10 +180,12 @@ pub fn utf8(bytes: &[u8]) -> Result<&str, Invalid> {
     })
 }
 
-/// Parses one JSON object into a row.
-pub fn parse(json: &[u8], key_field: Option<&str>) -> Result<Row, Invalid> {
-    // Files that were joined have a mark at the start of each part.
-    let json = utf8(json.strip_prefix(BYTE_ORDER_MARK).unwrap_or(json).trim_ascii_end())?;
+/// Decodes base64. The error names `field`.
+pub fn parse_base64(field: &str, text: &str) -> Result<Vec<u8>, Invalid> {
+    BASE64.decode(text).map_err(|e| Invalid::new(field, format!("is not base64: {e}")))
+}
+
+fn fields_of(json: &str) -> Result<Vec<(String, Given<'_>)>, Invalid> {
     let Fields(fields) = serde_json::from_str(json).map_err(|bad| {
         // serde_json adds "at line 1 column N", but it counts the lines of this row and not those of the file.
         let text = bad.to_string();
@@ -195,10 +197,42 @@ pub fn parse(json: &[u8], key_field: Option<&str>) -> Result<Row, Invalid> {
     if fields.len() > limits::ROW_FIELDS_MAX {
         return Err(too_many_fields());
     }
+    Ok(fields)
+}
+
+/// Parses one JSON object into a row.
+pub fn parse(json: &[u8], key_field: Option<&str>) -> Result<Row, Invalid> {
+    // Files that were joined have a mark at the start of each part.
+    let json = utf8(json.strip_prefix(BYTE_ORDER_MARK).unwrap_or(json).trim_ascii_end())?;
+    let fields = fields_of(json)?;
     match key_field {
         Some(name) => checked(key_of(&fields, name)?, Bytes::new(), compact(json), None),
         None => from_fields(fields, None),
     }
+}
+
+/// Parses a row that may also have the fields `extra`, and returns their texts. By these, `needs_value` decides whether the
+/// row may lack a value, which is then empty.
+pub fn parse_with<const N: usize>(
+    json: &str,
+    extra: [&str; N],
+    needs_value: impl FnOnce(&[Option<String>; N]) -> bool,
+) -> Result<(Row, [Option<String>; N]), Invalid> {
+    let mut texts = [const { None }; N];
+    let mut fields = Vec::new();
+    for (name, given) in fields_of(json)? {
+        match extra.iter().position(|extra| *extra == name) {
+            Some(_) if matches!(given, Given::Json("null")) => {}
+            Some(at) if texts[at].is_some() => return Err(Invalid::new(name, "is given twice")),
+            Some(at) => texts[at] = Some(given.text(&name)?),
+            None if field_named(&name).is_ok() => fields.push((name, given)),
+            None => {
+                let problem = format!("is no field of a row: {}, {}", FIELDS.join(", "), extra.join(", "));
+                return Err(Invalid::new(excerpt(name.as_bytes()), problem));
+            }
+        }
+    }
+    Ok((from_fields(fields, (!needs_value(&texts)).then(Bytes::new))?, texts))
 }
 
 /// Makes a row of the cells of a table, each with the name of its column.
@@ -309,6 +343,14 @@ impl Serialize for Line<'_> {
             object.serialize_entry("expires_at_ms", &self.expires_at_ms)?;
         }
         object.end()
+    }
+}
+
+impl Serialize for Row {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let expires_at_ms = self.expires_at_ms.unwrap_or(0);
+        Line { key: self.key.partition_key(), sort: self.key.sort_key(), value: &self.value, expires_at_ms }
+            .serialize(serializer)
     }
 }
 

@@ -1,0 +1,163 @@
+//! `POST` to a keyspace: a batch. Its items are the rows of `dump`, which may also have the fields `op` and `context`.
+//!
+//! As in gRPC, a bad row fails alone, and nothing is read before a write. So the rows that `dump` has written for the siblings of
+//! one key become siblings again.
+
+use std::sync::Arc;
+
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::IgnoredAny;
+use serde_json::Deserializer;
+use serde_json::value::RawValue;
+
+use super::answer::{self, Siblings};
+use super::call::HttpCall;
+use super::headers::{self, CONTEXT, context_text};
+use crate::api::WriteRequest;
+use crate::api::batch::{BatchRequest, Item, ItemDone, ItemOutcome};
+use crate::api::valid::{Valid, ValidItem};
+use crate::frontend::admission::{Reads, hold_batch};
+use crate::frontend::http::problem::Problem;
+use crate::text::escape::excerpt;
+use crate::text::rows::{self, BYTE_ORDER_MARK};
+use crate::types::error::{Failure, Invalid};
+use crate::types::ids::RequestId;
+use crate::types::key::Key;
+use crate::types::limits::BATCH_ITEMS;
+use crate::types::policy::Conflicts;
+use crate::version::record::Payload;
+
+pub const PARAMETERS: &[&str] = &["ttl", "r", "w", "sloppy", "timeout"];
+
+#[derive(Serialize)]
+struct Results {
+    failed: usize,
+    results: Vec<RowResult>,
+}
+
+/// `status` is the one that a request for this row alone would get.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum RowResult {
+    Written {
+        status: u16,
+        context: String,
+        sloppy: bool,
+    },
+    Read {
+        status: u16,
+        #[serde(flatten)]
+        found: Siblings,
+        sloppy: bool,
+    },
+    Failed(Problem),
+}
+
+pub async fn run(call: Arc<HttpCall>, json: Bytes) -> Result<Response, Problem> {
+    let admitted = call.admit(Some(Reads::Batch))?;
+    let for_parser = call.clone();
+    let request = answer::json_work(json.len(), move || batch_request(&for_parser, &json)).await??;
+    let keys: Vec<_> = request.items.iter().map(|item| Some(item.as_ref().ok()?.place().1.clone())).collect();
+    let mut outcomes = call.node.batch(&call.caller, request).await?;
+    let held = hold_batch(&*call.node, &admitted, &mut outcomes)?;
+    let found = outcomes.iter().flatten().map(ItemDone::bytes).sum();
+    let failed = outcomes.iter().filter(|outcome| outcome.is_err()).count();
+    let results = keys.into_iter().zip(outcomes).map(|(key, outcome)| row_result(key, outcome)).collect();
+    let status = if failed == 0 { StatusCode::OK } else { StatusCode::MULTI_STATUS };
+    Ok((status, answer::json(&*call.node, Results { failed, results }, found, held).await?).into_response())
+}
+
+fn batch_request(call: &HttpCall, json: &[u8]) -> Result<Valid<BatchRequest>, Invalid> {
+    for name in [header::IF_MATCH, header::IF_NONE_MATCH, CONTEXT] {
+        if call.headers.contains_key(&name) {
+            return Err(Invalid::new(name.as_str(), "is for one key, and not for a batch"));
+        }
+    }
+    // A malformed parameter refuses the batch, and not only the rows that use it.
+    call.level("r").and(call.level("w")).and(call.query.flag("sloppy")).and(call.query.millis("ttl"))?;
+    let id = headers::request_id(&call.headers)?;
+    let id_of_row = |at: usize| id.map(|id| headers::hashed_id(&format!("{id}\n{at}")));
+    let items = split(json)?.into_iter().enumerate().map(|(at, row)| item(call, row.get(), id_of_row(at)));
+    BatchRequest::of(items.collect(), call.timeout()?)
+}
+
+/// The rows of a JSON array, or of objects that follow each other. They are counted first, which takes no memory.
+fn split(json: &[u8]) -> Result<Vec<&RawValue>, Invalid> {
+    let json = json.strip_prefix(BYTE_ORDER_MARK).unwrap_or(json);
+    let malformed = |error: serde_json::Error| Invalid::new("body", format!("is not JSON: {error}"));
+    let check = |count| Invalid::check_max("body", count, BATCH_ITEMS, "rows");
+    match json.trim_ascii_start().first() {
+        Some(b'[') => {
+            check(serde_json::from_slice::<Vec<IgnoredAny>>(json).map_err(malformed)?.len())?;
+            serde_json::from_slice(json).map_err(malformed)
+        }
+        Some(b'{') => {
+            check(Deserializer::from_slice(json).into_iter::<IgnoredAny>().map_while(Result::ok).count())?;
+            Deserializer::from_slice(json).into_iter().collect::<Result<_, _>>().map_err(malformed)
+        }
+        _ => {
+            Err(Invalid::new("body", "must be rows in UTF-8: a JSON array of objects, or one object a line"))
+        }
+    }
+}
+
+fn item(call: &HttpCall, json: &str, request_id: Option<RequestId>) -> Result<ValidItem, Failure> {
+    let (row, [op, context]) =
+        rows::parse_with(json, ["op", "context"], |[op, _]| matches!(op.as_deref(), None | Some("put")))?;
+    let mut request = match op.as_deref().unwrap_or("put") {
+        "get" => return Ok(Item::Get(call.get_request(row.key)?.validate()?)),
+        "delete" => WriteRequest { ttl_ms: None, ..call.write_request(row.key, Payload::Tombstone)? },
+        "put" => {
+            let put = call.write_request(row.key, Payload::Value(row.value))?;
+            let left = row.expires_at_ms.map(|at| at.saturating_sub((call.node.guard().now)().0));
+            if left == Some(0) {
+                return Err(Invalid::new("expires_at_ms", "has passed").into());
+            }
+            WriteRequest { ttl_ms: left.or(put.ttl_ms), ..put }
+        }
+        other => {
+            return Err(Invalid::new(
+                "op",
+                format!("is \"{}\", must be put, get or delete", excerpt(other.as_bytes())),
+            )
+            .into());
+        }
+    };
+    request.request_id = request_id;
+    request.context = headers::parse_context(context.as_deref().unwrap_or_default())?;
+    let request = request.validate(call.node.value_limit())?;
+    if request.payload == Payload::Tombstone
+        && context.is_none()
+        && call.conflicts() == Some(Conflicts::Siblings)
+    {
+        // A caller without rights must not learn that the keyspace exists.
+        call.node.guard().permit_again(&call.caller, request)?;
+        let problem = "is missing, so this would delete nothing in a siblings keyspace: give that of a get";
+        return Err(Invalid::new("context", problem).into());
+    }
+    Ok(Item::Write(request))
+}
+
+fn row_result(key: Option<Key>, outcome: ItemOutcome) -> RowResult {
+    match outcome {
+        Ok(ItemDone::Get(done)) => {
+            let status = match done.siblings.len() {
+                0 => 404,
+                1 => 200,
+                _ => 300,
+            };
+            RowResult::Read {
+                status,
+                sloppy: done.sloppy,
+                found: Siblings::new(key.expect("only valid items run"), done),
+            }
+        }
+        Ok(ItemDone::Put(done) | ItemDone::Delete(done) | ItemDone::Conditional(done)) => {
+            RowResult::Written { status: 204, context: context_text(&done.context), sloppy: done.sloppy }
+        }
+        Err(failure) => RowResult::Failed(failure.into()),
+    }
+}

@@ -1,0 +1,112 @@
+//! One request below `/v1`, and the parameters that several routes have.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::HeaderMap;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+
+use crate::api::{GetRequest, KvHandler, WriteRequest, valid};
+use crate::frontend::admission::{AdmittedCall, CallAdmission, Reads, overloaded};
+use crate::frontend::http::query::{Query, percent_decoded};
+use crate::security::login::Caller;
+use crate::types::error::{Failure, Invalid};
+use crate::types::key::Key;
+use crate::types::policy::{Conflicts, Level};
+use crate::version::record::Payload;
+
+/// A request whose login and origin were accepted.
+pub struct HttpCall {
+    pub node: Arc<dyn KvHandler>,
+    pub admission: Arc<CallAdmission>,
+    pub caller: Caller,
+    pub keyspace: String,
+    pub query: Query,
+    pub headers: HeaderMap,
+}
+
+/// Decodes base64 in either alphabet, with or without padding. A `+` that was not escaped in a query has become a space.
+pub fn base64_in_url(field: &str, text: &[u8]) -> Result<Bytes, Invalid> {
+    let text = String::from_utf8_lossy(text).trim_end_matches('=').replace(['+', ' '], "-").replace('/', "_");
+    URL_SAFE_NO_PAD
+        .decode(text)
+        .map(Bytes::from)
+        .map_err(|error| Invalid::new(field, format!("is not base64: {error}")))
+}
+
+impl HttpCall {
+    /// The client as admission counts it. With the port, a program would get a share for each of its connections.
+    pub fn client(&self) -> SocketAddr {
+        SocketAddr::new(self.caller.address.ip(), 0)
+    }
+
+    pub fn admit(&self, reads: Option<Reads>) -> Result<Arc<AdmittedCall>, Failure> {
+        self.admission.enter(self.client(), reads).ok_or_else(overloaded)
+    }
+
+    /// `None` if there is no such keyspace. The caller must not learn this before its rights are checked.
+    pub fn conflicts(&self) -> Option<Conflicts> {
+        self.node.guard().map().keyspace(&self.keyspace).map(|keyspace| keyspace.conflicts)
+    }
+
+    pub fn timeout(&self) -> Result<Duration, Invalid> {
+        Ok(valid::timeout(self.query.millis("timeout")?.unwrap_or(0), None))
+    }
+
+    pub fn level(&self, name: &str) -> Result<Option<Level>, Invalid> {
+        self.query.parsed(name, "a number, one, quorum or all")
+    }
+
+    /// A parameter that is a partition key or a sort key.
+    pub fn key_part(&self, name: &str) -> Result<Option<Bytes>, Invalid> {
+        let is_base64 = self.query.flag("b64")? == Some(true);
+        self.query
+            .bytes(name)
+            .map(|given| if is_base64 { base64_in_url(name, &given) } else { Ok(given) })
+            .transpose()
+    }
+
+    /// The key that this end of a path and the parameter `sort` name.
+    pub fn key(&self, in_path: &str) -> Result<Key, Invalid> {
+        let mut partition_key = percent_decoded("key", in_path)?;
+        if self.query.flag("b64")? == Some(true) {
+            partition_key = base64_in_url("key", &partition_key)?;
+        }
+        Key::new(partition_key, self.key_part("sort")?.unwrap_or_default())
+    }
+
+    pub fn get_request(&self, key: Key) -> Result<GetRequest, Invalid> {
+        Ok(GetRequest {
+            keyspace: self.keyspace.clone(),
+            key,
+            r: self.level("r")?,
+            sloppy: self.query.flag("sloppy")?,
+            session: None,
+            timeout: self.timeout()?,
+        })
+    }
+
+    /// A write without a context, a condition and a request id.
+    pub fn write_request(&self, key: Key, payload: Payload) -> Result<WriteRequest, Invalid> {
+        Ok(WriteRequest {
+            keyspace: self.keyspace.clone(),
+            key,
+            payload,
+            context: Bytes::new(),
+            w: self.level("w")?,
+            ttl_ms: self.query.millis("ttl")?,
+            request_id: None,
+            sloppy: self.query.flag("sloppy")?,
+            session: None,
+            timeout: self.timeout()?,
+            first_sent: None,
+            id_span: None,
+            id_time: None,
+            is_first_attempt: false,
+            conditional: None,
+        })
+    }
+}

@@ -1,0 +1,54 @@
+//! The headers that carry contexts and request ids.
+
+use axum::http::{HeaderMap, HeaderName};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+
+use crate::text::rows::parse_base64;
+use crate::types::error::Invalid;
+use crate::types::ids::RequestId;
+
+pub const CONTEXT: HeaderName = HeaderName::from_static("quoral-context");
+pub const EXPIRES_AT: HeaderName = HeaderName::from_static("quoral-expires-at-ms");
+pub const SLOPPY: HeaderName = HeaderName::from_static("quoral-sloppy");
+const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+
+/// The context that covers no version. It can't be empty, because curl and many proxies drop an empty header. The write would
+/// then replace versions that its client has not seen.
+const NO_VERSIONS: &str = "none";
+
+/// The text of a header that may be there only once.
+pub fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>, Invalid> {
+    let mut values = headers.get_all(name).iter();
+    match (values.next(), values.next()) {
+        (None, _) => Ok(None),
+        (Some(value), None) => {
+            value.to_str().map(Some).map_err(|_| Invalid::new(name.as_str(), "must be ASCII"))
+        }
+        (Some(_), Some(_)) => Err(Invalid::new(name.as_str(), "is given twice")),
+    }
+}
+
+pub fn context_text(context: &[u8]) -> String {
+    if context.is_empty() { NO_VERSIONS.into() } else { BASE64.encode(context) }
+}
+
+pub fn parse_context(text: &str) -> Result<Bytes, Invalid> {
+    if text == NO_VERSIONS { Ok(Bytes::new()) } else { parse_base64("context", text).map(Bytes::from) }
+}
+
+/// A request id that is the same for the same text, on all nodes and in all releases.
+pub fn hashed_id(text: &str) -> RequestId {
+    RequestId(u128::from_be_bytes(
+        *blake3::hash(text.as_bytes()).as_bytes().first_chunk().expect("a hash has 32 bytes"),
+    ))
+}
+
+/// The id that `Idempotency-Key` gives. 32 hex digits are the id itself, so a write can be repeated by gRPC or the command line.
+pub fn request_id(headers: &HeaderMap) -> Result<Option<RequestId>, Invalid> {
+    match single(headers, &IDEMPOTENCY_KEY)?.map(|text| text.trim_matches('"')) {
+        Some("") => Err(Invalid::new("idempotency-key", "must not be empty")),
+        text => Ok(text.map(|text| text.parse().unwrap_or_else(|_| hashed_id(text)))),
+    }
+}

@@ -1,0 +1,117 @@
+//! `GET`, `PUT` and `DELETE` of one key.
+
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use tokio::time::Instant;
+
+use super::answer::{self, Siblings};
+use super::call::HttpCall;
+use super::etag;
+use super::headers::{self, CONTEXT, EXPIRES_AT, SLOPPY, context_text};
+use crate::api::WriteRequest;
+use crate::api::conditional::Conditional;
+use crate::api::valid::Valid;
+use crate::frontend::admission::{Reads, hold};
+use crate::frontend::http::problem::Problem;
+use crate::types::error::{Cause, Failure};
+use crate::types::key::Key;
+use crate::types::policy::Conflicts;
+use crate::version::cas::receipts::time_of;
+use crate::version::hlc::Stamp;
+use crate::version::record::Payload;
+
+pub const GET_PARAMETERS: &[&str] = &["sort", "b64", "r", "sloppy", "timeout"];
+pub const PUT_PARAMETERS: &[&str] = &["sort", "b64", "ttl", "w", "sloppy", "timeout"];
+pub const DELETE_PARAMETERS: &[&str] = &["sort", "b64", "w", "sloppy", "timeout"];
+
+pub async fn get(call: HttpCall, in_path: &str) -> Result<Response, Problem> {
+    let key = call.key(in_path)?;
+    let request = call.get_request(key.clone())?.validate()?;
+    let admitted = call.admit(Some(Reads::Get))?;
+    let done = call.node.get(&call.caller, request).await?;
+    let found = done.bytes();
+    let held = hold(&*call.node, Some(&admitted), found)?;
+    let about = ([(CONTEXT, context_text(&done.context))], done.sloppy.then_some([(SLOPPY, "true")]));
+    let live = match &done.siblings[..] {
+        [live] => live,
+        [] => return Ok((about, Problem::new(StatusCode::NOT_FOUND, "the key has no value")).into_response()),
+        _ => {
+            let all = answer::json(&*call.node, Siblings::new(key, done), found, held).await?;
+            return Ok((StatusCode::MULTIPLE_CHOICES, about, all).into_response());
+        }
+    };
+    let tag = etag::of(call.conflicts(), live.stamp, &live.value);
+    if etag::is_unwanted(&call.headers, &tag) {
+        return Ok(failed_condition(Some(tag)));
+    }
+    let response = match etag::is_cached(&call.headers, &tag) {
+        true => StatusCode::NOT_MODIFIED.into_response(),
+        // With any other type, a browser could run a stored page.
+        false => answer::unread("application/octet-stream", live.value.clone(), held),
+    };
+    Ok(([(header::ETAG, tag)], about, live.expires_at.map(|at| [(EXPIRES_AT, at.0)]), response)
+        .into_response())
+}
+
+pub async fn write(call: HttpCall, key: Key, payload: Payload) -> Result<Response, Problem> {
+    let context = headers::single(&call.headers, &CONTEXT)?.map(headers::parse_context).transpose()?;
+    let condition = etag::precondition(&call.headers)?;
+    let request_id = headers::request_id(&call.headers)?;
+    let conflicts = call.conflicts();
+    let reads_first = conflicts == Some(Conflicts::Siblings) && context.is_none() && condition.is_none();
+    let request = WriteRequest {
+        context: context.unwrap_or_default(),
+        request_id,
+        id_time: request_id.and_then(time_of),
+        conditional: condition.map(|condition| Box::new(Conditional::If { condition, keeps_ttl: false })),
+        ..call.write_request(key, payload.clone())?
+    };
+    let mut request = request.validate(call.node.value_limit())?;
+    let _admitted = call.admit(None)?;
+    if reads_first {
+        request = Box::pin(with_stored_context(&call, request)).await?;
+    }
+    let done = call.node.write(&call.caller, request).await?;
+    if let Some(refused) = done.conditional.filter(|outcome| !outcome.applied) {
+        return Ok(failed_condition(
+            refused.current.map(|live| etag::of(conflicts, live.stamp, &live.value)),
+        ));
+    }
+    let tag = match payload {
+        Payload::Value(value) => Some([(header::ETAG, etag::of(conflicts, Stamp(done.stamp), &value))]),
+        Payload::Tombstone => None,
+    };
+    let sloppy = done.sloppy.then_some([(SLOPPY, "true")]);
+    Ok((tag, [(CONTEXT, context_text(&done.context))], sloppy, StatusCode::NO_CONTENT).into_response())
+}
+
+/// Makes a write replace the versions that are there now. The read and the write share one timeout.
+async fn with_stored_context(
+    call: &HttpCall,
+    write: Valid<WriteRequest>,
+) -> Result<Valid<WriteRequest>, Failure> {
+    // A refusal of the read would tell a caller without rights that the keyspace exists.
+    call.node.guard().permit_again(&call.caller, write.clone())?;
+    let began = Instant::now();
+    let read = call.get_request(write.key.clone())?.validate()?;
+    let found = call.node.get(&call.caller, read).await.map_err(|mut failure| {
+        if let Cause::Denied(why) = &mut failure.cause {
+            *why += ". In a siblings keyspace a write first reads the key. With the header Quoral-Context it does not";
+        }
+        failure
+    })?;
+    let timeout = write.timeout.saturating_sub(began.elapsed());
+    Ok(WriteRequest { context: found.context, timeout, ..write.into_inner() }
+        .validate(call.node.value_limit())?)
+}
+
+/// `tag` is that of the value which is there.
+fn failed_condition(tag: Option<String>) -> Response {
+    let has =
+        tag.as_ref().map_or_else(|| "no value".to_owned(), |tag| format!("a value with the ETag {tag}"));
+    let problem = Problem::new(
+        StatusCode::PRECONDITION_FAILED,
+        format!("the condition does not hold: the key has {has}"),
+    );
+    (tag.map(|tag| [(header::ETAG, tag)]), problem).into_response()
+}

@@ -1,0 +1,202 @@
+//! Reads and writes keys by HTTP. `openapi.json` describes the routes, and docs/http.md shows them.
+//!
+//! Each request becomes a validated one of `api`, so rights, the audit log and metrics are those of gRPC.
+//!
+//! Rules:
+//! 1. The login, the origin and the announced length are checked before any of the body is read.
+//! 2. A request counts as a call only when its body is complete, so slow senders don't use up the limit on calls.
+//! 3. A write runs in a task of its own, so it goes on to its end when its connection does not.
+//! 4. No path is normalized. All after the keyspace is the key, with its slashes and dots.
+
+mod answer;
+mod batch;
+mod body;
+mod call;
+mod etag;
+mod headers;
+mod key;
+mod scan;
+
+use std::sync::{Arc, OnceLock};
+
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, Method, Request, StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use hyper::body::Incoming;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use self::body::RequestBody;
+use self::call::HttpCall;
+use super::origin::OwnHosts;
+use super::problem::Problem;
+use super::query::{Query, percent_decoded};
+use crate::api::KvHandler;
+use crate::frontend::admission::CallAdmission;
+use crate::net::place::ConnectionPlace;
+use crate::security::login::Caller;
+use crate::types::limits::BATCH_BYTES;
+use crate::types::policy::check_name;
+use crate::version::record::Payload;
+
+const PREFIX: &str = "/v1/";
+const OPENAPI_PATH: &str = "/openapi.json";
+const OPENAPI: &str = include_str!("openapi.json");
+
+/// The routes for keys.
+pub struct KvApi {
+    node: Arc<dyn KvHandler>,
+    admission: Arc<CallAdmission>,
+    hosts: OwnHosts,
+    places: Arc<Semaphore>,
+}
+
+/// The place of a connection at the port. From the first request for keys on, no new connection replaces it.
+pub(super) struct ClientPlace {
+    at_port: Option<ConnectionPlace>,
+    kept: OnceLock<OwnedSemaphorePermit>,
+}
+
+impl ClientPlace {
+    pub fn new(at_port: Option<ConnectionPlace>) -> ClientPlace {
+        ClientPlace { at_port, kept: OnceLock::new() }
+    }
+
+    pub fn is_kept(&self) -> bool {
+        self.kept.get().is_some()
+    }
+
+    fn keep(&self, places: &Arc<Semaphore>) -> Result<(), Problem> {
+        if !self.is_kept() {
+            let why = "this node has as many connections of HTTP clients as it may have; nothing was applied";
+            let permit = places
+                .clone()
+                .try_acquire_owned()
+                .map_err(|_| Problem::new(StatusCode::SERVICE_UNAVAILABLE, why))?;
+            self.kept.get_or_init(|| permit);
+            self.at_port.iter().for_each(ConnectionPlace::keep);
+        }
+        Ok(())
+    }
+}
+
+impl KvApi {
+    /// At most `places` connections use these routes at a time.
+    pub fn new(
+        node: Arc<dyn KvHandler>,
+        admission: Arc<CallAdmission>,
+        hosts: OwnHosts,
+        places: usize,
+    ) -> KvApi {
+        KvApi { node, admission, hosts, places: Arc::new(Semaphore::new(places)) }
+    }
+
+    pub(super) fn has_path(path: &str) -> bool {
+        path.starts_with(PREFIX) || path == OPENAPI_PATH
+    }
+
+    pub(super) async fn answer(
+        &self,
+        place: &ClientPlace,
+        caller: Caller,
+        request: Request<Incoming>,
+    ) -> Response {
+        let (head, body) = request.into_parts();
+        let mut body = RequestBody::new(body);
+        let mut response = self.route(place, caller, head, &mut body).await.into_response();
+        // Without this header, a cache may answer with an old value, or with an old 404.
+        response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-cache"));
+        if !body.is_read() || !place.is_kept() {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
+    }
+
+    async fn route(
+        &self,
+        place: &ClientPlace,
+        caller: Caller,
+        head: Parts,
+        body: &mut RequestBody,
+    ) -> Result<Response, Problem> {
+        let Parts { method, uri, headers, .. } = head;
+        let Some(path) = uri.path().strip_prefix(PREFIX) else {
+            return Ok(match method {
+                Method::GET | Method::HEAD => {
+                    ([(header::CONTENT_TYPE, "application/json")], OPENAPI).into_response()
+                }
+                _ => only("GET, HEAD"),
+            });
+        };
+        self.hosts.check(self.node.guard(), &caller, &headers)?;
+        place.keep(&self.places)?;
+        let (keyspace, key) =
+            path.split_once('/').map_or((path, None), |(keyspace, key)| (keyspace, Some(key)));
+        let call = |parameters: &[&'static str]| -> Result<HttpCall, Problem> {
+            let keyspace = String::from_utf8_lossy(&percent_decoded("keyspace", keyspace)?).into_owned();
+            check_name("keyspace", &keyspace)?;
+            let query = Query::parse(uri.query(), parameters)?;
+            Ok(HttpCall {
+                node: self.node.clone(),
+                admission: self.admission.clone(),
+                caller,
+                keyspace,
+                query,
+                headers,
+            })
+        };
+        match (method, key) {
+            (Method::GET | Method::HEAD, Some(key)) => key::get(call(key::GET_PARAMETERS)?, key).await,
+            (Method::PUT, Some(key)) => {
+                let call = call(key::PUT_PARAMETERS)?;
+                let key = call.key(key)?;
+                let value = body.read(&call, "value", self.node.value_limit()).await?;
+                answer::of_task(tokio::spawn(key::write(call, key, Payload::Value(value)))).await?
+            }
+            (Method::DELETE, Some(key)) => {
+                let call = call(key::DELETE_PARAMETERS)?;
+                let key = call.key(key)?;
+                answer::of_task(tokio::spawn(key::write(call, key, Payload::Tombstone))).await?
+            }
+            (Method::GET | Method::HEAD, None) => scan::page(call(scan::PARAMETERS)?).await,
+            (Method::POST, None) => {
+                let call = call(batch::PARAMETERS)?;
+                let json = body.read(&call, "body", BATCH_BYTES).await?;
+                answer::of_task(tokio::spawn(batch::run(Arc::new(call), json))).await?
+            }
+            (_, Some(_)) => Ok(only("GET, HEAD, PUT, DELETE")),
+            (_, None) => Ok(only("GET, HEAD, POST")),
+        }
+    }
+}
+
+fn only(methods: &'static str) -> Response {
+    let problem =
+        Problem::new(StatusCode::METHOD_NOT_ALLOWED, format!("method: this path takes only {methods}"));
+    ([(header::ALLOW, methods)], problem).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn the_openapi_file_has_the_parameters_of_each_route() {
+        let file: Value = serde_json::from_str(OPENAPI).expect("JSON");
+        for (path, method, parameters) in [
+            ("/v1/{keyspace}/{key}", "get", key::GET_PARAMETERS),
+            ("/v1/{keyspace}/{key}", "put", key::PUT_PARAMETERS),
+            ("/v1/{keyspace}/{key}", "delete", key::DELETE_PARAMETERS),
+            ("/v1/{keyspace}", "get", scan::PARAMETERS),
+            ("/v1/{keyspace}", "post", batch::PARAMETERS),
+        ] {
+            let listed = file["paths"][path][method]["parameters"].as_array().expect("a list").iter();
+            let resolved =
+                listed.map(|one| one["$ref"].as_str().map_or(one, |to| file.pointer(&to[1..]).expect(to)));
+            let names: Vec<_> =
+                resolved.filter(|one| one["in"] == "query").filter_map(|one| one["name"].as_str()).collect();
+            assert_eq!(names, parameters, "{method} {path}");
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Serves the connections of the HTTP port, with HTTP/1.1. They come from `src/net`, so this also runs in the simulator.
+//!
+//! Rules:
+//! 1. A connection stays on trial (`src/net/connections.rs`) unless it reads or writes keys. The port has `HTTP_CONNECTIONS`
+//!    more places than those clients can get, so a health check always finds one.
+//! 2. A client has [`HTTP_IDLE`] to read its answer and send the next headers, however slowly its bytes move.
+//! 3. When the node stops, clients of keys get their last answer and are then closed. Health checks are still answered.
+//! 4. Each request for the router has its `Caller` as an extension.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use axum::Router;
+use axum::http::{HeaderValue, Request, StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until, timeout};
+use tower::ServiceExt as _;
+
+use super::kv::{ClientPlace, KvApi};
+use super::problem::Problem;
+use crate::frontend::grpc::goaway::GoAway;
+use crate::net::transport::Connection;
+use crate::security::login::Caller;
+use crate::types::limits::{HTTP_HEAD_BYTES, HTTP_IDLE, TIMEOUT_MAX};
+
+/// A request has its timeout once for its body and once to run, so this limit cuts off none.
+const ANSWERED_WITHIN: Duration = TIMEOUT_MAX.saturating_mul(3);
+/// For this long after the last answer, what still arrives is thrown away. Closing with unread bytes resets the connection,
+/// and a client that still sends a refused body would not learn the reason.
+const LINGER: Duration = Duration::from_secs(5);
+
+struct Routes {
+    pages: Router,
+    api: Option<KvApi>,
+}
+
+/// What the requests of one connection share.
+struct Client {
+    caller: Caller,
+    place: ClientPlace,
+    /// When the connection is closed. A request only changes this time, which is cheaper than a timer of its own.
+    deadline: Mutex<Instant>,
+}
+
+impl Client {
+    fn deadline(&self) -> MutexGuard<'_, Instant> {
+        self.deadline.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn overdue(&self) {
+        loop {
+            let deadline = *self.deadline();
+            if deadline <= Instant::now() {
+                return;
+            }
+            // An answer moves the deadline closer.
+            sleep_until(deadline.min(Instant::now() + HTTP_IDLE)).await;
+        }
+    }
+}
+
+/// Serves `pages` and `api` until the port is closed.
+pub async fn serve(
+    mut connections: mpsc::Receiver<Connection>,
+    pages: Router,
+    api: Option<KvApi>,
+    go_away: GoAway,
+) {
+    let routes = Arc::new(Routes { pages, api });
+    while let Some(connection) = connections.recv().await {
+        tokio::spawn(serve_one(connection, routes.clone(), go_away.clone()));
+    }
+}
+
+async fn serve_one(connection: Connection, routes: Arc<Routes>, go_away: GoAway) {
+    let Connection { mut stream, caller, place } = connection;
+    let client =
+        Client { caller, place: ClientPlace::new(place), deadline: Mutex::new(Instant::now() + HTTP_IDLE) };
+    let served = http1::Builder::new()
+        .half_close(true)
+        .header_read_timeout(None)
+        .max_header_size(HTTP_HEAD_BYTES)
+        .max_buf_size(2 * HTTP_HEAD_BYTES)
+        // Otherwise hyper may copy an answer, and its bytes would stop counting as unread.
+        .writev(true)
+        .serve_connection(TokioIo::new(&mut stream), service_fn(|request| routes.answer(&client, request)));
+    let served = async {
+        let mut served = pin!(served);
+        let mut open = go_away.open();
+        tokio::select! {
+            biased;
+            ended = &mut served => return ended,
+            () = open.must_go_away() => {}
+        }
+        if client.place.is_kept() {
+            served.as_mut().graceful_shutdown()
+        } else {
+            drop(open)
+        }
+        served.await
+    };
+    tokio::select! {
+        biased;
+        ended = served => if let Err(error) = ended {
+            tracing::debug!(%error, "an HTTP connection ended");
+        },
+        () = client.overdue() => return,
+    }
+    let _ = timeout(LINGER, tokio::io::copy(&mut stream, &mut tokio::io::sink())).await;
+}
+
+impl Routes {
+    async fn answer(&self, client: &Client, mut request: Request<Incoming>) -> Result<Response, Infallible> {
+        *client.deadline() = Instant::now() + ANSWERED_WITHIN;
+        let caller = client
+            .caller
+            .with_header(request.headers().get(header::AUTHORIZATION).map(HeaderValue::as_bytes));
+        let mut response = match (KvApi::has_path(request.uri().path()), &self.api) {
+            (true, Some(api)) => api.answer(&client.place, caller, request).await,
+            (true, None) => {
+                let why = "this node serves no keys by HTTP: its configuration needs `api = true` in the section [http]";
+                Problem::new(StatusCode::NOT_FOUND, why).into_response()
+            }
+            (false, _) => {
+                request.extensions_mut().insert(caller);
+                self.pages.clone().oneshot(request).await?
+            }
+        };
+        response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        *client.deadline() = Instant::now() + HTTP_IDLE;
+        Ok(response)
+    }
+}

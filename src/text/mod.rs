@@ -1,0 +1,4 @@
+//! Keys and values as text, in the forms that the command line and the HTTP port share.
+
+pub mod escape;
+pub mod rows;

@@ -1,0 +1,162 @@
+//! What the routes do with valid requests.
+
+use quoral::proto::GetRequest;
+use serde_json::{Value, json};
+
+use super::{Client, ask, create, get, started};
+use crate::client;
+
+#[tokio::test]
+async fn any_bytes_are_the_same_key_as_in_grpc() {
+    let cluster = started(1, "");
+    let node = &cluster.nodes[0];
+    let all: Vec<u8> = (0..=255).cycle().take(1_024).collect();
+    let encoded: String = all.iter().map(|byte| format!("%{byte:02X}")).collect();
+    let cases: [(&str, &[u8], &[u8]); 8] = [
+        ("..", b"..", b""),
+        ("/", b"/", b""),
+        ("a//../b%2f", b"a//../b/", b""),
+        ("%2525", b"%25", b""),
+        ("a+b?sort=a+b%2B=", b"a+b", b"a b+="),
+        ("é", "é".as_bytes(), b""),
+        ("-_8?b64=true&sort=+/8=", b"\xfb\xff", b"\xfb\xff"),
+        (&format!("{encoded}?sort={encoded}"), &all, &all),
+    ];
+    for (name, key, sort) in cases {
+        let path = format!("/v1/default/{name}");
+        ask(node, &format!("PUT {path}"), &["content-type: text/html"], "<script>").is(204);
+        let found =
+            client::kv(node.client).get(GetRequest { sort: client::bytes(sort), ..client::get(key) }).await;
+        assert_eq!(client::values(found.expect("a get").get_ref()), ["<script>"], "{name}");
+        let found = get(node, &path).is(200);
+        assert_eq!(
+            [&found.body, &found.headers["content-type"], &found.headers["x-content-type-options"]],
+            ["<script>", "application/octet-stream", "nosniff"]
+        );
+        ask(node, &format!("DELETE {path}"), &[], "").is(204);
+        get(node, &path).refuses(404, "no value");
+    }
+    ask(node, "PUT /v1/default/empty?ttl=1h", &[], "").is(204);
+    let empty = get(node, "/v1/default/empty").is(200);
+    assert!(empty.body.is_empty() && empty.headers.contains_key("quoral-expires-at-ms"), "{empty:?}");
+}
+
+#[test]
+fn tags_save_transfers_everywhere_and_are_conditions_only_in_cas() {
+    let cluster = started(1, "");
+    let node = &cluster.nodes[0];
+    for conflicts in ["lww", "siblings", "cas"] {
+        create(node, conflicts);
+        let run =
+            |method, header: &str, body| ask(node, &format!("{method} /v1/{conflicts}/k"), &[header], body);
+        let old = &run("PUT", "accept: */*", "old").is(204).headers["etag"];
+        run("GET", &format!("if-none-match: \"1\", W/{old}"), "").is(304);
+        let new = &run("PUT", "accept: */*", "new").is(204).headers["etag"];
+        assert_eq!(run("GET", &format!("if-none-match: {old}"), "").is(200).body, "new");
+        run("GET", &format!("if-match: {old}"), "").is(412);
+        let head = Client::of(node).send(&format!("HEAD /v1/{conflicts}/k"), &[], "").head().is(200);
+        assert_eq!((&head.headers["etag"], &*head.headers["content-length"]), (new, "3"));
+        if conflicts != "cas" {
+            run("PUT", &format!("if-match: {new}"), "x").refuses(400, "--conflicts cas");
+            run("PUT", "if-none-match: *", "x").refuses(400, "--conflicts cas");
+            continue;
+        }
+        for stale in [&format!("if-match: {old}"), "if-match: \"other\"", "if-none-match: *"] {
+            for method in ["PUT", "DELETE"] {
+                assert_eq!(&run(method, stale, "").refuses(412, "condition").headers["etag"], new);
+            }
+        }
+        run("DELETE", &format!("if-match: {new}"), "").is(204);
+        run("PUT", &format!("if-match: {new}"), "x").refuses(412, "no value");
+        run("PUT", "if-none-match: *", "x").is(204);
+    }
+}
+
+#[test]
+fn a_repeated_write_does_not_undo_a_later_one() {
+    let cluster = started(1, "");
+    let node = &cluster.nodes[0];
+    for conflicts in ["lww", "siblings", "cas"] {
+        create(node, conflicts);
+        let put = format!("PUT /v1/{conflicts}/k");
+        let rows = r#"{"key":"k","value":"first"} {"key":"l","value":"first"}"#;
+        for (request, body, status) in [(&put, "first", 204), (&format!("POST /v1/{conflicts}"), rows, 200)] {
+            let send = || ask(node, request, &[&format!("idempotency-key: {request}")], body).is(status);
+            send();
+            send();
+            ask(node, &put, &[], "later").is(204);
+            send();
+            assert_eq!(get(node, &format!("/v1/{conflicts}/k")).is(200).body, "later", "{request}");
+        }
+    }
+}
+
+#[test]
+fn a_context_replaces_only_what_its_client_has_seen() {
+    let cluster = started(1, "");
+    let node = &cluster.nodes[0];
+    create(node, "siblings");
+    let read = |status| get(node, "/v1/siblings/k").is(status);
+    let put = |context: &str, value| {
+        ask(node, "PUT /v1/siblings/k", &[&format!("quoral-context: {context}")], value).is(204)
+    };
+    let nothing = &read(404).headers["quoral-context"];
+    put(nothing, "a");
+    let only_a = &read(200).headers["quoral-context"];
+    put(nothing, "b");
+    put(only_a, "c");
+    let both = read(300).json();
+    assert_eq!(both["siblings"], json!([{"key": "k", "value": "b"}, {"key": "k", "value": "c"}]));
+    put(nothing, "d");
+    let deletes =
+        json!([{"op": "delete", "key": "k"}, {"op": "delete", "key": "k", "context": both["context"]}]);
+    assert_eq!(
+        statuses(&ask(node, "POST /v1/siblings", &[], &deletes.to_string()).is(207).json()),
+        [400, 204]
+    );
+    assert_eq!(read(200).body, "d");
+    ask(node, "DELETE /v1/siblings/k", &[], "").is(204);
+    read(404);
+}
+
+fn statuses(answer: &Value) -> Vec<Value> {
+    answer["results"].as_array().expect("results").iter().map(|result| result["status"].clone()).collect()
+}
+
+#[test]
+fn the_pages_of_a_scan_have_the_rows_of_a_batch() {
+    let cluster = started(1, "");
+    let node = &cluster.nodes[0];
+    let rows: Vec<_> = (10..35)
+        .map(|at| json!({"key_b64": "/w==", "sort": at.to_string(), "value": "é\n".repeat(3_000)}))
+        .collect();
+    let lines: String = rows.iter().map(|row| row.to_string() + "\r\n").collect();
+    assert_eq!(ask(node, "POST /v1/default", &[], &format!("\u{feff}{lines}")).is(200).json()["failed"], 0);
+    for (query, expected) in [("", &rows[..]), ("key=%FF&start=12&end=30", &rows[2..20])] {
+        let mut found = Vec::new();
+        let mut cursor = Some(String::new());
+        while let Some(text) = cursor {
+            let page = get(node, &format!("/v1/default?{query}&limit=10&cursor={text}")).is(200).json();
+            found.extend(page["rows"].as_array().filter(|rows| rows.len() <= 10).expect("a page").clone());
+            cursor = page["cursor"].as_str().map(str::to_owned);
+        }
+        assert!(found == expected, "{query}: {} rows", found.len());
+    }
+    let mixed = json!([
+        {"key": "k", "value": {"n": 1}, "expires_at_ms": 9_000_000_000_000_u64},
+        {"op": "get", "key": "k"},
+        {"op": "delete", "key": "k"},
+        {"key": "k", "value": "expired", "expires_at_ms": 1},
+        {"key": "k", "value": "x", "ttl": 1},
+        {"op": "add", "key": "k"},
+        7,
+        {"op": "get", "key": "k"},
+    ]);
+    let answer = ask(node, "POST /v1/default", &[], &mixed.to_string()).is(207).json();
+    assert_eq!(statuses(&answer), [204, 200, 204, 400, 400, 400, 400, 404]);
+    let found = &answer["results"][1]["siblings"][0];
+    assert!(
+        answer["failed"] == 4 && found["value"] == r#"{"n":1}"# && found["expires_at_ms"].is_u64(),
+        "{answer}"
+    );
+}
