@@ -8,7 +8,9 @@ pub mod batch;
 pub mod conditional;
 pub mod feed;
 pub mod guard;
+pub mod page;
 pub mod requests;
+pub mod top;
 pub mod valid;
 
 use std::collections::BTreeSet;
@@ -23,6 +25,7 @@ use self::guard::{AsAdmin, AsBackup, AsMonitor, AsUserAdmin, Guard};
 pub use self::requests::{
     ExplainRequest, GetDone, GetRequest, ScanEntry, ScanPage, ScanRequest, WriteDone, WriteRequest,
 };
+use self::top::ClusterTop;
 use self::valid::Valid;
 use crate::antientropy::progress::NodeRepair;
 use crate::hinted::kept::KeptHints;
@@ -388,6 +391,8 @@ pub trait ClusterHandler: Guarded {
     fn status(&self, by: AsMonitor) -> BoxFuture<'_, StatusView>;
     /// Returns the hints that wait for delivery on all nodes.
     fn hints(&self, by: AsMonitor) -> BoxFuture<'_, HintsView>;
+    /// Asks all nodes for their busiest keys and slowest requests. [`Guard::show_top`] says what a caller sees of them.
+    fn top(&self, by: AsMonitor) -> BoxFuture<'_, ClusterTop>;
     /// Begins some work on one node or on all nodes, if `begin` is given. Returns what their background jobs do.
     fn workers(
         &self,

@@ -8,11 +8,12 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use tokio::time::Instant;
 
-use self::report::{change_json, change_text, to_json, to_text, waits_text};
+use self::report::{change_text, to_json, to_text, waits_text};
 use super::client::Client;
 use super::global::{Global, whole};
 use super::output::{self, CliError, CliResult, Exit, Op, note};
 use super::progress::Progress;
+use crate::frontend::status::json::change_json;
 use crate::proto::{self, change_nodes_request::Change};
 use crate::types::limits::{N_MAX, WEIGHT_MAX};
 

@@ -1,5 +1,7 @@
 //! Lays text out for people: tables, lines that fit into the width of a terminal, and sizes.
 
+pub use crate::frontend::status::words::{count, show_state};
+
 /// How wide the text is at most that people read at a terminal.
 pub const WIDTH: usize = 80;
 
@@ -48,16 +50,6 @@ pub fn wrap(width: usize, text: &str) -> String {
     let options = options.word_splitter(textwrap::WordSplitter::NoHyphenation);
     let text = textwrap::fill(&kept.collect::<Vec<String>>().join("`"), options);
     text.replace(HARD_SPACE, " ") + "\n"
-}
-
-/// Writes a number with the words that belong to it: `one` if it is 1, and otherwise `many`.
-pub fn count(number: u64, one: &str, many: &str) -> String {
-    format!("{number} {}", if number == 1 { one } else { many })
-}
-
-/// The state of a node, for people. Gossip and JSON call a node `left` that was stopped properly, although it is still a member.
-pub fn show_state(state: &str) -> &str {
-    if state == "left" { "stopped" } else { state }
 }
 
 /// Writes a number of bytes for people, such as `1.5 KiB`.

@@ -366,6 +366,10 @@ fn announce(site: &Site, left_out: &BTreeSet<usize>, secrets: Option<&Secrets>) 
         ),
     };
     let flag = if default { String::new() } else { format!(" --endpoints {}", clients[0]) };
+    let scheme = if site.is_secure { "https" } else { "http" };
+    let first = site.nodes.iter().find(|node| !left_out.contains(&node.number));
+    let page =
+        first.map_or(String::new(), |node| format!("See it in a browser: {scheme}://{}/\n", node.http));
     let text = format!(
         "ready\n\n\
          {} in {}; Ctrl-C stops {}. In another shell:\n\
@@ -373,7 +377,7 @@ fn announce(site: &Site, left_out: &BTreeSet<usize>, secrets: Option<&Secrets>) 
          \x20 {me}{flag} put greeting hello\n\
          \x20 {me}{flag} get greeting\n\
          \x20 {me}{flag} status\n\
-         {others}",
+         {others}{page}",
         columns::count(clients.len() as u64, "node", "nodes"),
         site.dir.display(),
         if clients.len() == 1 { "it" } else { "them" },

@@ -10,6 +10,7 @@ use super::columns::show_size;
 use super::global::Global;
 use super::output::{self, CliError, CliResult, Exit, Op, note};
 use crate::cli::columns;
+use crate::frontend::status::words::refused_line;
 use crate::proto;
 use crate::types::time::WallMs;
 
@@ -167,13 +168,6 @@ fn to_text(kept: &proto::HintsResponse) -> String {
         text.push_str(&format!("no answer from {}\n", kept.silent_names.join(", ")));
     }
     text
-}
-
-/// The line that says for how many writes to a node no hint was stored, and why.
-pub fn refused_line(target: &str, refused: u64, refusal: &str) -> String {
-    format!(
-        "hints for {target}: {refused} writes were not kept ({refusal}); anti-entropy will deliver them\n"
-    )
 }
 
 #[cfg(test)]

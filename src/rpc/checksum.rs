@@ -73,6 +73,8 @@ pub fn of_questions(questions: &[proto::Operation]) -> u32 {
                 | operation::Kind::RunRepair(_)
                 | operation::Kind::Proofs(_)
                 | operation::Kind::Disk(_)
+                | operation::Kind::Top(_)
+                | operation::Kind::History(_)
                 | operation::Kind::Workers(_),
             ) => {}
         }

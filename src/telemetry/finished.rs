@@ -9,6 +9,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use prometheus_client::encoding::EncodeLabelValue;
+use serde::{Deserialize, Serialize};
 
 /// The kind of a client's request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
@@ -38,7 +39,7 @@ const FIRST_MICROS: f64 = 16.0;
 /// The time doubles in this many steps.
 const STEPS_TO_DOUBLE: f64 = 4.0;
 /// The number of steps. The last one begins at about four minutes, and has all longer requests.
-const STEPS: usize = 97;
+pub(super) const STEPS: usize = 97;
 
 /// Numbers of requests, by the time that they took.
 type Counts = [AtomicU64; STEPS];
@@ -52,7 +53,7 @@ pub struct Finished {
 }
 
 /// The counts of a node at one moment.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FinishedRequests {
     /// Successful puts and deletes, by the time that they took. Zeros at the end are left out.
     pub writes: Vec<u64>,
@@ -113,7 +114,7 @@ fn step(micros: u64) -> usize {
 /// no requests.
 #[allow(clippy::cast_precision_loss, reason = "the result is not exact anyway")]
 pub fn quantile(counts: &[u64], share: f64) -> Option<f64> {
-    let total: u64 = counts.iter().sum();
+    let total = counts.iter().copied().fold(0, u64::saturating_add);
     let mut left = total as f64 * share;
     let found = counts.iter().position(|count| {
         left -= *count as f64;

@@ -1,8 +1,10 @@
 //! What an operator can see of a node: its metrics and its log.
 //!
 //! - [`metrics`] has all metrics of a node. Those of repair are in [`repair`], those of the process in
-//!   [`process`].
+//!   [`process`], and those by keyspace in [`keyspaces`].
 //! - [`finished`] counts the requests of clients by the time that they took, for `status --watch`.
+//! - [`history`] keeps these counts for the last hour, for the page.
+//! - [`top`] finds the busiest keys and the slowest requests.
 //! - [`workers`] says what the background jobs do now.
 //! - [`log`] writes the log to stderr, and never blocks the node.
 //! - [`audit`] writes who has changed what, and who was refused. [`security`] has the metrics for that.
@@ -14,9 +16,13 @@
 
 pub mod audit;
 pub mod finished;
+pub mod history;
+pub mod keyspaces;
 pub mod log;
 pub mod metrics;
 pub mod process;
+mod process_usage;
 pub mod repair;
 pub mod security;
+pub mod top;
 pub mod workers;

@@ -5,51 +5,9 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use crate::cli::columns::{self, WIDTH};
+use crate::frontend::status::json::{change_json, moves_json, obstacles_json};
+use crate::frontend::status::words::full_disk;
 use crate::proto;
-
-fn moves_json(moves: &[proto::NodeMoves]) -> Value {
-    let one = |moves: &proto::NodeMoves| {
-        json!({
-            "node_id": moves.node_id,
-            "name": moves.name,
-            "gets": moves.gets,
-            "gives": moves.gives,
-            "disk_bytes": moves.disk_bytes,
-            "disk_bytes_after": moves.disk_bytes_after,
-        })
-    };
-    moves.iter().map(one).collect()
-}
-
-fn obstacles_json(obstacles: &[proto::Obstacle]) -> Value {
-    let one = |of: &proto::Obstacle| {
-        json!({
-            "node_id": of.node_id,
-            "name": of.name,
-            "to_own": of.to_own,
-            "to_give": of.to_give,
-            "disk_percent": (of.disk_percent > 0).then_some(of.disk_percent),
-            "refilled": of.refilled,
-            "keyspaces": of.keyspaces.iter().map(|keyspace| &keyspace.name).collect::<Vec<_>>(),
-        })
-    };
-    obstacles.iter().map(one).collect()
-}
-
-/// The change that goes on, or null.
-pub fn change_json(change: Option<&proto::NodesChange>) -> Value {
-    let to_json = |change: &proto::NodesChange| {
-        json!({
-            "partitions": change.partitions,
-            "moved": change.moved,
-            "moves": moves_json(&change.moves),
-            "aborted": change.aborted,
-            "waits_for": obstacles_json(&change.waits_for),
-            "problem": (!change.problem.is_empty()).then_some(&change.problem),
-        })
-    };
-    change.map_or(Value::Null, to_json)
-}
 
 pub fn to_json(plan: &proto::PlanResponse) -> Value {
     let staged = |staged: &proto::StagedChange| {
@@ -99,11 +57,6 @@ fn moves_text(moves: &[proto::NodeMoves]) -> String {
     let mut moves: Vec<&proto::NodeMoves> = moves.iter().collect();
     moves.sort_by_key(|moves| columns::by_name(&moves.name));
     columns::table(&head[..columns], &moves.into_iter().map(row).collect::<Vec<_>>())
-}
-
-/// Says how full the disk of a node is.
-pub fn full_disk(of: &proto::Obstacle) -> String {
-    format!("the disk of {} is {}% full", of.name, of.disk_percent)
 }
 
 /// The keyspaces that make a change wait for a node, and what an operator can do about each.

@@ -14,6 +14,7 @@ use crate::api::guard::{AsAdmin, AsMonitor};
 use crate::api::{
     ChangeKeyspaceError, ClusterHandler, CreateKeyspaceError, ExplainRequest, NodeView, NodeWorkersView,
 };
+use crate::frontend::top;
 use crate::proto::{self, cluster_server::Cluster};
 use crate::ring::keyspaces::KeyspaceChange;
 use crate::ring::layout::ClusterMap;
@@ -118,6 +119,45 @@ fn node_status(node: NodeView) -> proto::NodeStatus {
     }
 }
 
+/// Asks all nodes how they are. The page judges the same message as the command line.
+pub async fn status_of(node: &impl ClusterHandler, by: AsMonitor) -> proto::StatusResponse {
+    let view = node.status(by).await;
+    let served = |served: Served| proto::KeyspaceService {
+        keyspace: served.keyspace,
+        unreadable: served.unreadable,
+        unwritable: served.unwritable,
+    };
+    let map = node.map();
+    let change = match &map.plans.change {
+        Some(_) => plan::change(&map, &node.observed(by, &map).await),
+        None => None,
+    };
+    proto::StatusResponse {
+        cluster_id: view.cluster_id,
+        layout_version: view.layout_version,
+        map_version: view.map_version,
+        partitions: view.partitions,
+        nodes: view.nodes.into_iter().map(node_status).collect(),
+        answered_by: view.answered_by,
+        proved_ms: view.proved.into_iter().map(|at| at.0).collect(),
+        now_ms: view.now.0,
+        release_level: view.release_level,
+        upgrade: view.upgrade,
+        map_problem: view.map_problem.unwrap_or_default(),
+        keyspaces: view.served.into_iter().map(served).collect(),
+        change,
+        staged: u64::try_from(map.plans.staged.len()).unwrap_or(u64::MAX),
+        security_notes: view.security_notes,
+        backups: view
+            .backups
+            .into_iter()
+            .map(|(keyspace, mark)| proto::LastBackup { keyspace, mark_ms: mark.0 })
+            .collect(),
+        restoring: view.restoring,
+        routing_only: false,
+    }
+}
+
 #[tonic::async_trait]
 impl<H: ClusterHandler> Cluster for ClusterService<H> {
     async fn status(
@@ -127,41 +167,7 @@ impl<H: ClusterHandler> Cluster for ClusterService<H> {
         let Some(by) = self.monitor_or_client(&split(request)?.0.caller)? else {
             return Ok(Response::new(self.routing()));
         };
-        let view = self.node.status(by).await;
-        let served = |served: Served| proto::KeyspaceService {
-            keyspace: served.keyspace,
-            unreadable: served.unreadable,
-            unwritable: served.unwritable,
-        };
-        let map = self.node.map();
-        let change = match &map.plans.change {
-            Some(_) => plan::change(&map, &self.node.observed(by, &map).await),
-            None => None,
-        };
-        Ok(Response::new(proto::StatusResponse {
-            cluster_id: view.cluster_id,
-            layout_version: view.layout_version,
-            map_version: view.map_version,
-            partitions: view.partitions,
-            nodes: view.nodes.into_iter().map(node_status).collect(),
-            answered_by: view.answered_by,
-            proved_ms: view.proved.into_iter().map(|at| at.0).collect(),
-            now_ms: view.now.0,
-            release_level: view.release_level,
-            upgrade: view.upgrade,
-            map_problem: view.map_problem.unwrap_or_default(),
-            keyspaces: view.served.into_iter().map(served).collect(),
-            change,
-            staged: u64::try_from(map.plans.staged.len()).unwrap_or(u64::MAX),
-            security_notes: view.security_notes,
-            backups: view
-                .backups
-                .into_iter()
-                .map(|(keyspace, mark)| proto::LastBackup { keyspace, mark_ms: mark.0 })
-                .collect(),
-            restoring: view.restoring,
-            routing_only: false,
-        }))
+        Ok(Response::new(status_of(&*self.node, by).await))
     }
 
     async fn layout(
@@ -215,6 +221,13 @@ impl<H: ClusterHandler> Cluster for ClusterService<H> {
             silent: view.silent.iter().map(ToString::to_string).collect(),
             silent_names: view.silent.iter().map(|node| map.name_of(*node)).collect(),
         }))
+    }
+
+    async fn top(&self, request: Request<proto::TopRequest>) -> Result<Response<proto::TopResponse>, Status> {
+        let (call, _) = split(request)?;
+        let all = self.node.top(self.monitor(&call.caller, "top")?).await;
+        let view = self.node.guard().show_top(&call.caller, &all);
+        Ok(Response::new(top::response(view.map_err(|failure| convert::status(&failure))?)))
     }
 
     async fn workers(

@@ -178,7 +178,8 @@ fn without_room(map: &ClusterMap, observed: &Observed) -> Vec<proto::Obstacle> {
     observed.without_room.iter().filter(gains).map(one).collect()
 }
 
-fn staged_change(map: &ClusterMap, wish: &Wish) -> proto::StagedChange {
+/// Encodes one staged change.
+pub fn staged_change(map: &ClusterMap, wish: &Wish) -> proto::StagedChange {
     let change = |node: NodeId, change: &str, detail: String| proto::StagedChange {
         node_id: node.to_string(),
         name: map.name_of(node),

@@ -228,7 +228,8 @@ impl Node {
             due_tombstones,
             links: core.links.clone(),
             is_beyond_loopback: config.listen.is_beyond_loopback(),
-            backups: LastBackups::load(&core.maps, &core.links)?,
+            backups: LastBackups::load(&core.maps, &core.links, &core.metrics)?,
+            history: Default::default(),
         });
         let scrubber = core.scrubber(config);
         let workers = Arc::new(OwnWorkers { coordinator: coordinator.clone(), scrubber: scrubber.clone() });

@@ -31,13 +31,19 @@ pub async fn run(service: Arc<NodeService>, clock: Arc<ClusterClock>, metrics: A
         let disk_bytes = coordinator.disks.check(coordinator.committer.storage(), &metrics);
         let load = coordinator.admission.requests();
         metrics.map_version.set(map.version.0);
+        metrics.members.set(map.layout.members.len() as u64);
+        metrics.keyspaces.set_names(map.keyspaces.iter().map(|keyspace| keyspace.name.as_str()));
         service.standing.backups.show(&metrics);
+        service.record_history(&map);
         let clock_error = clock.error_ms();
+        metrics.clock_error_seconds.set(clock_error as f64 / 1e3);
         if metrics.clock_error.set(clock_error) == 0 && clock_error != 0 {
             tracing::warn!("{}", clock_problem(clock_error));
         }
         let last = coordinator.committer.with_minter(|minter| minter.clock().last().wall());
-        metrics.stamps_ahead.set(last.0.saturating_sub(clock.wall().0));
+        let ahead_ms = last.0.saturating_sub(clock.wall().0);
+        metrics.stamps_ahead.set(ahead_ms);
+        metrics.stamps_ahead_seconds.set(ahead_ms as f64 / 1e3);
         let published = service.gossip.publish(NodeReport {
             map_version: map.version,
             map_digest: map.digest(),

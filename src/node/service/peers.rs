@@ -11,6 +11,7 @@
 //!    or if its keyspace was dropped. If a keyspace is made again under the same name, it has another id. So
 //!    it is never mistaken for the old one.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -21,7 +22,7 @@ use super::replica::{Replica, role_of_fetch, role_of_store};
 use super::standing::OwnStanding;
 use super::workers::OwnWorkers;
 use crate::antientropy::exchange::ItemsCompared;
-use crate::api::guard::Permitted;
+use crate::api::guard::{KeyRequest as _, Permitted};
 use crate::net::transport::BoxFuture;
 use crate::node::antientropy::own::OwnTrees;
 use crate::node::antientropy::runs::Runs;
@@ -226,6 +227,7 @@ impl Peers {
             Asked::Hints(reply) => reply.send(replica.hints.kept()),
             Asked::RunRepair(run, reply) => reply.finish(self.runs.answer(&run)),
             Asked::Standing(reply) => reply.send(self.standing.report(&self.maps.current())),
+            Asked::History(question, reply) => reply.send(self.standing.history.since(question.from)),
             Asked::Disk(reply) => reply.send(self.standing.disk.report()),
             Asked::Workers(question, reply) => reply.finish(self.workers.answer(&question)),
             Asked::Acceptor(question, reply) => self.ask_acceptor(from, question, reply),
@@ -234,6 +236,7 @@ impl Peers {
             Asked::ListJournal(question, reply) => self.list_journal(question, reply),
             Asked::FetchListed(question, reply) => self.fetch_listed(from, question, reply),
             Asked::BackupMarks(marks, reply) => self.merge_backups(marks, reply),
+            Asked::Top(reply) => reply.send(self.coordinator.top.report(self.coordinator.clock.mono())),
             Asked::Ping(reply) => reply.send(()),
         }
     }
@@ -246,11 +249,15 @@ impl Peers {
         let request = forward.request.within(from.patience().unwrap_or(Duration::MAX));
         let request = Permitted::by_peer(request, forward.keyspace);
         let coordinator = self.coordinator.clone();
+        let node = from.node;
         tokio::spawn(async move {
+            let tracked =
+                coordinator.track_forwarded(node, request.touch().verb, forward.keyspace, &request.key);
             let done = match coordinator.admission.admit_write(&request) {
-                Ok(_admitted) => coordinator.write(request, false).await,
+                Ok(_admitted) => tracked.trace.follow(pin!(coordinator.write(request, false))).await,
                 Err(failure) => Err(failure),
             };
+            tracked.finish(&done);
             reply.send(done);
         });
     }

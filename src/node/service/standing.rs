@@ -20,6 +20,7 @@ use crate::ring::served::{Bridges, Gap, Gaps, Handicaps, Working};
 use crate::rpc::messages::disk::{AskDisk, DiskReport};
 use crate::rpc::messages::status::{AskStanding, Standing};
 use crate::security::posture::{Posture, Report};
+use crate::telemetry::history::NodeHistory;
 use crate::tombstone::due::DueTombstones;
 use crate::types::ids::{NodeId, PartitionId};
 use crate::types::time::WallMs;
@@ -45,6 +46,8 @@ pub struct OwnStanding {
     pub is_beyond_loopback: bool,
     /// How old the backups are.
     pub backups: LastBackups,
+    /// The requests of the last hour.
+    pub history: NodeHistory,
 }
 
 /// The standing of the whole cluster.

@@ -4,11 +4,13 @@ use super::cas::{AskAcceptor, Fence, Motion, Propose};
 use super::disk::AskDisk;
 use super::feed::{self, BackupMarks, FetchListed, ListJournal};
 use super::forward::{self, Forward};
+use super::history::AskHistory;
 use super::owners::AskCopies;
 use super::question::{AnswerSlot, PeerRefusal, Question, Reply};
 use super::records::{self, Fetch, FindRequest, Store};
 use super::status::{AskHints, AskStanding, AskWorkers, Ping, RunRepair};
 use super::tombstones::{self, HoldDead, PurgeDead};
+use super::top::AskTop;
 use super::transfer::TransferRecords;
 use super::trees::{CompareLists, CompareNodes, CompareRoots, FetchRecords};
 use crate::proto::{self, operation};
@@ -37,7 +39,9 @@ pub enum Asked {
     RunRepair(RunRepair, Reply<RunRepair>),
     Standing(Reply<AskStanding>),
     Disk(Reply<AskDisk>),
+    History(AskHistory, Reply<AskHistory>),
     Workers(AskWorkers, Reply<AskWorkers>),
+    Top(Reply<AskTop>),
     Ping(Reply<Ping>),
     Acceptor(AskAcceptor, Reply<AskAcceptor>),
     Propose(Box<Propose>, Reply<Propose>),
@@ -142,8 +146,10 @@ impl Asked {
             operation::Kind::Hints(_) => accept(Ok(AskHints), slot, |_, reply| Asked::Hints(reply)),
             operation::Kind::RunRepair(run) => accept(RunRepair::read(run), slot, Asked::RunRepair),
             operation::Kind::Proofs(_) => accept(Ok(AskStanding), slot, |_, reply| Asked::Standing(reply)),
+            operation::Kind::History(from) => accept(Ok(AskHistory { from }), slot, Asked::History),
             operation::Kind::Disk(_) => accept(Ok(AskDisk), slot, |_, reply| Asked::Disk(reply)),
             operation::Kind::Workers(begin) => accept(AskWorkers::read(&begin), slot, Asked::Workers),
+            operation::Kind::Top(_) => accept(Ok(AskTop), slot, |_, reply| Asked::Top(reply)),
             operation::Kind::Ping(_) => accept(Ok(Ping), slot, |_, reply| Asked::Ping(reply)),
         }
     }

@@ -12,6 +12,7 @@
 //! - [`tombstones`]: confirm and purge dead records.
 //! - [`forward`]: run the write of a client.
 //! - [`disk`]: how much space the disk of a node has.
+//! - [`history`]: the requests of the last hour.
 //! - [`status`]: hints, repairs, and the state of a node.
 //! - [`hello`]: greet another node; this is not a question, but the first message on a connection.
 //! - [`maps`]: the cluster map, and votes on the next one.
@@ -22,12 +23,14 @@ pub mod disk;
 pub mod feed;
 pub mod forward;
 pub mod hello;
+pub mod history;
 pub mod maps;
 pub mod owners;
 pub mod question;
 pub mod records;
 pub mod status;
 pub mod tombstones;
+pub mod top;
 pub mod transfer;
 pub mod trees;
 

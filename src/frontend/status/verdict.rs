@@ -1,7 +1,7 @@
 //! The first line of `status`: whether clients can read and write, whether the cluster map can be changed, and which nodes are
 //! missing.
 
-use crate::cli::columns;
+use super::words;
 use crate::proto;
 
 /// Whether some keys can't be read or written now.
@@ -45,7 +45,7 @@ pub fn text(status: &proto::StatusResponse) -> String {
     let them = if away.len() == 1 { "it" } else { "them" };
     match away.iter().map(|node| node.hints).sum::<u64>() {
         0 => text + ".",
-        hints => text + &format!("; {} for {them}.", columns::count(hints, "hint waits", "hints wait")),
+        hints => text + &format!("; {} for {them}.", words::count(hints, "hint waits", "hints wait")),
     }
 }
 
@@ -71,7 +71,8 @@ pub fn way_out(status: &proto::StatusResponse) -> String {
     format!("to serve all requests again: {}{if_lost}\n", steps.join("; "))
 }
 
-fn is_up(node: &proto::NodeStatus) -> bool {
+/// A suspect node counts, because requests still go to it.
+pub fn is_up(node: &proto::NodeStatus) -> bool {
     matches!(&*node.state, "alive" | "suspect")
 }
 

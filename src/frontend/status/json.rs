@@ -3,8 +3,53 @@
 use serde_json::{Value, json};
 
 use super::verdict;
-use crate::cli::cluster::report::change_json;
 use crate::proto;
+
+/// How many partitions each node gets and gives away.
+pub fn moves_json(moves: &[proto::NodeMoves]) -> Value {
+    let one = |moves: &proto::NodeMoves| {
+        json!({
+            "node_id": moves.node_id,
+            "name": moves.name,
+            "gets": moves.gets,
+            "gives": moves.gives,
+            "disk_bytes": moves.disk_bytes,
+            "disk_bytes_after": moves.disk_bytes_after,
+        })
+    };
+    moves.iter().map(one).collect()
+}
+
+/// The nodes that a change waits for.
+pub fn obstacles_json(obstacles: &[proto::Obstacle]) -> Value {
+    let one = |of: &proto::Obstacle| {
+        json!({
+            "node_id": of.node_id,
+            "name": of.name,
+            "to_own": of.to_own,
+            "to_give": of.to_give,
+            "disk_percent": (of.disk_percent > 0).then_some(of.disk_percent),
+            "refilled": of.refilled,
+            "keyspaces": of.keyspaces.iter().map(|keyspace| &keyspace.name).collect::<Vec<_>>(),
+        })
+    };
+    obstacles.iter().map(one).collect()
+}
+
+/// The change that goes on, or null.
+pub fn change_json(change: Option<&proto::NodesChange>) -> Value {
+    let to_json = |change: &proto::NodesChange| {
+        json!({
+            "partitions": change.partitions,
+            "moved": change.moved,
+            "moves": moves_json(&change.moves),
+            "aborted": change.aborted,
+            "waits_for": obstacles_json(&change.waits_for),
+            "problem": (!change.problem.is_empty()).then_some(&change.problem),
+        })
+    };
+    change.map_or(Value::Null, to_json)
+}
 
 /// The number of tombstones that wait for each node, by its id.
 fn waits_for(due: &proto::DueTombstones) -> Value {

@@ -3,37 +3,41 @@
 use std::fmt::Write as _;
 
 use super::verdict::way_out;
-use crate::cli::cluster::report::full_disk;
-use crate::cli::columns;
-use crate::cli::escape::printable;
-use crate::cli::hints::refused_line;
+use super::words::{self, full_disk, refused_line};
 use crate::proto;
+use crate::text::escape::printable;
 use crate::types::limits::QUARANTINE_WAITING;
 
 /// All lines, in the order of their importance.
 pub fn text(status: &proto::StatusResponse) -> String {
+    by_topic(status).into_iter().map(|(_, lines)| lines).collect()
+}
+
+/// The same lines by topic. The page has a headline and an advice for each topic, in its `findings.js`.
+pub fn by_topic(status: &proto::StatusResponse) -> Vec<(&'static str, String)> {
     let nodes = || status.nodes.iter();
     let problems = nodes().filter(|node| !node.problem.is_empty());
-    let mut text = way_out(status);
-    text.extend(problems.map(|node| format!("{} {}\n", node.name, node.problem)));
-    if !status.map_problem.is_empty() {
-        _ = writeln!(text, "{}", status.map_problem);
-    }
+    let line = |text: &str| if text.is_empty() { String::new() } else { format!("{text}\n") };
     // A new cluster also takes a while to reach the level of its release. That needs nobody's attention. The release of a
     // node that can't be reached is unknown (0).
     let must_follow = nodes().any(|node| (1..=status.release_level).contains(&node.release_level));
-    if must_follow && !status.upgrade.is_empty() {
-        _ = writeln!(text, "{}", status.upgrade);
-    }
-    text.extend(status.restoring.iter().map(|name| closed_line(name)));
-    text.extend(nodes().filter_map(full_disk_line));
-    text.extend(nodes().filter_map(|node| refill_line(status, node)));
-    text.extend(nodes().filter_map(catch_up_line));
-    text.extend(nodes().map(damage_lines));
-    text.extend(nodes().filter_map(|node| tombstone_line(status, node)));
-    text.extend(nodes().map(progress));
-    text.extend(status.security_notes.iter().map(|note| printable(note) + "\n"));
-    text + &change_lines(status) + &map_lines(status) + &durability_line(status)
+    vec![
+        ("way_out", way_out(status)),
+        ("problems", problems.map(|node| format!("{} {}\n", node.name, node.problem)).collect()),
+        ("map_problem", line(&status.map_problem)),
+        ("upgrade", line(if must_follow { &status.upgrade } else { "" })),
+        ("restores", status.restoring.iter().map(|name| closed_line(name)).collect()),
+        ("full_disks", nodes().filter_map(full_disk_line).collect()),
+        ("refills", nodes().filter_map(|node| refill_line(status, node)).collect()),
+        ("catching_up", nodes().filter_map(catch_up_line).collect()),
+        ("damage", nodes().map(damage_lines).collect()),
+        ("tombstones", nodes().filter_map(|node| tombstone_line(status, node)).collect()),
+        ("hints", nodes().map(progress).collect()),
+        ("security", status.security_notes.iter().map(|note| printable(note) + "\n").collect()),
+        ("change", change_lines(status)),
+        ("maps", map_lines(status)),
+        ("durability", durability_line(status)),
+    ]
 }
 
 /// The verdict counts only replicas, so it does not show that such a keyspace refuses clients.
@@ -48,7 +52,7 @@ fn closed_line(name: &str) -> String {
 fn change_lines(status: &proto::StatusResponse) -> String {
     let mut text = String::new();
     if let Some(change) = &status.change {
-        let move_on = columns::count(change.partitions, "partition still moves", "partitions still move");
+        let move_on = words::count(change.partitions, "partition still moves", "partitions still move");
         let why = |of: &proto::Obstacle| match (of.disk_percent, of.refilled) {
             (1.., _) => full_disk(of),
             (0, true) => format!("{} is refilled", of.name),
@@ -106,7 +110,7 @@ fn name_and_state(status: &proto::StatusResponse, id: &str) -> String {
     let known = status.nodes.iter().find(|node| node.node_id == id);
     known.map_or(id.to_owned(), |node| match node.state.as_str() {
         "alive" => node.name.clone(),
-        state => format!("{} ({})", node.name, columns::show_state(state)),
+        state => format!("{} ({})", node.name, words::show_state(state)),
     })
 }
 
@@ -160,7 +164,7 @@ fn refill_line(status: &proto::StatusResponse, node: &proto::NodeStatus) -> Opti
 
 /// The line for a node that was away while the owners of its partitions changed.
 fn catch_up_line(node: &proto::NodeStatus) -> Option<String> {
-    let partitions = columns::count(node.incomplete_partitions.into(), "partition", "partitions");
+    let partitions = words::count(node.incomplete_partitions.into(), "partition", "partitions");
     (node.incomplete_partitions > 0 && node.refill.is_none()).then(|| {
         format!(
             "{} has missed a change of owners, and answers no reads of {partitions} until it has caught up\n",

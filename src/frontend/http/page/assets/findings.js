@@ -1,0 +1,179 @@
+// The verdict, and below it one line for each thing that needs attention: what it is, what to do, and on a click why.
+// The verdict and the reasons are the words of `quoral status`. Nodes with the same trouble share a line.
+
+/** @import { Level, Snapshot } from "./types.js" */
+import { badge, h, prose } from "./dom.js";
+import { clock, count, duration, names, number, size, sum } from "./format.js";
+import { LEVELS, isAway, isCrowded, since } from "./nodes.js";
+
+/**
+ * @typedef {object} Finding
+ * @property {string} topic A finding shows the notes of its topic, unless it has `why`.
+ * @property {Level} level
+ * @property {string} title
+ * @property {string} advice
+ * @property {string[]} [why]
+ * @property {string} [section] A heading of docs/trouble.md.
+ */
+/** @typedef {(Finding | false | undefined)[]} Candidates */
+
+const HEADLINES = { good: "Healthy", note: "Healthy", busy: "Work in progress", warn: "Needs attention", bad: "Requests fail" };
+const REASONS_SHOWN = 12;
+/** The same age as in the alert QuoralBackupOld. */
+const OLD_BACKUP_MS = 26 * 3_600_000;
+
+/** @param {{name: string}[]} nodes */
+const are = (nodes) => `${names(nodes)} ${nodes.length === 1 ? "is" : "are"}`;
+
+/** @param {Snapshot} data @returns {Candidates} */
+function ofRequests({ status, notes, hour }) {
+  const failing = status.keyspaces.filter((keyspace) => keyspace.unreadable || keyspace.unwritable);
+  const [at = 0, last] = hour.at(-1) ?? [];
+  return [
+    status.refusing && {
+      topic: "way_out", level: "bad", section: "What clients notice",
+      title: `Too few replicas in ${names(failing)}`,
+      advice: `${notes.way_out?.[0].replace(/^t/, "T").split(". ")[0] ?? "Bring all nodes back"}.`,
+      why: failing.map((of) => `${of.name}: of ${status.partitions} partitions, ${of.unreadable} can't be read and ${of.unwritable} can't be written`),
+    },
+    !status.refusing && last && last.failed >= 1 && last.failed > (last.reads + last.writes) / 100 && {
+      topic: "failed", level: "warn", section: "Too much load",
+      title: `${count(last.failed, "request")} a second failed`,
+      advice: "If this goes on, look under “Busy and slow”.",
+      why: [`That was at ${clock(at)}. Enough replicas are up now, so look for too much load, or requests with a greater r or w.`],
+    },
+  ];
+}
+
+/** @param {Snapshot} data @returns {Candidates} */
+function ofNodes(data) {
+  const { status: { nodes }, notes, ring } = data;
+  const away = nodes.filter(isAway);
+  const unwell = nodes.filter((node) => !isAway(node) && node.problem);
+  const behind = nodes.filter((node) => !isAway(node) && !node.refill && (node.hints || node.incomplete_partitions));
+  const isZone = away.length > 1 && nodes.every((node) => isAway(node) === (node.zone === away[0].zone));
+  const state = away.every((node) => node.state === "left") ? "stopped" : "down";
+  const who = isZone ? `All ${away.length} nodes of zone ${away[0].zone} are` : are(away);
+  return [
+    away.length > 0 && {
+      topic: "away", level: "warn", section: "Nodes are down",
+      title: `${who} ${state}${away.length === 1 ? ` since ${since(data, away[0])}` : ""}`,
+      advice: `Start ${away.length === 1 ? "it again on its" : "them again on their"} data. Stop no other node until then.`,
+      why: [
+        `${number(ring.counts[1] + ring.counts[2])} of ${count(data.status.partitions, "partition")} lack a replica. ` +
+          `The other nodes keep ${count(sum(away, (node) => node.hints), "missed write")} as hints.`,
+        ...away.map((node) => `Since ${since(data, node)}, ${node.name} ${node.problem ?? `does not answer at ${node.address}`}`),
+      ],
+    },
+    unwell.length > 0 && {
+      topic: "problems", level: "warn", section: "A node does not become ready",
+      title: `${are(unwell)} not serving`, advice: "If this lasts, read the node's `/readyz` and its log.",
+      why: unwell.map((node) => `${node.name} ${node.problem}`),
+    },
+    behind.length > 0 && {
+      topic: "catching_up", level: "busy", section: "Nodes are down",
+      title: `${are(behind)} catching up`, advice: "Nothing to do. The missed writes are on their way.",
+      why: [...notes.catching_up ?? [], ...notes.hints ?? []],
+    },
+    notes.hints?.some((line) => line.includes("not kept")) && {
+      topic: "hints", level: "note", section: "Writes have no hint",
+      title: "Some writes had no hint", advice: "Anti-entropy brings them. `quoral repair` does it at once.",
+    },
+  ];
+}
+
+/** @param {Snapshot} data @returns {Candidates} */
+function ofDisks(data) {
+  const { status: { nodes }, notes, details } = data;
+  const crowded = nodes.filter((node) => !node.disk_full && isCrowded(data, node));
+  const damaged = nodes.filter((node) => node.damage?.waiting || node.damage?.unreadable);
+  const mend = damaged.some((node) => node.damage?.unreadable) ? "Replace the disk." : "Start all nodes, and the records heal.";
+  const makeRoom = "Make room: drop a keyspace, delete keys, or remove other files.";
+  return [
+    notes.full_disks && {
+      topic: "full_disks", level: "warn", section: "A disk is full",
+      title: `${are(nodes.filter((node) => node.disk_full))} out of disk space`, advice: makeRoom,
+    },
+    crowded.length > 0 && {
+      topic: "crowded", level: "warn", section: "A disk is full", title: `${are(crowded)} low on disk space`, advice: makeRoom,
+      why: crowded.map((node) => `${node.name} has ${size(details[node.node_id]?.disk?.free ?? 0)} free, and ${size(node.disk_bytes)} of data`),
+    },
+    notes.refills && {
+      topic: "refills", level: "busy", section: "A disk is lost",
+      title: `${are(nodes.filter((node) => node.refill))} refilled after a lost disk`, advice: "Wait, and stop no other node.",
+    },
+    notes.damage && {
+      topic: "damage", level: damaged.length ? "warn" : "note", section: "A disk is damaged",
+      title: damaged.length ? `Damaged data on ${names(damaged)}` : "Damaged records were healed",
+      advice: damaged.length ? mend : "If it happens again, replace the disk.",
+    },
+    notes.tombstones && {
+      topic: "tombstones", level: "note", section: "Tombstones are not purged",
+      title: "Tombstones wait to be purged", advice: "This needs all their replicas to be up.",
+    },
+  ];
+}
+
+/** @param {Snapshot} data @returns {Candidates} */
+function ofCluster({ status: { change, restoring, backups }, notes, staged }) {
+  const old = backups.filter((backup) => backup.age_ms > OLD_BACKUP_MS);
+  const isStuck = !!change && (!!change.problem || (!change.aborted && change.waits_for.length > 0));
+  const section = "A change does not end";
+  return [
+    notes.map_problem && {
+      topic: "map_problem", level: "warn", section,
+      title: "Nodes, keyspaces and users can't be changed", advice: "This needs more than half of the voters.",
+    },
+    !!change && {
+      topic: "change", level: isStuck ? "warn" : "busy", section,
+      title: isStuck ? `The change of nodes waits for ${names(change.waits_for) || "a vote"}` : "Partitions move to other nodes",
+      advice: isStuck ? "`quoral transfers` shows the way out." : "Nothing to do. Clients are served meanwhile.",
+      why: [...notes.change ?? [], ...change.problem ? [change.problem] : []],
+    },
+    staged.length > 0 && {
+      topic: "staged", level: "note",
+      title: staged.every((wish) => wish.change === "join") ? `${are(staged)} waiting to join` : `${count(staged.length, "change")} staged`,
+      advice: "Check `quoral cluster plan`, and commit it.",
+      why: staged.map((wish) => `${wish.name}: ${wish.change} ${wish.detail}`),
+    },
+    notes.restores && {
+      topic: "restores", level: "busy", title: `${are(restoring.map((name) => ({ name })))} closed for a restore`,
+      advice: "If `quoral backup restore` was stopped, run it again.",
+    },
+    old.length > 0 && {
+      topic: "backups", level: "warn", section: "Backups are old",
+      title: `No backup of ${names(old.map((backup) => ({ name: backup.keyspace })))} for over a day`,
+      advice: "Check the job that runs `quoral backup create`.",
+      why: old.map((backup) => `The last backup of ${backup.keyspace} is ${duration(backup.age_ms)} old`),
+    },
+    notes.upgrade && { topic: "upgrade", level: "busy", title: "An upgrade is not finished", advice: "Bring the newer release to all nodes." },
+    notes.security && { topic: "security", level: "warn", title: "Security", advice: notes.security[0] },
+    notes.maps && { topic: "maps", level: "note", title: "Cluster maps differ", advice: "If this lasts, open the page of another node." },
+    notes.durability && {
+      topic: "durability", level: "note", title: "A crash can lose the last writes", advice: "If that matters, set the durability to `always`.",
+    },
+  ];
+}
+
+/** @param {Snapshot} data @param {Finding} finding */
+function row(data, { topic, level, title, advice, section, why = data.notes[topic] ?? [] }) {
+  const lines = why.length > REASONS_SHOWN ? [...why.slice(0, REASONS_SHOWN), `and ${number(why.length - REASONS_SHOWN)} more`] : why;
+  return h("details", { class: "finding", "data-id": topic },
+    h("summary", {}, badge(level, title), h("span", { class: "advice" }, prose(advice)), h("span", { class: "why" }, "Why")),
+    h("ul", {}, lines.map((line) => h("li", {}, prose(line)))),
+    section && h("button", { class: "link", "data-manual": section }, `Manual: ${section}`));
+}
+
+/** @param {Snapshot} data */
+export function verdict(data) {
+  const findings = [ofRequests, ofNodes, ofDisks, ofCluster].flatMap((find) => find(data)).filter((finding) => !!finding);
+  findings.sort((a, b) => LEVELS.indexOf(a.level) - LEVELS.indexOf(b.level));
+  const level = findings.find((finding) => finding.level !== "note")?.level ?? "good";
+  const [first, ...rest] = data.verdict.split(/(?<=\.) /);
+  const element = h("section", { class: "card verdict" },
+    h("div", { class: `banner ${level}` },
+      h("p", { role: "status" }, badge(level, HEADLINES[level])),
+      h("h1", {}, first, rest.length > 0 && h("span", {}, ` ${rest.join(" ")}`))),
+    findings.map((finding) => row(data, finding)));
+  return { element, headline: HEADLINES[level] };
+}

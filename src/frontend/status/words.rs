@@ -1,0 +1,25 @@
+//! Phrases that the status shares with other commands.
+
+use crate::proto;
+
+/// Writes a number with the words that belong to it: `one` if it is 1, and otherwise `many`.
+pub fn count(number: u64, one: &str, many: &str) -> String {
+    format!("{number} {}", if number == 1 { one } else { many })
+}
+
+/// The state of a node, for people. Gossip and JSON call a node `left` that was stopped properly, although it is still a member.
+pub fn show_state(state: &str) -> &str {
+    if state == "left" { "stopped" } else { state }
+}
+
+/// Says how full the disk of a node is.
+pub fn full_disk(of: &proto::Obstacle) -> String {
+    format!("the disk of {} is {}% full", of.name, of.disk_percent)
+}
+
+/// The line that says for how many writes to a node no hint was stored, and why.
+pub fn refused_line(target: &str, refused: u64, refusal: &str) -> String {
+    format!(
+        "hints for {target}: {refused} writes were not kept ({refusal}); anti-entropy will deliver them\n"
+    )
+}
