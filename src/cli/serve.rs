@@ -3,8 +3,11 @@
 //! This file sets up what a process has only once: the log, the async runtime and the signals. Everything
 //! else is in `node::lifecycle`.
 
+mod logger;
+mod repeats;
+
 use std::future::Future;
-use std::io::{IsTerminal, Read, Write as _};
+use std::io::Read;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,15 +15,14 @@ use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tracing_subscriber::filter::Targets;
-use tracing_subscriber::prelude::*;
 
+use self::logger::Logger;
 use super::global::Global;
 use super::output::{CliError, CliResult, Exit};
 use super::signals::closed_terminal;
 use crate::node::config::Checked;
 use crate::node::host::owner::act_as_owner_of;
 use crate::node::lifecycle;
-use crate::telemetry::log::Log;
 use crate::types::limits::BLOCKING_THREADS;
 
 /// Run one node.
@@ -47,16 +49,10 @@ impl ServeArgs {
     pub fn run(self, global: &Global) -> CliResult {
         let Checked { config, warning, .. } =
             Checked::load(&self.config).map_err(|error| CliError::error(error.to_string()))?;
-        let mut log = Log::start(std::io::stderr()).map_err(|error| CliError::io("the log", &error))?;
-        let writer = log.clone();
         let levels: Targets =
             config.log.level.parse().map_err(|error| CliError::error(format!("log.level: {error}")))?;
-        let lines = tracing_subscriber::fmt::layer()
-            .with_writer(move || writer.clone())
-            .with_ansi(std::io::stderr().is_terminal())
-            .with_filter(levels);
-        tracing_subscriber::registry().with(lines).init();
-        log.take_panics();
+        let log =
+            Logger::install(config.log.format, levels).map_err(|error| CliError::io("the log", &error))?;
         if let Some(warning) = warning {
             tracing::warn!("{warning}");
         }
@@ -65,6 +61,7 @@ impl ServeArgs {
         act_as_owner_of(&config.node.data_dir);
         let runtime =
             runtime(config.runtime.threads).map_err(|error| CliError::io("the async runtime", &error))?;
+        runtime.spawn(log.clone().summarize_regularly());
         let parent = self.stop_with_parent.then(parent_gone);
         let ended = runtime.block_on(async {
             let shutdown =
@@ -76,14 +73,13 @@ impl ServeArgs {
         runtime.shutdown_timeout(Duration::from_secs(1));
         // The error is written by the log, because a write to stderr could block: it may be a pipe that
         // nobody reads.
-        let ended = ended.map_err(|error| match global.json() {
-            true => error,
-            false => {
-                let _ = log.write_all(format!("quoral: {error}\n").as_bytes());
-                CliError::error("")
-            }
-        });
-        log.flush();
+        if let Err(error) = &ended
+            && !global.json()
+        {
+            log.finish(Some(&error.to_string()));
+            return Err(CliError::error(""));
+        }
+        log.finish(None);
         ended.map(|()| Exit::Done)
     }
 }
@@ -105,7 +101,7 @@ fn runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
 /// has ended. A second SIGTERM or SIGINT ends the process at once.
 fn stop_signal(
     parent: Option<oneshot::Receiver<()>>,
-    log: Log,
+    log: Logger,
 ) -> std::io::Result<impl Future<Output = ()> + Send + 'static> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -131,7 +127,7 @@ fn stop_signal(
                 _ = interrupt.recv() => {}
             }
             tracing::warn!("a second signal: stopping at once");
-            log.flush();
+            log.finish(None);
             std::process::exit(1);
         });
     })

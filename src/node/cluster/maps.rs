@@ -88,6 +88,21 @@ pub struct Maps {
     history: Mutex<History>,
 }
 
+/// A change of the ring takes many versions of the map. The log has its beginning and its end, and the steps only at `debug`.
+fn log_adoption(before: &ClusterMap, map: &ClusterMap) {
+    let version = map.version.0;
+    let members = map.layout.members.len();
+    match (&before.plans.change, &map.plans.change) {
+        (None, None) => tracing::info!(version, "new cluster map"),
+        (Some(old), Some(new)) if old.id == new.id && old.is_aborted == new.is_aborted => {
+            tracing::debug!(version, "new cluster map");
+        }
+        (_, Some(new)) if new.is_aborted => tracing::info!(version, "the change of the ring is aborted"),
+        (_, Some(_)) => tracing::info!(version, "a change of the ring has begun: see `quoral transfers`"),
+        (Some(_), None) => tracing::info!(version, members, "the change of the ring has ended"),
+    }
+}
+
 impl Maps {
     /// Begins with `map`, which must be stored already.
     pub fn new(
@@ -133,7 +148,7 @@ impl Maps {
         self.make_room(map.level).await?;
         let map = Arc::new(map);
         self.committer.follow(map.clone(), map_batch(&map)).await?;
-        tracing::info!(version = %map.version, "new cluster map");
+        log_adoption(&current, &map);
         self.history.lock().unwrap_or_else(PoisonError::into_inner).note(&current, &map);
         let replaced = self.current.send_replace(map);
         assert_eq!(replaced.version, current.version, "only one map is adopted at a time");

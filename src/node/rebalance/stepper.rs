@@ -139,7 +139,7 @@ impl Stepper {
         }
         match self.maps.propose_step(&self.links, map, next).await {
             Ok(()) => {
-                tracing::info!(?steps, "the change of the cluster's nodes goes on");
+                tracing::debug!(?steps, "the change of the cluster's nodes goes on");
                 true
             }
             Err(failure) => {
