@@ -1,5 +1,6 @@
 //! All metrics of a node, with the names and help texts that `/metrics` shows.
 
+use std::sync::LazyLock;
 use std::sync::atomic::AtomicU64;
 
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue, text};
@@ -10,9 +11,25 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
 use super::finished::{Finished, RequestOutcome, Verb};
+use super::keyspaces::KeyspaceMetrics;
 use super::process::ProcessMetrics;
+use super::process_usage::ProcessUsage;
 use super::repair::{RepairMetrics, ScrubMetrics};
 use super::workers::Workers;
+use crate::ring::release::{RELEASE, ReleaseLevel};
+
+/// What describes the process, and not the node in it.
+static OF_PROCESS: LazyLock<Registry> = LazyLock::new(|| {
+    let mut registry = Registry::default();
+    // This is a gauge, because the classic text format lacks the type `info`.
+    let build = Family::<[(&str, String); 2], Gauge>::default();
+    build.get_or_create(&[("version", RELEASE.into()), ("level", ReleaseLevel::NEWEST.0.to_string())]).set(1);
+    let help =
+        "Always 1. The labels have the program's release, and the newest level of formats that it knows";
+    registry.register("quoral_build_info", help, build);
+    registry.sub_registry_with_prefix("process").register_collector(Box::new(ProcessUsage::new()));
+    registry
+});
 
 /// Labels of the metric that counts requests.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -27,13 +44,6 @@ pub struct RequestLabels {
 #[allow(missing_docs)]
 pub struct VerbLabels {
     pub verb: Verb,
-}
-
-/// Names of keyspaces need no escaping.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-#[allow(missing_docs)]
-pub struct KeyspaceLabels {
-    pub keyspace: String,
 }
 
 /// Why a hint was not stored.
@@ -107,9 +117,13 @@ pub struct Metrics {
     pub late_operations: Counter,
     /// How far this machine's clock is ahead of the time that the cluster agrees on, in milliseconds.
     pub clock_error: Gauge<i64>,
+    /// Must be set together with `clock_error`.
+    pub clock_error_seconds: Gauge<f64, AtomicU64>,
     /// How far the stamps of new versions are ahead of the time, in milliseconds. It is above 0 after a clock
     /// in the cluster was ahead by that much.
     pub stamps_ahead: Gauge<u64, AtomicU64>,
+    /// Must be set together with `stamps_ahead`.
+    pub stamps_ahead_seconds: Gauge<f64, AtomicU64>,
     /// Stamps that were refused as too far ahead. Only those from clients can be: a node follows every stamp of
     /// another node.
     pub clock_skew_refusals: Counter,
@@ -141,12 +155,14 @@ pub struct Metrics {
     pub watchers: Gauge<i64>,
     /// As of the last trim.
     pub journal_bytes: Gauge<u64, AtomicU64>,
-    /// In seconds. A keyspace without a backup has none.
-    pub backup_age: Family<KeyspaceLabels, Gauge<u64, AtomicU64>>,
+    /// Requests and the ages of backups.
+    pub keyspaces: KeyspaceMetrics,
     /// How many requests of clients the node accepts at the same time. It adapts to the load.
     pub requests_limit: Gauge<u64, AtomicU64>,
     /// The shortest time that a request waited in a queue during the last period, in microseconds.
     pub queue_delay: Gauge<u64, AtomicU64>,
+    /// Must be set together with `queue_delay`.
+    pub queue_delay_seconds: Gauge<f64, AtomicU64>,
     /// Requests that were refused because the node was overloaded.
     pub requests_shed: Counter,
     /// Request ids whose outcomes are stored.
@@ -163,6 +179,14 @@ pub struct Metrics {
     pub links: Gauge<i64>,
     /// The version of the cluster map.
     pub map_version: Gauge<u64, AtomicU64>,
+    /// Nodes in the cluster map.
+    pub members: Gauge<u64, AtomicU64>,
+    /// It is set for each scrape.
+    pub ready: Gauge<i64>,
+    /// In bytes. It stays 0 for a storage without a disk.
+    pub disk_free: Gauge<u64, AtomicU64>,
+    /// In bytes. It stays 0 for a storage without a disk.
+    pub disk_size: Gauge<u64, AtomicU64>,
     /// Bytes of the data directory.
     pub disk_bytes: Gauge<u64, AtomicU64>,
     /// 1 while the disk is full, so that the node refuses puts; otherwise 0.
@@ -193,7 +217,8 @@ impl Default for Metrics {
         Metrics {
             requests: register!(
                 "requests",
-                "Finished requests of clients, by kind and outcome",
+                "Finished requests of clients, by kind and outcome. Each item of a batch and each request \
+                 of a session counts as what it is, and a batch also as a batch",
                 Family::default()
             ),
             latency: register!(
@@ -209,7 +234,8 @@ impl Default for Metrics {
             ),
             session_answer_bytes: register!(
                 "session_answer_bytes",
-                "Bytes of answers that clients of sessions have not read yet",
+                "Bytes of answers that clients of sessions have not read yet. If it stays high, a client \
+                 does not read",
                 Gauge::default()
             ),
             forwarded: register!(
@@ -219,12 +245,14 @@ impl Default for Metrics {
             ),
             cas_prepares: register!(
                 "cas_prepares",
-                "Rounds in which this node asked for promises for a key of a cas keyspace",
+                "Rounds in which this node asked for promises for a key of a cas keyspace. A version \
+                 without such a round takes one round trip",
                 Counter::default()
             ),
             cas_versions: register!(
                 "cas_versions",
-                "Versions of keys in cas keyspaces that this node has proposed",
+                "Versions of keys in cas keyspaces that this node has proposed. Writes that wait for one \
+                 key share a version",
                 Counter::default()
             ),
             cas_outbid: register!(
@@ -239,7 +267,8 @@ impl Default for Metrics {
             ),
             read_repairs: register!(
                 "read_repairs",
-                "Reads for which the replicas gave different answers",
+                "Reads for which the replicas gave different answers, and that waited until enough of them \
+                 had the merged record. Other reads may repair records too",
                 Counter::default()
             ),
             read_repair_records: register!(
@@ -249,7 +278,7 @@ impl Default for Metrics {
             ),
             read_repair_bytes: register!(
                 "read_repair_bytes",
-                "Bytes of the messages that wrote these records, and of their answers",
+                "Bytes of the messages of read repair and of their answers, without the reading itself",
                 Counter::default()
             ),
             hedges: register!(
@@ -264,7 +293,7 @@ impl Default for Metrics {
             ),
             damaged_records: register!(
                 "damaged_records",
-                "Damaged records found by reads",
+                "How often a read has met a damaged record",
                 Counter::default()
             ),
             restamps: register!(
@@ -295,18 +324,30 @@ impl Default for Metrics {
             ),
             clock_error: register!(
                 "clock_error_ms",
-                "Milliseconds by which this machine's clock is ahead of the cluster's time",
+                "quoral_clock_error_seconds in milliseconds",
+                Gauge::default()
+            ),
+            clock_error_seconds: register!(
+                "clock_error_seconds",
+                "How far this machine's clock is ahead of the cluster's time; negative if it is behind",
                 Gauge::default()
             ),
             stamps_ahead: register!(
                 "stamps_ahead_ms",
-                "Milliseconds by which timestamps of new versions are ahead of the time, because a clock was \
-                 wrong once",
+                "quoral_stamps_ahead_seconds in milliseconds",
+                Gauge::default()
+            ),
+            stamps_ahead_seconds: register!(
+                "stamps_ahead_seconds",
+                "How far timestamps of new versions are ahead of the time, because a clock was wrong once. \
+                 This is harmless",
                 Gauge::default()
             ),
             clock_skew_refusals: register!(
                 "clock_skew_refusals",
-                "Timestamps that were refused because they were too far ahead of this node's clock",
+                "Timestamps that were refused because they were too far ahead of this node's clock \
+                 (clock.max_skew_ms). Only those in contexts and sessions of clients are refused, so watch \
+                 quoral_clock_error_seconds for wrong clocks",
                 Counter::default()
             ),
             hints_stored: register!(
@@ -362,11 +403,7 @@ impl Default for Metrics {
                 "Size of the journals from which changes are read",
                 Gauge::default()
             ),
-            backup_age: register!(
-                "backup_age_seconds",
-                "Seconds since the mark of a keyspace's last backup",
-                Family::default()
-            ),
+            keyspaces: KeyspaceMetrics::new(&mut registry),
             sweeping: register!(
                 "sweeping",
                 "1 while records of dropped keyspaces may be left, otherwise 0",
@@ -379,7 +416,12 @@ impl Default for Metrics {
             ),
             queue_delay: register!(
                 "queue_delay_us",
-                "Shortest wait of a request in the queue during the last period, in microseconds",
+                "quoral_queue_delay_seconds in microseconds",
+                Gauge::default()
+            ),
+            queue_delay_seconds: register!(
+                "queue_delay_seconds",
+                "Shortest wait of work in the last 100 ms. Above 20 ms the node lowers its limit of requests",
                 Gauge::default()
             ),
             requests_shed: register!(
@@ -406,6 +448,18 @@ impl Default for Metrics {
                 Gauge::default()
             ),
             map_version: register!("cluster_map_version", "Version of the cluster map", Gauge::default()),
+            members: register!("cluster_members", "Nodes in the cluster map, up or down", Gauge::default()),
+            ready: register!("ready", "1 while /readyz answers 200, otherwise 0", Gauge::default()),
+            disk_free: register!(
+                "disk_free_bytes",
+                "Free space on the disk of the data directory",
+                Gauge::default()
+            ),
+            disk_size: register!(
+                "disk_size_bytes",
+                "Size of the disk of the data directory, without what is reserved for root",
+                Gauge::default()
+            ),
             disk_bytes: register!("disk_bytes", "Bytes of the data directory", Gauge::default()),
             disk_full: register!(
                 "disk_full",
@@ -414,12 +468,13 @@ impl Default for Metrics {
             ),
             live_bytes: register!(
                 "live_bytes",
-                "Estimated bytes of the data in the storage engine that is neither overwritten nor deleted",
+                "Estimated bytes of the data in the storage engine that is neither overwritten nor deleted. \
+                 With sled it leaves out large values",
                 Gauge::default()
             ),
             compactions: register!(
                 "compactions",
-                "Compactions of the storage engine's log",
+                "Compactions of the storage engine's files",
                 Counter::default()
             ),
             compacted_bytes: register!(
@@ -439,7 +494,8 @@ impl Metrics {
     pub fn render(&self) -> String {
         let mut out = String::new();
         // Writing to a String never returns an error, so the result can be ignored.
-        let _ = text::encode(&mut out, &self.registry);
+        let _ = text::encode_registry(&mut out, &self.registry);
+        let _ = text::encode(&mut out, &OF_PROCESS);
         out
     }
 

@@ -63,7 +63,7 @@ impl RepairMetrics {
         let sent = counter("records_sent", "Records that this node sent in exchanges");
         let tombstones_purged = counter(
             "tombstones_purged",
-            "Deleted and expired records that were purged, with this node as the leader",
+            "Deleted and expired records that were purged, counted on their first home replica",
         );
         let mut gauge = |name: &str, help: &str| {
             let gauge = Gauge::default();
@@ -82,8 +82,8 @@ impl RepairMetrics {
             tombstones_purged,
             tombstones_waiting: gauge(
                 "tombstones_waiting",
-                "Deleted and expired records that could be purged and wait for a replica, with this node as \
-                 the leader",
+                "Deleted and expired records that could be purged and wait for a replica, counted on their \
+                 first home replica",
             ),
             refill_left: gauge(
                 "refill_trees_left",
@@ -92,11 +92,15 @@ impl RepairMetrics {
             age: gauge(
                 "age_seconds",
                 "Seconds since a tree and a peer's were last found equal, for the pair where that is longest \
-                 ago",
+                 ago. Only peers with a higher id count. About repair.interval_ms when all is well",
             ),
             tree_items: gauge("tree_items", "Records in the Merkle trees"),
             tree_bytes: gauge("tree_bytes", "Bytes of memory that the Merkle trees take"),
-            tree_rebuilds: gauge("tree_rebuilds", "Regions of Merkle trees that must be rebuilt"),
+            tree_rebuilds: gauge(
+                "tree_rebuilds",
+                "Regions of Merkle trees that must be rebuilt, as after a crash. Their trees are not \
+                 compared until then",
+            ),
         }
     }
 
@@ -144,8 +148,11 @@ impl ScrubMetrics {
         let passes = counter("passes", "Completed passes of the scrub over all data");
         let entries = counter("entries", "Entries that the scrub has read");
         let bytes = counter("bytes", "Bytes that the scrub has read");
-        let unreadable = counter("unreadable", "How often the storage engine could not read its own files");
-        let others_damaged = counter("others_damaged", "Damaged values that are not records");
+        let unreadable = counter(
+            "unreadable",
+            "How often the storage engine could not read its own files. The disk must be replaced",
+        );
+        let others_damaged = counter("others_damaged", "Damaged values that are not records, such as hints");
         let quarantined = counter("records_quarantined", "Damaged records that were set aside");
         let healed = counter("records_healed", "Damaged records healed from the other replicas");
         let damaged = Gauge::default();

@@ -46,7 +46,8 @@ impl Unprotected {
 
 pub(super) fn register(registry: &mut Registry) {
     let metrics = &*SECURITY;
-    let help = "What was accepted without TLS or without a login because security.mode is optional, by kind";
+    let help = "What was accepted without TLS or without a login because security.mode is optional, by kind: \
+                RequestWithoutTls, RequestWithoutLogin, PeerConnection or GossipDatagram";
     registry.register("unprotected", help, metrics.unprotected.clone());
     let help = "Connections, datagrams, logins and requests that were refused for the lack of a key, a login or a right";
     registry.register("security_refusals", help, metrics.refusals.clone());

@@ -80,5 +80,15 @@ backup:
   # The default requests 250m and 256Mi, with a limit of 512Mi.
   resources: {}
 
+# Lets the Prometheus Operator scrape all nodes.
+serviceMonitor:
+  enabled: false
+  # The labels by which your Prometheus selects it, such as `release: prometheus`.
+  labels: {}
+  # The default is that of your Prometheus.
+  interval: ""
+  # For a secure cluster: a Secret with the entries `token`, of a user with the right `monitor`, and `ca.pem`.
+  existingSecret: ""
+
 nodeSelector: {}
 tolerations: []

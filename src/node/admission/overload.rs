@@ -57,6 +57,7 @@ pub async fn govern(
         call_admission.set_limit(limit);
         admission.limit_now.store(limit.saturating_mul(2), Ordering::Relaxed);
         metrics.requests_limit.set(u64::try_from(limit).unwrap_or(u64::MAX));
+        metrics.queue_delay_seconds.set(least_delay.as_secs_f64());
         metrics.queue_delay.set(u64::try_from(least_delay.as_micros()).unwrap_or(u64::MAX));
         metrics
             .requests_shed

@@ -11,7 +11,7 @@ use crate::node::peers::links::Links;
 use crate::node::store::writer::lock;
 use crate::rpc::messages::feed::BackupMarks;
 use crate::storage::{Batch, StorageError, schema};
-use crate::telemetry::metrics::{KeyspaceLabels, Metrics};
+use crate::telemetry::metrics::Metrics;
 use crate::types::error::Cause;
 use crate::types::time::WallMs;
 
@@ -26,15 +26,22 @@ pub struct LastBackups {
 
 impl LastBackups {
     /// Damaged marks are forgotten, because the other nodes have them too.
-    pub fn load(maps: &Arc<Maps>, links: &Arc<Links>) -> Result<LastBackups, StorageError> {
+    pub fn load(
+        maps: &Arc<Maps>,
+        links: &Arc<Links>,
+        metrics: &Metrics,
+    ) -> Result<LastBackups, StorageError> {
         let key = schema::meta_key(schema::META_BACKUPS);
         let stored = maps.committer.storage().get(&key)?;
         let marks = stored.and_then(|value| postcard::from_bytes(schema::open(&key, &value).ok()?).ok());
-        Ok(LastBackups {
+        let backups = LastBackups {
             maps: maps.clone(),
             links: links.clone(),
             marks: Mutex::new(marks.unwrap_or_default()),
-        })
+        };
+        // A scrape may come before the first report.
+        backups.show(metrics);
+        Ok(backups)
     }
 
     /// Keeps the newer mark of each keyspace, and returns all.
@@ -93,12 +100,8 @@ impl LastBackups {
     /// Sets the metric to the ages at this moment.
     pub fn show(&self, metrics: &Metrics) {
         let now = self.maps.env.clock.wall();
-        metrics.backup_age.clear();
-        for (keyspace, mark) in self.by_name() {
-            metrics
-                .backup_age
-                .get_or_create(&KeyspaceLabels { keyspace })
-                .set(now.0.saturating_sub(mark.0) / 1_000);
-        }
+        let age = |mark: WallMs| Duration::from_millis(now.0.saturating_sub(mark.0));
+        let ages = self.by_name().into_iter().map(|(keyspace, mark)| (keyspace, age(mark)));
+        metrics.keyspaces.set_backup_ages(ages.collect());
     }
 }

@@ -119,6 +119,7 @@ impl HttpState for Ready {
     }
 
     fn metrics(&self) -> String {
+        self.metrics.ready.set(i64::from(self.ready().is_ok()));
         self.metrics.render()
     }
 }

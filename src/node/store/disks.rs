@@ -53,6 +53,11 @@ impl Disks {
             (true, false) => tracing::info!("the disk has room again: this node takes puts"),
             _ => {}
         }
+        if let Some(space) = storage.disk_space() {
+            // Some network file systems claim 8 EiB, which is one byte too many for a gauge.
+            metrics.disk_free.set(space.free.min(i64::MAX as u64));
+            metrics.disk_size.set(space.size.min(i64::MAX as u64));
+        }
         let bytes = storage.disk_bytes();
         metrics.disk_bytes.set(bytes);
         bytes

@@ -1,0 +1,178 @@
+# For `promtool test rules`. In each test the job "quoral" has the fault, and "quoral-well" has a harmless case. The series have one
+# value a minute. At the first time no alert may fire, and at the second one exactly the expected one.
+rule_files: [alerts.yaml]
+tests:
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="quoral"}', values: 0x10 }
+      - { series: 'up{job="quoral-well"}', values: 0 0 1x8 }
+      - { series: 'up{job="another-program"}', values: 0x10 }
+    promql_expr_test:
+      - { eval_time: 4m, expr: &firing 'count by (alertname, job) (ALERTS{alertstate="firing"})', exp_samples: [] }
+      - { eval_time: 6m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralNodeDown", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_ready{job="quoral"}', values: 0x20 }
+      - { series: 'quoral_ready{job="quoral-well"}', values: 0x5 1x15 }
+    promql_expr_test:
+      - { eval_time: 14m, expr: *firing, exp_samples: [] }
+      - { eval_time: 16m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralNodeNotReady", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_cluster_members{job="quoral"}', values: 3x15 }
+      - { series: 'quoral_peer_links{job="quoral"}', values: 1x15 }
+      - { series: 'quoral_ready{job="quoral"}', values: 1x15 }
+      - { series: 'quoral_cluster_members{job="quoral-well"}', values: 3x15 }
+      - { series: 'quoral_peer_links{job="quoral-well"}', values: 2x15 }
+      - { series: 'quoral_ready{job="quoral-well"}', values: 1x15 }
+    promql_expr_test:
+      - { eval_time: 9m, expr: *firing, exp_samples: [] }
+      - { eval_time: 11m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralLinksDown", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_requests_total{outcome="Ok", job="quoral"}', values: 0+1000x10 }
+      - { series: 'quoral_requests_total{outcome="Unavailable", job="quoral"}', values: 0+20x10 }
+      - { series: 'quoral_requests_total{outcome="Invalid", job="quoral"}', values: 0x10 }
+      - { series: 'quoral_requests_total{outcome="Ok", job="quoral-well"}', values: 0+1000x10 }
+      - { series: 'quoral_requests_total{outcome="Unavailable", job="quoral-well"}', values: 0+5x10 }
+      - { series: 'quoral_requests_total{outcome="Invalid", job="quoral-well"}', values: 0+500x10 }
+    promql_expr_test:
+      - { eval_time: 4m, expr: *firing, exp_samples: [] }
+      - { eval_time: 7m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralRequestsFail", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_requests_shed_total{job="quoral"}', values: 0+9x15 }
+      - { series: 'quoral_requests_shed_total{job="quoral-well"}', values: 0 900x14 }
+    promql_expr_test:
+      - { eval_time: 9m, expr: *firing, exp_samples: [] }
+      - { eval_time: 12m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralOverloaded", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_connections_refused_total{port="Client", job="quoral"}', values: 0+9x15 }
+      - { series: 'quoral_connections_refused_total{port="Client", job="quoral-well"}', values: 9x15 }
+    promql_expr_test:
+      - { eval_time: 9m, expr: *firing, exp_samples: [] }
+      - { eval_time: 12m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralConnectionsRefused", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'process_start_time_seconds{job="quoral"}', values: 0+60x5 }
+      - { series: 'process_start_time_seconds{job="quoral-well"}', values: 0 60x4 }
+    promql_expr_test:
+      - { eval_time: 3m, expr: *firing, exp_samples: [] }
+      - { eval_time: 4m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralNodeRestarts", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_panics_total{job="quoral"}', values: 0 0 1 1 }
+      - { series: 'quoral_panics_total{job="quoral-well"}', values: 0x3 }
+    promql_expr_test:
+      - { eval_time: 1m, expr: *firing, exp_samples: [] }
+      - { eval_time: 3m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralPanic", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_disk_free_bytes{job="quoral"}', values: 14x20 }
+      - { series: 'quoral_disk_size_bytes{job="quoral"}', values: 100x20 }
+      - { series: 'quoral_disk_free_bytes{job="quoral-well"}', values: 16x20 }
+      - { series: 'quoral_disk_size_bytes{job="quoral-well"}', values: 100x20 }
+    promql_expr_test:
+      - { eval_time: 14m, expr: *firing, exp_samples: [] }
+      - { eval_time: 16m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralDiskAlmostFull", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_disk_full{job="quoral"}', values: 1x3 }
+      - { series: 'quoral_disk_full{job="quoral-well"}', values: 0x3 }
+    promql_expr_test:
+      - { eval_time: 0m, expr: *firing, exp_samples: [] }
+      - { eval_time: 2m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralDiskFull", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_scrub_records_damaged{job="quoral"}', values: 2x20 }
+      - { series: 'quoral_scrub_records_damaged{job="quoral-well"}', values: 2 0x19 }
+    promql_expr_test:
+      - { eval_time: 14m, expr: *firing, exp_samples: [] }
+      - { eval_time: 16m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralRecordsDamaged", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_scrub_unreadable_total{job="quoral"}', values: 0 1x90 }
+      - { series: 'quoral_scrub_unreadable_total{job="quoral-well"}', values: 0x91 }
+    promql_expr_test:
+      - { eval_time: 0m, expr: *firing, exp_samples: [] }
+      - { eval_time: 90m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralFilesUnreadable", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_clock_error_seconds{job="quoral"}', values: -2x15 }
+      - { series: 'quoral_clock_error_seconds{job="quoral-well"}', values: 0x15 }
+    promql_expr_test:
+      - { eval_time: 9m, expr: *firing, exp_samples: [] }
+      - { eval_time: 11m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralClockWrong", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_hints_refused_total{reason="Window", job="quoral"}', values: 1+9x10 }
+      - { series: 'quoral_hints_refused_total{reason="Window", job="quoral-well"}', values: 9x10 }
+    promql_expr_test:
+      - { eval_time: 4m, expr: *firing, exp_samples: [] }
+      - { eval_time: 7m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralHintsRefused", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_repair_age_seconds{job="quoral"}', values: 3601+60x35 }
+      - { series: 'quoral_repair_age_seconds{job="quoral-well"}', values: 1800000000x2 60x33 }
+    promql_expr_test:
+      - { eval_time: 29m, expr: *firing, exp_samples: [] }
+      - { eval_time: 31m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralRepairBehind", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_repair_tombstones_waiting{job="quoral"}', values: 9x365 }
+      - { series: 'quoral_repair_tombstones_purged_total{job="quoral"}', values: 5x365 }
+      - { series: 'quoral_repair_tombstones_waiting{job="quoral-well"}', values: 9x365 }
+      - { series: 'quoral_repair_tombstones_purged_total{job="quoral-well"}', values: 5+1x365 }
+    promql_expr_test:
+      - { eval_time: 359m, expr: *firing, exp_samples: [] }
+      - { eval_time: 361m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralTombstonesWait", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_backup_age_seconds{keyspace="carts", job="quoral"}', values: 93601+60x20 }
+      - { series: 'quoral_backup_age_seconds{keyspace="carts", instance="away", job="quoral"}', values: 900000x20 }
+      - { series: 'quoral_backup_age_seconds{keyspace="carts", job="quoral-well"}', values: 86400+60x20 }
+      - { series: 'quoral_backup_age_seconds{keyspace="carts", instance="away", job="quoral-well"}', values: 900000x20 }
+    promql_expr_test:
+      - { eval_time: 14m, expr: *firing, exp_samples: [] }
+      - { eval_time: 16m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralBackupOld", job="quoral"}', value: 1 }] }
+    alert_rule_test:
+      - eval_time: 16m
+        alertname: QuoralBackupOld
+        exp_alerts:
+          - exp_labels: { job: quoral, keyspace: carts, severity: warning }
+            exp_annotations:
+              summary: The last backup of carts is 1d 2h 16m 1s old.
+              runbook: docs/trouble.md#backups-are-old
+
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_certificate_expiry_timestamp_seconds{job="quoral"}', values: 1209720x5 }
+      - { series: 'quoral_certificate_expiry_timestamp_seconds{job="quoral-well"}', values: 0x5 }
+    promql_expr_test:
+      - { eval_time: 1m, expr: *firing, exp_samples: [] }
+      - { eval_time: 3m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralCertificateExpires", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_audit_lines_lost_total{job="quoral"}', values: 0 0 4 4 }
+      - { series: 'quoral_audit_lines_lost_total{job="quoral-well"}', values: 0x3 }
+    promql_expr_test:
+      - { eval_time: 1m, expr: *firing, exp_samples: [] }
+      - { eval_time: 3m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralAuditLinesLost", job="quoral"}', value: 1 }] }

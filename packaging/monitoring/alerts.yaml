@@ -1,0 +1,155 @@
+# Alert rules for Prometheus. Each cluster needs a job with "quoral" in its name. `runbook` names the section that says what to do.
+groups:
+  - name: quoral
+    rules:
+      - alert: QuoralNodeDown
+        expr: up{job=~".*quoral.*"} == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is down, or refuses the scrape."
+          runbook: docs/trouble.md#nodes-are-down
+
+      - alert: QuoralNodeNotReady
+        expr: quoral_ready == 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is not ready. Stop no other node."
+          runbook: docs/trouble.md#a-node-does-not-become-ready
+
+      # This also finds a cut network, and a member that Prometheus does not know.
+      - alert: QuoralLinksDown
+        expr: max by (namespace, job) (quoral_cluster_members - 1 - quoral_peer_links and quoral_ready == 1) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "A node of {{ $labels.job }} has no connection to {{ $value }} of the others."
+          runbook: docs/trouble.md#nodes-are-down
+
+      - alert: QuoralRequestsFail
+        expr: |
+          sum by (namespace, job) (rate(quoral_requests_total{verb!="Batch", outcome=~"Unavailable|TooFewAcks"}[5m]))
+            / sum by (namespace, job) (rate(quoral_requests_total{verb!="Batch"}[5m])) > 0.01
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.job }} find too few replicas."
+          runbook: docs/trouble.md#nodes-are-down
+
+      - alert: QuoralOverloaded
+        expr: rate(quoral_requests_shed_total[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} keeps refusing requests because of its load."
+          runbook: docs/trouble.md#too-much-load
+
+      - alert: QuoralConnectionsRefused
+        expr: rate(quoral_connections_refused_total{port!="Http"}[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has reached its limit of connections."
+          runbook: docs/trouble.md#too-many-connections
+
+      - alert: QuoralNodeRestarts
+        expr: changes(process_start_time_seconds{job=~".*quoral.*"}[30m]) > 3
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has started {{ $value }} times in half an hour."
+          runbook: docs/trouble.md#a-node-stops-by-itself
+
+      - alert: QuoralPanic
+        expr: increase(quoral_panics_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has met a bug. Its log has the details."
+          runbook: docs/trouble.md#a-node-stops-by-itself
+
+      - alert: QuoralDiskAlmostFull
+        expr: quoral_disk_free_bytes / quoral_disk_size_bytes < 0.15
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Only {{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free."
+          runbook: docs/trouble.md#a-disk-is-full
+
+      - alert: QuoralDiskFull
+        expr: quoral_disk_full == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full, so it takes no puts."
+          runbook: docs/trouble.md#a-disk-is-full
+
+      - alert: QuoralRecordsDamaged
+        expr: quoral_scrub_records_damaged > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} damaged records that are not healed."
+          runbook: docs/trouble.md#a-disk-is-damaged
+
+      - alert: QuoralFilesUnreadable
+        expr: quoral_scrub_unreadable_total > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} can't read some of its files. Replace its disk."
+          runbook: docs/trouble.md#a-disk-is-damaged
+
+      - alert: QuoralClockWrong
+        expr: abs(quoral_clock_error_seconds) > 0.5
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is off by {{ $value | humanizeDuration }}."
+          runbook: docs/trouble.md#a-clock-is-wrong
+
+      - alert: QuoralHintsRefused
+        expr: sum without (reason) (rate(quoral_hints_refused_total[15m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} keeps no hints for some writes that a replica misses."
+          runbook: docs/trouble.md#writes-have-no-hint
+
+      # A new keyspace counts as very old until its first comparison.
+      - alert: QuoralRepairBehind
+        expr: quoral_repair_age_seconds > 3600
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "Some replicas of {{ $labels.instance }} were not proved equal in the last hour."
+          runbook: docs/trouble.md#repair-is-behind
+
+      - alert: QuoralTombstonesWait
+        expr: quoral_repair_tombstones_waiting > 0 unless increase(quoral_repair_tombstones_purged_total[1h]) > 0
+        for: 6h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has tombstones that are due, and purges none."
+          runbook: docs/trouble.md#tombstones-are-not-purged
+
+      # This suits a backup each night. A node that was away learns of a backup late, so the lowest age counts.
+      - alert: QuoralBackupOld
+        expr: min by (namespace, job, keyspace) (quoral_backup_age_seconds) > 26 * 3600
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The last backup of {{ $labels.keyspace }} is {{ $value | humanizeDuration }} old."
+          runbook: docs/trouble.md#backups-are-old
+
+      - alert: QuoralCertificateExpires
+        expr: (quoral_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires within 14 days, or has expired."
+          runbook: docs/trouble.md#a-certificate-expires
+
+      - alert: QuoralAuditLinesLost
+        expr: increase(quoral_audit_lines_lost_total[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} can't write its audit log."
+          runbook: docs/trouble.md#log-lines-are-lost

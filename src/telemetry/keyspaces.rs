@@ -1,0 +1,142 @@
+//! The metrics that have the label `keyspace`.
+//!
+//! Invariants:
+//! 1. Labels come from the cluster map, and never from a request. So they need no escaping, and no client can add one.
+//! 2. Requests are counted by name only for the oldest `KEYSPACES_IN_METRICS` keyspaces. All nodes choose the same ones, so
+//!    that sums over the cluster are right.
+//! 3. Each update is atomic, so a scrape never misses a series that stays.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::registry::Registry;
+
+use super::finished::{RequestOutcome, Verb};
+use crate::types::limits::KEYSPACES_IN_METRICS;
+
+/// The label of all further keyspaces. No keyspace can have this name.
+const OTHER: &str = "(other)";
+
+#[derive(Debug, Default)]
+struct VerbCounts {
+    requests: AtomicU64,
+    micros: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    puts: VerbCounts,
+    gets: VerbCounts,
+    deletes: VerbCounts,
+    scans: VerbCounts,
+    failures: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct Series {
+    named: BTreeMap<String, Counts>,
+    other: Counts,
+    backup_ages: Vec<(String, Duration)>,
+}
+
+impl Series {
+    fn by_keyspace(&self) -> impl Iterator<Item = (&str, &Counts)> {
+        self.named.iter().map(|(name, counts)| (name.as_str(), counts)).chain([(OTHER, &self.other)])
+    }
+
+    fn by_verb(&self) -> impl Iterator<Item = ([(&str, &str); 2], &VerbCounts)> {
+        self.by_keyspace().flat_map(|(name, Counts { puts, gets, deletes, scans, .. })| {
+            [("Put", puts), ("Get", gets), ("Delete", deletes), ("Scan", scans)]
+                .map(|(verb, counts)| ([("keyspace", name), ("verb", verb)], counts))
+        })
+    }
+}
+
+/// Clones share their series.
+#[derive(Debug, Clone, Default)]
+pub struct KeyspaceMetrics(Arc<RwLock<Series>>);
+
+impl KeyspaceMetrics {
+    pub(super) fn new(registry: &mut Registry) -> KeyspaceMetrics {
+        let metrics = KeyspaceMetrics::default();
+        registry.register_collector(Box::new(metrics.clone()));
+        metrics
+    }
+
+    /// Takes the names of all keyspaces, the oldest first. The series of other names go away.
+    pub fn set_names<'a>(&self, names: impl IntoIterator<Item = &'a str>) {
+        let mut series = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut before = std::mem::take(&mut series.named);
+        let entry =
+            |name: &str| before.remove_entry(name).unwrap_or_else(|| (name.into(), Counts::default()));
+        series.named = names.into_iter().take(KEYSPACES_IN_METRICS).map(entry).collect();
+    }
+
+    /// Replaces all ages. Each keyspace with a backup has its own series, so that an alert can name it.
+    pub fn set_backup_ages(&self, ages: Vec<(String, Duration)>) {
+        self.0.write().unwrap_or_else(PoisonError::into_inner).backup_ages = ages;
+    }
+
+    /// Counts a finished request. A batch is left out, because each of its items is counted.
+    pub fn count(&self, keyspace: &str, verb: Verb, outcome: RequestOutcome, micros: u64) {
+        let series = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let counts = series.named.get(keyspace).unwrap_or(&series.other);
+        let of_verb = match verb {
+            Verb::Put => &counts.puts,
+            Verb::Get => &counts.gets,
+            Verb::Delete => &counts.deletes,
+            Verb::Scan => &counts.scans,
+            Verb::Batch => return,
+        };
+        of_verb.requests.fetch_add(1, Ordering::Relaxed);
+        of_verb.micros.fetch_add(micros, Ordering::Relaxed);
+        if !matches!(outcome, RequestOutcome::Ok | RequestOutcome::Invalid) {
+            counts.failures.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Collector for KeyspaceMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        let series = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
+
+        let help = format!(
+            "Finished requests of clients. The oldest {KEYSPACES_IN_METRICS} keyspaces have their names; further and \
+             unknown ones count as {OTHER}."
+        );
+        let mut metric = encoder.encode_descriptor("keyspace_requests", &help, None, MetricType::Counter)?;
+        for (labels, counts) in series.by_verb() {
+            ConstCounter::new(read(&counts.requests)).encode(metric.encode_family(&labels)?)?;
+        }
+
+        let help = "Time that requests took. Divide by quoral_keyspace_requests_total for the mean.";
+        let mut metric =
+            encoder.encode_descriptor("keyspace_request_seconds", help, None, MetricType::Counter)?;
+        for (labels, counts) in series.by_verb() {
+            let time = Duration::from_micros(read(&counts.micros));
+            ConstCounter::new(time.as_secs_f64()).encode(metric.encode_family(&labels)?)?;
+        }
+
+        let help = "Requests that failed, except those in which the client asked for something invalid.";
+        let mut metric = encoder.encode_descriptor("keyspace_failures", help, None, MetricType::Counter)?;
+        for (name, counts) in series.by_keyspace() {
+            ConstCounter::new(read(&counts.failures)).encode(metric.encode_family(&[("keyspace", name)])?)?;
+        }
+
+        let help = "Seconds since the mark of a keyspace's last backup; absent before the first one. A node that was \
+                    away learns the mark late, so use the minimum of all nodes.";
+        let mut metric = encoder.encode_descriptor("backup_age_seconds", help, None, MetricType::Gauge)?;
+        for (name, age) in &series.backup_ages {
+            metric.encode_family(&[("keyspace", name.as_str())])?.encode_gauge(&age.as_secs())?;
+        }
+        Ok(())
+    }
+}
