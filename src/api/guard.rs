@@ -14,6 +14,7 @@ use super::batch::{BatchRequest, Item};
 use super::conditional::Conditional;
 use super::feed::WatchRequest;
 use super::requests::{ExplainRequest, GetRequest, ScanRequest, WriteRequest};
+use super::top::{ClusterTop, TopView};
 use super::valid::Valid;
 use crate::ring::access::Audited;
 use crate::ring::layout::ClusterMap;
@@ -70,6 +71,11 @@ impl<R> Deref for Permitted<R> {
 }
 
 impl<R> Permitted<R> {
+    /// For which keyspaces the check holds.
+    pub fn permit(&self) -> Permit {
+        self.permit
+    }
+
     /// For the coordinator.
     pub fn into_parts(self) -> (R, Permit) {
         (self.request, self.permit)
@@ -150,7 +156,8 @@ impl Drop for Entry {
 
 /// What a request does, as far as rights and the audit log care.
 pub struct Touch<'a> {
-    verb: &'static str,
+    /// Its name for operators.
+    pub verb: &'static str,
     is_write: bool,
     /// Whether the answer tells something about what is stored.
     is_read: bool,
@@ -454,6 +461,20 @@ impl Guard {
     /// Checks a call that shows the state of the cluster. `what` names the call in the audit log.
     pub fn monitor(&self, caller: &Caller, what: &'static str) -> Result<AsMonitor, Failure> {
         self.require(caller, what, Need::Monitor, "`monitor`").map(|_| AsMonitor(()))
+    }
+
+    /// Checks the right `monitor`, and hides each key that the caller may not read. A hidden key is not logged as a refusal.
+    pub fn show_top(&self, caller: &Caller, top: &ClusterTop) -> Result<TopView, Failure> {
+        let map = self.map();
+        let who = self.identify(&map, caller).map_err(|why| self.refuse_login(caller, &why))?;
+        if !who.may(Need::Monitor) {
+            return Err(self.deny(caller, event(who, caller, "top"), "`monitor`"));
+        }
+        let mut view = top.0.clone();
+        view.report.hide_keys(|key| {
+            who.may(Need::Read(Target { keyspace: Some(key.keyspace), partition_key: &key.partition_key }))
+        });
+        Ok(view)
     }
 
     /// Checks a call that changes keyspaces or nodes, or begins work.

@@ -3,6 +3,8 @@
 //! The nodes run in this process, on real ports and with their real threads, because only so can the test give them its own
 //! storage. All their tasks share the one async thread of the test.
 
+mod top;
+
 use std::ops::Bound;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
@@ -36,6 +38,8 @@ struct SlowDisk {
     data: MemoryStorage,
     is_stalled: Mutex<bool>,
     resumed: Condvar,
+    /// A sync waits while the test holds this lock.
+    sync_gate: tokio::sync::Mutex<()>,
     /// How many reads of clients have come to the stalled disk.
     stalled_reads: watch::Sender<usize>,
     /// The thread that must not read. It is set when the node has started.
@@ -100,6 +104,9 @@ impl Storage for SlowDisk {
     }
 
     fn sync(&self) -> Result<(), StorageError> {
+        while self.sync_gate.try_lock().is_err() {
+            thread::sleep(Duration::from_millis(1));
+        }
         self.data.sync()
     }
 

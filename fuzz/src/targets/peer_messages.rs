@@ -120,7 +120,8 @@ fn operation(operation: proto::Operation) {
         Some(Asked::PurgeDead(dead, _)) => again!(PurgeDead, dead),
         Some(Asked::RunRepair(run, _)) => again!(RunRepair, run),
         Some(Asked::Workers(ask, _)) => again!(Workers, ask),
-        Some(Asked::Hints(_) | Asked::Standing(_) | Asked::Disk(_) | Asked::Ping(_)) | None => {}
+        Some(Asked::Hints(_) | Asked::Standing(_) | Asked::Disk(_) | Asked::Top(_) | Asked::Ping(_))
+        | None => {}
     }
 }
 

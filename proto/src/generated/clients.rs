@@ -2393,6 +2393,101 @@ pub struct RepairResponse {
     #[prost(bool, tag = "2")]
     pub over: bool,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TopRequest {}
+/// Each of the first three lists has at most 20 rows, the greatest first. Nodes are given by their names.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TopResponse {
+    /// The busiest keyspaces and partition keys of the last minute. Under load the rates are estimates.
+    #[prost(message, repeated, tag = "1")]
+    pub keyspaces: ::prost::alloc::vec::Vec<RequestRate>,
+    #[prost(message, repeated, tag = "2")]
+    pub keys: ::prost::alloc::vec::Vec<RequestRate>,
+    /// The slowest requests of the last five minutes.
+    #[prost(message, repeated, tag = "3")]
+    pub slowest: ::prost::alloc::vec::Vec<SlowRequest>,
+    /// The requests that clients have sent to these nodes are not in the lists.
+    #[prost(message, repeated, tag = "4")]
+    pub missing: ::prost::alloc::vec::Vec<MissingNode>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RequestRate {
+    #[prost(string, tag = "1")]
+    pub keyspace: ::prost::alloc::string::String,
+    /// Empty for a whole keyspace, and if it is hidden.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// Whether the caller may not read the key.
+    #[prost(bool, tag = "3")]
+    pub key_hidden: bool,
+    #[prost(double, tag = "4")]
+    pub reads_per_second: f64,
+    #[prost(double, tag = "5")]
+    pub writes_per_second: f64,
+}
+/// A single request, an item of a batch, or a page of a scan. Its waits overlap, so they don't add up to `took_us`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SlowRequest {
+    /// "get", "scan", "put", "delete", "put if", "delete if", "add" or "touch". The coordinator of a forwarded write to a `cas`
+    /// keyspace calls it "write".
+    #[prost(string, tag = "1")]
+    pub verb: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub keyspace: ::prost::alloc::string::String,
+    /// Both are empty for a scan of the whole keyspace, and if the caller may not read the key.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub sort: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "5")]
+    pub key_hidden: bool,
+    /// The node that has measured the times.
+    #[prost(string, tag = "6")]
+    pub node: ::prost::alloc::string::String,
+    /// Set if the request came from another node, which has a row of its own for it.
+    #[prost(string, optional, tag = "7")]
+    pub forwarded_by: ::core::option::Option<::prost::alloc::string::String>,
+    /// "ok", "invalid", "unavailable", "too_few_acks", "overloaded", "failed", or "abandoned" if the client went away.
+    #[prost(string, tag = "8")]
+    pub outcome: ::prost::alloc::string::String,
+    /// The time since the request ended.
+    #[prost(uint64, tag = "9")]
+    pub ago_ms: u64,
+    #[prost(uint64, tag = "10")]
+    pub took_us: u64,
+    /// The waits for its turn on `node`, and for that node's storage.
+    #[prost(uint64, tag = "11")]
+    pub queue_us: u64,
+    #[prost(uint64, tag = "12")]
+    pub disk_us: u64,
+    /// The other replicas that were asked.
+    #[prost(message, repeated, tag = "13")]
+    pub replicas: ::prost::alloc::vec::Vec<NodeWait>,
+    /// The nodes that were asked to coordinate it.
+    #[prost(message, repeated, tag = "14")]
+    pub forwarded_to: ::prost::alloc::vec::Vec<NodeWait>,
+    /// "queue of NODE", "disk of NODE", "replica NODE" or "coordinator NODE". Not set if no wait took a third of the time.
+    #[prost(string, optional, tag = "15")]
+    pub culprit: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeWait {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// From question to answer, with the network.
+    #[prost(uint64, tag = "2")]
+    pub took_us: u64,
+    /// False if the node refused, or if the request went on without its answer after `took_us`.
+    #[prost(bool, tag = "3")]
+    pub answered: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MissingNode {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub problem: ::prost::alloc::string::String,
+}
 /// Generated client implementations.
 pub mod cluster_client {
     #![allow(
@@ -2718,6 +2813,25 @@ pub mod cluster_client {
             req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Cluster", "Workers"));
             self.inner.unary(req, path, codec).await
         }
+        /// The busiest keys and the slowest requests of all nodes (see docs/top.md).
+        pub async fn top(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TopRequest>,
+        ) -> std::result::Result<tonic::Response<super::TopResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Cluster/Top");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Cluster", "Top"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Stages a change of the nodes, or makes all staged changes, forgets them, or ends the change that goes on.
         /// Returns the plan after that. Returns ABORTED if the cluster map is not at `if_version` any more, and
         /// FAILED_PRECONDITION if the change is not possible now, for example because another one goes on.
@@ -2877,6 +2991,11 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::WorkersRequest>,
         ) -> std::result::Result<tonic::Response<super::WorkersResponse>, tonic::Status>;
+        /// The busiest keys and the slowest requests of all nodes (see docs/top.md).
+        async fn top(
+            &self,
+            request: tonic::Request<super::TopRequest>,
+        ) -> std::result::Result<tonic::Response<super::TopResponse>, tonic::Status>;
         /// Stages a change of the nodes, or makes all staged changes, forgets them, or ends the change that goes on.
         /// Returns the plan after that. Returns ABORTED if the cluster map is not at `if_version` any more, and
         /// FAILED_PRECONDITION if the change is not possible now, for example because another one goes on.
@@ -3402,6 +3521,49 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = WorkersSvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quoral.v1.Cluster/Top" => {
+                    #[allow(non_camel_case_types)]
+                    struct TopSvc<T: Cluster>(pub Arc<T>);
+                    impl<T: Cluster> tonic::server::UnaryService<super::TopRequest>
+                    for TopSvc<T> {
+                        type Response = super::TopResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TopRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::top(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TopSvc(inner);
                         let codec = crate::codec::SmallBuffers::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

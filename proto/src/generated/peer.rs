@@ -160,7 +160,7 @@ pub struct Operation {
     pub until_us: u64,
     #[prost(
         oneof = "operation::Kind",
-        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 40, 41, 42, 43, 50, 51, 52"
+        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 40, 41, 42, 43, 50, 51, 52, 60, 70"
     )]
     pub kind: ::core::option::Option<operation::Kind>,
 }
@@ -228,6 +228,12 @@ pub mod operation {
         FetchListed(::prost::bytes::Bytes),
         #[prost(bytes, tag = "52")]
         BackupMarks(::prost::bytes::Bytes),
+        /// Asks for the answering node's busiest keys and slowest requests.
+        #[prost(bool, tag = "60")]
+        Top(bool),
+        /// Asks for the requests that the answering node has finished, from this slot of time on (see src/telemetry/history.rs).
+        #[prost(uint64, tag = "70")]
+        History(u64),
     }
 }
 /// Stores a record by merging it with the one that is there.
@@ -488,7 +494,7 @@ pub struct Answer {
     pub id: u64,
     #[prost(
         oneof = "answer::Kind",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 22, 23, 30, 31, 40, 50"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 22, 23, 30, 31, 40, 50, 60, 70"
     )]
     pub kind: ::core::option::Option<answer::Kind>,
 }
@@ -550,6 +556,12 @@ pub mod answer {
         /// The answer to `list_journal`, `fetch_listed` or `backup_marks`.
         #[prost(bytes, tag = "50")]
         Feed(::prost::bytes::Bytes),
+        /// src/rpc/messages/top.rs encodes it.
+        #[prost(bytes, tag = "60")]
+        Top(::prost::bytes::Bytes),
+        /// src/rpc/messages/history.rs encodes it.
+        #[prost(bytes, tag = "70")]
+        History(::prost::bytes::Bytes),
     }
 }
 /// The result for a root that was not found equal.

@@ -110,6 +110,9 @@ impl Service for Handle {
     async fn hints(&self, r: Request<HintsRequest>) -> Result<Response<HintsResponse>, Status> {
         self.answer(&r).await
     }
+    async fn top(&self, r: Request<proto::TopRequest>) -> Result<Response<proto::TopResponse>, Status> {
+        self.answer(&r).await
+    }
     async fn workers(&self, r: Request<WorkersRequest>) -> Result<Response<WorkersResponse>, Status> {
         self.answer(&r).await
     }

@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 
 use super::Consensus;
 use crate::machine::Machine as _;
+use crate::node::host::trace::Trace;
 use crate::node::peers::ask::AskError;
 use crate::node::peers::refusals::Refusals;
 use crate::quorum::cas::messages::Decision;
@@ -19,6 +20,7 @@ use crate::rpc::messages::Reason;
 use crate::rpc::messages::cas::Propose;
 use crate::rpc::messages::owners::BasedOn;
 use crate::storage::schema::StoredKey;
+use crate::telemetry::top::timeline::Stage;
 use crate::types::error::{Applied, Cause, Failure};
 use crate::types::key::Key;
 use crate::types::time::Mono;
@@ -129,8 +131,12 @@ impl Consensus {
                     command: command.clone(),
                     timeout,
                 };
-                Box::pin(self.links.ask_unless_silent(to, BasedOn { owners: route.owners(), question }, wait))
-                    .await
+                let question = BasedOn { owners: route.owners(), question };
+                let trace = Trace::current();
+                trace.begin(Stage::Coordinator(to), clock.mono());
+                let answer = Box::pin(self.links.ask_unless_silent(to, question, wait)).await;
+                trace.end(Stage::Coordinator(to), clock.mono(), answer.is_ok());
+                answer
             };
             event = match answer {
                 Ok(Ok(decision)) => return Ok(decision),

@@ -12,6 +12,7 @@ use super::queues::{Message, Opened, Waiter};
 use crate::machine::Machine as _;
 use crate::node::hinted::Hints;
 use crate::node::host::inbox::{Inbox, InboxSender};
+use crate::node::host::trace::Trace;
 use crate::node::peers::refusals::Refusals;
 use crate::node::store::writer::lock;
 use crate::quorum::cas::messages::{CommandId, Decision, Effect, Event, Plan, Poll, Response};
@@ -24,9 +25,10 @@ use crate::rpc::messages::Reason;
 use crate::rpc::messages::cas::{AskAcceptor, Motion};
 use crate::rpc::messages::owners::BasedOn;
 use crate::storage::schema::StoredKey;
+use crate::telemetry::top::timeline::Stage;
 use crate::types::error::{Applied, Cause, Failure};
 use crate::types::ids::{NodeId, Nodes};
-use crate::types::limits::TIMEOUT_DEFAULT;
+use crate::types::limits::{TIMEOUT_DEFAULT, TOP_ROWS};
 use crate::types::time::{ClockReading, Mono};
 use crate::version::cas::command::Command;
 use crate::version::cas::draft::Moment;
@@ -49,7 +51,9 @@ impl Consensus {
         {
             self.acceptor.committer.check_room(value.len()).map_err(Failure::early)?;
         }
-        let (waiter, answer) = oneshot::channel();
+        let (reply, answer) = oneshot::channel();
+        let waiter = Waiter { reply, trace: Trace::current() };
+        waiter.trace.begin(Stage::Queue, self.acceptor.clock.mono());
         let hash = KeyHash::of(&key.storage_key);
         let opened = lock(&self.queues).send(hash, Message::Command(command, deadline, waiter));
         if let Some(Opened { inbox, sender, head_start }) = opened {
@@ -163,6 +167,11 @@ impl KeyTask {
                 )
             }
         };
+        if poll == self.report.poll {
+            let stage = Stage::of_copy(node, self.consensus.me);
+            let now = acceptor.clock.mono();
+            self.traces().for_each(|trace| trace.end(stage, now, response.is_some()));
+        }
         match refusal {
             _ if poll != self.report.poll => {}
             Some(why) => self.report.refusals.push((node, why)),
@@ -229,13 +238,28 @@ impl KeyTask {
             Effect::Answer(id, answer) => {
                 let waiter = self.waiters.remove(&id).expect("a command is answered once");
                 // This fails if the client has gone away.
-                let _ = waiter.send(answer.map_err(|applied| self.failure(applied)));
+                let _ = waiter.reply.send(answer.map_err(|applied| self.failure(applied)));
             }
         }
     }
 
+    /// The traces of the oldest commands. They become the slowest ones, and a hot key has too many to follow them all. The others
+    /// count as queued.
+    fn traces(&self) -> impl Iterator<Item = &Trace> {
+        self.waiters.values().take(TOP_ROWS).map(|waiter| &waiter.trace)
+    }
+
     fn ask_all(&mut self, poll: Poll, motion: &Motion) {
         self.report = PollReport { poll, ..PollReport::default() };
+        let now = self.consensus.acceptor.clock.mono();
+        for trace in self.traces() {
+            trace.with(|timeline| {
+                timeline.end(Stage::Queue, now, true);
+                for node in &self.route.homes {
+                    timeline.begin(Stage::of_copy(*node, self.consensus.me), now);
+                }
+            });
+        }
         self.route.homes.iter().for_each(|node| self.ask(*node, poll, motion.clone()));
     }
 

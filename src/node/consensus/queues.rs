@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use tokio::sync::oneshot;
 
 use crate::node::host::inbox::{Inbox, InboxSender, inbox};
+use crate::node::host::trace::Trace;
 use crate::quorum::cas::messages::{Decision, HeadStart, Poll, Response};
 use crate::replica::promises::KeyHash;
 use crate::types::error::Failure;
@@ -20,7 +21,10 @@ use crate::version::cas::command::Command;
 /// The memory of a head start without its value and receipts, in bytes.
 const ENTRY_BYTES: usize = 384;
 
-pub(super) type Waiter = oneshot::Sender<Result<Decision, Failure>>;
+pub(super) struct Waiter {
+    pub reply: oneshot::Sender<Result<Decision, Failure>>,
+    pub trace: Trace,
+}
 
 pub(super) enum Message {
     /// With its deadline.

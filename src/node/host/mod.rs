@@ -27,3 +27,4 @@ pub mod inbox;
 pub mod log_pace;
 pub mod owner;
 pub mod tasks;
+pub mod trace;

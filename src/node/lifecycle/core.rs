@@ -107,6 +107,7 @@ impl Core {
             map: self.maps.watch(),
             maps: self.maps.clone(),
             choice: Arc::default(),
+            top: Default::default(),
             consensus: self.consensus.clone(),
             turns: Turns::new(self.me.nonce),
             read_repair: config.repair.read_repair,

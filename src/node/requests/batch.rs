@@ -17,6 +17,7 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -26,11 +27,9 @@ use tokio::task::JoinSet;
 use super::Coordinator;
 use crate::api::batch::{BatchRequest, Item, ItemDone, ItemOutcome};
 use crate::api::guard::{Permit, Permitted};
-use crate::telemetry::finished::Verb;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::limits::{BATCH_ANSWER_BYTES, BATCH_WIDTH};
 use crate::types::time::Mono;
-use crate::version::record::Payload;
 
 /// Items of one key with their positions in the list, to be run one after the other.
 type Chain = Vec<(usize, Item)>;
@@ -51,7 +50,7 @@ impl Coordinator {
             Ok(_admitted) => Ok(self.run_batch(request, permit, began).await),
             Err(failure) => Err(failure),
         };
-        self.count(Verb::Batch, began, &result);
+        self.count_batch(began, &result);
         result
     }
 
@@ -82,24 +81,24 @@ impl Coordinator {
         deadline: Mono,
         found: &AtomicUsize,
     ) -> ItemOutcome {
-        let began = self.clock.mono();
-        let left = Duration::from_micros(deadline.micros_since(began));
+        let left = self.left(deadline);
         if left < Duration::from_millis(1) {
             return Err(Failure::early(Cause::NotBegun));
         }
         *item.timeout_mut() = left.min(*item.timeout_mut());
         match item {
             Item::Write(request) => {
-                let verb = if request.payload == Payload::Tombstone { Verb::Delete } else { Verb::Put };
+                let tracked = self.track_write(&request, permit);
                 let done = ItemDone::of_write(&request);
-                let result = self.run_write(request, permit, true).await;
-                self.count(verb, began, &result);
+                let result = tracked.trace.follow(pin!(self.run_write(request, permit, true))).await;
+                tracked.finish(&result);
                 count_answer(done(result?), found)
             }
             Item::Get(request) => {
                 check_room(found.load(Ordering::Acquire))?;
-                let result = self.run_get(request, permit).await;
-                self.count(Verb::Get, began, &result);
+                let tracked = self.track_get(&request, permit);
+                let result = tracked.trace.follow(pin!(self.run_get(request, permit))).await;
+                tracked.finish(&result);
                 let done = ItemDone::Get(result?);
                 self.admission.found(done.bytes());
                 count_answer(done, found)

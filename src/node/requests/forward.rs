@@ -4,12 +4,14 @@
 use super::Coordinator;
 use crate::api::{WriteDone, WriteRequest};
 use crate::machine::Machine;
+use crate::node::host::trace::Trace;
 use crate::node::peers::ask::AskError;
 use crate::node::peers::refusals::Refusals;
 use crate::quorum::forward::{Effect, Event, Forward, ForwardOutcome, Patience, Plan};
 use crate::ring::route::Route;
 use crate::rpc::link::NotSent;
 use crate::rpc::messages::forward as messages;
+use crate::telemetry::top::timeline::Stage;
 use crate::types::error::{Applied, Cause, Failure};
 use crate::types::limits::VALUE_BYTES_MAX;
 
@@ -39,6 +41,7 @@ impl Coordinator {
             deadline,
             patience: Patience::of(is_repeatable, is_sloppy),
         });
+        let trace = Trace::current();
         let mut effects = Vec::new();
         let mut event = Event::Start;
         loop {
@@ -58,10 +61,12 @@ impl Coordinator {
             let id_span = request.id_span.map(|span| span.saturating_sub(self.left(deadline)) + timeout);
             let request = WriteRequest { timeout, id_span, ..request.clone() }.validate(VALUE_BYTES_MAX)?;
             let question = messages::Forward { keyspace: route.keyspace.id, request };
+            trace.begin(Stage::Coordinator(to), self.clock.mono());
             let answer = match is_repeatable {
                 true => self.links.ask_unless_silent(to, question, wait).await,
                 false => self.links.ask(to, question, wait).await,
             };
+            trace.end(Stage::Coordinator(to), self.clock.mono(), answer.is_ok());
             event = match answer {
                 Ok(Ok(done)) => return Ok(done),
                 Ok(Err(failure)) => Event::Failed(Box::new(failure)),

@@ -15,6 +15,7 @@
 //! - [`cas`] runs the requests of `cas` keyspaces, whose writes use none of the above.
 //! - [`feed`] serves watchers, backups and restores.
 //! - [`batch`] runs many requests that came in one message.
+//! - [`tracked`] counts each request when it ends.
 //! - [`context`] and [`session`] decode what a client knows about its keys, and encode what it knows after
 //!   the request.
 //!
@@ -42,6 +43,7 @@ pub mod readings;
 pub mod repeat;
 pub mod scan;
 pub mod session;
+pub mod tracked;
 pub mod turns;
 pub mod write;
 
@@ -65,8 +67,8 @@ use crate::replica::refill::Refill;
 use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::preference_list;
 use crate::ring::route::Route;
-use crate::telemetry::finished::{RequestOutcome, Verb};
 use crate::telemetry::metrics::Metrics;
+use crate::telemetry::top::recorder::Recorder;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::ids::NodeId;
 use crate::types::time::Mono;
@@ -95,6 +97,8 @@ pub struct Coordinator {
     pub admission: Arc<Admission>,
     /// The metrics.
     pub metrics: Arc<Metrics>,
+    /// The busiest keys and the slowest requests.
+    pub top: Recorder,
     /// The cluster map.
     pub map: watch::Receiver<Arc<ClusterMap>>,
     /// Fetches newer cluster maps.
@@ -230,22 +234,5 @@ impl Coordinator {
             silent,
             refusals: Box::default(),
         }
-    }
-
-    /// Counts a finished request in the metrics.
-    pub fn count<T>(&self, verb: Verb, began: Mono, result: &Result<T, Failure>) {
-        let outcome = match result {
-            Ok(_) => RequestOutcome::Ok,
-            Err(failure) => match failure.cause.kind() {
-                Cause::Invalid(_) | Cause::UnknownKeyspace(_) => RequestOutcome::Invalid,
-                Cause::Unavailable | Cause::NotServing(_) | Cause::DiskFull(_) | Cause::OwnersChanged(_) => {
-                    RequestOutcome::Unavailable
-                }
-                Cause::TooFewAcks => RequestOutcome::TooFewAcks,
-                Cause::Overloaded(_) => RequestOutcome::Overloaded,
-                _ => RequestOutcome::Other,
-            },
-        };
-        self.metrics.finished(verb, outcome, self.clock.mono().micros_since(began));
     }
 }

@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use super::Coordinator;
 use crate::machine::Machine;
 use crate::node::host::inbox::{Inbox, InboxSender, inbox};
+use crate::node::host::trace::Trace;
 use crate::node::peers::refusals::Refusals;
 use crate::node::store::job::{Incoming, Job, Origin};
 use crate::node::store::withheld::OwnVersions;
@@ -24,6 +25,7 @@ use crate::rpc::messages::Reason;
 use crate::rpc::messages::owners::BasedOn;
 use crate::rpc::messages::records::{Store, StoreAnswer, StoreReason};
 use crate::storage::schema::StoredKey;
+use crate::telemetry::top::timeline::Stage;
 use crate::types::error::{Applied, Cause, Failure};
 use crate::types::ids::NodeId;
 use crate::types::limits::HINT_SILENT_AFTER;
@@ -73,6 +75,7 @@ struct PutTask {
     key: StoredKey,
     events: InboxSender<PutMessage>,
     refusals: Refusals,
+    trace: Trace,
     /// The owners of the key, by the newest map that the put has followed.
     route: Route,
     terms: PutTerms,
@@ -105,6 +108,7 @@ impl Coordinator {
             key,
             events,
             refusals: Refusals::default(),
+            trace: Trace::current(),
             route: route.clone(),
             terms,
             own: Some(own),
@@ -139,7 +143,10 @@ impl PutTask {
         let mut next = Some(Event::Start);
         loop {
             if let Some(event) = next.take() {
-                machine.checked_step(coordinator.clock.mono(), event, &mut effects);
+                let now = coordinator.clock.mono();
+                self.trace_event(&event, now);
+                machine.checked_step(now, event, &mut effects);
+                self.trace_effects(&effects, now);
             }
             if let Some(own) = self.own.as_ref().filter(|_| minted.is_some() && !machine.is_on_trial()) {
                 own.release();
@@ -244,6 +251,31 @@ impl PutTask {
         }
     }
 
+    fn trace_event(&self, event: &Event, now: Mono) {
+        match event {
+            Event::Stored => self.trace.end(Stage::Disk, now, true),
+            Event::StoreFailed(_) => self.trace.end(Stage::Disk, now, false),
+            Event::Answered { from, answer, .. } => {
+                let is_answered = matches!(answer, Answer::Acked | Answer::Superseded(_));
+                self.trace.end(Stage::Replica(*from), now, is_answered);
+            }
+            _ => {}
+        }
+    }
+
+    fn trace_effects(&mut self, effects: &[Effect], now: Mono) {
+        for effect in effects {
+            match effect {
+                Effect::Mint { .. } | Effect::StoreAgain { .. } => self.trace.begin(Stage::Disk, now),
+                Effect::Send { to, .. } | Effect::StandIn { to, .. } => {
+                    self.trace.begin(Stage::Replica(*to), now)
+                }
+                Effect::Reply(_) => std::mem::take(&mut self.trace).stop(now),
+                _ => {}
+            }
+        }
+    }
+
     /// Tells the state machine which home replicas are silent.
     fn report_silent(&self) {
         for node in self.route.homes.iter().copied().filter(|node| self.coordinator.links.is_silent(*node)) {
@@ -278,13 +310,17 @@ impl PutTask {
     /// Makes a version and stores the own copy of it.
     fn mint(&self, write: &Mint) {
         let events = self.events.clone();
-        let hints = self.coordinator.hints.clone();
+        let coordinator = self.coordinator.clone();
+        let trace = self.trace.clone();
         let storage_key = self.key.storage_key.clone();
         let stands_in_for = self.stands_in_for;
         let above = write.above;
         let done = Box::new(move |result: Result<Minted, Cause>| {
             let is_newest = result.as_ref().map_or(true, |minted| minted.stamp >= above);
             assert!(is_newest, "the new version would lose against the one that it replaces");
+            let Coordinator { hints, clock, committer, .. } = &*coordinator;
+            // This runs right after the job's group has ended. Before that group began, the job was in the queue.
+            trace.with(|timeline| timeline.reached_disk(clock.mono().minus(committer.last_group_took())));
             match (result, stands_in_for) {
                 (Ok(minted), Some(home)) => {
                     let record = minted.record.clone();

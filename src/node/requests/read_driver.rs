@@ -12,6 +12,7 @@ use super::Coordinator;
 use crate::machine::Machine;
 use crate::node::host::env::Clock;
 use crate::node::host::inbox::{Inbox, InboxSender, inbox};
+use crate::node::host::trace::Trace;
 use crate::node::peers::refusals::Refusals;
 use crate::node::store::Committer;
 use crate::node::store::job::{Incoming, Job, Origin};
@@ -28,6 +29,7 @@ use crate::rpc::messages::records::{Store, StoreAnswer, StoreReason};
 use crate::rpc::messages::{Question, Reason};
 use crate::storage::Storage;
 use crate::storage::schema::StoredKey;
+use crate::telemetry::top::timeline::Stage;
 use crate::types::error::{Cause, Failure};
 use crate::types::ids::{NodeId, TreeId};
 use crate::types::limits::{HEDGE_AFTER, TIMEOUT_MAX};
@@ -87,6 +89,7 @@ struct ReadTask<R: Reading> {
     reading: Arc<R>,
     events: Events<R>,
     refusals: Refusals,
+    trace: Trace,
     repairs: bool,
     /// A replica that has a newer cluster map, in which the partition has other owners. Then the read must begin
     /// again, because its answers do not count any more.
@@ -121,6 +124,7 @@ impl Coordinator {
             reading: Arc::new(reading),
             events,
             refusals: Refusals::default(),
+            trace: Trace::current(),
             repairs: repairs == Repairs::Always || (repairs == Repairs::AsConfigured && self.read_repair),
             knows_newer_map: Arc::default(),
             until: self.clock.mono() + self.message_age,
@@ -184,7 +188,9 @@ impl<R: Reading> ReadTask<R> {
             self.at_own_disk.take_if(|_| *node == self.coordinator.me);
         }
         let now = self.coordinator.clock.mono();
+        self.trace_event(&event, now);
         self.machine.checked_step(now, event, effects);
+        self.trace_effects(effects, now);
         let mut done = None;
         for effect in effects.drain(..) {
             match effect {
@@ -212,6 +218,27 @@ impl<R: Reading> ReadTask<R> {
             }
         }
         done
+    }
+
+    fn trace_event(&self, event: &Event<R::Answer>, now: Mono) {
+        let (node, is_answered) = match event {
+            Event::Answered(node, _) | Event::Repaired(node, _) | Event::Outdated(node, _) => (node, true),
+            Event::Failed(node) | Event::RepairFailed(node, _) => (node, false),
+            Event::Start | Event::HedgeDue | Event::Deadline => return,
+        };
+        self.trace.end(Stage::of_copy(*node, self.coordinator.me), now, is_answered);
+    }
+
+    fn trace_effects(&mut self, effects: &[Effect<R::Answer>], now: Mono) {
+        for effect in effects {
+            match effect {
+                Effect::Fetch(node) | Effect::Repair(node, ..) => {
+                    self.trace.begin(Stage::of_copy(*node, self.coordinator.me), now);
+                }
+                Effect::Reply(_) => std::mem::take(&mut self.trace).stop(now),
+                Effect::ArmDeadline(_) | Effect::ArmHedge(_) | Effect::Finished => {}
+            }
+        }
     }
 
     /// Waits for an answer, the time for a hedge, or the deadline.
@@ -260,9 +287,13 @@ impl<R: Reading> ReadTask<R> {
         let reading = self.reading.clone();
         let events = self.events.clone();
         let fail = self.own_failure();
+        let trace = self.trace.clone();
+        let clock = self.coordinator.clock.clone();
         tokio::spawn(async move {
-            let read = committer
-                .read_disk(within, move |committer, storage| read_own(&*reading, committer, storage));
+            let read = committer.read_disk(within, move |committer, storage| {
+                trace.with(|timeline| timeline.reached_disk(clock.mono()));
+                read_own(&*reading, committer, storage)
+            });
             match read.await.flatten() {
                 Ok(answer) => send_own(me, answer, events),
                 Err(cause) => fail(cause),

@@ -24,6 +24,7 @@ use super::session::RequestSession;
 use super::turns::Turn;
 use crate::api::WriteDone;
 use crate::machine::Machine;
+use crate::node::host::trace::Trace;
 use crate::node::peers::refusals::Refusals;
 use crate::node::store::withheld::OwnVersions;
 use crate::quorum::inquiry::{self, Fate, Inquiry};
@@ -36,6 +37,7 @@ use crate::rpc::messages::Reason;
 use crate::rpc::messages::owners::BasedOn;
 use crate::rpc::messages::records::FindRequest;
 use crate::storage::schema::StoredKey;
+use crate::telemetry::top::timeline::Stage;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::ids::{NodeId, RequestId};
 use crate::types::policy::{Conflicts, Level};
@@ -110,7 +112,10 @@ impl Coordinator {
     /// Waits until no other attempt of the write is in progress on this node.
     pub(super) async fn take_turn(&self, named: &IdentifiedWrite<'_>) -> Result<Turn<'_>, Failure> {
         let IdentifiedWrite { route, id, w, deadline, .. } = *named;
+        let trace = Trace::current();
+        trace.begin(Stage::Queue, self.clock.mono());
         let taken = tokio::time::timeout(self.left(deadline), self.turns.take(id)).await;
+        trace.end(Stage::Queue, self.clock.mono(), taken.is_ok());
         taken.map_err(|_| self.unanswered(route, w, Cause::TooFewAcks, Applied::Maybe, route.homes.clone()))
     }
 
@@ -133,13 +138,20 @@ impl Coordinator {
                 None => committer.find_remembered(storage, id),
                 Some(storage_key) => committer.find_request(storage, storage_key, id),
             });
+        let trace = Trace::current();
+        trace.begin(Stage::Disk, self.clock.mono());
         let own = read.await.map_err(Failure::early)?;
+        trace.end(Stage::Disk, self.clock.mono(), own.is_ok());
         let own = own.map_err(|error| Failure::early(Cause::Storage(error.to_string())))?;
         let own = own.filter(|outcome| !own_versions.contains(outcome.stamp));
         let found = match own {
             Some(outcome) => Some(Earlier { node: self.me, outcome }),
             None if is_first => None,
-            None => Box::pin(self.ask_the_others(named)).await?,
+            None => {
+                let found = Box::pin(self.ask_the_others(named, &trace)).await;
+                trace.stop(self.clock.mono());
+                found?
+            }
         };
         let print = found.as_ref().and_then(|earlier| earlier.outcome.print);
         if print.is_some_and(|print| print != named.print) {
@@ -151,7 +163,11 @@ impl Coordinator {
 
     /// Asks the other replicas whether they remember the request. While there are two lists of owners, the request is
     /// new only if it is new by both.
-    async fn ask_the_others(&self, named: &IdentifiedWrite<'_>) -> Result<Option<Earlier>, Failure> {
+    async fn ask_the_others(
+        &self,
+        named: &IdentifiedWrite<'_>,
+        trace: &Trace,
+    ) -> Result<Option<Earlier>, Failure> {
         let age = named.id_span.map(|span| span.saturating_sub(self.left(named.deadline)));
         let refusals = Refusals::default();
         let (heard, mut answers) = mpsc::unbounded_channel();
@@ -166,6 +182,7 @@ impl Coordinator {
             });
             if sent.is_ok() {
                 asked.push(node);
+                trace.begin(Stage::Replica(node), self.clock.mono());
             }
         }
         let mut lists = self.recalls(named, &asked, self.memory(named.route, age))?;
@@ -174,6 +191,7 @@ impl Coordinator {
         loop {
             for (from, event) in events.drain(..) {
                 let now = self.clock.mono();
+                from.inspect(|node| trace.end(Stage::Replica(*node), now, !matches!(event, Event::Failed)));
                 lists.iter_mut().filter(|list| from.is_none_or(|node| list.asked.contains(&node))).for_each(
                     |list| {
                         let mut effects = Vec::new();

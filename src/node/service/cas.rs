@@ -1,5 +1,6 @@
 //! Answers the questions of other nodes about `cas` keyspaces, by passing them to `src/node/consensus`.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use super::peers::Peers;
@@ -13,6 +14,7 @@ use crate::storage::schema::StoredKey;
 use crate::types::ids::KeyspaceId;
 use crate::types::key::Key;
 use crate::types::policy::Conflicts;
+use crate::version::cas::command::Command;
 
 impl Peers {
     fn own_cas_key(&self, from: &Sender, keyspace: KeyspaceId, key: Key) -> Result<StoredKey, PeerRefusal> {
@@ -46,11 +48,22 @@ impl Peers {
         };
         let coordinator = self.coordinator.clone();
         let deadline = coordinator.clock.mono() + timeout.min(from.patience().unwrap_or(Duration::MAX));
+        let node = from.node;
+        let verb = match command {
+            Command::Read => "get",
+            Command::Write(_) => "write",
+        };
         tokio::spawn(async move {
-            reply.send(match coordinator.admission.admit(command.bytes()) {
-                Ok(_admitted) => coordinator.consensus.coordinate(&route, key, command, deadline).await,
+            let tracked = coordinator.track_forwarded(node, verb, keyspace, &key.key);
+            let decision = match coordinator.admission.admit(command.bytes()) {
+                Ok(_admitted) => {
+                    let run = pin!(coordinator.consensus.coordinate(&route, key, command, deadline));
+                    tracked.trace.follow(run).await
+                }
                 Err(failure) => Err(failure),
-            });
+            };
+            tracked.finish(&decision);
+            reply.send(decision);
         });
     }
 

@@ -1,5 +1,6 @@
 //! Serves the requests of clients: checks the rights for each one and that there is room for it, runs it, and counts its result.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use tokio::sync::watch;
@@ -20,12 +21,10 @@ use crate::node::host::env::Env;
 use crate::node::requests::Coordinator;
 use crate::ring::upgrade::Outlook;
 use crate::security::login::Caller;
-use crate::telemetry::finished::Verb;
 use crate::telemetry::metrics::Metrics;
 use crate::types::error::Failure;
 use crate::types::policy::Durability;
 use crate::types::time::ClockReading;
-use crate::version::record::Payload;
 
 /// The node as its clients and operators see it.
 pub struct NodeService {
@@ -76,12 +75,11 @@ impl KvHandler for NodeService {
         Box::pin(async move {
             let (request, entry) = self.guard.permit(caller, request)?;
             let coordinator = &self.coordinator;
-            let began = coordinator.clock.mono();
-            let verb = if request.payload == Payload::Tombstone { Verb::Delete } else { Verb::Put };
+            let tracked = coordinator.track_write(&request, request.permit());
             let timeout = request.timeout;
             let is_named = request.request_id.is_some();
             let mut result = match coordinator.admission.admit_write(&request) {
-                Ok(_admitted) => coordinator.write(request, true).await,
+                Ok(_admitted) => tracked.trace.follow(pin!(coordinator.write(request, true))).await,
                 Err(failure) => Err(failure),
             };
             if let Ok(done) = &mut result {
@@ -89,8 +87,8 @@ impl KvHandler for NodeService {
                     || ClockReading { process: coordinator.links.process(), at: coordinator.clock.mono() };
                 done.clock = is_named.then(clock);
             }
-            coordinator.admission.finished(coordinator.since(began), timeout, &result);
-            coordinator.count(verb, began, &result);
+            coordinator.admission.finished(coordinator.since(tracked.began), timeout, &result);
+            tracked.finish(&result);
             entry.finish(&result);
             result
         })
@@ -104,17 +102,17 @@ impl KvHandler for NodeService {
         Box::pin(async move {
             let (request, entry) = self.guard.permit(caller, request)?;
             let coordinator = &self.coordinator;
-            let began = coordinator.clock.mono();
+            let tracked = coordinator.track_get(&request, request.permit());
             let timeout = request.timeout;
             let result = match coordinator.admission.admit_get(&request) {
-                Ok(_admitted) => coordinator.get(request).await,
+                Ok(_admitted) => tracked.trace.follow(pin!(coordinator.get(request))).await,
                 Err(failure) => Err(failure),
             };
             if let Ok(done) = &result {
                 coordinator.admission.found(done.bytes());
             }
-            coordinator.admission.finished(coordinator.since(began), timeout, &result);
-            coordinator.count(Verb::Get, began, &result);
+            coordinator.admission.finished(coordinator.since(tracked.began), timeout, &result);
+            tracked.finish(&result);
             entry.finish(&result);
             result
         })
@@ -127,12 +125,12 @@ impl KvHandler for NodeService {
     ) -> BoxFuture<'a, Result<ScanPage, Failure>> {
         Box::pin(async move {
             let (request, entry) = self.guard.permit(caller, request)?;
-            let began = self.coordinator.clock.mono();
+            let tracked = self.coordinator.track_scan(&request, request.permit());
             let result = match self.coordinator.admission.admit(0) {
-                Ok(_admitted) => self.coordinator.scan_page(request).await,
+                Ok(_admitted) => tracked.trace.follow(pin!(self.coordinator.scan_page(request))).await,
                 Err(failure) => Err(failure),
             };
-            self.coordinator.count(Verb::Scan, began, &result);
+            tracked.finish(&result);
             entry.finish(&result);
             result
         })

@@ -14,6 +14,7 @@ use super::repair::{ClusterRepair, selection};
 use super::standing::ClusterStanding;
 use crate::antientropy::proofs::{ALONE, add};
 use crate::api::guard::{AsAdmin, AsMonitor, AsUserAdmin, Entry};
+use crate::api::top::ClusterTop;
 use crate::api::valid::Valid;
 use crate::api::{
     ChangeKeyspaceError, ChangeNodesError, ChangeUserError, ClusterHandler, CreateKeyspaceError,
@@ -383,6 +384,10 @@ impl ClusterHandler for NodeService {
             }
             view
         })
+    }
+
+    fn top(&self, _: AsMonitor) -> BoxFuture<'_, ClusterTop> {
+        Box::pin(super::top::of_cluster(&self.coordinator))
     }
 
     fn workers(

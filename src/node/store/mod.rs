@@ -224,7 +224,12 @@ impl Committer {
     pub fn queue_delay(&self) -> Duration {
         let waiting = COMMIT_QUEUE.saturating_sub(self.queue.capacity());
         let groups = u32::try_from(waiting / COMMIT_GROUP).unwrap_or(u32::MAX);
-        Duration::from_micros(self.writer.group_us.load(Ordering::Relaxed)).saturating_mul(groups)
+        self.last_group_took().saturating_mul(groups)
+    }
+
+    /// How long the last group of jobs took to write and sync. It is 0 in a simulation.
+    pub fn last_group_took(&self) -> Duration {
+        Duration::from_micros(self.writer.group_us.load(Ordering::Relaxed))
     }
 
     /// From now on, tells the other nodes how far the stored clock is. Call this when they have accepted this

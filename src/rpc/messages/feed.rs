@@ -15,7 +15,7 @@ use crate::types::limits::{FEED_CURSOR_BYTES, FEED_LISTED_BYTES, MESSAGE_BYTES_M
 use crate::types::time::WallMs;
 
 /// Lists take much more memory than their encoding, so the length is checked first.
-fn decode<T: DeserializeOwned>(body: &[u8], most: usize) -> Option<T> {
+pub(super) fn decode<T: DeserializeOwned>(body: &[u8], most: usize) -> Option<T> {
     let (decoded, rest) = postcard::take_from_bytes(Some(body).filter(|body| body.len() <= most)?).ok()?;
     rest.is_empty().then_some(decoded)
 }

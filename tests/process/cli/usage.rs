@@ -98,6 +98,7 @@ fn bad_usage_exits_2() {
     for arguments in [
         &["frobnicate"][..],
         &["workers", "run", "compaction"],
+        &["top", "--limit", "21"],
         &["-o", "text"],
         &["status", "--timeout", "soon"],
         &["status", "--timeout", "0s"],

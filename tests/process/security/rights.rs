@@ -14,6 +14,32 @@ use crate::client::{assert_refused, get, put, values};
 use crate::cluster::said;
 
 #[tokio::test]
+async fn top_shows_only_the_keys_that_its_caller_may_read() {
+    let secured = Secured::made(1).start_with("");
+    secured.admin("keyspace create prices");
+    secured.admin("put eu/dropped value --keyspace prices");
+    secured.admin("keyspace drop prices --yes");
+    secured.admin("keyspace create prices");
+    for (user, readable) in [
+        ("add watcher --monitor --write default", &[][..]),
+        ("add shop --monitor --read default:eu/ --read prices", &["eu/1", "eu/sort"]),
+        ("add boss --admin", &["eu/1", "eu/sort", "us/1", "us/sort"]),
+    ] {
+        let user = secured.user(&secured.token(user));
+        secured.admin("put eu/1 value --sort eu/sort");
+        secured.admin("put us/1 value --sort us/sort");
+        let mut cluster = ClusterClient::new(user.channel(secured.node().client));
+        let top = cluster.top(proto::TopRequest {}).await.expect("a monitor").into_inner();
+        let text = format!("{top:?}");
+        for key in ["eu/1", "eu/sort", "us/1", "us/sort", "eu/dropped"] {
+            assert_eq!(text.contains(key), readable.contains(&key), "{key}: {text}");
+        }
+        assert_eq!(top.keys.len(), 2, "{text}");
+        assert!(top.keys.iter().all(|row| row.key_hidden == row.key.is_empty()), "{text}");
+    }
+}
+
+#[tokio::test]
 async fn nothing_outside_the_granted_prefix_can_be_reached() {
     let secured = Secured::made(1).start_with("");
     let at = secured.node().client;

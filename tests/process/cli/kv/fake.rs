@@ -536,6 +536,10 @@ impl Cluster for Fake {
         Err(Status::unimplemented("hints"))
     }
 
+    async fn top(&self, _: Request<TopRequest>) -> Result<Response<TopResponse>, Status> {
+        Err(Status::unimplemented("top"))
+    }
+
     async fn workers(&self, _: Request<WorkersRequest>) -> Result<Response<WorkersResponse>, Status> {
         Err(Status::unimplemented("workers"))
     }

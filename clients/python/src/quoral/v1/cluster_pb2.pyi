@@ -704,3 +704,85 @@ class RepairResponse(_message.Message):
     nodes: _containers.RepeatedCompositeFieldContainer[NodeRepair]
     over: bool
     def __init__(self, nodes: _Optional[_Iterable[_Union[NodeRepair, _Mapping]]] = ..., over: bool = ...) -> None: ...
+
+class TopRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class TopResponse(_message.Message):
+    __slots__ = ("keyspaces", "keys", "slowest", "missing")
+    KEYSPACES_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    SLOWEST_FIELD_NUMBER: _ClassVar[int]
+    MISSING_FIELD_NUMBER: _ClassVar[int]
+    keyspaces: _containers.RepeatedCompositeFieldContainer[RequestRate]
+    keys: _containers.RepeatedCompositeFieldContainer[RequestRate]
+    slowest: _containers.RepeatedCompositeFieldContainer[SlowRequest]
+    missing: _containers.RepeatedCompositeFieldContainer[MissingNode]
+    def __init__(self, keyspaces: _Optional[_Iterable[_Union[RequestRate, _Mapping]]] = ..., keys: _Optional[_Iterable[_Union[RequestRate, _Mapping]]] = ..., slowest: _Optional[_Iterable[_Union[SlowRequest, _Mapping]]] = ..., missing: _Optional[_Iterable[_Union[MissingNode, _Mapping]]] = ...) -> None: ...
+
+class RequestRate(_message.Message):
+    __slots__ = ("keyspace", "key", "key_hidden", "reads_per_second", "writes_per_second")
+    KEYSPACE_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    KEY_HIDDEN_FIELD_NUMBER: _ClassVar[int]
+    READS_PER_SECOND_FIELD_NUMBER: _ClassVar[int]
+    WRITES_PER_SECOND_FIELD_NUMBER: _ClassVar[int]
+    keyspace: str
+    key: bytes
+    key_hidden: bool
+    reads_per_second: float
+    writes_per_second: float
+    def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., key_hidden: bool = ..., reads_per_second: _Optional[float] = ..., writes_per_second: _Optional[float] = ...) -> None: ...
+
+class SlowRequest(_message.Message):
+    __slots__ = ("verb", "keyspace", "key", "sort", "key_hidden", "node", "forwarded_by", "outcome", "ago_ms", "took_us", "queue_us", "disk_us", "replicas", "forwarded_to", "culprit")
+    VERB_FIELD_NUMBER: _ClassVar[int]
+    KEYSPACE_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    SORT_FIELD_NUMBER: _ClassVar[int]
+    KEY_HIDDEN_FIELD_NUMBER: _ClassVar[int]
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    FORWARDED_BY_FIELD_NUMBER: _ClassVar[int]
+    OUTCOME_FIELD_NUMBER: _ClassVar[int]
+    AGO_MS_FIELD_NUMBER: _ClassVar[int]
+    TOOK_US_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_US_FIELD_NUMBER: _ClassVar[int]
+    DISK_US_FIELD_NUMBER: _ClassVar[int]
+    REPLICAS_FIELD_NUMBER: _ClassVar[int]
+    FORWARDED_TO_FIELD_NUMBER: _ClassVar[int]
+    CULPRIT_FIELD_NUMBER: _ClassVar[int]
+    verb: str
+    keyspace: str
+    key: bytes
+    sort: bytes
+    key_hidden: bool
+    node: str
+    forwarded_by: str
+    outcome: str
+    ago_ms: int
+    took_us: int
+    queue_us: int
+    disk_us: int
+    replicas: _containers.RepeatedCompositeFieldContainer[NodeWait]
+    forwarded_to: _containers.RepeatedCompositeFieldContainer[NodeWait]
+    culprit: str
+    def __init__(self, verb: _Optional[str] = ..., keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., sort: _Optional[bytes] = ..., key_hidden: bool = ..., node: _Optional[str] = ..., forwarded_by: _Optional[str] = ..., outcome: _Optional[str] = ..., ago_ms: _Optional[int] = ..., took_us: _Optional[int] = ..., queue_us: _Optional[int] = ..., disk_us: _Optional[int] = ..., replicas: _Optional[_Iterable[_Union[NodeWait, _Mapping]]] = ..., forwarded_to: _Optional[_Iterable[_Union[NodeWait, _Mapping]]] = ..., culprit: _Optional[str] = ...) -> None: ...
+
+class NodeWait(_message.Message):
+    __slots__ = ("node", "took_us", "answered")
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    TOOK_US_FIELD_NUMBER: _ClassVar[int]
+    ANSWERED_FIELD_NUMBER: _ClassVar[int]
+    node: str
+    took_us: int
+    answered: bool
+    def __init__(self, node: _Optional[str] = ..., took_us: _Optional[int] = ..., answered: bool = ...) -> None: ...
+
+class MissingNode(_message.Message):
+    __slots__ = ("node", "problem")
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    PROBLEM_FIELD_NUMBER: _ClassVar[int]
+    node: str
+    problem: str
+    def __init__(self, node: _Optional[str] = ..., problem: _Optional[str] = ...) -> None: ...

@@ -65,6 +65,11 @@ class ClusterStub(object):
                 request_serializer=quoral_dot_v1_dot_cluster__pb2.WorkersRequest.SerializeToString,
                 response_deserializer=quoral_dot_v1_dot_cluster__pb2.WorkersResponse.FromString,
                 )
+        self.Top = channel.unary_unary(
+                '/quoral.v1.Cluster/Top',
+                request_serializer=quoral_dot_v1_dot_cluster__pb2.TopRequest.SerializeToString,
+                response_deserializer=quoral_dot_v1_dot_cluster__pb2.TopResponse.FromString,
+                )
         self.ChangeNodes = channel.unary_unary(
                 '/quoral.v1.Cluster/ChangeNodes',
                 request_serializer=quoral_dot_v1_dot_cluster__pb2.ChangeNodesRequest.SerializeToString,
@@ -162,6 +167,13 @@ class ClusterServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Top(self, request, context):
+        """The busiest keys and the slowest requests of all nodes (see docs/top.md).
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ChangeNodes(self, request, context):
         """Stages a change of the nodes, or makes all staged changes, forgets them, or ends the change that goes on.
         Returns the plan after that. Returns ABORTED if the cluster map is not at `if_version` any more, and
@@ -238,6 +250,11 @@ def add_ClusterServicer_to_server(servicer, server):
                     servicer.Workers,
                     request_deserializer=quoral_dot_v1_dot_cluster__pb2.WorkersRequest.FromString,
                     response_serializer=quoral_dot_v1_dot_cluster__pb2.WorkersResponse.SerializeToString,
+            ),
+            'Top': grpc.unary_unary_rpc_method_handler(
+                    servicer.Top,
+                    request_deserializer=quoral_dot_v1_dot_cluster__pb2.TopRequest.FromString,
+                    response_serializer=quoral_dot_v1_dot_cluster__pb2.TopResponse.SerializeToString,
             ),
             'ChangeNodes': grpc.unary_unary_rpc_method_handler(
                     servicer.ChangeNodes,
@@ -432,6 +449,23 @@ class Cluster(object):
         return grpc.experimental.unary_unary(request, target, '/quoral.v1.Cluster/Workers',
             quoral_dot_v1_dot_cluster__pb2.WorkersRequest.SerializeToString,
             quoral_dot_v1_dot_cluster__pb2.WorkersResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def Top(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/quoral.v1.Cluster/Top',
+            quoral_dot_v1_dot_cluster__pb2.TopRequest.SerializeToString,
+            quoral_dot_v1_dot_cluster__pb2.TopResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
 

@@ -1,0 +1,165 @@
+//! The one place that counts a finished request: in the metrics, by its keyspace, and for `quoral top`.
+//!
+//! A forwarded request is counted by the node that the client has asked. Its coordinator only keeps it if it is slow, because
+//! no other node knows what it has waited for there.
+
+use bytes::Bytes;
+
+use super::Coordinator;
+use crate::api::guard::{KeyRequest as _, Permit};
+use crate::api::{GetRequest, ScanRequest, WriteRequest};
+use crate::node::host::trace::Trace;
+use crate::telemetry::finished::{RequestOutcome, Verb};
+use crate::telemetry::top::report::{OK, SlowRequest, Subject};
+use crate::types::error::{Cause, Failure};
+use crate::types::ids::{KeyspaceId, NodeId};
+use crate::types::key::Key;
+use crate::types::time::Mono;
+use crate::version::record::Payload;
+
+enum Source {
+    Client { verb: Verb, keyspace: String, permit: Permit },
+    Peer { node: NodeId, keyspace: KeyspaceId },
+}
+
+/// A request in progress. It is recorded when this is dropped, so `top` also shows one whose client has stopped waiting.
+pub struct Tracked<'a> {
+    /// The request must run in [`Trace::follow`].
+    pub trace: Trace,
+    /// Rights were checked before this time, and admission comes after it.
+    pub began: Mono,
+    coordinator: &'a Coordinator,
+    source: Source,
+    /// The verb as the audit log names it.
+    name: &'static str,
+    partition_key: Bytes,
+    sort_key: Bytes,
+    outcome: Option<RequestOutcome>,
+}
+
+impl Coordinator {
+    fn track(&self, source: Source, name: &'static str, key: Option<&Key>) -> Tracked<'_> {
+        Tracked {
+            trace: Trace::start(),
+            began: self.clock.mono(),
+            coordinator: self,
+            source,
+            name,
+            partition_key: key.map(Key::partition_key).cloned().unwrap_or_default(),
+            sort_key: key.map(Key::sort_key).cloned().unwrap_or_default(),
+            outcome: None,
+        }
+    }
+
+    /// Begins to track any write of a client, also a conditional one.
+    pub fn track_write(&self, request: &WriteRequest, permit: Permit) -> Tracked<'_> {
+        let verb = if request.payload == Payload::Tombstone { Verb::Delete } else { Verb::Put };
+        let source = Source::Client { verb, keyspace: request.keyspace.clone(), permit };
+        self.track(source, request.touch().verb, Some(&request.key))
+    }
+
+    /// Begins to track the get of a client.
+    pub fn track_get(&self, request: &GetRequest, permit: Permit) -> Tracked<'_> {
+        let source = Source::Client { verb: Verb::Get, keyspace: request.keyspace.clone(), permit };
+        self.track(source, "get", Some(&request.key))
+    }
+
+    /// Begins to track one page of a scan.
+    pub fn track_scan(&self, request: &ScanRequest, permit: Permit) -> Tracked<'_> {
+        let source = Source::Client { verb: Verb::Scan, keyspace: request.keyspace.clone(), permit };
+        let mut tracked = self.track(source, "scan", None);
+        tracked.partition_key = request.partition_key.clone().unwrap_or_default();
+        tracked
+    }
+
+    /// Begins to track a request that `node` has forwarded.
+    pub fn track_forwarded(
+        &self,
+        node: NodeId,
+        verb: &'static str,
+        keyspace: KeyspaceId,
+        key: &Key,
+    ) -> Tracked<'_> {
+        self.track(Source::Peer { node, keyspace }, verb, Some(key))
+    }
+
+    /// A batch has no keyspace. Each of its items is tracked by itself.
+    pub(super) fn count_batch<T>(&self, began: Mono, result: &Result<T, Failure>) {
+        self.metrics.finished(Verb::Batch, outcome_of(result), self.clock.mono().micros_since(began));
+    }
+}
+
+impl Tracked<'_> {
+    /// Counts the request with this result.
+    pub fn finish<T>(mut self, result: &Result<T, Failure>) {
+        self.outcome = Some(outcome_of(result));
+    }
+
+    /// Returns `None` if the keyspace does not exist. Its name is looked up only for the few requests that are recorded.
+    fn subject(&self, sort_key: &[u8]) -> Option<Subject> {
+        let keyspace = match &self.source {
+            Source::Peer { keyspace, .. } => *keyspace,
+            Source::Client { keyspace, permit, .. } => {
+                let id = self.coordinator.map.borrow().keyspace(keyspace)?.id;
+                permit.holds_for(id).then_some(id)?
+            }
+        };
+        Some(Subject::new(keyspace, &self.partition_key, sort_key))
+    }
+}
+
+impl Drop for Tracked<'_> {
+    fn drop(&mut self) {
+        let Coordinator { me, clock, metrics, top, .. } = self.coordinator;
+        let now = clock.mono();
+        let micros = now.micros_since(self.began);
+        let forwarded_by = match &self.source {
+            Source::Peer { node, .. } => Some(*node),
+            Source::Client { verb, keyspace, .. } => {
+                if let Some(outcome) = self.outcome {
+                    metrics.finished(*verb, outcome, micros);
+                    metrics.keyspaces.count(keyspace, *verb, outcome, micros);
+                }
+                // All sort keys of a partition key load the same replicas, so they are counted together.
+                top.count(now, matches!(verb, Verb::Put | Verb::Delete), || self.subject(&[]));
+                None
+            }
+        };
+        top.keep_if_slow(now, micros, || {
+            Some(SlowRequest {
+                subject: self.subject(&self.sort_key)?,
+                verb: self.name.into(),
+                node: *me,
+                forwarded_by,
+                outcome: self.outcome.map_or("abandoned", name_of).into(),
+                ago_micros: 0,
+                micros,
+                waits: self.trace.with(|timeline| timeline.finish(now))?,
+            })
+        });
+    }
+}
+
+fn outcome_of<T>(result: &Result<T, Failure>) -> RequestOutcome {
+    let Err(failure) = result else { return RequestOutcome::Ok };
+    match failure.cause.kind() {
+        Cause::Invalid(_) | Cause::UnknownKeyspace(_) => RequestOutcome::Invalid,
+        Cause::Unavailable | Cause::NotServing(_) | Cause::DiskFull(_) | Cause::OwnersChanged(_) => {
+            RequestOutcome::Unavailable
+        }
+        Cause::TooFewAcks => RequestOutcome::TooFewAcks,
+        Cause::Overloaded(_) => RequestOutcome::Overloaded,
+        _ => RequestOutcome::Other,
+    }
+}
+
+fn name_of(outcome: RequestOutcome) -> &'static str {
+    match outcome {
+        RequestOutcome::Ok => OK,
+        RequestOutcome::Invalid => "invalid",
+        RequestOutcome::Unavailable => "unavailable",
+        RequestOutcome::TooFewAcks => "too_few_acks",
+        RequestOutcome::Overloaded => "overloaded",
+        RequestOutcome::Other => "failed",
+    }
+}

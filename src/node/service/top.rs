@@ -1,0 +1,37 @@
+//! Asks all nodes for their busiest keys and slowest requests, and merges the answers.
+
+use std::time::Duration;
+
+use crate::api::top::{ClusterTop, TopView};
+use crate::node::peers::ask::AskError;
+use crate::node::requests::Coordinator;
+use crate::rpc::messages::Reason;
+use crate::rpc::messages::top::AskTop;
+use crate::telemetry::top::report::Report;
+use crate::types::limits::TOP_ROWS;
+
+/// A node that stands still must not hold up the answer, in which the others name it.
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+
+pub(super) async fn of_cluster(coordinator: &Coordinator) -> ClusterTop {
+    let Coordinator { me, links, maps, top, clock, .. } = coordinator;
+    let map = maps.current();
+    // All nodes are asked before the first answer is awaited.
+    let others = map.layout.members.iter().filter(|member| member.id != *me);
+    let asked: Vec<_> =
+        others.map(|member| (member.id, links.ask(member.id, AskTop, ANSWER_WITHIN))).collect();
+    let exists = |keyspace| map.keyspace_by_id(keyspace).is_some();
+    let mut all = Report::default();
+    all.append(top.report(clock.mono()), exists);
+    let mut missing = Vec::new();
+    for (node, answer) in asked {
+        match answer.await {
+            Ok(report) => all.append(report, exists),
+            Err(AskError::Refused(refusal)) if refusal.reason == Reason::BadRequest => {
+                missing.push((node, "its release is older and does not record requests".into()));
+            }
+            Err(error) => missing.push((node, error.to_string())),
+        }
+    }
+    TopView { report: all.ranked(TOP_ROWS, TOP_ROWS), missing, map }.into()
+}
