@@ -6,12 +6,15 @@
 //! - [`golden`]: one script for each rule of each state machine.
 //! - [`model`]: small models of records, searched completely.
 //! - [`cas`]: properties of the drafts, receipts and promises of `cas` keyspaces, with seeded random input.
+//! - [`feed`]: the same for journals, cursors, modes and restored records.
 //! - [`storage_conformance`], [`storage_model`], [`storage_disk`], [`storage_file_systems`]: the storage engines, also
 //!   after crashes.
 //! - [`storage_space`]: the space of deleted data comes back.
 //! - [`fuzz_corpora`]: what fuzzing found, replayed.
 
+mod canaries;
 mod cas;
+mod feed;
 mod fuzz_corpora;
 mod golden;
 mod model;

@@ -9,14 +9,14 @@ use quoral::version::cas::version::{BallotNumber, CasBallot};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-fn seeds(count: u64) -> impl Iterator<Item = (u64, StdRng)> {
+pub fn seeds(count: u64) -> impl Iterator<Item = (u64, StdRng)> {
     (0..count).map(|seed| (seed, StdRng::seed_from_u64(seed)))
 }
 
-fn pick<T: Clone>(random: &mut StdRng, choices: &[T]) -> T {
+pub fn pick<T: Clone>(random: &mut StdRng, choices: &[T]) -> T {
     choices[random.random_range(0..choices.len())].clone()
 }
 
-fn ballot(number: u64) -> CasBallot {
+pub fn ballot(number: u64) -> CasBallot {
     CasBallot { epoch: MapVersion(1), number: BallotNumber(number), process: Nonce(1), sequel: 0 }
 }

@@ -12,6 +12,7 @@
 mod acceptor;
 mod background;
 mod cas;
+mod feed;
 mod founding;
 mod owners;
 mod quorum;
@@ -129,7 +130,7 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 22] = [
+const MACHINES: [(&str, Begin); 24] = [
     ("put", quorum::put),
     ("read", quorum::read),
     ("forward", quorum::forward),
@@ -152,6 +153,8 @@ const MACHINES: [(&str, Begin); 22] = [
     ("acceptor", acceptor::acceptor),
     ("cas-get", cas::get),
     ("receipts", cas::receipts),
+    ("feed", feed::feed),
+    ("lookup", feed::lookup),
 ];
 
 /// Runs a script. Returns it with the effects that the machines really asked for.
@@ -185,6 +188,7 @@ fn run(text: &str) -> String {
 
 #[test]
 fn every_machine_does_what_its_scripts_say() {
+    let _guard = crate::canaries::keep_out();
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
     let folder = |name: &str| std::fs::read_dir(root.join(name)).expect("a folder of scripts");
     let entries = folder("src/quorum/scripts").chain(folder("src/hinted/scripts"));
@@ -192,9 +196,10 @@ fn every_machine_does_what_its_scripts_say() {
     let entries = entries.chain(folder("src/replica/scripts")).chain(folder("src/rebalance/scripts"));
     let entries = entries.chain(folder("src/ring/transition/scripts")).chain(folder("src/ring/scripts"));
     let entries = entries.chain(folder("src/security/scripts")).chain(folder("src/quorum/cas/scripts"));
+    let entries = entries.chain(folder("src/feed/scripts"));
     let mut scripts: Vec<PathBuf> = entries.map(|e| e.expect("an entry").path()).collect();
     scripts.sort();
-    assert!(scripts.len() >= 109, "some scripts are missing");
+    assert!(scripts.len() >= 118, "some scripts are missing");
     for path in scripts {
         let text = std::fs::read_to_string(&path).expect("a script");
         assert!(text.starts_with("# Rule "), "{}: the first line states the rule", path.display());

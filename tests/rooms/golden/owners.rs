@@ -26,7 +26,7 @@ fn index(text: &str) -> u16 {
     u16::try_from(node(text).0).expect("small")
 }
 
-fn indexes(text: &str) -> Vec<u16> {
+pub fn indexes(text: &str) -> Vec<u16> {
     text.split(',').map(index).collect()
 }
 

@@ -9,11 +9,13 @@
 //! prevents.
 
 mod cas;
+mod feed;
 mod founding;
 mod lww;
 mod owners;
 mod register;
 mod replay;
+mod shared;
 mod siblings;
 
 use std::collections::HashSet;

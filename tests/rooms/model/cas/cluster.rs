@@ -14,7 +14,7 @@ use super::jobs::Job;
 use super::owners::{Epoch, NodeSet, members};
 use super::replica::{Replica, Version};
 use super::setup::{Fault, Setup, Step};
-use super::shared::Shared;
+use crate::model::shared::Shared;
 use crate::model::{Found, World, search};
 
 /// No search gets this deep, so each one ends because it has seen all states.

@@ -22,7 +22,7 @@ use super::gets::{SlowGet, found};
 use super::history::Answer;
 use super::owners::{NodeSet, members};
 use super::setup::{Kind, Operation, Request, Rule, Setup, Step};
-use super::shared::Shared;
+use crate::model::shared::Shared;
 
 /// All other wall clocks stand at 0.
 pub const FAST_CLOCK: WallMs = WallMs(100);

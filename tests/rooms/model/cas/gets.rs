@@ -19,7 +19,7 @@ use super::history::{Answer, History};
 use super::owners::{members, set_of};
 use super::replica::Version;
 use super::setup::Rule;
-use super::shared::{Shared, hash_of};
+use crate::model::shared::{Shared, hash_of};
 
 /// Results by the hash of a history and of what the replicas show. Many states differ only in promises and rounds.
 #[derive(Default)]

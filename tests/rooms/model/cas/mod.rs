@@ -13,4 +13,3 @@ mod replica;
 mod rules;
 mod searches;
 mod setup;
-mod shared;

@@ -12,7 +12,7 @@ use super::cluster::{Cluster, Sent};
 use super::coordinator::Coordinator;
 use super::owners::members;
 use super::setup::{Fault, Rule, Setup, Step};
-use super::shared::Shared;
+use crate::model::shared::Shared;
 
 static KEY: LazyLock<KeyHash> = LazyLock::new(|| KeyHash::of(b"key"));
 
