@@ -68,7 +68,8 @@ impl WatchArgs {
             request.key = arg_bytes("key", key, self.b64)?;
             check_partition_key(&request.key)?;
         }
-        match &*self.from {
+        // A file with a cursor may end in CRLF.
+        match self.from.trim() {
             "now" => request.set_begin(WatchFrom::Now),
             "start" => request.set_begin(WatchFrom::Start),
             text => {

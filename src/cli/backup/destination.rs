@@ -96,7 +96,7 @@ impl Destination {
                 return Ok(());
             }
             Err(self.taken(&format!(
-                "still has the tombstone of key \"{}\", which would hide the restored value",
+                "still has the tombstone of key \"{}\", which would hide the restored value until it is purged (repair.tombstone_grace_ms)",
                 excerpt(event.key)
             )))
         });

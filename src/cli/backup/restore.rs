@@ -69,9 +69,9 @@ impl RestoreArgs {
         if report.users > 0 {
             note("restore: tokens are not restored; `quoral user token add NAME` makes one");
         }
-        if report.is_other_cluster {
+        if report.is_other_cluster && global.keyspace.is_none() {
             note(
-                "restore: to save this cluster in the same place, run `quoral backup create` once with --new-cluster",
+                "restore: if this cluster replaces the one that was saved, run `quoral backup create` once with --new-cluster",
             );
         }
         Ok(Exit::Done)
@@ -107,12 +107,12 @@ impl Restore<'_> {
         if !selection.is_complete && self.new_name.is_none() {
             note("restore: the backup has only single keyspaces, and its cluster may have had more");
         }
-        let mut saved_users = Vec::new();
+        let is_other_cluster = selection.cluster.as_ref() != Some(&cluster.id);
         if self.with_users {
-            saved_users = selection.users.ok_or_else(|| {
+            selection.users.as_ref().ok_or_else(|| {
                 store.error(
                     &manifest.path(),
-                    "has no users, because it was made without a login with the right `admin`",
+                    "has no users, because it was made without a login with the right `admin`; --at can choose an earlier backup",
                 )
             })?;
             // A missing right must show before anything is changed.
@@ -125,7 +125,15 @@ impl Restore<'_> {
         }
         // Rights need their keyspaces. They come before the data, so that nothing is left to do when the last keyspace is open.
         let names = work.iter().map(|(to, _)| (to.saved.name.as_str(), to.name.as_str())).collect();
-        let users = if self.with_users { users::restore(cluster, &saved_users, &names).await? } else { 0 };
+        let saved_users = selection.users.unwrap_or_default();
+        let mut users = 0;
+        if self.with_users {
+            // The repair of one keyspace must not bring back an administrator who was removed.
+            users = users::restore(cluster, &saved_users, &names, is_other_cluster || self.only.is_none())
+                .await?;
+        } else if !is_other_cluster {
+            users::note_unrestored(&saved_users, &names);
+        }
         let mut keyspaces = Vec::new();
         for (destination, source) in work {
             let keys = self.finish(&destination, &source).await.map_err(|error| CliError {
@@ -137,7 +145,7 @@ impl Restore<'_> {
             })?;
             keyspaces.push((destination, keys));
         }
-        let is_other_cluster = selection.cluster.as_ref() != Some(&cluster.id);
+
         Ok(Report { manifest, keyspaces, users, is_other_cluster, began, took_ms: millis(clock.elapsed()) })
     }
 

@@ -87,6 +87,9 @@ fn failure(error: object_store::Error) -> io::Error {
         text = format!("{text}: {root}");
     }
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    if text.contains("<Code>NoSuchBucket</Code>") {
+        return io::Error::other("the bucket does not exist (NoSuchBucket)");
+    }
     // For a listing, `object_store` has the status only in its text.
     if ["status code: 401", "status code: 403"].iter().any(|status| text.contains(status)) {
         return io::Error::other(format!("the server refuses the keys, or they lack a right: {text}"));

@@ -21,6 +21,8 @@ use crate::types::time::WallMs;
 
 /// A stopped backup loses about this much work at most.
 const SEGMENT_EVERY: Duration = Duration::from_secs(10);
+/// Messages come each second, so one without progress says little.
+const STALL_SHOWN_AFTER: Duration = Duration::from_secs(3);
 /// Without a feed the mark is the beginning of the scan. After a longer pause, going on would make a new backup of old data.
 const SCAN_PAUSE_MAX: Duration = Duration::from_secs(2 * 3_600);
 
@@ -184,6 +186,7 @@ impl Writer<'_> {
         let before = self.tip.records;
         let mut progress = None;
         let mut flushed = Instant::now();
+        let mut moved = Instant::now();
         loop {
             let message = match stream.next().await {
                 Err(error) if error.is_gap() => return Ok(Outcome::Gap(error.message)),
@@ -192,6 +195,9 @@ impl Writer<'_> {
                 }
                 other => other?.ok_or_else(|| CliError::error("the stream has ended without a mark"))?,
             };
+            if context_text(&message.cursor) != self.tip.cursor {
+                moved = Instant::now();
+            }
             self.add(&message).await?;
             if message.mark_ms > 0 || self.draft.is_worth_a_file() || flushed.elapsed() >= SEGMENT_EVERY {
                 self.flush().await?;
@@ -201,7 +207,13 @@ impl Writer<'_> {
                 return Ok(Outcome::Mark(WallMs(message.mark_ms)));
             }
             let share = cluster.share(&message);
-            let text = format!("{}, {} records", self.chain.keyspace, thousands(self.tip.records - before));
+            let waits = if moved.elapsed() < STALL_SHOWN_AFTER {
+                ""
+            } else {
+                "; waiting for replicas (see `quoral status`)"
+            };
+            let text =
+                format!("{}, {} records{waits}", self.chain.keyspace, thousands(self.tip.records - before));
             progress.get_or_insert_with(|| Progress::new("backup", share.unwrap_or(0.0))).tell(&text, share);
         }
     }

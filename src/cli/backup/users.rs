@@ -31,6 +31,21 @@ pub async fn save(cluster: &Cluster, tells_why: bool) -> Result<Option<Vec<Saved
     }
 }
 
+/// A restore can't be repeated once its keyspaces are open, so the operator must learn which rights to grant by hand.
+pub fn note_unrestored(saved: &[SavedUser], restored: &BTreeMap<&str, &str>) {
+    for SavedUser { name, rights } in saved {
+        for SavedRight { right, keyspace, prefix } in rights {
+            if restored.get(keyspace.as_str()).is_some_and(|new_name| new_name == keyspace) {
+                let prefix =
+                    if prefix.is_empty() { String::new() } else { format!(":{}", prefix.escape_ascii()) };
+                note(format!(
+                    "restore: user {name:?} had the right {right:?} on {keyspace}{prefix}; without --users, `quoral user grant` gives it back"
+                ));
+            }
+        }
+    }
+}
+
 /// `restored` has the old and the new name of each keyspace of this restore. Returns how many users were added or got rights.
 ///
 /// A user who exists gets only the rights on those keyspaces, which their drop had taken away. Other rights may have been revoked on purpose.
@@ -38,12 +53,17 @@ pub async fn restore(
     cluster: &Cluster,
     saved: &[SavedUser],
     restored: &BTreeMap<&str, &str>,
+    adds_users: bool,
 ) -> Result<u64, CliError> {
     let present = users(&cluster.client, "").await?;
     let mut changed = 0;
     for user in saved {
         let name = user.name.clone();
         let known = present.iter().find(|known| known.name == name);
+        if known.is_none() && !adds_users {
+            note(format!("restore: user {name:?} was removed since the backup, and stays removed"));
+            continue;
+        }
         let mut rights = Vec::new();
         for SavedRight { right, keyspace, prefix } in &user.rights {
             let keyspace = match restored.get(keyspace.as_str()) {
@@ -66,6 +86,7 @@ pub async fn restore(
                 cluster.client.call_users(Op::Write, proto::RightsRequest { name, rights }, send).await?
             }
             None => {
+                note(format!("restore: adding user {name:?}"));
                 let send = |mut users: Users, request| async move { users.add_user(request).await };
                 let request = proto::AddUserRequest { name, rights, expires_in_ms: 0, without_token: true };
                 cluster.client.call_users(Op::Write, request, send).await?

@@ -131,7 +131,9 @@ impl VerifyArgs {
         let Findings { good, records, problems, .. } = findings;
         let files = backups + good.values().map(|files| files.len() as u64).sum::<u64>();
         if !problems.is_empty() {
-            return Err(CliError::error(problems.join("\n")));
+            let advice = "Backups that need these files can't be restored. `quoral backup create --full` makes one that needs none of them, \
+                and `quoral backup drill` tries the newest.";
+            return Err(CliError::error(format!("{}\n{advice}", problems.join("\n"))));
         } else if backups == 0 {
             return Err(store.lacks(&backup_of(only)));
         } else if global.json() {

@@ -47,11 +47,14 @@ fn format_1_is_restored_with_its_settings_and_users() {
     assert_eq!(content(&place, "first").keys().collect::<Vec<_>>(), ["ann", "bob"]);
 
     place.all(&[
+        "user add former --admin",
         "backup create own",
+        "user remove former",
         "keyspace drop carts --yes",
         "backup restore own --keyspace carts --users",
     ]);
     assert_eq!(place.json("user show shop"), user, "the rights come back with their keyspace");
+    assert!(!place.exits(0, "user list").stdout.contains("former"), "a removed user stays removed");
     let token = place.exits(0, "user add reader --read stock --monitor").stdout;
     place.variables.insert("QUORAL_TOKEN", token.trim().into());
     place.says(7, "backup create own", "the users are not saved");
