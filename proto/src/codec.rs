@@ -85,7 +85,8 @@ fn decode<U: Message + Default + 'static>(mut bytes: Bytes) -> Result<U, Status>
     if with_lists.contains(&TypeId::of::<U>()) {
         let items = count_items(&bytes).map_err(malformed)?;
         if items > BATCH_ITEMS {
-            let problem = format!("items: is {items} items, over the limit of {BATCH_ITEMS} items");
+            let field = if TypeId::of::<U>() == TypeId::of::<ImportRequest>() { "records" } else { "items" };
+            let problem = format!("{field}: is {items} items, over the limit of {BATCH_ITEMS} items");
             return Err(Status::out_of_range(problem));
         }
     } else if TypeId::of::<U>() == TypeId::of::<SessionRequest>() {

@@ -107,7 +107,7 @@ impl Caller {
 pub enum NoLogin {
     #[error(
         "this node requires TLS, but the connection is in plain text: give the cluster's ca.pem (--ca-file, or \
-         QUORAL_CA_FILE) and a token"
+         QUORAL_CA_FILE; for curl https:// and --cacert) and a token"
     )]
     PlainText,
     #[error(

@@ -48,6 +48,8 @@ fn a_bad_request_is_explained_and_changes_nothing() {
         ask(node, "PUT /v1/default/k", &[header], "v").refuses(status, text);
     }
     let row = r#"{"key":"k","value":"v"}"#;
+    ask(node, "POST /v1/nosuch", &[], row).refuses(404, "no keyspace");
+    ask(node, "POST /v1/default/", &[], row).refuses(400, "last slash");
     for (body, text) in [
         (format!("{row} {{"), "not JSON"),
         ("[".repeat(100_000), "not JSON"),

@@ -56,6 +56,9 @@ fn tags_save_transfers_everywhere_and_are_conditions_only_in_cas() {
         run("GET", &format!("if-match: {old}"), "").is(412);
         let head = Client::of(node).send(&format!("HEAD /v1/{conflicts}/k"), &[], "").head().is(200);
         assert_eq!((&head.headers["etag"], &*head.headers["content-length"]), (new, "3"));
+        if conflicts == "cas" {
+            run("PUT", "quoral-context: none", "x").refuses(400, "is no condition");
+        }
         if conflicts != "cas" {
             run("PUT", &format!("if-match: {new}"), "x").refuses(400, "--conflicts cas");
             run("PUT", "if-none-match: *", "x").refuses(400, "--conflicts cas");

@@ -23,7 +23,7 @@ use crate::frontend::admission::{Reads, hold_batch};
 use crate::frontend::http::problem::Problem;
 use crate::text::escape::excerpt;
 use crate::text::rows::{self, BYTE_ORDER_MARK};
-use crate::types::error::{Failure, Invalid};
+use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::ids::RequestId;
 use crate::types::key::Key;
 use crate::types::limits::BATCH_ITEMS;
@@ -62,6 +62,13 @@ pub async fn run(call: Arc<HttpCall>, json: Bytes) -> Result<Response, Problem> 
     let request = answer::json_work(json.len(), move || batch_request(&for_parser, &json)).await??;
     let keys: Vec<_> = request.items.iter().map(|item| Some(item.as_ref().ok()?.place().1.clone())).collect();
     let mut outcomes = call.node.batch(&call.caller, request).await?;
+    // A mistyped keyspace must not look like a success.
+    if let Some(Err(failure)) = outcomes.first()
+        && matches!(failure.cause, Cause::UnknownKeyspace(_))
+        && outcomes.iter().all(|outcome| outcome.as_ref().err() == Some(failure))
+    {
+        return Err(failure.clone().into());
+    }
     let held = hold_batch(&*call.node, &admitted, &mut outcomes)?;
     let found = outcomes.iter().flatten().map(ItemDone::bytes).sum();
     let failed = outcomes.iter().filter(|outcome| outcome.is_err()).count();

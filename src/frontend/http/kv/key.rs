@@ -59,6 +59,8 @@ pub async fn write(call: HttpCall, key: Key, payload: Payload) -> Result<Respons
     let request_id = headers::request_id(&call.headers)?;
     let conflicts = call.conflicts();
     let reads_first = conflicts == Some(Conflicts::Siblings) && context.is_none() && condition.is_none();
+    let only_seems_conditional =
+        conflicts == Some(Conflicts::Cas) && context.is_some() && condition.is_none();
     let request = WriteRequest {
         context: context.unwrap_or_default(),
         request_id,
@@ -67,6 +69,12 @@ pub async fn write(call: HttpCall, key: Key, payload: Payload) -> Result<Respons
         ..call.write_request(key, payload.clone())?
     };
     let mut request = request.validate(call.node.value_limit())?;
+    if only_seems_conditional {
+        // A caller without rights must not learn that the keyspace exists.
+        call.node.guard().permit_again(&call.caller, request)?;
+        let why = "Quoral-Context: is no condition in a `cas` keyspace: use If-Match or If-None-Match";
+        return Err(Problem::new(StatusCode::BAD_REQUEST, why));
+    }
     let _admitted = call.admit(None)?;
     if reads_first {
         request = Box::pin(with_stored_context(&call, request)).await?;

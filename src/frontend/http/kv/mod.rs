@@ -163,6 +163,10 @@ impl KvApi {
                 let json = body.read(&call, "body", BATCH_BYTES).await?;
                 answer::of_task(tokio::spawn(batch::run(Arc::new(call), json))).await?
             }
+            (Method::POST, Some("")) => Err(Problem::new(
+                StatusCode::BAD_REQUEST,
+                "path: a batch goes to the keyspace, without the last slash",
+            )),
             (_, Some(_)) => Ok(only("GET, HEAD, PUT, DELETE")),
             (_, None) => Ok(only("GET, HEAD, POST")),
         }

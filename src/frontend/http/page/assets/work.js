@@ -49,7 +49,7 @@ function repairs(data) {
   const settled = oldest_ms ? `Equal ${duration(data.now_ms - oldest_ms)} ago` : "Nothing to compare";
   const waits = data.status.nodes.filter(isAway);
   return card("Repairs", unproved ? `${number(unproved)} to compare` : settled,
-    all > 0 && task("Equal", `${number(proved)} of ${count(all, "partition")}`, proved / all, unproved ? "busy" : "good"),
+    all > 0 && task("Proved equal", `${number(proved)} of ${count(all, "partition")}`, proved / all, unproved ? "busy" : "good"),
     running(data, "anti-entropy", "Comparing"), running(data, "scrub", "Scrub"), running(data, "healing", "Healing"),
     waits.length > 0 && muted(`Waits for ${names(waits)}.`));
 }
