@@ -167,7 +167,12 @@ mod tests {
         }
         repeated.sort_unstable();
         repeated.dedup();
-        let counted = [".quoral.v1.AddUserRequest", ".quoral.v1.BatchRequest", ".quoral.v1.RightsRequest"];
+        let counted = [
+            ".quoral.v1.AddUserRequest",
+            ".quoral.v1.BatchRequest",
+            ".quoral.v1.ImportRequest",
+            ".quoral.v1.RightsRequest",
+        ];
         assert_eq!(repeated, counted.map(|name| (name, ITEMS_FIELD)));
     }
 }

@@ -215,6 +215,19 @@ impl Observer {
         }
     }
 
+    fn backups(&mut self, dir: &Path) {
+        self.json("keyspace create", "watched --feed");
+        self.json("put", "key value --keyspace watched --ttl 1h");
+        self.json("watch", "--keyspace watched --from start --until-mark");
+        let place = format!("{:?} --keyspace watched", dir.join("backups"));
+        self.exit("backup list, no backup", &format!("backup list {place}"));
+        for verb in ["create", "list", "verify"] {
+            self.json(&format!("backup {verb}"), &place);
+        }
+        self.json("backup restore", &format!("{place} --as restored"));
+        self.exit("backup restore, the keyspace exists", &format!("backup restore {place}"));
+    }
+
     /// The verbs that only show the state of a cluster.
     fn state(&mut self) {
         self.json("status", "--partitions");
@@ -229,6 +242,7 @@ impl Observer {
         let mock = Mock::start(&["Put"]);
         self.ask(mock.address);
         self.state();
+        self.json("top", "");
         self.json("repair", "");
         for verb in ["join", "leave", "remove"] {
             self.json(&format!("cluster {verb}"), "*");
@@ -326,6 +340,7 @@ fn json_fields_and_exit_codes_stay() {
     observer.conditional_writes();
     observer.cluster_key(&node.dir);
     observer.bench();
+    observer.backups(&node.dir);
     observer.state();
     observer.json("inspect partition", "0");
     observer.exit("status, all is well", "status");

@@ -101,7 +101,10 @@ async fn routes_stay() {
     let node = &cluster.nodes[0];
     let mut facts = Facts::new();
     for path in paths_in(&Path::new(ROOT).join("src/frontend/http")) {
-        if let Ok((200, _)) = http_get(node.http, &path) {
+        // Only the page of the same release reads what is below `/page/`.
+        if !path.starts_with("/page/")
+            && let Ok((200, _)) = http_get(node.http, &path)
+        {
             facts.insert(format!("HTTP GET {path}: 200"));
         }
     }
