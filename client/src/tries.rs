@@ -20,7 +20,7 @@ impl Tries {
         self.0.iter().find(|(known, _)| Arc::ptr_eq(known, endpoint)).map_or(0, |(_, count)| *count)
     }
 
-    /// Counts one try for this endpoint and none for the others, so that they come first.
+    /// Forgets all tries except one of this endpoint. The next attempt then goes to another endpoint first.
     pub fn keep_only(&mut self, address: &str) {
         self.0.retain_mut(|(known, count)| {
             *count = 1;

@@ -16,7 +16,8 @@
 //!    stamp on trial and no undecided `cas` version. "Nothing" is sent as a delete, because the tombstone may be purged.
 //! 3. If that get finds another version than the entry names, the node of the entry is asked as a *witness*, even while it copies or
 //!    is refilled. What only a witness has is stored on a majority, and read again. If the node has given the partition away, all
-//!    copies are witnesses. Without this rule the get could come before the write has spread, and the entry would be used up.
+//!    copies are witnesses. Without this rule the get could come before the write has reached a majority. The reader would
+//!    then pass the entry, and miss the write.
 //! 4. A mark needs the journals of `n − w + 1` owners of each partition, and of a majority. Owners count as in a get: complete, in the
 //!    reader's epoch, and in both lists.
 //! 5. A page of a transfer makes one entry, a *pointer* to the end of its source's journal. A reader passes the pointer if it had read

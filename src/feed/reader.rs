@@ -51,7 +51,7 @@ pub enum Effect {
     Gap(NodeId, Gap),
 }
 
-/// One copy of a key, as the entries of one journal describe it.
+/// Says that a node has changed its record of a key. The reader may pass those entries only when it has read that version, or a newer one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Claim {
     key: FeedKey,

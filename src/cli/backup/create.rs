@@ -198,7 +198,7 @@ async fn save_all(
             continue;
         }
         let saved = saver.save(info, last.keyspaces.get(name)).await;
-        // The stream goes by the name, so it may have read a new keyspace with other settings.
+        // If the keyspace was dropped and created again meanwhile, the saved records may not fit the saved settings.
         let is_there =
             saver.cluster.keyspaces().await?.iter().any(|now| now.id == info.id && now.restoring.is_empty());
         match saved {

@@ -30,7 +30,7 @@ use crate::net::transport::Connection;
 use crate::security::login::Caller;
 use crate::types::limits::{HTTP_HEAD_BYTES, HTTP_IDLE, TIMEOUT_MAX};
 
-/// A request has its timeout once for its body and once to run, so this limit cuts off none.
+/// A request may take the longest timeout to arrive, and as long again to run. Its connection must stay open for longer than both.
 const ANSWERED_WITHIN: Duration = TIMEOUT_MAX.saturating_mul(3);
 /// For this long after the last answer, what still arrives is thrown away. Closing with unread bytes resets the connection,
 /// and a client that still sends a refused body would not learn the reason.

@@ -18,7 +18,7 @@ use super::version::Version;
 use crate::feed::{FEED, topology};
 use crate::model::shared::Shared;
 
-/// A storage that can be copied and hashed. The real code only scans it.
+/// The journal's rows of one node. The model copies and hashes each state, which the real storages don't allow.
 #[derive(Clone, Hash, Default)]
 pub struct Rows(pub BTreeMap<Vec<u8>, Vec<u8>>);
 
