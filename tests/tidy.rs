@@ -51,7 +51,7 @@ const WITHIN_A_LAYER: [(&str, &str); 1] = [("machine", "types")];
 
 /// Names that one place alone may use: the start of the resolved path, and where it is allowed.
 const CONFINED: [(&str, &[&str]); 8] = [
-    ("lsm_tree", &["src/storage/lsm/table.rs"]),
+    ("lsm_tree", &["src/storage/lsm/format/"]),
     ("sled", &["src/storage/sled/"]),
     ("tokio::net", &["src/net/transport.rs"]),
     ("foca", &["src/gossip/", "src/node/cluster/gossip"]),

@@ -4,6 +4,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
+use super::upkeep::Upkeep;
 use super::{Batch, StorageError, Visit, Write};
 use crate::types::disk::DiskSpace;
 use crate::types::time::Mono;
@@ -96,6 +97,11 @@ pub trait Engine: Send + Sync {
 
     /// The space on the disk; `None` if it is not known.
     fn space(&self) -> Option<DiskSpace>;
+
+    /// Does what [`super::Storage::upkeep`] does, for the entries that were made durable.
+    fn upkeep(&self) -> Option<&dyn Upkeep> {
+        None
+    }
 }
 
 /// What one step of a compaction has done.

@@ -25,6 +25,8 @@ pub mod samples;
 pub mod schema;
 pub mod sled;
 mod space;
+pub mod span;
+pub mod upkeep;
 
 use std::io::{self, ErrorKind};
 use std::ops::Bound;
@@ -32,6 +34,7 @@ use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use self::upkeep::Upkeep;
 use crate::types::disk::DiskSpace;
 
 /// One write of a batch: it sets or removes one key.
@@ -105,6 +108,9 @@ pub enum StorageError {
     /// The engine found its own files damaged.
     #[error("the files of the storage engine are damaged: {0}")]
     Corrupt(String),
+    /// The key or the scan lies in a [`upkeep::LostRange`].
+    #[error("these keys were in a damaged part of this node's files, and are not refilled yet")]
+    Lost,
     /// The read would have to wait for the disk. Only reads that ask for the caches alone fail in this way.
     #[error("the data is not in a cache")]
     NotCached,
@@ -174,6 +180,11 @@ pub trait Storage: Send + Sync {
 
     /// The space on the disk; `None` if the storage is not on a disk, or if the space is not known.
     fn disk_space(&self) -> Option<DiskSpace> {
+        None
+    }
+
+    /// `None` if the storage can neither drop ranges nor mend its files.
+    fn upkeep(&self) -> Option<&dyn Upkeep> {
         None
     }
 

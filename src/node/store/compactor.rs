@@ -71,7 +71,7 @@ pub async fn run(clock: Arc<dyn Clock>, storage: Arc<DiskStorage>, least: u64, m
             Ok(Err(error)) => {
                 tracing::warn!(%error, "the files of the storage engine can't be compacted now");
                 workers.failed(Work::Compaction);
-                // The engine goes around damaged files, so other work need not wait.
+                // The next step salvages the damaged table.
                 if matches!(error, StorageError::Corrupt(_)) { PAUSE } else { PAUSE_FAILED }
             }
             // If the step panicked, this task panics too, and the node stops.

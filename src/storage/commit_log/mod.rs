@@ -32,6 +32,7 @@
 mod files;
 mod segment;
 mod tables;
+mod upkeep;
 
 use std::ops::{Bound, RangeInclusive};
 use std::path::PathBuf;
@@ -42,6 +43,7 @@ use self::files::Log;
 use self::segment::Segment;
 use self::tables::{Chunk, Table, Tables};
 use super::engine::{DiskEngine, Engine, Entry};
+use super::upkeep::Upkeep;
 use super::{Batch, Storage, StorageError, Visit, is_empty_range, lock};
 use crate::types::disk::DiskSpace;
 use crate::types::time::Mono;
@@ -218,14 +220,15 @@ impl<E: Engine + ?Sized> Logged<E> {
         if let Some(last) = log.live.last_mut() {
             last.close()?;
         }
-        let first_segment = match (self.extend(log), log.live.last()) {
-            (Ok(number), _) => number,
+        let (first_segment, shares_segment) = match (self.extend(log), log.live.last()) {
+            (Ok(number), _) => (number, false),
             // The log goes on in the old segment until there is room for another.
-            (Err(StorageError::Full), Some(last)) => last.number,
+            (Err(StorageError::Full), Some(last)) => (last.number, true),
             (Err(error), _) => return Err(error),
         };
         let mut tables = self.change_tables();
-        let next = tables.active.successor(first_segment);
+        let mut next = tables.active.successor(first_segment);
+        next.shares_segment = shares_segment;
         let frozen = std::mem::replace(&mut tables.active, next);
         tables.frozen = Some(Arc::new(frozen));
         Ok(())
@@ -562,6 +565,10 @@ impl<E: Engine + ?Sized> Storage for Logged<E> {
             self.log_bytes.store(log.bytes(), Ordering::Relaxed);
         }
         self.engine.file_bytes() + self.log_bytes.load(Ordering::Relaxed)
+    }
+
+    fn upkeep(&self) -> Option<&dyn Upkeep> {
+        self.engine.upkeep().map(|_| self as &dyn Upkeep)
     }
 
     fn disk_space(&self) -> Option<DiskSpace> {

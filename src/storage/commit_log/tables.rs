@@ -73,6 +73,8 @@ pub(super) struct Table {
     pub has_deletes: bool,
     /// The first segment of the log that has writes of this table.
     pub first_segment: u64,
+    /// Whether that segment has older writes too, because the disk had no room for a new one.
+    pub shares_segment: bool,
 }
 
 impl Table {

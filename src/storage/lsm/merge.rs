@@ -1,6 +1,6 @@
 //! Merges several sorted rows of items into one. If more than one row has a key, the item of the newest row counts.
 
-use super::table::{Item, Items};
+use super::format::{Item, Items};
 use crate::storage::StorageError;
 
 /// A row that is not at its end.
@@ -18,18 +18,21 @@ pub(super) struct Merge<'a> {
     /// The rows whose next item is not read yet, with their ages.
     unread: Vec<(usize, Items<'a>)>,
     reverse: bool,
+    /// The raw bytes of all items so far, hidden ones included.
+    pub read_bytes: u64,
 }
 
 impl<'a> Merge<'a> {
     /// Merges `rows`, of which the newest comes first. `reverse` says that their keys fall.
     pub fn new(rows: impl Iterator<Item = Items<'a>>, reverse: bool) -> Merge<'a> {
-        Merge { rows: Vec::new(), unread: rows.enumerate().collect(), reverse }
+        Merge { rows: Vec::new(), unread: rows.enumerate().collect(), reverse, read_bytes: 0 }
     }
 
     /// The next item; `None` at the end. No row is read further than this needs.
     pub fn next(&mut self) -> Result<Option<Item>, StorageError> {
         while let Some((age, mut rest)) = self.unread.pop() {
             let Some(next) = rest.next().transpose()? else { continue };
+            self.read_bytes += next.bytes();
             let place = self.rows.partition_point(|other| {
                 let by_key = other.next.key().cmp(next.key());
                 let by_key = if self.reverse { by_key.reverse() } else { by_key };

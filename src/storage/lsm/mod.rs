@@ -2,54 +2,65 @@
 //!
 //! The commit log collects writes in memory, and hands them over in the order of their keys. The engine writes them to one new
 //! file, a *fresh* table, and never changes a file after that. So no write has to read and rewrite a page. A get
-//! looks into the tables from the newest to the oldest. To keep these few, a *compaction* merges them into sorted levels.
+//! looks into the runs of tables from the newest to the oldest. To keep these few, a *compaction* merges them.
 //!
 //! | file | what it has |
 //! | --- | --- |
-//! | `table` | one table; the crate `lsm_tree`, on which `fjall` is built, reads and writes these files |
-//! | `levels`, `merge` | all tables at one moment, and how they are read |
+//! | `format` | the files; the crate `lsm_tree`, on which `fjall` is built, reads and writes them |
+//! | `table`, `run`, `snapshot`, `merge` | all tables at one moment, and how they are read |
 //! | `rows` | the cache of values that were used lately |
-//! | `tree`, `manifest` | how the tables change so that a crash does no harm |
-//! | `plan`, `compaction` | what is merged next, and the steps of a merge |
+//! | `tree`, `edit`, `manifest`, `old_manifest` | how the tables change so that a crash does no harm |
+//! | `plan`, `compaction`, `job` | what is merged next, and the steps of a merge |
+//! | `blobs` | large values |
 //! | `garbage` | how much space deleted keys take |
 //! | `room`, `trim` | a full disk |
+//! | `upkeep`, `salvage` | drops of spans, and damage |
 //!
-//! Why the levels are not those of `lsm_tree`: its readers wait while it syncs the result of a merge, its merges can't be done
+//! Why the tree is not that of `lsm_tree`: its readers wait while it syncs the result of a merge, its merges can't be done
 //! in small steps, and it does not check its manifest. That would mean long pauses, and trouble with full disks and
 //! damaged files.
 //!
-//! Caveats:
-//! - A damaged block makes its keys errors, and is not repaired in place. Merges go around it. But if it is in a
-//!   fresh table, these pile up, and the engine refuses writes when there are [`FRESH_MAX`] of them.
-//! - Large values are rewritten by each merge, like small ones.
+//! Caveat: only one thread merges at a time.
 
+mod blobs;
 mod compaction;
+mod edit;
+mod format;
 mod garbage;
-mod levels;
+mod job;
 mod manifest;
 mod merge;
+mod old_manifest;
 mod plan;
 mod room;
 pub(super) mod rows;
+mod run;
+mod salvage;
+mod snapshot;
 mod table;
 mod tree;
 mod trim;
+mod upkeep;
 
 use std::ops::Bound;
 use std::path::Path;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use self::blobs::{Collector, blob_of};
 use self::compaction::Compaction;
+use self::format::{Content, Item, KEY_BYTES_MAX, Kind, Wanted};
 use self::garbage::Garbage;
-use self::levels::size_of;
-use self::plan::{FRESH_DUE, Reason};
+use self::plan::Reason;
 use self::room::Disk;
 use self::rows::{ROW_CACHE_PART, Rows};
-use self::table::{Index, Item, KEY_BYTES_MAX};
+use self::snapshot::BLOBS;
+use self::table::Table;
 use self::tree::Tree;
 use super::engine::{CompactionStep, DiskEngine, Engine, Entry};
 use super::space::{AMPLE_BYTES, Allowance};
+use super::span::Span;
+use super::upkeep::{LostRange, Upkeep};
 use super::{Batch, StorageError, Visit, is_empty_range, lock};
 use crate::types::disk::DiskSpace;
 use crate::types::time::Mono;
@@ -57,13 +68,6 @@ use crate::types::time::Mono;
 /// The folder of the tables. `sled` has a file of this name. So releases that know only `sled` can't open the directory, and
 /// don't take it for an empty one.
 const FOLDER: &str = "db";
-/// With this many fresh tables the compaction makes no more rests.
-const FRESH_BEHIND: usize = FRESH_DUE + FRESH_DUE / 2;
-/// With this many fresh tables the commit log waits for one step of the compaction before it adds the next table. It waits
-/// for one more step with each further table. So writes become slower gradually, and don't stop suddenly.
-const FRESH_SLOW: usize = 3 * FRESH_DUE;
-/// With this many fresh tables the commit log waits until they are merged, because gets and scans would be too slow.
-const FRESH_MAX: usize = 8 * FRESH_DUE;
 
 /// The engine in a directory.
 pub struct Lsm {
@@ -74,10 +78,13 @@ pub struct Lsm {
     next_table: Mutex<Vec<Entry>>,
     compaction: Mutex<Compaction>,
     garbage: Mutex<Garbage>,
-    /// A key among the deletes that a scan has found in its way, or that hide many bytes. The compaction takes it from here, so that no scan waits for it.
-    in_the_way: Mutex<Option<Vec<u8>>>,
-    /// Whether there are too many fresh tables, and damage keeps them from being merged.
-    is_blocked: AtomicBool,
+    collector: Mutex<Collector>,
+    /// The deletes that a scan has found in its way. The compaction takes them from here, so that no scan waits for it.
+    in_the_way: Mutex<Option<Span>>,
+    /// The number of flushes and drops.
+    changes: AtomicU64,
+    lost: Mutex<Vec<LostRange>>,
+    damaged_files: AtomicU64,
     allowance: Allowance,
 }
 
@@ -89,12 +96,12 @@ impl Lsm {
 
     /// Opens the engine in `dir`, or makes an empty one. It caches `cache_bytes` bytes, and keeps `open_files` tables open.
     ///
-    /// Returns [`StorageError::Corrupt`] if the manifest or a table is missing, or if the manifest or the end of a table is
-    /// damaged. It needs no free space, unless the engine is new.
+    /// Returns [`StorageError::Corrupt`] if the manifest or a table is missing, or if the manifest is damaged. In the old
+    /// format the end of each table must be sound too. It needs no free space, unless the engine is new.
     pub fn open(dir: &Path, cache_bytes: u64, open_files: usize) -> Result<Lsm, StorageError> {
         let folder = dir.join(FOLDER);
         let row_bytes = cache_bytes / ROW_CACHE_PART;
-        Ok(Lsm {
+        let engine = Lsm {
             tree: Tree::open(&folder, cache_bytes - row_bytes, open_files)?,
             disk: Disk::of(&folder)?,
             rows: Rows::new(row_bytes),
@@ -102,54 +109,69 @@ impl Lsm {
             compaction: Mutex::default(),
             garbage: Mutex::default(),
             in_the_way: Mutex::default(),
-            is_blocked: AtomicBool::new(false),
+            collector: Mutex::default(),
+            changes: AtomicU64::new(0),
+            lost: Mutex::default(),
+            damaged_files: AtomicU64::new(0),
             allowance: Allowance::default(),
-        })
+        };
+        engine.show_lost(true);
+        Ok(engine)
     }
 
-    fn fresh_tables(&self) -> usize {
-        self.tree.levels().fresh.len()
-    }
-
-    /// Helps the compaction if the fresh tables come faster than it merges them.
-    fn catch_up(&self) -> Result<(), StorageError> {
-        let mut steps = 0;
-        while self.fresh_tables() >= (FRESH_SLOW + steps).min(FRESH_MAX) {
-            steps += 1;
+    /// Helps the compaction if runs come faster than it merges them, with one step for each run that is too many. So writes become
+    /// slower gradually, and don't stop suddenly.
+    fn catch_up(&self) {
+        for steps in 0.. {
+            let snapshot = self.tree.snapshot();
+            let bytes = snapshot.newest_first().map(|(_, run)| run.size.raw_bytes).sum();
+            if snapshot.newest_first().count() < plan::most_runs(bytes, self.disk.unit) + steps {
+                return;
+            }
+            drop(snapshot);
             let mut compaction = lock(&self.compaction);
-            if compaction.is_trimming() {
-                return Ok(());
-            }
-            let step = compaction.step(&self.tree, &self.disk, Reason::Size);
-            let levels = self.tree.levels();
-            if compaction.is_fresh_stuck(&levels) {
-                // The commit log must still get rid of the writes that it has. But it takes no new ones after that.
-                self.is_blocked.store(levels.fresh.len() >= FRESH_MAX, Ordering::Relaxed);
-                return Ok(());
-            }
-            match step {
-                Ok(_) | Err(StorageError::Corrupt(_)) => {}
-                // The next table may have the deletes that free space, so it must not wait for a merge that has no room.
-                Err(StorageError::Full) => return Ok(()),
-                Err(error) if levels.fresh.len() >= FRESH_MAX => return Err(error),
-                // The background task reports this error when it tries the same step.
-                Err(_) => return Ok(()),
+            // The next table may have the deletes that free space, so it must not wait for a merge that has no room. The background
+            // task reports an error when it tries the same step.
+            if compaction.is_trimming() || compaction.step(&self.tree, &self.disk, Reason::Size).is_err() {
+                return;
             }
         }
-        Ok(())
+    }
+
+    /// Makes a new run of the entries, and adds their large values to the blobs.
+    fn flush(&self, entries: &[Entry], log_start: Option<u64>) -> Result<(), StorageError> {
+        let folder = &self.tree.folder;
+        let run = folder.new_id();
+        let prefix = run.to_be_bytes();
+        let is_new_format = folder.is_new_format();
+        // An older release would go on with generation 0, so that its items would seem older than these.
+        let generation = if is_new_format { run } else { 0 };
+        let blob_of = |entry| blob_of(entry).filter(|_| is_new_format);
+        let blobs = entries.iter().filter_map(|entry| {
+            let content = Content::Value(blob_of(entry)?);
+            Some(Ok(Item::new(&[&prefix, entry.key()].concat(), content, 0)))
+        });
+        let items = entries.iter().map(|entry| {
+            let inline = entry.value().map_or(Content::Deleted, Content::Value);
+            Ok(Item::new(entry.key(), blob_of(entry).map_or(inline, |_| Content::Blob(&prefix)), generation))
+        });
+        let blobs = Table::write(folder, blobs, Kind::Blobs)?;
+        let table = Table::write(folder, items, Kind::Fresh)?;
+        self.tree.change(|edit| {
+            edit.append(BLOBS, blobs);
+            edit.append(run, table);
+            edit.next.log_start = log_start;
+        })
     }
 }
 
 impl Engine for Lsm {
     fn read(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        let read = || Ok(self.tree.levels().get(key)?.and_then(|(item, _)| item.value().map(<[u8]>::to_vec)));
-        self.rows.get(key, read)
+        self.rows.get(key, || self.tree.snapshot().get(&Wanted::new(key)))
     }
 
     fn read_cached(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        let read =
-            || Ok(self.tree.levels().get_cached(key)?.and_then(|item| item.value().map(<[u8]>::to_vec)));
-        self.rows.get(key, read)
+        self.rows.get(key, || self.tree.snapshot().get(&Wanted::new(key).cache_only(true)))
     }
 
     fn read_range(
@@ -160,19 +182,14 @@ impl Engine for Lsm {
         visit: Visit<'_>,
     ) -> Result<(), StorageError> {
         if !is_empty_range(from, to)
-            && let Some(key) = self.tree.levels().scan(from, to, reverse, visit)?
+            && let Some(span) = self.tree.snapshot().scan((from, to), reverse, visit)?
         {
-            *lock(&self.in_the_way) = Some(key);
+            *lock(&self.in_the_way) = Some(span);
         }
         Ok(())
     }
 
     fn check(&self, batch: &Batch) -> Result<(), StorageError> {
-        if self.is_blocked.load(Ordering::Relaxed) {
-            return Err(StorageError::Unreadable(
-                "a damaged table keeps new tables from being merged".into(),
-            ));
-        }
         for bytes in batch.writes.iter().map(|write| write.key().len()) {
             assert!(bytes > 0, "each key of the schema begins with a tag");
             if bytes > KEY_BYTES_MAX {
@@ -186,9 +203,10 @@ impl Engine for Lsm {
         if self.allowance.take() {
             return Ok(());
         }
-        // While the fresh tables are merged, their items are stored twice. That will be true of the new writes too.
-        let needed =
-            size_of(&self.tree.levels().fresh).bytes + 2 * waiting + bytes + self.disk.missing_spare();
+        // During a merge one file of each run is stored twice. That will be true of the new writes too. The spare file is for the oldest run.
+        let twice: u64 =
+            self.tree.snapshot().newest_first().rev().skip(1).map(|(_, run)| run.largest_file).sum();
+        let needed = twice + 2 * waiting + bytes + self.disk.missing_spare();
         let room = self.disk.room()?;
         self.allowance.renew(room.has(needed + AMPLE_BYTES));
         if room.has(needed) { Ok(()) } else { Err(StorageError::Full) }
@@ -208,36 +226,43 @@ impl Engine for Lsm {
         if entries.is_empty() && log_start == self.log_start() {
             return Ok(());
         }
-        self.catch_up()?;
+        self.catch_up();
         self.disk.write(entries.iter().map(Entry::bytes).sum::<usize>() as u64, || {
-            let write = || self.tree.folder.write(entries.iter().map(Item::of), Index::InMemory);
-            let table = (!entries.is_empty()).then(write).transpose()?;
-            self.tree.change(|levels| {
-                levels.fresh.splice(..0, table);
-                levels.log_start = log_start;
-            })
+            self.flush(&entries, log_start)
         })?;
+        self.changes.fetch_add(1, Ordering::Release);
         self.rows.update(&entries);
         entries.clear();
         Ok(())
     }
 
     fn log_start(&self) -> Option<u64> {
-        self.tree.levels().log_start
+        self.tree.snapshot().log_start
     }
 
     fn file_bytes(&self) -> u64 {
-        size_of(self.tree.levels().tables()).bytes
+        self.tree.snapshot().file_bytes()
     }
 
     fn space(&self) -> Option<DiskSpace> {
         self.disk.room().ok().map(|room| room.disk)
     }
+
+    fn upkeep(&self) -> Option<&dyn Upkeep> {
+        Some(self)
+    }
 }
 
 impl DiskEngine for Lsm {
     fn compact(&self, now: Mono, least: u64) -> Result<CompactionStep, StorageError> {
-        self.disk.keep_spare()?;
+        match self.salvage() {
+            Ok(true) => return Ok(CompactionStep::More),
+            // A merge may make room for it.
+            Ok(false) | Err(StorageError::Full) => {}
+            Err(error) => return Err(error),
+        }
+        let oldest = self.tree.snapshot().newest_first().next_back().map_or(0, |(_, run)| run.largest_file);
+        self.disk.keep_spare(oldest)?;
         // Clients' values are refused a little before the reserve is reached, so a compaction must begin by then.
         let last_reason = match self.check_room_behind(0, self.disk.room()?.reserve()) {
             Err(StorageError::Full) => Reason::Room,
@@ -245,30 +270,26 @@ impl DiskEngine for Lsm {
             _ => Reason::Size,
         };
         let mut compaction = lock(&self.compaction);
-        compaction.retry_if_due(now);
-        if let Some(key) = lock(&self.in_the_way).take() {
-            compaction.in_the_way = Some(key);
-        }
-        let step = compaction.step(&self.tree, &self.disk, last_reason)?;
-        if self.fresh_tables() < FRESH_MAX {
-            self.is_blocked.store(false, Ordering::Relaxed);
-        }
+        compaction.in_the_way = lock(&self.in_the_way).take();
+        let changes = self.changes.load(Ordering::Acquire);
+        let blobs =
+            lock(&self.collector).step(&self.tree, &self.disk, now, changes, last_reason == Reason::Room)?;
+        let merged = compaction.step(&self.tree, &self.disk, last_reason);
         drop(compaction);
-        if step == CompactionStep::Idle
-            && last_reason >= Reason::Deletes
-            && let Some(key) = lock(&self.garbage).key_to_merge(&self.tree.levels(), now)
-        {
-            *lock(&self.in_the_way) = Some(key);
-            return Ok(CompactionStep::More);
-        }
-        match step {
-            CompactionStep::More if self.fresh_tables() >= FRESH_BEHIND => Ok(CompactionStep::Behind),
-            _ => Ok(step),
+        match merged {
+            Ok(CompactionStep::Idle) | Err(StorageError::Full) if blobs != CompactionStep::Idle => Ok(blobs),
+            Ok(CompactionStep::Idle)
+                if last_reason >= Reason::Deletes
+                    && lock(&self.garbage).is_worth_a_merge(&self.tree.snapshot(), now) =>
+            {
+                self.compact_anyway().map(|()| CompactionStep::More)
+            }
+            merged => merged,
         }
     }
 
     fn wants_deletes(&self, now: Mono, is_deleted: &dyn Fn(&[u8]) -> bool) -> bool {
-        lock(&self.garbage).is_worth_a_table(&self.tree.levels(), now, is_deleted)
+        lock(&self.garbage).is_worth_a_table(&self.tree.snapshot(), now, is_deleted)
     }
 
     fn compact_anyway(&self) -> Result<(), StorageError> {
@@ -276,8 +297,10 @@ impl DiskEngine for Lsm {
     }
 
     fn live_bytes(&self) -> u64 {
-        // It is not known how much the newer tables overwrite. But the largest level has most keys, and each only once.
-        self.tree.levels().runs().map(|run| size_of(run).bytes).max().unwrap_or(0)
+        // It is not known how much the newer runs overwrite. But the largest one has most keys, and each only once.
+        let snapshot = self.tree.snapshot();
+        let largest = snapshot.newest_first().map(|(_, run)| run.size.raw_bytes).max();
+        largest.unwrap_or(0) + snapshot.run(BLOBS).size.raw_bytes
     }
 }
 

@@ -1,176 +1,196 @@
-//! Decides which tables are merged next. It sees only sizes, so it is pure.
+//! Decides which runs are merged next. It sees only sizes, so it is pure.
 //!
-//! This is *leveled* compaction, with the sizes of the levels counted from the last one up (Dong and others, "Optimizing Space
-//! Amplification in RocksDB", 2017). So the levels above the last one take only about a seventh more space.
+//! This is *size-tiered* compaction with a bound on space, like the universal compaction of RocksDB. Four times the data costs each
+//! item one more merge. With levels it would cost about five more.
 //!
 //! Rules:
-//! 1. Each level may have an eighth of the bytes of the level below it. Levels that could have fewer than
-//!    [`LEVEL_TABLES_MIN`] tables stay empty.
-//! 2. When there are [`FRESH_DUE`] fresh tables, they are merged into the first level that is in use.
-//! 3. Of the fresh tables and the levels, the one that is furthest over its limit goes first.
-//! 4. Deletes are small, so they would not fill a level, and would free no space. So they are merged downwards when they are
-//!    a quarter as many as the items of the last level. Fewer deletes of large values are found by `garbage.rs`.
-//! 5. On a full disk everything is merged downwards. The lowest level goes first, because there the space becomes free.
+//! 1. A merge for the sake of size takes the newest runs, and at least [`WIDTH`] of them.
+//! 2. It takes all runs when the newer ones have half the size of the oldest. That bounds the space of overwritten values.
+//! 3. Otherwise it takes as many as it can, so that none is more than a quarter of the result.
+//! 4. A long merge gives way to a merge of newer runs that has at most a quarter of its size.
+//! 5. All runs are merged when their deletes are a quarter as many as the items of the oldest, or when an eighth of the files was cut
+//!    off. Fewer deletes of large values are found by `garbage.rs`.
+//! 6. On a full disk all runs are merged.
+//! 7. The size of a run's tables, and so their number, grows with the square root of the run's size.
 
 use std::iter::Sum;
 
-/// The number of levels. That is enough for several terabytes.
-pub(super) const LEVELS: usize = 6;
-/// The level with the oldest items.
-pub(super) const LAST: usize = LEVELS - 1;
-/// Each level is this many times as large as the level above it.
-const GROWTH: u64 = 8;
-/// A smaller level would only cost one more merge for each item.
-const LEVEL_TABLES_MIN: u64 = 4;
-/// With this many fresh tables a merge is due. More of them make merges cheaper, and scans slower.
-pub(super) const FRESH_DUE: usize = 8;
+use serde::{Deserialize, Serialize};
+
+/// More runs in a merge make writes cheaper, and reads slower.
+pub(super) const WIDTH: usize = 8;
+const GROWTH: u64 = 4;
+/// The largest tables have this many units. A step of a merge writes one, and newer runs wait meanwhile.
+const TABLE_UNITS_MAX: u64 = 32;
 
 /// The size of one table or of several.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Size {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Size {
+    /// On the disk.
     pub bytes: u64,
+    /// Before compression.
+    pub raw_bytes: u64,
     /// The number of items, deletes included.
     pub items: u64,
     pub deletes: u64,
+}
+
+impl Size {
+    pub fn share(self, part: u64, of: u64) -> Size {
+        let share = |all: u64| (u128::from(all) * u128::from(part)).div_ceil(of.max(1).into()) as u64;
+        let Size { bytes, raw_bytes, items, deletes } = self;
+        Size {
+            bytes: share(bytes),
+            raw_bytes: share(raw_bytes),
+            items: share(items),
+            deletes: share(deletes),
+        }
+    }
 }
 
 impl Sum for Size {
     fn sum<I: Iterator<Item = Size>>(sizes: I) -> Size {
         sizes.fold(Size::default(), |sum, size| Size {
             bytes: sum.bytes + size.bytes,
+            raw_bytes: sum.raw_bytes + size.raw_bytes,
             items: sum.items + size.items,
             deletes: sum.deletes + size.deletes,
         })
     }
 }
 
-/// What is merged into a lower level.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Source {
-    /// The fresh tables.
-    Fresh,
-    /// One table of this level.
-    Level(usize),
-}
-
-/// Why tables are merged.
+/// Why runs are merged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Reason {
-    /// There are too many fresh tables, or a level is too large (rule 3).
+    /// Rules 1 to 4.
     Size,
-    /// Many keys were deleted (rule 4).
+    /// Rule 5.
     Deletes,
-    /// The disk is full (rule 5).
+    /// Rule 6.
     Room,
 }
 
-/// The sizes of the tables that can be merged.
+/// The runs that are newer than all merges in progress.
 #[derive(Debug, Clone)]
 pub(super) struct Shape {
-    /// The size of the tables that a merge writes.
-    pub table_bytes: u64,
-    pub fresh_tables: usize,
-    pub fresh: Size,
-    pub levels: [Size; LEVELS],
+    /// The size of the smallest tables that a merge writes, in bytes.
+    pub unit: u64,
+    /// The newest first.
+    pub runs: Vec<Size>,
+    pub file_bytes: u64,
+    /// The [`weight`] of the newest merge in progress.
+    pub merging: Option<u64>,
+}
+
+/// The raw bytes of runs. A small one counts as a unit, because it slows reads down as much as a large one.
+pub(super) fn weight(runs: &[Size], unit: u64) -> u64 {
+    runs.iter().map(|run| run.raw_bytes.max(unit)).sum()
+}
+
+/// Rule 7. The result is `unit` times a power of two.
+pub(super) fn table_bytes(run_bytes: u64, unit: u64) -> u64 {
+    unit << (run_bytes / unit / 4).isqrt().clamp(1, TABLE_UNITS_MAX).ilog2()
+}
+
+/// From this number of runs on, writes wait for merges. Each tier has up to three runs, and as many again during a long merge.
+pub(super) fn most_runs(all_bytes: u64, unit: u64) -> usize {
+    3 * WIDTH + 6 * (all_bytes / unit / (2 * WIDTH as u64)).max(1).ilog(GROWTH) as usize
 }
 
 impl Shape {
-    /// How many bytes a level above the last one may have (rule 1).
-    fn limit(&self, level: usize) -> u64 {
-        let limit = (level..LAST).fold(self.levels[LAST].bytes, |bytes, _| bytes / GROWTH);
-        if limit < LEVEL_TABLES_MIN * self.table_bytes { 0 } else { limit }
+    /// How many of the newest runs are merged next. Reasons after `last_reason` don't count.
+    pub fn choose(&self, last_reason: Reason) -> Option<usize> {
+        if self.merging.is_none() && self.reason_for_all().is_some_and(|reason| reason <= last_reason) {
+            return Some(self.runs.len());
+        }
+        (WIDTH..=self.runs.len()).rev().find(|count| {
+            let runs = &self.runs[..*count];
+            let all = weight(runs, self.unit);
+            runs.iter().all(|run| GROWTH * run.raw_bytes <= all)
+                && self.merging.is_none_or(|longer| GROWTH * all <= longer)
+        })
     }
 
-    /// The first level that may have tables.
-    pub fn first_level(&self) -> usize {
-        (0..LAST).find(|level| self.limit(*level) > 0).unwrap_or(LAST)
-    }
-
-    fn size(&self, source: Source) -> Size {
-        match source {
-            Source::Fresh => self.fresh,
-            Source::Level(level) => self.levels[level],
+    fn reason_for_all(&self) -> Option<Reason> {
+        let (oldest, newer) = self.runs.split_last()?;
+        let newer: Size = newer.iter().copied().sum();
+        let cut_off = self.file_bytes.saturating_sub(oldest.bytes + newer.bytes);
+        if self.runs.len() >= WIDTH && 2 * newer.raw_bytes >= oldest.raw_bytes {
+            Some(Reason::Size)
+        } else if 4 * newer.deletes >= oldest.items.max(1) || 8 * cut_off > self.file_bytes {
+            Some(Reason::Deletes)
+        } else {
+            (self.runs.len() > 1 || cut_off > 0).then_some(Reason::Room)
         }
     }
 
-    /// How full a source is, in percent of its limit.
-    fn percent_full(&self, source: Source) -> u64 {
-        match source {
-            Source::Fresh => (100 * self.fresh_tables / FRESH_DUE) as u64,
-            Source::Level(level) => 100 * self.levels[level].bytes / self.limit(level).max(1),
-        }
-    }
-
-    /// What is merged next, and why. Reasons after `last_reason` don't count.
-    pub fn choose(&self, last_reason: Reason) -> Option<(Source, Reason)> {
-        let sources = || (0..LAST).rev().map(Source::Level).chain([Source::Fresh]);
-        let fullest = sources().max_by_key(|source| self.percent_full(*source));
-        let deletes: u64 = sources().map(|source| self.size(source).deletes).sum();
-        let has_many_deletes = 4 * deletes >= self.levels[LAST].items;
-        let choices = [
-            (fullest.filter(|source| self.percent_full(*source) >= 100), Reason::Size),
-            (sources().find(|source| has_many_deletes && self.size(*source).deletes > 0), Reason::Deletes),
-            (sources().find(|source| self.size(*source).items > 0), Reason::Room),
-        ];
-        let mut allowed = choices.into_iter().filter(|(_, reason)| *reason <= last_reason);
-        allowed.find_map(|(source, reason)| Some((source?, reason)))
+    /// Whether so much was written during the newest merge that it must make no more rests.
+    pub fn is_behind(&self) -> bool {
+        self.merging.is_some_and(|merging| GROWTH * weight(&self.runs, self.unit) >= merging)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use rand::rngs::StdRng;
+    use rand::{RngExt as _, SeedableRng as _};
+
     use super::*;
 
-    /// Tables of so many MiB, with a thousand items in each MiB.
-    fn size(mib: u64) -> Size {
-        Size { bytes: mib << 20, items: mib * 1_000, deletes: 0 }
-    }
-
-    fn shape(fresh_tables: usize, mib: [u64; LEVELS]) -> Shape {
-        Shape { table_bytes: 8 << 20, fresh_tables, fresh: size(fresh_tables as u64), levels: mib.map(size) }
-    }
-
-    #[test]
-    fn levels_come_into_use_as_the_data_grows() {
-        for (mib, first) in [(0, 5), (255, 5), (256, 4), (2_048, 3), (1 << 30, 0)] {
-            assert_eq!(shape(0, [0, 0, 0, 0, 0, mib]).first_level(), first, "{mib} MiB");
+    /// The sizes are in MiB, with a thousand items in each.
+    fn shape(sizes: &[u64]) -> Shape {
+        let size = |mib: &u64| Size { bytes: *mib, raw_bytes: *mib, items: mib * 1_000, deletes: 0 };
+        Shape {
+            unit: 8,
+            runs: sizes.iter().map(size).collect(),
+            file_bytes: sizes.iter().sum(),
+            merging: None,
         }
     }
 
     #[test]
-    fn what_is_furthest_over_its_limit_goes_first() {
-        for (fresh, mib, expected) in [
-            (0, [0; LEVELS], None),
-            (7, [0, 0, 0, 31, 255, 2_048], None),
-            (8, [0, 0, 0, 31, 255, 2_048], Some(Source::Fresh)),
-            (8, [0, 0, 0, 40, 300, 2_048], Some(Source::Level(3))),
-            (8, [0, 0, 0, 33, 300, 2_048], Some(Source::Level(4))),
-            (16, [0, 0, 0, 40, 300, 2_048], Some(Source::Fresh)),
-            // The data has shrunk, so this level must become empty.
-            (0, [0, 0, 0, 1, 0, 300], Some(Source::Level(3))),
+    fn runs_of_like_size_are_merged() {
+        for (fresh, older, merging, expected) in [
+            (7, &[][..], None, None),
+            (7, &[200], None, Some(8)),
+            (7, &[9_000], None, None),
+            (8, &[128, 128, 9_000], None, Some(8)),
+            (8, &[128, 128, 128, 9_000], None, Some(11)),
+            (8, &[4_400, 9_000], None, Some(10)),
+            (8, &[128, 128, 128], Some(600), Some(8)),
+            (8, &[], Some(128), None),
         ] {
-            let expected = expected.map(|source| (source, Reason::Size));
-            assert_eq!(shape(fresh, mib).choose(Reason::Deletes), expected, "{fresh} {mib:?}");
+            let shape = Shape { merging, ..shape(&[&vec![16; fresh], older].concat()) };
+            assert_eq!(shape.choose(Reason::Deletes), expected, "{shape:?}");
         }
     }
 
     #[test]
-    fn many_deletes_are_merged_downwards() {
-        let mut shape = shape(1, [0, 0, 0, 0, 1, 400]);
-        shape.fresh.deletes = 99_999;
-        assert_eq!(shape.choose(Reason::Deletes), None);
-        shape.fresh.deletes = 100_000;
-        assert_eq!(shape.choose(Reason::Deletes), Some((Source::Fresh, Reason::Deletes)));
-        assert_eq!(shape.choose(Reason::Size), None);
-        shape.levels[4].deletes = 1;
-        assert_eq!(shape.choose(Reason::Deletes), Some((Source::Level(4), Reason::Deletes)));
+    fn deletes_cut_files_and_a_full_disk_merge_all_runs() {
+        let mut two = shape(&[1, 400]);
+        two.runs[0].deletes = 99_999;
+        assert_eq!((two.choose(Reason::Deletes), two.choose(Reason::Room)), (None, Some(2)));
+        two.runs[0].deletes = 100_000;
+        assert_eq!((two.choose(Reason::Size), two.choose(Reason::Deletes)), (None, Some(2)));
+        assert_eq!(shape(&[400]).choose(Reason::Room), None);
+        assert_eq!(Shape { file_bytes: 500, ..shape(&[400]) }.choose(Reason::Deletes), Some(1));
     }
 
     #[test]
-    fn on_a_full_disk_everything_is_merged_into_the_last_level() {
-        let chosen = |fresh, mib| shape(fresh, mib).choose(Reason::Room).map(|(source, _)| source);
-        assert_eq!(chosen(1, [0, 0, 0, 1, 1, 2_048]), Some(Source::Level(4)));
-        assert_eq!(chosen(1, [0, 0, 0, 0, 0, 2_048]), Some(Source::Fresh));
-        assert_eq!(chosen(0, [0, 0, 0, 0, 0, 2_048]), None);
+    fn up_to_a_terabyte_the_runs_and_tables_stay_few_and_items_are_seldom_rewritten() {
+        let random = &mut StdRng::seed_from_u64(7);
+        let (mut runs, mut stored, mut merged) = (Vec::new(), 0, 0);
+        while stored < 1 << 20 {
+            runs.insert(0, random.random_range(1..=32));
+            stored += runs[0];
+            while let Some(count) = shape(&runs).choose(Reason::Size) {
+                let size = runs.drain(..count).sum();
+                runs.insert(0, size);
+                merged += size;
+            }
+            assert!(runs.len() + WIDTH < most_runs(stored, 8), "{runs:?}");
+            assert!(runs.iter().map(|size| size.div_ceil(table_bytes(*size, 8))).sum::<u64>() < 5_000);
+            assert!(merged < 9 * stored, "{merged} for {stored}");
+        }
     }
 }

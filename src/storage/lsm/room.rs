@@ -6,11 +6,12 @@
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
+use super::plan;
 use crate::storage::space::Room;
 use crate::storage::{StorageError, failed_at};
 
@@ -21,19 +22,24 @@ const TABLE_BYTES_MIN: u64 = 64 << 10;
 pub(super) struct Disk {
     folder: File,
     spare: PathBuf,
-    has_spare: AtomicBool,
-    /// The size in bytes of the tables that a merge writes. One step of a merge usually writes one or two tables.
-    pub table_bytes: u64,
+    spare_bytes: AtomicU64,
+    /// The size in bytes of the smallest tables that a merge writes.
+    pub unit: u64,
 }
 
 impl Disk {
     pub fn of(folder: &Path) -> Result<Disk, StorageError> {
         let spare = folder.join("spare");
         let folder = File::open(folder).map_err(failed_at(folder))?;
-        let table_bytes = (Room::of(&folder)?.reserve() / 4).max(TABLE_BYTES_MIN);
+        let unit = (Room::of(&folder)?.reserve() / 4).max(TABLE_BYTES_MIN);
         // The file has no length, only blocks. So a copy of the directory has an empty one.
-        let has_spare = spare.metadata().is_ok_and(|file| file.blocks() > 0);
-        Ok(Disk { folder, has_spare: AtomicBool::new(has_spare), spare, table_bytes })
+        let spare_bytes = AtomicU64::new(spare.metadata().map_or(0, |file| 512 * file.blocks()));
+        Ok(Disk { folder, spare, spare_bytes, unit })
+    }
+
+    /// The size of the tables for a run of `run_bytes` bytes. They get smaller as the disk fills, so that merges still find room.
+    pub fn table_bytes(&self, run_bytes: u64) -> Result<u64, StorageError> {
+        Ok(plan::table_bytes(run_bytes, self.unit).min(self.room()?.disk.free / 64).max(self.unit))
     }
 
     pub fn room(&self) -> Result<Room, StorageError> {
@@ -42,45 +48,47 @@ impl Disk {
 
     /// Runs `write`, which makes tables of about `bytes` bytes. They may use the reserve. If that is not enough, the spare file
     /// is deleted, and `write` runs again.
-    pub fn write(
+    pub fn write<T>(
         &self,
         bytes: u64,
-        mut write: impl FnMut() -> Result<(), StorageError>,
-    ) -> Result<(), StorageError> {
+        mut write: impl FnMut() -> Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
         let mut attempt = || if self.room()?.disk.free >= bytes { write() } else { Err(StorageError::Full) };
         match attempt() {
             // If the disk lacks inodes, the spare file would not help.
             Err(StorageError::Full) if self.room()?.has_files && fs::remove_file(&self.spare).is_ok() => {
-                self.has_spare.store(false, Ordering::Relaxed);
+                self.spare_bytes.store(0, Ordering::Relaxed);
                 attempt()
             }
             result => result,
         }
     }
 
-    /// How many bytes of fresh tables may be merged at once. Their items are stored twice until the merge ends, and a merge that
-    /// can't end keeps that space. So it takes only a quarter of what is free: other nodes on this disk may merge at the same time.
+    /// How many bytes a merge may store twice. A merge that can't end keeps that space. So it takes only a quarter of what is
+    /// free: other nodes on this disk may merge at the same time.
     pub fn room_for_merge(&self) -> Result<u64, StorageError> {
         let room = self.room()?;
-        Ok((room.disk.free.saturating_sub(room.reserve()) / 4).max(self.table_bytes))
+        Ok((room.disk.free.saturating_sub(room.reserve()) / 4).max(self.unit))
     }
 
-    /// How many bytes the spare file still needs: all of them, or none.
+    /// How many bytes the smallest spare file still needs: all of them, or none.
     pub fn missing_spare(&self) -> u64 {
-        if self.has_spare.load(Ordering::Relaxed) { 0 } else { 3 * self.table_bytes }
+        if self.spare_bytes.load(Ordering::Relaxed) > 0 { 0 } else { 3 * self.unit }
     }
 
-    /// Makes the spare file if there is none, and if the disk has room for it.
-    pub fn keep_spare(&self) -> Result<(), StorageError> {
-        let bytes = self.missing_spare();
-        if bytes > 0
-            && self.room()?.has(bytes)
+    /// Makes or resizes the spare file for files of up to `largest_file` bytes, if the disk has room for it.
+    pub fn keep_spare(&self, largest_file: u64) -> Result<(), StorageError> {
+        let has = self.spare_bytes.load(Ordering::Relaxed);
+        let units = if has == 0 { 1 } else { (largest_file / self.unit).max(1) };
+        let bytes = 3 * units * self.unit;
+        if !(bytes..2 * bytes).contains(&has)
+            && self.room()?.has(bytes.saturating_sub(has))
             && let Ok(file) = File::create(&self.spare)
         {
             // Some file systems can't allocate space ahead. The engine then works without it.
             let made = rustix::fs::fallocate(&file, FallocateFlags::KEEP_SIZE, 0, bytes);
-            self.has_spare
-                .store(!matches!(made, Err(Errno::NOSPC | Errno::DQUOT | Errno::INTR)), Ordering::Relaxed);
+            let has_failed = matches!(made, Err(Errno::NOSPC | Errno::DQUOT | Errno::INTR));
+            self.spare_bytes.store(if has_failed { 0 } else { bytes }, Ordering::Relaxed);
         }
         Ok(())
     }

@@ -16,9 +16,9 @@ use quick_cache::sync::Cache;
 
 use crate::storage::StorageError;
 use crate::storage::engine::Entry;
+use crate::storage::span::Span;
 
-/// The most bytes that a key and its value may have in the row cache. A larger value fills a whole block of a table, and the
-/// engine has another cache for blocks.
+/// The most bytes that a key and its value may have in the row cache. Larger values are left to the cache of blocks.
 const ROW_BYTES_MAX: usize = 4 << 10;
 /// The memory for caches is divided by this number to get the size of the row cache. The engine's other cache gets the rest.
 pub(in crate::storage) const ROW_CACHE_PART: u64 = 3;
@@ -76,6 +76,20 @@ impl Rows {
             }
         }
         Ok(found)
+    }
+
+    /// Readers must already miss the keys of the spans in the tables.
+    pub fn forget(&self, spans: &[Span]) {
+        *self.updates.write().unwrap_or_else(PoisonError::into_inner) += 1;
+        match spans {
+            [span] => self.cache.retain(|_, entry| !span.contains(entry.key())),
+            _ => self.cache.clear(),
+        }
+    }
+
+    pub fn clear(&self) {
+        *self.updates.write().unwrap_or_else(PoisonError::into_inner) += 1;
+        self.cache.clear();
     }
 
     /// Replaces the cached values of these keys. The other keys are added while the cache has free room, because what was just

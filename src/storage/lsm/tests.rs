@@ -1,4 +1,7 @@
-//! Tests of the engine alone, with tables so small that a few thousand writes fill several levels.
+//! Tests of the engine alone, with tables so small that a few thousand writes make many runs.
+
+mod damage;
+mod size;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,22 +10,43 @@ use std::ops::RangeBounds;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::levels::DELETES_IN_THE_WAY;
-use super::plan::LAST;
+use super::blobs::BLOB_BYTES_MIN;
+use super::plan::{Size, WIDTH};
+use super::snapshot::DELETES_IN_THE_WAY;
 use super::*;
 use crate::storage::{KeyValue, Write};
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
 fn open(dir: &Path) -> Result<Lsm, StorageError> {
-    let mut engine = Lsm::open(dir, 1 << 20, 16)?;
-    engine.disk.table_bytes = 2_000;
-    Ok(engine)
+    open_as_it_is(dir).inspect(Lsm::allow_new_format)
 }
 
-/// Each read of this engine looks into the tables, so it finds their damage.
-fn open_without_row_cache(dir: &Path) -> Lsm {
-    Lsm { rows: Rows::new(0), ..open(dir).expect("opened") }
+fn size(engine: &Lsm) -> Size {
+    engine.tree.snapshot().newest_first().map(|(_, run)| run.size).sum()
+}
+
+/// The ids of all files, those of the blobs and of the oldest run first.
+fn ids(engine: &Lsm) -> Vec<u64> {
+    engine.tree.snapshot().tables().map(|(_, table)| table.id()).collect()
+}
+
+fn settle(engine: &Lsm) {
+    let is_idle =
+        |second: u64| engine.compact(Mono(second * 1_000_000), 0).expect("a step") == CompactionStep::Idle;
+    assert!((0..10_000).any(is_idle), "the compaction never ends");
+}
+
+fn noise(random: &mut StdRng, bytes: usize) -> Vec<u8> {
+    let mut noise = vec![0; bytes];
+    random.fill(&mut noise[..]);
+    noise
+}
+
+fn open_as_it_is(dir: &Path) -> Result<Lsm, StorageError> {
+    let mut engine = Lsm::open(dir, 1 << 20, 16)?;
+    engine.disk.unit = 2_000;
+    Ok(engine)
 }
 
 fn key(number: u32) -> Vec<u8> {
@@ -82,14 +106,6 @@ fn table_files(dir: &Path) -> usize {
     names.filter(|name| name.to_string_lossy().parse::<u64>().is_ok()).count()
 }
 
-/// Flips a bit in the first block of a table.
-fn damage(dir: &Path, table: u64) {
-    let path = dir.join(FOLDER).join(table.to_string());
-    let mut bytes = fs::read(&path).expect("read");
-    bytes[60] ^= 1;
-    fs::write(path, bytes).expect("written");
-}
-
 /// Compares some gets, and a scan with random bounds, with the model.
 fn compare(engine: &Lsm, model: &Model, keys: u32, random: &mut StdRng) {
     for key in (0..20).map(|_| key(random.random_range(0..keys))) {
@@ -114,52 +130,81 @@ fn compare(engine: &Lsm, model: &Model, keys: u32, random: &mut StdRng) {
     assert_eq!(scan(engine, from, to, reverse), Ok(expected));
 }
 
-/// New tables come in the middle of merges, and the engine is opened anew in the middle of merges, as after a crash.
+/// New tables and drops come in the middle of merges, and the engine is opened anew in the middle of merges, as after a crash. The
+/// format changes on the way.
 #[test]
 fn the_engine_is_a_sorted_map_at_each_step_of_its_merges() {
-    const KEYS: u32 = 3_000;
+    let seeds = std::env::var("QUORAL_LSM_SEEDS").map_or(2, |count| count.parse().expect("a number"));
+    (0..seeds).for_each(follow_model);
+}
+
+fn follow_model(seed: u64) {
+    const KEYS: u32 = 1_500;
+    println!("seed {seed}");
     let dir = tempfile::tempdir().expect("a directory");
-    let mut engine = open(dir.path()).expect("opened");
+    let mut engine = open_as_it_is(dir.path()).expect("opened");
     let mut model = Model::new();
-    let random = &mut StdRng::seed_from_u64(17);
+    let random = &mut StdRng::seed_from_u64(seed);
     add(&engine, &mut model, values(0..KEYS, 0));
-    compact(&engine, Reason::Room);
-    let mut steps_with_two_levels = 0;
-    for round in 0..400_u32 {
-        match random.random_range(0..20) {
+    let mut steps_with_cuts = 0;
+    for round in 0..600_u32 {
+        if u64::from(round) >= seed % 2 * 300 {
+            engine.allow_new_format();
+        }
+        let first = random.random_range(0..KEYS);
+        let last = random.random_range(first..KEYS);
+        let span = Span::through(&key(first), &key(last.min(first + 100)));
+        match random.random_range(0..60) {
             0 => {
                 drop(engine);
-                engine = open(dir.path()).expect("opened again");
+                engine = open_as_it_is(dir.path()).expect("opened again");
             }
-            6 if round % 2 == 0 => {
+            1 => {
                 // Trimming begins when a merge has failed halfway.
                 *lock(&engine.compaction) = Compaction::default();
-                let ids: Vec<u64> = engine.tree.levels().tables().map(|table| table.id()).collect();
-                ids.into_iter().for_each(|id| trim::trim(id, &engine.tree, &engine.disk).expect("trimmed"));
+                for (_, table) in engine.tree.snapshot().tables().filter(|(run, _)| *run != BLOBS) {
+                    trim::trim(table.id(), &engine.tree, &engine.disk).expect("trimmed");
+                }
             }
-            1..6 => {
-                let first = random.random_range(0..KEYS);
-                let last = random.random_range(first..KEYS);
+            2 | 3 if engine.drop_spans(std::slice::from_ref(&span)).expect("dropped") => {
+                model.retain(|key, _| !span.contains(key));
+            }
+            4 | 5 => *lock(&engine.in_the_way) = Some(span),
+            6 => engine.compact_anyway().expect("begun"),
+            7..25 => {
                 let write = |_| {
-                    let value = round.to_be_bytes().repeat(random.random_range(0..40));
-                    (random.random_range(first..=last), random.random_bool(0.7).then_some(value))
+                    let words = if random.random_bool(0.01) {
+                        BLOB_BYTES_MIN / 4
+                    } else {
+                        random.random_range(0..40)
+                    };
+                    (
+                        random.random_range(first..=last),
+                        random.random_bool(0.7).then(|| round.to_be_bytes().repeat(words)),
+                    )
                 };
                 add(&engine, &mut model, (0..30).map(write).collect::<Vec<_>>());
             }
-            _ => {
-                _ = step(&engine, if round % 100 < 80 { Reason::Deletes } else { Reason::Room })
-                    .expect("a step")
-            }
+            _ => _ = engine.compact(Mono(u64::from(round) << 20), 0).expect("a step"),
         }
         compare(&engine, &model, KEYS, random);
-        steps_with_two_levels += usize::from(!engine.tree.levels().sorted[LAST - 1].is_empty());
+        steps_with_cuts +=
+            usize::from(engine.tree.snapshot().tables().any(|(_, table)| table.part.is_some()));
     }
-    assert!(steps_with_two_levels > 100, "only {steps_with_two_levels}: the test does not reach the levels");
+    assert!(steps_with_cuts > 100, "only {steps_with_cuts}: the test seldom stops within a merge");
+    compact(&engine, Reason::Room);
+    add(&engine, &mut model, [(KEYS, None)]);
     compact(&engine, Reason::Room);
     assert_eq!(all(&engine).as_ref(), Ok(&model));
-    let levels = engine.tree.levels();
-    assert_eq!(size_of(levels.tables()).items, model.len() as u64, "old values and deletes are gone");
-    assert_eq!(table_files(dir.path()), levels.tables().count(), "the files of old tables are gone");
+    assert_eq!(size(&engine).items, model.len() as u64, "old values and deletes are gone");
+    assert_eq!(table_files(dir.path()), ids(&engine).len(), "the files of old tables are gone");
+}
+
+/// Makes one run of merged tables.
+fn add_merged(engine: &Lsm, model: &mut Model, writes: impl IntoIterator<Item = (u32, Option<Vec<u8>>)>) {
+    add(engine, model, [(0, None)]);
+    add(engine, model, writes);
+    compact(engine, Reason::Room);
 }
 
 #[test]
@@ -167,12 +212,11 @@ fn deleted_keys_give_their_space_back_without_further_writes() {
     let dir = tempfile::tempdir().expect("a directory");
     let engine = open(dir.path()).expect("opened");
     let mut model = Model::new();
-    add(&engine, &mut model, values(0..2_000, 0));
-    compact(&engine, Reason::Room);
+    add_merged(&engine, &mut model, values(0..2_000, 0));
     let (bytes, files) = (engine.file_bytes(), table_files(dir.path()));
     add(&engine, &mut model, (0..2_000).filter(|number| number % 20 > 0).map(|number| (number, None)));
     assert_eq!(engine.compact(Mono(0), u64::MAX), Ok(CompactionStep::Idle), "it is switched off");
-    while engine.compact(Mono(0), 0).expect("a step") != CompactionStep::Idle {}
+    settle(&engine);
     assert_eq!(all(&engine), Ok(model));
     assert!(engine.file_bytes() < bytes / 5, "{} of {bytes} bytes are left", engine.file_bytes());
     assert!(table_files(dir.path()) < files, "small tables become one");
@@ -185,8 +229,7 @@ fn a_cached_read_finds_what_was_read_before_and_needs_no_file() {
     let dir = tempfile::tempdir().expect("a directory");
     let engine = Lsm { rows: Rows::new(0), ..Lsm::open(dir.path(), 64 << 20, 16).expect("opened") };
     let mut model = Model::new();
-    add(&engine, &mut model, values((0..KEYS).map(|number| 2 * number), 0));
-    compact(&engine, Reason::Room);
+    add_merged(&engine, &mut model, values((0..KEYS).map(|number| 2 * number), 0));
     add(&engine, &mut model, (0..KEYS).step_by(7).map(|number| (number, (number % 3 > 0).then(Vec::new))));
     drop(engine);
     let engine = Lsm { rows: Rows::new(0), ..Lsm::open(dir.path(), 64 << 20, 16).expect("opened") };
@@ -196,8 +239,8 @@ fn a_cached_read_finds_what_was_read_before_and_needs_no_file() {
     for number in 0..=2 * KEYS {
         engine.read(&key(number)).expect("read");
     }
-    for table in engine.tree.levels().tables() {
-        fs::write(dir.path().join(FOLDER).join(table.id().to_string()), b"").expect("emptied");
+    for id in ids(&engine) {
+        fs::write(dir.path().join(FOLDER).join(id.to_string()), b"").expect("emptied");
     }
     for key in (0..=2 * KEYS).map(key) {
         assert_eq!(engine.read_cached(&key), Ok(model.get(&key).cloned()));
@@ -212,11 +255,11 @@ fn trimming_removes_what_newer_tables_hide_and_keeps_their_deletes() {
     add(&engine, &mut model, values(0..10, 0));
     add(&engine, &mut model, values(0..20, 1));
     add(&engine, &mut model, (0..15).map(|number| (number, None)));
-    for id in engine.tree.levels().tables().map(|table| table.id()).collect::<Vec<_>>() {
+    for id in ids(&engine) {
         trim::trim(id, &engine.tree, &engine.disk).expect("trimmed");
         assert_eq!(all(&engine).as_ref(), Ok(&model));
     }
-    let items: Vec<u64> = engine.tree.levels().fresh.iter().map(|table| table.size().items).collect();
+    let items: Vec<u64> = engine.tree.snapshot().newest_first().map(|(_, run)| run.size.items).collect();
     assert_eq!((items, table_files(dir.path())), (vec![15, 5], 2));
 }
 
@@ -225,10 +268,11 @@ fn a_reader_keeps_the_tables_that_a_merge_has_replaced() {
     let dir = tempfile::tempdir().expect("a directory");
     let engine = open(dir.path()).expect("opened");
     add(&engine, &mut Model::new(), values(0..10, 1));
-    let old = engine.tree.levels();
+    let old = engine.tree.snapshot();
+    add(&engine, &mut Model::new(), [(3, None)]);
     compact(&engine, Reason::Room);
     assert_eq!(table_files(dir.path()), 2);
-    assert!(old.get(&key(3)).expect("read").is_some());
+    assert!(old.get(&Wanted::new(&key(3))).expect("read").is_some());
     drop(old);
     assert_eq!(table_files(dir.path()), 1);
 }
@@ -258,107 +302,11 @@ fn writes_wait_for_merges_when_nothing_else_makes_them() {
     let dir = tempfile::tempdir().expect("a directory");
     let engine = open(dir.path()).expect("opened");
     let mut model = Model::new();
-    for round in 0..2 * FRESH_SLOW as u8 {
+    for round in 0..8 * WIDTH as u8 {
         add(&engine, &mut model, values(0..20, round));
-        assert!(engine.fresh_tables() <= FRESH_SLOW);
+        assert!(engine.tree.snapshot().runs.len() <= 3 * WIDTH + 2);
     }
     assert_eq!(all(&engine), Ok(model));
-}
-
-/// Each byte of each file is changed in turn, and each file is cut short and removed.
-#[test]
-fn damage_is_an_error_and_never_a_wrong_answer() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let engine = open(dir.path()).expect("opened");
-    let mut model = Model::new();
-    add(&engine, &mut model, values(0..3, 1));
-    compact(&engine, Reason::Room);
-    add(&engine, &mut model, [(0, None), (1, Some(b"new".to_vec()))]);
-    drop(engine);
-    let check = |what: &str| {
-        let results = match open(dir.path()) {
-            Err(error) => vec![Err(error)],
-            Ok(engine) => {
-                let gets = (0..4).map(|n| engine.read(&key(n)).map(|got| got.as_ref() == model.get(&key(n))));
-                gets.chain([all(&engine).map(|all| all == model)]).collect()
-            }
-        };
-        let is_right = |result: &_| matches!(result, Ok(true) | Err(StorageError::Corrupt(_)));
-        assert!(results.iter().all(is_right), "{what}: {results:?}");
-        results.iter().any(Result::is_err)
-    };
-    let paths =
-        fs::read_dir(dir.path().join(FOLDER)).expect("listed").map(|entry| entry.expect("one").path());
-    for path in paths.collect::<Vec<_>>() {
-        let whole = fs::read(&path).expect("read");
-        for at in 0..whole.len() {
-            let mut bytes = whole.clone();
-            bytes[at] ^= 1 << (at % 8);
-            fs::write(&path, bytes).expect("written");
-            check(&format!("{} at {at}", path.display()));
-        }
-        fs::write(&path, &whole[..whole.len() / 2]).expect("written");
-        assert!(check("a short file"), "{}", path.display());
-        fs::remove_file(&path).expect("removed");
-        assert!(check("a missing file"), "{}", path.display());
-        fs::write(&path, whole).expect("written");
-    }
-    assert!(!check("all files are whole again"));
-}
-
-#[test]
-fn a_damaged_table_stops_only_the_merges_that_need_it() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let engine = open_without_row_cache(dir.path());
-    let mut model = Model::new();
-    add(&engine, &mut model, values(0..2_000, 0));
-    compact(&engine, Reason::Room);
-    damage(dir.path(), engine.tree.levels().sorted[LAST][0].id());
-    add(&engine, &mut model, values((1..2_000).step_by(10), 1));
-    let steps = std::iter::repeat_with(|| step(&engine, Reason::Room));
-    let errors = steps.take_while(|step| *step != Ok(CompactionStep::Idle)).filter(Result::is_err).count();
-    let levels = engine.tree.levels();
-    assert_eq!((errors, levels.fresh.len(), levels.sorted[LAST - 1].len()), (1, 0, 1));
-    assert!(matches!(engine.read(&key(0)), Err(StorageError::Corrupt(_))));
-    for number in [1, 1_000, 1_001] {
-        assert_eq!(engine.read(&key(number)), Ok(model.get(&key(number)).cloned()));
-    }
-}
-
-#[test]
-fn writes_are_refused_when_damage_lets_the_fresh_tables_pile_up() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let engine = open(dir.path()).expect("opened");
-    let mut model = Model::new();
-    add(&engine, &mut model, values(0..1, 0));
-    damage(dir.path(), engine.tree.levels().fresh[0].id());
-    while engine.check(&Batch::new()).is_ok() {
-        assert!(engine.fresh_tables() <= FRESH_MAX);
-        add(&engine, &mut model, values(1..2, 1));
-    }
-    assert!(matches!(engine.check(&Batch::new()), Err(StorageError::Unreadable(_))));
-    assert!(engine.fresh_tables() >= FRESH_MAX);
-    assert_eq!(engine.read(&key(1)), Ok(Some(vec![1; 50])));
-    // The disk can read the block again.
-    damage(dir.path(), engine.tree.levels().fresh.last().expect("the oldest").id());
-    while engine.compact(Mono(0), 0).expect("a step") != CompactionStep::Idle {}
-    assert_eq!((engine.check(&Batch::new()), all(&engine)), (Ok(()), Ok(model)));
-}
-
-#[test]
-fn fresh_tables_are_merged_above_a_damaged_level() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let engine = open_without_row_cache(dir.path());
-    let mut model = Model::new();
-    add(&engine, &mut model, values(0..10, 0));
-    compact(&engine, Reason::Room);
-    damage(dir.path(), engine.tree.levels().sorted[LAST][0].id());
-    for round in 1..=2 * FRESH_SLOW as u8 {
-        add(&engine, &mut model, values(1..5, round));
-        assert!(engine.fresh_tables() <= FRESH_SLOW + 2);
-        assert_eq!(engine.read(&key(1)), Ok(Some(vec![round; 50])));
-    }
-    assert!(matches!(engine.read(&key(0)), Err(StorageError::Corrupt(_))));
 }
 
 /// Hints are such a queue. Their deletes are too few to be merged for the sake of space.
@@ -366,14 +314,13 @@ fn fresh_tables_are_merged_above_a_damaged_level() {
 fn deletes_that_slow_a_scan_down_are_merged_away() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut engine = open(dir.path()).expect("opened");
-    engine.disk.table_bytes = 20_000;
+    engine.disk.unit = 20_000;
     let mut model = Model::new();
-    add(&engine, &mut model, values(0..20_000, 0));
-    compact(&engine, Reason::Room);
+    add_merged(&engine, &mut model, values(0..20_000, 0));
     add(&engine, &mut model, (0..2 * DELETES_IN_THE_WAY as u32).map(|number| (number, None)));
     let deletes_after_rest = || {
-        while engine.compact(Mono(0), 0).expect("a step") != CompactionStep::Idle {}
-        size_of(engine.tree.levels().tables()).deletes as usize
+        settle(&engine);
+        size(&engine).deletes as usize
     };
     assert_eq!(deletes_after_rest(), 2 * DELETES_IN_THE_WAY);
     assert_eq!(all(&engine), Ok(model));

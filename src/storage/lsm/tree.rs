@@ -8,25 +8,33 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
-use super::levels::Levels;
-use super::manifest::Manifest;
-use super::table::{Folder, Table};
+use super::edit::Edit;
+use super::format::Folder;
+use super::manifest::{CHECKPOINT_PREFIX, Manifest};
+use super::snapshot::Snapshot;
 use crate::storage::{StorageError, failed_at, lock};
 
 /// The tables in a folder.
 pub(super) struct Tree {
-    pub folder: Folder,
-    current: RwLock<Arc<Levels>>,
+    pub folder: Arc<Folder>,
+    current: RwLock<Arc<Snapshot>>,
     /// This lock allows only one change at a time.
-    changing: Mutex<()>,
+    stored: Mutex<Stored>,
     /// The folder, locked against other processes.
     _locked: File,
 }
 
+struct Stored {
+    manifest: Manifest,
+    /// The changes that have failed so late that a start could find them. They keep their files.
+    in_doubt: Vec<Snapshot>,
+}
+
 impl Tree {
-    /// Opens the tables in the folder `path`, or makes that folder. Deletes what a crash has left of unfinished work.
+    /// Reads the manifest in the folder `path`, or makes that folder. Deletes what a crash has left of unfinished work.
     pub fn open(path: &Path, cache_bytes: u64, open_files: usize) -> Result<Tree, StorageError> {
         fs::create_dir_all(path).map_err(failed_at(path))?;
         // A node that stops may still be in the last step of a merge when it has released its data directory. This waits for it.
@@ -38,66 +46,88 @@ impl Tree {
         for folder in path.ancestors().take(3).filter(|folder| folder.is_dir()) {
             File::open(folder).and_then(|folder| folder.sync_all()).map_err(failed_at(folder))?;
         }
-        let mut unused = table_ids(path).map_err(failed_at(path))?;
-        let folder = Folder::new(path, unused.last().copied().unwrap_or(0), cache_bytes, open_files);
-        let levels = match Manifest::read(path)? {
-            Some(manifest) => manifest.open(&folder)?,
+        let folder = Folder::new(path, cache_bytes, open_files);
+        let present = numbered_files(&folder).map_err(failed_at(path))?;
+        let missing = |name: &str| StorageError::Corrupt(format!("{}: {name} is missing", path.display()));
+        let (manifest, snapshot) = match Manifest::load(&folder)? {
+            Some(loaded) => loaded,
             // The first manifest is stored before the first table, when the commit log begins.
-            None if unused.is_empty() => Levels::default(),
-            None => {
-                return Err(StorageError::Corrupt(format!("{}: the manifest is missing", path.display())));
-            }
+            None if present.is_empty() => Default::default(),
+            None => return Err(missing("the manifest")),
         };
-        for table in levels.tables() {
-            unused.remove(&table.id());
+        let mut needed: BTreeSet<String> =
+            snapshot.tables().map(|(_, table)| table.id().to_string()).collect();
+        if let Some(name) = needed.difference(&present).next() {
+            return Err(missing(&format!("the table {name}")));
         }
-        for file in unused.into_iter().map(|id| path.join(id.to_string())) {
+        snapshot.lost.iter().for_each(|lost| folder.note_used(lost.id()));
+        folder.note_used(snapshot.runs.keys().next_back().copied().unwrap_or(0));
+        needed
+            .extend(snapshot.lost.iter().map(|lost| lost.id().to_string()).chain(manifest.checkpoint_name()));
+        for file in present.difference(&needed).map(|name| path.join(name)) {
             fs::remove_file(&file).map_err(failed_at(&file))?;
         }
-        Ok(Tree {
-            folder,
-            current: RwLock::new(Arc::new(levels)),
-            changing: Mutex::default(),
-            _locked: locked,
-        })
+        folder.deletes_files.store(true, Ordering::Release);
+        let stored = Mutex::new(Stored { manifest, in_doubt: Vec::new() });
+        Ok(Tree { folder, current: RwLock::new(Arc::new(snapshot)), stored, _locked: locked })
     }
 
-    /// The tables as they are now.
-    pub fn levels(&self) -> Arc<Levels> {
+    pub fn snapshot(&self) -> Arc<Snapshot> {
         self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Changes which tables count, durably. After an error readers see the tables as they were.
-    pub fn change(&self, edit: impl FnOnce(&mut Levels)) -> Result<(), StorageError> {
-        let changing = lock(&self.changing);
-        let before = self.levels();
-        let mut after = Levels::clone(&before);
-        edit(&mut after);
-        assert!(after.is_in_order(), "gets would not find all keys of a level");
-        Manifest::of(&after).prepare(self.folder.path())?;
-        after.tables().for_each(|table| table.set_obsolete(false));
-        Manifest::switch(self.folder.path())?;
-        let kept: BTreeSet<u64> = after.tables().map(Table::id).collect();
-        before
-            .tables()
-            .filter(|table| !kept.contains(&table.id()))
-            .for_each(|table| table.set_obsolete(true));
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(after);
+    pub fn change(&self, make: impl FnOnce(&mut Edit)) -> Result<(), StorageError> {
+        let mut stored = lock(&self.stored);
+        let before = self.snapshot();
+        let mut edit = Edit { next: Snapshot::clone(&before), splices: Vec::new() };
+        make(&mut edit);
+        let manifest = stored.manifest.prepare(&self.folder, &edit.next, edit.splices)?;
+        if let Err(error) = Manifest::switch(&self.folder.path) {
+            stored.in_doubt.push(edit.next);
+            return Err(error);
+        }
+        stored.manifest.remove_checkpoint(&self.folder.path, &manifest);
+        *stored = Stored { manifest, in_doubt: Vec::new() };
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(edit.next);
         // To delete files takes a while, so it is done without the lock.
-        drop(changing);
+        drop(stored);
         drop(before);
         Ok(())
     }
+
+    /// If the manifest on the disk is damaged, writes it anew from memory, and returns what was wrong.
+    pub fn mend_manifest(&self) -> Result<Option<String>, StorageError> {
+        let mut stored = lock(&self.stored);
+        let why = match stored.manifest.check(&self.folder.path) {
+            Err(StorageError::Corrupt(why)) => why,
+            checked => return checked.map(|()| None),
+        };
+        let damaged = std::mem::take(&mut stored.manifest);
+        drop(stored);
+        self.change(|_| {})?;
+        damaged.remove_checkpoint(&self.folder.path, &Manifest::default());
+        Ok(Some(why))
+    }
 }
 
-/// The ids of all table files in a folder.
-fn table_ids(folder: &Path) -> std::io::Result<BTreeSet<u64>> {
-    let mut ids = BTreeSet::new();
-    for entry in fs::read_dir(folder)? {
-        let name = entry?.file_name();
-        ids.extend(
-            name.to_str().and_then(|name| name.parse::<u64>().ok().filter(|id| id.to_string() == name)),
-        );
+impl Drop for Tree {
+    /// This runs before the current snapshot is dropped, whose files must stay.
+    fn drop(&mut self) {
+        self.folder.deletes_files.store(false, Ordering::Release);
     }
-    Ok(ids)
+}
+
+/// The names of all tables and checkpoints. Their ids are not given again.
+fn numbered_files(folder: &Folder) -> std::io::Result<BTreeSet<String>> {
+    let mut names = BTreeSet::new();
+    for entry in fs::read_dir(&folder.path)? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        let number = name.strip_prefix(CHECKPOINT_PREFIX).unwrap_or(&name);
+        if let Some(id) = number.parse::<u64>().ok().filter(|id| id.to_string() == number) {
+            folder.note_used(id);
+            names.insert(name);
+        }
+    }
+    Ok(names)
 }

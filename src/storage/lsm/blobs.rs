@@ -1,0 +1,139 @@
+//! Large values, the *blobs*, are kept apart from their keys, so that merges don't write them again (Lu and others, "WiscKey", 2016).
+//!
+//! They form one run of ordinary tables, sorted by the generation of their flush and then by their key. So each flush appends a
+//! table, and a blob can move to another file without a change to the item that points to it. The blob files of `lsm_tree` can't
+//! be used without its tree.
+//!
+//! A blob is dead when the newest item of its key does not point to it. The [`Collector`] goes round the tables and looks that up.
+//! So nothing must be counted when keys are overwritten, dropped or lost.
+
+use std::ops::Bound;
+
+use super::format::{Content, Item, KEY_BYTES_MAX, Kind, Wanted};
+use super::plan::WIDTH;
+use super::room::Disk;
+use super::snapshot::{BLOBS, Snapshot};
+use super::table::{Table, span_of};
+use super::tree::Tree;
+use crate::storage::StorageError;
+use crate::storage::engine::{CompactionStep, Entry};
+use crate::storage::span::{Span, successor};
+use crate::types::time::Mono;
+
+pub(super) const BLOB_BYTES_MIN: usize = 16 << 10;
+pub(super) const PREFIX_BYTES: usize = size_of::<u64>();
+/// With more tables than this, neighbours are joined even if all their blobs live.
+const MANY_TABLES: usize = 256;
+/// The collector looks up about this many keys in a second in vain, unless the disk is full.
+const LOOKUPS_PER_SECOND: u64 = 4_000;
+
+/// The value of `entry`, if it is large.
+pub(super) fn blob_of(entry: &Entry) -> Option<&[u8]> {
+    entry
+        .value()
+        .filter(|value| value.len() >= BLOB_BYTES_MIN && entry.key().len() + PREFIX_BYTES <= KEY_BYTES_MAX)
+}
+
+/// Frees the space of dead blobs.
+#[derive(Default)]
+pub(super) struct Collector {
+    /// Where the round goes on.
+    next: Option<Vec<u8>>,
+    /// How often keys were flushed or dropped before the last round, and whether the disk was full.
+    seen: Option<(u64, bool)>,
+    second: u64,
+    /// How many keys were looked up in that second. A debt is carried over.
+    lookups: u64,
+}
+
+impl Collector {
+    /// Looks at one table. `changes` grows whenever blobs may have died.
+    pub fn step(
+        &mut self,
+        tree: &Tree,
+        disk: &Disk,
+        now: Mono,
+        changes: u64,
+        is_full: bool,
+    ) -> Result<CompactionStep, StorageError> {
+        let second = now.0 / 1_000_000;
+        if std::mem::replace(&mut self.second, second) != second {
+            self.lookups = self.lookups.saturating_sub(LOOKUPS_PER_SECOND);
+        }
+        if self.next.is_none() && self.seen.replace((changes, is_full)) != self.seen {
+            self.next = Some(Vec::new());
+        }
+        let Some(from) = self.next.take_if(|_| self.lookups < LOOKUPS_PER_SECOND || is_full) else {
+            return Ok(CompactionStep::Idle);
+        };
+        let snapshot = tree.snapshot();
+        let run = snapshot.run(BLOBS);
+        let rest = run.overlapping((Bound::Included(&from), Bound::Unbounded));
+        if rest.is_empty() {
+            return Ok(if from.is_empty() { CompactionStep::Idle } else { CompactionStep::More });
+        }
+        let most_bytes = if run.tables.len() > MANY_TABLES { disk.table_bytes(u64::MAX)? } else { disk.unit };
+        let tables = if is_full { &rest[..1] } else { to_join(rest, most_bytes) };
+        self.next = Some(span_of(tables).to);
+        match collect(tables, &snapshot, tree, disk, is_full) {
+            Ok(CompactionStep::More) => {
+                self.lookups += if is_full { 0 } else { tables[0].size().items };
+                Ok(CompactionStep::More)
+            }
+            // Other tables may need no room, and the next flush brings another round.
+            Err(StorageError::Full) => Ok(CompactionStep::More),
+            step => step.inspect_err(|_| self.seen = None),
+        }
+    }
+}
+
+/// The first tables, if it is worth it to make one of them. Otherwise the first table alone.
+fn to_join(tables: &[Table], most_bytes: u64) -> &[Table] {
+    let some = &tables[..tables.len().min(WIDTH)];
+    let sizes = || some.iter().map(|table| table.size().raw_bytes);
+    let all: u64 = sizes().sum();
+    if some.len() == WIDTH && all <= most_bytes && sizes().all(|one| 2 * one <= all) {
+        some
+    } else {
+        &tables[..1]
+    }
+}
+
+/// Rewrites the live blobs of the tables. A single table must be half dead for that, or an eighth if the disk is full.
+fn collect(
+    tables: &[Table],
+    snapshot: &Snapshot,
+    tree: &Tree,
+    disk: &Disk,
+    is_full: bool,
+) -> Result<CompactionStep, StorageError> {
+    let mut live = Vec::new();
+    let (mut live_bytes, mut all_bytes) = (0, 0);
+    for table in tables {
+        let mut from = Vec::new();
+        while let Some(block) = table.file.block_for(&from)? {
+            let (prefix, key) = block.last_key.split_at(PREFIX_BYTES);
+            let bytes = block.bytes.end - block.bytes.start;
+            all_bytes += bytes;
+            if snapshot
+                .find(&Wanted::new(key))?
+                .is_some_and(|(_, item)| item.content() == Content::Blob(prefix))
+            {
+                live_bytes += bytes;
+                live.push((table, block.bytes));
+            }
+            from = successor(&block.last_key);
+        }
+    }
+    if tables.len() == 1 && (all_bytes - live_bytes) * if is_full { 8 } else { 2 } < all_bytes {
+        return Ok(CompactionStep::More);
+    }
+    let span: Span = span_of(tables);
+    disk.write(live_bytes, || {
+        let blocks = live.iter().flat_map(|(table, bytes)| table.file.blocks(bytes.clone()));
+        let blobs = blocks.filter_map(|block| block.map(|mut items: Vec<Item>| items.pop()).transpose());
+        let rest = Table::write(&tree.folder, blobs, Kind::Blobs)?;
+        tree.change(|edit| edit.replace(BLOBS, &span, rest))
+    })?;
+    Ok(CompactionStep::Compacted(all_bytes, live_bytes))
+}

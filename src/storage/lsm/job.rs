@@ -1,0 +1,185 @@
+//! One merge of neighbouring runs into the oldest of them, the *target*.
+//!
+//! Each step writes one table, puts it into the target, and cuts its span out of all these runs. So a merge needs room only for
+//! one file of each run, however large they are, and a crash or an error after any step leaves the data whole. ScyllaDB calls this
+//! incremental compaction.
+//!
+//! The old format can't cut tables. There a step ends only between two tables of the target, and the newer runs stay until the end.
+//! Until then some of their items are stored twice, which no reader notices.
+//!
+//! Invariants:
+//! 1. No other run lies between those of a merge. So a newer item is never below an older one with the same key.
+//! 2. A delete is dropped only in the oldest run, and outside of lost spans. Elsewhere it must still hide older items.
+
+use std::ops::RangeInclusive;
+
+use super::edit::Edit;
+use super::format::{Item, Kind};
+use super::merge::Merge;
+use super::plan::{Size, weight};
+use super::room::Disk;
+use super::run::Run;
+use super::snapshot::Snapshot;
+use super::table::Table;
+use super::tree::Tree;
+use crate::storage::StorageError;
+use crate::storage::engine::CompactionStep;
+use crate::storage::span::{Span, successor};
+
+/// A step ends when it has read this many times the size of a table, even if most of that was deleted or overwritten.
+const READ_TIMES: u64 = 8;
+
+pub(super) struct Job {
+    pub runs: RangeInclusive<u64>,
+    pub weight: u64,
+    /// The keys that are not merged yet.
+    rest: Span,
+    /// The raw size of the tables that it writes.
+    table_bytes: u64,
+    read_bytes: u64,
+    written_bytes: u64,
+}
+
+impl Job {
+    /// Merges all keys of `runs`, or those in `span`. The newest run comes first.
+    pub fn new(runs: &[(u64, &Run)], span: Option<Span>, disk: &Disk) -> Result<Job, StorageError> {
+        let sizes: Vec<Size> = runs.iter().map(|(_, run)| run.size).collect();
+        let last = runs.iter().filter_map(|(_, run)| run.tables.last()).map(|table| &table.span.to).max();
+        Ok(Job {
+            runs: runs[runs.len() - 1].0..=runs[0].0,
+            weight: weight(&sizes, disk.unit),
+            rest: span.unwrap_or(Span { from: Vec::new(), to: last.cloned().unwrap_or_default() }),
+            table_bytes: disk.table_bytes(sizes.iter().map(|size| size.raw_bytes).sum())?,
+            read_bytes: 0,
+            written_bytes: 0,
+        })
+    }
+
+    pub fn step(&mut self, tree: &Tree, disk: &Disk) -> Result<CompactionStep, StorageError> {
+        let snapshot = tree.snapshot();
+        let into = *self.runs.start();
+        let may_cut = tree.folder.is_new_format();
+        let step = Step {
+            newer: snapshot.newest_first().filter(|(id, _)| *id > into && self.runs.contains(id)).collect(),
+            target: &snapshot.run(into),
+            is_oldest: snapshot.newest_first().all(|(id, _)| id >= into),
+            // Older releases read a whole table into memory when they merge it.
+            table_bytes: if may_cut { self.table_bytes } else { disk.unit },
+            snapshot: &snapshot,
+            may_cut,
+        };
+        let span = Span { from: step.first_key(&self.rest)?, to: self.rest.to.clone() };
+        let bytes = self.bytes_in(&snapshot);
+        let (to, written) = disk.write(bytes.min(step.table_bytes), || {
+            let (tables, to) = step.write(tree, &span)?;
+            let written: u64 = tables.iter().map(|table| table.size().bytes).sum();
+            tree.change(|edit| {
+                if span.from < to {
+                    edit.replace(into, &Span { from: span.from.clone(), to: to.clone() }, tables);
+                }
+                step.cut_newer(edit, &Span { from: self.rest.from.clone(), to: to.clone() }, to >= span.to);
+            })?;
+            Ok((to, written))
+        })?;
+        self.rest.from = to;
+        self.read_bytes += (bytes + written).saturating_sub(self.bytes_in(&tree.snapshot()));
+        self.written_bytes += written;
+        Ok(match self.rest.from < self.rest.to {
+            true => CompactionStep::More,
+            false => CompactionStep::Compacted(self.read_bytes, self.written_bytes),
+        })
+    }
+
+    fn bytes_in(&self, snapshot: &Snapshot) -> u64 {
+        snapshot.runs.range(self.runs.clone()).map(|(_, run)| run.file_bytes).sum()
+    }
+}
+
+struct Step<'a> {
+    snapshot: &'a Snapshot,
+    /// The newest first.
+    newer: Vec<(u64, &'a Run)>,
+    target: &'a Run,
+    is_oldest: bool,
+    table_bytes: u64,
+    may_cut: bool,
+}
+
+impl Step<'_> {
+    /// Where the step begins. It skips the tables of the target that would come out as they are, so cold data is not rewritten.
+    fn first_key(&self, rest: &Span) -> Result<Vec<u8>, StorageError> {
+        let newer =
+            Merge::new(self.newer.iter().map(|(_, run)| run.range(rest.bounds(), false)), false).next()?;
+        let newer = newer.as_ref().map_or(&*rest.to, Item::key);
+        let stays = |table: &Table| {
+            let size = table.size();
+            let has_garbage = table.part.is_some() || (self.is_oldest && size.deletes > 0);
+            *table.span.to <= *newer && !has_garbage && size.raw_bytes >= self.table_bytes / 4
+        };
+        let changes = self.target.overlapping(rest.bounds()).iter().find(|table| !stays(table));
+        Ok(changes.map_or(newer, |table| newer.min(&table.span.from)).max(&rest.from).to_vec())
+    }
+
+    /// Merges the first part of `span`. Returns its tables, and the key at which the rest begins.
+    fn write(&self, tree: &Tree, span: &Span) -> Result<(Vec<Table>, Vec<u8>), StorageError> {
+        let runs = self.newer.iter().map(|(_, run)| *run).chain([self.target]);
+        let mut merge = Merge::new(runs.map(|run| run.read(span)), false);
+        let mut tables = Vec::new();
+        // To end with a table of the target lets the next step skip tables. That is worth a smaller table.
+        let mut least_bytes = self.table_bytes / 2;
+        loop {
+            let mut last = None;
+            let mut bytes = 0;
+            merge.read_bytes = 0;
+            let mut next = || {
+                while last.is_none()
+                    && let Some(item) = merge.next()?
+                {
+                    let is_bottom = self.is_oldest && self.snapshot.lost_at(item.key()).next().is_none();
+                    let is_kept = !(is_bottom && item.is_delete());
+                    bytes += if is_kept { item.bytes() } else { 0 };
+                    if bytes >= self.table_bytes
+                        || merge.read_bytes >= READ_TIMES * self.table_bytes
+                        || (bytes >= least_bytes && self.ends_table(item.key()) == Some(true))
+                    {
+                        last = Some(item.key().to_vec());
+                    }
+                    if is_kept {
+                        return Ok(Some(if is_bottom { item.without_generation() } else { item }));
+                    }
+                }
+                Ok(None)
+            };
+            tables.extend(Table::write(
+                &tree.folder,
+                std::iter::from_fn(|| next().transpose()),
+                Kind::Merged,
+            )?);
+            match last {
+                Some(last) if !self.may_cut && self.ends_table(&last) == Some(false) => least_bytes = 0,
+                Some(last) => return Ok((tables, successor(&last))),
+                None => return Ok((tables, span.to.clone())),
+            }
+        }
+    }
+
+    /// Whether `key` is the last one of its table in the target; `None` if it lies in no table.
+    fn ends_table(&self, key: &[u8]) -> Option<bool> {
+        self.target.table_for(key).map(|table| table.span.to.strip_suffix(&[0]) == Some(key))
+    }
+
+    fn cut_newer(&self, edit: &mut Edit, merged: &Span, is_over: bool) {
+        for (age, (id, run)) in self.newer.iter().rev().enumerate() {
+            if self.may_cut {
+                edit.replace(*id, merged, None);
+            } else if is_over || age == 0 {
+                // Only the oldest of them may lose tables before the end. The others must still hide what is left of it.
+                edit.splice(
+                    *id,
+                    0..run.tables.partition_point(|table| table.span.to <= merged.to),
+                    Vec::new(),
+                );
+            }
+        }
+    }
+}

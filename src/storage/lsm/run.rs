@@ -1,0 +1,72 @@
+//! A *run* is a sorted row of tables whose spans don't overlap. So it has each key at most once.
+
+use std::collections::BTreeMap;
+use std::ops::{Bound, Range};
+
+use super::format::{Item, Items, Wanted};
+use super::plan::Size;
+use super::table::{Bounds, Table};
+use crate::storage::StorageError;
+use crate::storage::span::Span;
+
+#[derive(Default)]
+pub(super) struct Run {
+    pub tables: Vec<Table>,
+    pub size: Size,
+    /// This includes what was cut off.
+    pub file_bytes: u64,
+    /// A merge frees a file only at its end. So it may store this many bytes of the run twice.
+    pub largest_file: u64,
+}
+
+impl Run {
+    pub fn new(tables: Vec<Table>) -> Run {
+        let files: BTreeMap<u64, u64> =
+            tables.iter().map(|table| (table.id(), table.file.info.size.bytes)).collect();
+        Run {
+            size: tables.iter().map(Table::size).sum(),
+            file_bytes: files.values().sum(),
+            largest_file: files.into_values().max().unwrap_or(0),
+            tables,
+        }
+    }
+
+    /// The positions of the tables that may have keys between the bounds.
+    pub fn positions(&self, (from, to): Bounds<'_>) -> Range<usize> {
+        let start = self.tables.partition_point(|table| match from {
+            Bound::Included(key) | Bound::Excluded(key) => *table.span.to <= *key,
+            Bound::Unbounded => false,
+        });
+        let count = self.tables[start..].partition_point(|table| match to {
+            Bound::Included(key) => *table.span.from <= *key,
+            Bound::Excluded(key) => *table.span.from < *key,
+            Bound::Unbounded => true,
+        });
+        start..start + count
+    }
+
+    pub fn overlapping(&self, bounds: Bounds<'_>) -> &[Table] {
+        &self.tables[self.positions(bounds)]
+    }
+
+    pub fn table_for(&self, key: &[u8]) -> Option<&Table> {
+        let table = self.tables.get(self.tables.partition_point(|table| *table.span.to <= *key));
+        table.filter(|table| *table.span.from <= *key)
+    }
+
+    pub fn get(&self, wanted: &Wanted<'_>) -> Result<Option<Item>, StorageError> {
+        self.table_for(wanted.key).map_or(Ok(None), |table| table.file.get(wanted))
+    }
+
+    /// See [`Table::range`].
+    pub fn range<'a>(&'a self, bounds: Bounds<'a>, reverse: bool) -> Items<'a> {
+        let tables = self.overlapping(bounds).iter();
+        let items = move |table: &'a Table| table.range(bounds, reverse);
+        if reverse { Box::new(tables.rev().flat_map(items)) } else { Box::new(tables.flat_map(items)) }
+    }
+
+    /// See [`Table::read`].
+    pub fn read<'a>(&'a self, span: &'a Span) -> Items<'a> {
+        Box::new(self.overlapping(span.bounds()).iter().flat_map(move |table| table.read(span)))
+    }
+}

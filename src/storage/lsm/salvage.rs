@@ -1,0 +1,76 @@
+//! Replaces a damaged table by a copy of what can still be read. `src/storage/upkeep.rs` says what becomes of the rest.
+//!
+//! Blocks of items have their own lengths and checksums, so the index is only needed to get past a damaged one. To search for the
+//! next header would be unsafe, because a client's value can look like a block.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::format::{Item, Kind};
+use super::room::Disk;
+use super::snapshot::BLOBS;
+use super::table::Table;
+use super::tree::Tree;
+use crate::storage::StorageError;
+use crate::storage::span::{Span, successor};
+
+/// Salvages all tables of the file with this id. Returns whether it has any.
+pub(super) fn salvage(id: u64, tree: &Tree, disk: &Disk) -> Result<bool, StorageError> {
+    let snapshot = tree.snapshot();
+    let tables: Vec<_> = snapshot.tables().filter(|(_, table)| table.id() == id).collect();
+    for (run, table) in &tables {
+        disk.write(table.size().bytes, || {
+            let mut lost = Vec::new();
+            let kind = if *run == BLOBS { Kind::Blobs } else { Kind::Merged };
+            let copy = Table::write(&tree.folder, sound_items(table, &mut lost), kind)?;
+            let lost =
+                lost.iter().filter(|_| *run != BLOBS).filter_map(|span| table.span.within(span.bounds()));
+            let lost: Vec<Table> =
+                lost.map(|span| Table { span: Arc::new(span), ..(*table).clone() }).collect();
+            // The old format has no lost spans, and older releases could not heal this directory anyway.
+            tree.folder.is_new_format.fetch_or(!lost.is_empty(), Ordering::AcqRel);
+            tree.change(|edit| {
+                edit.replace(*run, &table.span, copy);
+                edit.next.lost.extend(lost);
+            })
+        })?;
+    }
+    Ok(!tables.is_empty())
+}
+
+/// The items of the blocks that can be read. The spans of the others are added to `lost`.
+fn sound_items(table: &Table, lost: &mut Vec<Span>) -> impl Iterator<Item = Result<Item, StorageError>> {
+    let mut bytes = table.blocks();
+    if table.file.is_replaced() {
+        lost.push(Span::clone(&table.span));
+        bytes.start = bytes.end;
+    }
+    let mut blocks = table.file.blocks(bytes.clone());
+    let mut items = Vec::<Item>::new().into_iter();
+    // No key of the next block is smaller than this.
+    let mut from = Vec::new();
+    let mut next = move || loop {
+        if let Some(item) = items.find(|item| table.span.contains(item.key())) {
+            return Ok(Some(item));
+        }
+        match blocks.next() {
+            None => return Ok(None),
+            Some(Err(StorageError::Corrupt(_))) => {
+                let (to, next) = match table.file.block_at(blocks.rest.start) {
+                    Ok(Some(block)) => (successor(&block.last_key), block.bytes.end),
+                    Ok(None) | Err(StorageError::Corrupt(_)) => (table.span.to.clone(), bytes.end),
+                    Err(error) => return Err(error),
+                };
+                let from = std::mem::replace(&mut from, to.clone());
+                let from = lost.pop_if(|before| before.to == from).map_or(from, |before| before.from);
+                lost.push(Span { from, to });
+                blocks = table.file.blocks(next..bytes.end);
+            }
+            Some(block) => {
+                items = block?.into_iter();
+                from = items.as_slice().last().map_or(Vec::new(), |last| successor(last.key()));
+            }
+        }
+    };
+    std::iter::from_fn(move || next().transpose())
+}

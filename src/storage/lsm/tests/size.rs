@@ -1,0 +1,77 @@
+//! What keeps the work small when the data is large: blobs, drops, cold tables, and the checkpoint of the manifest.
+
+use super::*;
+
+#[test]
+fn merges_leave_blobs_alone_and_dead_ones_give_their_space_back() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let engine = open(dir.path()).expect("opened");
+    let mut model = Model::new();
+    let random = &mut StdRng::seed_from_u64(1);
+    for first in [0, 10, 20] {
+        add(&engine, &mut model, (first..first + 10).map(|n| (n, Some(noise(random, BLOB_BYTES_MIN)))));
+    }
+    let blobs = ids(&engine)[..3].to_vec();
+    compact(&engine, Reason::Room);
+    settle(&engine);
+    assert_eq!(ids(&engine)[..3], blobs);
+
+    add(&engine, &mut model, values(0..3, 1).chain((3..6).map(|n| (n, None))));
+    let dropped = Span::through(&key(10), &key(19));
+    model.retain(|key, _| !dropped.contains(key));
+    assert_eq!(engine.drop_spans(&[dropped]), Ok(true));
+    settle(&engine);
+    assert_eq!(engine.tree.snapshot().run(BLOBS).size.items, 14);
+    assert_eq!(ids(&engine)[1], blobs[2]);
+    drop(engine);
+    assert_eq!(all(&open(dir.path()).expect("opened again")), Ok(model));
+}
+
+#[test]
+fn small_tables_of_blobs_are_joined() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut engine = open(dir.path()).expect("opened");
+    engine.disk.unit = 1 << 20;
+    let mut model = Model::new();
+    for number in 0..2 * WIDTH as u32 {
+        add(&engine, &mut model, [(number, Some(vec![number as u8; BLOB_BYTES_MIN]))]);
+    }
+    settle(&engine);
+    assert_eq!(engine.tree.snapshot().run(BLOBS).tables.len(), 2);
+    assert_eq!(all(&engine), Ok(model));
+}
+
+#[test]
+fn a_drop_writes_no_table_and_its_space_comes_back() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let engine = open(dir.path()).expect("opened");
+    let mut model = Model::new();
+    let random = &mut StdRng::seed_from_u64(1);
+    add(&engine, &mut model, (0..2_000).map(|n| (n, Some(noise(random, 500)))));
+    let (bytes, file) = (engine.file_bytes(), ids(&engine)[0]);
+    let spans = [Span::through(&key(10), &key(999)), Span::through(&key(1_010), &key(1_989))];
+    assert_eq!(engine.drop_spans(&spans), Ok(true));
+    assert_eq!((ids(&engine), engine.read(&key(10))), (vec![file; 3], Ok(None)));
+    settle(&engine);
+    assert!(engine.file_bytes() < bytes / 20);
+    model.retain(|key, _| !spans.iter().any(|span| span.contains(key)));
+    assert_eq!(all(&engine), Ok(model));
+}
+
+#[test]
+fn with_many_tables_a_small_change_writes_little_and_a_start_opens_none() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let engine = open(dir.path()).expect("opened");
+    let mut model = Model::new();
+    add_merged(&engine, &mut model, (0..3_000).map(|n| (n, Some(vec![7; 2_000]))));
+    let before = ids(&engine);
+    assert!(before.len() > 100, "{}", before.len());
+    add(&engine, &mut model, values(1_500..1_501, 1));
+    compact(&engine, Reason::Room);
+    assert!(ids(&engine).iter().filter(|id| !before.contains(id)).count() <= 3);
+    assert!(dir.path().join(FOLDER).join("manifest").metadata().expect("there").len() < 1_500);
+    drop(engine);
+    fs::write(dir.path().join(FOLDER).join(before[0].to_string()), b"").expect("emptied");
+    let engine = open(dir.path()).expect("opened again");
+    assert_eq!(engine.read(&key(1_500)), Ok(Some(vec![1; 50])));
+}
