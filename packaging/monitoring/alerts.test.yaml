@@ -103,6 +103,22 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'quoral_scrub_ranges_lost{job="quoral"}', values: 2x20 }
+      - { series: 'quoral_scrub_ranges_lost{job="quoral-well"}', values: 2 0x19 }
+    promql_expr_test:
+      - { eval_time: 14m, expr: *firing, exp_samples: [] }
+      - { eval_time: 16m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralRangesLost", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_scrub_files_damaged_total{job="quoral"}', values: 0 1x90 }
+      - { series: 'quoral_scrub_files_damaged_total{job="quoral-well"}', values: 0x91 }
+    promql_expr_test:
+      - { eval_time: 90m, expr: *firing, exp_samples: [] }
+      - { eval_time: 5m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralFilesDamaged", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
       - { series: 'quoral_scrub_unreadable_total{job="quoral"}', values: 0 1x90 }
       - { series: 'quoral_scrub_unreadable_total{job="quoral-well"}', values: 0x91 }
     promql_expr_test:

@@ -91,6 +91,21 @@ groups:
           summary: "{{ $labels.instance }} has {{ $value }} damaged records that are not healed."
           runbook: docs/trouble.md#a-disk-is-damaged
 
+      - alert: QuoralRangesLost
+        expr: quoral_scrub_ranges_lost > 0
+        for: 15m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has lost {{ $value }} ranges of keys with damaged files, and they are not healed."
+          runbook: docs/trouble.md#a-disk-is-damaged
+
+      - alert: QuoralFilesDamaged
+        expr: increase(quoral_scrub_files_damaged_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has found damaged files. It heals them, but check its disk."
+          runbook: docs/trouble.md#a-disk-is-damaged
+
       - alert: QuoralFilesUnreadable
         expr: quoral_scrub_unreadable_total > 0
         labels: { severity: critical }

@@ -4,12 +4,14 @@
 //! answers "not found" for a write that it acknowledged would break read quorums. In such a keyspace the
 //! other replicas heal the record. If none of them has a version, a new write of the key replaces it.
 //!
+//! `--all` also gives up lost ranges. One that has other replicas needs `--replicated`, because no write can replace it.
+//!
 //! Without `--yes` the command changes nothing and says what would be lost. With `-o json` it prints one
 //! object:
 //!
 //! ```text
 //! {"node","given_up","records":[{"key","sort"?,"keyspace","partition","why","raw_bytes","raw_hex","left"}],
-//!  "refused":[{"key","sort"?,"keyspace","partition","why"}]}
+//!  "refused":[{"key","sort"?,"keyspace","partition","why"}],"ranges":[{"keyspace","partition","refused"}]}
 //! ```
 //!
 //! `raw_hex` has the first bytes of the damaged record. `left` says whether a newer version has arrived
@@ -17,14 +19,16 @@
 //!
 //! Exit code 1: some records are refused. Exit code 2: `--yes` is missing.
 
+mod ranges;
+
 use std::ffi::OsString;
-use std::ops::Bound;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::{Map, Value};
 
+use self::ranges::LostPart;
 use super::explain::key_text;
 use super::global::Global;
 use super::inspect::offline::{Offline, storage_error};
@@ -33,6 +37,7 @@ use super::output::{self, CliError, CliResult, Exit, note};
 use crate::antientropy::forest::Forest;
 use crate::cli::columns;
 use crate::node::host::env::{Clock as _, SystemClock};
+use crate::replica::lost::{all_records, scan_around};
 use crate::replica::quarantine::{self, Quarantine, QuarantineEntry};
 use crate::replica::stored::{self, Damage, LoadError, Slot};
 use crate::ring::preflist::homes;
@@ -57,9 +62,12 @@ pub struct GiveUpArgs {
     /// Sort key of the record.
     #[arg(long, value_name = "SORT", requires = "key")]
     sort: Option<OsString>,
-    /// Give up all damaged records of the node, or of --keyspace.
+    /// Give up all damaged records and lost ranges of the node, or of --keyspace.
     #[arg(long)]
     all: bool,
+    /// Also give up lost ranges that have other replicas. Use it only if `status` says that none of them is complete.
+    #[arg(long, conflicts_with = "key")]
+    replicated: bool,
     /// Data directory of the stopped node.
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
@@ -139,13 +147,19 @@ impl GiveUpArgs {
                 None => {}
             }
         }
-        let is_done = self.yes && !lost.is_empty();
+        let parts = match self.all {
+            true => ranges::find(&offline, only_keyspace(&offline, global)?, self.replicated),
+            false => Vec::new(),
+        };
+        let ranges = parts.iter().filter(|part| !part.is_refused).count();
+        let is_done = self.yes && lost.len() + ranges > 0;
         if is_done {
+            ranges::give_up(&offline, &parts).map_err(|error| storage_error(&error))?;
             give_up(&offline, &lost).map_err(|error| storage_error(&error))?;
         }
-        show(global, &offline, &lost, &refused, is_done)?;
-        match (lost.len(), self.yes) {
-            (_, true) | (0, _) if !refused.is_empty() => Ok(Exit::Error),
+        show(global, &offline, &lost, &refused, &parts, is_done)?;
+        match (lost.len() + ranges, self.yes) {
+            (_, true) | (0, _) if !refused.is_empty() || ranges < parts.len() => Ok(Exit::Error),
             (0, _) => {
                 note("give-up: no damaged record was found");
                 Ok(if self.all { Exit::Done } else { Exit::Error })
@@ -153,7 +167,8 @@ impl GiveUpArgs {
             (_, true) => Ok(Exit::Done),
             (_, false) if global.json() => Ok(Exit::Usage),
             (many, false) => {
-                let problem = format!("{many} records would be lost for good; add --yes to give them up");
+                let what = if ranges > 0 { "records or ranges of keys" } else { "records" };
+                let problem = format!("{many} {what} would be lost for good; add --yes to give them up");
                 Err(CliError::usage(format!("give-up: {problem}")))
             }
         }
@@ -168,16 +183,11 @@ impl GiveUpArgs {
             let place = offline.place(global.keyspace(), &key)?;
             return Ok(vec![schema::record_key(place.partition, place.keyspace.id, &key)]);
         }
-        let only = global.keyspace.as_deref().map(|name| {
-            let none = || CliError::error(format!("keyspace: there is no keyspace {name:?}"));
-            offline.map.keyspace(name).map(|keyspace| keyspace.id).ok_or_else(none)
-        });
-        let only = only.transpose()?;
-        let from = [schema::RECORD_TAG];
-        let to = [schema::RECORD_TAG + 1];
-        let mut damaged = Vec::new();
-        let read =
-            offline.storage.scan(Bound::Included(&from), Bound::Excluded(&to), false, &mut |key, value| {
+        let only = only_keyspace(offline, global)?;
+        let salvage = || offline.storage.upkeep().map_or(Ok(false), |upkeep| upkeep.salvage());
+        loop {
+            let mut damaged = Vec::new();
+            let read = scan_around(&*offline.storage, &all_records(), &mut |key, value| {
                 let is_wanted =
                     only.is_none_or(|only| schema::split_range(key).is_some_and(|(_, id)| id == only));
                 if is_wanted && stored::decode(key, value).is_err() {
@@ -185,9 +195,22 @@ impl GiveUpArgs {
                 }
                 true
             });
-        read.map_err(|error| storage_error(&error))?;
-        Ok(damaged)
+            match read {
+                // The node has not met this damage yet. It would do the same, and nothing readable is lost by that.
+                Err(StorageError::Corrupt(_)) if salvage() == Ok(true) => {}
+                read => return read.map(|()| damaged).map_err(|error| storage_error(&error)),
+            }
+        }
     }
+}
+
+/// The keyspace of `--keyspace`, if that was given.
+fn only_keyspace(offline: &Offline, global: &Global) -> Result<Option<KeyspaceId>, CliError> {
+    let only = global.keyspace.as_deref().map(|name| {
+        let none = || CliError::error(format!("keyspace: there is no keyspace {name:?}"));
+        offline.map.keyspace(name).map(|keyspace| keyspace.id).ok_or_else(none)
+    });
+    only.transpose()
 }
 
 /// Decides whether one record can be given up. `None` if the record is not damaged.
@@ -201,6 +224,9 @@ fn judge(offline: &Offline, storage_key: Vec<u8>) -> Result<Option<Result<Lost, 
         Ok(Slot::Damaged(damage)) => damage,
         Ok(Slot::Nothing | Slot::Sound(_)) => return Ok(None),
         Err(LoadError::Damaged(why)) => return refuse(place, format!("it is not damaged: {why}")),
+        Err(LoadError::Storage(StorageError::Lost)) => {
+            return refuse(place, "it lies in a lost range, which only --all gives up".into());
+        }
         Err(LoadError::Storage(error)) => return Err(storage_error(&error)),
     };
     let Some(keyspace) = keyspace else {
@@ -261,6 +287,7 @@ fn show(
     offline: &Offline,
     lost: &[Lost],
     refused: &[Refused],
+    parts: &[LostPart],
     is_done: bool,
 ) -> Result<(), CliError> {
     if global.json() {
@@ -274,6 +301,7 @@ fn show(
             "node": offline.identity.node_id.to_string(),
             "given_up": is_done,
             "records": records,
+            "ranges": parts.iter().map(LostPart::to_json).collect::<Vec<Value>>(),
             "refused": refused.collect::<Vec<Value>>(),
         }));
     }
@@ -285,7 +313,12 @@ fn show(
         let key = key_text(&one.place.2);
         note(format!("give-up: refused: {key} in keyspace {:?}: {}", one.keyspace, one.why));
     }
-    if is_done {
+    parts.iter().for_each(|part| note(format!("give-up: {}", part.line())));
+    let ranges = parts.iter().filter(|part| !part.is_refused).count();
+    if is_done && ranges > 0 {
+        note(format!("give-up: {ranges} ranges were given up"));
+    }
+    if is_done && !lost.is_empty() {
         note(format!(
             "give-up: {} records were given up; `quoral inspect quarantine` shows what is kept of them",
             lost.len()

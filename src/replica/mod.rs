@@ -15,6 +15,8 @@
 //!   once. [`duplicates`] uses this to remove late copies of replaced writes.
 //! - [`scrub`] reads everything to find damaged records, at the speed that [`pace`] allows. [`quarantine`]
 //!   sets a damaged record aside, and [`heal`] decides when it can be restored from the other replicas.
+//! - [`lost`] finds the trees that a damaged file has taken keys from. [`range_heal`] decides when these can be restored from the
+//!   pages that [`salvage`] reads on the other replicas.
 //! - [`request_memory`] finds the outcomes of requests. Most of them are stored in [`request_packs`], and
 //!   [`request_index`] says in which one.
 //! - [`places`] knows of which partitions this node may use its copy.
@@ -42,17 +44,20 @@ pub mod fetch;
 pub mod heal;
 pub mod journal;
 pub mod last_purge;
+pub mod lost;
 pub mod mint;
 pub mod pace;
 pub mod places;
 pub mod promises;
 pub mod quarantine;
+pub mod range_heal;
 pub mod refill;
 pub mod request_index;
 pub mod request_memory;
 pub mod request_packs;
 pub mod request_periods;
 pub mod requests;
+pub mod salvage;
 pub mod scan;
 pub mod scrub;
 pub mod stamp_cache;

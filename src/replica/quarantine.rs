@@ -306,6 +306,14 @@ pub struct DamageReport {
     pub quarantined: u64,
     /// Whether the storage engine can't read some of its own files. Then the disk must be replaced.
     pub unreadable: bool,
+    /// How many damaged files the storage engine has salvaged since the start.
+    pub files: u64,
+    /// The ranges of records that were lost with such files, and are not healed yet.
+    pub lost_ranges: u64,
+    /// Those of them of which no other replica has a complete copy.
+    pub ranges_without_copy: u64,
+    /// Whether the data directory has the folder of a damaged storage that was replaced.
+    pub set_aside: bool,
 }
 
 #[cfg(test)]

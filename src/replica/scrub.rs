@@ -1,22 +1,22 @@
 //! The scrub reads everything that a node stores, slowly, to find damaged data before it is needed.
 //!
-//! A pass goes through all keys in order, in small steps. This file only finds damage. A damaged record is
+//! A pass first lets the engine check its files, and then goes through all keys in order, in small steps. It steps over lost ranges.
+//! This file only finds damage. A damaged record is
 //! set aside and healed (`replica::quarantine`). Damaged hints, outcomes of requests and regions of Merkle
 //! trees are handled where they are read. The node's own state is checked when it starts.
 //!
 //! Invariants:
 //! 1. One step reads a limited number of bytes and entries. The next step begins behind them.
-//! 2. Where the storage engine can't read its own files, the pass continues with the next region of a Merkle
+//! 2. Where the storage engine can neither read nor salvage its own files, the pass continues with the next region of a Merkle
 //!    tree, or with the next kind of key. So every pass ends.
 //!
-//! Caveat: data that is in the engine's cache is not read from the disk.
-
-use std::ops::Bound;
+//! Caveat: with the engine `sled`, data that is in its cache is not read from the disk.
 
 use serde::{Deserialize, Serialize};
 
-use super::stored;
+use super::{lost, stored};
 use crate::storage::schema;
+use crate::storage::span::Span;
 use crate::storage::{Batch, Storage, StorageError};
 use crate::types::limits::{SCRUB_BYTES, SCRUB_ENTRIES};
 use crate::types::time::WallMs;
@@ -68,11 +68,41 @@ pub struct ScrubStep {
     pub unreadable: Option<String>,
 }
 
+/// The position at which the files are checked, and no key is read yet.
+const FIRST_KEY: [u8; 1] = [1];
+
+/// Whether a pass at this position has all keys still before it.
+pub fn is_in_files(position: &[u8]) -> bool {
+    *position < FIRST_KEY[..]
+}
+
 /// Makes one step of a pass: reads entries from the key `from` on. A pass begins with an empty key.
 pub fn step(storage: &dyn Storage, from: &[u8]) -> Result<ScrubStep, StorageError> {
+    let Some(upkeep) = storage.upkeep() else { return read_entries(storage, from) };
+    if is_in_files(from) {
+        let checked = match upkeep.check_files(from, SCRUB_BYTES) {
+            // The records can still be checked.
+            Err(StorageError::Full) => Default::default(),
+            other => other?,
+        };
+        let next = checked.next.unwrap_or(FIRST_KEY.to_vec());
+        return Ok(ScrubStep { bytes: checked.bytes, next: Some(next), ..ScrubStep::default() });
+    }
+    let before = upkeep.damaged_files();
+    let done = read_entries(storage, from)?;
+    // The compaction may have salvaged the table first.
+    if done.unreadable.is_some() && (upkeep.salvage()? || upkeep.damaged_files() > before) {
+        return Ok(ScrubStep { bytes: done.bytes, next: Some(from.to_vec()), ..ScrubStep::default() });
+    }
+    Ok(done)
+}
+
+fn read_entries(storage: &dyn Storage, from: &[u8]) -> Result<ScrubStep, StorageError> {
     let mut done = ScrubStep::default();
     let mut last = from.to_vec();
-    let read = storage.scan(Bound::Included(from), Bound::Unbounded, false, &mut |key, value| {
+    // No tag of the schema is 0xff.
+    let rest = Span { from: from.to_vec(), to: vec![0xff] };
+    let read = lost::scan_around(storage, &rest, &mut |key, value| {
         if done.entries >= SCRUB_ENTRIES || done.bytes >= SCRUB_BYTES {
             done.next = Some(key.to_vec());
             return false;

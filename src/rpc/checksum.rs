@@ -98,6 +98,11 @@ pub fn of_answers(answers: &[proto::Answer]) -> u32 {
                 add_entries(&mut sum, &page.entries);
                 // It is empty below level 6, and then adds nothing.
                 sum.update(&page.journal_end);
+                // Only a node that knows these fields asks for them.
+                if let Some(covered) = &page.covered {
+                    add_all(&mut sum, [&covered.start, &covered.end]);
+                    sum.update(&[page.partial.into()]);
+                }
             }
             Some(
                 answer::Kind::Remembered(outcome)

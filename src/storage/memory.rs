@@ -12,14 +12,17 @@
 //! 3. After a sync has failed, writes and syncs fail until the next crash. A real device may have dropped the
 //!    data that it could not write, and still report success for the next sync.
 //!
-//! It does not model torn sectors or flipped bits: tests write damaged values where they want them.
+//! It does not model torn sectors or flipped bits: tests write damaged values where they want them, or call
+//! [`MemoryStorage::lose`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::{Batch, Storage, StorageError, Write, is_empty_range};
+use super::span::Span;
+use super::upkeep::{CheckedFiles, LostRange, Upkeep};
+use super::{Batch, KeyValue, Storage, StorageError, Write, is_empty_range};
 
 /// How many entries a scan copies at a time under the lock. The visitor runs without the lock, so it may use
 /// the storage.
@@ -29,6 +32,13 @@ type Value = Arc<[u8]>;
 
 /// The keys that a batch wrote, with the values that they had before, in the order of the writes.
 type Undo = Vec<(Vec<u8>, Option<Value>)>;
+
+/// What is left of one loss. A crash does not undo it.
+struct Loss {
+    spans: Vec<Span>,
+    /// The keys that were written and synced since. The undo lists have those that are not synced.
+    rewritten: BTreeSet<Vec<u8>>,
+}
 
 #[derive(Default)]
 struct State {
@@ -42,6 +52,8 @@ struct State {
     failed: Option<StorageError>,
     sync_takes: Duration,
     syncs: u64,
+    /// The index is the id of the loss.
+    losses: Vec<Loss>,
 }
 
 /// An ordered map in memory. A crash loses some of the batches that were not synced.
@@ -72,11 +84,25 @@ impl MemoryStorage {
         for undo in lost.into_iter().rev() {
             state.undo(undo);
         }
-        state.unsynced.clear();
+        state.settle();
         state.failed = None;
         state.fail_next_sync = None;
         state.fail_next_write = None;
         count
+    }
+
+    /// Loses all writes to `span`. `older` are the values that those writes hid. They show if the loss is forgotten too early.
+    pub fn lose(&self, span: &Span, older: Vec<KeyValue>) {
+        let mut state = self.lock();
+        state.settle();
+        let gone: Vec<Vec<u8>> = state.map.keys().filter(|key| span.contains(key)).cloned().collect();
+        for key in gone {
+            state.set(key, None);
+        }
+        for (key, value) in older.into_iter().filter(|(key, _)| span.contains(key)) {
+            state.set(key, Some(Value::from(value)));
+        }
+        state.losses.push(Loss { spans: vec![span.clone()], rewritten: BTreeSet::new() });
     }
 
     /// Makes the next sync fail with [`StorageError::Io`], and all writes and syncs after it until the next
@@ -140,6 +166,30 @@ impl MemoryStorage {
 }
 
 impl State {
+    fn is_lost(&self, key: &[u8]) -> bool {
+        let hides =
+            |loss: &Loss| loss.spans.iter().any(|span| span.contains(key)) && !loss.rewritten.contains(key);
+        self.losses.iter().any(hides) && !self.unsynced.iter().flatten().any(|(written, _)| written == key)
+    }
+
+    /// The first lost keys that a scan comes to.
+    fn first_lost(&self, bounds: (Bound<&[u8]>, Bound<&[u8]>), reverse: bool) -> Option<Span> {
+        let met = self.losses.iter().flat_map(|loss| &loss.spans).filter_map(|span| span.within(bounds));
+        if reverse {
+            met.max_by_key(|span| span.to.clone())
+        } else {
+            met.min_by_key(|span| span.from.clone())
+        }
+    }
+
+    /// Makes the batches durable that are not synced.
+    fn settle(&mut self) {
+        for loss in self.losses.iter_mut().filter(|loss| !loss.spans.is_empty()) {
+            loss.rewritten.extend(self.unsynced.iter().flatten().map(|(key, _)| key.clone()));
+        }
+        self.unsynced.clear();
+    }
+
     fn set(&mut self, key: Vec<u8>, value: Option<Value>) -> Option<Value> {
         let key_bytes = key.len() as u64;
         let size = |value: &Option<Value>| value.as_ref().map_or(0, |v| key_bytes + v.len() as u64);
@@ -196,7 +246,11 @@ fn choose(seed: u64, max: usize) -> usize {
 
 impl Storage for MemoryStorage {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        Ok(self.lock().map.get(key).map(|value| value.to_vec()))
+        let state = self.lock();
+        if state.is_lost(key) {
+            return Err(StorageError::Lost);
+        }
+        Ok(state.map.get(key).map(|value| value.to_vec()))
     }
 
     fn scan(
@@ -206,6 +260,12 @@ impl Storage for MemoryStorage {
         reverse: bool,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
+        let lost = self.lock().first_lost((from, to), reverse);
+        let (from, to) = match &lost {
+            Some(lost) if reverse => (Bound::Included(&lost.to[..]), to),
+            Some(lost) => (from, Bound::Excluded(&lost.from[..])),
+            None => (from, to),
+        };
         let mut chunk = self.chunk(from, to, reverse);
         loop {
             for (key, value) in &chunk {
@@ -214,7 +274,7 @@ impl Storage for MemoryStorage {
                 }
             }
             if chunk.len() < SCAN_CHUNK {
-                return Ok(());
+                return if lost.is_some() { Err(StorageError::Lost) } else { Ok(()) };
             }
             let Some((last, _)) = chunk.pop() else { return Ok(()) };
             chunk = if reverse {
@@ -246,7 +306,7 @@ impl Storage for MemoryStorage {
         if let Some(error) = &state.failed {
             return Err(error.clone());
         }
-        state.unsynced.clear();
+        state.settle();
         state.syncs += 1;
         Ok(())
     }
@@ -255,8 +315,53 @@ impl Storage for MemoryStorage {
         self.lock().bytes
     }
 
+    fn upkeep(&self) -> Option<&dyn Upkeep> {
+        Some(self)
+    }
+
     fn sync_takes(&self) -> Duration {
         self.lock().sync_takes
+    }
+}
+
+impl Upkeep for MemoryStorage {
+    fn allow_new_format(&self) {}
+
+    fn drop_spans(&self, _: &[Span]) -> Result<bool, StorageError> {
+        Ok(false)
+    }
+
+    fn check_files(&self, _: &[u8], _: u64) -> Result<CheckedFiles, StorageError> {
+        Ok(CheckedFiles::default())
+    }
+
+    fn salvage(&self) -> Result<bool, StorageError> {
+        Ok(false)
+    }
+
+    fn damaged_files(&self) -> u64 {
+        self.lock().losses.len() as u64
+    }
+
+    fn lost(&self) -> Vec<LostRange> {
+        let mut ranges = Vec::new();
+        for (id, loss) in (0..).zip(&self.lock().losses) {
+            ranges.extend(loss.spans.iter().map(|span| LostRange { id, span: span.clone() }));
+        }
+        ranges
+    }
+
+    fn remains(&self, span: &Span) -> Result<Vec<Vec<u8>>, StorageError> {
+        let (from, to) = span.bounds();
+        Ok(self.chunk(from, to, false).into_iter().map(|(key, _)| key).collect())
+    }
+
+    fn forget_lost(&self, id: u64, span: &Span) -> Result<(), StorageError> {
+        self.sync()?;
+        if let Some(loss) = self.lock().losses.get_mut(usize::try_from(id).unwrap_or(usize::MAX)) {
+            loss.spans = loss.spans.iter().flat_map(|lost| lost.without(span)).collect();
+        }
+        Ok(())
     }
 }
 

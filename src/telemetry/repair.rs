@@ -125,6 +125,14 @@ pub struct ScrubMetrics {
     pub bytes: Counter,
     /// How often the storage engine could not read its own files.
     pub unreadable: Counter,
+    /// Damaged files that the storage engine has salvaged.
+    pub files_damaged: Counter,
+    /// Lost ranges of records that wait to be healed.
+    pub ranges_lost: Gauge<u64, AtomicU64>,
+    /// Those of them that no replica can heal. The readiness of the node depends on this.
+    pub ranges_without_copy: Gauge<u64, AtomicU64>,
+    /// 1 until an operator deletes the folder of a damaged storage. `status` depends on this.
+    pub storage_set_aside: Gauge<u64, AtomicU64>,
     /// Damaged values that are not records.
     pub others_damaged: Counter,
     /// Damaged records that wait to be healed.
@@ -155,6 +163,26 @@ impl ScrubMetrics {
         let others_damaged = counter("others_damaged", "Damaged values that are not records, such as hints");
         let quarantined = counter("records_quarantined", "Damaged records that were set aside");
         let healed = counter("records_healed", "Damaged records healed from the other replicas");
+        let files_damaged =
+            counter("files_damaged", "Damaged files that were replaced by their readable parts");
+        let storage_set_aside = Gauge::default();
+        registry.register(
+            "storage_set_aside",
+            "1 while the data directory has the folder storage.damaged",
+            storage_set_aside.clone(),
+        );
+        let ranges_lost = Gauge::default();
+        registry.register(
+            "ranges_lost",
+            "Ranges of keys that were lost with damaged files, and wait to be healed",
+            ranges_lost.clone(),
+        );
+        let ranges_without_copy = Gauge::default();
+        registry.register(
+            "ranges_without_copy",
+            "Lost ranges of which no other replica has a complete copy",
+            ranges_without_copy.clone(),
+        );
         let damaged = Gauge::default();
         registry.register("records_damaged", "Damaged records that wait to be healed", damaged.clone());
         let not_kept = Gauge::default();
@@ -168,6 +196,10 @@ impl ScrubMetrics {
             entries,
             bytes,
             unreadable,
+            files_damaged,
+            storage_set_aside,
+            ranges_lost,
+            ranges_without_copy,
             others_damaged,
             damaged,
             not_kept,

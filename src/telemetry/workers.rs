@@ -28,13 +28,15 @@ pub enum Work {
     Scrub,
     /// Restores damaged records from other replicas.
     Healing,
+    /// Restores the ranges of keys that were lost with damaged files.
+    LostRanges,
     /// Gives the disk space of deleted records back.
     Compaction,
 }
 
 impl Work {
     /// All kinds, in the order in which they are shown.
-    pub const ALL: [Work; 9] = [
+    pub const ALL: [Work; 10] = [
         Work::AntiEntropy,
         Work::Hints,
         Work::Refill,
@@ -43,6 +45,7 @@ impl Work {
         Work::DroppedKeyspaces,
         Work::Scrub,
         Work::Healing,
+        Work::LostRanges,
         Work::Compaction,
     ];
 
@@ -57,6 +60,7 @@ impl Work {
             Work::DroppedKeyspaces => "dropped keyspaces",
             Work::Scrub => "scrub",
             Work::Healing => "healing",
+            Work::LostRanges => "lost ranges",
             Work::Compaction => "compaction",
         }
     }
@@ -74,18 +78,19 @@ impl Work {
             Work::Tombstones => "tombstones",
             Work::DroppedKeyspaces | Work::Healing => "records",
             Work::Scrub => "partitions",
+            Work::LostRanges => "ranges",
             Work::Compaction => "",
         }
     }
 
     /// Whether the work pauses for longer while the node serves clients.
     fn gives_way(self) -> bool {
-        !matches!(self, Work::Hints | Work::Healing | Work::Compaction)
+        !matches!(self, Work::Hints | Work::Healing | Work::LostRanges | Work::Compaction)
     }
 
     /// Whether the work stores values of other nodes, so that it needs room on the disk.
     fn needs_room(self) -> bool {
-        matches!(self, Work::AntiEntropy | Work::Refill | Work::Copies | Work::Healing)
+        matches!(self, Work::AntiEntropy | Work::Refill | Work::Copies | Work::Healing | Work::LostRanges)
     }
 }
 

@@ -19,8 +19,9 @@ pub fn refill(view: RefillView) -> proto::Refill {
 
 /// Encodes as a message which data a node has found damaged.
 pub fn damage(report: DamageReport) -> proto::Damage {
-    let DamageReport { waiting, quarantined, unreadable } = report;
-    proto::Damage { waiting, quarantined, unreadable }
+    let DamageReport { waiting, quarantined, unreadable, files, lost_ranges, ranges_without_copy, set_aside } =
+        report;
+    proto::Damage { waiting, quarantined, unreadable, files, lost_ranges, ranges_without_copy, set_aside }
 }
 
 /// Encodes as a message how many tombstones are old enough to be purged but still stored.

@@ -176,9 +176,9 @@ impl Node {
         self.wait_for(|_| false);
     }
 
-    /// Waits until the node takes requests. It may still be refilled.
+    /// Waits until the node takes requests. It may still be refilled or healed.
     pub fn wait_serving(&mut self) {
-        self.wait_for(|why| why.starts_with("refilling:"));
+        self.wait_for(|why| why.starts_with("refilling:") || why.starts_with("healing:"));
     }
 
     fn wait_for(&mut self, is_enough: fn(&str) -> bool) {

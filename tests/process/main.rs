@@ -14,6 +14,7 @@
 )]
 
 mod addresses;
+mod aside;
 mod backup;
 mod bad_input;
 mod batch;
@@ -43,6 +44,7 @@ mod late;
 mod library;
 mod load;
 mod logs;
+mod lost;
 mod members;
 mod metrics;
 #[path = "../rooms/mounts.rs"]

@@ -73,7 +73,7 @@ fn all_hold(cluster: &Cluster, count: u32) {
     });
 }
 
-fn stop(node: &mut Node) {
+pub fn stop(node: &mut Node) {
     node.signal(Signal::TERM);
     let status = node.ended(Duration::from_secs(20)).expect("it stops");
     assert!(status.success(), "{status}");
@@ -135,12 +135,12 @@ fn flip_large_values(data: &Path) -> u64 {
     flipped
 }
 
-fn scrubbed(node: &Node, name: &str) -> Result<u64, String> {
+pub fn scrubbed(node: &Node, name: &str) -> Result<u64, String> {
     metric(node, &format!("quoral_scrub_{name}"))
 }
 
 /// What `status` of the first node says about the damage on another node.
-fn shown_by_status(cluster: &Cluster, node: usize) -> Value {
+pub fn shown_by_status(cluster: &Cluster, node: usize) -> Value {
     let (output, _) = cli(&cluster.clients(&[0]), &["status", "-o", "json"]);
     let status: Value =
         serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{}", said(&output)));
@@ -151,7 +151,7 @@ fn quarantine(node: &Node) -> (i32, Value) {
     offline(node, &["inspect", "quarantine"])
 }
 
-fn give_up(node: &Node, arguments: &[&str]) -> (i32, Value) {
+pub fn give_up(node: &Node, arguments: &[&str]) -> (i32, Value) {
     offline(node, &[&["give-up"], arguments].concat())
 }
 
@@ -231,7 +231,7 @@ async fn f29_damaged_records_are_never_served_and_are_healed_by_the_scrub_alone(
     links(&cluster, 0, 1);
     assert_eq!(
         shown_by_status(&cluster, 2),
-        json!({"waiting": damaged, "quarantined": damaged, "unreadable": false})
+        json!({"waiting": damaged, "quarantined": damaged, "unreadable": false, "files": 0, "lost_ranges": 0, "ranges_without_copy": 0, "set_aside": false})
     );
     for keyspace in ["default", "carts"] {
         for at in [0, 2] {
@@ -256,7 +256,7 @@ async fn f29_damaged_records_are_never_served_and_are_healed_by_the_scrub_alone(
     assert_eq!(scrubbed(&cluster.nodes[2], "records_damaged"), Ok(damaged));
     assert_eq!(
         shown_by_status(&cluster, 2),
-        json!({"waiting": damaged, "quarantined": damaged, "unreadable": false})
+        json!({"waiting": damaged, "quarantined": damaged, "unreadable": false, "files": 0, "lost_ranges": 0, "ranges_without_copy": 0, "set_aside": false})
     );
     cluster.nodes[1].start();
     cluster.wait_ready();
@@ -269,7 +269,7 @@ async fn f29_damaged_records_are_never_served_and_are_healed_by_the_scrub_alone(
     });
     assert_eq!(
         shown_by_status(&cluster, 2),
-        json!({"waiting": 0, "quarantined": damaged, "unreadable": false})
+        json!({"waiting": 0, "quarantined": damaged, "unreadable": false, "files": 0, "lost_ranges": 0, "ranges_without_copy": 0, "set_aside": false})
     );
     for name in ["quoral_read_repairs_total", "quoral_repair_records_received_total"] {
         assert_eq!(metric(&cluster.nodes[2], name), Ok(0), "{name}");

@@ -25,6 +25,7 @@ mod history;
 mod keyspaces;
 mod layouts;
 mod log;
+mod lost;
 mod nemesis;
 mod net;
 mod operator;

@@ -112,6 +112,7 @@ fn operation(operation: proto::Operation) {
         Some(Asked::CompareLists(compare, _)) => again!(CompareLists, compare),
         Some(Asked::FetchRecords(fetch, _)) => again!(FetchRecords, fetch),
         Some(Asked::TransferRecords(wanted, _)) => again!(TransferRecords, wanted),
+        Some(Asked::Salvage(wanted, _)) => again!(Salvage, wanted),
         Some(Asked::Copies(asked, _)) => again!(Copies, asked),
         Some(Asked::HoldDead(dead, _)) => {
             let is_record = |doomed: &DeadRecord| schema::split_record_key(&doomed.storage_key).is_some();

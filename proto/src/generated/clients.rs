@@ -1809,6 +1809,18 @@ pub struct Damage {
     /// be healed in place: the disk has to be replaced.
     #[prost(bool, tag = "3")]
     pub unreadable: bool,
+    /// Damaged files that the storage engine has replaced by their readable parts since the node was started.
+    #[prost(uint64, tag = "4")]
+    pub files: u64,
+    /// Ranges of keys that were lost with such files, and are not restored from the other replicas yet.
+    #[prost(uint64, tag = "5")]
+    pub lost_ranges: u64,
+    /// Those of the lost ranges of which no other replica has a complete copy (`give-up`).
+    #[prost(uint64, tag = "6")]
+    pub ranges_without_copy: u64,
+    /// Whether the node has replaced a damaged storage, and its data directory still has the folder `storage.damaged`.
+    #[prost(bool, tag = "7")]
+    pub set_aside: bool,
 }
 /// Tombstones and expired values that are old enough to be purged. A node reports those of the partitions of
 /// which it is the first home replica.

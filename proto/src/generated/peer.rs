@@ -393,6 +393,18 @@ pub struct TransferRecords {
     pub records: u32,
     #[prost(uint32, tag = "4")]
     pub bytes: u32,
+    /// The caller has lost these keys with a damaged file. The answering node then ignores `after` and the limits, and
+    /// gives what it can surely read, even while it is refilled or has lost some of these keys too.
+    #[prost(message, optional, tag = "5")]
+    pub salvage: ::core::option::Option<KeySpan>,
+}
+/// The storage keys from `start` up to, but without, `end`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeySpan {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub start: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub end: ::prost::bytes::Bytes,
 }
 /// A Merkle tree: a keyspace in one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -762,6 +774,12 @@ pub struct Transferred {
     /// If the keyspace has a feed: where the journal of the answering node ended after the page was read.
     #[prost(bytes = "bytes", tag = "5")]
     pub journal_end: ::prost::bytes::Bytes,
+    /// Only for a salvage, in place of `last` and `more`: the keys that the page speaks of.
+    #[prost(message, optional, tag = "6")]
+    pub covered: ::core::option::Option<KeySpan>,
+    /// Only for a salvage: the answering node may have acknowledged writes of these keys that the page lacks.
+    #[prost(bool, tag = "7")]
+    pub partial: bool,
 }
 /// How complete a node's copy of one tree is (see src/ring/transition/place.rs). Versions are those of the cluster map;
 /// 0 means that there is none.
@@ -979,6 +997,9 @@ pub struct PullMapRequest {
     /// the map.
     #[prost(uint32, tag = "2")]
     pub release_level: u32,
+    /// Set by a node with a damaged storage, which can't greet (src/ring/aside.rs).
+    #[prost(bool, tag = "3")]
+    pub ask_completeness: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PullMapResponse {
@@ -988,6 +1009,12 @@ pub struct PullMapResponse {
     /// The name of the cluster. Empty if the answering node does not know it.
     #[prost(string, tag = "2")]
     pub cluster_name: ::prost::alloc::string::String,
+    /// The answering node. Empty without ask_completeness, and from releases below level 7.
+    #[prost(string, tag = "3")]
+    pub node_id: ::prost::alloc::string::String,
+    /// Why that node may lack data. Empty if it is complete.
+    #[prost(string, tag = "4")]
+    pub incomplete: ::prost::alloc::string::String,
 }
 /// See src/ring/decree.rs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

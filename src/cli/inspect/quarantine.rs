@@ -1,7 +1,6 @@
 //! `inspect quarantine`: the damaged records that a stopped node has set aside. `inspect` describes the JSON.
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -13,6 +12,7 @@ use crate::cli::columns;
 use crate::cli::explain::key_text;
 use crate::cli::global::Global;
 use crate::cli::output::{self, CliError, CliResult, Exit, note};
+use crate::replica::lost;
 use crate::replica::quarantine::{self, QuarantineEntry};
 use crate::replica::stored;
 use crate::storage::schema;
@@ -85,14 +85,11 @@ impl Shown {
 /// The number of damaged records that did not fit into the quarantine. To count them, this function reads all
 /// records.
 fn not_kept(offline: &Offline, kept: &BTreeSet<Vec<u8>>) -> Result<usize, CliError> {
-    let from = [schema::RECORD_TAG];
-    let to = [schema::RECORD_TAG + 1];
     let mut count = 0;
-    let read =
-        offline.storage.scan(Bound::Included(&from), Bound::Excluded(&to), false, &mut |key, value| {
-            count += usize::from(stored::decode(key, value).is_err() && !kept.contains(key));
-            true
-        });
+    let read = lost::scan_around(&*offline.storage, &lost::all_records(), &mut |key, value| {
+        count += usize::from(stored::decode(key, value).is_err() && !kept.contains(key));
+        true
+    });
     read.map_err(|error| storage_error(&error))?;
     Ok(count)
 }

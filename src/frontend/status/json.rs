@@ -109,6 +109,10 @@ pub fn to_json(status: &proto::StatusResponse, with_partitions: bool) -> Value {
                 "waiting": damage.waiting,
                 "quarantined": damage.quarantined,
                 "unreadable": damage.unreadable,
+                "files": damage.files,
+                "lost_ranges": damage.lost_ranges,
+                "ranges_without_copy": damage.ranges_without_copy,
+                "set_aside": damage.set_aside,
             })),
             "security": node.security.as_ref().map(security),
             "tombstones": node.tombstones.as_ref().map(|due| json!({

@@ -190,11 +190,48 @@ fn damage_lines(node: &proto::NodeStatus) -> String {
             );
         }
     }
+    text += &lost_lines(name, damage);
+    if damage.set_aside {
+        _ = writeln!(
+            text,
+            "{name} has set a damaged storage aside. Check its disk, and delete storage.damaged in its data directory \
+             when the node is ready"
+        );
+    }
     if damage.unreadable {
         _ = writeln!(
             text,
             "{name} can't read some of its files, and can't heal them: replace its disk, see \"A disk is \
              damaged\" in docs/trouble.md"
+        );
+    }
+    text
+}
+
+/// The lines about damaged files that the node has salvaged, and about the keys that were lost with them.
+fn lost_lines(name: &str, damage: &proto::Damage) -> String {
+    let ranges = |count| words::count(count, "range", "ranges");
+    let mut text = String::new();
+    if damage.files > 0 && damage.lost_ranges == 0 && damage.waiting == 0 {
+        _ = writeln!(
+            text,
+            "{name} has healed {}",
+            words::count(damage.files, "damaged file", "damaged files")
+        );
+    }
+    if damage.lost_ranges > damage.ranges_without_copy {
+        _ = writeln!(
+            text,
+            "{name} has lost {} of keys with a damaged file. Healing needs all other replicas: stop no node",
+            ranges(damage.lost_ranges - damage.ranges_without_copy)
+        );
+    }
+    if damage.ranges_without_copy > 0 {
+        _ = writeln!(
+            text,
+            "{name} has lost {} of keys of which no other replica is complete, so requests for them fail: use \
+             `quoral give-up`, see \"A disk is damaged\" in docs/trouble.md",
+            ranges(damage.ranges_without_copy)
         );
     }
     text
@@ -282,7 +319,7 @@ mod tests {
     fn damage_is_shown() {
         let node = |waiting, quarantined, unreadable| proto::NodeStatus {
             name: "n3".into(),
-            damage: Some(proto::Damage { waiting, quarantined, unreadable }),
+            damage: Some(proto::Damage { waiting, quarantined, unreadable, ..Default::default() }),
             ..proto::NodeStatus::default()
         };
         assert_eq!(damage_lines(&proto::NodeStatus::default()), "", "a node that does not answer");
@@ -295,7 +332,7 @@ mod tests {
                      are up\nn3 can't read";
         assert!(text.contains(waits), "{text}");
         let json = to_json(&status, false);
-        let expected = json!({"waiting": 2, "quarantined": 7, "unreadable": true});
+        let expected = json!({"waiting": 2, "quarantined": 7, "unreadable": true, "files": 0, "lost_ranges": 0, "ranges_without_copy": 0, "set_aside": false});
         assert_eq!((&json["nodes"][0]["damage"], &json["nodes"][1]["damage"]), (&expected, &Value::Null));
     }
 

@@ -209,6 +209,7 @@ impl Core {
     /// The jobs that find and heal damaged records.
     pub fn scrubber(&self, config: &Config) -> Arc<Scrubber> {
         let parts = scrub::ScrubParts {
+            message_age: self.message_age,
             consensus: self.consensus.clone(),
             me: self.me.node,
             map: self.maps.watch(),

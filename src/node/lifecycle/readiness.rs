@@ -23,7 +23,7 @@ use crate::telemetry::metrics::Metrics;
 
 /// The answer of a node that takes requests, but has lost its disk, begins with this.
 pub const REFILLING: &str = "refilling: it has lost its disk";
-/// How often a node that is not ready looks whether its copies are complete.
+/// How often a node looks whether its copies are complete. Damage can change that at any time.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
 
 /// Answers health checks and requests for metrics.
@@ -52,6 +52,13 @@ impl Ready {
         }
         if self.maps.refill.is_filling() {
             return Some(format!("{REFILLING}, and not all of its partitions count in reads yet"));
+        }
+        // A range that no replica can heal does not count. A load balancer would keep clients from all other keys too, for ever.
+        if self.maps.committer.lost().len() as u64 > self.metrics.scrub.ranges_without_copy.get() {
+            return Some(
+                "healing: it has lost records with a damaged file, and gets them from the other replicas"
+                    .into(),
+            );
         }
         // If another voter died now, the cluster might be unable to remove it.
         if !self.maps.votes() && !self.maps.refill.is_vote_given_up() {
@@ -90,7 +97,7 @@ impl Ready {
                 changed = unreached.changed() => changed,
                 changed = maps.changed() => changed,
                 changed = contacts.changed() => changed,
-                () = tokio::time::sleep(LOOK_AGAIN), if !is_ready => Ok(()),
+                () = tokio::time::sleep(LOOK_AGAIN) => Ok(()),
             };
             if changed.is_err() {
                 return;

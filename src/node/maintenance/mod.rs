@@ -4,6 +4,7 @@
 //!   replica that missed the delete could bring the old value back.
 //! - [`keyspaces`] deletes the records of dropped keyspaces.
 //! - [`scrub`] reads all records to find damaged ones, and heals them from the other replicas.
+//! - [`lost`] heals the ranges of records that were lost with a damaged file.
 //! - [`request_ids`] deletes the remembered outcomes of old requests.
 //!
 //! The first three read through the whole storage or a large part of it. So they work in small steps with a
@@ -17,6 +18,7 @@
 pub mod cas_purge;
 pub mod journals;
 pub mod keyspaces;
+pub mod lost;
 pub mod request_ids;
 pub mod scrub;
 pub mod tombstones;

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Notify, OnceCell, mpsc, watch};
@@ -63,15 +64,19 @@ pub struct ScrubParts {
     pub metrics: Arc<Metrics>,
     /// Where long work runs.
     pub mode: CommitMode,
+    /// The greatest age of a page that may still be stored.
+    pub message_age: Duration,
 }
 
 /// Looks for damaged records, and heals them.
 pub struct Scrubber {
-    parts: ScrubParts,
+    pub(super) parts: ScrubParts,
     interval: Duration,
     rate: u64,
     /// Is notified when an operator wants a pass now.
     wanted: Notify,
+    /// How many files were salvaged before the last pass came to its first key.
+    files_covered: AtomicU64,
 }
 
 fn number(count: usize) -> u64 {
@@ -82,7 +87,20 @@ fn number(count: usize) -> u64 {
 pub fn damage(committer: &Committer, metrics: &Metrics) -> DamageReport {
     let (waiting, quarantined) = committer.damaged();
     let unreadable = metrics.scrub.unreadable.get() > 0;
-    DamageReport { waiting: number(waiting), quarantined: number(quarantined), unreadable }
+    let lost_ranges = number(committer.lost().len());
+    DamageReport {
+        waiting: number(waiting),
+        quarantined: number(quarantined),
+        unreadable,
+        set_aside: metrics.scrub.storage_set_aside.get() > 0,
+        files: damaged_files(committer),
+        lost_ranges,
+        ranges_without_copy: metrics.scrub.ranges_without_copy.get().min(lost_ranges),
+    }
+}
+
+fn damaged_files(committer: &Committer) -> u64 {
+    committer.storage().upkeep().map_or(0, |upkeep| upkeep.damaged_files())
 }
 
 /// The result of an attempt to heal a record.
@@ -100,7 +118,13 @@ impl Scrubber {
     /// The jobs of a node.
     pub fn new(parts: ScrubParts, config: &RepairConfig) -> Scrubber {
         let interval = Duration::from_millis(config.scrub_interval_ms);
-        Scrubber { parts, interval, rate: config.scrub_rate_bytes, wanted: Notify::new() }
+        Scrubber {
+            parts,
+            interval,
+            rate: config.scrub_rate_bytes,
+            wanted: Notify::new(),
+            files_covered: AtomicU64::new(0),
+        }
     }
 
     /// Begins a pass of the scrub now, unless there is one already. Returns an error if the scrub is switched off.
@@ -114,13 +138,30 @@ impl Scrubber {
         Ok(())
     }
 
+    /// Reports the files that the engine has salvaged. A pass must follow, because only a read finds the large values that they lost.
+    pub(super) fn follow_damaged_files(&self) {
+        let files = damaged_files(&self.parts.committer);
+        let counted = &self.parts.metrics.scrub.files_damaged;
+        if files > counted.get() {
+            counted.inc_by(files - counted.get());
+            tracing::error!(
+                files,
+                "the storage engine has found damaged files, and has kept what can be read"
+            );
+        }
+        if files > self.files_covered.load(Ordering::Relaxed) {
+            // An operator who has switched the scrub off wants no pass.
+            let _ = self.begin();
+        }
+    }
+
     /// Shows to operators how far a pass is that goes on at this key.
     fn show_progress(&self, from: &[u8]) {
         let all = self.parts.map.borrow().partitions.count();
         // The records come first, in the order of their partitions.
         let done = match schema::split_range(from) {
             Some((partition, _)) => u32::from(partition.0),
-            None if from.is_empty() => 0,
+            None if from.first().is_none_or(|tag| *tag <= schema::RECORD_TAG) => 0,
             None => all,
         };
         self.parts.metrics.workers.running(Work::Scrub, done.into(), all.saturating_sub(done).into());
@@ -174,8 +215,12 @@ impl Scrubber {
     /// Reads the next part of the storage.
     async fn read(&self, from: Vec<u8>) -> pace::Event {
         let committer = self.parts.committer.clone();
+        let is_in_files = scrub::is_in_files(&from);
         match self.parts.mode.run_apart(move || scrub::step(committer.storage(), &from)).await {
             Some(Ok(done)) => {
+                if is_in_files {
+                    self.files_covered.store(damaged_files(&self.parts.committer), Ordering::Relaxed);
+                }
                 self.note(&done);
                 let is_busy = self.parts.admission.is_busy();
                 pace::Event::Read { bytes: done.bytes, next: done.next, is_busy }

@@ -2,7 +2,8 @@
 //!
 //! Rules:
 //! 1. A node gives only records of trees that it owns and that are complete on it. While it is refilled itself, it
-//!    refuses, so that the other node asks a better source.
+//!    refuses, so that the other node asks a better source. Only for a lost range does it give a partial page
+//!    (`src/replica/salvage.rs`).
 //! 2. A page is sent when everything in it is durable here.
 //! 3. Only a few pages are read at a time, because reading them slows down clients. Other questions wait.
 
@@ -15,9 +16,13 @@ use crate::node::cluster::ownership::check_tree;
 use crate::node::host::env::CommitMode;
 use crate::node::peers::links::Links;
 use crate::node::store::Committer;
+use crate::replica::places::Condition;
 use crate::replica::refill::{REFILLING, Refill};
+use crate::replica::salvage::{self, SalvagePage};
 use crate::replica::transfer;
 use crate::ring::layout::ClusterMap;
+use crate::ring::transition::owners_version::OwnersVersion;
+use crate::rpc::messages::salvage::Salvage;
 use crate::rpc::messages::transfer::{TransferRecords, Transferred};
 use crate::rpc::messages::{PeerRefusal, Reason, Reply};
 use crate::types::limits::TRANSFERS_OF_SOURCE;
@@ -60,6 +65,46 @@ impl Source {
         }
         let source = self.clone();
         tokio::spawn(async move { reply.finish(source.read(question).await) });
+    }
+
+    /// Answers a question for a page of a lost range.
+    pub fn salvage(
+        self: &Arc<Source>,
+        owners: Option<OwnersVersion>,
+        question: Salvage,
+        reply: Reply<Salvage>,
+    ) {
+        let Some(owners) = owners else {
+            return reply.refuse(PeerRefusal::bad_request("owners: a salvage must name them"));
+        };
+        let source = self.clone();
+        tokio::spawn(async move { reply.finish(source.read_salvage(owners, question).await) });
+    }
+
+    async fn read_salvage(
+        &self,
+        owners: OwnersVersion,
+        question: Salvage,
+    ) -> Result<SalvagePage, PeerRefusal> {
+        let Salvage { tree, span } = question;
+        let storage_failed = || PeerRefusal::storage("the records can't be read");
+        let is_complete = || {
+            let checked = self.committer.with_places(|places| {
+                places.check(Condition::Agrees(tree, owners)).map(|()| places.report(tree).is_complete)
+            });
+            checked
+                .map(|is_complete| is_complete && !self.refill.lacks(tree))
+                .map_err(|refusal| PeerRefusal::new(Reason::NotServing, refusal.to_string()))
+        };
+        let _turn = self.turns.acquire().await.map_err(|_| storage_failed())?;
+        let was_complete = is_complete()?;
+        let committer = self.committer.clone();
+        let read = self.mode.run_apart(move || salvage::page(committer.storage(), &span)).await;
+        let mut page =
+            read.ok_or_else(storage_failed)?.map_err(|error| PeerRefusal::storage(error.to_string()))?;
+        // The owners may have changed during the read, and this node may have deleted its copy.
+        page.is_partial |= !(is_complete()? && was_complete);
+        self.committer.once_all_synced(page).wait().await.map_err(|_| storage_failed())
     }
 
     async fn read(&self, question: TransferRecords) -> Result<Transferred, PeerRefusal> {

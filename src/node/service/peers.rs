@@ -32,6 +32,7 @@ use crate::node::cluster::ownership::{Ownership, Role};
 use crate::node::peers::hello::{Handshakes, OTHER_FOUNDING};
 use crate::node::rebalance::source::Source;
 use crate::node::requests::Coordinator;
+use crate::ring::aside::Completeness;
 use crate::ring::decree;
 use crate::ring::history::staged;
 use crate::ring::layout::ClusterMap;
@@ -221,6 +222,7 @@ impl Peers {
                 Ok(()) => self.source.answer(&self.maps.current(), question, reply),
                 Err(refusal) => self.refuse(reply, refusal),
             },
+            Asked::Salvage(question, reply) => self.source.salvage(from.owners, question, reply),
             Asked::Copies(question, reply) => reply.send(replica.copies(&question)),
             Asked::HoldDead(question, reply) => replica.hold_dead(from, question, reply),
             Asked::PurgeDead(question, reply) => replica.purge_dead(from, question, reply),
@@ -320,6 +322,22 @@ impl PeerHandler for Peers {
 
     fn cluster_name(&self) -> String {
         self.cluster_name.clone()
+    }
+
+    fn completeness(&self) -> (NodeId, Completeness) {
+        let committer = &self.coordinator.committer;
+        let has_lost = committer.storage().upkeep().is_some_and(|upkeep| !upkeep.lost().is_empty());
+        let is_unreadable = self.coordinator.metrics.scrub.unreadable.get() > 0;
+        let problems = [
+            (!self.is_admitted.load(Ordering::Acquire), "is starting"),
+            (self.maps.refill.is_filling(), "is being refilled"),
+            (!self.maps.votes(), "has a new disk and does not vote yet"),
+            (committer.with_places(|places| places.has_gaps()), "has missed a change of owners"),
+            (has_lost || is_unreadable || committer.has_failed(), "has damaged files"),
+            (committer.damaged().0 > 0, "has damaged records"),
+        ];
+        let problem = problems.into_iter().find(|(applies, _)| *applies);
+        (self.coordinator.me, problem.map_or(Ok(()), |(_, why)| Err(why.into())))
     }
 
     fn decree(&self, decree: Decree) -> BoxFuture<'_, Result<decree::Reply, PeerRefusal>> {

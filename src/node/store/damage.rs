@@ -20,6 +20,7 @@ use super::Committer;
 use super::job::{Job, Restored};
 use super::withheld::OwnVersions;
 use super::writer::{Writer, load_cause, lock, mint_cause};
+use crate::replica::lost;
 use crate::replica::mint::{self, Mint, Minted};
 use crate::replica::quarantine::{self, Healing};
 use crate::replica::stored::{self, LoadError, Slot};
@@ -68,11 +69,17 @@ impl Committer {
 
     /// The Merkle trees that have records which wait to be healed.
     pub fn damaged_trees(&self) -> BTreeSet<TreeId> {
+        let map = self.writer().map.borrow().clone();
+        let ranges = self.lost();
+        let of_ranges =
+            ranges.iter().flat_map(|range| lost::trees_in(&map, &range.span)).map(|(tree, _)| tree);
+        let mut trees: BTreeSet<TreeId> = of_ranges.collect();
         let quarantine = lock(&self.writer().quarantine);
         let tree = |key: &Vec<u8>| {
             schema::split_range(key).map(|(partition, keyspace)| TreeId { partition, keyspace })
         };
-        quarantine.waiting().iter().filter_map(tree).collect()
+        trees.extend(quarantine.waiting().iter().filter_map(tree));
+        trees
     }
 
     /// How many records wait to be healed, and how many are in quarantine.

@@ -1,5 +1,6 @@
 //! The jobs of the commit thread.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use crate::replica::requests::RememberedRequest;
 use crate::ring::layout::ClusterMap;
 use crate::ring::transition::place;
 use crate::ring::transition::stake::Refusal;
+use crate::storage::span::Span;
 use crate::storage::{Batch, Write, schema};
 use crate::tombstone::due::DeadRecord;
 use crate::types::error::Cause;
@@ -70,7 +72,7 @@ pub enum Job {
     Write(Batch, Done<()>),
     /// Add a gap to the journal of the keyspace, if it has a feed.
     Gap(KeyspaceId, Gap, Done<()>),
-    /// Continue to rebuild and store the Merkle trees. With `true`, store all that can be stored.
+    /// Continue to store the Merkle trees. With `true`, store all that can be stored.
     Tend(bool, Done<Health>),
     /// Delete dead records that all home replicas have, except those that have changed since. The result is
     /// how many were deleted.
@@ -81,6 +83,8 @@ pub enum Job {
     SetAside(Vec<u8>, Done<bool>),
     /// Restore a damaged record from the records of the other replicas.
     Restore(Vec<u8>, Vec<Record>, Done<Restored>),
+    /// Restore or delete some keys of a lost range.
+    Mend(Arc<Mending>, Done<()>),
     /// Follow a newer cluster map, which the batch stores. All jobs before this one were checked against the older
     /// map.
     Follow(Arc<ClusterMap>, Batch, Done<()>),
@@ -100,6 +104,18 @@ pub enum Restored {
     NotDamaged,
     /// It can't be restored yet.
     Waits,
+}
+
+/// Some keys of a stretch of a lost range (`src/node/store/lost.rs`).
+pub struct Mending {
+    /// The whole stretch.
+    pub span: Span,
+    /// Each storage key with the merge of the other replicas' records, if they have any.
+    pub keys: Vec<(Vec<u8>, Option<Record>)>,
+    /// The job is refused if the stretch has a loss with another id.
+    pub known: BTreeSet<u64>,
+    /// The job is refused after this time.
+    pub until: Mono,
 }
 
 /// Why a record was sent to this node.
@@ -210,6 +226,7 @@ pub fn refuse(job: Job, cause: Cause) {
         Job::Purge(_, done) => done(Err(cause)),
         Job::Forget(_, done) => done(Err(cause)),
         Job::SetAside(_, done) => done(Err(cause)),
+        Job::Mend(_, done) => done(Err(cause)),
         Job::Restore(_, _, done) => done(Err(cause)),
         Job::Follow(_, _, done) => done(Err(cause)),
         Job::Place(_, _, done) => done(Err(cause)),
@@ -254,6 +271,10 @@ pub fn check(job: &Job) {
                 "a page has a record of another tree"
             );
         }
+        Job::Mend(mending, _) => assert!(
+            mending.keys.iter().all(|(key, _)| is_record(key) && mending.span.contains(key)),
+            "a record is replaced whose region of the Merkle tree is not rebuilt"
+        ),
         Job::If(_, job) => check(job),
         Job::Tend(..)
         | Job::Follow(..)
@@ -271,6 +292,7 @@ pub fn stamp_of(job: &Job) -> Option<Stamp> {
         Job::Accept(vote, _) => Some(vote.version.register.stamp),
         Job::Page(page, ..) => page.records.iter().map(|incoming| incoming.record.stamp()).max(),
         Job::Restore(_, held, _) => held.iter().map(Record::stamp).max(),
+        Job::Mend(mending, _) => mending.keys.iter().flat_map(|(_, record)| record).map(Record::stamp).max(),
         Job::If(_, job) => stamp_of(job),
         Job::Mint(..) | Job::Write(..) | Job::Tend(..) | Job::Purge(..) | Job::SetAside(..) => None,
         Job::Follow(..) | Job::Place(..) | Job::Forget(..) | Job::BoundPromises(..) | Job::Gap(..) => None,
@@ -287,7 +309,7 @@ pub fn dropped_keyspace(job: &Job, map: &ClusterMap) -> Option<KeyspaceId> {
         Job::Mint(write, ..) => &write.storage_key,
         Job::Apply(incoming, _) => &incoming.storage_key,
         Job::Accept(vote, _) => &vote.storage_key,
-        Job::SetAside(..) | Job::Restore(..) => return None,
+        Job::SetAside(..) | Job::Restore(..) | Job::Mend(..) => return None,
         Job::Write(..) | Job::Tend(..) | Job::Purge(..) => return None,
         Job::Follow(..) | Job::Place(..) | Job::Forget(..) | Job::BoundPromises(..) | Job::Gap(..) => {
             return None;

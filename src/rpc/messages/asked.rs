@@ -8,6 +8,7 @@ use super::history::AskHistory;
 use super::owners::AskCopies;
 use super::question::{AnswerSlot, PeerRefusal, Question, Reply};
 use super::records::{self, Fetch, FindRequest, Store};
+use super::salvage::Salvage;
 use super::status::{AskHints, AskStanding, AskWorkers, Ping, RunRepair};
 use super::tombstones::{self, HoldDead, PurgeDead};
 use super::top::AskTop;
@@ -32,6 +33,7 @@ pub enum Asked {
     CompareLists(CompareLists, Reply<CompareLists>),
     FetchRecords(FetchRecords, Reply<FetchRecords>),
     TransferRecords(TransferRecords, Reply<TransferRecords>),
+    Salvage(Salvage, Reply<Salvage>),
     Copies(AskCopies, Reply<AskCopies>),
     HoldDead(HoldDead, Reply<HoldDead>),
     PurgeDead(PurgeDead, Reply<PurgeDead>),
@@ -118,6 +120,9 @@ impl Asked {
             }
             operation::Kind::FetchItems(items) => {
                 accept(FetchRecords::read(keyspace, &items), slot, Asked::FetchRecords)
+            }
+            operation::Kind::TransferRecords(wanted) if wanted.salvage.is_some() => {
+                accept(Salvage::read(keyspace, wanted), slot, Asked::Salvage)
             }
             operation::Kind::TransferRecords(wanted) => {
                 accept(TransferRecords::read(keyspace, wanted), slot, Asked::TransferRecords)

@@ -9,6 +9,7 @@
 //! - [`trees`]: compare Merkle trees, fetch records by their fingerprints.
 //! - [`owners`]: the version of the owners that a question is based on, and how complete the copies of a node are.
 //! - [`transfer`]: copy all records of a tree, page by page.
+//! - [`salvage`]: get back the records of a lost range.
 //! - [`tombstones`]: confirm and purge dead records.
 //! - [`forward`]: run the write of a client.
 //! - [`disk`]: how much space the disk of a node has.
@@ -28,6 +29,7 @@ pub mod maps;
 pub mod owners;
 pub mod question;
 pub mod records;
+pub mod salvage;
 pub mod status;
 pub mod tombstones;
 pub mod top;

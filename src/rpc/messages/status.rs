@@ -298,6 +298,10 @@ impl Question for AskStanding {
             waiting: damage.waiting,
             quarantined: damage.quarantined,
             unreadable: damage.unreadable,
+            set_aside: damage.set_aside,
+            files: damage.files,
+            lost_ranges: damage.lost_ranges,
+            ranges_without_copy: damage.ranges_without_copy,
         };
         let tombstones = |due: proto::DueTombstones| {
             let of = |of: &proto::TombstonesFor| Some((of.node_id.parse().ok()?, of.tombstones));

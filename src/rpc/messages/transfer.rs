@@ -58,6 +58,7 @@ impl Question for TransferRecords {
             after: self.after.into(),
             records: u32::try_from(self.records).unwrap_or(u32::MAX),
             bytes: u32::try_from(self.bytes).unwrap_or(u32::MAX),
+            salvage: None,
         };
         on_keyspace(self.tree.keyspace, operation::Kind::TransferRecords(wanted))
     }
@@ -70,11 +71,13 @@ impl Question for TransferRecords {
             more,
             busy: answer.is_busy,
             journal_end: answer.pointer.map(|pointer| super::cas::encode(&pointer)).unwrap_or_default(),
+            ..Default::default()
         })
     }
 
     fn read_answer((): (), answer: answer::Kind) -> Option<Transferred> {
-        let answer::Kind::Transferred(proto::Transferred { entries, last, more, busy, journal_end }) = answer
+        let answer::Kind::Transferred(proto::Transferred { entries, last, more, busy, journal_end, .. }) =
+            answer
         else {
             return None;
         };

@@ -16,6 +16,7 @@ mod feed;
 mod founding;
 mod owners;
 mod quorum;
+mod range;
 mod rebalance;
 mod replay;
 
@@ -130,7 +131,7 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 24] = [
+const MACHINES: [(&str, Begin); 25] = [
     ("put", quorum::put),
     ("read", quorum::read),
     ("forward", quorum::forward),
@@ -140,6 +141,7 @@ const MACHINES: [(&str, Begin); 24] = [
     ("exchange", background::exchange),
     ("pass", background::pass),
     ("heal", background::heal),
+    ("range", range::range),
     ("scrub", background::scrub),
     ("reap", background::reap),
     ("place", owners::place),

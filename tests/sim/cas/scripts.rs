@@ -251,6 +251,21 @@ fn a_damaged_record_is_healed_only_with_all_other_replicas() {
     });
 }
 
+#[test]
+fn a_lost_range_is_healed_only_with_all_other_replicas_and_has_no_votes() {
+    play(|stage, [a, b, c]| {
+        stage.leave_behind([a, b, c]);
+        stage.stop(&[b]);
+        stage.cluster.hosts[a].storage.lose(&quoral::replica::lost::all_records(), Vec::new());
+        assert!(stage.ask(a, request(Get)).is_error());
+        stage.start(&[b]);
+        crate::lost::until_healed(&mut stage.cluster);
+        assert!(!stage.record(a, KEY).unwrap().cas().unwrap().is_vote);
+        stage.stop(&[b]);
+        assert_eq!(stage.read(c), Some(2));
+    });
+}
+
 /// The only replica that still has the last write can't be reached while the empty one is asked.
 fn lose_a_disk(stage: &mut Stage, [a, b, c]: Homes) {
     stage.leave_behind([a, b, c]);

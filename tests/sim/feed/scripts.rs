@@ -112,6 +112,20 @@ fn play(script: fn(u64, Option<Canary>) -> Verdict, canaries: &[Canary]) {
 }
 
 #[test]
+fn a_lost_range_ends_no_stream() {
+    let script = |seed, canary| {
+        let mut scene = Scene::new(seed, Upkeep::USUAL, JOURNAL_BYTES, canary);
+        scene.watch(Watcher::default());
+        scene.write(0, Deed::Put, 0..20, 3);
+        scene.stage.cluster.hosts[2].storage.lose(&quoral::replica::lost::all_records(), Vec::new());
+        scene.write(0, Deed::Put, 10..30, 2);
+        crate::lost::until_healed(&mut scene.stage.cluster);
+        scene.judge()
+    };
+    play(script, &[]);
+}
+
+#[test]
 fn an_operators_work_ends_no_stream_and_repeats_under_one_percent() {
     const RECORDS: usize = 600;
     let script = |seed, canary| {

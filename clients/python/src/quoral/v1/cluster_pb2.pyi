@@ -200,14 +200,22 @@ class Refill(_message.Message):
     def __init__(self, trees: _Optional[int] = ..., done: _Optional[int] = ..., records: _Optional[int] = ..., waits_for: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Damage(_message.Message):
-    __slots__ = ("waiting", "quarantined", "unreadable")
+    __slots__ = ("waiting", "quarantined", "unreadable", "files", "lost_ranges", "ranges_without_copy", "set_aside")
     WAITING_FIELD_NUMBER: _ClassVar[int]
     QUARANTINED_FIELD_NUMBER: _ClassVar[int]
     UNREADABLE_FIELD_NUMBER: _ClassVar[int]
+    FILES_FIELD_NUMBER: _ClassVar[int]
+    LOST_RANGES_FIELD_NUMBER: _ClassVar[int]
+    RANGES_WITHOUT_COPY_FIELD_NUMBER: _ClassVar[int]
+    SET_ASIDE_FIELD_NUMBER: _ClassVar[int]
     waiting: int
     quarantined: int
     unreadable: bool
-    def __init__(self, waiting: _Optional[int] = ..., quarantined: _Optional[int] = ..., unreadable: bool = ...) -> None: ...
+    files: int
+    lost_ranges: int
+    ranges_without_copy: int
+    set_aside: bool
+    def __init__(self, waiting: _Optional[int] = ..., quarantined: _Optional[int] = ..., unreadable: bool = ..., files: _Optional[int] = ..., lost_ranges: _Optional[int] = ..., ranges_without_copy: _Optional[int] = ..., set_aside: bool = ...) -> None: ...
 
 class DueTombstones(_message.Message):
     __slots__ = ("waiting", "waits_for")

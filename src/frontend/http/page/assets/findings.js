@@ -86,8 +86,11 @@ function ofNodes(data) {
 function ofDisks(data) {
   const { status: { nodes }, notes, details } = data;
   const crowded = nodes.filter((node) => !node.disk_full && isCrowded(data, node));
-  const damaged = nodes.filter((node) => node.damage?.waiting || node.damage?.unreadable);
-  const mend = damaged.some((node) => node.damage?.unreadable) ? "Replace the disk." : "Start all nodes, and the records heal.";
+  const damaged = nodes.filter((node) => node.damage?.waiting || node.damage?.unreadable || node.damage?.lost_ranges);
+  const heal = damaged.some((node) => node.damage?.ranges_without_copy)
+    ? "No replica has all of these keys. Give them up, and restore them from a backup."
+    : "Start all nodes, and the records heal.";
+  const mend = damaged.some((node) => node.damage?.unreadable) ? "Replace the disk." : heal;
   const makeRoom = "Make room: drop a keyspace, delete keys, or remove other files.";
   return [
     notes.full_disks && {

@@ -23,7 +23,7 @@ export function stateOf(data, node) {
   if (node.disk_full) return ["bad", "disk full"];
   if (node.problem) return ["warn", "not serving"];
   if (node.state === "suspect") return ["warn", "suspect"];
-  if (node.damage?.unreadable || node.damage?.waiting) return ["warn", "damaged"];
+  if (node.damage?.unreadable || node.damage?.waiting || node.damage?.lost_ranges) return ["warn", "damaged"];
   if (isCrowded(data, node)) return ["warn", "low on disk"];
   if (node.refill) return ["busy", "refilling"];
   if (node.hints || node.incomplete_partitions) return ["busy", "catching up"];

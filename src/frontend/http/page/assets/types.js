@@ -53,7 +53,7 @@
  * @property {string} durability
  * @property {number | null} proved_ms
  * @property {{trees: number, done: number} | null} refill
- * @property {{waiting: number, unreadable: boolean} | null} damage
+ * @property {{waiting: number, unreadable: boolean, lost_ranges: number, ranges_without_copy: number} | null} damage
  * @property {{mode: string} | null} security
  */
 
