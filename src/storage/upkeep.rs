@@ -10,7 +10,7 @@
 //! 2. Writes succeed, and make their keys readable for good.
 //! 3. A scan fails as [`StorageError::Lost`] when it comes to the range.
 
-use super::StorageError;
+use super::error::StorageError;
 use super::span::Span;
 
 /// Keys of which some writes are lost. Ranges of different losses may overlap.

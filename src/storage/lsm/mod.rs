@@ -167,11 +167,11 @@ impl Lsm {
 
 impl Engine for Lsm {
     fn read(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        self.rows.get(key, || self.tree.snapshot().get(&Wanted::new(key)))
+        self.rows.get(key, || self.get(&Wanted::new(key)))
     }
 
     fn read_cached(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        self.rows.get(key, || self.tree.snapshot().get(&Wanted::new(key).cache_only(true)))
+        self.rows.get(key, || self.get(&Wanted::new(key).cache_only(true)))
     }
 
     fn read_range(

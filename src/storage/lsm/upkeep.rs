@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::Lsm;
+use super::format::Wanted;
 use super::salvage::salvage;
 use crate::storage::span::Span;
 use crate::storage::upkeep::{CheckedFiles, LostRange, Upkeep};
@@ -34,8 +35,21 @@ impl Position {
 
 impl Lsm {
     fn count_damage(&self, why: &str) {
-        tracing::warn!(why, "a damaged file of the storage engine was replaced");
+        tracing::warn!(target: "quoral::storage::lsm::upkeep", why, "a damaged file of the storage engine was replaced");
         self.damaged_files.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// A get fails as lost only when [`Upkeep::lost`] has all its losses. Otherwise the healer of an older loss could replace a write
+    /// that a newer one has just taken.
+    pub(super) fn get(&self, wanted: &Wanted<'_>) -> Result<Option<Vec<u8>>, StorageError> {
+        let snapshot = self.tree.snapshot();
+        let is_shown = |id| lock(&self.lost).iter().any(|shown| shown.id == id);
+        match snapshot.get(wanted) {
+            Err(StorageError::Lost) if !snapshot.lost_at(wanted.key).all(|lost| is_shown(lost.id())) => {
+                Err(StorageError::Corrupt("a table is being salvaged".into()))
+            }
+            found => found,
+        }
     }
 
     /// A healer must hear of a loss only when the row cache is cleared. It would take a cached value for one that the disk has.

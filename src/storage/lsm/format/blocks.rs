@@ -14,8 +14,9 @@ use lsm_tree::table::block::decoder::ParsedItem as _;
 use lsm_tree::table::{Block, DataBlock};
 use rustix::fs::Advice;
 
-use super::search::{Opened, handles};
-use super::{Item, TableFile};
+use super::file::{Opened, TableFile};
+use super::item::Item;
+use super::search::handles;
 use crate::storage::StorageError;
 
 const READ_BYTES: u64 = 512 << 10;

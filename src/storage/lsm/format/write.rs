@@ -7,8 +7,9 @@ use std::sync::Arc;
 use lsm_tree::CompressionType;
 use lsm_tree::table::Writer;
 
-use super::search::Opened;
-use super::{Folder, Item, TableFile, unwritable};
+use super::file::{Opened, TableFile};
+use super::folder::{Folder, unwritable};
+use super::item::Item;
 use crate::storage::StorageError;
 use crate::storage::span::Span;
 

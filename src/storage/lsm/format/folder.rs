@@ -1,0 +1,83 @@
+//! What the files of one engine share: their folder, the caches, the counter of ids, and the list of damaged ones.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use lsm_tree::{Cache, DescriptorTable};
+use rustix::io::Errno;
+
+use crate::storage::{StorageError, failed_at, lock};
+
+/// The number of the tree in the keys of the caches. Each engine has its own caches.
+pub(super) const TREE: u64 = 0;
+
+pub struct Folder {
+    pub path: PathBuf,
+    pub(super) blocks: Arc<Cache>,
+    pub(super) open_files: Arc<DescriptorTable>,
+    next_id: AtomicU64,
+    /// Once it is set, it stays. Until then releases before level 7 must be able to read all files.
+    pub is_new_format: AtomicBool,
+    /// While this is set, a file is deleted when nothing refers to it any more.
+    pub deletes_files: AtomicBool,
+    /// The files in which a read has found damage, by id, with the error.
+    pub suspects: Mutex<BTreeMap<u64, String>>,
+}
+
+impl Folder {
+    pub fn new(path: &Path, cache_bytes: u64, open_files: usize) -> Arc<Folder> {
+        Arc::new(Folder {
+            path: path.to_path_buf(),
+            blocks: Arc::new(Cache::with_capacity_bytes(cache_bytes)),
+            open_files: Arc::new(DescriptorTable::new(open_files)),
+            next_id: AtomicU64::new(1),
+            is_new_format: AtomicBool::new(false),
+            deletes_files: AtomicBool::new(false),
+            suspects: Mutex::default(),
+        })
+    }
+
+    /// Files, runs and generations take their numbers from this one counter. So a file's id is greater than all numbers in it.
+    pub fn new_id(&self) -> u64 {
+        self.next_id.fetch_add(1, Ordering::Relaxed)
+    }
+
+    pub fn note_used(&self, id: u64) {
+        self.next_id.fetch_max(id.saturating_add(1), Ordering::Relaxed);
+    }
+
+    pub fn is_new_format(&self) -> bool {
+        self.is_new_format.load(Ordering::Acquire)
+    }
+
+    pub(super) fn path_of(&self, id: u64) -> PathBuf {
+        self.path.join(id.to_string())
+    }
+
+    /// The error for a file that can't be read. It is damaged or missing, unless the process lacks something to read it.
+    pub(super) fn unreadable(&self, id: u64, error: lsm_tree::Error) -> StorageError {
+        let path = self.path_of(id);
+        let why = match error {
+            lsm_tree::Error::Io(error) => match Errno::from_io_error(&error) {
+                Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM | Errno::ACCESS | Errno::PERM) => {
+                    return failed_at(&path)(error);
+                }
+                _ => format!("{}: {error}", path.display()),
+            },
+            _ => format!("{}: a block or its checksum is wrong", path.display()),
+        };
+        lock(&self.suspects).insert(id, why.clone());
+        StorageError::Corrupt(why)
+    }
+}
+
+/// The error for a new file that can't be written. If too many files are open, that counts as a full disk: nothing is half
+/// done, and it is tried again later.
+pub fn unwritable(path: &Path) -> impl Fn(std::io::Error) -> StorageError {
+    move |error| match Errno::from_io_error(&error) {
+        Some(Errno::MFILE | Errno::NFILE) => StorageError::Full,
+        _ => failed_at(path)(error),
+    }
+}
