@@ -20,6 +20,7 @@ pub mod commit_log;
 pub mod disk;
 pub mod engine;
 mod error;
+mod file_ops;
 pub mod lsm;
 pub mod memory;
 pub mod samples;

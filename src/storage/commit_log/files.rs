@@ -1,14 +1,13 @@
 //! The files of the commit log together, and how they are read at a start.
 
 use std::fs::File;
-use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 
 use super::segment::{Mark, Segment};
 use super::tables::Table;
-use crate::storage::{Batch, StorageError, failed_at};
+use crate::storage::{Batch, StorageError, failed_at, file_ops};
 
 /// The name of the file that has the mark of the last segment.
 const MARK: &str = "synced";
@@ -48,8 +47,8 @@ impl Log {
                 // on the first mark of a file: then even a power cut leaves proof that the file was there.
                 let mark = last.mark();
                 let is_first = self.durable_mark.is_none_or(|durable| !durable.has_file_of(&mark));
-                if file.write_all_at(&mark.encode(), 0).is_ok() && is_first {
-                    let _ = file.sync_data();
+                if file_ops::write_at(file, &mark.encode(), 0).is_ok() && is_first {
+                    let _ = file_ops::sync(file);
                     self.durable_mark = Some(mark);
                 }
             }
@@ -61,18 +60,15 @@ impl Log {
     pub fn clear_mark(&mut self, dir: &Path) -> Result<(), StorageError> {
         self.durable_mark = None;
         let Some(file) = &self.mark else { return Ok(()) };
-        let cleared = file.write_all_at(&Mark::NONE, 0).and_then(|()| file.sync_data());
+        let cleared = file_ops::write_at(file, &Mark::NONE, 0).and_then(|()| file_ops::sync(file));
         cleared.map_err(failed_at(&dir.join(MARK)))
     }
 }
 
-/// Makes the folder of the log if there is none.
+/// Makes the folder of the log durable. An earlier attempt may have made it, and failed before the sync.
 pub(super) fn make_folder(dir: &Path) -> Result<(), StorageError> {
-    if dir.exists() {
-        return Ok(());
-    }
     let parent = dir.parent().unwrap_or(Path::new("."));
-    std::fs::create_dir_all(dir).and_then(|()| File::open(parent)?.sync_all()).map_err(failed_at(dir))?;
+    std::fs::create_dir_all(dir).and_then(|()| file_ops::sync_folder(parent)).map_err(failed_at(dir))?;
     overwrite_in_place(dir);
     Ok(())
 }
@@ -91,7 +87,7 @@ fn overwrite_in_place(dir: &Path) {
 /// Makes the file `synced`, durably.
 pub(super) fn make_mark(dir: &Path) -> std::io::Result<File> {
     let file = File::options().write(true).create(true).truncate(false).open(dir.join(MARK))?;
-    File::open(dir)?.sync_all()?;
+    file_ops::sync_folder(dir)?;
     Ok(file)
 }
 
@@ -147,6 +143,8 @@ fn read_segments(
         return Ok(segments);
     }
     let failed = |error| StorageError::Io(format!("{}: {error}", dir.display()));
+    // A process that was killed may have named a new segment without a sync. A power cut would take it away with its later writes.
+    file_ops::sync_folder(dir).map_err(failed)?;
     for entry in std::fs::read_dir(dir).map_err(failed)? {
         let path = entry.map_err(failed)?.path();
         // Other names belong to segments that were not finished.

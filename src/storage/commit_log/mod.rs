@@ -163,7 +163,8 @@ impl<E: Engine + ?Sized> Logged<E> {
                 Segment::create(self.new_path(log), bytes)?
             }
         };
-        next.name_as(number)?;
+        // After an error the disk may have the number nevertheless. The log must then neither use it again nor go on in the old segment.
+        next.name_as(number).map_err(|error| self.fail(error))?;
         log.live.push(next);
         Ok(number)
     }
@@ -239,6 +240,7 @@ impl<E: Engine + ?Sized> Logged<E> {
     pub fn freeze_now(&self) -> Result<(), StorageError> {
         self.sync()?;
         let mut log = lock(&self.log);
+        self.check_failed()?;
         log.sync().and_then(|()| self.freeze(&mut log, 0)).map_err(|error| self.fail(error))
     }
 
@@ -549,8 +551,9 @@ impl<E: Engine + ?Sized> Storage for Logged<E> {
     }
 
     fn sync(&self) -> Result<(), StorageError> {
-        self.check_failed()?;
         let mut log = lock(&self.log);
+        // The sync of another thread may have failed while this one waited. A second try would leave a hole, and report success.
+        self.check_failed()?;
         // Half of the segment stays free, so that there is room for more groups of writes. If the next segment is not made yet,
         // the background task gets more time for it. Otherwise the writes would wait until it is made.
         let part = if log.free.is_empty() { 1 } else { 2 };

@@ -29,13 +29,12 @@
 
 use std::fs::File;
 use std::hash::{BuildHasher as _, RandomState};
-use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use memchr::memmem;
-use rustix::fs::FallocateFlags;
+use rustix::io::Errno;
 
-use crate::storage::{Batch, StorageError, Write, failed_at, forget_cached};
+use crate::storage::{Batch, StorageError, Write, failed_at, file_ops, forget_cached};
 
 const MARKER: [u8; 2] = [b'L', 1];
 /// Marker and version, number, id, and a checksum of these.
@@ -121,13 +120,13 @@ impl Segment {
         let file = made.map_err(&failed)?;
         let mut segment = Segment::free(path, file);
         let finished = segment.fill(FIRST + bytes).and_then(|()| {
-            std::fs::rename(&unfinished, &segment.path).map_err(&failed)?;
+            file_ops::rename(&unfinished, &segment.path).map_err(&failed)?;
             let dir = segment.path.parent().unwrap_or(Path::new("."));
-            File::open(dir).and_then(|dir| dir.sync_all()).map_err(&failed)
+            file_ops::sync_folder(dir).map_err(&failed)
         });
         if let Err(error) = finished {
             // If the file can't be removed, the next one with this name replaces it.
-            let _ = std::fs::remove_file(&unfinished);
+            let _ = file_ops::remove(&unfinished);
             return Err(error);
         }
         Ok(segment)
@@ -158,9 +157,9 @@ impl Segment {
         let mut at = from;
         while at < to {
             let some = usize::try_from(to - at).map_or(zeros.len(), |left| left.min(zeros.len()));
-            self.file.write_all_at(&zeros[..some], at).map_err(failed_at(&self.path))?;
+            file_ops::write_at(&self.file, &zeros[..some], at).map_err(failed_at(&self.path))?;
             // Without this, another segment would wait until the disk has taken all of it.
-            self.file.sync_data().map_err(failed_at(&self.path))?;
+            file_ops::sync(&self.file).map_err(failed_at(&self.path))?;
             at += some as u64;
         }
         Ok(())
@@ -171,7 +170,7 @@ impl Segment {
         let failed = failed_at(&path);
         let file = File::options().read(true).write(true).open(&path).map_err(&failed)?;
         // After a kill the file may have records that are not on stable storage. Readers are about to see them.
-        file.sync_data().map_err(&failed)?;
+        file_ops::sync(&file).map_err(&failed)?;
         forget_cached(&file);
         let bytes = std::fs::read(&path).map_err(&failed)?;
         let len = bytes.len() as u64;
@@ -230,7 +229,7 @@ impl Segment {
         let id = RandomState::new().hash_one(number);
         let mut header = [&MARKER[..], &number.to_be_bytes(), &id.to_be_bytes()].concat();
         header.extend_from_slice(&crc32fast::hash(&header).to_be_bytes());
-        let written = self.file.write_all_at(&header, 0).and_then(|()| self.file.sync_data());
+        let written = file_ops::write_at(&self.file, &header, 0).and_then(|()| file_ops::sync(&self.file));
         written.map_err(failed_at(&self.path))?;
         (self.number, self.id, self.end, self.synced) = (number, id, FIRST, FIRST);
         Ok(())
@@ -244,13 +243,13 @@ impl Segment {
 
     /// Makes the file `more` bytes longer. Returns [`StorageError::Full`] if the disk has no room.
     pub fn grow(&mut self, more: u64) -> Result<(), StorageError> {
-        match rustix::fs::fallocate(&self.file, FallocateFlags::empty(), self.len, more) {
+        match file_ops::allocate(&self.file, self.len, more) {
             Ok(()) => {}
             // Some file systems can't allocate ahead. There a write of zeros does the same.
-            Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {
+            Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::OPNOTSUPP | Errno::NOSYS)) => {
                 self.zero(self.len, self.len + more)?;
             }
-            Err(error) => return Err(failed_at(&self.path)(error.into())),
+            Err(error) => return Err(failed_at(&self.path)(error)),
         }
         self.len += more;
         Ok(())
@@ -278,7 +277,7 @@ impl Segment {
 
     /// Writes encoded records to the segment, and syncs it.
     pub fn append(&mut self, records: &[u8]) -> Result<(), StorageError> {
-        self.file.write_all_at(records, self.end).map_err(failed_at(&self.path))?;
+        file_ops::write_at(&self.file, records, self.end).map_err(failed_at(&self.path))?;
         self.end += records.len() as u64;
         self.sync()
     }
@@ -311,7 +310,7 @@ impl Segment {
     }
 
     fn sync(&mut self) -> Result<(), StorageError> {
-        self.file.sync_data().map_err(failed_at(&self.path))?;
+        file_ops::sync(&self.file).map_err(failed_at(&self.path))?;
         self.synced = self.end;
         Ok(())
     }
@@ -351,7 +350,7 @@ impl Segment {
     /// Deletes the file. The segment must be free.
     pub fn remove(self) -> Result<(), StorageError> {
         assert_eq!(self.number, 0, "a segment is deleted that the next start would read");
-        std::fs::remove_file(&self.path).map_err(failed_at(&self.path))
+        file_ops::remove(&self.path).map_err(failed_at(&self.path))
     }
 }
 

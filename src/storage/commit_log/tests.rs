@@ -405,3 +405,22 @@ fn overwritten_values_do_not_fill_the_disk() {
     assert!(bytes < 4 << 20, "{bytes} bytes of 12 million are left in the log");
     assert_eq!(storage.get(b"k"), Ok(Some(2_999_u32.to_be_bytes().repeat(1_000))));
 }
+
+#[test]
+fn a_sync_that_waits_for_a_failing_one_fails_too() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let storage = open(&Shared::default(), dir.path()).expect("opened");
+    storage.write(&Entry::with_value(b"key", b"value").to_batch()).expect("written");
+    std::thread::scope(|scope| {
+        let log = lock(&storage.log);
+        let (began, beginning) = std::sync::mpsc::channel();
+        let storage = &storage;
+        let waiting = scope.spawn(move || began.send(()).map(|()| storage.sync()));
+        beginning.recv().expect("the thread runs");
+        // This lets the thread reach the lock. If it comes later, the result is the same.
+        (0..100).for_each(|_| std::thread::yield_now());
+        let error = storage.fail(StorageError::Io("the sync of another thread".into()));
+        drop(log);
+        assert_eq!(waiting.join().expect("no panic"), Ok(Err(error)));
+    });
+}

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{ErrorKind, Write as _};
+use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use super::run::Run;
 use super::snapshot::Snapshot;
 use super::table::Table;
 use crate::storage::span::Span;
-use crate::storage::{StorageError, failed_at, schema};
+use crate::storage::{StorageError, failed_at, file_ops, schema};
 
 const NAME: &str = "manifest";
 const NEXT_NAME: &str = "manifest.next";
@@ -159,13 +159,13 @@ impl Manifest {
     /// Deletes the checkpoint of this manifest, unless `current` needs it. If that fails, the next start does it.
     pub fn remove_checkpoint(&self, folder: &Path, current: &Manifest) {
         if let Some(name) = self.checkpoint_name().filter(|_| self.checkpoint != current.checkpoint) {
-            let _ = fs::remove_file(folder.join(name));
+            let _ = file_ops::remove(&folder.join(name));
         }
     }
 
     /// Makes the prepared manifest the current one. After an error the next start may find either.
     pub fn switch(folder: &Path) -> Result<(), StorageError> {
-        fs::rename(folder.join(NEXT_NAME), folder.join(NAME)).map_err(unwritable(folder))?;
+        file_ops::rename(&folder.join(NEXT_NAME), &folder.join(NAME)).map_err(unwritable(folder))?;
         sync_folder(folder)
     }
 }
@@ -202,13 +202,13 @@ fn decode<T: DeserializeOwned>(folder: &Path, name: &str, body: &[u8]) -> Result
 /// The checksum covers `name`, which the file will have when it counts.
 fn write(path: &Path, name: &str, content: &impl Serialize) -> Result<(), StorageError> {
     let body = postcard::to_stdvec(content).expect("numbers and bytes can always be encoded");
-    let written = File::create(path).and_then(|mut file| {
-        file.write_all(&schema::seal(name.as_bytes(), &body))?;
-        file.sync_all()
+    let written = File::create(path).and_then(|file| {
+        file_ops::write_at(&file, &schema::seal(name.as_bytes(), &body), 0)?;
+        file_ops::sync(&file)
     });
     written.map_err(unwritable(path))
 }
 
 fn sync_folder(folder: &Path) -> Result<(), StorageError> {
-    File::open(folder).and_then(|folder| folder.sync_all()).map_err(unwritable(folder))
+    file_ops::sync_folder(folder).map_err(unwritable(folder))
 }

@@ -1,6 +1,8 @@
 //! Tests of the engine alone, with tables so small that a few thousand writes make many runs.
 
 mod damage;
+mod faults;
+mod faulty_disk;
 mod size;
 
 use std::collections::BTreeMap;

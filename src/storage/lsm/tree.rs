@@ -15,7 +15,7 @@ use super::edit::Edit;
 use super::format::Folder;
 use super::manifest::{CHECKPOINT_PREFIX, Manifest};
 use super::snapshot::Snapshot;
-use crate::storage::{StorageError, failed_at, lock};
+use crate::storage::{StorageError, failed_at, file_ops, lock};
 
 /// The tables in a folder.
 pub(super) struct Tree {
@@ -44,7 +44,7 @@ impl Tree {
         // A process that was killed may have renamed its manifest without a sync. It must be durable before anything that
         // only the older one needs is deleted. Folders that were just made must be durable too.
         for folder in path.ancestors().take(3).filter(|folder| folder.is_dir()) {
-            File::open(folder).and_then(|folder| folder.sync_all()).map_err(failed_at(folder))?;
+            file_ops::sync_folder(folder).map_err(failed_at(folder))?;
         }
         let folder = Folder::new(path, cache_bytes, open_files);
         let present = numbered_files(&folder).map_err(failed_at(path))?;
@@ -65,7 +65,7 @@ impl Tree {
         needed
             .extend(snapshot.lost.iter().map(|lost| lost.id().to_string()).chain(manifest.checkpoint_name()));
         for file in present.difference(&needed).map(|name| path.join(name)) {
-            fs::remove_file(&file).map_err(failed_at(&file))?;
+            file_ops::remove(&file).map_err(failed_at(&file))?;
         }
         folder.deletes_files.store(true, Ordering::Release);
         let stored = Mutex::new(Stored { manifest, in_doubt: Vec::new() });

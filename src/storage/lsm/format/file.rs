@@ -11,9 +11,9 @@ use lsm_tree::{Checksum, CompressionType};
 use serde::{Deserialize, Serialize};
 
 use super::folder::{Folder, TREE};
-use crate::storage::StorageError;
 use crate::storage::lsm::plan::Size;
 use crate::storage::span::Span;
+use crate::storage::{StorageError, file_ops};
 
 /// What the manifest knows of a file. It is enough to plan merges, and to read the items if the end of the file is damaged.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -74,7 +74,7 @@ impl Drop for TableFile {
         self.folder.open_files.remove_for_table(&(TREE, self.info.id).into());
         if self.folder.deletes_files.load(Ordering::Acquire) {
             // If this fails, the next start deletes the file.
-            let _ = std::fs::remove_file(self.folder.path_of(self.info.id));
+            let _ = file_ops::remove(&self.folder.path_of(self.info.id));
         }
     }
 }

@@ -10,8 +10,8 @@ use lsm_tree::table::Writer;
 use super::file::{Opened, TableFile};
 use super::folder::{Folder, unwritable};
 use super::item::Item;
-use crate::storage::StorageError;
 use crate::storage::span::Span;
+use crate::storage::{StorageError, file_ops};
 
 /// A block ends with the item that fills it to this size. Larger blocks compress better, but a get must decompress a whole one.
 const BLOCK_BYTES: u32 = 16 << 10;
@@ -44,7 +44,7 @@ impl Folder {
         let id = self.new_id();
         let path = self.path_of(id);
         // If the removal fails too, the next start deletes the file.
-        self.write_file(&path, id, items, kind).inspect_err(|_| _ = std::fs::remove_file(&path)).map(Some)
+        self.write_file(&path, id, items, kind).inspect_err(|_| _ = file_ops::remove(&path)).map(Some)
     }
 
     fn write_file(
@@ -71,13 +71,15 @@ impl Folder {
         for item in items {
             let item = item?;
             if raw_bytes - synced >= SYNC_BYTES {
-                File::open(path).and_then(|file| file.sync_data()).map_err(unwritable(path))?;
+                File::open(path).and_then(|file| file_ops::sync(&file)).map_err(unwritable(path))?;
                 synced = raw_bytes;
             }
             raw_bytes += item.bytes();
             writer.write(item.0).map_err(failed)?;
         }
         writer.finish().map_err(failed)?;
+        #[cfg(test)]
+        file_ops::report_syncs(path, &self.path).map_err(unwritable(path))?;
         Ok(Opened::read_own(self, id).map_err(failed)?.into_file(self, Some(raw_bytes)))
     }
 }
