@@ -45,13 +45,16 @@ pub struct Brings {
     pub cas: bool,
     /// Whether there can be feeds and restores, with their journals and questions (`src/feed/mod.rs`).
     pub feed: bool,
+    /// Whether the engine `lsm` compresses its tables, keeps large values apart, and writes format 2 of its manifest. Like packs,
+    /// these files never leave their node, so the level of the data directory decides.
+    pub compressed_tables: bool,
 }
 
 impl ReleaseLevel {
     /// The level of the first releases, and of each first map. It is also the oldest that this release speaks.
     pub const FIRST: ReleaseLevel = ReleaseLevel(1);
     /// The level of this release.
-    pub const NEWEST: ReleaseLevel = ReleaseLevel(6);
+    pub const NEWEST: ReleaseLevel = ReleaseLevel(7);
 
     /// The level that a message names. Releases of the first level do not name it, which is read as 0.
     pub fn of_wire(level: u32) -> ReleaseLevel {
@@ -75,6 +78,7 @@ impl ReleaseLevel {
             access: level >= 4,
             cas: level >= 5,
             feed: level >= 6,
+            compressed_tables: level >= 7,
         }
     }
 }

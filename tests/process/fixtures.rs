@@ -12,6 +12,7 @@
 mod cas;
 mod feed;
 mod formats;
+mod tables;
 mod users;
 
 use std::path::Path;

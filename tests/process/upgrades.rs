@@ -185,7 +185,7 @@ fn a_data_directory_of_a_newer_release_is_refused_and_left_alone() {
     let whole = fs::read_to_string(&identity).expect("an identity");
     let level = format!("level = {}\n", ReleaseLevel::NEWEST);
     for (newer, text) in [
-        ("format = 3\nlevel = 7\n", "was written by a newer release (level 7)"),
+        ("format = 3\nlevel = 99\n", "was written by a newer release (level 99)"),
         ("format = 9\n", "was written by a newer release (format 9)"),
     ] {
         fs::write(&identity, whole.replace(&level, "").replace("format = 3\n", newer)).expect("written");

@@ -170,7 +170,9 @@ impl Maps {
         if level <= self.current().level {
             return Ok(());
         }
-        self.env.raise_level(level).await.map_err(|error| Cause::Storage(error.to_string()))
+        self.env.raise_level(level).await.map_err(|error| Cause::Storage(error.to_string()))?;
+        self.committer.allow_table_format(level);
+        Ok(())
     }
 
     /// Whether this node proposes the maps that no operator asks for: it is the first voter that can be reached. If the

@@ -90,6 +90,16 @@ impl Committer {
     /// Notes that the data directory has got this level, so that its formats may be written.
     pub fn note_directory_level(&self, level: ReleaseLevel) {
         *lock(&self.writer().directory_level) = level;
+        self.allow_table_format(level);
+    }
+
+    /// Lets the engine write the files of this level. `identity.toml` must have the level already, so that older releases refuse them.
+    pub fn allow_table_format(&self, level: ReleaseLevel) {
+        if level.brings().compressed_tables
+            && let Some(upkeep) = self.writer().storage.upkeep()
+        {
+            upkeep.allow_new_format();
+        }
     }
 
     /// Deletes about `most` outcomes of requests that need not be remembered any longer. Returns false if there are none.
