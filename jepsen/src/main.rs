@@ -117,7 +117,7 @@ struct AllArgs {
         default_value = "none;kill;pause;partition;loss,delay,jitter,duplicate;clock;clock-day,clock-start;power;\
                          fsync-error,slow-fsync;full-disk,full-disk-restart;open-files,log-pipe;restart;\
                          kill,partition,pause;members;addresses;members,partition,kill;\
-                         wipe,kill;damage,kill;replicas,kill;kill-when-ready;key;key,members,partition,kill"
+                         wipe,kill;damage,kill;flip;replicas,kill;kill-when-ready;key;key,members,partition,kill"
     )]
     nemeses: Vec<String>,
     /// Make six runs of 30 seconds or less that work on any machine, as `./check` does. A nemesis that this machine

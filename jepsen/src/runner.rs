@@ -137,6 +137,7 @@ pub async fn run(workload: Arc<dyn Workload>, plan: &Plan) -> Result<Finished, S
         false => nemeses.iter().map(|nemesis| nemesis.name().to_owned()).collect(),
     };
     let result = observe(&workload, plan, &mut cluster, &mut nemeses).await;
+    let last_checks = finish(&nemeses, &cluster).await;
     let crashed = cluster.crashed();
     let excused = cluster.excused();
     let names = cluster.names();
@@ -170,10 +171,27 @@ pub async fn run(workload: Arc<dyn Workload>, plan: &Plan) -> Result<Finished, S
         let wrong = leaks.iter().map(|file| format!("{} contains a token or a private key", file.display()));
         verdicts.push(("secrets".into(), verdict_of(wrong.collect())));
     }
+    verdicts.extend(last_checks);
     verdicts.push(("nemesis".into(), nemesis_verdict(&test, &observed)));
     let outcome = Outcome { test: &test, history: &history, verdicts: &verdicts };
     run.write(&outcome).map_err(|e| format!("writing the reports: {e}"))?;
     Ok(Finished { valid: outcome.valid(), summary: run.summary(&outcome), dir: run.dir(), unavailable })
+}
+
+/// The verdicts of those nemeses that check the cluster at the end.
+async fn finish(nemeses: &[Nemesis], cluster: &Cluster) -> Vec<(String, Verdict)> {
+    let mut verdicts = Vec::new();
+    for nemesis in nemeses {
+        let verdict = match nemesis.finish(cluster).await {
+            Some(Ok(counts)) => {
+                Verdict { figures: vec![("counts".into(), counts)], ..verdict_of(Vec::new()) }
+            }
+            Some(Err(error)) => verdict_of(vec![error.to_string()]),
+            None => continue,
+        };
+        verdicts.push((nemesis.name().to_owned(), verdict));
+    }
+    verdicts
 }
 
 /// Lets the workload's checkers judge a history. `acknowledged` is the share of operations that must be
@@ -215,7 +233,11 @@ fn options(settings: &Settings, nemeses: &[Nemesis], plan: &Plan, dir: PathBuf) 
         taps: needs.taps,
         secure: plan.secure || needs.key,
         seed: plan.seed,
-        config: settings.config.to_owned(),
+        config: if needs.scrub {
+            nemesis::flip::configured(settings.config)
+        } else {
+            settings.config.to_owned()
+        },
         ..Options::new(plan.binary.clone(), dir)
     }
 }

@@ -8,7 +8,9 @@ mod repeats;
 
 use std::future::Future;
 use std::io::Read;
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
 use clap::Args;
@@ -21,8 +23,9 @@ use super::global::Global;
 use super::output::{CliError, CliResult, Exit};
 use super::signals::closed_terminal;
 use crate::node::config::Checked;
-use crate::node::host::owner::act_as_owner_of;
+use crate::node::host::owner::{act_as_caller, act_as_owner_of};
 use crate::node::lifecycle;
+use crate::node::lifecycle::error::StartError;
 use crate::types::limits::BLOCKING_THREADS;
 
 /// Run one node.
@@ -66,7 +69,14 @@ impl ServeArgs {
         let ended = runtime.block_on(async {
             let shutdown =
                 stop_signal(parent, log.clone()).map_err(|error| CliError::io("signals", &error))?;
-            lifecycle::run(config, shutdown).await.map_err(|error| CliError::error(error.to_string()))
+            lifecycle::run(config, shutdown).await.map_err(|error| match error {
+                StartError::Restart => {
+                    tracing::warn!("{error}");
+                    log.finish(None);
+                    CliError::io("starting again", &execute_again())
+                }
+                error => CliError::error(error.to_string()),
+            })
         });
         // Tasks that still run are not needed: every acknowledged write is on the disk. These tasks are ended
         // before the error is written, so that the error is the last line of the log.
@@ -84,6 +94,19 @@ impl ServeArgs {
     }
 }
 
+/// Runs the same command anew under the same process id, so that no thread or cache of the old node can touch the storage. Returns
+/// only if that fails.
+fn execute_again() -> std::io::Error {
+    act_as_caller();
+    // The link works even after an upgrade has replaced the file, but the process is then named "exe".
+    let program = std::env::current_exe().ok().filter(|path| path.exists());
+    let mut arguments = std::env::args_os();
+    Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()))
+        .arg0(arguments.next().unwrap_or_default())
+        .args(arguments)
+        .exec()
+}
+
 /// Makes the async runtime of a node, with this many worker threads.
 fn runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
     /// How many tasks run before the runtime looks for new input. With tokio's 61, messages between nodes are smaller.
@@ -93,7 +116,7 @@ fn runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
     // tasks run in order, all requests that are ready share one message and one system call.
     #[cfg(tokio_unstable)]
     builder.disable_lifo_slot();
-    builder.event_interval(TASKS_BETWEEN_POLLS);
+    builder.event_interval(TASKS_BETWEEN_POLLS).thread_name("async");
     builder.worker_threads(threads).max_blocking_threads(BLOCKING_THREADS).enable_all().build()
 }
 

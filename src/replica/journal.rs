@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::canary::{self, Canary};
 use crate::feed::entry::{Entry, FeedKey, Gap, Listed};
+use crate::storage::span::Span;
 use crate::storage::{Batch, Storage, StorageError, Write, schema};
 use crate::types::ids::MapVersion;
 use crate::types::limits::{FEED_LISTED, FEED_LISTED_BYTES};
@@ -69,6 +70,20 @@ impl Head {
         let offset = self.offset + (key.len() + value.len()) as u64;
         (Write::Put(key, value), Head { position, offset })
     }
+}
+
+/// The keys of all rows that a journal can have.
+pub fn span(feed: MapVersion) -> Span {
+    Span::of_prefix(&[&[schema::JOURNAL_TAG][..], &feed.0.to_be_bytes()].concat())
+}
+
+/// A row without an entry, which readers take for a damaged one. It follows `now`, and the positions at the ends of `lost`.
+pub fn lost_end(feed: MapVersion, lost: &Span, now: Stamp) -> Batch {
+    let position = |end: &Vec<u8>| Some(split_key(end.get(..key_of(feed, now).len())?)?.1);
+    let last = [&lost.from, &lost.to].into_iter().filter_map(position).fold(now, Stamp::max);
+    let key = key_of(feed, last.next());
+    let value = schema::seal(&key, &[]);
+    Batch { writes: vec![Write::Put(key, value)] }
 }
 
 /// Reads the last sound row of each journal.

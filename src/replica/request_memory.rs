@@ -7,7 +7,7 @@ use super::request_packs::{LikelyPacks, Maker, OldPacks, Packs};
 use super::request_periods::Periods;
 use super::requests::{self, RememberedRequest, WriteOutcome};
 use super::stored::LoadError;
-use crate::storage::{Batch, Storage, StorageError};
+use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::types::ids::RequestId;
 use crate::types::limits::REQUEST_MEMORY;
 use crate::types::time::{Mono, WallMs};
@@ -33,13 +33,14 @@ pub struct Location {
     id: RequestId,
     packs: Option<LikelyPacks>,
     periods: Vec<u64>,
+    has_loss: bool,
 }
 
 impl Location {
     /// All outcomes of the request: those in packs, and then the others, each with the latest first. An error stands for one
     /// that can't be read.
     pub fn outcomes(self, storage: &dyn Storage) -> Vec<Result<WriteOutcome, LoadError>> {
-        let Location { id, packs, periods } = self;
+        let Location { id, packs, periods, .. } = self;
         let mut outcomes = packs.map(|packs| packs.outcomes(storage)).unwrap_or_default();
         let single = |period| requests::remembered(storage, period, id).transpose();
         outcomes.extend(periods.into_iter().filter_map(single));
@@ -48,7 +49,7 @@ impl Location {
 
     /// Whether this node may have made this stamp for the request. Only packs say who has made a stamp.
     pub fn may_have_made(self, storage: &dyn Storage, stamp: Stamp) -> bool {
-        self.packs.is_none_or(|packs| packs.may_have_made(storage, stamp))
+        self.has_loss || self.packs.is_none_or(|packs| packs.may_have_made(storage, stamp))
     }
 }
 
@@ -60,6 +61,8 @@ pub struct ForgetStep {
     packs: OldPacks,
     /// A period that is over, and has no outcomes any more.
     empty_period: Option<u64>,
+    /// Whether the batch deletes the mark of [`loss_batch`].
+    ends_loss: bool,
 }
 
 impl ForgetStep {
@@ -69,11 +72,20 @@ impl ForgetStep {
     }
 }
 
+/// Marks the stored outcomes as incomplete, until the node has run for [`REQUEST_MEMORY`] without a break.
+pub fn loss_batch() -> Batch {
+    let key = schema::meta_key(schema::META_REQUESTS_LOST);
+    let mut batch = Batch::new();
+    batch.put(key.clone(), schema::seal(&key, &[1]));
+    batch
+}
+
 impl RequestMemory {
     /// Reads what is stored, after a start.
     pub fn load(storage: &dyn Storage, now: Mono) -> Result<RequestMemory, StorageError> {
         let (singles, periods) = requests::count(storage, now)?;
-        Ok(RequestMemory { packs: Some(Packs::load(storage, now)?), periods, singles, lost_at: None })
+        let lost_at = storage.get(&schema::meta_key(schema::META_REQUESTS_LOST))?.map(|_| now);
+        Ok(RequestMemory { packs: Some(Packs::load(storage, now)?), periods, singles, lost_at })
     }
 
     /// The memory of a node that can't read what it has stored.
@@ -97,6 +109,7 @@ impl RequestMemory {
             id,
             packs: self.packs.as_ref().map(|packs| packs.locate(id)),
             periods: self.periods.with(id),
+            has_loss: self.lost_at.is_some(),
         }
     }
 
@@ -136,6 +149,10 @@ impl RequestMemory {
         let mut step = ForgetStep::default();
         if let Some(packs) = &self.packs {
             step.packs = packs.forget(storage, now, most, &mut step.batch);
+            step.ends_loss = self.lost_at.is_some() && !self.is_incomplete(now);
+        }
+        if step.ends_loss {
+            step.batch.delete(schema::meta_key(schema::META_REQUESTS_LOST));
         }
         // Packs come first, so that a period which can't be read does not keep them for ever.
         if let Some(period) = self.periods.over(now).filter(|_| step.is_empty()) {
@@ -147,6 +164,7 @@ impl RequestMemory {
 
     /// Notes that old outcomes were deleted.
     pub fn forgotten(&mut self, step: ForgetStep) {
+        self.lost_at.take_if(|_| step.ends_loss);
         if let Some(period) = step.empty_period {
             self.periods.remove(period);
         }

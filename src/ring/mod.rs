@@ -17,7 +17,7 @@
 //! change is no longer possible. [`placement`] computes the owners of all partitions. [`transition`] carries a
 //! change of the owners through while the cluster serves. [`joining`] decides when a starting node may serve, and
 //! [`candidacy`] when a new one asks to become a member. [`founding`] keeps the first nodes from founding their cluster
-//! a second time.
+//! a second time. [`aside`] decides whether a node may give up a damaged storage.
 //! [`served`] says which partitions serve clients now, and `votes.rs` whether a next map can be decided. [`history`] says
 //! what the latest maps have changed.
 //!
@@ -41,6 +41,7 @@
 pub mod access;
 mod access_checks;
 mod addresses;
+pub mod aside;
 pub mod candidacy;
 pub mod decree;
 mod flow;

@@ -22,6 +22,7 @@ use super::messages::{AnswerSlot, Asked, PeerRefusal, Reason};
 use super::{checksum, link};
 use crate::net::transport::{BoxFuture, ConnectInfo};
 use crate::proto::{self, answer, operation, peer_server::Peer, peer_server::PeerServer};
+use crate::ring::aside::Completeness;
 use crate::ring::decree::Reply;
 use crate::ring::release::{Disagreement, ReleaseLevel};
 use crate::ring::transition::owners_version::OwnersVersion;
@@ -90,6 +91,8 @@ pub trait PeerHandler: Send + Sync + 'static {
     fn pull_map(&self, have: MapVersion, level: ReleaseLevel) -> Result<Option<Vec<u8>>, Disagreement>;
     /// The name of the cluster. Empty if this node does not know it.
     fn cluster_name(&self) -> String;
+    /// The id of this node, and whether a damaged node can rely on its data.
+    fn completeness(&self) -> (NodeId, Completeness);
     /// Handles a step of the vote on the next cluster map: votes, or learns the map that was decided.
     fn decree(&self, decree: Decree) -> BoxFuture<'_, Result<Reply, PeerRefusal>>;
     /// Stages a node that is no member yet as a new one.
@@ -302,11 +305,15 @@ impl<H: PeerHandler> Peer for PeerService<H> {
         &self,
         request: Request<proto::PullMapRequest>,
     ) -> Result<Response<proto::PullMapResponse>, Status> {
-        let proto::PullMapRequest { have_version, release_level } = request.into_inner();
+        let proto::PullMapRequest { have_version, release_level, ask_completeness } = request.into_inner();
         let pulled = self.node.pull_map(MapVersion(have_version), ReleaseLevel::of_wire(release_level));
         let map = pulled.map_err(|why| Status::failed_precondition(why.to_string()))?;
         let cluster_name = self.node.cluster_name();
-        Ok(Response::new(proto::PullMapResponse { map: map.unwrap_or_default().into(), cluster_name }))
+        let own = ask_completeness.then(|| self.node.completeness());
+        let node_id = own.as_ref().map(|(node, _)| node.to_string()).unwrap_or_default();
+        let incomplete = own.and_then(|(_, completeness)| completeness.err()).unwrap_or_default();
+        let map = map.unwrap_or_default().into();
+        Ok(Response::new(proto::PullMapResponse { map, cluster_name, node_id, incomplete }))
     }
 
     async fn decree(

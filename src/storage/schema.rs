@@ -124,6 +124,8 @@ pub const META_PLACES: &str = "places/";
 pub const META_PROOFS: &str = "proofs/";
 /// The name of an entry that exists if the node was stopped cleanly.
 pub const META_CLEAN: &str = "clean";
+/// Exists while clients may repeat requests whose outcomes were in a damaged block.
+pub const META_REQUESTS_LOST: &str = "requests_lost";
 /// The marks of the last backups, by keyspace.
 pub const META_BACKUPS: &str = "backups";
 

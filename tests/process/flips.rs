@@ -1,5 +1,5 @@
-//! Flips random bits in the files of a stopped node. Then the node starts, or refuses to start with a clear
-//! error. It never returns a wrong value, and in the end all nodes are equal.
+//! Flips random bits in the files of a stopped node. Then the node heals itself. Only with `sled` it may
+//! refuse to start, or report files that it can't read. It never returns a wrong value, and in the end all nodes are equal.
 //!
 //! `QUORAL_FLIP_ROUNDS` sets the number of rounds (default 4, the goal is 50), `QUORAL_FLIP_SEED` the seed.
 //!
@@ -21,6 +21,8 @@ use crate::repair::metric;
 use crate::repair_now::{links, number, repair};
 
 const KEYS: u32 = 240;
+/// So many passes of the scrub outlast the second after which a node acts on lost keys that are no records.
+const PASSES: u64 = 15;
 
 /// Random numbers from one seed.
 struct Draw(u64);
@@ -55,6 +57,7 @@ fn flip(data: &Path, draw: &mut Draw) -> Vec<String> {
     all.retain(|path| {
         path.file_name().is_some_and(|name| name != "LOCK") && path.metadata().expect("there").len() > 0
     });
+    all.retain(|path| !path.starts_with(data.join("storage.damaged")));
     all.sort();
     let of_engine: Vec<PathBuf> =
         all.iter().filter(|path| path.starts_with(data.join("storage/db"))).cloned().collect();
@@ -161,14 +164,19 @@ fn starts(cluster: &mut Cluster, at: usize) -> Result<(), String> {
         })
 }
 
-/// Waits for two more passes of the scrub, and until all damage that they found is repaired. Returns how that
+/// Waits for some more passes of the scrub, and until all damage that they found is repaired. Returns how that
 /// ended.
 fn scrubbed(cluster: &Cluster, at: usize) -> End {
     let of = |name: &str| metric(&cluster.nodes[at], &format!("quoral_scrub_{name}"));
-    let before = of("passes_total").expect("a metric");
+    let mut before = u64::MAX;
     eventually(Duration::from_secs(60), || {
+        // The count begins anew if the node starts again by itself.
+        before = before.min(of("passes_total")?);
+        cluster.nodes[at].ready()?;
         let unreadable = of("unreadable_total")? > 0;
-        match (of("passes_total")? >= before + 2, of("records_damaged")?, of("records_healed_total")?) {
+        let waiting = of("records_damaged")? + of("ranges_lost")?;
+        let healed = of("records_healed_total")? + of("files_damaged_total")?;
+        match (of("passes_total")? >= before + PASSES, waiting, healed) {
             _ if unreadable => Ok(End::Unreadable),
             (true, 0, 0) => Ok(End::Unharmed),
             (true, 0, _) => Ok(End::Healed),
@@ -249,6 +257,7 @@ async fn flipped_bytes_are_never_served_and_all_ends_equal() {
             }
         };
         if matches!(end, End::Refused | End::Unreadable) {
+            assert_eq!(victim, 2, "{what}: a node with `lsm` needs no operator");
             replace_disk(&mut cluster, victim, &model, &what).await;
         }
         (0..3).for_each(|at| links(&cluster, at, 2));

@@ -72,6 +72,7 @@ mod sloppy;
 mod slow_disk;
 mod slow_network;
 mod space;
+mod stamps;
 mod starts;
 mod tombstones;
 mod upgrades;

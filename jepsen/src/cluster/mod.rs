@@ -17,6 +17,7 @@
 //!
 //! A program that uses namespaces must call [`crate::network::enter_hub`] first, before it has other threads.
 
+pub mod bits;
 pub mod clock;
 pub mod commit_log;
 mod control;

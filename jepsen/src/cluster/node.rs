@@ -148,10 +148,11 @@ impl Node {
         };
         let data = self.data();
         let data = data.strip_prefix(&self.dir).unwrap_or(&data).display();
+        let (more, storage) = more.split_once("[storage]\n").unwrap_or((more, ""));
         let text = format!(
             "[node]\n{id}name = \"{name}\"\ndata_dir = \"{data}\"\n\n[listen]\nclient = \"{client}\"\n\
              peer = \"{peer}\"\nhttp = \"{http}\"\n\n[bootstrap]\n{bootstrap}\n\
-             [storage]\ncompact_bytes = 1048576\n\n{more}"
+             [storage]\ncompact_bytes = 1048576\n{storage}\n{more}"
         );
         std::fs::write(self.config(), text).map_err(|error| Error::io("a configuration", error))
     }

@@ -16,6 +16,7 @@ use crate::system::Error;
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// How long a node may take to answer a question for which it asks all other nodes, or one that nobody has answered in time.
 const SLOW_WITHIN: Duration = Duration::from_secs(5);
+const REPAIR_WITHIN: Duration = Duration::from_secs(120);
 /// How long a node may take to make a change. The nodes have to agree on it.
 const TRY_WITHIN: Duration = Duration::from_secs(2);
 /// After this time no further node is asked for a change.
@@ -112,6 +113,37 @@ impl Operator {
         self.call(node, SLOW_WITHIN, begin, |mut to, request| async move { to.workers(request).await })
             .await
             .map(drop)
+    }
+
+    /// How long ago the node with this number and name has finished a scrub. `None` if it has not, or does not answer.
+    pub async fn scrubbed_ago(&self, node: usize, name: &str) -> Option<Duration> {
+        let own = proto::WorkersRequest { node: name.into(), begin: String::new() };
+        let answer =
+            self.call(node, SLOW_WITHIN, own, |mut to, request| async move { to.workers(request).await });
+        let workers = answer.await.ok()?.nodes.pop()?.workers;
+        workers.iter().find(|worker| worker.work == "scrub")?.finished_ago_ms.map(Duration::from_millis)
+    }
+
+    /// Compares all replicas, and returns how many records have differed.
+    ///
+    /// # Errors
+    ///
+    /// Not all trees could be compared.
+    pub async fn repair(&self, node: usize) -> Result<u64, Error> {
+        let all = proto::RepairRequest::default();
+        let last = self.call(node, REPAIR_WITHIN, all, |mut to, request| async move {
+            let mut reports = to.repair(request).await?.into_inner();
+            let mut last = proto::RepairResponse::default();
+            while let Some(report) = reports.message().await? {
+                last = report;
+            }
+            Ok(Response::new(last))
+        });
+        let last = last.await?;
+        match last.over && last.nodes.iter().all(|part| part.problems.is_empty() && part.done == part.trees) {
+            true => Ok(last.nodes.iter().map(|part| part.sent + part.too_new).sum()),
+            false => Err(Error::Unable(format!("the repair is incomplete: {last:?}"))),
+        }
     }
 
     /// Creates a keyspace through a node.

@@ -30,7 +30,7 @@ pub struct Damage {
     keys: Vec<String>,
 }
 
-fn inspector(cluster: &Cluster) -> Result<Client, Error> {
+pub(super) fn inspector(cluster: &Cluster) -> Result<Client, Error> {
     let operator = cluster.operator_credentials();
     Client::new(&cluster.endpoints(), &operator, &operator).map_err(|error| Error::Unable(error.to_string()))
 }

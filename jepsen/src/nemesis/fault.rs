@@ -68,6 +68,11 @@ pub trait Fault: Send {
 
     /// Repairs what `start` did, and nothing else. It may be called without a start, and several times.
     fn stop<'a>(&'a mut self, cluster: &'a mut Cluster, rng: &'a mut StdRng) -> Act<'a>;
+
+    /// A check of the repaired cluster at the end of a run. It gives figures for the report, and its error is an anomaly.
+    fn finish<'a>(&'a self, _: &'a Cluster) -> Option<Act<'a>> {
+        None
+    }
 }
 
 /// What a fault needs of the cluster.
@@ -89,6 +94,8 @@ pub struct Needs {
     pub founder: bool,
     /// A cluster key.
     pub key: bool,
+    /// A scrub that runs all the time, and a small cache.
+    pub scrub: bool,
 }
 
 impl Needs {
@@ -104,6 +111,7 @@ impl Needs {
             spares: self.spares || other.spares,
             founder: self.founder || other.founder,
             key: self.key || other.key,
+            scrub: self.scrub || other.scrub,
         }
     }
 
@@ -123,6 +131,8 @@ impl Needs {
             "needs spare machines"
         } else if self.key && !options.secure {
             "needs a cluster with a key"
+        } else if self.scrub && !options.config.contains("scrub_interval_ms") {
+            "needs a scrub that runs all the time"
         } else {
             return Ok(());
         };

@@ -15,12 +15,14 @@
 //! their work within `start`. A change of `members` or of the `key` may go on after its `stop`, during the next faults.
 
 pub mod addresses;
+mod ballast;
 pub mod clock;
 pub mod clock_hours;
 pub mod damage;
 pub mod disk;
 pub mod environment;
 mod fault;
+pub mod flip;
 pub mod key;
 pub mod members;
 pub mod network;
@@ -132,10 +134,15 @@ impl Nemesis {
     pub async fn stop(&mut self, cluster: &mut Cluster, rng: &mut StdRng) -> Result<Edn, Error> {
         self.fault.stop(cluster, rng).await
     }
+
+    /// See [`Fault::finish`].
+    pub async fn finish(&self, cluster: &Cluster) -> Option<Result<Edn, Error>> {
+        Some(self.fault.finish(cluster)?.await)
+    }
 }
 
 /// The names of all nemeses.
-pub const NAMES: [&str; 31] = [
+pub const NAMES: [&str; 32] = [
     "kill",
     "pause",
     "restart",
@@ -164,6 +171,7 @@ pub const NAMES: [&str; 31] = [
     "addresses",
     "wipe",
     "damage",
+    "flip",
     "replicas",
     "kill-when-ready",
     "key",
@@ -209,6 +217,7 @@ pub fn by_name(name: &str) -> Option<Nemesis> {
         "members" => Nemesis::new(members::Members::default()),
         "wipe" => Nemesis::new(procedures::Wipe),
         "damage" => Nemesis::new(damage::Damage::default()),
+        "flip" => Nemesis::new(flip::Flip::default()),
         "replicas" => Nemesis::new(procedures::Replicas::default()),
         "kill-when-ready" => Nemesis::new(procedures::KillWhenReady::default()),
         "key" => Nemesis::new(key::Key),

@@ -4,8 +4,9 @@
 //! | --- | --- |
 //! | `LOCK` | locked while a process uses the directory |
 //! | `identity.toml` | the ids of cluster, node and disk, the incarnation, which releases can read the directory, a checksum |
-//! | `identity.toml.tmp` | the next `identity.toml`. It keeps its space, for when the disk is full |
+//! | `identity.toml.tmp` | a copy, and the space for the next `identity.toml`, for when the disk is full |
 //! | `storage/` | the files of the storage engine |
+//! | `storage.damaged/`, `peers` | see [`aside`] |
 //!
 //! Why: a node that starts with the data of another node, or with an empty disk under its old id, could vote
 //! about data that it does not have. So each directory names its node. It also has a random disk id, which
@@ -20,6 +21,7 @@
 //!
 //! This file does not open the storage, and it does not decide when a new incarnation is needed.
 
+pub mod aside;
 mod error;
 mod identity;
 
@@ -28,6 +30,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use self::aside::{ASIDE, PEERS, STORAGE};
 pub use self::error::{DataDirError, IDENTITY};
 use self::identity::IDENTITY_TMP;
 pub use self::identity::Identity;
@@ -36,7 +39,6 @@ use crate::types::ids::{ClusterId, DiskId, Incarnation, NodeId};
 use crate::types::time::WallMs;
 
 const LOCK: &str = "LOCK";
-const STORAGE: &str = "storage";
 /// Folders that an empty file system has at its root: of ext4, of NetApp's filers, of snapper and of ZFS.
 const OF_THE_FILE_SYSTEM: [&str; 4] = ["lost+found", ".snapshot", ".snapshots", ".zfs"];
 
@@ -99,6 +101,7 @@ impl DataDir {
         if identity.node_id != node {
             return Err(DataDirError::OtherNode { path, found: identity.node_id, expected: node });
         }
+        identity::mend(&path, identity);
         Ok(DataDir::locked(path, identity, fresh, lock))
     }
 
@@ -248,7 +251,7 @@ fn create_dir(path: &Path) -> Result<(), DataDirError> {
 }
 
 /// Refuses a directory that has no identity, but has files. Only the files that a crash in [`DataDir::open`]
-/// can leave are allowed, and the folders of the file system itself.
+/// or [`DataDir::discard`] can leave are allowed, and the folders of the file system itself.
 fn check_no_strangers(path: &Path) -> Result<(), DataDirError> {
     let failed = |error| DataDirError::Io { path: path.to_path_buf(), error };
     if path.join(IDENTITY).try_exists().map_err(failed)? {
@@ -256,7 +259,7 @@ fn check_no_strangers(path: &Path) -> Result<(), DataDirError> {
     }
     for entry in fs::read_dir(path).map_err(failed)? {
         let name = entry.map_err(failed)?.file_name();
-        if name != LOCK && name != IDENTITY_TMP && !OF_THE_FILE_SYSTEM.iter().any(|own| name == *own) {
+        if ![LOCK, IDENTITY_TMP, PEERS, ASIDE].iter().chain(&OF_THE_FILE_SYSTEM).any(|own| name == *own) {
             let found = name.to_string_lossy().into_owned();
             return Err(DataDirError::NotEmpty { path: path.to_path_buf(), found });
         }
@@ -423,6 +426,7 @@ mod tests {
         let file = dir.path().join(IDENTITY);
         let before = DataDir::read_identity(dir.path()).expect("whole");
         let whole = fs::read(&file).expect("read");
+        fs::remove_file(dir.path().join(IDENTITY_TMP)).expect("removed");
         let mut refused = 0;
         for i in 0..whole.len() {
             let mut bad = whole.clone();
@@ -450,6 +454,26 @@ mod tests {
         }
         fs::write(&file, [0xff, 0xfe]).expect("written");
         assert!(matches!(open(dir.path()), Err(DataDirError::Damaged { .. })));
+    }
+
+    #[test]
+    fn each_of_the_two_identities_heals_the_other() {
+        let dir = tempdir();
+        open(dir.path()).expect("made").level_mark().raise(ReleaseLevel::NEWEST).expect("raised");
+        let before = DataDir::read_identity(dir.path()).expect("whole");
+        let whole = fs::read(dir.path().join(IDENTITY)).expect("read");
+        let file = File::options().write(true).open(dir.path().join(IDENTITY)).expect("opened");
+        for bit in 0..8 * whole.len() {
+            let mut bad = whole.clone();
+            bad[bit / 8] ^= 1 << (bit % 8);
+            std::os::unix::fs::FileExt::write_all_at(&file, &bad, 0).expect("written");
+            assert_eq!(DataDir::read_identity(dir.path()).expect("the copy"), before, "bit {bit}");
+        }
+        for file in [IDENTITY, IDENTITY_TMP].map(|name| dir.path().join(name)) {
+            fs::write(&file, "rot").expect("written");
+            assert_eq!(open(dir.path()).expect("healed").identity(), before);
+            assert_eq!(fs::read(&file).expect("read"), whole);
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use rustix::process::{Gid, Uid, geteuid};
+use rustix::process::{Gid, Uid, geteuid, getgid, getuid};
 use rustix::thread::{
     CapabilitiesSecureBits, capabilities_secure_bits, set_capabilities_secure_bits, set_thread_res_gid,
     set_thread_res_uid,
@@ -23,6 +23,14 @@ pub fn act_as_owner_of(dir: &Path) {
         // In some containers root may not do this. But there root has no access to the files of other users
         // either, so the process continues without it.
         let _ = make_files_as(user, group);
+    }
+}
+
+/// Undoes [`act_as_owner_of`] for this thread. A program that it executes would otherwise lose the rights of root.
+pub fn act_as_caller() {
+    if getuid().is_root() {
+        let _ = set_thread_res_uid(None::<Uid>, getuid(), None::<Uid>);
+        let _ = set_thread_res_gid(None::<Gid>, getgid(), None::<Gid>);
     }
 }
 

@@ -6,6 +6,7 @@ use crate::node::host::datadir::DataDirError;
 use crate::node::host::files::TooFew;
 use crate::node::host::tasks::Ended;
 use crate::replica::stored::LoadError;
+use crate::ring::aside::Obstacle;
 use crate::storage::StorageError;
 use crate::types::error::Invalid;
 use crate::types::ids::{Incarnation, NodeId};
@@ -32,6 +33,14 @@ pub enum StartError {
          see \"A disk is damaged\" in docs/trouble.md"
     )]
     Damaged(String),
+    #[error(
+        "storage: {damage}. This node keeps its files and does not start, because {obstacle}: see \"A disk is damaged\" in \
+         docs/trouble.md"
+    )]
+    Irreplaceable { damage: String, obstacle: Obstacle },
+    /// The caller must run the node again in a new process image.
+    #[error("this node starts again, to heal its damaged storage")]
+    Restart,
     #[error(
         "node.data_dir: its disk is full, and the space that this node reserves for a start is used up. Free \
          some space (20 MB are enough), and start the node again"

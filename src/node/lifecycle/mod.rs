@@ -3,7 +3,7 @@
 //! The order of a start:
 //!
 //! 1. [`security`] reads the cluster key. This file opens the data directory and the storage engine. It checks that both belong together, and
-//!    refuses the directory of another node or cluster.
+//!    refuses the directory of another node or cluster. [`aside`] replaces a storage that is damaged beyond repair.
 //! 2. It finds the cluster map: the stored one, or on the first start the one that the bootstrap list makes. A node
 //!    that joins a running cluster gets its first map from there ([`newcomer`]). With [`rejoin`] a node without data
 //!    finds out by itself which of the two it is.
@@ -14,7 +14,7 @@
 //!
 //! While the node runs, [`report`] tells the other nodes about it, and this file looks for a reason why it
 //! must stop by itself ([`error`] lists them). Such a reason is for example a failed disk, or another process
-//! with the same node id.
+//! with the same node id. [`damage`] lets it start again if that heals its storage.
 //!
 //! A clean stop leaves a mark in the storage. If the mark is missing at the next start, the node may have
 //! lost its last writes, and it gives new names to its versions. So no name is used twice.
@@ -23,15 +23,19 @@
 //! Then the node begins a *new life* of its data: it is admitted again, and gets its records from the other
 //! replicas.
 
+pub mod aside;
 pub mod core;
+pub mod damage;
 pub mod error;
 pub mod evidence;
 pub mod founding;
 pub mod joining;
+pub mod local_loss;
 pub mod members;
 pub mod newcomer;
 pub mod node;
 pub mod own_address;
+mod parts;
 pub mod readiness;
 pub mod rejoin;
 pub mod report;
@@ -46,7 +50,7 @@ use self::error::StartError;
 pub use self::founding::bootstrap_map;
 use self::node::{Disk, Node};
 use super::cluster::maps::{map_batch, name_batch, stored_map};
-use super::host::datadir::{DataDir, DataDirError};
+use super::host::datadir::{self, DataDir, DataDirError};
 use super::host::env::Env;
 use super::peers::hello::IS_OLDER_COPY;
 use super::store::{compactor, flusher};
@@ -75,6 +79,7 @@ pub fn starting_map(storage: &dyn Storage, bootstrap: ClusterMap) -> Result<Clus
 
 /// A running node with its data directory. The directory stays locked as long as this exists.
 struct Running {
+    config: Config,
     node: Node,
     storage: Arc<DiskStorage>,
     dir: DataDir,
@@ -113,6 +118,11 @@ async fn own_map(
     if let Some(stored) = stored_map(storage)? {
         return Ok(stored);
     }
+    let config = &mut config.clone();
+    if datadir::aside::exists(&config.node.data_dir) {
+        // The cluster exists, and may have outgrown the bootstrap list.
+        config.bootstrap.join = aside::contacts(config);
+    }
     let first = match config.bootstrap.join.is_empty() {
         true => ClusterMap { cluster, ..bootstrap_map(config)? },
         false => {
@@ -149,21 +159,31 @@ async fn prepare(file: Config, first_env: &Env) -> Result<Prepared, StartError> 
     let node = config.node.id;
     let mut dir = DataDir::open(path, made, node, || DiskId(env.random()), env.clock.wall())?;
     env = env.with_mark(dir.level_mark());
-    let storage = Arc::new(open_storage(&dir, &config, &env)?);
-    check_disk(&mut dir, &*storage, &env)?;
-    if rejoin::is_false_start(&file, &env, &dir, &*storage).await? {
+    let storage = Arc::new(sound_storage(&dir, &config, &env).await?);
+    let or_restart = |error| or_restart(error, &*storage);
+    check_disk(&mut dir, &*storage, &env).map_err(or_restart)?;
+    if rejoin::is_false_start(&file, &env, &dir, &*storage).await.map_err(or_restart)? {
         tracing::warn!(%node, "the data directory has never served, and its node is no member: it is made anew");
         drop(storage);
         dir.discard()?;
         return Box::pin(prepare(file, first_env)).await;
     }
     let cluster = dir.identity().cluster_id;
-    let map = own_map(&config, &env, &*storage, cluster).await?;
+    let map = own_map(&config, &env, &*storage, cluster).await.map_err(or_restart)?;
     if map.access.is_locked && config.security.mode == Mode::Off {
         return Err(StartError::Locked);
     }
     rejoin::check_name(&file, &dir, &map)?;
-    check_cluster(&config, &*storage, &map, made)?;
+    check_cluster(&config, &*storage, &map, made).map_err(or_restart)?;
+    match local_loss::mend(&*storage, &map, env.clock.wall()) {
+        Ok(0) => {}
+        Ok(ranges) => tracing::warn!(ranges, "damaged keys that are no records were dropped or are rebuilt"),
+        // More damage has shown on the way, in the node's own state.
+        Err(StorageError::Lost) if local_loss::own_state_damage(&*storage)?.is_some() => {
+            return Err(StartError::Restart);
+        }
+        Err(error) => return Err(error.into()),
+    }
     if cluster != made {
         tracing::info!("bootstrap.nodes has changed since the cluster was made; only its addresses are used");
     }
@@ -189,6 +209,34 @@ async fn check_ports(config: &Config, env: &Env) -> Result<(), StartError> {
     })
 }
 
+/// Opens the storage. If the node can't know any more what it has promised, the storage is replaced by an empty one first.
+async fn sound_storage(dir: &DataDir, config: &Config, env: &Env) -> Result<DiskStorage, StartError> {
+    let damage = match open_storage(dir, config, env) {
+        Ok(storage) => match local_loss::own_state_damage(&storage)? {
+            Some(damage) if !is_foreign(dir, &storage) => damage,
+            _ => return Ok(storage),
+        },
+        Err(error @ StorageError::Corrupt(_)) => error.to_string(),
+        Err(error) => return Err(error.into()),
+    };
+    aside::replace(config, env, dir, damage).await?;
+    Ok(open_storage(dir, config, env)?)
+}
+
+/// Whether [`check_disk`] will refuse the storage as that of another data directory.
+fn is_foreign(dir: &DataDir, storage: &dyn Storage) -> bool {
+    stored_number(storage, schema::META_DISK).is_ok_and(|id| id != 0 && DiskId(id) != dir.disk_id)
+}
+
+/// Tables are opened lazily, so any read of a start may be the first to meet a damaged one. Then the next start gets further.
+fn or_restart(error: StartError, storage: &dyn Storage) -> StartError {
+    match storage.upkeep().map(|upkeep| upkeep.salvage()) {
+        Some(Ok(true)) => StartError::Restart,
+        Some(Err(StorageError::Full)) => StartError::DiskFull,
+        _ => error,
+    }
+}
+
 /// Opens the storage of a data directory, or makes one.
 fn open_storage(dir: &DataDir, config: &Config, env: &Env) -> Result<DiskStorage, StorageError> {
     let (path, wanted) = (dir.storage_path(), config.storage.engine);
@@ -203,19 +251,21 @@ fn open_storage(dir: &DataDir, config: &Config, env: &Env) -> Result<DiskStorage
 /// Starts a node. From here on it must be stopped properly, so that its next start knows that nothing was lost.
 async fn start(prepared: Prepared) -> Result<Running, StartError> {
     let Prepared { config, env, mut dir, storage, map } = prepared;
-    let disk = begin_life(&mut dir, &*storage, &env, config.node.durability)?;
+    let or_restart = |error| or_restart(error, &*storage);
+    let disk = begin_life(&mut dir, &*storage, &env, config.node.durability).map_err(or_restart)?;
     let (node, name, cluster) = (config.node.id, &config.node.name, map.cluster);
     tracing::info!(%node, %name, %cluster, map = %map.version, "starting");
     let own_data = newcomer::warn_of_own_data(config.clone(), env.clone(), cluster);
-    let node = Node::start(env, &config, storage.clone(), disk, map).await?;
+    let node = Node::start(env, &config, storage.clone(), disk, map).await.map_err(or_restart)?;
     node.tasks().spawn("own data", own_data);
     let coordinator = &node.service().coordinator;
+    coordinator.committer.load_stamps(&dir.storage_path());
     let clock = coordinator.clock.clone();
     let metrics = coordinator.metrics.clone();
     node.tasks().spawn("flusher", flusher::run(clock.clone(), storage.clone()));
     let least = config.storage.compact_bytes;
     node.tasks().spawn("compactor", compactor::run(clock, storage.clone(), least, metrics));
-    Ok(Running { node, storage, dir })
+    Ok(Running { config, node, storage, dir })
 }
 
 /// Runs a node until the future `shutdown` ends, or until the node must stop by itself.
@@ -242,9 +292,10 @@ async fn run_in(
     let mut running = start(prepared).await?;
     let result = tokio::select! {
         result = serve(&running.node, &mut running.dir) => result,
+        () = damage::watch(&running.config, &running.node, &running.storage) => Err(StartError::Restart),
         () = &mut shutdown => Ok(()),
     };
-    if result.is_ok() {
+    if matches!(result, Ok(()) | Err(StartError::Restart)) {
         tracing::info!("stopping");
         running.node.drain().await;
         // Other nodes may still send writes.
@@ -252,12 +303,21 @@ async fn run_in(
         committer.stop().await;
         // After a failed sync the disk may lack versions that other nodes have. Then the stop must count as unclean.
         if !committer.has_failed() {
+            committer.store_last_regions();
             end_life(&*running.storage)?;
         }
         if let Err(error) = running.storage.close() {
             // Nothing is lost: the next start reads the log.
             tracing::warn!(%error, "the commit log can't be emptied now, so the next start reads it");
+        } else if !committer.has_failed() {
+            committer.save_stamps(&running.dir.storage_path());
         }
+    }
+    // A signal that has come meanwhile would be lost in the restart.
+    if matches!(result, Err(StartError::Restart))
+        && tokio::time::timeout(Duration::ZERO, shutdown).await.is_ok()
+    {
+        return Ok(());
     }
     // A peer that was away has found out late that this data directory is too old. That must be stored now:
     // the node's clock has gone on, so the peer could not see it at the next start.
@@ -368,7 +428,8 @@ fn check_cluster(
     let name = &config.bootstrap.cluster;
     let found = map.cluster;
     let path = config.node.data_dir.clone();
-    if found != made && storage.get(&schema::meta_key(schema::META_ADMITTED))?.is_none() {
+    let is_admitted = storage.get(&schema::meta_key(schema::META_ADMITTED))?.is_some();
+    if found != made && !is_admitted && !datadir::aside::exists(&path) {
         return Err(DataDirError::NeverServed { path, found, expected: made }.into());
     }
     let refuse = |expected: String| Err(DataDirError::OtherCluster { path, found, expected }.into());

@@ -21,11 +21,10 @@ use super::evidence;
 use super::founding;
 use super::joining::{self, Joining};
 use super::members::Members;
-use super::own_address::OwnPlace;
+use super::parts::{own_place, start_committer, start_gossip};
 use super::readiness::Ready;
 use super::report;
 use super::servers::{self, Handlers, Ports};
-use crate::antientropy::forest::Forest;
 use crate::antientropy::proofs::Proofs;
 use crate::frontend::admission::CallAdmission;
 use crate::frontend::grpc::goaway::GoAway;
@@ -36,10 +35,9 @@ use crate::node::antientropy::refill::Refiller;
 use crate::node::antientropy::runs::Runs;
 use crate::node::cluster::backups::LastBackups;
 use crate::node::cluster::founding::catch_up;
-use crate::node::cluster::gossip::{self, GossipHandle, Standing};
+use crate::node::cluster::gossip::{GossipHandle, Standing};
 use crate::node::cluster::maps::{Maps, stored_name};
 use crate::node::cluster::ownership::Ownership;
-use crate::node::cluster::speaker::Speaker;
 use crate::node::config::Config;
 use crate::node::consensus::Consensus;
 use crate::node::hinted::Hints;
@@ -47,6 +45,7 @@ use crate::node::host::env::{Clock as _, ClusterClock, Env};
 use crate::node::host::files;
 use crate::node::host::tasks::Tasks;
 use crate::node::maintenance::journals::trim_journals;
+use crate::node::maintenance::lost::heal_lost_ranges;
 use crate::node::maintenance::request_ids::forget_requests;
 use crate::node::peers::addresses::ListedAddresses;
 use crate::node::peers::contacts::look_for_others;
@@ -60,15 +59,10 @@ use crate::node::service::standing::OwnStanding;
 use crate::node::service::users::keep_lock;
 use crate::node::service::workers::OwnWorkers;
 use crate::node::store::interval::sync_at_intervals;
-use crate::node::store::writer::Parts;
 use crate::node::store::{Committer, trees, warm_up};
 use crate::rebalance::position;
 use crate::replica::last_purge;
-use crate::replica::mint::{Minter, stored_number};
-use crate::replica::places::Places;
-use crate::replica::quarantine::Quarantine;
 use crate::replica::refill::Refill;
-use crate::replica::stamp_cache::StampCache;
 use crate::ring::founding::FOUNDING_MAP;
 use crate::ring::layout::ClusterMap;
 use crate::ring::release::ReleaseLevel;
@@ -78,7 +72,6 @@ use crate::telemetry::metrics::Metrics;
 use crate::types::ids::{DiskId, Incarnation, Nonce};
 use crate::types::policy::Durability;
 use crate::types::time::WallMs;
-use crate::version::hlc::{Hlc, Stamp};
 
 /// How long a node that stops waits for the requests in progress.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
@@ -143,7 +136,8 @@ impl Node {
         let refill = Arc::new(Refill::load(&*storage)?);
         let is_new = storage.get(&schema::meta_key(schema::META_ADMITTED))?.is_none();
         let durable_clock = evidence::load(&*storage, config.node.durability)?;
-        let committer = start_committer(&env, config, storage, disk, &metrics, map.subscribe(), &tasks)?;
+        let committer =
+            start_committer(&env, config, storage, disk.names, &metrics, map.subscribe(), &tasks)?;
         let me = Me {
             cluster,
             node: config.node.id,
@@ -360,8 +354,9 @@ impl Node {
         node.tasks.spawn("repairs", repairs.run());
         node.tasks.spawn("reaper", reaper.run());
         node.tasks.spawn("healer", scrubber.clone().heal());
+        node.tasks.spawn("range healer", heal_lost_ranges(scrubber.clone()));
         node.tasks.spawn("scrubber", scrubber.scrub());
-        node.tasks.spawn("trees", trees::tend(core.committer.clone(), core.metrics.clone()));
+        node.tasks.spawn("trees", trees::tend(core.committer.clone(), core.metrics.clone(), core.env.commit));
         node.tasks.spawn("stamp cache", warm_up::run(core.committer.clone(), core.env.commit));
         let report = report::run(node.service.clone(), core.clock.clone(), core.metrics.clone());
         node.tasks.spawn("report", report);
@@ -525,76 +520,4 @@ impl Node {
             tracing::warn!(?cause, "the last sync failed");
         }
     }
-}
-
-fn start_committer(
-    env: &Env,
-    config: &Config,
-    storage: Arc<dyn Storage>,
-    disk: Disk,
-    metrics: &Arc<Metrics>,
-    map: watch::Receiver<Arc<ClusterMap>>,
-    tasks: &Tasks,
-) -> Result<Committer, StartError> {
-    let number = |name| stored_number(&*storage, name);
-    let clock =
-        Hlc::new(Stamp(number(schema::META_CLOCK_BOUND)?), Duration::from_millis(config.clock.max_skew_ms));
-    let minter = Minter::new(config.node.id, disk.names, clock, number(schema::META_BIRTH_LEASE)?);
-    let durability = config.node.durability;
-    let clock = env.clock.clone();
-    let forest = Forest::load(&*storage)?;
-    let known = map.borrow().clone();
-    let places = Places::load(&*storage, config.node.id, known, clock.wall())?;
-    let quarantine = Quarantine::load(&*storage)?;
-    let parts = Parts {
-        storage,
-        minter,
-        forest,
-        quarantine,
-        places,
-        stamps: StampCache::new(config.storage.stamp_cache_bytes),
-        durability,
-        clock,
-        metrics: metrics.clone(),
-        directory_level: env.directory_level(),
-        map,
-    };
-    let committer = Committer::start(parts, env.commit, tasks);
-    committer.map_err(|error| StartError::Storage(format!("the commit thread: {error}")))
-}
-
-fn own_place(core: &Core, config: &Config) -> OwnPlace {
-    let me = core.me.node;
-    let advertised = config.listen.advertised_peer();
-    let is_listed = config.bootstrap.nodes.iter().any(|node| node.id == me && node.address == advertised);
-    OwnPlace {
-        me,
-        network: core.env.network.clone(),
-        maps: core.maps.clone(),
-        links: core.links.clone(),
-        is_set: is_listed || !config.bootstrap.join.is_empty() || config.listen.advertise_peer.is_some(),
-        advertised,
-    }
-}
-
-async fn start_gossip(
-    env: &Env,
-    config: &Config,
-    me: Me,
-    seeds: Vec<String>,
-    tasks: &Tasks,
-) -> Result<GossipHandle, StartError> {
-    let advertised = config.listen.advertised_peer();
-    let failed =
-        |error: std::io::Error| StartError::Gossip { address: advertised.clone(), error: error.to_string() };
-    let generation = env.clock.wall().0;
-    let speaker = Speaker { node: me.node, advertised: advertised.clone(), nonce: me.nonce, generation };
-    let network = env.network.clone();
-    let clock = env.clock.clone();
-    let seed = env.random();
-    let bind = config.listen.peer;
-    let started = gossip::start(network, clock, seed, speaker, me.cluster, bind, seeds).await;
-    let (gossip, driver) = started.map_err(failed)?;
-    tasks.spawn("gossip", driver);
-    Ok(gossip)
 }

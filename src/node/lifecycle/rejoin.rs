@@ -85,11 +85,14 @@ pub async fn is_false_start(
 /// Whether the storage has anything but the node's own state, such as records or hints.
 fn has_data(storage: &dyn Storage) -> Result<bool, StorageError> {
     let mut has_data = false;
-    storage.scan(Bound::Unbounded, Bound::Unbounded, false, &mut |key, _| {
+    let scanned = storage.scan(Bound::Unbounded, Bound::Unbounded, false, &mut |key, _| {
         has_data = key.first() != Some(&schema::META_TAG);
         !has_data
-    })?;
-    Ok(has_data)
+    });
+    match scanned {
+        Err(StorageError::Lost) => Ok(true),
+        scanned => scanned.map(|()| has_data),
+    }
 }
 
 /// Refuses the data directory of another node. The file can't tell its id, so its name counts.

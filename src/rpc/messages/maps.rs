@@ -8,11 +8,12 @@ use tonic::transport::Channel;
 
 use super::disk::space_of;
 use crate::proto::{self, decree_response::Kind, peer_client::PeerClient};
+use crate::ring::aside::Completeness;
 use crate::ring::decree::{Ballot, Reply};
 use crate::ring::layout::{BadMap, ClusterMap, Member};
 use crate::ring::release::ReleaseLevel;
 use crate::types::disk::DiskSpace;
-use crate::types::ids::MapVersion;
+use crate::types::ids::{MapVersion, NodeId};
 use crate::types::limits::MESSAGE_BYTES_MAX;
 
 /// A step of the vote on the next cluster map, as a voter gets it.
@@ -121,14 +122,32 @@ pub struct PulledMap {
 
 /// Fetches the cluster map of another node, if it is newer than the version `have`.
 pub async fn pull_map(channel: Channel, have: MapVersion, within: Duration) -> Result<PulledMap, CallError> {
-    let mut client = client(channel);
-    let request = proto::PullMapRequest { have_version: have.0, release_level: ReleaseLevel::NEWEST.0 };
-    let answer = tokio::time::timeout(within, client.pull_map(request)).await;
-    let answer =
-        answer.map_err(|_| CallError::Late)?.map_err(|status| CallError::Failed(Box::new(status)))?;
-    let proto::PullMapResponse { map, cluster_name } = answer.into_inner();
+    let request = proto::PullMapRequest { have_version: have.0, ..Default::default() };
+    let proto::PullMapResponse { map, cluster_name, .. } = pull(channel, request, within).await?;
     let map = if map.is_empty() { None } else { Some(ClusterMap::decode(&map)?) };
     Ok(PulledMap { map, cluster_name })
+}
+
+/// Fetches the map of another node, and what that node says about its own data. Releases below level 7 send only the map.
+pub async fn ask_completeness(
+    channel: Channel,
+    within: Duration,
+) -> Result<(ClusterMap, Option<(NodeId, Completeness)>), CallError> {
+    let request = proto::PullMapRequest { ask_completeness: true, ..Default::default() };
+    let proto::PullMapResponse { map, node_id, incomplete, .. } = pull(channel, request, within).await?;
+    let completeness = if incomplete.is_empty() { Ok(()) } else { Err(incomplete) };
+    Ok((ClusterMap::decode(&map)?, node_id.parse().ok().map(|node| (node, completeness))))
+}
+
+async fn pull(
+    channel: Channel,
+    request: proto::PullMapRequest,
+    within: Duration,
+) -> Result<proto::PullMapResponse, CallError> {
+    let request = proto::PullMapRequest { release_level: ReleaseLevel::NEWEST.0, ..request };
+    let answer =
+        tokio::time::timeout(within, client(channel).pull_map(request)).await.map_err(|_| CallError::Late)?;
+    Ok(answer.map_err(|status| CallError::Failed(Box::new(status)))?.into_inner())
 }
 
 /// A node that asks to become a member.

@@ -384,7 +384,9 @@ fn check_format(db: &sled::Db) -> Result<(), StorageError> {
     match caught(|| own.get(FORMAT_KEY))?.as_deref() {
         None if db.is_empty() => caught(|| own.insert(FORMAT_KEY, &FORMAT)).map(|_| ()),
         Some(format) if *format == FORMAT || log_start_in(format).is_some() => Ok(()),
-        found => Err(StorageError::Corrupt(format!("the database has the format {found:?}, not {FORMAT:?}"))),
+        None => Err(StorageError::Corrupt("the database has lost its format".into())),
+        // A node would set a damaged storage aside, and this one may be a sound one of a newer release.
+        found => Err(StorageError::Io(format!("the database has the format {found:?}, not {FORMAT:?}"))),
     }
 }
 

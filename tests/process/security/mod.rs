@@ -3,6 +3,7 @@
 //! When a test ends, the logs and data directories of its nodes are searched for its secrets.
 
 mod certificates;
+mod damage;
 mod http;
 mod rights;
 mod rolling;

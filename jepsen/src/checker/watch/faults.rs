@@ -46,16 +46,16 @@ impl Faults {
     pub(super) fn gap(&self, message: &str, time: u64) -> (&'static str, bool) {
         let count =
             |name: &str| self.0.iter().filter(|period| period.name == name && period.began <= time).count();
-        let lost_disks = count("wipe") + count("kill-when-ready");
+        let lost_disks = count("wipe") + count("flip") + count("kill-when-ready");
         let may_have_left = count("members") + count("kill-when-ready") > 0;
         // Other journals point into that of a lost disk only if it was the source of an earlier transfer.
         let lost_source = lost_disks > 0 && lost_disks + count("replicas") > 1;
-        // No run fills a journal, `damage` hits only records, and the keyspace has its feed from the beginning.
+        // No run fills a journal, only `flip` can destroy its rows, and the keyspace has its feed from the beginning.
         let reasons = [
             ("before all its changes were read", "gone", may_have_left || lost_source),
             ("no other node could tell it", "refilled", lost_disks > 0),
-            ("no longer has all changes", "trimmed", false),
-            ("damaged entry", "damaged", false),
+            ("no longer has all changes", "trimmed", count("flip") > 0),
+            ("damaged entry", "damaged", count("flip") > 0),
             ("switched the feed on", "switched-on", false),
         ];
         let found = reasons.into_iter().find(|(words, ..)| message.contains(words));

@@ -14,7 +14,7 @@ use super::error::{DataDirError, IDENTITY, NEWEST_FORMAT, OLDEST_FORMAT};
 use crate::ring::release::ReleaseLevel;
 use crate::types::ids::{ClusterId, DiskId, Incarnation, NodeId};
 
-/// The next identity, until it takes the place of the old one.
+/// A copy of the identity. Each change is written here first, so the copy is never the older of the two.
 pub const IDENTITY_TMP: &str = "identity.toml.tmp";
 
 /// To which cluster and node a data directory belongs.
@@ -107,9 +107,37 @@ fn parse(path: &Path, text: &str) -> Result<Identity, DataDirError> {
     })
 }
 
-/// Reads the identity of a data directory.
+/// Reads the identity of a data directory, or its copy if it is damaged.
 pub fn read(path: &Path) -> Result<Identity, DataDirError> {
-    let file = path.join(IDENTITY);
+    read_file(path, IDENTITY).or_else(|error| {
+        let is_damaged = matches!(error, DataDirError::Damaged { .. }) || differ_in_one_bit(path);
+        is_damaged.then(|| read_file(path, IDENTITY_TMP).ok()).flatten().ok_or(error)
+    })
+}
+
+/// A flipped bit can make the format or the level look like that of another release, which would have changed the checksum too.
+fn differ_in_one_bit(path: &Path) -> bool {
+    let [Ok(one), Ok(other)] = [IDENTITY, IDENTITY_TMP].map(|name| fs::read(path.join(name))) else {
+        return false;
+    };
+    one.len() == other.len() && one.iter().zip(other).map(|(a, b)| (a ^ b).count_ones()).sum::<u32>() == 1
+}
+
+/// Overwrites the one of the two files that does not say `identity`. The other one is enough if that fails halfway.
+pub fn mend(path: &Path, identity: Identity) {
+    for (name, sound) in [(IDENTITY, IDENTITY_TMP), (IDENTITY_TMP, IDENTITY)] {
+        let found = read_file(path, name);
+        if found.as_ref().ok() != Some(&identity)
+            && fs::read(path.join(sound)).and_then(|text| write_over(&path.join(name), &text)).is_ok()
+            && !matches!(found, Ok(_) | Err(DataDirError::NoIdentity(_)))
+        {
+            tracing::warn!("{name} was damaged, and is restored from its copy");
+        }
+    }
+}
+
+fn read_file(path: &Path, name: &str) -> Result<Identity, DataDirError> {
+    let file = path.join(name);
     match fs::read_to_string(&file) {
         Ok(text) => parse(&file, &text),
         Err(error) if error.kind() == ErrorKind::NotFound => {

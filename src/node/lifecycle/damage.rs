@@ -1,0 +1,74 @@
+//! Watches a running node for damage that only a start can heal, and looks after the files of `src/node/host/datadir/aside.rs`.
+//!
+//! Such damage is a lost range of keys that are no records (`src/node/lifecycle/local_loss.rs`). A node that could not start again, because it
+//! has lost its own state and may not set its storage aside, goes on serving what it can.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::aside::{addresses, ask};
+use super::local_loss;
+use super::node::Node;
+use crate::node::config::Config;
+use crate::node::host::datadir::aside;
+use crate::node::host::env::in_background;
+use crate::storage::Storage as _;
+use crate::storage::disk::DiskStorage;
+use crate::types::limits::VALUE_BYTES_MAX;
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// Returns when the node must stop and start again.
+pub async fn watch(config: &Config, node: &Node, storage: &Arc<DiskStorage>) {
+    let service = node.service();
+    let mut logged = None;
+    loop {
+        tend_files(config, node, storage.clone()).await;
+        tokio::time::sleep(LOOK_EVERY).await;
+        if local_loss::ranges(&**storage).is_empty() {
+            continue;
+        }
+        let storage = storage.clone();
+        let damage = match in_background(move || local_loss::own_state_damage(&*storage)).await {
+            Ok(Ok(Some(damage))) => damage,
+            Ok(Ok(None)) => return,
+            // A start would fail in the same way, for example on a full disk.
+            Ok(Err(_)) | Err(_) => continue,
+        };
+        let Err(obstacle) = ask(config, &service.env, service.maps.current().cluster).await else { return };
+        if logged.as_ref() != Some(&obstacle) {
+            service.coordinator.metrics.scrub.unreadable.inc();
+            tracing::error!(
+                damage,
+                "this node serves what it can, but could not start again, so make a backup now. It keeps its damaged storage, \
+                 because {obstacle}"
+            );
+        }
+        logged = Some(obstacle);
+    }
+}
+
+async fn tend_files(config: &Config, node: &Node, storage: Arc<DiskStorage>) {
+    let service = node.service();
+    let map = service.maps.current();
+    // The first map may have fewer members than the file.
+    let peers = (!map.origin().is_first_map).then(|| addresses(&map, config.node.id));
+    let metrics = service.coordinator.metrics.clone();
+    let dir = config.node.data_dir.clone();
+    let needs_room = in_background(move || {
+        if let Some(Err(error)) = peers.map(|peers| aside::write_peers(&dir, &peers)) {
+            tracing::debug!(%error, "the addresses of the other nodes can't be stored now");
+        }
+        metrics.scrub.storage_set_aside.set(aside::exists(&dir).into());
+        aside::has_files(&dir) && storage.check_room(VALUE_BYTES_MAX as u64).is_err()
+    });
+    // During the refill the old files could become the last copy.
+    if needs_room.await.unwrap_or(false)
+        && (!service.maps.refill.is_filling() || ask(config, &service.env, map.cluster).await.is_ok())
+    {
+        let dir = config.node.data_dir.clone();
+        if let Ok(Ok(())) = in_background(move || aside::empty(&dir)).await {
+            tracing::warn!("the files in {} were deleted, because the disk is full", aside::ASIDE);
+        }
+    }
+}
