@@ -153,7 +153,7 @@ impl Client {
         Ok(self.keyspace()?.add(key, amount).await?.number)
     }
 
-    fn keyspace(&self) -> Result<&Keyspace> {
+    pub fn keyspace(&self) -> Result<&Keyspace> {
         let Client::Quoral { keyspace, .. } = self else {
             return Err("this system lacks the operation".into());
         };

@@ -4,9 +4,12 @@
 //! A fixed number of requests is in flight: when one is answered, the next one is sent. All run on one thread, because
 //! the servers need the other cores of the machine.
 
+mod churn;
 mod clients;
 mod echo;
+mod import;
 mod keys;
+mod values;
 
 use std::error::Error;
 use std::fs;
@@ -20,6 +23,7 @@ use tokio::time::{Instant, Interval, interval_at, sleep_until};
 
 use self::clients::{Client, System};
 use self::keys::{BUSY_KEY, Keys, Pattern};
+use self::values::value;
 
 /// A command of this program.
 #[derive(Debug, Parser)]
@@ -28,6 +32,18 @@ enum Command {
     ServeEcho { address: SocketAddr },
     /// Write each key once.
     Fill(Load),
+    /// Write each key once into Quoral, with the call that restores use.
+    Import {
+        #[arg(long, value_delimiter = ',', required = true)]
+        endpoints: Vec<String>,
+        /// Leave out this many keys, which were written before.
+        #[arg(long, default_value_t = 0)]
+        skip: usize,
+        #[arg(long)]
+        keys: usize,
+        #[arg(long, default_value_t = 100)]
+        value_bytes: usize,
+    },
     /// Send requests for a while, and print how fast they were.
     Measure {
         #[arg(value_enum)]
@@ -51,6 +67,8 @@ enum Operation {
     Get,
     /// Half puts, half gets.
     Mixed,
+    /// Gets, puts, puts that expire, and deletes. Some values are large. Only for Quoral.
+    Churn,
     /// A put with a condition that should hold.
     PutIf,
     /// Adds 1. With `--pattern busy` the sum is checked at the end.
@@ -128,6 +146,9 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     match Command::parse() {
         Command::ServeEcho { address } => Ok(echo::serve(address).await?),
         Command::Fill(load) => fill(&load).await,
+        Command::Import { endpoints, skip, keys, value_bytes } => {
+            import::fill(&endpoints, skip..keys, value_bytes).await
+        }
         Command::Measure { operation, load, warmup, seconds, pids } => {
             let start = Instant::now() + Duration::from_secs(warmup);
             measure(operation, &load, start, Duration::from_secs(seconds), &pids).await
@@ -139,22 +160,17 @@ fn key(number: usize) -> Bytes {
     Bytes::from(format!("key-{number:08}"))
 }
 
-/// A value that can't be compressed.
-fn value(length: usize) -> Bytes {
-    let mut random = Random(1);
-    (0..length).map(|_| random.next() as u8).collect()
-}
-
 async fn fill(load: &Load) -> Result<(), Box<dyn Error + Send + Sync>> {
     let mut workers = JoinSet::new();
     for (worker, mut client) in
         clients::connect(load.system, &load.endpoints, load.in_flight).await?.into_iter().enumerate()
     {
         let numbers = (worker..load.keys).step_by(load.in_flight);
-        let value = value(load.value_bytes);
+        let value_bytes = load.value_bytes;
         workers.spawn(async move {
             for number in numbers {
-                client.put(key(number), value.clone()).await?;
+                let key = key(number);
+                client.put(key.clone(), value(&key, value_bytes)).await?;
             }
             Ok::<_, Box<dyn Error + Send + Sync>>(())
         });
@@ -182,7 +198,7 @@ async fn measure(
         let gap = load.rate.map(|rate| Duration::from_secs(1) / rate);
         let schedule =
             gap.map(|gap| interval_at(Instant::now() + gap * worker as u32, gap * load.in_flight as u32));
-        workers.spawn(work(client, operation, keys, value(load.value_bytes), start..end, schedule));
+        workers.spawn(work(client, operation, keys, load.value_bytes, start..end, schedule));
     }
     let own = [std::process::id()];
     sleep_until(start).await;
@@ -219,13 +235,13 @@ async fn measure(
     Ok(())
 }
 
-/// Sends one request after the other until the end. Only answers that arrive in the `measured` time count. Returns `None`
-/// if the keys run out.
+/// Sends one request after the other until the end. Only answers that arrive in the `measured` time count, and later failures.
+/// Returns `None` if the keys run out.
 async fn work(
     mut client: Client,
     operation: Operation,
     mut keys: Keys,
-    value: Bytes,
+    value_bytes: usize,
     measured: std::ops::Range<Instant>,
     mut schedule: Option<Interval>,
 ) -> Option<Seen> {
@@ -240,12 +256,19 @@ async fn work(
         }
         let (key, exists) = keys.take()?;
         let result = match operation {
-            Operation::Put => client.put(key, value.clone()).await.map(|()| true),
+            Operation::Put => client.put(key.clone(), value(&key, value_bytes)).await.map(|()| true),
             Operation::Mixed if keys.random.next().is_multiple_of(2) => {
-                client.put(key, value.clone()).await.map(|()| true)
+                client.put(key.clone(), value(&key, value_bytes)).await.map(|()| true)
             }
             Operation::Get | Operation::Mixed => client.get(key).await.map(|()| true),
-            Operation::PutIf => client.put_if(key, value.clone(), exists).await,
+            Operation::Churn => {
+                async {
+                    churn::send(client.keyspace()?, key, value_bytes, keys.random.next()).await?;
+                    Ok(true)
+                }
+                .await
+            }
+            Operation::PutIf => client.put_if(key.clone(), value(&key, value_bytes), exists).await,
             Operation::Add => client.add(key, 1).await.map(|_| true),
         };
         let answered = Instant::now();
@@ -255,7 +278,8 @@ async fn work(
             Err(_) => seen.unknown += 1,
         }
         match result {
-            _ if !measured.contains(&answered) => {}
+            _ if answered < measured.start => {}
+            Ok(_) if answered >= measured.end => {}
             Ok(true) => {
                 seen.latencies.push((answered - sent).as_micros() as u32);
                 seen.answered_at.push((answered - measured.start).as_micros() as u64);

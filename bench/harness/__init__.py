@@ -1,0 +1,1 @@
+"""The modules of the scripts in bench/. docs/performance.md has the method of each measurement."""
