@@ -21,8 +21,8 @@ use crate::repair::metric;
 use crate::repair_now::{links, number, repair};
 
 const KEYS: u32 = 240;
-/// So many passes of the scrub outlast the second after which a node acts on lost keys that are no records.
-const PASSES: u64 = 15;
+/// Within this time a node begins to restart if it has lost keys that are no records. Nothing shows that it will not.
+const RESTARTS_WITHIN: Duration = Duration::from_secs(3);
 
 /// Random numbers from one seed.
 struct Draw(u64);
@@ -52,12 +52,13 @@ fn files(dir: &Path, found: &mut Vec<PathBuf>) {
 /// Flips bits in files of a directory, and returns where. Half of them are in the files that have the data of the engine, within
 /// the part that is used.
 fn flip(data: &Path, draw: &mut Draw) -> Vec<String> {
+    // An earlier round may have left this.
+    let _ = fs::remove_dir_all(data.join("storage.damaged"));
     let mut all = Vec::new();
     files(data, &mut all);
     all.retain(|path| {
         path.file_name().is_some_and(|name| name != "LOCK") && path.metadata().expect("there").len() > 0
     });
-    all.retain(|path| !path.starts_with(data.join("storage.damaged")));
     all.sort();
     let of_engine: Vec<PathBuf> =
         all.iter().filter(|path| path.starts_with(data.join("storage/db"))).cloned().collect();
@@ -164,19 +165,22 @@ fn starts(cluster: &mut Cluster, at: usize) -> Result<(), String> {
         })
 }
 
-/// Waits for some more passes of the scrub, and until all damage that they found is repaired. Returns how that
+/// Waits for two more passes of the scrub, and until all damage that they found is repaired. Returns how that
 /// ended.
 fn scrubbed(cluster: &Cluster, at: usize) -> End {
     let of = |name: &str| metric(&cluster.nodes[at], &format!("quoral_scrub_{name}"));
     let mut before = u64::MAX;
+    let mut scrubbed_at = None;
     eventually(Duration::from_secs(60), || {
         // The count begins anew if the node starts again by itself.
         before = before.min(of("passes_total")?);
         cluster.nodes[at].ready()?;
         let unreadable = of("unreadable_total")? > 0;
         let waiting = of("records_damaged")? + of("ranges_lost")?;
-        let healed = of("records_healed_total")? + of("files_damaged_total")?;
-        match (of("passes_total")? >= before + PASSES, waiting, healed) {
+        let healed = of("records_healed_total")? + of("files_damaged_total")? + of("storage_set_aside")?;
+        let has_scrubbed = of("passes_total")? >= before + 2;
+        scrubbed_at = has_scrubbed.then(|| scrubbed_at.unwrap_or_else(Instant::now));
+        match (scrubbed_at.is_some_and(|at| at.elapsed() >= RESTARTS_WITHIN), waiting, healed) {
             _ if unreadable => Ok(End::Unreadable),
             (true, 0, 0) => Ok(End::Unharmed),
             (true, 0, _) => Ok(End::Healed),
