@@ -7,10 +7,9 @@
 //! write to its records has survived, and the sums are right. If it is in doubt, it is rebuilt from its
 //! records, which lie side by side; no other region is. A clean stop stores all sums.
 //!
-//! Only the commit thread changes the forest, between two writes. So it always sees sums that agree with the
-//! stored records. A region is rebuilt in steps, while writes continue. A write to a key that the
-//! rebuild has passed changes the sums at once. A write to a later key is counted when the rebuild gets
-//! there.
+//! The commit thread holds the forest's lock from a write until it has told the forest. A region is rebuilt in steps, which read
+//! without that lock while writes continue. A write to a key that the rebuild has passed changes the sums at once. A write to a later
+//! key is counted when the rebuild gets there: if a step is reading, the write's digest replaces what the step has found.
 //!
 //! Invariants:
 //! 1. If a region is not being rebuilt, its sums are those of exactly the records that are stored.
@@ -25,13 +24,16 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::rebuild::RebuildStep;
 use super::region_set::RegionSet;
 use super::tree::{REGION_BITS, RecordPrint, Region, Salt, Sum, Tree, TreeNode};
+use crate::storage::span::Span;
+use crate::storage::upkeep::LostRange;
 use crate::storage::{Batch, Storage, StorageError, Write, schema};
 use crate::types::ids::TreeId;
 use crate::types::time::Mono;
 use crate::version::hlc::Stamp;
-use crate::version::record::{Change, Summary};
+use crate::version::record::{Change, Digest, Summary};
 
 /// A function that returns the digest and the stamp of a stored value; `None` if it is damaged.
 pub type SummaryOf<'a> = &'a dyn Fn(&[u8], &[u8]) -> Option<Summary>;
@@ -70,6 +72,8 @@ struct Rebuild {
     /// The rebuild has already counted all records before this key.
     next: Vec<u8>,
     end: Option<Vec<u8>>,
+    /// The digests of the later keys that were written since the last step began; `None` for a deleted key.
+    written: BTreeMap<Vec<u8>, Option<Digest>>,
 }
 
 /// Numbers about the trees of a node, for metrics and `status`.
@@ -83,6 +87,8 @@ pub struct Health {
     pub memory: usize,
     /// The number of regions that must be rebuilt.
     pub in_rebuild: usize,
+    /// Whether all of them wait for lost ranges to be healed.
+    pub is_stalled: bool,
     /// The number of regions that are stored as "in doubt", because they have changed since their sums were
     /// stored.
     pub in_doubt: usize,
@@ -126,11 +132,18 @@ pub struct Forest {
     /// their records.
     in_rebuild: BTreeSet<(TreeId, u8)>,
     rebuild: Option<Rebuild>,
+    is_stalled: bool,
 }
 
 fn split(storage_key: &[u8]) -> Option<(TreeId, u16)> {
     let (partition, keyspace, slot) = schema::split_slot(storage_key)?;
     Some((TreeId { partition, keyspace }, slot))
+}
+
+/// Whether a region has keys in the span.
+fn touches((tree_id, number): (TreeId, u8), span: &Span) -> bool {
+    let (from, end) = schema::slot_range(tree_id.partition, tree_id.keyspace, Region::slots(number));
+    from < span.to && end.is_none_or(|end| span.from < end)
 }
 
 impl Forest {
@@ -181,6 +194,9 @@ impl Forest {
         }
         self.check_invariants();
         if self.in_rebuild.contains(&(tree_id, number)) && !self.is_counted(tree_id, number, storage_key) {
+            if let Some(rebuild) = self.rebuild.as_mut().filter(|rebuild| rebuild.at == (tree_id, number)) {
+                rebuild.written.insert(storage_key.to_vec(), change.after);
+            }
             return;
         }
         let item = |digest| RecordPrint::of(storage_key, digest);
@@ -193,6 +209,37 @@ impl Forest {
     pub fn written_blindly(&mut self, storage_key: &[u8]) {
         let Some((tree_id, slot)) = split(storage_key) else { return };
         self.doubt(tree_id, Region::of_slot(slot));
+    }
+
+    /// The regions that may count records of the span.
+    fn regions_in(&self, span: &Span) -> Vec<(TreeId, u8)> {
+        let trees = self.trees.keys().filter(|tree_id| {
+            let prefix = schema::range_prefix(tree_id.partition, tree_id.keyspace);
+            span.contains(&prefix) || span.from.starts_with(&prefix)
+        });
+        let regions = trees.flat_map(|tree_id| (0..1 << REGION_BITS).map(|number| (*tree_id, number)));
+        regions.filter(|region| touches(*region, span)).collect()
+    }
+
+    /// The writes that mark the regions of a lost range as "in doubt". They must come before the loss ends.
+    pub fn before_loss(&self, span: &Span) -> Batch {
+        let mut regions = self.regions_in(span);
+        regions.retain(|(tree_id, number)| !self.in_doubt.contains(*tree_id, *number));
+        let mark = |(tree_id, number): (TreeId, u8)| {
+            StoredRegion::InDoubt.write(schema::region_key(tree_id.partition, tree_id.keyspace, number))
+        };
+        Batch { writes: regions.into_iter().map(mark).collect() }
+    }
+
+    /// Notes that the batch of [`Forest::before_loss`] was written. The regions are rebuilt when the loss has ended.
+    pub fn lost(&mut self, span: &Span) {
+        self.rebuild.take_if(|rebuild| touches(rebuild.at, span));
+        for (tree_id, number) in self.regions_in(span) {
+            self.in_doubt.insert(tree_id, number);
+            self.in_rebuild.insert((tree_id, number));
+        }
+        self.to_store.retain(|(_, tree_id, number)| !self.in_rebuild.contains(&(*tree_id, *number)));
+        self.check_invariants();
     }
 
     fn doubt(&mut self, tree_id: TreeId, number: u8) {
@@ -223,7 +270,7 @@ impl Forest {
         rebuild.is_some_and(|rebuild| storage_key < rebuild.next.as_slice())
     }
 
-    /// Continues to rebuild regions. Reads up to `most` records in this step.
+    /// Continues to rebuild regions, for a caller that has the storage to itself. Reads up to `most` records.
     pub fn rebuild(
         &mut self,
         now: Mono,
@@ -231,51 +278,65 @@ impl Forest {
         summary_of: SummaryOf,
         most: usize,
     ) -> Result<(), StorageError> {
+        let lost = storage.upkeep().map(|upkeep| upkeep.lost()).unwrap_or_default();
         let mut left = most;
-        while left > 0 {
-            let Some(mut rebuild) = self.next_rebuild() else { return Ok(()) };
-            let (tree_id, number) = rebuild.at;
-            let region = self.trees.entry(tree_id).or_default().region_mut(number);
-            let to = rebuild.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-            let mut next = None;
-            storage.scan(Bound::Included(&rebuild.next), to, false, &mut |key, value| {
-                if left == 0 {
-                    next = Some(key.to_vec());
-                    return false;
-                }
-                left -= 1;
-                if let (Some((_, _, slot)), Some(summary)) = (schema::split_slot(key), summary_of(key, value))
-                {
-                    region.change(slot, None, Some(RecordPrint::of(key, summary.digest)));
-                }
-                true
-            })?;
-            match next {
-                Some(next) => {
-                    rebuild.next = next;
-                    self.rebuild = Some(rebuild);
-                }
-                None => {
-                    // An empty region counts as one record. Otherwise one step could go through very many
-                    // empty regions and take too long.
-                    left = left.saturating_sub(1);
-                    self.in_rebuild.remove(&(tree_id, number));
-                    self.to_store.push_back((now, tree_id, number));
-                }
-            }
+        while left > 0
+            && let Some(mut step) = self.begin_step(&lost)
+        {
+            step.read(storage, summary_of, &mut left);
+            self.end_step(now, step)?;
         }
         Ok(())
     }
 
-    /// Returns the rebuild that is going on. If there is none, begins to rebuild the next region.
-    fn next_rebuild(&mut self) -> Option<Rebuild> {
+    /// Says what the rebuild must read next. Only one step may run at a time.
+    pub fn begin_step(&mut self, lost: &[LostRange]) -> Option<RebuildStep> {
+        self.rebuild = self.next_rebuild(lost);
+        let rebuild = self.rebuild.as_mut()?;
+        rebuild.written.clear();
+        Some(RebuildStep::new(rebuild.next.clone(), rebuild.end.clone()))
+    }
+
+    /// Counts what a step has read, unless its region was given up meanwhile. After an error the region begins again.
+    pub fn end_step(&mut self, now: Mono, step: RebuildStep) -> Result<(), StorageError> {
+        let Some(mut rebuild) = self.rebuild.take() else { return Ok(()) };
+        step.result?;
+        let (tree_id, number) = rebuild.at;
+        let region = self.trees.entry(tree_id).or_default().region_mut(number);
+        let read = step.prints.iter().filter(|(key, _)| !rebuild.written.contains_key(key));
+        let written =
+            rebuild.written.iter().filter(|(key, _)| step.next.as_ref().is_none_or(|next| *key < next));
+        let written = written.filter_map(|(key, digest)| Some((key, RecordPrint::of(key, (*digest)?))));
+        for (key, print) in read.map(|(key, print)| (key, *print)).chain(written) {
+            if let Some((_, slot)) = split(key) {
+                region.change(slot, None, Some(print));
+            }
+        }
+        if let Some(next) = step.next {
+            rebuild.next = next;
+            self.rebuild = Some(rebuild);
+        } else {
+            self.in_rebuild.remove(&(tree_id, number));
+            self.to_store.push_back((now, tree_id, number));
+        }
+        Ok(())
+    }
+
+    /// Returns the rebuild that is going on. If there is none, begins to rebuild the next region that has no lost range.
+    fn next_rebuild(&mut self, lost: &[LostRange]) -> Option<Rebuild> {
         if let Some(rebuild) = self.rebuild.take() {
             return Some(rebuild);
         }
-        let (tree_id, number) = *self.in_rebuild.first()?;
+        let next = self.in_rebuild.iter().find(|(tree_id, number)| {
+            let (from, end) = schema::slot_range(tree_id.partition, tree_id.keyspace, Region::slots(*number));
+            lost.iter()
+                .all(|range| range.span.to <= from || end.as_ref().is_some_and(|end| *end <= range.span.from))
+        });
+        self.is_stalled = next.is_none() && !self.in_rebuild.is_empty();
+        let (tree_id, number) = *next?;
         *self.trees.entry(tree_id).or_default().region_mut(number) = Region::default();
         let (from, end) = schema::slot_range(tree_id.partition, tree_id.keyspace, Region::slots(number));
-        Some(Rebuild { at: (tree_id, number), next: from, end })
+        Some(Rebuild { at: (tree_id, number), next: from, end, written: BTreeMap::new() })
     }
 
     /// A batch that stores the sums of up to `most` regions whose first change since the last store was at
@@ -354,6 +415,12 @@ impl Forest {
         Some(node.children().map(|child| tree.map_or(Sum::default(), |tree| tree.sum(child))).collect())
     }
 
+    /// A checksum of the keys and versions of all records; `None` while a region is being rebuilt.
+    pub fn total(&self) -> Option<Sum> {
+        let roots = self.trees.values().map(|tree| tree.sum(TreeNode::ROOT));
+        self.in_rebuild.is_empty().then(|| roots.fold(Sum::default(), Sum::and))
+    }
+
     /// The ids of all trees that this node has.
     pub fn tree_ids(&self) -> Vec<TreeId> {
         self.trees.keys().copied().collect()
@@ -368,6 +435,7 @@ impl Forest {
                 + self.in_doubt.trees().count() * size_of::<(TreeId, u64)>() * 2
                 + self.to_store.len() * size_of::<(Mono, TreeId, u8)>(),
             in_rebuild: self.in_rebuild.len(),
+            is_stalled: self.is_stalled,
             in_doubt: self.in_doubt.len(),
         }
     }

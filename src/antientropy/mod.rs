@@ -30,6 +30,7 @@ pub mod forest;
 pub mod pass;
 pub mod progress;
 pub mod proofs;
+pub mod rebuild;
 pub mod records;
 mod region_set;
 pub mod shared;

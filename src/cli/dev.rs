@@ -100,7 +100,7 @@ impl DevArgs {
         site.write_missing()?;
         let mut cluster = Running::default();
         for node in &site.nodes {
-            if let Err(error) = cluster.start(node, site.is_new()) {
+            if let Err(error) = cluster.start(node, &site) {
                 cluster.stop(&mut signals).await;
                 return Err(error);
             }
@@ -162,7 +162,7 @@ fn why_left_out(text: &str) -> Option<&'static str> {
 }
 
 impl Running {
-    fn start(&mut self, node: &SiteNode, is_new: bool) -> Result<(), CliError> {
+    fn start(&mut self, node: &SiteNode, site: &Site) -> Result<(), CliError> {
         let failed = |error| CliError::io(&format!("{}: can't be started", node.name), &error);
         let log = std::fs::File::options().append(true).create(true).open(&node.log);
         let log = log.map_err(|error| CliError::file(&node.log, &error))?;
@@ -170,7 +170,8 @@ impl Running {
             .args(["serve", "--stop-with-parent", "--config"])
             .arg(&node.config_file)
             // The node ids of a new cluster are random, so no member of an older one can greet its nodes.
-            .envs(is_new.then_some(("QUORAL_BOOTSTRAP_FOUNDING_WAIT_MS", "0")))
+            .envs(site.is_new().then_some(("QUORAL_BOOTSTRAP_FOUNDING_WAIT_MS", "0")))
+            .envs(site.share_of_cores(node))
             .stdin(Stdio::piped())
             .stdout(log.try_clone().map_err(failed)?)
             .stderr(log)

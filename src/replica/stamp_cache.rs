@@ -16,14 +16,16 @@
 //!    warm-up can run at the same time as the writes.
 //!
 //! Caveats:
-//! - The cache is empty after a start, until [`super::stamp_warm_up`] has read the stored records.
+//! - The cache is empty after a crash, until [`super::stamp_warm_up`] has read the stored records.
 //! - It has a hash in place of each key. The chance that a search finds the entry of another key is less than 1 in 2^68.
 
-use std::collections::{HashMap, HashSet};
+mod saved;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::stored;
 use crate::storage::{Batch, Write, schema};
-use crate::types::ids::NodeId;
+use crate::types::ids::{NodeId, TreeId};
 use crate::version::hlc::Stamp;
 use crate::version::record::LwwOrder;
 
@@ -56,6 +58,10 @@ pub struct StampCache {
     nodes: Vec<NodeId>,
     /// A random key for the hash function, so that nobody can choose two storage keys with the same hash.
     secret: [u8; blake3::KEY_LEN],
+    /// The trees that were forgotten have other secrets, by their prefixes. So their old entries are never found again.
+    tree_secrets: BTreeMap<Vec<u8>, [u8; blake3::KEY_LEN]>,
+    /// Whether a warm-up has run to its end, in this process or before the cache was saved.
+    pub is_warm: bool,
     /// The keys that have changed since a step of the warm-up began to read. `None` if no step may add its result.
     changed: Option<HashSet<KeyHash, foldhash::fast::FixedState>>,
 }
@@ -64,7 +70,14 @@ impl StampCache {
     /// Makes an empty cache. It grows with the number of keys, up to about `bytes` bytes. With 0 it keeps nothing.
     pub fn new(bytes: u64) -> StampCache {
         let shards = (0..bytes.div_ceil(SHARD_BYTES)).map(|_| Shard::default()).collect();
-        StampCache { shards, nodes: Vec::new(), secret: rand::random(), changed: None }
+        StampCache {
+            shards,
+            nodes: Vec::new(),
+            secret: rand::random(),
+            tree_secrets: BTreeMap::new(),
+            is_warm: false,
+            changed: None,
+        }
     }
 
     /// About how many bytes the cache takes when it is full.
@@ -74,7 +87,8 @@ impl StampCache {
 
     /// The number of the shard for a key, and the hash under which the key is found there.
     fn locate(&self, storage_key: &[u8]) -> Option<(usize, KeyHash)> {
-        let hash = blake3::keyed_hash(&self.secret, storage_key);
+        let of_tree = storage_key.get(..schema::RANGE_BYTES).and_then(|prefix| self.tree_secrets.get(prefix));
+        let hash = blake3::keyed_hash(of_tree.unwrap_or(&self.secret), storage_key);
         let (number, rest) = hash.as_bytes().split_first_chunk()?;
         let number = (u32::from_be_bytes(*number) as usize).checked_rem(self.shards.len())?;
         Some((number, *rest.first_chunk()?))
@@ -101,6 +115,24 @@ impl StampCache {
     /// Forgets a key, so that the next write reads its record.
     pub fn forget(&mut self, storage_key: &[u8]) {
         self.change(storage_key, None);
+    }
+
+    /// Forgets the keys of a tree. Their entries take room until newer ones push them out.
+    pub fn forget_tree(&mut self, tree: TreeId) {
+        self.tree_secrets.insert(schema::range_prefix(tree.partition, tree.keyspace), rand::random());
+        self.changed = None;
+    }
+
+    /// The number of entries.
+    pub fn count(&self) -> usize {
+        self.shards.iter().map(Shard::len).sum()
+    }
+
+    /// Forgets all keys. A range of them can't be found, because the cache has only their hashes.
+    pub fn clear(&mut self) {
+        self.shards.fill_with(Shard::default);
+        self.is_warm = false;
+        self.changed = None;
     }
 
     /// Notes that a step of the warm-up is about to read the storage. Only one step may run at a time.
@@ -157,12 +189,13 @@ fn insert(shard: &mut Shard, hash: KeyHash, cached: Cached) {
     shard.insert(hash, cached);
 }
 
-/// Empties a full shard, and puts its keys back, the newest stamps first. At most seven eighths of [`SHARD_KEYS`] are put back,
+/// Empties a full shard, and puts the keys with the newest stamps back. At most seven eighths of [`SHARD_KEYS`] are put back,
 /// so there is room for new keys.
 fn make_room(shard: &mut Shard) {
     let mut entries: Vec<_> = shard.drain().collect();
-    entries.sort_unstable_by_key(|(hash, cached)| (cached.stamp, *hash));
-    shard.extend(entries.into_iter().rev().take(SHARD_KEYS / 8 * 7));
+    let dropped = entries.len().saturating_sub(SHARD_KEYS / 8 * 7);
+    entries.select_nth_unstable_by_key(dropped, |(_, cached)| u64::from_be_bytes(cached.stamp));
+    shard.extend(entries.into_iter().skip(dropped));
 }
 
 #[cfg(test)]

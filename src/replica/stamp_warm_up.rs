@@ -21,8 +21,8 @@ use crate::version::record::{LwwOrder, Record};
 /// The warm-up reads at most this many bytes of keys and values for each byte of the cache. That fills the cache if values
 /// have about 100 bytes.
 const READ_PER_CACHE_BYTE: u64 = 8;
-/// A step ends after this many records, or after [`STEP_BYTES`] bytes.
-const STEP_RECORDS: u64 = 512;
+/// A step ends after this many records, or after [`STEP_BYTES`] bytes. Each step must first search all runs of the engine.
+const STEP_RECORDS: u64 = 2_048;
 const STEP_BYTES: u64 = 256 << 10;
 /// The records of a step are large if they have more bytes than this on average.
 const LARGE_BYTES: u64 = 4 << 10;

@@ -15,7 +15,9 @@
 use std::ops::Bound;
 use std::time::Duration;
 
+use super::lost;
 use crate::ring::layout::ClusterMap;
+use crate::storage::span::Span;
 use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::types::ids::{KeyspaceId, PartitionId, TreeId};
 use crate::types::limits::{SWEEP_BYTES, SWEEP_RANGES, SWEEP_RECORDS, SWEEP_REST, SWEEP_REST_MAX};
@@ -60,6 +62,21 @@ pub fn begin_tree(tree: TreeId) -> Vec<u8> {
     schema::range_prefix(tree.partition, tree.keyspace)
 }
 
+/// The keys of all records of a tree.
+pub fn span_of(tree: TreeId) -> Span {
+    Span::of_prefix(&begin_tree(tree))
+}
+
+/// Counts the records of a tree by reading them, as far as that is possible.
+pub fn count(storage: &dyn Storage, tree: TreeId) -> u64 {
+    let mut records = 0;
+    let _ = lost::scan_around(storage, &span_of(tree), &mut |_, _| {
+        records += 1;
+        true
+    });
+    records
+}
+
 /// Makes one step of the deletion of one tree, from the key `from` on.
 pub fn step_tree(storage: &dyn Storage, tree: TreeId, from: Vec<u8>) -> Result<SweepStep, StorageError> {
     let mut batch = Batch::new();
@@ -72,9 +89,10 @@ type Range = Option<(PartitionId, KeyspaceId)>;
 
 /// The first record key from `from` on, and its partition and keyspace.
 fn first_from(storage: &dyn Storage, from: &[u8]) -> Result<Option<(Vec<u8>, Range)>, StorageError> {
-    let end = [schema::RECORD_TAG + 1];
+    let rest = Span { from: from.to_vec(), ..lost::all_records() };
     let mut first = None;
-    storage.scan(Bound::Included(from), Bound::Excluded(&end), false, &mut |key, _| {
+    // The healing of a lost range deletes what dropped keyspaces have in it.
+    lost::scan_around(storage, &rest, &mut |key, _| {
         first = Some((key.to_vec(), schema::split_range(key)));
         false
     })?;

@@ -37,6 +37,7 @@ use crate::proto::liveness::{LiveSocket, PING_TIMEOUT, Patience};
 use crate::proto::{self, answer, operation, peer_client::PeerClient};
 use crate::quorum::silence::{Judgement, Silence};
 use crate::ring::release::{Disagreement, ReleaseLevel};
+use crate::types::ids::NodeId;
 use crate::types::limits::{ENVELOPE_BYTES, ENVELOPE_OPS, LINK_BYTES, LINK_OPS, MESSAGE_BYTES_MAX};
 use crate::types::time::Mono;
 use crate::version::hlc::Stamp;
@@ -134,6 +135,9 @@ pub trait Introduction: Send + Sync + 'static {
     /// Returns the level whose protocol this node uses with a node of the release `theirs`. Returns an error if the two
     /// releases have no protocol in common.
     fn agree(&self, theirs: &Release) -> Result<ReleaseLevel, Disagreement>;
+
+    /// Takes note of what `peer` has said. It is called before other threads can see that the link is up.
+    fn welcomed(&self, _peer: NodeId, _welcome: &Welcome) {}
 }
 
 /// Why a connection to another node ended, or could not be made.
@@ -398,6 +402,7 @@ impl PeerLink {
         observe: impl Fn(Stamp) + Send,
     ) -> Result<(), LinkError> {
         let mut client = client(channel.clone());
+        let peer = hello.expected;
         let welcome = greet(channel, hello).await?;
         if let Some(refusal) = welcome.refusal {
             return Err(LinkError::Refused(refusal));
@@ -409,12 +414,13 @@ impl PeerLink {
         let stream = OperationStream {
             has_checksums,
             receiver: queue.receiver.clone().lock_owned().await,
-            introduction,
+            introduction: introduction.clone(),
             epoch,
             greeted: false,
             idle: tokio::time::interval(IDLE),
         };
         let mut answers = client.exchange(stream).await.map_err(|s| LinkError::broken(&s))?.into_inner();
+        introduction.welcomed(peer, &welcome);
         self.set_up();
         // This asks the node whether it is there, so that it is known from the beginning how far away it is.
         self.is_silent();

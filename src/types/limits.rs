@@ -137,9 +137,8 @@ pub const REPAIR_INTERVAL_MAX: Duration = Duration::from_secs(30 * 86_400);
 /// How many bytes of anti-entropy messages a node sends in a second, unless the configuration sets another
 /// limit.
 pub const REPAIR_RATE_DEFAULT: u64 = 8 << 20;
-/// How many records the commit thread reads at a time when it rebuilds a Merkle tree. The commit thread does
-/// this between writes, and each step takes about a millisecond.
-pub const REBUILD_RECORDS: usize = 256;
+/// How many records the rebuild of the Merkle trees reads between two rests.
+pub const REBUILD_RECORDS: usize = 1_024;
 /// How many records an anti-entropy exchange sends to a peer at a time. So many records fit into one or two
 /// messages.
 pub const EXCHANGE_SENDS: usize = 64;
@@ -434,7 +433,9 @@ pub const CACHE_BYTES_DEFAULT: u64 = 24 << 20;
 /// The largest storage cache that a node takes unless it is configured. With `sled` it takes two to three times as much memory.
 pub const CACHE_BYTES_SHARE_MAX: u64 = 128 << 20;
 /// Unless the storage cache is configured, it takes this part of the memory that the process may use.
-pub const CACHE_PART: u64 = 32;
+pub const CACHE_PART: u64 = 8;
+/// Unless the stamp cache is configured, it takes at most this part of that memory. The index of request ids needs room too.
+pub const STAMP_CACHE_PART: u64 = 16;
 /// The smallest storage cache. This size has room for a few pages of the indexes of the largest records.
 pub const CACHE_BYTES_MIN: u64 = 1 << 20;
 /// The space of deleted data is freed only when the files of the storage engine have more bytes than this, unless the
@@ -445,8 +446,7 @@ pub const COMPACT_BYTES_DEFAULT: u64 = 64 << 20;
 pub const CACHE_BYTES_MAX: u64 = 1 << 44;
 /// The largest stamp cache that can be configured, in bytes. That is room for more than ten billion keys.
 pub const STAMP_CACHE_BYTES_MAX: u64 = 256 << 30;
-/// The most threads of the async runtime. Measurements show that one thread is as fast as many, and leaves
-/// more CPU time to the disk.
+/// The most threads of the async runtime. The commit thread limits a node long before so many are busy.
 pub const RUNTIME_THREADS_MAX: usize = 64;
 
 /// The connections to the HTTP port that are reserved for programs that monitor the node. A further one replaces the oldest.
@@ -471,10 +471,10 @@ pub const USER_RIGHTS_MAX: usize = 256;
 pub const LOG_LINES: usize = 16_384;
 /// The number of threads for work that blocks, for example long reads from the disk. Each thread may have a
 /// file open.
-pub const BLOCKING_THREADS: usize = 64;
+pub const BLOCKING_THREADS: usize = 48;
 /// How many reads of clients can be at the disk at once. Each has a thread, holds the record or page that it reads, and may have
 /// a file open.
-pub const READ_THREADS: usize = 32;
+pub const READ_THREADS: usize = 64;
 /// The most reads of clients that wait for the disk. Further ones are refused, so that other replicas are asked. A get that
 /// waits holds only its key. There is room for all requests of this node's clients, and as many of other nodes.
 pub const READS_WAITING: usize = 2 * REQUESTS_IN_FLIGHT;

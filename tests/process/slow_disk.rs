@@ -4,9 +4,10 @@
 //! storage. All their tasks share the one async thread of the test.
 
 mod top;
+mod writes;
 
 use std::ops::Bound;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
@@ -40,6 +41,8 @@ struct SlowDisk {
     resumed: Condvar,
     /// A sync waits while the test holds this lock.
     sync_gate: tokio::sync::Mutex<()>,
+    /// Whether the commit thread stalls too.
+    stalls_commits: AtomicBool,
     /// How many reads of clients have come to the stalled disk.
     stalled_reads: watch::Sender<usize>,
     /// The thread that must not read. It is set when the node has started.
@@ -58,7 +61,9 @@ impl SlowDisk {
         let thread = thread::current();
         if *self.async_thread.lock().expect("no panic") == Some(thread.id()) {
             self.forbidden_reads.lock().expect("no panic").push(format!("{what:?}"));
-        } else if thread.name() == Some("read") {
+        } else if thread.name() == Some("read")
+            || (thread.name() == Some("commit") && self.stalls_commits.load(Ordering::Relaxed))
+        {
             let is_stalled = self.is_stalled.lock().expect("no panic");
             self.stalled_reads.send_modify(|reads| *reads += usize::from(*is_stalled));
             drop(self.resumed.wait_while(is_stalled, |is_stalled| *is_stalled));

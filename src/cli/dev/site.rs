@@ -17,7 +17,7 @@ use super::secrets::KEY_FROM_NODE;
 use crate::cli::outfile;
 use crate::cli::output::CliError;
 use crate::net::transport::{Network, TcpNetwork};
-use crate::node::config::{BootstrapNode, Config, environment};
+use crate::node::config::{BootstrapNode, Config, RuntimeConfig, environment};
 use crate::types::ids::NodeId;
 
 /// The options of the command line. `None` means the value of the existing cluster, or the default for a new
@@ -61,6 +61,14 @@ const BASE_PORT: u16 = 7_400;
 const PORTS_APART: u16 = 10;
 
 impl Site {
+    /// The variable that gives a node its share of the cores. `None` if the user has set its threads.
+    pub fn share_of_cores(&self, node: &SiteNode) -> Option<(&'static str, String)> {
+        const THREADS: &str = "QUORAL_RUNTIME_THREADS";
+        let is_set =
+            std::env::var_os(THREADS).is_some() || setting(&node.config_file, "runtime", "threads").is_some();
+        (!is_set).then(|| (THREADS, RuntimeConfig::threads_among(self.nodes.len()).to_string()))
+    }
+
     /// Locks the directory and reads its configurations. Missing configurations are prepared, but not written
     /// yet.
     pub fn open(dir: &Path, wanted: &Wanted) -> Result<Site, CliError> {
@@ -194,10 +202,13 @@ fn load(file: &Path) -> Result<Config, CliError> {
 
 /// Whether this configuration names the key that `--secure` makes. A key that the user has put in is left to the user.
 fn names_own_key(file: &Path) -> bool {
-    let table = std::fs::read_to_string(file).ok().and_then(|text| text.parse::<toml::Table>().ok());
-    table.is_some_and(|table| {
-        table.get("security").and_then(|section| section.get("key_file")?.as_str()) == Some(KEY_FROM_NODE)
-    })
+    setting(file, "security", "key_file").is_some_and(|path| path.as_str() == Some(KEY_FROM_NODE))
+}
+
+/// What the file itself says, without defaults and variables.
+fn setting(file: &Path, section: &str, key: &str) -> Option<toml::Value> {
+    let table: toml::Table = std::fs::read_to_string(file).ok()?.parse().ok()?;
+    table.get(section)?.get(key).cloned()
 }
 
 fn lock(dir: &Path) -> Result<File, CliError> {

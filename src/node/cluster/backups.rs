@@ -22,6 +22,8 @@ pub struct LastBackups {
     maps: Arc<Maps>,
     links: Arc<Links>,
     marks: Mutex<BackupMarks>,
+    /// Held while the marks are stored. Otherwise older ones could be written last.
+    storing: tokio::sync::Mutex<()>,
 }
 
 impl LastBackups {
@@ -38,6 +40,7 @@ impl LastBackups {
             maps: maps.clone(),
             links: links.clone(),
             marks: Mutex::new(marks.unwrap_or_default()),
+            storing: tokio::sync::Mutex::default(),
         };
         // A scrape may come before the first report.
         backups.show(metrics);
@@ -60,11 +63,13 @@ impl LastBackups {
             (before, marks.clone())
         };
         if after != before {
+            let _turn = self.storing.lock().await;
+            let newest = lock(&self.marks).clone();
             let key = schema::meta_key(schema::META_BACKUPS);
             let mut batch = Batch::new();
             batch.put(
                 key.clone(),
-                schema::seal(&key, &postcard::to_stdvec(&after).expect("a Vec takes any marks")),
+                schema::seal(&key, &postcard::to_stdvec(&newest).expect("a Vec takes any marks")),
             );
             self.maps.committer.write(batch).await?;
         }

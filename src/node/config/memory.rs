@@ -5,7 +5,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use crate::types::limits::{CACHE_BYTES_DEFAULT, CACHE_BYTES_SHARE_MAX, CACHE_PART};
+use crate::types::limits::{CACHE_BYTES_DEFAULT, CACHE_BYTES_SHARE_MAX, CACHE_PART, STAMP_CACHE_PART};
 
 /// The files of a group that have limits, in bytes. The first two belong to cgroup v2: systemd's `MemoryMax=` and `MemoryHigh=`.
 const LIMIT_FILES: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
@@ -14,10 +14,19 @@ const CONTAINER_GROUPS: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/memory"];
 
 /// A part of the memory of the machine, or of the cgroup's limit if that is less.
 pub fn share_for_cache() -> u64 {
+    share_of(usable())
+}
+
+/// The size of the stamp cache beside a storage cache of `cache_bytes`.
+pub fn share_for_stamps(cache_bytes: u64) -> u64 {
+    stamps_of(usable(), cache_bytes)
+}
+
+fn usable() -> u64 {
     let machine = rustix::system::sysinfo();
     let machine = machine.totalram.saturating_mul(machine.mem_unit.into());
     let read = |path: &Path| String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned();
-    share_of(machine.min(cgroup_limit(read).unwrap_or(u64::MAX)))
+    machine.min(cgroup_limit(read).unwrap_or(u64::MAX))
 }
 
 /// The lowest limit that holds for this process. `read` returns the text of a file, and an empty one if there is no such file.
@@ -55,6 +64,10 @@ fn share_of(memory: u64) -> u64 {
     (memory / CACHE_PART).clamp(CACHE_BYTES_DEFAULT, CACHE_BYTES_SHARE_MAX)
 }
 
+fn stamps_of(memory: u64, cache_bytes: u64) -> u64 {
+    (2 * cache_bytes.min(CACHE_BYTES_SHARE_MAX)).min(memory / STAMP_CACHE_PART)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -62,7 +75,8 @@ mod tests {
     #[test]
     fn the_cache_takes_a_share_of_the_memory_within_bounds() {
         let mib = 1 << 20;
-        for (memory, cache) in [(256, 24), (2_048, 64), (24_576, 128)] {
+        for (memory, cache, stamps) in [(128, 24, 8), (512, 64, 32), (1_024, 128, 64), (24_576, 128, 256)] {
+            assert_eq!(stamps_of(memory * mib, cache * mib), stamps * mib, "{memory} MiB");
             assert_eq!(share_of(memory * mib), cache * mib, "{memory} MiB");
         }
         assert!((CACHE_BYTES_DEFAULT..=CACHE_BYTES_SHARE_MAX).contains(&share_for_cache()));

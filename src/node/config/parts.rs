@@ -264,6 +264,14 @@ pub struct RuntimeConfig {
     pub threads: usize,
 }
 
+impl RuntimeConfig {
+    /// The threads for each of `nodes` nodes that share the cores of this process. Its affinity and the quota of its cgroup count.
+    pub fn threads_among(nodes: usize) -> usize {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        (cores / nodes.max(1)).clamp(1, crate::types::limits::RUNTIME_THREADS_MAX)
+    }
+}
+
 /// Upgrades of the cluster to a newer release.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UpgradeConfig {

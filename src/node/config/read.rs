@@ -90,7 +90,7 @@ pub(crate) fn read(values: &mut Values, file: &Path) -> Option<Config> {
         cache_bytes,
         stamp_cache_bytes: values
             .number("storage.stamp_cache_bytes", 0..=limits::STAMP_CACHE_BYTES_MAX, "bytes")
-            .unwrap_or(2 * cache_bytes.min(limits::CACHE_BYTES_SHARE_MAX)),
+            .unwrap_or_else(|| memory::share_for_stamps(cache_bytes)),
         journal_bytes: values
             .number("storage.journal_bytes", 0..=limits::CACHE_BYTES_MAX, "bytes")
             .unwrap_or(limits::JOURNAL_BYTES_DEFAULT),
@@ -98,7 +98,8 @@ pub(crate) fn read(values: &mut Values, file: &Path) -> Option<Config> {
             .number("storage.compact_bytes", 0..=limits::CACHE_BYTES_MAX, "bytes")
             .unwrap_or(limits::COMPACT_BYTES_DEFAULT),
     };
-    let threads = size(values, "runtime.threads", 1, limits::RUNTIME_THREADS_MAX, "").unwrap_or(1);
+    let threads = size(values, "runtime.threads", 1, limits::RUNTIME_THREADS_MAX, "")
+        .unwrap_or_else(|| RuntimeConfig::threads_among(1));
     let settle = 0..=millis(limits::UPGRADE_SETTLE_MAX);
     let upgrade = UpgradeConfig {
         settle_ms: values

@@ -150,6 +150,9 @@ pub fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stati
         // Only on Linux does each thread have a priority of its own. If it can't be changed, the work is done all the same.
         if cfg!(target_os = "linux") && !IS_LOWERED.replace(true) {
             let _ = rustix::process::nice(NICENESS);
+            // The runtime gives all its threads one name, so a profile could not tell them apart.
+            #[cfg(target_os = "linux")]
+            let _ = rustix::thread::set_name(c"background");
         }
         work()
     })

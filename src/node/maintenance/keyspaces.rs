@@ -8,8 +8,10 @@
 //! pass begins with an empty job for the commit thread, and waits until that is done. So a write that was in
 //! the queue when the map arrived is either on the disk, where the pass finds it, or was refused.
 //!
-//! The job gives way to clients: after each small batch it rests, and longer while clients are served.
+//! A keyspace is dropped as ranges of keys if the storage can do that. Otherwise its records are deleted in small batches. After each
+//! the job rests, and longer while clients are served.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +26,11 @@ use crate::storage::{Batch, Write, schema};
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::workers::Work;
 use crate::types::error::Cause;
+use crate::types::ids::{KeyspaceId, TreeId};
 use crate::types::limits::SWEEP_REST_MAX;
+
+/// How many ranges the storage drops in one change of its manifest.
+const TREES_AT_ONCE: usize = 1_024;
 
 /// The job, with what it uses of the node.
 pub struct Sweeper {
@@ -87,10 +93,49 @@ impl Sweeper {
         }
     }
 
+    /// How many records the whole Merkle trees have. Those of a dropped keyspace are forgotten within a second.
+    async fn sizes(&self) -> BTreeMap<TreeId, u64> {
+        let committer = self.committer.clone();
+        let sizes = self.mode.run_apart(move || {
+            committer.with_forest(|forest| {
+                forest.tree_ids().into_iter().filter_map(|tree| Some((tree, forest.root(tree)?.1))).collect()
+            })
+        });
+        sizes.await.unwrap_or_default()
+    }
+
+    /// Drops the ranges of a keyspace, and adds to `records`. Trees that `sizes` lacks are read to count them. Returns false if the
+    /// storage refuses.
+    async fn drop_keyspace(
+        &self,
+        keyspace: KeyspaceId,
+        sizes: &BTreeMap<TreeId, u64>,
+        records: &mut u64,
+    ) -> Result<bool, Cause> {
+        let all: Vec<TreeId> =
+            self.map.borrow().partitions.all().map(|partition| TreeId { partition, keyspace }).collect();
+        for trees in all.chunks(TREES_AT_ONCE) {
+            let mut count: u64 = trees.iter().filter_map(|tree| sizes.get(tree)).sum();
+            for &tree in trees.iter().filter(|tree| !sizes.contains_key(tree)) {
+                let committer = self.committer.clone();
+                count +=
+                    self.mode.run_apart(move || sweep::count(committer.storage(), tree)).await.unwrap_or(0);
+            }
+            if !self.committer.drop_trees(trees, self.mode).await? {
+                return Ok(false);
+            }
+            self.metrics.swept_records.inc_by(count);
+            *records += count;
+        }
+        Ok(true)
+    }
+
     /// Makes one pass. Earlier ones have deleted `before` records.
     async fn pass(&self, before: u64) -> Result<u64, Cause> {
         // When this returns, every write that was handed over under an older map is written or refused.
         self.committer.write(Batch::new()).await?;
+        let mut may_drop = self.committer.drop_trees(&[], self.mode).await?;
+        let sizes = self.sizes().await;
         let mut from = Some(sweep::begin());
         let mut records = 0;
         while let Some(at) = from {
@@ -113,9 +158,14 @@ impl Sweeper {
                     found.batch.writes.iter().all(is_dropped),
                     "only records of dropped keyspaces are deleted without a tombstone"
                 );
-                self.committer.write_patiently(found.batch).await?;
-                self.metrics.swept_records.inc_by(count);
-                records += count;
+                if may_drop && let Some((_, keyspace)) = schema::split_range(found.batch.writes[0].key()) {
+                    may_drop = self.drop_keyspace(keyspace, &sizes, &mut records).await?;
+                }
+                if !may_drop {
+                    self.committer.write_patiently(found.batch).await?;
+                    self.metrics.swept_records.inc_by(count);
+                    records += count;
+                }
             }
             let took = Duration::from_micros(self.clock.mono().micros_since(began));
             tokio::time::sleep(sweep::rest(took, self.admission.is_busy())).await;

@@ -178,6 +178,19 @@ impl Introduction for Links {
         let spoken = Spoken { oldest: ReleaseLevel::FIRST, newest: theirs.level };
         agree(Spoken::OWN, spoken, self.map.borrow().level)
     }
+
+    fn welcomed(&self, peer: NodeId, welcome: &Welcome) {
+        self.note_release(peer, welcome.release.clone());
+        self.observe_clock(welcome.clock);
+        // This way the node knows the clocks of the others before it serves clients. Its own clock
+        // may not be set yet.
+        if let Some(clocks) = welcome.clocks {
+            self.clock.heard(peer, clocks);
+        }
+        if self.refill.heard(peer, welcome.has_replaced, welcome.map, welcome.clock) {
+            self.refill_due.send_replace(());
+        }
+    }
 }
 
 impl Links {
@@ -414,18 +427,8 @@ impl Links {
                 known.channel = channel.clone();
                 known.address = address;
             }
-            let up = |welcome: &Welcome| {
+            let up = |_: &Welcome| {
                 tracing::info!(peer = %name, "link up");
-                self.note_release(peer, welcome.release.clone());
-                self.observe_clock(welcome.clock);
-                // This way the node knows the clocks of the others before it serves clients. Its own clock
-                // may not be set yet.
-                if let Some(clocks) = welcome.clocks {
-                    self.clock.heard(peer, clocks);
-                }
-                if self.refill.heard(peer, welcome.has_replaced, welcome.map, welcome.clock) {
-                    self.refill_due.send_replace(());
-                }
                 self.metrics.links.inc();
                 self.set_contact(peer, Contact::Accepted);
             };

@@ -276,12 +276,13 @@ impl CopierParts {
         have_all >= needed.min(others.len())
     }
 
-    /// Deletes all records of a tree, in steps.
+    /// Deletes all records of a tree: as one range if the storage can do that, and otherwise in steps.
     async fn delete(&self, tree: TreeId) -> Result<(), Cause> {
         let committer = &self.receiver.committer;
         // When this returns, every write that was handed over before is written or refused.
         committer.write(Batch::new()).await?;
         let mut from = Some(sweep::begin_tree(tree));
+        let mut may_drop = true;
         while let Some(at) = from {
             let began = self.receiver.clock.mono();
             // The records may have to be read from the disk. Requests must not wait for that.
@@ -289,6 +290,14 @@ impl CopierParts {
             let found =
                 self.exchange.mode.run_apart(move || sweep::step_tree(reader.storage(), tree, at)).await;
             let found = found.ok_or_else(|| Cause::Storage("the records can't be read".into()))?;
+            // A drop costs several syncs, which is more than one batch of deletes.
+            let is_small = found.as_ref().is_ok_and(|found| found.next.is_none());
+            if !is_small
+                && std::mem::take(&mut may_drop)
+                && committer.drop_trees(&[tree], self.exchange.mode).await?
+            {
+                return Ok(());
+            }
             let found = found.map_err(|error| Cause::Storage(error.to_string()))?;
             if !found.batch.is_empty() {
                 committer.write_patiently(found.batch).await?;

@@ -20,9 +20,9 @@ use std::sync::atomic::Ordering;
 use tokio::sync::mpsc;
 
 use super::job::{EarlyVersions, Job, refuse_all};
+use super::prefetch::Prefetcher;
 use super::writer::{Results, Writer};
 use crate::canary::{self, Canary};
-use crate::node::host::env::CommitMode;
 use crate::node::host::tasks::Tasks;
 use crate::types::limits::COMMIT_GROUP;
 
@@ -38,22 +38,22 @@ enum Report {
     Ended(Option<Results>),
 }
 
-/// Starts the commit thread and the task that gives it work. In a simulation a single task does both.
+/// Starts the commit thread and the task that gives it work. A simulation has no prefetcher, and a single task does both.
 pub(super) fn start(
     writer: Arc<Writer>,
     jobs: mpsc::Receiver<Job>,
-    mode: CommitMode,
+    prefetcher: Option<Prefetcher>,
     tasks: &Tasks,
 ) -> io::Result<()> {
-    match mode {
-        CommitMode::Inline => tasks.spawn("commit", commit_inline(writer, jobs)),
-        CommitMode::Thread => {
+    match prefetcher {
+        None => tasks.spawn("commit", commit_inline(writer, jobs)),
+        Some(prefetcher) => {
             // These channels need no size limit. The task gives the commit thread at most two groups at a time, and the thread
             // sends at most two reports about each.
             let (to_thread, groups) = mpsc::unbounded_channel();
             let (to_task, reports) = mpsc::unbounded_channel();
             let thread_writer = writer.clone();
-            tasks.thread("commit", move || commit(&thread_writer, groups, &to_task))?;
+            tasks.thread("commit", move || commit(&thread_writer, prefetcher, groups, &to_task))?;
             tasks.spawn("commit groups", form_groups(writer, jobs, to_thread, reports));
         }
     }
@@ -97,6 +97,7 @@ async fn form_groups(
 /// The commit thread: writes and syncs each group that it gets.
 fn commit(
     writer: &Writer,
+    mut prefetcher: Prefetcher,
     mut groups: mpsc::UnboundedReceiver<Vec<Job>>,
     to_task: &mpsc::UnboundedSender<Report>,
 ) {
@@ -104,6 +105,7 @@ fn commit(
     let report = |report| drop(to_task.send(report));
     while let Some(mut jobs) = groups.blocking_recv() {
         let began = writer.clock.mono();
+        prefetcher.begin_group(writer, &jobs);
         let results = writer.write_group(&mut jobs).map(|mut group| {
             if !group.early.is_empty() {
                 report(Report::Made(std::mem::take(&mut group.early)));
@@ -112,6 +114,7 @@ fn commit(
         });
         writer.group_us.store(writer.clock.mono().micros_since(began), Ordering::Relaxed);
         report(Report::Ended(results));
+        prefetcher.end_group();
     }
 }
 

@@ -5,7 +5,7 @@
 //!    this record". The jobs wait in a queue.
 //! 2. The commit thread gets all jobs that wait, as one *group* ([`groups`]). It carries them out one after the other,
 //!    and syncs the storage once for all of them. `writer.rs` does this, and has the invariants. [`versions`] has
-//!    the part that makes new versions, and [`votes`] that for `cas` keyspaces.
+//!    the part that makes new versions, and [`votes`] that for `cas` keyspaces. `prefetch.rs` first reads the old records.
 //! 3. Then each job is acknowledged. So many small writes share the cost of one sync.
 //!
 //! Reads don't use the queue. They read the storage directly, so they may see a write that is not synced yet.
@@ -14,11 +14,13 @@
 //!
 //! Some background jobs take care of what is stored:
 //! - [`damage`] sets damaged records aside and restores them.
+//! - [`lost`] restores the records that were lost with a damaged file.
 //! - [`journal`] lists the changes of keyspaces with a feed.
 //! - [`page`] stores many records that another node has sent together.
 //! - [`places`] follows the cluster map, and knows of which partitions this node may use its copy.
 //! - [`requests`] remembers the outcomes of writes with a request id, and forgets old ones.
-//! - [`warm_up`] fills the stamp cache after a start.
+//! - [`warm_up`] fills the stamp cache after a start, unless [`stamp_file`] has kept it.
+//! - [`drops`] removes whole trees.
 //! - [`trees`] stores and rebuilds the Merkle trees.
 //! - [`disks`] knows which disks are full.
 //! - [`flusher`] moves writes from the commit log to the storage engine.
@@ -33,19 +35,24 @@
 pub mod compactor;
 pub mod damage;
 pub mod disks;
+pub mod drops;
 pub mod flusher;
 pub mod groups;
 pub mod interval;
 pub mod job;
 pub mod journal;
+pub mod lost;
 pub mod page;
 pub mod places;
+mod prefetch;
+mod prefetched;
 mod readers;
 pub mod reads;
 pub mod requests;
 #[cfg(test)]
 pub mod samples;
 pub mod shown;
+pub mod stamp_file;
 pub mod trees;
 pub mod versions;
 pub mod votes;
@@ -60,6 +67,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 use self::job::{Done, Incoming, Job, check, refuse};
+use self::prefetch::Prefetcher;
 use self::readers::Readers;
 use self::writer::{Parts, Writer, fingerprint, lock};
 use super::host::env::CommitMode;
@@ -81,17 +89,25 @@ pub struct Committer {
     writer: Arc<Writer>,
     queue: mpsc::Sender<Job>,
     readers: Arc<Readers>,
+    /// Unlike that of the writer, this storage has no prefetched values.
+    storage: Arc<dyn Storage>,
 }
 
 impl Committer {
     /// Starts the commit thread, or the commit task in a simulation.
-    pub fn start(parts: Parts, mode: CommitMode, tasks: &Tasks) -> std::io::Result<Committer> {
+    pub fn start(mut parts: Parts, mode: CommitMode, tasks: &Tasks) -> std::io::Result<Committer> {
         let (queue, jobs) = mpsc::channel(COMMIT_QUEUE);
         let readers = Arc::new(Readers::new(mode)?);
+        let storage = parts.storage.clone();
+        let prefetcher =
+            readers.pool.as_ref().map(|pool| Prefetcher::new(storage.clone(), pool.handle().clone()));
+        if let Some(prefetcher) = &prefetcher {
+            parts.storage = prefetcher.view.clone();
+        }
         let writer = Arc::new(Writer::new(parts));
         writer.show_waiting();
-        groups::start(writer.clone(), jobs, mode, tasks)?;
-        Ok(Committer { writer, queue, readers })
+        groups::start(writer.clone(), jobs, prefetcher, tasks)?;
+        Ok(Committer { writer, queue, readers, storage })
     }
 
     /// The state that the commit thread shares with its readers.
@@ -161,7 +177,7 @@ impl Committer {
 
     /// The storage, for reading only. Its gets and scans may wait for the disk, so a task of a running node uses [`reads`] for them.
     pub fn storage(&self) -> &dyn Storage {
-        &*self.writer.storage
+        &*self.storage
     }
 
     /// Gives access to the part that makes stamps and dots (names of versions).
@@ -169,8 +185,8 @@ impl Committer {
         f(&mut lock(&self.writer.minter))
     }
 
-    /// Gives access to the Merkle trees. They may contain writes that are not durable yet. This waits while the commit thread reads
-    /// the disk for a rebuild, so it must not be called on an async thread.
+    /// Gives access to the Merkle trees. They may contain writes that are not durable yet. This waits while the commit thread waits
+    /// for room in the log, so it must not be called on an async thread.
     pub fn with_forest<T>(&self, f: impl FnOnce(&Forest) -> T) -> T {
         f(&lock(&self.writer.forest))
     }
@@ -188,7 +204,7 @@ impl Committer {
         .await
     }
 
-    /// Continues to rebuild and store the Merkle trees. With `all` it stores all of them.
+    /// Continues to store the Merkle trees. With `all` it stores all of them.
     pub async fn tend(&self, all: bool) -> Result<Health, Cause> {
         self.ask(|done| Job::Tend(all, done)).await
     }

@@ -80,6 +80,8 @@ impl Writer {
 
     pub(super) fn step_place(&self, tree: TreeId, event: Event, wrote: &mut bool) -> Result<(), Cause> {
         if matches!(event, Event::Deleted(_)) {
+            // The records may have been dropped as a range, and the partition may come back.
+            lock(&self.stamps).forget_tree(tree);
             let gone = lock(&self.forest).forget(|known| known == tree);
             self.write(&gone, wrote)?;
         }

@@ -5,6 +5,7 @@ mod duplicates;
 mod early;
 mod groups;
 mod page;
+mod restart;
 mod stamps;
 mod trial;
 
@@ -41,6 +42,12 @@ fn halted(map: ClusterMap) -> (Arc<MemoryStorage>, watch::Sender<Arc<ClusterMap>
     let maps = watch::Sender::new(Arc::new(map));
     let writer = Writer::new(samples::parts(storage.clone(), maps.subscribe()));
     (storage, maps, writer)
+}
+
+/// Rebuilds a few small regions.
+fn rebuild(writer: &Writer) {
+    let unfinished = writer.rebuild(None).expect("read");
+    assert!(writer.rebuild(unfinished).expect("read").is_none());
 }
 
 /// Two jobs for one keyspace, to make a version and to merge a record. Their results are added to `outcomes`.
@@ -119,7 +126,7 @@ fn a_damaged_record_leaves_the_tree_and_comes_back_with_its_healing() {
         receive.recv().expect("answered")
     };
     let root = || {
-        run(Job::Tend(false, Box::new(|_| {})));
+        rebuild(&writer);
         lock(&writer.forest).root(tree_id)
     };
     let tree_of = |record: &Record| {

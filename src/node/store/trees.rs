@@ -1,30 +1,38 @@
 //! Keeps the Merkle trees on disk up to date, in the background.
 //!
 //! Regions that are uncertain after a crash are rebuilt from the records, and regions that have changed are
-//! stored. The commit thread does this in small steps, so that writes of clients don't wait for it.
+//! stored. The commit thread only stores them. A background thread reads the records.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Committer;
+use super::writer::{Writer, lock};
+use crate::antientropy::forest::{Health, STORE_AFTER};
+use crate::antientropy::rebuild::RebuildStep;
+use crate::node::host::env::CommitMode;
+use crate::storage::{Batch, StorageError};
 use crate::telemetry::metrics::Metrics;
 use crate::types::error::Cause;
+use crate::types::limits::{REBUILD_RECORDS, STORE_REGIONS};
+use crate::types::time::Mono;
 
-/// The pause between two steps while there is something to rebuild. It is longer than a step takes, so this
-/// uses at most half of the commit thread's time.
+/// The pause between two steps while there is something to rebuild. It leaves processor time and the disk to clients.
 const REBUILD_REST: Duration = Duration::from_millis(2);
 /// The pause between two steps when there is nothing to rebuild.
 const STORE_REST: Duration = Duration::from_millis(500);
 
 /// Takes care of the trees as long as the node runs.
-pub async fn tend(committer: Committer, metrics: Arc<Metrics>) {
+pub async fn tend(committer: Committer, metrics: Arc<Metrics>, mode: CommitMode) {
+    let mut unfinished = None;
     loop {
         let rest = match committer.tend(false).await {
             Ok(health) => {
                 metrics.repair.tree_items.set(health.items);
                 metrics.repair.tree_bytes.set(u64::try_from(health.memory).unwrap_or(u64::MAX));
                 metrics.repair.tree_rebuilds.set(u64::try_from(health.in_rebuild).unwrap_or(u64::MAX));
-                if health.in_rebuild > 0 { REBUILD_REST } else { STORE_REST }
+                let goes_on = health.in_rebuild > 0 && rebuild(&committer, mode, &mut unfinished).await;
+                if goes_on && !health.is_stalled { REBUILD_REST } else { STORE_REST }
             }
             Err(Cause::Overloaded(delay)) => delay,
             Err(_) if committer.has_failed() => return,
@@ -34,5 +42,65 @@ pub async fn tend(committer: Committer, metrics: Arc<Metrics>) {
             }
         };
         tokio::time::sleep(rest).await;
+    }
+}
+
+/// Returns false after an error.
+async fn rebuild(committer: &Committer, mode: CommitMode, unfinished: &mut Option<RebuildStep>) -> bool {
+    let committer = committer.clone();
+    let step = unfinished.take();
+    let rebuilt = mode.run_apart(move || committer.writer().rebuild(step)).await;
+    match rebuilt {
+        Some(Ok(step)) => *unfinished = step,
+        Some(Err(error)) => {
+            tracing::warn!(%error, "the Merkle trees can't be updated now");
+            return false;
+        }
+        None => return false,
+    }
+    true
+}
+
+impl Writer {
+    /// Continues the rebuild. A step that has met a damaged record is returned, and must be passed in again after a job of the commit
+    /// thread. Until then a write may still trust the stamp cache, and would subtract a digest that was never counted.
+    pub(super) fn rebuild(
+        &self,
+        unfinished: Option<RebuildStep>,
+    ) -> Result<Option<RebuildStep>, StorageError> {
+        let end = |step| lock(&self.forest).end_step(self.clock.mono(), step);
+        unfinished.map_or(Ok(()), end)?;
+        let lost = self.storage.upkeep().map(|upkeep| upkeep.lost()).unwrap_or_default();
+        let mut left = REBUILD_RECORDS;
+        while left > 0 {
+            let Some(mut step) = lock(&self.forest).begin_step(&lost) else { break };
+            step.read(&*self.storage, |key, value| self.summary_of(key, value), &mut left);
+            if step.has_damage {
+                return Ok(Some(step));
+            }
+            end(step)?;
+        }
+        Ok(None)
+    }
+
+    /// Stores some regions, or `all`, and deletes the trees of dropped keyspaces.
+    pub(super) fn tend(&self, all: bool, wrote: &mut bool) -> Result<Health, Cause> {
+        let mut forest = lock(&self.forest);
+        let now = self.clock.mono();
+        let (before, most) = match all {
+            true => (Mono(u64::MAX), usize::MAX),
+            false => (now.minus(STORE_AFTER), STORE_REGIONS),
+        };
+        let (batch, count) = forest.store(before, most);
+        for writes in batch.writes.chunks(STORE_REGIONS) {
+            self.write(&Batch { writes: writes.to_vec() }, wrote)?;
+        }
+        forest.stored(count);
+        let map = self.map.borrow().clone();
+        let gone = forest.forget(|tree| map.has_dropped(tree.keyspace));
+        for writes in gone.writes.chunks(STORE_REGIONS) {
+            self.write(&Batch { writes: writes.to_vec() }, wrote)?;
+        }
+        Ok(forest.health())
     }
 }

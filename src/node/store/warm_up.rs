@@ -18,7 +18,7 @@ pub async fn run(committer: Committer, mode: CommitMode) {
     let stamps = &committer.writer().stamps;
     let mut next = WarmUp::begin(lock(stamps).most_bytes());
     let mut first_error = None;
-    while let Some(progress) = next.take() {
+    while let Some(progress) = next.take().filter(|_| !lock(stamps).is_warm) {
         // This must come before the read. Otherwise the cache could get a version that a write has just replaced.
         lock(stamps).begin_step();
         let reader = committer.clone();
@@ -28,6 +28,7 @@ pub async fn run(committer: Committer, mode: CommitMode) {
         (next, first_error) = (rest, first_error.or(error));
         tokio::time::sleep(REST).await;
     }
+    lock(stamps).is_warm = true;
     match first_error {
         None => tracing::debug!("the stamp cache is filled"),
         Some(error) => {

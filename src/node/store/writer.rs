@@ -31,7 +31,7 @@ use super::job::{
     Done, EarlyVersions, Incoming, Job, Origin, dropped_keyspace, place_cause, refuse, stamp_of,
 };
 use super::withheld::Withheld;
-use crate::antientropy::forest::{Forest, Health, STORE_AFTER};
+use crate::antientropy::forest::Forest;
 use crate::canary::{self, Canary};
 use crate::node::host::env::Clock;
 use crate::replica::apply::{self, ApplyOutcome, ApplyResult};
@@ -51,7 +51,6 @@ use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::telemetry::metrics::Metrics;
 use crate::tombstone::due::DeadRecord;
 use crate::types::error::{Cause, Invalid};
-use crate::types::limits::{REBUILD_RECORDS, STORE_REGIONS};
 use crate::types::policy::Durability;
 use crate::types::time::{Mono, WallMs};
 use crate::version::hlc::Stamp;
@@ -346,6 +345,7 @@ impl Writer {
             Job::Tend(all, done) => once_synced(self.tend(all, wrote), done),
             Job::SetAside(key, done) => once_synced(self.set_aside(&key, wrote), done),
             Job::Restore(key, held, done) => once_synced(self.restore(&key, &held, wrote), done),
+            Job::Mend(mending, done) => once_synced(self.mend(&mending, wrote), done),
             Job::Follow(map, batch, done) => once_synced(self.follow_map(map, batch, wrote), done),
             Job::Place(tree, event, done) => once_synced(self.step_place(tree, event, wrote), done),
             Job::If(condition, job) => {
@@ -393,31 +393,6 @@ impl Writer {
             purged += 1;
         }
         Ok(purged)
-    }
-
-    /// Does one step of the care for the Merkle trees: continues a rebuild, stores some regions, and deletes
-    /// the trees of dropped keyspaces.
-    fn tend(&self, all: bool, wrote: &mut bool) -> Result<Health, Cause> {
-        let mut forest = lock(&self.forest);
-        let now = self.clock.mono();
-        let read =
-            forest.rebuild(now, &*self.storage, &|key, value| self.summary_of(key, value), REBUILD_RECORDS);
-        read.map_err(|error| Cause::Storage(error.to_string()))?;
-        let (before, most) = match all {
-            true => (Mono(u64::MAX), usize::MAX),
-            false => (now.minus(STORE_AFTER), STORE_REGIONS),
-        };
-        let (batch, count) = forest.store(before, most);
-        for writes in batch.writes.chunks(STORE_REGIONS) {
-            self.write(&Batch { writes: writes.to_vec() }, wrote)?;
-        }
-        forest.stored(count);
-        let map = self.map.borrow().clone();
-        let gone = forest.forget(|tree| map.has_dropped(tree.keyspace));
-        for writes in gone.writes.chunks(STORE_REGIONS) {
-            self.write(&Batch { writes: writes.to_vec() }, wrote)?;
-        }
-        Ok(forest.health())
     }
 
     /// Writes a batch that has a record in it, and updates the Merkle tree of the record. No feed hears of it.

@@ -95,7 +95,7 @@ impl Node {
 
     /// Checks that the Merkle tree has exactly the stored record.
     fn check_tree(&self) {
-        self.run(Job::Tend(false, Box::new(drop)));
+        super::rebuild(&self.writer);
         let print = self.record().map(|record| RecordPrint::of(&self.key, record.digest()));
         let expected = print.map_or((Sum::default(), 0), |print| (Sum::default().plus(print), 1));
         assert_eq!(lock(&self.writer.forest).root(TREE), Some(expected));
@@ -206,7 +206,7 @@ fn a_record_that_a_rebuilt_tree_has_left_out_is_not_replaced() {
     node.apply(5, 2, Origin::Write).expect("applied");
     node.damage();
     lock(&node.writer.forest).written_blindly(&node.key);
-    node.run(Job::Tend(false, Box::new(drop)));
+    super::rebuild(&node.writer);
     assert!(node.apply(6, 2, Origin::Write).is_err());
     assert_eq!(lock(&node.writer.forest).root(TREE), Some((Sum::default(), 0)));
 }

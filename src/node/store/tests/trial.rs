@@ -23,7 +23,12 @@ impl Node {
             panic!("a mint")
         };
         let readers = Arc::new(Readers::new(CommitMode::Inline).expect("it needs no thread"));
-        let committer = Committer { writer: Arc::new(writer), queue: mpsc::channel(1).0, readers };
+        let committer = Committer {
+            storage: writer.storage.clone(),
+            writer: Arc::new(writer),
+            queue: mpsc::channel(1).0,
+            readers,
+        };
         let request = Some((ID, Print::of(&write.storage_key, &write.payload)));
         Node { committer, write: Mint { conflicts: Conflicts::Lww, request, ..write } }
     }

@@ -1,0 +1,159 @@
+//! Reads the records that a group of jobs will need, in parallel, before its first job runs. So a group waits for the disk about
+//! once, and not once for each job.
+//!
+//! Invariants:
+//! 1. Nothing is written meanwhile, and the jobs keep their order.
+//! 2. The commit thread reads too, and waits only for reads that have begun. So it never waits behind the reads of clients.
+//! 3. A read that fails or is left out changes nothing: the job makes it itself.
+
+use std::sync::{Arc, Mutex, mpsc};
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+
+use super::job::{Incoming, Job};
+use super::prefetched::{Prefetched, Values};
+use super::writer::{Writer, lock};
+use crate::node::host::env::Clock;
+use crate::replica::stamp_cache::StampCache;
+use crate::storage::{Storage, StorageError};
+use crate::types::limits::READ_THREADS;
+use crate::version::record::Record;
+
+/// No further read begins when the values of a group have this many bytes.
+const BYTES_MAX: usize = 16 << 20;
+/// One thread is used for this much reading, in microseconds. What the page cache answers is hardly worth a change of threads.
+const THREAD_WORK_US: u64 = 250;
+/// About how long it takes to store a record of a page. Records that the page's turn will not reach are not read.
+const PAGE_RECORD: Duration = Duration::from_micros(8);
+
+/// Belongs to the commit thread.
+pub(super) struct Prefetcher {
+    pub view: Arc<Prefetched>,
+    pool: Handle,
+    /// How long a read has lately taken, in microseconds.
+    read_us: u64,
+}
+
+/// The reads that have not begun. Each has its own sender, so the channel closes when the last one has ended or panicked.
+struct Backlog {
+    reads: Vec<(Vec<u8>, mpsc::Sender<()>)>,
+    values: Values,
+    bytes: usize,
+    /// The sum over all threads, in microseconds.
+    took_us: u64,
+}
+
+impl Prefetcher {
+    pub fn new(storage: Arc<dyn Storage>, pool: Handle) -> Prefetcher {
+        Prefetcher {
+            view: Arc::new(Prefetched { storage, values: Mutex::default() }),
+            pool,
+            read_us: THREAD_WORK_US,
+        }
+    }
+
+    /// Reads for a group. [`Prefetcher::end_group`] must follow its jobs.
+    pub fn begin_group(&mut self, writer: &Writer, jobs: &[Job]) {
+        let mut keys = Vec::new();
+        let stamps = lock(&writer.stamps);
+        jobs.iter().for_each(|job| add_keys(job, &stamps, &mut keys));
+        drop(stamps);
+        if keys.len() < 2 {
+            return;
+        }
+        let mut values = Values::with_capacity_and_hasher(keys.len(), Default::default());
+        let mut bytes = 0;
+        let mut missed = Vec::new();
+        for key in keys {
+            if bytes >= BYTES_MAX || values.contains_key(key) {
+                continue;
+            }
+            match self.view.get_cached(key) {
+                Ok(value) => {
+                    bytes += value.as_ref().map_or(0, Vec::len);
+                    values.insert(key.to_vec(), value);
+                }
+                Err(StorageError::NotCached) => missed.push(key),
+                Err(_) => {}
+            }
+        }
+        missed.sort_unstable();
+        missed.dedup();
+        if missed.len() > 1 {
+            values = self.read_disk(&writer.clock, &missed, values, bytes);
+        }
+        *lock(&self.view.values) = values;
+    }
+
+    /// Drops the values that no job has used.
+    pub fn end_group(&self) {
+        lock(&self.view.values).clear();
+    }
+
+    /// Adds the values of `keys` to `values`, which have `bytes` bytes so far.
+    fn read_disk(&mut self, clock: &Arc<dyn Clock>, keys: &[&[u8]], values: Values, bytes: usize) -> Values {
+        let (running, ended) = mpsc::channel();
+        let reads = keys.iter().map(move |key| (key.to_vec(), running.clone())).collect();
+        let backlog = Arc::new(Mutex::new(Backlog { reads, values, bytes, took_us: 0 }));
+        let count = keys.len() as u64;
+        let threads = count * self.read_us.min(THREAD_WORK_US) / THREAD_WORK_US;
+        for _ in 1..threads.min(READ_THREADS as u64) {
+            let backlog = Arc::downgrade(&backlog);
+            let storage = self.view.storage.clone();
+            let clock = clock.clone();
+            self.pool.spawn_blocking(move || {
+                backlog.upgrade().map(|backlog| work_off(&backlog, &*storage, &*clock))
+            });
+        }
+        work_off(&backlog, &*self.view.storage, &**clock);
+        let _ = ended.recv();
+        let mut backlog = lock(&backlog);
+        self.read_us = (backlog.took_us / count).max(self.read_us.min(THREAD_WORK_US) / 2);
+        std::mem::take(&mut backlog.values)
+    }
+}
+
+fn work_off(backlog: &Mutex<Backlog>, storage: &dyn Storage, clock: &dyn Clock) {
+    loop {
+        let Some((key, _running)) = lock(backlog).reads.pop() else { return };
+        let began = clock.mono();
+        let found = storage.get(&key);
+        let took_us = clock.mono().micros_since(began);
+        let mut backlog = lock(backlog);
+        backlog.took_us += took_us;
+        if let Ok(value) = found {
+            backlog.bytes += value.as_ref().map_or(0, Vec::len);
+            backlog.values.insert(key, value);
+        }
+        if backlog.bytes >= BYTES_MAX {
+            backlog.reads.clear();
+        }
+    }
+}
+
+/// Adds the storage keys of the records that a job will probably read.
+fn add_keys<'a>(job: &'a Job, stamps: &StampCache, keys: &mut Vec<&'a [u8]>) {
+    let unless_replaced = |incoming: &'a Incoming| {
+        let replaces = match &*incoming.record {
+            Record::Lww(new) => stamps.get(&incoming.storage_key).is_some_and(|stored| stored < new.order()),
+            Record::Siblings(_) | Record::Cas(_) => false,
+        };
+        (!replaces).then_some(&incoming.storage_key[..])
+    };
+    match job {
+        Job::Mint(write, ..) if write.stands_in || stamps.get(&write.storage_key).is_some() => {}
+        Job::Mint(write, ..) => keys.push(&write.storage_key),
+        Job::Apply(incoming, _) => keys.extend(unless_replaced(incoming)),
+        Job::Accept(vote, _) => keys.push(&vote.storage_key),
+        Job::Page(page, from, _) => {
+            let reached =
+                usize::try_from(page.turn.as_micros() / PAGE_RECORD.as_micros()).unwrap_or(usize::MAX);
+            keys.extend(page.records.iter().skip(*from).take(reached).filter_map(unless_replaced));
+        }
+        Job::Purge(doomed, _) => keys.extend(doomed.iter().map(|dead| &dead.storage_key[..])),
+        Job::If(_, job) => add_keys(job, stamps, keys),
+        Job::SetAside(..) | Job::Restore(..) | Job::Mend(..) | Job::Write(..) | Job::Tend(..) => {}
+        Job::Follow(..) | Job::Place(..) | Job::Forget(..) | Job::BoundPromises(..) | Job::Gap(..) => {}
+    }
+}

@@ -1,0 +1,73 @@
+//! The storage as the commit thread sees it: a get first looks among the values that `prefetch.rs` has read for the group.
+//!
+//! The caches of the engine are not enough for this. They may not keep large values, or that a key does not exist.
+//!
+//! Invariant: a write removes the values of its keys, so a job sees the writes of the jobs before it.
+
+use std::collections::HashMap;
+use std::ops::Bound;
+use std::sync::{Arc, Mutex};
+
+use super::writer::lock;
+use crate::storage::upkeep::Upkeep;
+use crate::storage::{Batch, Storage, StorageError, Visit};
+use crate::types::disk::DiskSpace;
+
+/// The results of gets, by key.
+pub(super) type Values = HashMap<Vec<u8>, Option<Vec<u8>>, foldhash::fast::RandomState>;
+
+pub(super) struct Prefetched {
+    pub storage: Arc<dyn Storage>,
+    /// Must be emptied after each group, because the drop of a range does not pass through here.
+    pub values: Mutex<Values>,
+}
+
+impl Storage for Prefetched {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        let known = lock(&self.values).remove(key);
+        known.map_or_else(|| self.storage.get(key), Ok)
+    }
+
+    fn write(&self, batch: &Batch) -> Result<(), StorageError> {
+        let mut values = lock(&self.values);
+        if !values.is_empty() {
+            batch.writes.iter().for_each(|write| drop(values.remove(write.key())));
+        }
+        drop(values);
+        self.storage.write(batch)
+    }
+
+    fn get_cached(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        self.storage.get_cached(key)
+    }
+
+    fn scan(
+        &self,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        reverse: bool,
+        visit: Visit<'_>,
+    ) -> Result<(), StorageError> {
+        self.storage.scan(from, to, reverse, visit)
+    }
+
+    fn check_room(&self, bytes: u64) -> Result<(), StorageError> {
+        self.storage.check_room(bytes)
+    }
+
+    fn sync(&self) -> Result<(), StorageError> {
+        self.storage.sync()
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        self.storage.disk_bytes()
+    }
+
+    fn disk_space(&self) -> Option<DiskSpace> {
+        self.storage.disk_space()
+    }
+
+    fn upkeep(&self) -> Option<&dyn Upkeep> {
+        self.storage.upkeep()
+    }
+}
