@@ -96,6 +96,14 @@ fn failed_at(path: &Path) -> impl Fn(io::Error) -> StorageError + use<> {
     }
 }
 
+/// Does the same for a read. A bad sector is damage, which other replicas can heal.
+fn unreadable_at(path: &Path) -> impl Fn(io::Error) -> StorageError {
+    move |error| match rustix::io::Errno::from_io_error(&error) {
+        Some(rustix::io::Errno::IO) => StorageError::Corrupt(format!("{}: {error}", path.display())),
+        _ => failed_at(path)(error),
+    }
+}
+
 /// Locks a mutex, even if another thread has panicked while it held the lock. Such a panic stops the node. Reads must still
 /// work until then.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

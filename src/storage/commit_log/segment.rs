@@ -172,7 +172,7 @@ impl Segment {
         // After a kill the file may have records that are not on stable storage. Readers are about to see them.
         file_ops::sync(&file).map_err(&failed)?;
         forget_cached(&file);
-        let bytes = std::fs::read(&path).map_err(&failed)?;
+        let bytes = std::fs::read(&path).map_err(crate::storage::unreadable_at(&path))?;
         let len = bytes.len() as u64;
         let (number, id) = read_header(&bytes).ok_or_else(|| damaged(&path, "its header can't be read"))?;
         let mark = mark.filter(|mark| mark.id == id);

@@ -27,6 +27,9 @@ const MANY_TABLES: usize = 256;
 /// The collector looks up about this many keys in a second in vain, unless the disk is full.
 const LOOKUPS_PER_SECOND: u64 = 4_000;
 
+/// Until this many seconds after the last new blob, the collector waits for more to die. That saves two thirds of its copies.
+const BUSY_SECONDS: u64 = 3;
+
 /// The value of `entry`, if it is large.
 pub(super) fn blob_of(entry: &Entry) -> Option<&[u8]> {
     entry
@@ -39,8 +42,11 @@ pub(super) fn blob_of(entry: &Entry) -> Option<&[u8]> {
 pub(super) struct Collector {
     /// Where the round goes on.
     next: Option<Vec<u8>>,
-    /// How often keys were flushed or dropped before the last round, and whether the disk was full.
-    seen: Option<(u64, bool)>,
+    /// How often keys were flushed or dropped before the last round, and how many eighths of a table had to be dead.
+    seen: Option<(u64, u64)>,
+    /// The greatest key that a blob has had.
+    newest: Vec<u8>,
+    busy_until: u64,
     second: u64,
     /// How many keys were looked up in that second. A debt is carried over.
     lookups: u64,
@@ -60,14 +66,24 @@ impl Collector {
         if std::mem::replace(&mut self.second, second) != second {
             self.lookups = self.lookups.saturating_sub(LOOKUPS_PER_SECOND);
         }
-        if self.next.is_none() && self.seen.replace((changes, is_full)) != self.seen {
+        let snapshot = tree.snapshot();
+        let run = snapshot.run(BLOBS);
+        if let Some(newest) = run.tables.last().filter(|last| last.span.to > self.newest) {
+            self.newest.clone_from(&newest.span.to);
+            self.busy_until = second + BUSY_SECONDS;
+        }
+        let eighths = match is_full {
+            true => 1,
+            false if second < self.busy_until => 6,
+            false => 4,
+        };
+        if self.next.is_none() && self.seen.replace((changes, eighths)) != self.seen {
             self.next = Some(Vec::new());
         }
         let Some(from) = self.next.take_if(|_| self.lookups < LOOKUPS_PER_SECOND || is_full) else {
             return Ok(CompactionStep::Idle);
         };
-        let snapshot = tree.snapshot();
-        let run = snapshot.run(BLOBS);
+
         let rest = run.overlapping((Bound::Included(&from), Bound::Unbounded));
         if rest.is_empty() {
             return Ok(if from.is_empty() { CompactionStep::Idle } else { CompactionStep::More });
@@ -75,7 +91,7 @@ impl Collector {
         let most_bytes = if run.tables.len() > MANY_TABLES { disk.table_bytes(u64::MAX)? } else { disk.unit };
         let tables = if is_full { &rest[..1] } else { to_join(rest, most_bytes) };
         self.next = Some(span_of(tables).to);
-        match collect(tables, &snapshot, tree, disk, is_full) {
+        match collect(tables, &snapshot, tree, disk, eighths) {
             Ok(CompactionStep::More) => {
                 self.lookups += if is_full { 0 } else { tables[0].size().items };
                 Ok(CompactionStep::More)
@@ -99,13 +115,13 @@ fn to_join(tables: &[Table], most_bytes: u64) -> &[Table] {
     }
 }
 
-/// Rewrites the live blobs of the tables. A single table must be half dead for that, or an eighth if the disk is full.
+/// Rewrites the live blobs of the tables. Of a single table, so many `eighths` must be dead for that.
 fn collect(
     tables: &[Table],
     snapshot: &Snapshot,
     tree: &Tree,
     disk: &Disk,
-    is_full: bool,
+    eighths: u64,
 ) -> Result<CompactionStep, StorageError> {
     let mut live = Vec::new();
     let (mut live_bytes, mut all_bytes) = (0, 0);
@@ -125,7 +141,7 @@ fn collect(
             from = successor(&block.last_key);
         }
     }
-    if tables.len() == 1 && (all_bytes - live_bytes) * if is_full { 8 } else { 2 } < all_bytes {
+    if tables.len() == 1 && 8 * (all_bytes - live_bytes) < eighths * all_bytes {
         return Ok(CompactionStep::More);
     }
     let span: Span = span_of(tables);

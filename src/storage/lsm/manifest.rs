@@ -23,7 +23,7 @@ use super::run::Run;
 use super::snapshot::Snapshot;
 use super::table::Table;
 use crate::storage::span::Span;
-use crate::storage::{StorageError, failed_at, file_ops, schema};
+use crate::storage::{StorageError, file_ops, schema, unreadable_at};
 
 const NAME: &str = "manifest";
 const NEXT_NAME: &str = "manifest.next";
@@ -179,7 +179,7 @@ fn read(folder: &Path, name: &str) -> Result<Option<Vec<u8>>, StorageError> {
     let path = folder.join(name);
     let bytes = match File::open(&path).inspect(crate::storage::forget_cached).and_then(|_| fs::read(&path)) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        read => read.map_err(failed_at(&path))?,
+        read => read.map_err(unreadable_at(&path))?,
     };
     let body = schema::open(name.as_bytes(), &bytes).map_err(|error| damaged(folder, name, error))?;
     if let Some(format) = body.first().filter(|format| ![OLD_FORMAT, FORMAT].contains(format)) {

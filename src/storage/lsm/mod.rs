@@ -226,6 +226,7 @@ impl Engine for Lsm {
         if entries.is_empty() && log_start == self.log_start() {
             return Ok(());
         }
+        self.tree.remove_leftovers();
         self.catch_up();
         self.disk.write(entries.iter().map(Entry::bytes).sum::<usize>() as u64, || {
             self.flush(&entries, log_start)
@@ -255,6 +256,7 @@ impl Engine for Lsm {
 
 impl DiskEngine for Lsm {
     fn compact(&self, now: Mono, least: u64) -> Result<CompactionStep, StorageError> {
+        self.tree.remove_leftovers();
         match self.salvage() {
             Ok(true) => return Ok(CompactionStep::More),
             // A merge may make room for it.
@@ -262,7 +264,7 @@ impl DiskEngine for Lsm {
             Err(error) => return Err(error),
         }
         let oldest = self.tree.snapshot().newest_first().next_back().map_or(0, |(_, run)| run.largest_file);
-        self.disk.keep_spare(oldest)?;
+        self.disk.keep_spare(oldest.max(self.tree.snapshot().run(BLOBS).largest_file / 3))?;
         // Clients' values are refused a little before the reserve is reached, so a compaction must begin by then.
         let last_reason = match self.check_room_behind(0, self.disk.room()?.reserve()) {
             Err(StorageError::Full) => Reason::Room,

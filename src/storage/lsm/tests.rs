@@ -36,7 +36,7 @@ fn ids(engine: &Lsm) -> Vec<u64> {
 fn settle(engine: &Lsm) {
     let is_idle =
         |second: u64| engine.compact(Mono(second * 1_000_000), 0).expect("a step") == CompactionStep::Idle;
-    assert!((0..10_000).any(is_idle), "the compaction never ends");
+    assert!((0..10_000).any(|second| is_idle(second) && second > 5), "the compaction never ends");
 }
 
 fn noise(random: &mut StdRng, bytes: usize) -> Vec<u8> {
@@ -296,6 +296,8 @@ fn a_table_whose_manifest_fails_leaves_no_file_and_is_written_later() {
     fs::write(dir.path().join(FOLDER).join("77"), b"half").expect("planted");
     let engine = open(dir.path()).expect("opened again");
     assert_eq!((engine.read(&key(1)), engine.log_start()), (Ok(Some(b"v".to_vec())), Some(2)));
+    assert_eq!(table_files(dir.path()), 2, "the start may still be refused");
+    settle(&engine);
     assert_eq!(table_files(dir.path()), 1);
 }
 

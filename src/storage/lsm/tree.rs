@@ -23,6 +23,8 @@ pub(super) struct Tree {
     current: RwLock<Arc<Snapshot>>,
     /// This lock allows only one change at a time.
     stored: Mutex<Stored>,
+    /// The names of the files that a crash has left of unfinished work.
+    leftovers: Mutex<Vec<String>>,
     /// The folder, locked against other processes.
     _locked: File,
 }
@@ -34,7 +36,7 @@ struct Stored {
 }
 
 impl Tree {
-    /// Reads the manifest in the folder `path`, or makes that folder. Deletes what a crash has left of unfinished work.
+    /// Reads the manifest in the folder `path`, or makes that folder.
     pub fn open(path: &Path, cache_bytes: u64, open_files: usize) -> Result<Tree, StorageError> {
         fs::create_dir_all(path).map_err(failed_at(path))?;
         // A node that stops may still be in the last step of a merge when it has released its data directory. This waits for it.
@@ -64,12 +66,18 @@ impl Tree {
         folder.note_used(snapshot.runs.keys().next_back().copied().unwrap_or(0));
         needed
             .extend(snapshot.lost.iter().map(|lost| lost.id().to_string()).chain(manifest.checkpoint_name()));
-        for file in present.difference(&needed).map(|name| path.join(name)) {
-            file_ops::remove(&file).map_err(failed_at(&file))?;
-        }
+        let leftovers = Mutex::new(present.difference(&needed).cloned().collect());
         folder.deletes_files.store(true, Ordering::Release);
         let stored = Mutex::new(Stored { manifest, in_doubt: Vec::new() });
-        Ok(Tree { folder, current: RwLock::new(Arc::new(snapshot)), stored, _locked: locked })
+        Ok(Tree { folder, current: RwLock::new(Arc::new(snapshot)), stored, leftovers, _locked: locked })
+    }
+
+    /// This must wait until the commit log has shown that the manifest is not outdated. A start that is refused destroys nothing.
+    pub fn remove_leftovers(&self) {
+        for name in lock(&self.leftovers).drain(..) {
+            // If this fails, the next start finds the file again.
+            let _ = file_ops::remove(&self.folder.path.join(name));
+        }
     }
 
     pub fn snapshot(&self) -> Arc<Snapshot> {

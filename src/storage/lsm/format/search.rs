@@ -67,7 +67,7 @@ impl TableFile {
         if self.info.is_compressed { CompressionType::Lz4 } else { CompressionType::None }
     }
 
-    /// Asks the Bloom filter. About one in a hundred keys that the file lacks gets `true` too.
+    /// Asks the Bloom filter. A few keys that the file lacks get `true` too.
     pub fn may_have(&self, wanted: &Wanted<'_>) -> Result<bool, StorageError> {
         let Opened { table, filter, .. } = self.opened(wanted.is_cache_only)?;
         let part = filter.as_ref().and_then(|parts| handle_for(parts, wanted.key));

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use lsm_tree::CompressionType;
+use lsm_tree::config::BloomConstructionPolicy;
 use lsm_tree::table::Writer;
 
 use super::file::{Opened, TableFile};
@@ -17,6 +18,8 @@ use crate::storage::{StorageError, file_ops};
 const BLOCK_BYTES: u32 = 16 << 10;
 /// Every eighth key of a block is stored whole. The others leave out what they have in common with it.
 const WHOLE_KEY_EVERY: u8 = 8;
+/// A filter then errs for about one key in a thousand. A new key asks the filters of all runs, and each error reads the disk.
+const FILTER_BITS_PER_KEY: f32 = 15.0;
 /// A large file is synced in parts. One sync at its end would keep the disk from syncing the commit log for a long time.
 const SYNC_BYTES: u64 = 8 << 20;
 
@@ -59,7 +62,9 @@ impl Folder {
             other => StorageError::Io(format!("{}: {other}", path.display())),
         };
         let mut writer = Writer::new(path.to_path_buf(), id, 0).map_err(failed)?;
-        writer = writer.use_data_block_restart_interval(WHOLE_KEY_EVERY);
+        writer = writer
+            .use_data_block_restart_interval(WHOLE_KEY_EVERY)
+            .use_bloom_policy(BloomConstructionPolicy::BitsPerKey(FILTER_BITS_PER_KEY));
         if self.is_new_format() {
             let block_bytes = if kind == Kind::Blobs { 1 } else { BLOCK_BYTES };
             writer = writer.use_data_block_compression(CompressionType::Lz4).use_data_block_size(block_bytes);
