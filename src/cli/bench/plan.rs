@@ -33,8 +33,10 @@ pub struct Plan {
     pub warmup: Duration,
     /// The number of requests per second in an open loop. `None` for a closed loop.
     pub rate: Option<u32>,
-    /// The value of every put.
-    pub value: Bytes,
+    /// Less than the length of `noise`.
+    pub value_bytes: usize,
+    /// Random bytes, of which each value is a part.
+    pub noise: Bytes,
     /// Says for each record that the measurement begins with whether a put of it has begun, so that it may exist.
     pub is_written: Vec<AtomicBool>,
     /// The records that the measurement has inserted.
@@ -76,7 +78,13 @@ impl Plan {
             name => name,
         };
         let keys = self.is_written.len();
-        format!("{name}, {load}, {}-byte values, {keys} keys", self.value.len())
+        format!("{name}, {load}, {}-byte values, {keys} keys", self.value_bytes)
+    }
+
+    /// Records have different values, because tables would compress equal ones to almost nothing.
+    pub fn value(&self, record: u64) -> Bytes {
+        let start = (record as usize).wrapping_mul(1_000_003) % (self.noise.len() - self.value_bytes);
+        self.noise.slice(start..start + self.value_bytes)
     }
 
     /// The records that the measurement has inserted.

@@ -44,7 +44,7 @@ pub fn json(plan: &Plan, measured: &Measured) -> Value {
         "concurrency": plan.concurrency,
         "connections": plan.connections,
         "rate": plan.rate,
-        "value_bytes": plan.value.len(),
+        "value_bytes": plan.value_bytes,
         "keys": plan.is_written.len(),
         "named": plan.named,
         "seconds": measured.took.as_secs_f64(),

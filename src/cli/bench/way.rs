@@ -35,7 +35,7 @@ impl Way {
     /// Writes a record.
     pub async fn put(&self, plan: &Plan, record: u64) -> Result<(), Code> {
         plan.mark_written(record);
-        let mut put = self.keyspace.put(key(plan, record), plan.value.clone()).timeout(plan.timeout);
+        let mut put = self.keyspace.put(key(plan, record), plan.value(record)).timeout(plan.timeout);
         if let Some(w) = plan.w {
             put = put.w(client_level(w));
         }
