@@ -35,7 +35,11 @@ pub async fn watch(config: &Config, node: &Node, storage: &Arc<DiskStorage>) {
             // A start would fail in the same way, for example on a full disk.
             Ok(Err(_)) | Err(_) => continue,
         };
-        let Err(obstacle) = ask(config, &service.env, service.maps.current().cluster).await else { return };
+        let obstacle = match ask(config, &service.env, service.maps.current().cluster).await {
+            Ok(_) if aside::is_movable(&config.node.data_dir) => return,
+            Ok(_) => "its folder is a symbolic link or a mount point".to_owned(),
+            Err(obstacle) => obstacle.to_string(),
+        };
         if logged.as_ref() != Some(&obstacle) {
             service.coordinator.metrics.scrub.unreadable.inc();
             tracing::error!(

@@ -359,7 +359,11 @@ impl ScrubParts {
         };
         let all = homes(&map, keyspace, partition);
         if !all.contains(&self.me) {
-            return Attempt::NoVersion;
+            // The wait ends when the copy that this node has given away is deleted.
+            return match self.committer.get(storage_key).await {
+                Ok(None) => self.restore(storage_key, Vec::new()).await,
+                _ => Attempt::NoVersion,
+            };
         }
         let others: BTreeSet<NodeId> = all.iter().copied().filter(|node| *node != self.me).collect();
         if others.iter().any(|node| self.links.up(*node).is_none()) {

@@ -25,6 +25,12 @@ pub fn has_files(dir: &Path) -> bool {
     fs::read_dir(dir.join(ASIDE)).is_ok_and(|mut entries| entries.next().is_some())
 }
 
+/// A symbolic link or a mount point can't be set aside.
+pub fn is_movable(dir: &Path) -> bool {
+    let device = |path: &Path| rustix::fs::stat(path).ok().map(|stat| stat.st_dev);
+    !dir.join(STORAGE).is_symlink() && device(dir) == device(&dir.join(STORAGE))
+}
+
 /// Renames the closed storage, and returns whether the disk has room to keep its files. After a crash the next start finds either
 /// the damaged storage or none.
 pub fn set_aside(dir: &Path) -> io::Result<bool> {

@@ -56,15 +56,15 @@ impl Folder {
         self.path.join(id.to_string())
     }
 
-    /// The error for a file that can't be read. It is damaged or missing, unless the process lacks something to read it.
+    /// The error for a file that can't be read. A salvage gives data up, so errors that may pass don't count as damage.
     pub(super) fn unreadable(&self, id: u64, error: lsm_tree::Error) -> StorageError {
         let path = self.path_of(id);
         let why = match error {
             lsm_tree::Error::Io(error) => match Errno::from_io_error(&error) {
-                Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM | Errno::ACCESS | Errno::PERM) => {
-                    return failed_at(&path)(error);
+                None | Some(Errno::IO | Errno::NOENT | Errno::BADMSG | Errno::INVAL) => {
+                    format!("{}: {error}", path.display())
                 }
-                _ => format!("{}: {error}", path.display()),
+                Some(_) => return failed_at(&path)(error),
             },
             _ => format!("{}: a block or its checksum is wrong", path.display()),
         };
