@@ -14,6 +14,7 @@ use crate::cluster::{Cluster, cli, eventually, http_get, in_one_line, said};
 use crate::members::{commit, newcomer, wait_until_staged};
 use crate::mounts::{CAN_FILL, in_own_mounts_for_each, variant};
 use crate::repair::metric;
+use crate::space::random_rows;
 
 const BOTH_ENGINES: &[&str] = &["lsm", "sled"];
 
@@ -147,13 +148,11 @@ fn a_burst_of_large_values_leaves_room_to_drop_them() {
 }
 
 /// Loads more than the disk holds into a keyspace, drops that keyspace, and waits until there is room again.
-fn fill_and_drop(disk: &Path, keys: u32, value_bytes: usize) {
+fn fill_and_drop(disk: &Path, keys: usize, value_bytes: usize) {
     let mut cluster = cluster_on(disk);
     run(&cluster, &["keyspace", "create", "old"]).expect("created");
     let rows = cluster.dir.path().join("rows");
-    let value = "v".repeat(value_bytes);
-    let row = |n: u32| format!("{{\"key\":\"{n}\",\"value\":\"{value}\"}}\n");
-    fs::write(&rows, (0..keys).map(row).collect::<String>()).expect("written");
+    fs::write(&rows, random_rows(keys, value_bytes)).expect("written");
     let rows = rows.to_str().expect("a name");
     let refused =
         run(&cluster, &["--keyspace", "old", "load", rows, "--row-timeout", "5s"]).expect_err("full");
@@ -188,9 +187,7 @@ fn a_node_copies_partitions_only_while_its_disk_has_room() {
     };
     let mut cluster = Cluster::start(3);
     let rows = cluster.dir.path().join("rows");
-    let value = "v".repeat(15_000);
-    let row = |n: u32| format!("{{\"key\":\"{n}\",\"value\":\"{value}\"}}\n");
-    fs::write(&rows, (0..2_000).map(row).collect::<String>()).expect("written");
+    fs::write(&rows, random_rows(2_000, 15_000)).expect("written");
     run(&cluster, &["load", rows.to_str().expect("a name")]).expect("loaded");
 
     let fourth = newcomer(&cluster, "n4", "00000000000000a4");

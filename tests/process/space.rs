@@ -3,12 +3,25 @@
 use std::fs;
 use std::time::Duration;
 
+use rand::SeedableRng as _;
+use rand::distr::{Alphanumeric, SampleString as _};
+use rand::rngs::StdRng;
+
 use crate::cluster::{Cluster, cli, eventually, said};
 use crate::members::{commit, newcomer, wait_until_staged};
 
 const WITHIN: Duration = Duration::from_secs(90);
 /// How many values are loaded, and their size: a few large ones, or many small ones. Both have 12 MB.
 const VALUES: [(usize, usize); 2] = [(120, 100_000), (6_000, 2_000)];
+
+/// A file for `load` whose values the tables can't compress. They are overlapping parts of one text, because that is quick to make.
+pub fn random_rows(count: usize, bytes: usize) -> String {
+    const STARTS: usize = 1 << 20;
+    let text = Alphanumeric.sample_string(&mut StdRng::seed_from_u64(1), STARTS + bytes);
+    (0..count)
+        .map(|n| format!("{{\"key\":\"{n}\",\"value\":\"{}\"}}\n", &text[n * 100_003 % STARTS..][..bytes]))
+        .collect()
+}
 
 fn run(cluster: &Cluster, arguments: &[&str]) {
     let (output, _) = cli(&cluster.clients(&[0]), arguments);
@@ -33,10 +46,7 @@ fn loaded((count, bytes): (usize, usize), options: &[&str]) -> Cluster {
     cluster.start_all();
     run(&cluster, &[&["keyspace", "create", "data", "--n", "1"], options].concat());
     let rows = cluster.dir.path().join("rows");
-    let value = "v".repeat(bytes);
-    let lines: Vec<String> =
-        (0..count).map(|n| format!("{{\"key\":\"{n}\",\"value\":\"{value}\"}}")).collect();
-    fs::write(&rows, lines.join("\n")).expect("written");
+    fs::write(&rows, random_rows(count, bytes)).expect("written");
     run(&cluster, &["--keyspace", "data", "load", rows.to_str().expect("a name")]);
     wait_for_tables(&cluster, |megabytes| megabytes >= 10);
     cluster

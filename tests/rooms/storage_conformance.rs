@@ -365,7 +365,8 @@ fn a_newer_format_is_refused() {
         db.flush().expect("flushed");
     }
     let error = disk::open(dir.path(), Default::default()).err().expect("refused");
-    assert!(matches!(&error, StorageError::Corrupt(what) if what.contains("format")), "{error}");
+    // It must not count as damage, for which a node would set the storage aside.
+    assert!(matches!(&error, StorageError::Io(what) if what.contains("format")), "{error}");
 }
 
 const CHILD_DIR: &str = "QUORAL_TEST_CHILD_DIR";

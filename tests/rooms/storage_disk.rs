@@ -38,7 +38,22 @@ pub const ENGINES: [EngineKind; 2] = [EngineKind::Lsm, EngineKind::Sled];
 
 /// Opens the storage in `dir`, or makes one with this engine.
 pub fn open(dir: &Path, engine: EngineKind) -> DiskStorage {
-    disk::open(dir, Options { engine, cache_bytes: 4 << 20, ..Options::default() }).expect("storage opens")
+    open_with(dir, Options { engine, cache_bytes: 4 << 20, ..Options::default() })
+}
+
+fn open_with(dir: &Path, options: Options) -> DiskStorage {
+    let storage = disk::open(dir, options).expect("storage opens");
+    if let Some(upkeep) = storage.upkeep() {
+        upkeep.allow_new_format();
+    }
+    storage
+}
+
+/// Bytes that the tables can't compress.
+pub fn noise(seed: u64, bytes: usize) -> Vec<u8> {
+    let mut noise = vec![0; bytes];
+    blake3::Hasher::new().update(&seed.to_be_bytes()).finalize_xof().fill(&mut noise);
+    noise
 }
 
 /// Opens a storage that exists. Its writes move from the commit log to the engine all the time, because its segments are small.
@@ -46,7 +61,7 @@ pub fn open_and_flush(dir: &Path) -> Arc<DiskStorage> {
     assert!(disk::engine_in(dir).is_some(), "the test has not chosen an engine");
     let options =
         Options { cache_bytes: 4 << 20, segment_bytes: Some(64 << 10..=64 << 10), ..Options::default() };
-    let storage = Arc::new(disk::open(dir, options).expect("storage opens"));
+    let storage = Arc::new(open_with(dir, options));
     let log = storage.clone();
     std::thread::spawn(move || {
         loop {
@@ -65,7 +80,7 @@ fn large_key(n: u64) -> Vec<u8> {
 }
 
 fn value(n: u64, bytes: usize) -> Vec<u8> {
-    [&n.to_be_bytes()[..], &vec![n as u8; bytes]].concat()
+    [&n.to_be_bytes()[..], &noise(n, bytes)].concat()
 }
 
 fn has_large(n: u64) -> bool {

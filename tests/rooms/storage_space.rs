@@ -13,7 +13,7 @@ use quoral::storage::engine::CompactionStep;
 use quoral::storage::{Batch, Storage};
 use quoral::types::time::Mono;
 
-use crate::storage_disk::{ENGINES, open};
+use crate::storage_disk::{ENGINES, noise, open};
 
 /// Records are sorted by partition first, so each keyspace is spread over all tables.
 fn key(keyspace: u8, number: u32) -> Vec<u8> {
@@ -25,7 +25,7 @@ fn write(storage: &DiskStorage, keyspace: u8, numbers: Range<u32>, bytes: Option
     for number in numbers {
         let mut batch = Batch::new();
         match bytes {
-            Some(bytes) => batch.put(key(keyspace, number), vec![7; bytes]),
+            Some(bytes) => batch.put(key(keyspace, number), noise(number.into(), bytes)),
             None => batch.delete(key(keyspace, number)),
         }
         storage.write(&batch).expect("written");
@@ -74,7 +74,7 @@ fn a_few_large_values_among_many_small_ones_give_their_space_back() {
         let before = storage.engine().file_bytes();
         let after = rest(&storage, 1 << 20);
         assert!(after + 30 * LARGE as u64 <= before, "{engine}: {after} of {before} bytes are left");
-        assert_eq!(storage.get(&key(1, 9)), Ok(Some(vec![7; 100])));
+        assert_eq!(storage.get(&key(1, 9)), Ok(Some(noise(9, 100))));
         assert_eq!(storage.get(&key(2, 9)), Ok(None));
     }
 }
