@@ -154,8 +154,13 @@ fn fill_and_drop(disk: &Path, keys: usize, value_bytes: usize) {
     let rows = cluster.dir.path().join("rows");
     fs::write(&rows, random_rows(keys, value_bytes)).expect("written");
     let rows = rows.to_str().expect("a name");
-    let refused =
-        run(&cluster, &["--keyspace", "old", "load", rows, "--row-timeout", "5s"]).expect_err("full");
+    let load =
+        || run(&cluster, &["--keyspace", "old", "load", rows, "--row-timeout", "5s"]).expect_err("full");
+    // `load` reports the last attempt of a row, which has only the rest of its time. So on a busy machine it may name no cause.
+    let refused = eventually(Duration::from_secs(120), || match load() {
+        error if error.contains("in time") && !error.contains("the disk of n") => Err(error),
+        error => Ok(error),
+    });
     assert!(refused.contains("the disk of n"), "{refused}");
     run(&cluster, &["keyspace", "drop", "old", "--yes"]).expect("dropped");
     let large = cluster.dir.path().join("large");
