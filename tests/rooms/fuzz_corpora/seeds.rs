@@ -524,9 +524,7 @@ nodes = [
 fn configs() -> Seeds {
     let none = std::collections::BTreeMap::new();
     // Without this line, the size of the cache would depend on the memory of this machine.
-    let with_cache = format!(
-        "{CONFIG}\n[storage]\ncache_bytes = 25165824\nstamp_cache_bytes = 268435456\n[runtime]\nthreads = 1\n"
-    );
+    let with_cache = format!("{CONFIG}\n[storage]\ncache_bytes = 25165824\n[runtime]\nthreads = 1\n");
     let shown =
         Checked::parse(&with_cache, Path::new("/etc/quoral/q.toml"), &none).expect("is right").render();
     let env = format!("{CONFIG}\0QUORAL_NODE_ZONE=z1\nQUORAL_LIMITS_VALUE_BYTES=4096\n");
