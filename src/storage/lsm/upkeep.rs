@@ -11,8 +11,6 @@ use crate::storage::{StorageError, lock};
 
 /// How many keys one call of [`Upkeep::remains`] returns.
 const REMAINS: usize = 256;
-/// A cut reads a few blocks of each run, and flushes wait meanwhile.
-const SPANS_AT_ONCE: usize = 16;
 
 /// How far a check of the files is. They are read from the newest to the oldest, so files that come meanwhile don't prolong it.
 #[derive(Clone, Copy)]
@@ -80,15 +78,14 @@ impl Upkeep for Lsm {
         }
         let mut compaction = lock(&self.compaction);
         let runs: Vec<u64> = self.tree.snapshot().newest_first().map(|(id, _)| id).collect();
-        let cut = |spans: &[Span]| {
+        let dropped = self.disk.write(0, || {
             self.tree.change(|edit| {
                 for span in spans.iter().filter(|span| span.from < span.to) {
                     runs.iter().for_each(|id| edit.replace(*id, span, None));
                     edit.forget_lost(None, span);
                 }
             })
-        };
-        let dropped = spans.chunks(SPANS_AT_ONCE).try_for_each(|some| self.disk.write(0, || cut(some)));
+        });
         compaction.trimmed_at = None;
         self.changes.fetch_add(1, Ordering::Release);
         self.show_lost(false);
