@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 import signal
 import subprocess
+import sys
 import tempfile
 import time
 from pathlib import Path
@@ -44,6 +46,14 @@ def refill_seconds(cluster: Cluster) -> float:
     return seconds
 
 
+def check_complete(cluster: Cluster) -> None:
+    """The exit code of `repair` proves nothing, because it is also 0 when the repair has brought the missing rows."""
+    repair = json.loads(output(cluster.command("repair", "-o", "json")))
+    if repair["healed"] or repair["sent"] or repair["too_new"]:
+        sys.exit(f"bench: the refill was incomplete, because a repair has found differences: {repair}")
+    print(f"a repair of {repair['trees']} trees has found nothing to heal")
+
+
 def lose_disk(cluster: Cluster) -> None:
     if 3 in cluster.nodes:
         cluster.kill(3)
@@ -62,6 +72,5 @@ def measure(run: Run) -> None:
             for _ in range(run.rounds or 1):
                 ratio = copy_seconds(cluster) / refill_seconds(cluster)
                 print(f"=> speed of the refill ÷ that of the copy: {ratio:.2f}")
-                # A repair that finds no difference shows that the refill was complete.
-                print(output(cluster.command("repair")), end="")
+                check_complete(cluster)
                 lose_disk(cluster)

@@ -55,7 +55,7 @@ def print_row(title: object, figures: Figures) -> None:
 
 
 def measure(run: Run) -> None:
-    failed = 0.0
+    problems = []
     for binary in run.each_binary():
         with run.cluster(binary, run.nodes or 3) as cluster:
             cluster.variables.update(SETTINGS)
@@ -71,7 +71,13 @@ def measure(run: Run) -> None:
             if part := rows[len(rows) * quarter // 4 : len(rows) * (quarter + 1) // 4]:
                 medians = {name: statistics.median(row[name] for row in part) for name in part[0]}
                 print_row(f"quarter {quarter + 1}", medians)
-        failed += sum(row["failed"] for row in rows)
-    if failed:
-        sys.exit(f"bench: {failed:.0f} requests have failed")
+        if failed := sum(row["failed"] for row in rows):
+            problems.append(f"{failed:.0f} requests have failed")
+        # Flat figures prove nothing about work that never ran.
+        if not rows[-1]["purged"]:
+            problems.append("no tombstone was purged")
+        if not rows[-1]["merges"]:
+            problems.append("no tables were merged")
+    if problems:
+        sys.exit(f"bench: {'; '.join(problems)}")
     print("=> no request has failed")
