@@ -1,5 +1,5 @@
 //! The first line of `status`: whether clients can read and write, whether the cluster map can be changed, and which nodes are
-//! missing.
+//! damaged or missing.
 
 use super::words;
 use crate::proto;
@@ -31,6 +31,11 @@ pub fn text(status: &proto::StatusResponse) -> String {
     let mut text = format!("Writes {}, reads {}.", works(|of| of.unwritable), works(|of| of.unreadable));
     if !status.map_problem.is_empty() {
         text += " The cluster map can't be changed.";
+    }
+    let damaged: Vec<String> =
+        status.nodes.iter().filter(|node| is_damaged(node)).map(|node| node.name.clone()).collect();
+    if !damaged.is_empty() {
+        text += &format!(" Damaged data on {} is not healed yet.", some_of(damaged));
     }
     let away: Vec<&proto::NodeStatus> = status.nodes.iter().filter(|node| !is_up(node)).collect();
     if let [node] = away[..] {
@@ -74,6 +79,11 @@ pub fn way_out(status: &proto::StatusResponse) -> String {
 /// A suspect node counts, because requests still go to it.
 pub fn is_up(node: &proto::NodeStatus) -> bool {
     matches!(&*node.state, "alive" | "suspect")
+}
+
+/// The other counts of damage stay above zero after the healing.
+fn is_damaged(node: &proto::NodeStatus) -> bool {
+    node.damage.is_some_and(|damage| damage.waiting > 0 || damage.lost_ranges > 0 || damage.unreadable)
 }
 
 /// The first three of these names, and the number of the others.
@@ -159,6 +169,28 @@ mod tests {
                 ..proto::StatusResponse::default()
             };
             assert_eq!((&*text(&status), is_refusing(&status)), (expected, refuses));
+        }
+    }
+
+    #[test]
+    fn the_verdict_names_damage_until_it_is_healed() {
+        let said = |damage| {
+            let node = proto::NodeStatus {
+                name: "n1".into(),
+                state: "alive".into(),
+                damage: Some(damage),
+                ..Default::default()
+            };
+            text(&proto::StatusResponse { nodes: vec![node], ..Default::default() })
+        };
+        let healed = proto::Damage { files: 1, quarantined: 2, ..Default::default() };
+        assert_eq!(said(healed), "Writes fine, reads fine.");
+        for damage in [
+            proto::Damage { waiting: 1, ..healed },
+            proto::Damage { lost_ranges: 1, ..healed },
+            proto::Damage { unreadable: true, ..healed },
+        ] {
+            assert_eq!(said(damage), "Writes fine, reads fine. Damaged data on n1 is not healed yet.");
         }
     }
 
