@@ -301,6 +301,16 @@ impl Worst {
         }
     }
 
+    /// Adds the error of an attempt that ran for `took` of the time that the request had `left`. If that is most of it, the error
+    /// may only say that the time is up. So it does not replace an equally useful one, which may name the cause.
+    pub fn add_timed(&mut self, error: CliError, took: Duration, left: Duration) {
+        let earlier = self.error.take_if(|_| took >= left / 2);
+        self.add(error);
+        if let Some(earlier) = earlier {
+            self.add(earlier);
+        }
+    }
+
     /// The error for the whole request, with all its attempts.
     pub fn into_error(self) -> CliError {
         let mut error = self.error.unwrap_or_else(|| CliError::new(Exit::Unavailable, "no endpoint"));

@@ -13,7 +13,7 @@
 //!   load get one.
 //! - A row that expires gets the rest of its time to live. A row that has expired is left out.
 //! - The time for a row also limits its last attempt. When the time is up, the last answer of a node becomes
-//!   the error.
+//!   the error, unless that attempt ran out of time and an earlier one has an answer too.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -110,6 +110,7 @@ impl Sender {
         let is_named = self.names.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok();
         let name = is_named.then(RequestId::random);
         for attempt in 0_u64.. {
+            let began = Instant::now();
             let error = match self.attempt(&row, name, end).await {
                 Ok(is_stored) => return Ok(is_stored),
                 Err(error) => error,
@@ -119,7 +120,10 @@ impl Sender {
             let jitter = Duration::from_millis((line.wrapping_mul(7_919) + attempt * 31) % 20);
             let pause = error.retry_after.unwrap_or(backoff).min(BACKOFF_MAX) + jitter;
             let ended = is_final(&error) || !self.has_time(end, pause);
-            worst.add(error);
+            match is_final(&error) {
+                true => worst.add(error),
+                false => worst.add_timed(error, began.elapsed(), end.saturating_duration_since(began)),
+            }
             if ended {
                 return Err(worst.into_error());
             }

@@ -156,7 +156,7 @@ fn fill_and_drop(disk: &Path, keys: usize, value_bytes: usize) {
     let rows = rows.to_str().expect("a name");
     let load =
         || run(&cluster, &["--keyspace", "old", "load", rows, "--row-timeout", "5s"]).expect_err("full");
-    // `load` reports the last attempt of a row, which has only the rest of its time. So on a busy machine it may name no cause.
+    // On a busy machine a row may time out before any node has refused it.
     let refused = eventually(Duration::from_secs(120), || match load() {
         error if error.contains("in time") && !error.contains("the disk of n") => Err(error),
         error => Ok(error),

@@ -283,6 +283,22 @@ async fn an_earlier_maybe_is_not_forgotten() {
     }
 }
 
+#[test]
+fn an_attempt_that_runs_out_of_time_does_not_hide_the_cause() {
+    for (reached, took_ms, expected) in [
+        (Reached::Answer, 90, "full; another attempt may have been applied"),
+        (Reached::Answer, 5, "last"),
+        (Reached::Nobody, 90, "last"),
+    ] {
+        let mut worst = Worst::default();
+        worst.add(CliError { reached, ..CliError::new(Exit::Unavailable, "full") });
+        let last = CliError { reached: Reached::Answer, ..CliError::new(Exit::Unknown, "last") };
+        worst.add_timed(last, Duration::from_millis(took_ms), Duration::from_millis(100));
+        let error = worst.into_error();
+        assert_eq!((error.exit, error.message.as_str()), (Exit::Unknown, expected));
+    }
+}
+
 /// Two of three nodes are dead, and the third refuses at once.
 #[tokio::test]
 async fn a_definite_answer_ends_the_call_whatever_is_dead() {
