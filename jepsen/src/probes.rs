@@ -101,6 +101,7 @@ pub async fn wait_for_hints(cluster: &Cluster, patience: Duration) {
 }
 
 /// Reads each key through each node. Returns a text for each read that got no answer in time.
+/// Only reads that fail use up `patience`, because a long run has so many keys that reading them takes longer.
 pub async fn final_reads(
     workload: &dyn Workload,
     reader: &mut Worker,
@@ -109,11 +110,14 @@ pub async fn final_reads(
     patience: Duration,
 ) -> Vec<String> {
     let mut unread = Vec::new();
-    let end = Instant::now() + patience;
+    let mut waited = Duration::ZERO;
     for key in 0..keys {
         for node in nodes.iter().copied() {
+            let mut since = Instant::now();
             while !workload.final_read(reader, key, node).await {
-                if Instant::now() > end {
+                waited += since.elapsed();
+                since = Instant::now();
+                if waited > patience {
                     unread.push(format!("key {key} through n{}", node + 1));
                     break;
                 }
@@ -125,9 +129,9 @@ pub async fn final_reads(
 }
 
 /// Writes each key through one node, and repeats this until a write is acknowledged, but not longer than
-/// `patience`. [`crate::checker::Writable`] judges the result.
+/// `patience` after the first pass, whose time grows with the run. [`crate::checker::Writable`] judges the result.
 pub async fn final_writes(writer: &mut Worker, keys: u64, nodes: &[usize], patience: Duration) {
-    let end = Instant::now() + patience;
+    let mut end = None;
     let mut refused: Vec<u64> = (0..keys).collect();
     loop {
         let mut still = Vec::new();
@@ -139,7 +143,7 @@ pub async fn final_writes(writer: &mut Worker, keys: u64, nodes: &[usize], patie
                 still.push(key);
             }
         }
-        if still.is_empty() || Instant::now() > end {
+        if still.is_empty() || Instant::now() > *end.get_or_insert_with(|| Instant::now() + patience) {
             return;
         }
         refused = still;

@@ -76,7 +76,7 @@ pub struct Requirements {
     /// Whether all requested nemeses must act. If false, nemeses that this machine does not allow are left
     /// out.
     pub all_nemeses: bool,
-    /// How long the cluster may take to recover at the end. The final reads may take as long again, and so
+    /// How long the cluster may take to recover at the end. The final reads may fail for as long again, and so
     /// may the final writes.
     pub patience: Duration,
 }
