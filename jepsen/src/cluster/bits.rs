@@ -3,6 +3,7 @@
 //! The kind of place is drawn first, because nearly all bytes are in the data blocks of tables. The parts of a table are found by its
 //! table of contents, in the format of the crate `sfa`.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
@@ -13,7 +14,9 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
 /// The kinds of places, and how often each is drawn.
-const KINDS: [(&str, u32); 9] = [
+const KINDS: [(&str, u32); 10] = [
+    // This file exists only after a clean stop, so it has few chances.
+    ("stamps", 10),
     ("table-data", 10),
     ("table-index", 2),
     ("table-filter", 2),
@@ -40,13 +43,23 @@ struct Part {
     bytes: Range<u64>,
 }
 
-/// Flips one bit. Returns `None` if there is no place of the drawn kind, or if the node has just deleted the file. Blocks.
-pub fn flip(data: &Path, rng: &mut StdRng) -> Option<Flipped> {
-    let (kind, _) = *KINDS.choose_weighted(rng, |(_, weight)| *weight).ok()?;
+/// How many bits were flipped in each kind of place.
+pub type Hits = BTreeMap<&'static str, u64>;
+
+/// Flips one bit, and counts it in `hits`. Kinds without a hit come first, so that a run misses no rare kind.
+/// Returns `None` if there is no file, or if the node has just deleted the drawn one. Blocks.
+pub fn flip(data: &Path, hits: &mut Hits, rng: &mut StdRng) -> Option<Flipped> {
     let folders = ["", "storage/db", "storage/log"].map(|folder| fs::read_dir(data.join(folder)));
-    let files = folders.into_iter().flatten().flatten().flatten();
-    let parts: Vec<Part> =
-        files.flat_map(|file| parts_of(&file.path())).filter(|part| part.kind == kind).collect();
+    let files = folders.into_iter().flatten().flatten().flatten().map(|file| file.path());
+    let mut parts: Vec<Part> =
+        files.chain([data.join("storage/stamps")]).flat_map(|file| parts_of(&file)).collect();
+    let mut kinds = KINDS.to_vec();
+    kinds.retain(|(kind, _)| parts.iter().any(|part| part.kind == *kind && !part.bytes.is_empty()));
+    if kinds.iter().any(|(kind, _)| !hits.contains_key(kind)) {
+        kinds.retain(|(kind, _)| !hits.contains_key(kind));
+    }
+    let (kind, _) = *kinds.choose_weighted(rng, |(_, weight)| *weight).ok()?;
+    parts.retain(|part| part.kind == kind);
     // The root gives small tables a chance, which have most of the keys that are no records.
     let part = parts.choose_weighted(rng, |part| (part.bytes.end - part.bytes.start).isqrt()).ok()?;
     let at = rng.random_range(part.bytes.clone());
@@ -56,6 +69,7 @@ pub fn flip(data: &Path, rng: &mut StdRng) -> Option<Flipped> {
     file.write_all_at(&[byte[0] ^ (1 << rng.random_range(0..8))], at).ok()?;
     // The bit is flipped even if this fails.
     let _ = file.sync_data();
+    *hits.entry(kind).or_default() += 1;
     Some(Flipped { kind, place: format!("{} at {at}", part.path.strip_prefix(data).ok()?.display()) })
 }
 
@@ -66,6 +80,7 @@ fn parts_of(path: &Path) -> Vec<Part> {
     let kind = match &*name {
         "spare" => return Vec::new(),
         "synced" => "synced",
+        "stamps" => "stamps",
         _ if path.parent().is_some_and(|folder| folder.ends_with("log")) => "log",
         _ if name.starts_with("identity") => "identity",
         _ if name.starts_with("manifest") || name.starts_with("checkpoint") => "manifest",
@@ -100,4 +115,26 @@ fn sections(table: &[u8]) -> Option<Vec<(&'static str, Range<u64>)>> {
         sections.push((kind, start..start.checked_add(u64::from_le_bytes(*length))?));
     }
     Some(sections)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rand::SeedableRng as _;
+
+    #[test]
+    fn each_kind_is_hit_before_any_is_hit_twice() {
+        let data = tempfile::tempdir().expect("a directory");
+        fs::create_dir_all(data.path().join("storage/log")).expect("made");
+        let files = ["identity.toml", "peers", "storage/stamps", "storage/log/1"];
+        for file in files {
+            fs::write(data.path().join(file), "content").expect("written");
+        }
+        let mut hits = Hits::new();
+        let mut rng = StdRng::seed_from_u64(1);
+        for _ in files {
+            flip(data.path(), &mut hits, &mut rng).expect("flipped");
+        }
+        assert_eq!(hits, Hits::from([("identity", 1), ("log", 1), ("other", 1), ("stamps", 1)]));
+    }
 }

@@ -1,9 +1,8 @@
-//! Flipped bits in the files of one node after the other. The only help that a node gets is a start after it was killed.
+//! Flipped bits in the files of one node after the other. The only help that a node gets is a start after it was stopped.
 //!
 //! A turn ends when its node is whole, so that two nodes are never damaged together. Only a start reads the files that are no tables.
 //! If one of them was hit while the node ran, `stop` therefore kills and starts the node.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
@@ -24,7 +23,7 @@ const POLL: Duration = Duration::from_millis(200);
 /// The first pass may have begun before the damage, the second one finds it, and by the end of the third one the node has acted.
 const PASSES: usize = 3;
 /// The kinds of healing, and what a node logs for each.
-const HEALINGS: [(&str, &str); 7] = [
+const HEALINGS: [(&str, &str); 8] = [
     ("files-replaced", "a damaged file of the storage engine was replaced"),
     ("ranges-refilled", "all lost ranges of records are healed"),
     ("records-restored", "a damaged record was restored"),
@@ -32,6 +31,7 @@ const HEALINGS: [(&str, &str); 7] = [
     ("restarted-itself", "this node starts again"),
     ("storage-set-aside", "the damaged storage was set aside"),
     ("identity-restored", "is restored from its copy"),
+    ("stamps-refused", "the saved stamp cache is outdated or damaged"),
 ];
 
 /// Adds a quick scrub and a small cache to the configuration of a workload.
@@ -43,7 +43,7 @@ pub fn configured(config: &str) -> String {
     )
 }
 
-/// `flip`: one to three bits of a node's files are flipped, while it runs or while it is killed.
+/// `flip`: one to three bits of a node's files are flipped, while it runs or after a kill or a clean stop.
 #[derive(Debug, Default)]
 pub struct Flip {
     ballast: Ballast,
@@ -52,7 +52,7 @@ pub struct Flip {
     needs_start: bool,
     /// What the reads right after the damage have found wrong. Only `stop` can report an anomaly.
     wrong: Option<Error>,
-    flipped: BTreeMap<&'static str, u64>,
+    flipped: bits::Hits,
 }
 
 /// Waits until the node has read all its tables since this call, and has healed what it found.
@@ -110,19 +110,27 @@ impl Fault for Flip {
             self.ballast.stir(&client, node, rng).await?;
             self.turns += 1;
             self.node = Some(node);
-            let is_killed = rng.random_bool(0.5);
-            if is_killed {
+            let is_down = rng.random_bool(0.5);
+            // Only a clean stop writes the file `stamps`.
+            let is_clean =
+                is_down && rng.random_bool(if self.flipped.contains_key("stamps") { 0.25 } else { 0.75 });
+            if is_clean {
+                cluster.terminate(node, READY_WITHIN).await;
+            } else if is_down {
                 cluster.kill(node).await;
             }
             let data = cluster.nodes()[node].data_from_outside();
             let count = rng.random_range(1..=3);
             let mut own = StdRng::seed_from_u64(rng.random());
-            let flips: Vec<bits::Flipped> = blocking(move || {
-                Ok((0..100).filter_map(|_| bits::flip(&data, &mut own)).take(count).collect())
+            let mut hits = self.flipped.clone();
+            let (flips, hits) = blocking(move || {
+                let flips: Vec<_> =
+                    (0..100).filter_map(|_| bits::flip(&data, &mut hits, &mut own)).take(count).collect();
+                Ok((flips, hits))
             })
             .await?;
-            flips.iter().for_each(|flip| *self.flipped.entry(flip.kind).or_default() += 1);
-            self.needs_start = !is_killed && flips.iter().any(|flip| !flip.kind.starts_with("table"));
+            self.flipped = hits;
+            self.needs_start = !is_down && flips.iter().any(|flip| !flip.kind.starts_with("table"));
             cluster.start_node(node).await?;
             if flips.is_empty() {
                 return Err(Error::Unable("no file was found".into()));
@@ -131,7 +139,8 @@ impl Fault for Flip {
             let places = flips.iter().map(|flip| format!("{}: {}", flip.kind, flip.place));
             Ok(Edn::map([
                 ("nodes", names(cluster, &[node])),
-                ("killed", Edn::Bool(is_killed)),
+                ("killed", Edn::Bool(is_down && !is_clean)),
+                ("stopped", Edn::Bool(is_clean)),
                 ("bits", Edn::vector(places)),
             ]))
         })
@@ -146,6 +155,8 @@ impl Fault for Flip {
             cluster.settle().await?;
             wait_whole(cluster, node).await?;
             self.wrong.take().map_or(Ok(()), Err)?;
+            // Later turns write the keys anew, which would hide a lost copy from the check at the end.
+            self.ballast.check_copies(&inspector(cluster)?, node).await?;
             self.ballast.check(&inspector(cluster)?, node, true).await?;
             Ok(Edn::map([("nodes", names(cluster, &[node]))]))
         })
@@ -156,6 +167,9 @@ impl Fault for Flip {
             let members = cluster.members();
             for node in &members {
                 wait_whole(cluster, *node).await?;
+            }
+            self.ballast.check_copies(&inspector(cluster)?, members[0]).await?;
+            for node in &members {
                 self.ballast.check(&inspector(cluster)?, *node, true).await?;
             }
             // A killed coordinator may have left a write on one replica, which the first comparison spreads.
