@@ -343,6 +343,14 @@ impl Upkeep for MemoryStorage {
         self.lock().losses.len() as u64
     }
 
+    fn take_emptied(&self) -> Vec<Vec<u8>> {
+        Vec::new()
+    }
+
+    fn is_salvaging(&self) -> bool {
+        false
+    }
+
     fn lost(&self) -> Vec<LostRange> {
         let mut ranges = Vec::new();
         for (id, loss) in (0..).zip(&self.lock().losses) {

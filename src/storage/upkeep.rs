@@ -31,7 +31,7 @@ pub struct CheckedFiles {
     pub next: Option<Vec<u8>>,
 }
 
-/// Only `lost`, `damaged_files` and `allow_new_format` never wait for the disk.
+/// A method that can fail may wait for the disk. The others never do.
 pub trait Upkeep: Send + Sync {
     /// From now on the files may have the format of level 7. Files that have it keep it without this call.
     fn allow_new_format(&self);
@@ -49,6 +49,13 @@ pub trait Upkeep: Send + Sync {
 
     /// How many damaged files were salvaged since the storage was opened.
     fn damaged_files(&self) -> u64;
+
+    /// The keys whose large values may have become empty since the last call. If the index of a file is damaged too, or after a
+    /// crash, only a read of all values finds them.
+    fn take_emptied(&self) -> Vec<Vec<u8>>;
+
+    /// Whether damage was found that still waits for its salvage, or for [`Upkeep::take_emptied`].
+    fn is_salvaging(&self) -> bool;
 
     /// The ranges that wait to be refilled.
     fn lost(&self) -> Vec<LostRange>;

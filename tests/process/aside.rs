@@ -86,9 +86,13 @@ fn table_of(node: &Node, key: &[u8]) -> PathBuf {
 fn damage_while_running(node: &mut Node, key: &[u8], text: &str) {
     stop(node);
     let table = table_of(node, key);
+    flip_after_start(node, &table, text);
+}
+
+fn flip_after_start(node: &mut Node, table: &Path, text: &str) {
     node.start();
     node.wait_ready();
-    flip(&table, 40);
+    flip(table, 40);
     eventually(READY_WITHIN, || {
         crate::cluster::cli(&[node.client], &["workers", "run", "scrub", "--node", &node.name]);
         node.log_text().contains(text).then_some(()).ok_or_else(|| text.to_owned())
@@ -204,4 +208,23 @@ async fn a_running_node_starts_again_only_if_that_heals_it() {
         assert_eq!(node.log_text().contains("this node starts again"), restarts);
         stop(node);
     }
+}
+
+/// The cluster map of a large cluster is such a value. Its loss leaves no lost range.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_running_node_notices_that_a_large_value_of_its_own_state_is_lost() {
+    let mut cluster = filled(1).await;
+    let node = &mut cluster.nodes[0];
+    stop(node);
+    let storage = disk::open(&node.data().join("storage"), Default::default()).expect("opened");
+    let before = numbered_files(node, "storage/db");
+    let (key, mut batch) = (schema::meta_key("large"), Batch::new());
+    batch.put(key.clone(), schema::seal(&key, &[7; 20_000]));
+    storage.write(&batch).and_then(|()| storage.close()).expect("written");
+    drop(storage);
+    // The table of the large values is written first.
+    let new = &numbered_files(node, "storage/db") - &before;
+    let blobs = new.iter().min_by_key(|path| path.as_os_str().len()).expect("a new table");
+    flip_after_start(node, blobs, "serves what it can");
+    assert!(node.log_text().contains("own state is damaged: large"));
 }

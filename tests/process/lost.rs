@@ -174,3 +174,24 @@ async fn a_range_that_both_replicas_have_lost_is_given_up_on_one_of_them() {
     let (failed, missing) = read_all(&cluster.nodes[1]).await;
     assert!(failed == 0 && (1..100).contains(&missing), "{failed} fail, {missing} are missing");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_large_value_heals_without_the_scrub_and_without_a_second_read() {
+    let mut cluster = written_twice(2).await;
+    let more = format!(
+        "{}[repair]\nread_repair = false\ninterval_ms = 0\nscrub_interval_ms = 0\n",
+        cluster.bootstrap()
+    );
+    let node = &mut cluster.nodes[0];
+    flip(node, 0);
+    node.configure("", &more);
+    node.start();
+    node.wait_serving();
+    // This meets the damaged table. Whether the other replica answers in its place does not matter.
+    let _ = kv(node.client).get(get_r("key 0", 1)).await;
+    eventually(PATIENCE, || {
+        (scrubbed(node, "records_healed_total")? > 0).then_some(()).ok_or_else(|| "not healed".into())
+    });
+    stop(&mut cluster.nodes[1]);
+    assert_eq!(read_all(&cluster.nodes[0]).await, (0, 0));
+}

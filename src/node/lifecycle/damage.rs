@@ -1,7 +1,8 @@
 //! Watches a running node for damage that only a start can heal, and looks after the files of `src/node/host/datadir/aside.rs`.
 //!
-//! Such damage is a lost range of keys that are no records (`src/node/lifecycle/local_loss.rs`). A node that could not start again, because it
-//! has lost its own state and may not set its storage aside, goes on serving what it can.
+//! Such damage is a lost range of keys that are no records (`src/node/lifecycle/local_loss.rs`), or a lost large value of the node's own
+//! state. A node that could not start again, because it has lost its own state and may not set its storage aside,
+//! goes on serving what it can.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,16 +23,23 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 pub async fn watch(config: &Config, node: &Node, storage: &Arc<DiskStorage>) {
     let service = node.service();
     let mut logged = None;
+    let mut checked_files = 0;
     loop {
         tend_files(config, node, storage.clone()).await;
         tokio::time::sleep(LOOK_EVERY).await;
-        if local_loss::ranges(&**storage).is_empty() {
+        let damaged_files = storage.upkeep().map_or(0, |upkeep| upkeep.damaged_files());
+        let has_lost_ranges = !local_loss::ranges(&**storage).is_empty();
+        if !has_lost_ranges && damaged_files == checked_files {
             continue;
         }
         let storage = storage.clone();
         let damage = match in_background(move || local_loss::own_state_damage(&*storage)).await {
             Ok(Ok(Some(damage))) => damage,
-            Ok(Ok(None)) => return,
+            Ok(Ok(None)) if has_lost_ranges => return,
+            Ok(Ok(None)) => {
+                checked_files = damaged_files;
+                continue;
+            }
             // A start would fail in the same way, for example on a full disk.
             Ok(Err(_)) | Err(_) => continue,
         };

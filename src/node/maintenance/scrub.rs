@@ -30,6 +30,7 @@ use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::homes;
 use crate::rpc::messages::records::{Fetch, FetchAnswer, FetchReason};
 use crate::storage::schema::{self, StoredKey};
+use crate::storage::upkeep::Upkeep;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::workers::{Work, WorkState};
 use crate::types::error::Cause;
@@ -138,9 +139,14 @@ impl Scrubber {
         Ok(())
     }
 
-    /// Reports the files that the engine has salvaged. A pass must follow, because only a read finds the large values that they lost.
+    /// Reports the files that the engine has salvaged. A pass must follow, because the engine may not know all large values that they lost.
     pub(super) fn follow_damaged_files(&self) {
-        let files = damaged_files(&self.parts.committer);
+        let committer = &self.parts.committer;
+        let emptied = committer.storage().upkeep().map(Upkeep::take_emptied).unwrap_or_default();
+        for key in emptied.iter().filter(|key| key.first() == Some(&schema::RECORD_TAG)) {
+            committer.suspect(key, &LoadError::Damaged(String::new()));
+        }
+        let files = damaged_files(committer);
         let counted = &self.parts.metrics.scrub.files_damaged;
         if files > counted.get() {
             counted.inc_by(files - counted.get());

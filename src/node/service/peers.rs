@@ -326,7 +326,10 @@ impl PeerHandler for Peers {
 
     fn completeness(&self) -> (NodeId, Completeness) {
         let committer = &self.coordinator.committer;
-        let has_lost = committer.storage().upkeep().is_some_and(|upkeep| !upkeep.lost().is_empty());
+        let has_lost = committer
+            .storage()
+            .upkeep()
+            .is_some_and(|upkeep| upkeep.is_salvaging() || !upkeep.lost().is_empty());
         let is_unreadable = self.coordinator.metrics.scrub.unreadable.get() > 0;
         let problems = [
             (!self.is_admitted.load(Ordering::Acquire), "is starting"),

@@ -58,6 +58,14 @@ impl<E: Engine + ?Sized> Upkeep for Logged<E> {
         self.behind().damaged_files()
     }
 
+    fn take_emptied(&self) -> Vec<Vec<u8>> {
+        self.behind().take_emptied()
+    }
+
+    fn is_salvaging(&self) -> bool {
+        self.behind().is_salvaging()
+    }
+
     fn lost(&self) -> Vec<LostRange> {
         self.behind().lost()
     }

@@ -84,6 +84,7 @@ pub struct Lsm {
     /// The number of flushes and drops.
     changes: AtomicU64,
     lost: Mutex<Vec<LostRange>>,
+    emptied: Mutex<Vec<Vec<u8>>>,
     damaged_files: AtomicU64,
     allowance: Allowance,
 }
@@ -112,6 +113,7 @@ impl Lsm {
             collector: Mutex::default(),
             changes: AtomicU64::new(0),
             lost: Mutex::default(),
+            emptied: Mutex::default(),
             damaged_files: AtomicU64::new(0),
             allowance: Allowance::default(),
         };

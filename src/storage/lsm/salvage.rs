@@ -3,19 +3,25 @@
 //! Blocks of items have their own lengths and checksums, so the index is only needed to get past a damaged one. To search for the
 //! next header would be unsafe, because a client's value can look like a block.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 
+use super::blobs::PREFIX_BYTES;
 use super::format::{Item, Kind};
 use super::room::Disk;
 use super::snapshot::BLOBS;
 use super::table::Table;
 use super::tree::Tree;
-use crate::storage::StorageError;
 use crate::storage::span::{Span, successor};
+use crate::storage::{StorageError, lock};
 
-/// Salvages all tables of the file with this id. Returns whether it has any.
-pub(super) fn salvage(id: u64, tree: &Tree, disk: &Disk) -> Result<bool, StorageError> {
+/// Salvages all tables of the file with this id. Returns whether it has any. The keys of damaged blobs are added to `emptied`.
+pub(super) fn salvage(
+    id: u64,
+    tree: &Tree,
+    disk: &Disk,
+    emptied: &Mutex<Vec<Vec<u8>>>,
+) -> Result<bool, StorageError> {
     let snapshot = tree.snapshot();
     let tables: Vec<_> = snapshot.tables().filter(|(_, table)| table.id() == id).collect();
     for (run, table) in &tables {
@@ -23,8 +29,8 @@ pub(super) fn salvage(id: u64, tree: &Tree, disk: &Disk) -> Result<bool, Storage
             let mut lost = Vec::new();
             let kind = if *run == BLOBS { Kind::Blobs } else { Kind::Merged };
             let copy = Table::write(&tree.folder, sound_items(table, &mut lost), kind)?;
-            let lost =
-                lost.iter().filter(|_| *run != BLOBS).filter_map(|span| table.span.within(span.bounds()));
+            let lost_blobs = if *run == BLOBS { std::mem::take(&mut lost) } else { Vec::new() };
+            let lost = lost.iter().filter_map(|span| table.span.within(span.bounds()));
             let lost: Vec<Table> =
                 lost.map(|span| Table { span: Arc::new(span), ..(*table).clone() }).collect();
             // The old format has no lost spans, and older releases could not heal this directory anyway.
@@ -32,10 +38,21 @@ pub(super) fn salvage(id: u64, tree: &Tree, disk: &Disk) -> Result<bool, Storage
             tree.change(|edit| {
                 edit.replace(*run, &table.span, copy);
                 edit.next.lost.extend(lost);
-            })
+            })?;
+            let keys: Vec<_> = lost_blobs.iter().flat_map(|span| owners_of_blobs(table, span)).collect();
+            lock(emptied).extend(keys);
+            Ok(())
         })?;
     }
     Ok(!tables.is_empty())
+}
+
+/// The keys that the blobs in `span` belong to, as far as the index can be read.
+fn owners_of_blobs(table: &Table, span: &Span) -> impl Iterator<Item = Vec<u8>> {
+    let first_from = |key: &[u8]| Some(table.file.block_for(key).ok()??.last_key);
+    std::iter::successors(first_from(&span.from), move |key| first_from(&successor(key)))
+        .take_while(|key| span.contains(key))
+        .filter_map(|key| key.get(PREFIX_BYTES..).map(<[u8]>::to_vec))
 }
 
 /// The items of the blocks that can be read. The spans of the others are added to `lost`.

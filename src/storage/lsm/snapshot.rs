@@ -88,7 +88,7 @@ impl Snapshot {
         let blob = self.run(BLOBS).get(&Wanted::new(&key).cache_only(is_cache_only))?;
         Ok(Some(match blob.as_ref().map(Item::content) {
             Some(Content::Value(value)) => with(value),
-            // A salvage could not read it. The node heals an empty value as it heals any record with a wrong checksum.
+            // The blob was damaged, and a salvage has left it out. An empty value fails the checksum of its record, so the node heals it.
             _ => with(&[]),
         }))
     }

@@ -52,7 +52,8 @@ impl Lsm {
         }
     }
 
-    /// A healer must hear of a loss only when the row cache is cleared. It would take a cached value for one that the disk has.
+    /// Updates what [`Upkeep::lost`] returns. New losses appear there only with `clears_rows`. Otherwise the healer could find a lost
+    /// key in the row cache, take it for sound, and not restore it.
     pub(super) fn show_lost(&self, clears_rows: bool) {
         let mut shown = lock(&self.lost);
         let snapshot = self.tree.snapshot();
@@ -125,7 +126,7 @@ impl Upkeep for Lsm {
         let before = self.damaged_files();
         for (id, why) in suspects {
             let _no_merge = lock(&self.compaction);
-            let salvaged = salvage(id, &self.tree, &self.disk);
+            let salvaged = salvage(id, &self.tree, &self.disk, &self.emptied);
             if salvaged != Ok(false) {
                 self.show_lost(true);
             }
@@ -139,6 +140,14 @@ impl Upkeep for Lsm {
 
     fn damaged_files(&self) -> u64 {
         self.damaged_files.load(Ordering::Relaxed)
+    }
+
+    fn take_emptied(&self) -> Vec<Vec<u8>> {
+        std::mem::take(&mut lock(&self.emptied))
+    }
+
+    fn is_salvaging(&self) -> bool {
+        !lock(&self.tree.folder.suspects).is_empty() || !lock(&self.emptied).is_empty()
     }
 
     fn lost(&self) -> Vec<LostRange> {

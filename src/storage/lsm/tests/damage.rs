@@ -159,7 +159,10 @@ fn a_damaged_blob_becomes_empty_and_its_neighbours_stay() {
     add(&engine, &mut model, (0..3).map(|n| (n, Some(noise(random, 20_000)))));
     flip(&path(dir.path(), ids(&engine)[0]), 30_000);
     assert!(matches!(engine.read(&key(1)), Err(StorageError::Corrupt(_))));
+    assert!(engine.is_salvaging());
     settle(&engine);
+    assert!(engine.is_salvaging());
+    assert_eq!((engine.take_emptied(), engine.is_salvaging()), (vec![key(1)], false));
     model.insert(key(1), Vec::new());
     assert_eq!(all(&engine), Ok(model));
 }
@@ -200,4 +203,19 @@ fn any_damage_in_the_middle_of_merges_ends_with_the_right_data() {
             assert!(all(&engine).as_ref() == Ok(&model), "round {round}");
         }
     }
+}
+
+/// A folder in the place of the file stands for any error that an operator can end, such as a missing permission.
+#[test]
+fn an_error_that_is_no_damage_gives_nothing_up() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let engine = open(dir.path()).expect("opened");
+    let mut model = Model::new();
+    add(&engine, &mut model, values(0..3, 0));
+    let (table, away) = (path(dir.path(), ids(&engine)[0]), dir.path().join("away"));
+    fs::rename(&table, &away).and_then(|()| fs::create_dir(&table)).expect("moved");
+    assert!(matches!(engine.check_files(&[], 20_000), Err(StorageError::Io(_))));
+    assert_eq!(engine.salvage(), Ok(false));
+    fs::remove_dir(&table).and_then(|()| fs::rename(&away, &table)).expect("moved back");
+    assert_eq!(all(&engine), Ok(model));
 }
