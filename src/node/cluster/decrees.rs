@@ -444,7 +444,7 @@ fn unreachable(applied: Applied, voters: usize, maps: &Maps, links: &Links) -> F
         applied,
         required: count(voters / 2 + 1),
         received: 0,
-        alive: count(voters - silent.len()),
+        alive: count(map.voters().filter(|id| !silent.contains(id)).count()),
         layout_version: map.layout.version,
         silent,
         refusals: [Refusal { node: maps.me, why: why.into() }].into(),

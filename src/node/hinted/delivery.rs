@@ -47,7 +47,9 @@ pub async fn deliver(hints: Arc<Hints>, links: Arc<Links>, target: NodeId) {
     };
     let mut is_up = false;
     loop {
-        if maps.borrow_and_update().member(target).is_none() {
+        // A second look could mark a map as seen in which the target has left.
+        let map = maps.borrow_and_update().clone();
+        if map.member(target).is_none() {
             runner.feed(Event::Down).await;
             if runner.hand_on(&mut maps).await.is_err() {
                 return;
@@ -57,7 +59,7 @@ pub async fn deliver(hints: Arc<Hints>, links: Arc<Links>, target: NodeId) {
             continue;
         }
         // While the target is reachable, the delivery itself deletes the hints of dropped keyspaces.
-        let now = maps.borrow_and_update().dropped();
+        let now = map.dropped();
         if !is_up && now > dropped {
             match runner.hints.forget_dropped(target).await {
                 Ok(()) => dropped = now,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::Committer;
 use super::job::Job;
 use super::writer::{Writer, lock};
+use crate::canary::{self, Canary};
 use crate::replica::places::{Condition, Places};
 use crate::ring::layout::ClusterMap;
 use crate::ring::transition::place::Event;
@@ -70,6 +71,10 @@ impl Writer {
         batch: Batch,
         wrote: &mut bool,
     ) -> Result<(), Cause> {
+        // Whoever brought the newer map may have stopped waiting for it. It is stored nevertheless, and must stay.
+        if map.version < lock(&self.places).map().version && !canary::is_on(Canary::StaleMap) {
+            return Ok(());
+        }
         self.begin_journals(&map, wrote)?;
         lock(&self.places).follow(map, self.clock.mono(), self.clock.wall());
         // The state of the places comes first. If a crash keeps only that, the node reads the older map, and follows
