@@ -16,6 +16,7 @@
 
 use bytes::Bytes;
 
+use super::lease::Lease;
 use super::requests::{Print, RememberedRequest, WriteOutcome};
 use super::stored::{self, Line, LoadError};
 use crate::canary::{self, Canary};
@@ -205,8 +206,18 @@ pub struct Mint {
     /// After this time the version must not be made, because the coordinator has given up by then, and may
     /// have tried again.
     pub until: Option<Mono>,
+    /// The version must not be made after this has lapsed either.
+    pub lease: Option<Lease>,
     /// The request id and the fingerprint of the request, if the client gave a request id.
     pub request: Option<(RequestId, Print)>,
+}
+
+impl Mint {
+    /// Whether it is too late to make the version.
+    pub fn is_outdated(&self, now: Mono) -> bool {
+        self.until.is_some_and(|until| now >= until)
+            || self.lease.as_ref().is_some_and(|lease| !lease.holds(now))
+    }
 }
 
 /// A new version, and the batch that stores it.

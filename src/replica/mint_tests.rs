@@ -20,6 +20,7 @@ fn write(conflicts: Conflicts, seen: Context) -> Mint {
         above: Stamp(0),
         ttl_ms: None,
         stands_in: false,
+        lease: None,
         until: None,
         request: None,
     }

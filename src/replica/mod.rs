@@ -4,7 +4,7 @@
 //! stores the record. The functions here read it, compute what must change, and return a batch for the caller
 //! to write. They are synchronous, and take the storage, the time and everything else as arguments.
 //!
-//! - [`mint`] makes a new version on the node that coordinates the write.
+//! - [`mint`] makes a new version on the node that coordinates the write, while its [`lease`] holds.
 //! - [`apply`] merges a record that another node sent into the record that is stored here.
 //! - [`stamp_cache`] knows the stamps of stored `lww` versions, so that most writes need not read the old record.
 //!   [`stamp_warm_up`] fills it after a start.
@@ -44,6 +44,7 @@ pub mod fetch;
 pub mod heal;
 pub mod journal;
 pub mod last_purge;
+pub mod lease;
 pub mod lost;
 pub mod mint;
 pub mod pace;

@@ -90,6 +90,7 @@ fn write_with(seen: &codec::ClientContext, held: &[u8]) {
             above: seen.stamp,
             ttl_ms: Some(seen.stamp.0),
             stands_in: false,
+            lease: None,
             until: None,
             request: new_ids.next().map(|id| (id, Print::of(&storage_key, &payload))),
         };

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use super::Coordinator;
+use super::turns::Turn;
 use crate::machine::Machine;
 use crate::node::host::inbox::{Inbox, InboxSender, inbox};
 use crate::node::host::trace::Trace;
@@ -56,6 +57,15 @@ pub struct PutTerms {
     pub deadline: Mono,
 }
 
+/// What a write shares with its put. The put goes on when the client goes away, and needs these until it has an outcome.
+#[derive(Clone, Default)]
+pub(super) struct Held {
+    /// The versions that the write has made.
+    pub own: OwnVersions,
+    /// Keeps other writes with the same request id waiting. They would miss a version that is queued or withheld.
+    pub turn: Option<Arc<Turn>>,
+}
+
 /// What comes back to the task of a put.
 enum PutMessage {
     /// An event for the state machine.
@@ -79,8 +89,8 @@ struct PutTask {
     /// The owners of the key, by the newest map that the put has followed.
     route: Route,
     terms: PutTerms,
-    /// The versions of the write. `None` when the client has its answer, because then no more are made.
-    own: Option<OwnVersions>,
+    /// `None` when the client has its answer, because then no more versions are made.
+    held: Option<Held>,
     /// After this time the record must not be stored any more. Its key may have been deleted by then, and the
     /// tombstone purged.
     until: Mono,
@@ -97,7 +107,7 @@ impl Coordinator {
         write: Mint,
         route: &Route,
         terms: PutTerms,
-        own: OwnVersions,
+        held: Held,
     ) -> Result<PutDone, Failure> {
         let (reply, answer) = oneshot::channel();
         let (events, incoming) = inbox();
@@ -111,7 +121,7 @@ impl Coordinator {
             trace: Trace::current(),
             route: route.clone(),
             terms,
-            own: Some(own),
+            held: Some(held),
             until: self.clock.mono() + self.message_age,
             stands_in_for: (!is_home).then(|| plan.homes[0].0),
         };
@@ -148,8 +158,8 @@ impl PutTask {
                 machine.checked_step(now, event, &mut effects);
                 self.trace_effects(&effects, now);
             }
-            if let Some(own) = self.own.as_ref().filter(|_| minted.is_some() && !machine.is_on_trial()) {
-                own.release();
+            if let Some(held) = self.held.as_ref().filter(|_| minted.is_some() && !machine.is_on_trial()) {
+                held.own.release();
             }
             let reason = if machine.is_on_trial() { StoreReason::Write } else { StoreReason::FinalWrite };
             let mut not_sent = VecDeque::new();
@@ -183,7 +193,7 @@ impl PutTask {
                         coordinator.hints.keep(target, &self.key.storage_key, record);
                     }
                     Effect::Reply(result) => {
-                        self.own = None;
+                        self.held = None;
                         let done = result.map(|done| {
                             let minted = minted.clone().expect("a put is acknowledged after it was made");
                             PutDone { done, minted, n: self.route.n(), w: machine.w() }
@@ -333,8 +343,8 @@ impl PutTask {
         });
         let events = self.events.clone();
         let on_made = Box::new(move |minted| events.send(PutMessage::Made(Box::new(minted))));
-        let own = self.own.clone().expect("a version is made before the client has its answer");
-        self.submit(Job::Mint(write.clone(), own, on_made, done));
+        let held = self.held.as_ref().expect("a version is made before the client has its answer");
+        self.submit(Job::Mint(write.clone(), held.own.clone(), on_made, done));
     }
 
     /// Stores the own copy of a version again, after the cluster map has changed.

@@ -110,7 +110,7 @@ impl IdentifiedWrite<'_> {
 
 impl Coordinator {
     /// Waits until no other attempt of the write is in progress on this node.
-    pub(super) async fn take_turn(&self, named: &IdentifiedWrite<'_>) -> Result<Turn<'_>, Failure> {
+    pub(super) async fn take_turn(&self, named: &IdentifiedWrite<'_>) -> Result<Turn, Failure> {
         let IdentifiedWrite { route, id, w, deadline, .. } = *named;
         let trace = Trace::current();
         trace.begin(Stage::Queue, self.clock.mono());

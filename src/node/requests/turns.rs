@@ -7,17 +7,19 @@ use tokio::sync::OwnedMutexGuard;
 
 use crate::types::ids::{Nonce, RequestId};
 
+type InProgress = Arc<Mutex<BTreeMap<RequestId, Arc<tokio::sync::Mutex<()>>>>>;
+
 /// The writes in progress that have a request id.
 #[derive(Debug)]
 pub struct Turns {
-    in_progress: Mutex<BTreeMap<RequestId, Arc<tokio::sync::Mutex<()>>>>,
+    in_progress: InProgress,
     /// The last request id that this node has made: the start of its process in the upper half, then a count.
     last: Mutex<u128>,
 }
 
 /// The turn of one write. The next write with this request id begins when this is dropped.
-pub struct Turn<'a> {
-    turns: &'a Turns,
+pub struct Turn {
+    in_progress: InProgress,
     id: RequestId,
     held: Option<OwnedMutexGuard<()>>,
 }
@@ -25,7 +27,7 @@ pub struct Turn<'a> {
 impl Turns {
     /// No write is in progress. `nonce` names this start of the node.
     pub fn new(nonce: Nonce) -> Turns {
-        Turns { in_progress: Mutex::default(), last: Mutex::new(u128::from(nonce.0) << 64) }
+        Turns { in_progress: Arc::default(), last: Mutex::new(u128::from(nonce.0) << 64) }
     }
 
     /// A new request id, for a write that has none.
@@ -36,22 +38,22 @@ impl Turns {
     }
 
     /// Waits until no other write with this request id is in progress.
-    pub async fn take(&self, id: RequestId) -> Turn<'_> {
+    pub async fn take(&self, id: RequestId) -> Turn {
         let turn = {
             let mut turns = self.in_progress.lock().unwrap_or_else(PoisonError::into_inner);
             turns.entry(id).or_default().clone()
         };
         // This is made before the wait. So if the future is dropped while it waits, the entry is removed too.
-        let mut mine = Turn { turns: self, id, held: None };
+        let mut mine = Turn { in_progress: self.in_progress.clone(), id, held: None };
         mine.held = Some(turn.lock_owned().await);
         mine
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for Turn {
     fn drop(&mut self) {
         self.held = None;
-        let mut turns = self.turns.in_progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut turns = self.in_progress.lock().unwrap_or_else(PoisonError::into_inner);
         // Each write that waits for its turn also has a reference to the entry.
         if turns.get(&self.id).is_some_and(|turn| Arc::strong_count(turn) == 1) {
             turns.remove(&self.id);

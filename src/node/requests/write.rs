@@ -4,21 +4,21 @@
 //! makes a new version and stores it on the replicas. `src/quorum/forward.rs` has the rules for the first,
 //! `src/quorum/recall.rs` those for the second, and `src/quorum/put.rs` those for the third.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Coordinator;
 use super::cas::needs_cas;
 use super::context::{client_context, context_of_write};
-use super::put_driver::{PutDone, PutTerms};
+use super::put_driver::{Held, PutDone, PutTerms};
 use super::repeat::IdentifiedWrite;
 use super::session::{RequestSession, Wrote};
-use super::turns::Turn;
 use crate::api::guard::{Permit, Permitted};
 use crate::api::{WriteDone, WriteRequest};
-use crate::node::store::withheld::OwnVersions;
 use crate::quorum::forward::Arrival;
 use crate::quorum::{put, recall};
+use crate::replica::lease::{Lease, RENEW_EVERY};
 use crate::replica::mint::Mint;
 use crate::replica::refill::{self, Fresh};
 use crate::replica::requests::{Print, WriteOutcome};
@@ -51,20 +51,20 @@ struct CheckedWrite {
 
 /// What came of a write when this node tried it before.
 #[derive(Default)]
-struct Tried<'a> {
-    /// Whether it was not stored soon enough after the other replicas were asked about the request id.
-    was_outdated: bool,
-    /// The versions that it has made.
-    own: OwnVersions,
-    /// Keeps other writes with the same request id waiting. They could not read a version that this write withholds.
-    turn: Option<Turn<'a>>,
+struct Tried {
+    /// How often it was not stored soon enough after the other replicas were asked about the request id.
+    outdated: u8,
+    held: Held,
 }
 
-impl Tried<'_> {
+/// A write that was outdated so often is stored without a lease. Otherwise an overloaded node would never finish it.
+const OUTDATED_MAX: u8 = 3;
+
+impl Tried {
     /// Lets another node go on with the write.
     fn hand_over(&mut self) {
-        self.own.abandon();
-        self.turn = None;
+        self.held.own.abandon();
+        self.held.turn = None;
     }
 }
 
@@ -104,8 +104,8 @@ impl Coordinator {
                 Err(failure) => failure,
             };
             let is_outdated = failure.cause == Cause::NotBegun && !self.left(deadline).is_zero();
-            if is_named && is_outdated && !tried.was_outdated {
-                tried.was_outdated = true;
+            if is_named && is_outdated && tried.outdated < OUTDATED_MAX {
+                tried.outdated += 1;
             } else {
                 if !Self::may_run_again(&failure, is_named) {
                     break failure;
@@ -119,12 +119,12 @@ impl Coordinator {
         Err(if is_in_doubt { failure.in_doubt() } else { failure })
     }
 
-    async fn write_to<'a>(
-        self: &'a Arc<Self>,
+    async fn write_to(
+        self: &Arc<Self>,
         mut request: WriteRequest,
         route: &Route,
         is_from_client: bool,
-        tried: &mut Tried<'a>,
+        tried: &mut Tried,
     ) -> Result<WriteDone, Failure> {
         let began = self.clock.mono();
         let w = route.w(request.w)?;
@@ -143,7 +143,7 @@ impl Coordinator {
         };
         let mut is_in_doubt = false;
         // A home replica that has made a version finishes the write itself.
-        let has_begun = arrival.is_home && !tried.own.is_empty();
+        let has_begun = arrival.is_home && !tried.held.own.is_empty();
         if !has_begun && !arrival.is_coordinated_here() {
             tried.hand_over();
             if arrival.is_sloppy {
@@ -171,17 +171,26 @@ impl Coordinator {
     }
 
     /// Coordinates a write here. If it was surely not applied, another home replica may do it.
-    async fn coordinate_or_forward<'a>(
-        self: &'a Arc<Self>,
+    async fn coordinate_or_forward(
+        self: &Arc<Self>,
         write: CheckedWrite,
         route: &Route,
         is_from_client: bool,
-        tried: &mut Tried<'a>,
+        tried: &mut Tried,
     ) -> Result<WriteDone, Failure> {
         let w = write.w;
         let began = write.began;
         let request = is_from_client.then(|| write.request.clone());
-        match (self.coordinate(write, route, tried).await, request) {
+        // The time limit of a first attempt is shorter than a lease.
+        let is_first = write.alone_until.is_some() && tried.outdated == 0;
+        let needs_lease = write.request.request_id.is_some() && !is_first && tried.outdated < OUTDATED_MAX;
+        let lease = needs_lease.then(|| Lease::new(self.clock.mono()));
+        let done = tokio::select! {
+            biased;
+            done = self.coordinate(write, route, tried, lease.as_ref()) => done,
+            never = self.keep_renewing(lease.as_ref()) => match never {},
+        };
+        match (done, request) {
             (Err(failure), Some(request)) if failure.another_home_may() => {
                 tried.hand_over();
                 let timeout = request.timeout.saturating_sub(self.since(began));
@@ -194,12 +203,21 @@ impl Coordinator {
         }
     }
 
+    async fn keep_renewing(&self, lease: Option<&Lease>) -> Infallible {
+        let Some(lease) = lease else { return std::future::pending().await };
+        loop {
+            tokio::time::sleep(RENEW_EVERY).await;
+            lease.renew(self.clock.mono());
+        }
+    }
+
     /// Runs a write of which this node is the coordinator.
-    async fn coordinate<'a>(
-        self: &'a Arc<Self>,
+    async fn coordinate(
+        self: &Arc<Self>,
         write: CheckedWrite,
         route: &Route,
-        tried: &mut Tried<'a>,
+        tried: &mut Tried,
+        lease: Option<&Lease>,
     ) -> Result<WriteDone, Failure> {
         let CheckedWrite { request, w, mut seen, began, alone_until } = write;
         let key = StoredKey::new(route.partition, route.keyspace.id, request.key);
@@ -239,19 +257,19 @@ impl Coordinator {
                 deadline,
                 id_span: request.id_span,
             };
-            if tried.turn.is_none() {
-                tried.turn = Some(self.take_turn(&this).await?);
+            if tried.held.turn.is_none() {
+                tried.held.turn = Some(Arc::new(self.take_turn(&this).await?));
             }
-            // If this node stands still after it has asked the others, one of them may carry out the write. On a slow disk
+            // If this node is cut off after it has asked the others, one of them may carry out the write. On a slow disk
             // the write may wait for so long again and again, so this counts only once. A sloppy write goes on with
             // whichever nodes it reaches.
-            if !tried.was_outdated && plan.fallbacks.is_empty() {
+            if tried.outdated == 0 && plan.fallbacks.is_empty() {
                 let valid_until = || self.clock.mono() + self.recall_valid(route);
                 until = until.min(alone_until.unwrap_or_else(valid_until));
             }
-            let earlier = self.earlier_attempt(&this, alone_until.is_some(), &tried.own).await?;
+            let earlier = self.earlier_attempt(&this, alone_until.is_some(), &tried.held.own).await?;
             if let Some(known) = earlier {
-                tried.own.abandon();
+                tried.held.own.abandon();
                 if let Some(done) = Box::pin(self.repeat(&this, seen.clone(), token.clone(), known)).await? {
                     return Ok(done);
                 }
@@ -272,10 +290,11 @@ impl Coordinator {
             ttl_ms,
             stands_in: !route.homes.contains(&self.me),
             until: Some(until),
+            lease: lease.filter(|_| plan.fallbacks.is_empty()).cloned(),
             request: named,
         };
         self.check_disks(route, &plan, &mint.payload)?;
-        let put = self.put(plan, key, mint, route, terms, tried.own.clone()).await;
+        let put = self.put(plan, key, mint, route, terms, tried.held.clone()).await;
         let PutDone { done, minted, n, w } = put.map_err(|failure| self.name_full_disks(route, failure))?;
         assert!(
             done.acks >= u32::from(w),

@@ -4,6 +4,7 @@ mod copies;
 mod duplicates;
 mod early;
 mod groups;
+mod outdated;
 mod page;
 mod restart;
 mod stamps;
@@ -68,6 +69,7 @@ fn jobs(keyspace: u32, outcomes: &Arc<Mutex<Vec<Option<Cause>>>>) -> Vec<Job> {
         ttl_ms: None,
         request: None,
         stands_in: false,
+        lease: None,
         until: None,
     };
     let stamp = Stamp(5);

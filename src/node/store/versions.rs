@@ -28,12 +28,18 @@ impl Writer {
             return Err(self.disk_full());
         }
         let now = self.clock.wall();
+        // This thread may stand still at any moment. A stamp comes from `now` and the minter, so both are fixed before the check.
+        let minter = || {
+            Some(lock(&self.minter)).filter(|_| !write.is_outdated(self.clock.mono())).ok_or(Cause::NotBegun)
+        };
         let may_use_cache = write.conflicts == Conflicts::Lww && !write.stands_in;
         let minted = match may_use_cache.then(|| self.cached_version(&write.storage_key)).flatten() {
-            Some(stored) => Ok(mint::mint_above(stored, &mut lock(&self.minter), now, write)),
+            Some(stored) => Ok(mint::mint_above(stored, &mut *minter()?, now, write)),
             // Requests need the minter too, so it is not locked while the record is read.
-            None => mint::replaced_by(&*self.storage, write)
-                .and_then(|old| mint::mint_onto(old, &mut lock(&self.minter), now, write)),
+            None => match mint::replaced_by(&*self.storage, write) {
+                Ok(old) => mint::mint_onto(old, &mut *minter()?, now, write),
+                Err(error) => Err(error),
+            },
         };
         match minted {
             Err(MintError::Load(LoadError::Damaged(why))) => self.mint_onto_damaged(why, write, own, wrote),

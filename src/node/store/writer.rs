@@ -321,7 +321,7 @@ impl Writer {
     /// Carries out one job. Returns the function that acknowledges it, which must be called after the sync.
     fn run_job(&self, job: Job, early: &mut EarlyVersions, wrote: &mut bool) -> Option<Acknowledge> {
         match job {
-            Job::Mint(write, .., done) if write.until.is_some_and(|until| self.clock.mono() >= until) => {
+            Job::Mint(write, .., done) if write.is_outdated(self.clock.mono()) => {
                 done(Err(Cause::NotBegun));
                 None
             }

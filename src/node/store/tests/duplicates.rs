@@ -63,6 +63,7 @@ impl Replica {
             ttl_ms: None,
             request: Some((RequestId(request), print)),
             stands_in: false,
+            lease: None,
             until: None,
         };
         self.run(|done| Job::Mint(write, OwnVersions::default(), Box::new(drop), done))
