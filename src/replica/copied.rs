@@ -7,7 +7,7 @@
 //!
 //! The list is only in memory, and has only versions of the last [`KEPT`]. No write takes longer.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
 use crate::types::time::Mono;
@@ -29,7 +29,7 @@ fn copy(key: u64, version: &LwwVersion) -> Copy {
 /// The versions that have lately arrived as copies.
 #[derive(Debug, Default)]
 pub struct Copied {
-    known: BTreeSet<Copy>,
+    known: HashSet<Copy, foldhash::fast::FixedState>,
     in_order: VecDeque<(Mono, Copy)>,
 }
 

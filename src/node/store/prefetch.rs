@@ -6,12 +6,13 @@
 //! 2. The commit thread reads too, and waits only for reads that have begun. So it never waits behind the reads of clients.
 //! 3. A read that fails or is left out changes nothing: the job makes it itself.
 
+use std::ops::Bound;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
 
-use super::job::{Incoming, Job};
+use super::job::{Incoming, IncomingPage, Job};
 use super::prefetched::{Prefetched, Values};
 use super::writer::{Writer, lock};
 use crate::node::host::env::Clock;
@@ -56,13 +57,17 @@ impl Prefetcher {
     /// Reads for a group. [`Prefetcher::end_group`] must follow its jobs.
     pub fn begin_group(&mut self, writer: &Writer, jobs: &[Job]) {
         let mut keys = Vec::new();
-        let stamps = lock(&writer.stamps);
-        jobs.iter().for_each(|job| add_keys(job, &stamps, &mut keys));
-        drop(stamps);
-        if keys.len() < 2 {
+        let mut values = Values::default();
+        for job in jobs {
+            match new_records(job, &*self.view) {
+                Some(new) => values.extend(new.iter().map(|new| (new.storage_key.clone(), None))),
+                None => add_keys(job, &lock(&writer.stamps), &mut keys),
+            }
+        }
+        if keys.len() + values.len() < 2 {
             return;
         }
-        let mut values = Values::with_capacity_and_hasher(keys.len(), Default::default());
+        values.reserve(keys.len());
         let mut bytes = 0;
         let mut missed = Vec::new();
         for key in keys {
@@ -132,6 +137,29 @@ fn work_off(backlog: &Mutex<Backlog>, storage: &dyn Storage, clock: &dyn Clock) 
     }
 }
 
+fn next_turn(page: &IncomingPage, from: usize) -> &[Incoming] {
+    let reached = usize::try_from(page.turn.as_micros() / PAGE_RECORD.as_micros()).unwrap_or(usize::MAX);
+    let rest = page.records.get(from..).unwrap_or_default();
+    &rest[..reached.min(rest.len())]
+}
+
+/// The next records of a page, if nothing is stored in their range. One scan shows that, while each get would ask all filters.
+fn new_records<'a>(job: &'a Job, storage: &dyn Storage) -> Option<&'a [Incoming]> {
+    let records = match job {
+        Job::If(_, job) => return new_records(job, storage),
+        Job::Page(page, from, _) => next_turn(page, *from),
+        _ => return None,
+    };
+    let keys = || records.iter().map(|record| &record.storage_key[..]);
+    let mut is_empty = true;
+    let read =
+        storage.scan(Bound::Included(keys().min()?), Bound::Included(keys().max()?), false, &mut |_, _| {
+            is_empty = false;
+            false
+        });
+    (read.is_ok() && is_empty).then_some(records)
+}
+
 /// Adds the storage keys of the records that a job will probably read.
 fn add_keys<'a>(job: &'a Job, stamps: &StampCache, keys: &mut Vec<&'a [u8]>) {
     let unless_replaced = |incoming: &'a Incoming| {
@@ -146,11 +174,7 @@ fn add_keys<'a>(job: &'a Job, stamps: &StampCache, keys: &mut Vec<&'a [u8]>) {
         Job::Mint(write, ..) => keys.push(&write.storage_key),
         Job::Apply(incoming, _) => keys.extend(unless_replaced(incoming)),
         Job::Accept(vote, _) => keys.push(&vote.storage_key),
-        Job::Page(page, from, _) => {
-            let reached =
-                usize::try_from(page.turn.as_micros() / PAGE_RECORD.as_micros()).unwrap_or(usize::MAX);
-            keys.extend(page.records.iter().skip(*from).take(reached).filter_map(unless_replaced));
-        }
+        Job::Page(page, from, _) => keys.extend(next_turn(page, *from).iter().filter_map(unless_replaced)),
         Job::Purge(doomed, _) => keys.extend(doomed.iter().map(|dead| &dead.storage_key[..])),
         Job::If(_, job) => add_keys(job, stamps, keys),
         Job::SetAside(..) | Job::Restore(..) | Job::Mend(..) | Job::Write(..) | Job::Tend(..) => {}

@@ -182,3 +182,20 @@ fn a_page_that_comes_too_late_is_refused() {
     assert_eq!(stored_record(&storage, "k"), None);
     assert!(storage.disk_bytes() <= before + 100, "only the clock was stored");
 }
+
+/// The commit thread reads no record of a page whose range is empty. Each end of the range belongs to it.
+#[tokio::test]
+async fn a_page_replaces_no_newer_record_wherever_that_lies() {
+    let names = ["a", "b", "c"];
+    for newer in names {
+        let storage = Arc::new(MemoryStorage::default());
+        let maps = watch::Sender::new(Arc::new(map(3)));
+        let parts = samples::parts(storage.clone(), maps.subscribe());
+        let committer = Committer::start(parts, CommitMode::Thread, &Tasks::default()).expect("started");
+        let store = |records: &[_]| committer.store_page(page(records, Position::End, Mono(u64::MAX)), None);
+        store(&[(newer, record(9, false))]).await.expect("stored");
+        let older = names.map(|name| (name, record(5, false)));
+        assert_eq!(store(&older).await.map(|stored| stored.new), Ok(2));
+        assert_eq!(stored_record(&storage, newer), Some(record(9, false)));
+    }
+}
