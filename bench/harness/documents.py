@@ -89,6 +89,8 @@ def weigh(run: Run, kind: str, document: Callable[[Shop], Document], count: int)
             cluster.start_all()
             output(cluster.command("load", source, "--concurrency", 512))
             dump_bytes = len(output(cluster.command("dump")))
+            # In the middle of a merge, rows are stored twice.
+            cluster.settle(60)
             # A clean stop moves all writes from the commit log into tables, whose names are numbers.
             cluster.stop_all()
             found = files.sizes(cluster.data(1) / "storage" / "db")
