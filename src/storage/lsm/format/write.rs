@@ -12,7 +12,7 @@ use super::file::{Opened, TableFile};
 use super::folder::{Folder, unwritable};
 use super::item::Item;
 use crate::storage::span::Span;
-use crate::storage::{StorageError, file_ops};
+use crate::storage::{StorageError, file_ops, forget_cached};
 
 /// A block ends with the item that fills it to this size. Larger blocks compress better, but a get must decompress a whole one.
 const BLOCK_BYTES: u32 = 16 << 10;
@@ -83,6 +83,12 @@ impl Folder {
             writer.write(item.0).map_err(failed)?;
         }
         writer.finish().map_err(failed)?;
+        // Blobs would push filters and small values out of the page cache. To use the same pages again also makes their writes faster.
+        if kind == Kind::Blobs
+            && let Ok(file) = File::open(path)
+        {
+            forget_cached(&file);
+        }
         #[cfg(test)]
         file_ops::report_syncs(path, &self.path).map_err(unwritable(path))?;
         Ok(Opened::read_own(self, id).map_err(failed)?.into_file(self, Some(raw_bytes)))
