@@ -180,13 +180,15 @@ fn damage_lines(node: &proto::NodeStatus) -> String {
     let Some(damage) = &node.damage else { return text };
     match (damage.quarantined, damage.waiting) {
         (0, 0) => {}
-        (all, 0) => _ = writeln!(text, "{name} had {all} damaged records; all are healed"),
+        (all, 0) => {
+            _ = writeln!(text, "{name} had {all} damaged records; all are healed, replaced or given up")
+        }
         (all, wait) => {
             let more = if wait >= QUARANTINE_WAITING as u64 { " (or more)" } else { "" };
             _ = writeln!(
                 text,
                 "{name} has found {all} damaged records{more}: {wait} are not healed yet, because not \
-                 all of their replicas are up"
+                 all of their replicas are up, or no other one has them"
             );
         }
     }
@@ -324,12 +326,15 @@ mod tests {
         };
         assert_eq!(damage_lines(&proto::NodeStatus::default()), "", "a node that does not answer");
         assert_eq!(damage_lines(&node(0, 0, false)), "");
-        assert_eq!(damage_lines(&node(0, 7, false)), "n3 had 7 damaged records; all are healed\n");
+        assert_eq!(
+            damage_lines(&node(0, 7, false)),
+            "n3 had 7 damaged records; all are healed, replaced or given up\n"
+        );
         let nodes = vec![node(2, 7, true), proto::NodeStatus { node_id: "a1".into(), ..Default::default() }];
         let status = proto::StatusResponse { nodes, answered_by: "a1".into(), ..Default::default() };
         let text = text(&status);
         let waits = "n3 has found 7 damaged records: 2 are not healed yet, because not all of their replicas \
-                     are up\nn3 can't read";
+                     are up, or no other one has them\nn3 can't read";
         assert!(text.contains(waits), "{text}");
         let json = to_json(&status, false);
         let expected = json!({"waiting": 2, "quarantined": 7, "unreadable": true, "files": 0, "lost_ranges": 0, "ranges_without_copy": 0, "set_aside": false});

@@ -35,7 +35,8 @@ pub fn text(status: &proto::StatusResponse) -> String {
     let damaged: Vec<String> =
         status.nodes.iter().filter(|node| is_damaged(node)).map(|node| node.name.clone()).collect();
     if !damaged.is_empty() {
-        text += &format!(" Damaged data on {} is not healed yet.", some_of(damaged));
+        text +=
+            &format!(" Damaged data on {} is not healed yet, so requests for it may fail.", some_of(damaged));
     }
     let away: Vec<&proto::NodeStatus> = status.nodes.iter().filter(|node| !is_up(node)).collect();
     if let [node] = away[..] {
@@ -190,7 +191,10 @@ mod tests {
             proto::Damage { lost_ranges: 1, ..healed },
             proto::Damage { unreadable: true, ..healed },
         ] {
-            assert_eq!(said(damage), "Writes fine, reads fine. Damaged data on n1 is not healed yet.");
+            assert_eq!(
+                said(damage),
+                "Writes fine, reads fine. Damaged data on n1 is not healed yet, so requests for it may fail."
+            );
         }
     }
 
