@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::types::limits::SILENT_AFTER;
 use crate::types::time::Mono;
 
-/// A busy node may be late by the rest of [`SILENT_AFTER`].
+/// This is much shorter than a lease, so that a late timer on a busy node does not end the lease.
 pub const RENEW_EVERY: Duration = Duration::from_millis(10);
 
 /// All clones end at the same time.

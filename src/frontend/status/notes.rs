@@ -181,7 +181,7 @@ fn damage_lines(node: &proto::NodeStatus) -> String {
     match (damage.quarantined, damage.waiting) {
         (0, 0) => {}
         (all, 0) => {
-            _ = writeln!(text, "{name} had {all} damaged records; all are healed, replaced or given up")
+            _ = writeln!(text, "{name} had {all} damaged records; all are healed, replaced or given up");
         }
         (all, wait) => {
             let more = if wait >= QUARANTINE_WAITING as u64 { " (or more)" } else { "" };

@@ -47,7 +47,7 @@ pub async fn deliver(hints: Arc<Hints>, links: Arc<Links>, target: NodeId) {
     };
     let mut is_up = false;
     loop {
-        // A second look could mark a map as seen in which the target has left.
+        // The map is read only once in each round. A second read could swallow the notice that the target has left.
         let map = maps.borrow_and_update().clone();
         if map.member(target).is_none() {
             runner.feed(Event::Down).await;

@@ -365,7 +365,7 @@ impl ScrubParts {
         };
         let all = homes(&map, keyspace, partition);
         if !all.contains(&self.me) {
-            // The wait ends when the copy that this node has given away is deleted.
+            // The partition has moved to other nodes. When its records are deleted here, there is nothing left to heal.
             return match self.committer.get(storage_key).await {
                 Ok(None) => self.restore(storage_key, Vec::new()).await,
                 _ => Attempt::NoVersion,

@@ -71,7 +71,7 @@ impl Writer {
         batch: Batch,
         wrote: &mut bool,
     ) -> Result<(), Cause> {
-        // Whoever brought the newer map may have stopped waiting for it. It is stored nevertheless, and must stay.
+        // A cancelled caller may have stored a newer map than the node uses. An older map must not replace it.
         if map.version < lock(&self.places).map().version && !canary::is_on(Canary::StaleMap) {
             return Ok(());
         }

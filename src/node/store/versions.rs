@@ -28,7 +28,8 @@ impl Writer {
             return Err(self.disk_full());
         }
         let now = self.clock.wall();
-        // This thread may stand still at any moment. A stamp comes from `now` and the minter, so both are fixed before the check.
+        // The time limit is checked after the wall clock is read and the minter is locked. So a pause after the check can't
+        // give the version a later stamp.
         let minter = || {
             Some(lock(&self.minter)).filter(|_| !write.is_outdated(self.clock.mono())).ok_or(Cause::NotBegun)
         };
