@@ -1,4 +1,4 @@
-//! The program `quoral`. Its code is in `quoral::cli`.
+//! The program `quoral`. Its code is in `src/program`.
 
 use std::process::ExitCode;
 
@@ -8,5 +8,5 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    quoral::cli::main()
+    quoral_program::program::main()
 }

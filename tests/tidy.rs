@@ -18,7 +18,7 @@ mod circles;
 mod reader;
 
 /// Rooms and their layers. A room imports itself and rooms of a lower number.
-const LAYERS: [(&str, u8); 25] = [
+const LAYERS: [(&str, u8); 28] = [
     ("canary", 0),
     ("machine", 0),
     ("types", 0),
@@ -35,15 +35,18 @@ const LAYERS: [(&str, u8); 25] = [
     ("tombstone", 3),
     ("rebalance", 3),
     ("telemetry", 3),
+    ("clock", 4),
     ("proto", 4),
     ("net", 4),
     ("text", 4),
     ("api", 5),
     ("wire", 6),
+    ("report", 6),
     ("frontend", 7),
     ("rpc", 7),
     ("node", 8),
-    ("cli", 9),
+    ("cli", 8),
+    ("program", 9),
 ];
 
 /// Imports within one layer that are wanted: the shape of a machine speaks of time, a word of the vocabulary.
@@ -55,10 +58,10 @@ const CONFINED: [(&str, &[&str]); 8] = [
     ("sled", &["src/storage/sled/"]),
     ("tokio::net", &["src/net/transport.rs"]),
     ("foca", &["src/gossip/", "src/node/cluster/gossip"]),
-    ("crate::proto", &["src/wire/", "src/rpc/", "src/frontend/", "src/cli/"]),
+    ("crate::proto", &["src/wire/", "src/rpc/", "src/frontend/", "src/report/", "src/cli/", "src/program/"]),
     ("quoral_proto", &["src/proto.rs"]),
-    ("std::time::Instant::now", &["src/node/host/env.rs", "src/cli/"]),
-    ("std::time::SystemTime::now", &["src/node/host/env.rs"]),
+    ("std::time::Instant::now", &["src/clock.rs", "src/cli/", "src/program/"]),
+    ("std::time::SystemTime::now", &["src/clock.rs"]),
 ];
 
 /// Files that may lie directly in `src/node`.
@@ -67,7 +70,7 @@ const NODE_FILES: usize = 6;
 /// First parts of a path that make it one of the repository's, so that it must exist.
 const TOP: [&str; 25] = [
     "src",
-    "core",
+    "crates",
     "client",
     "tests",
     "docs",
@@ -158,7 +161,7 @@ fn layer(room: &str) -> Option<u8> {
 /// The room of a source file; none for the roots of crates, which stand above all.
 fn room_of(file: &str) -> Option<&str> {
     let name = file.strip_prefix("src/")?.split('/').next()?.trim_end_matches(".rs");
-    (!["lib", "core", "main"].contains(&name)).then_some(name)
+    (name != "main" && !name.starts_with("crate_")).then_some(name)
 }
 
 /// The room that a path leads to, if it leaves the file's own.
@@ -207,12 +210,14 @@ fn check_confined(file: &str, text: &str) -> Vec<String> {
     findings
 }
 
-/// The log lines of `quoral-core` whose target would begin with that crate's name, where operators' filters miss them.
+/// The log lines outside the node's crate whose target would begin with another name, where operators' filters miss them.
 fn check_log_targets(file: &str, text: &str) -> Vec<String> {
-    if room_of(file).and_then(layer).is_none_or(|layer| layer > 3) {
+    if room_of(file).is_none_or(|room| ["node", "rpc", "frontend"].contains(&room)) {
         return Vec::new();
     }
     let module = file.trim_start_matches("src/").trim_end_matches(".rs").trim_end_matches("/mod");
+    // All verbs log below `quoral::cli`.
+    let module = module.replace("program/", "cli/");
     let target = format!("target: \"quoral::{}\"", module.replace('/', "::"));
     let calls = ["error!(", "warn!(", "info!(", "debug!(", "trace!("].iter();
     let arguments = calls.flat_map(|call| text.split(call).skip(1));
@@ -462,7 +467,7 @@ fn the_confinement_check_refuses_bad_names() {
         0,
         "tokio's can be simulated"
     );
-    assert_eq!(bad("src/node/host/env.rs", "let t = std::time::SystemTime::now();"), 0);
+    assert_eq!(bad("src/clock.rs", "let t = std::time::SystemTime::now();"), 0);
 }
 
 #[test]

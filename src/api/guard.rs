@@ -488,7 +488,7 @@ impl Guard {
     }
 }
 
-#[cfg(test)]
+/// For tests, also those of other crates.
 impl Guard {
     /// A guard that knows the users of `map`, whose clock stands still, and that logs nothing.
     pub fn of(mode: Mode, map: watch::Receiver<Arc<ClusterMap>>) -> Guard {

@@ -13,8 +13,8 @@ use super::client::Client;
 use super::global::{Global, whole};
 use super::output::{self, CliError, CliResult, Exit, Op, note};
 use super::progress::Progress;
-use crate::frontend::status::json::change_json;
 use crate::proto::{self, change_nodes_request::Change};
+use crate::report::status::json::change_json;
 use crate::types::limits::{N_MAX, WEIGHT_MAX};
 
 /// How often `cluster commit` looks whether the change is complete.

@@ -1,6 +1,6 @@
 //! Lays text out for people: tables, lines that fit into the width of a terminal, and sizes.
 
-pub use crate::frontend::status::words::{count, show_state};
+pub use crate::report::status::words::{count, show_state};
 
 /// How wide the text is at most that people read at a terminal.
 pub const WIDTH: usize = 80;

@@ -10,8 +10,8 @@ use super::columns::show_size;
 use super::global::Global;
 use super::output::{self, CliError, CliResult, Exit, Op, note};
 use crate::cli::columns;
-use crate::frontend::status::words::refused_line;
 use crate::proto;
+use crate::report::status::words::refused_line;
 use crate::types::time::WallMs;
 
 /// The time between two requests of `hints wait`.

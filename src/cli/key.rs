@@ -3,7 +3,7 @@
 //! These verbs change only files. The operator copies `cluster.key` to the nodes, which read it again by themselves. The cluster
 //! is asked only whether the next step of a rotation is safe.
 
-pub(super) mod files;
+pub mod files;
 
 use std::path::{Path, PathBuf};
 
@@ -20,9 +20,9 @@ use crate::proto;
 use crate::text::escape::printable;
 
 /// The name of the secret file in the directory.
-pub(super) const KEY_FILE: &str = "cluster.key";
+pub const KEY_FILE: &str = "cluster.key";
 /// The name of the public file in the directory.
-pub(super) const CA_FILE: &str = "ca.pem";
+pub const CA_FILE: &str = "ca.pem";
 
 /// Make, show and replace the key that secures a cluster.
 #[derive(Debug, Subcommand)]
@@ -92,7 +92,7 @@ impl KeyVerb {
 }
 
 /// Writes a new key and its `ca.pem`. Changes nothing if one of them exists.
-pub(super) fn init(dir: &Path) -> Result<ClusterKeys, CliError> {
+pub fn init(dir: &Path) -> Result<ClusterKeys, CliError> {
     std::fs::create_dir_all(dir).map_err(|error| CliError::file(dir, &error))?;
     let (key, ca) = (dir.join(KEY_FILE), dir.join(CA_FILE));
     if let Some(taken) = [&key, &ca].into_iter().find(|path| path.symlink_metadata().is_ok()) {
@@ -110,7 +110,7 @@ pub(super) fn init(dir: &Path) -> Result<ClusterKeys, CliError> {
 }
 
 /// Reads a key file. The error names it.
-pub(super) fn read(path: &Path) -> Result<ClusterKeys, CliError> {
+pub fn read(path: &Path) -> Result<ClusterKeys, CliError> {
     ClusterKeys::read(path).map_err(|error| failed(path, &error))
 }
 

@@ -25,7 +25,7 @@ use super::client::{self, Worst, has_time};
 use super::global::Global;
 use super::output::{CliError, Exit};
 use super::request::{client_key, client_level};
-use crate::node::host::env::{Clock as _, SystemClock};
+use crate::clock::{Clock as _, SystemClock};
 use crate::text::rows::Row;
 use crate::types::limits::LOAD_ROWS_NAMED;
 use crate::types::policy::{Conflicts, Level};

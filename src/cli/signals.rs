@@ -80,7 +80,7 @@ pub fn closed_terminal() -> std::io::Result<impl Future<Output = ()> + Send + 's
                     return;
                 }
             }
-            tracing::info!("SIGHUP is ignored: a node reads its configuration only when it starts");
+            tracing::info!(target: "quoral::cli::signals", "SIGHUP is ignored: a node reads its configuration only when it starts");
         }
         std::future::pending().await
     })

@@ -17,10 +17,10 @@ use super::columns::{self, WIDTH, show_size};
 use super::global::Global;
 use super::output::{self, CliError, CliResult, Exit, Op};
 use super::request::who_am_i;
-use crate::frontend::status::json::{proved, to_json};
-use crate::frontend::status::notes;
-pub(super) use crate::frontend::status::verdict;
 use crate::proto;
+use crate::report::status::json::{proved, to_json};
+use crate::report::status::notes;
+pub(super) use crate::report::status::verdict;
 use crate::text::escape::printable;
 use crate::types::time::WallMs;
 

@@ -7,5 +7,3 @@
 pub mod admission;
 pub mod grpc;
 pub mod http;
-pub mod status;
-pub mod top;

@@ -105,7 +105,7 @@ impl BoundedListener {
                 Err(error) => {
                     if begins(&mut self.failed_at) {
                         let port = self.port;
-                        tracing::error!(?port, %error, "connections can't be accepted now; trying again");
+                        tracing::error!(target: "quoral::net::connections", ?port, %error, "connections can't be accepted now; trying again");
                     }
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
@@ -164,7 +164,7 @@ impl BoundedListener {
         if begins(&mut self.refused_at) {
             let port = self.port;
             let limit = self.limit;
-            tracing::warn!(
+            tracing::warn!(target: "quoral::net::connections",
                 ?port,
                 limit,
                 "this port has as many connections as it may have. Each new connection replaces the oldest \
@@ -302,4 +302,4 @@ impl AsyncWrite for Seated {
 
 #[cfg(test)]
 #[path = "connections_tests.rs"]
-pub mod tests;
+mod tests;

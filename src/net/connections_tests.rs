@@ -3,27 +3,7 @@
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
 use super::*;
-use crate::net::transport::BoxFuture;
-
-/// A listener that accepts connections which the test makes in memory.
-struct Pipes(mpsc::Receiver<DuplexStream>);
-
-impl Listener for Pipes {
-    fn accept(&mut self) -> BoxFuture<'_, io::Result<Connection>> {
-        Box::pin(async move {
-            match self.0.recv().await {
-                Some(pipe) => Ok(Connection::new(pipe, ([127, 0, 0, 1], 1).into())),
-                None => std::future::pending().await,
-            }
-        })
-    }
-}
-
-/// A port with `limit` places, and a channel to which the test sends new connections.
-pub fn port(limit: usize, metrics: &ProcessMetrics) -> (mpsc::Sender<DuplexStream>, BoundedListener) {
-    let (connect, pipes) = mpsc::channel(64);
-    (connect, BoundedListener::new(Box::new(Pipes(pipes)), Port::Client, limit, metrics))
-}
+use crate::net::samples::port;
 
 async fn open(connect: &mpsc::Sender<DuplexStream>) -> DuplexStream {
     let (near, far) = tokio::io::duplex(64);

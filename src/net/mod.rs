@@ -6,5 +6,6 @@
 
 pub mod connections;
 pub mod place;
+pub mod samples;
 pub mod tls;
 pub mod transport;

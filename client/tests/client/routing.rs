@@ -3,9 +3,9 @@
 //! One test compares it with the server's code. The other has fixed numbers, with which clients in other
 //! languages can be tested too.
 
-use quoral::ring::partition::Partitions;
-use quoral::types::key::Position;
 use quoral_client::route::{partition, position};
+use quoral_core::ring::partition::Partitions;
+use quoral_core::types::key::Position;
 
 #[test]
 fn client_and_server_compute_the_same_positions_and_partitions() {

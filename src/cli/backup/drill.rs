@@ -25,7 +25,6 @@ use crate::cli::client::Access;
 use crate::cli::global::Global;
 use crate::cli::key::{self, KEY_FILE};
 use crate::cli::output::{CliError, CliResult, Exit};
-use crate::node::config::environment;
 use crate::ring::layout::DEFAULT_KEYSPACE;
 use crate::types::time::WallMs;
 
@@ -108,7 +107,9 @@ impl TemporaryNode {
         fs::write(&file, config)?;
         let mut command = Command::new(std::env::current_exe()?);
         // These variables would win over the file, and could name the directory of a real node.
-        for name in environment().keys() {
+        for (name, _) in
+            std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"QUORAL_"))
+        {
             command.env_remove(name);
         }
         command.args(["serve", "--stop-with-parent", "--config"]).arg(file).process_group(0);

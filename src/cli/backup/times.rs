@@ -6,7 +6,7 @@ use chrono::DateTime;
 
 use crate::cli::global::parse_duration;
 use crate::cli::request::millis;
-use crate::node::host::env::{Clock as _, SystemClock};
+use crate::clock::{Clock as _, SystemClock};
 use crate::types::time::WallMs;
 
 /// The clock of this machine, which may differ from the cluster's.

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use crate::cli::columns::{self, WIDTH};
-use crate::frontend::status::json::{change_json, moves_json, obstacles_json};
-use crate::frontend::status::words::full_disk;
 use crate::proto;
+use crate::report::status::json::{change_json, moves_json, obstacles_json};
+use crate::report::status::words::full_disk;
 
 pub fn to_json(plan: &proto::PlanResponse) -> Value {
     let staged = |staged: &proto::StagedChange| {

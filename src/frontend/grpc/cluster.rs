@@ -14,8 +14,8 @@ use crate::api::guard::{AsAdmin, AsMonitor};
 use crate::api::{
     ChangeKeyspaceError, ClusterHandler, CreateKeyspaceError, ExplainRequest, NodeView, NodeWorkersView,
 };
-use crate::frontend::top;
 use crate::proto::{self, cluster_server::Cluster};
+use crate::report::top;
 use crate::ring::keyspaces::KeyspaceChange;
 use crate::ring::layout::ClusterMap;
 use crate::ring::served::Served;

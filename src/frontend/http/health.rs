@@ -71,7 +71,7 @@ mod tests {
     use crate::api::guard::Guard;
     use crate::frontend::grpc::goaway::GoAway;
     use crate::frontend::http::server::serve;
-    use crate::net::connections::tests::port;
+    use crate::net::samples::port;
     use crate::net::transport::Connection;
     use crate::telemetry::process::ProcessMetrics;
     use crate::types::limits::{HTTP_CONNECTIONS, HTTP_IDLE};

@@ -134,12 +134,14 @@ impl Tls {
         let changed = files.read_again();
         let problem = files.problem();
         if std::mem::replace(&mut *lock(&self.problem), problem.clone()) != problem && !problem.is_empty() {
-            tracing::error!("{problem}; the node goes on with what the file had before");
+            tracing::error!(target: "quoral::net::tls", "{problem}; the node goes on with what the file had before");
         }
         if !changed.is_empty() || self.material().is_due(now) {
             match Material::new(&files, &self.settings.names, now) {
                 Ok(material) => *lock(&self.material) = Arc::new(material),
-                Err(invalid) => tracing::error!(%invalid, "no new certificate can be issued"),
+                Err(invalid) => {
+                    tracing::error!(target: "quoral::net::tls", %invalid, "no new certificate can be issued")
+                }
             }
         }
         let material = self.material();

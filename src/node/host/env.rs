@@ -1,5 +1,4 @@
-//! The surroundings of a node, which are passed in: clocks, random numbers and the network. Only this file
-//! reads the clocks of the operating system.
+//! The surroundings of a node, which are passed in: clocks, random numbers and the network.
 //!
 //! The simulator gives its nodes another [`Env`], in which the clock can jump, random numbers come from a
 //! seed, the network can fail, and the commit thread is a task.
@@ -16,6 +15,7 @@ use tokio::task::JoinHandle;
 
 use super::datadir::{DataDirError, LevelMark};
 use super::files::raise_limit;
+pub use crate::clock::{Clock, SystemClock};
 use crate::net::tls::Tls;
 use crate::net::tls::network::SecureNetwork;
 use crate::net::transport::{Network, TcpNetwork};
@@ -24,39 +24,6 @@ use crate::telemetry::audit::Audit;
 use crate::types::ids::NodeId;
 use crate::types::time::{Mono, WallMs};
 use crate::version::median::{Clocks, Median};
-
-/// Tells the time.
-pub trait Clock: Send + Sync + 'static {
-    /// The monotonic clock, which never goes back.
-    fn mono(&self) -> Mono;
-    /// The wall clock, which may jump.
-    fn wall(&self) -> WallMs;
-}
-
-/// The operating system's clocks.
-#[derive(Debug, Clone)]
-pub struct SystemClock {
-    start: tokio::time::Instant,
-}
-
-impl Default for SystemClock {
-    fn default() -> SystemClock {
-        SystemClock { start: tokio::time::Instant::now() }
-    }
-}
-
-impl Clock for SystemClock {
-    fn mono(&self) -> Mono {
-        Mono(u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX))
-    }
-
-    // This is the only place where the wall clock is read.
-    #[allow(clippy::disallowed_methods)]
-    fn wall(&self) -> WallMs {
-        let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-        WallMs(since.map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX)))
-    }
-}
 
 /// A clock whose wall time stays near the median of this node's clock and those of the other nodes.
 pub struct ClusterClock {

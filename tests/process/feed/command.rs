@@ -124,6 +124,6 @@ async fn the_command_outlasts_its_cluster_but_not_a_signal_or_its_reader() {
     // This line does not fit into the pipe, so the cursor must lie before it.
     keys.put("a", vec![0; 1 << 19]).await.expect("a put");
     assert!(watch.line().starts_with("put\ta\t\t\\x00"));
-    let cursor = quoral::cli::output::parse_base64("cursor", &watch.interrupt()).expect("base64");
+    let cursor = quoral_cli::cli::output::parse_base64("cursor", &watch.interrupt()).expect("base64");
     assert_eq!(read(keys.watch().cursor(cursor)).await.expect("the change again").len(), 1);
 }

@@ -71,7 +71,7 @@ fn add_verb(facts: &mut Facts, path: &str, verb: &Command, parent: Option<&Comma
 
 #[test]
 fn verbs_and_options_stay() {
-    let mut command = quoral::cli::command();
+    let mut command = quoral_program::program::command();
     command.build();
     let mut facts = Facts::new();
     add_verb(&mut facts, "quoral", &command, None);

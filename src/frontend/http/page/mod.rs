@@ -31,7 +31,7 @@ use super::query::Query;
 use crate::api::page::PageHandler;
 use crate::api::top::ClusterTop;
 use crate::api::{ClusterHandler, ExplainRequest, ReplicaView};
-use crate::frontend::top;
+use crate::report::top;
 use crate::security::login::{Caller, Identity};
 use crate::telemetry::history::ClusterHistory;
 use crate::types::key::Key;

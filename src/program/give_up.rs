@@ -29,14 +29,14 @@ use clap::Args;
 use serde_json::{Map, Value};
 
 use self::ranges::LostPart;
-use super::explain::key_text;
-use super::global::Global;
 use super::inspect::offline::{Offline, storage_error};
 use super::inspect::record::hex;
-use super::output::{self, CliError, CliResult, Exit, note};
 use crate::antientropy::forest::Forest;
 use crate::cli::columns;
-use crate::node::host::env::{Clock as _, SystemClock};
+use crate::cli::explain::key_text;
+use crate::cli::global::Global;
+use crate::cli::output::{self, CliError, CliResult, Exit, note};
+use crate::clock::{Clock as _, SystemClock};
 use crate::replica::lost::{all_records, scan_around};
 use crate::replica::quarantine::{self, Quarantine, QuarantineEntry};
 use crate::replica::stored::{self, Damage, LoadError, Slot};

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use serde_json::json;
 
-use super::global::Global;
-use super::output::{self, CliError, CliResult, Exit};
+use crate::cli::global::Global;
+use crate::cli::output::{self, CliError, CliResult, Exit};
 use crate::node::config::{Checked, ConfigError};
 use crate::node::lifecycle::security::check_files;
 use crate::text::escape::printable;

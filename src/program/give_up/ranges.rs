@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use crate::antientropy::forest::Forest;
-use crate::cli::inspect::offline::Offline;
+use crate::clock::{Clock as _, SystemClock};
 use crate::feed::entry::{Entry, Gap};
-use crate::node::host::env::{Clock as _, SystemClock};
+use crate::program::inspect::offline::Offline;
 use crate::replica::{journal, lost};
 use crate::ring::preflist::replicas;
 use crate::storage::upkeep::LostRange;

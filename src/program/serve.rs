@@ -19,9 +19,9 @@ use tokio::sync::oneshot;
 use tracing_subscriber::filter::Targets;
 
 use self::logger::Logger;
-use super::global::Global;
-use super::output::{CliError, CliResult, Exit};
-use super::signals::closed_terminal;
+use crate::cli::global::Global;
+use crate::cli::output::{CliError, CliResult, Exit};
+use crate::cli::signals::closed_terminal;
 use crate::node::config::Checked;
 use crate::node::host::owner::{act_as_caller, act_as_owner_of};
 use crate::node::lifecycle;
@@ -57,7 +57,7 @@ impl ServeArgs {
         let log =
             Logger::install(config.log.format, levels).map_err(|error| CliError::io("the log", &error))?;
         if let Some(warning) = warning {
-            tracing::warn!("{warning}");
+            tracing::warn!(target: "quoral::cli::serve", "{warning}");
         }
         // The user of the process must be changed before any thread that writes files starts, because a
         // thread inherits its user.
@@ -71,7 +71,7 @@ impl ServeArgs {
                 stop_signal(parent, log.clone()).map_err(|error| CliError::io("signals", &error))?;
             lifecycle::run(config, shutdown).await.map_err(|error| match error {
                 StartError::Restart => {
-                    tracing::warn!("{error}");
+                    tracing::warn!(target: "quoral::cli::serve", "{error}");
                     log.finish(None);
                     CliError::io("starting again", &execute_again())
                 }
@@ -139,17 +139,17 @@ fn stop_signal(
             }
         };
         tokio::select! {
-            _ = terminate.recv() => tracing::info!("SIGTERM: stopping"),
-            _ = interrupt.recv() => tracing::info!("SIGINT: stopping"),
-            () = closed_terminal => tracing::info!("SIGHUP, and the terminal is closed: stopping"),
-            () = parent_gone => tracing::info!("the process that started this node has ended: stopping"),
+            _ = terminate.recv() => tracing::info!(target: "quoral::cli::serve", "SIGTERM: stopping"),
+            _ = interrupt.recv() => tracing::info!(target: "quoral::cli::serve", "SIGINT: stopping"),
+            () = closed_terminal => tracing::info!(target: "quoral::cli::serve", "SIGHUP, and the terminal is closed: stopping"),
+            () = parent_gone => tracing::info!(target: "quoral::cli::serve", "the process that started this node has ended: stopping"),
         }
         tokio::spawn(async move {
             tokio::select! {
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
             }
-            tracing::warn!("a second signal: stopping at once");
+            tracing::warn!(target: "quoral::cli::serve", "a second signal: stopping at once");
             log.finish(None);
             std::process::exit(1);
         });

@@ -39,10 +39,10 @@ use clap::{Args, Subcommand};
 
 use self::offline::Offline;
 use self::source::{KeyArgs, Where, blocking};
-use super::explain::{self, key_text};
-use super::global::Global;
-use super::output::{self, CliError, CliResult, Exit};
-use crate::node::host::env::{Clock as _, SystemClock};
+use crate::cli::explain::{self, key_text};
+use crate::cli::global::Global;
+use crate::cli::output::{self, CliError, CliResult, Exit};
+use crate::clock::{Clock as _, SystemClock};
 use crate::proto;
 
 /// Look into the cluster, or into the data directory of a stopped node.

@@ -32,10 +32,10 @@ use tokio::time::Instant;
 
 use self::secrets::Secrets;
 use self::site::{Site, SiteNode};
-use super::columns;
-use super::global::{Global, whole};
-use super::output::{self, CliError, CliResult, Exit};
-use super::signals::Signals;
+use crate::cli::columns;
+use crate::cli::global::{Global, whole};
+use crate::cli::output::{self, CliError, CliResult, Exit};
+use crate::cli::signals::Signals;
 use crate::net::transport::{Network, TcpNetwork};
 use crate::node::lifecycle::readiness::REFILLING;
 use crate::node::peers::hello::{HAS_LEFT, IS_NO_MEMBER, WAS_REMOVED};

@@ -1,0 +1,36 @@
+//! Only this file reads the clocks of the operating system, so that the simulator can replace them.
+
+use crate::types::time::{Mono, WallMs};
+
+/// Tells the time.
+pub trait Clock: Send + Sync + 'static {
+    /// The monotonic clock, which never goes back.
+    fn mono(&self) -> Mono;
+    /// The wall clock, which may jump.
+    fn wall(&self) -> WallMs;
+}
+
+/// The operating system's clocks.
+#[derive(Debug, Clone)]
+pub struct SystemClock {
+    start: tokio::time::Instant,
+}
+
+impl Default for SystemClock {
+    fn default() -> SystemClock {
+        SystemClock { start: tokio::time::Instant::now() }
+    }
+}
+
+impl Clock for SystemClock {
+    fn mono(&self) -> Mono {
+        Mono(u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX))
+    }
+
+    // This is the only place where the wall clock is read.
+    #[allow(clippy::disallowed_methods)]
+    fn wall(&self) -> WallMs {
+        let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+        WallMs(since.map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX)))
+    }
+}

@@ -1,0 +1,7 @@
+//! The verbs that talk to a cluster. They don't import the node, so both compile side by side.
+
+#![forbid(unsafe_code)]
+
+use quoral_api::*;
+
+pub mod cli;

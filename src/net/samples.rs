@@ -1,0 +1,30 @@
+//! A port in memory, for the tests of this crate and of the front ends.
+
+use std::io;
+
+use tokio::io::DuplexStream;
+use tokio::sync::mpsc;
+
+use super::connections::BoundedListener;
+use super::transport::{BoxFuture, Connection, Listener};
+use crate::telemetry::process::{Port, ProcessMetrics};
+
+/// A listener that accepts connections which the test makes in memory.
+struct Pipes(mpsc::Receiver<DuplexStream>);
+
+impl Listener for Pipes {
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<Connection>> {
+        Box::pin(async move {
+            match self.0.recv().await {
+                Some(pipe) => Ok(Connection::new(pipe, ([127, 0, 0, 1], 1).into())),
+                None => std::future::pending().await,
+            }
+        })
+    }
+}
+
+/// A port with `limit` places, and a channel to which the test sends new connections.
+pub fn port(limit: usize, metrics: &ProcessMetrics) -> (mpsc::Sender<DuplexStream>, BoundedListener) {
+    let (connect, pipes) = mpsc::channel(64);
+    (connect, BoundedListener::new(Box::new(Pipes(pipes)), Port::Client, limit, metrics))
+}

@@ -1,0 +1,4 @@
+//! The reports that the command line and the page both show, as words and as JSON.
+
+pub mod status;
+pub mod top;
