@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
+use futures_util::future::LocalBoxFuture;
 use quoral_client::KnownCluster;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -122,6 +123,10 @@ impl Global {
     /// Runs a command that has nothing to clean up. At the prompt of `quoral shell`, Ctrl-C ends the command and not
     /// the process.
     pub fn run(&self, verb: impl Future<Output = CliResult>) -> CliResult {
+        self.run_boxed(Box::pin(verb))
+    }
+
+    fn run_boxed(&self, verb: LocalBoxFuture<'_, CliResult>) -> CliResult {
         if self.caller != Caller::Prompt {
             return block_on(verb);
         }
@@ -145,6 +150,11 @@ impl Global {
 
 /// Runs a command that uses the network. One thread runs all its tasks.
 pub fn block_on(verb: impl Future<Output = CliResult>) -> CliResult {
+    block_on_boxed(Box::pin(verb))
+}
+
+/// Without the box, the runtime's code would be compiled once for each verb.
+fn block_on_boxed(verb: LocalBoxFuture<'_, CliResult>) -> CliResult {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

@@ -69,7 +69,7 @@ impl ServeArgs {
         let ended = runtime.block_on(async {
             let shutdown =
                 stop_signal(parent, log.clone()).map_err(|error| CliError::io("signals", &error))?;
-            lifecycle::run(config, shutdown).await.map_err(|error| match error {
+            lifecycle::run(config, Box::pin(shutdown)).await.map_err(|error| match error {
                 StartError::Restart => {
                     tracing::warn!(target: "quoral::cli::serve", "{error}");
                     log.finish(None);

@@ -19,6 +19,7 @@ use super::schedule::Repairs;
 use crate::antientropy::exchange::SETTLE;
 use crate::antientropy::progress::{NodeRepair, Progress, Purpose};
 use crate::antientropy::shared::{Selection, SharedTree, shared_trees};
+use crate::node::host::tasks::spawn_boxed;
 use crate::rpc::messages::status::RunRepair;
 use crate::rpc::messages::{PeerRefusal, Reason};
 use crate::types::ids::NodeId;
@@ -84,7 +85,7 @@ impl Runs {
         drop(runs);
         let begun = progress.borrow().report(me);
         let runs = self.clone();
-        tokio::spawn(async move { runs.run(id, selection, &progress).await });
+        spawn_boxed(async move { runs.run(id, selection, &progress).await });
         Ok(begun)
     }
 

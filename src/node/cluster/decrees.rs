@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 
 use super::maps::Maps;
 use crate::machine::Machine;
+use crate::node::host::tasks::spawn_boxed;
 use crate::node::peers::links::Links;
 use crate::ring::decree::{Acceptor, Answer, Ballot, Effect, Event, Gate, Proposer, Reply, gate};
 use crate::ring::keyspaces::{Edit, Next};
@@ -374,7 +375,7 @@ impl Maps {
         let maps = self.clone();
         let links = links.clone();
         let events = events.clone();
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             let reply = if to == maps.me {
                 maps.vote(version, ballot, value).await.ok()
             } else {

@@ -5,6 +5,7 @@
 use std::sync::{Arc, Mutex};
 
 use crate::node::host::env::Clock;
+use crate::node::host::tasks::spawn_boxed;
 use crate::node::store::Committer;
 use crate::node::store::job::{Done, Job, Vote, place_cause};
 use crate::node::store::shown::Shown;
@@ -95,7 +96,7 @@ impl Acceptor {
             return show(found, done);
         }
         let acceptor = self.clone();
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             let Acceptor { committer, promises, .. } = &*acceptor;
             if promised == Promised::AfterCommit
                 && let Err(cause) = committer.secure_promises(promises).await

@@ -12,6 +12,7 @@ use super::queues::{Message, Opened, Waiter};
 use crate::machine::Machine as _;
 use crate::node::hinted::Hints;
 use crate::node::host::inbox::{Inbox, InboxSender};
+use crate::node::host::tasks::spawn_boxed;
 use crate::node::host::trace::Trace;
 use crate::node::peers::refusals::Refusals;
 use crate::node::store::writer::lock;
@@ -158,7 +159,7 @@ impl KeyTask {
             Message::Failed(poll, node, why) => (poll, node, None, why),
             Message::Moved(poll, node) => {
                 let consensus = self.consensus.clone();
-                tokio::spawn(async move { consensus.catch_up(node, TIMEOUT_DEFAULT).await });
+                spawn_boxed(async move { consensus.catch_up(node, TIMEOUT_DEFAULT).await });
                 (
                     poll,
                     node,

@@ -16,6 +16,7 @@ use crate::canary::{self, Canary};
 use crate::hinted::delivery::{Answer, Delivery, Effect, Event, Loaded};
 use crate::hinted::queue::{self, Hint};
 use crate::machine::Machine;
+use crate::node::host::tasks::spawn_boxed;
 use crate::node::peers::links::{Contact, Links};
 use crate::ring::layout::ClusterMap;
 use crate::rpc::link::NoAnswer;
@@ -236,7 +237,7 @@ impl Runner {
         let hints = self.hints.clone();
         let target = self.target;
         let in_replacement = self.in_replacement.clone();
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             hints.hand_on_some(target, vec![hint]).await;
             in_replacement.lock().unwrap_or_else(PoisonError::into_inner).remove(&seq);
         });

@@ -6,12 +6,13 @@
 //! [`ClusterClock`] is the clock that a running node uses. `src/version/median.rs` describes how it follows
 //! the clocks of the other nodes.
 
+use std::any::Any;
 use std::cell::Cell;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinError, JoinHandle};
 
 use super::datadir::{DataDirError, LevelMark};
 use super::files::raise_limit;
@@ -107,7 +108,15 @@ impl CommitMode {
 
 /// Runs work of a background job on another thread, which has a lower priority. So when the processors are busy, the
 /// requests of clients come first.
-pub fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+pub async fn in_background<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, JoinError> {
+    let result = spawn_lowered(Box::new(|| Box::new(work()))).await?;
+    Ok(*result.downcast().expect("the box has what `work` has returned"))
+}
+
+/// The types are erased, so that the runtime's code for a task is compiled once and not for each job.
+fn spawn_lowered(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> JoinHandle<Box<dyn Any + Send>> {
     /// Such a thread gets a third of the time that another one gets. It must not starve, because it holds locks at times.
     const NICENESS: i32 = 5;
     thread_local! {

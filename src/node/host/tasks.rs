@@ -114,6 +114,13 @@ impl Tasks {
     }
 }
 
+/// Starts a task that ends by itself. `tokio::spawn` saves an allocation, but compiles the runtime's code for a task again at
+/// each call. So only the path of puts and gets uses that.
+pub fn spawn_boxed(task: impl Future<Output = ()> + Send + 'static) {
+    let task: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(task);
+    tokio::spawn(task);
+}
+
 fn note(first: &First, task: String, result: Result<(), Box<dyn Any + Send>>) {
     let panic =
         result.err().map(|panic| match (panic.downcast_ref::<&str>(), panic.downcast_ref::<String>()) {

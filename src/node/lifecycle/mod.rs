@@ -42,7 +42,6 @@ pub mod report;
 pub mod security;
 pub mod servers;
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,6 +53,7 @@ use super::host::datadir::{self, DataDir, DataDirError};
 use super::host::env::Env;
 use super::peers::hello::IS_OLDER_COPY;
 use super::store::{compactor, flusher};
+use crate::net::transport::BoxFuture;
 use crate::node::config::Config;
 use crate::node::host::files;
 use crate::replica::mint::stored_number;
@@ -269,22 +269,22 @@ async fn start(prepared: Prepared) -> Result<Running, StartError> {
 }
 
 /// Runs a node until the future `shutdown` ends, or until the node must stop by itself.
-pub async fn run(config: Config, shutdown: impl Future<Output = ()> + Send) -> Result<(), StartError> {
-    let env = security::surroundings(&config)?;
-    let result = tokio::select! {
-        result = Box::pin(run_in(config, &env, shutdown)) => result,
-        error = security::tend(env.clone()) => Err(error),
-    };
-    env.audit.flush();
-    result
+///
+/// An `async fn` is compiled in the crate that awaits it. The box keeps the node's code in this crate, which is optimized.
+#[inline(never)]
+pub fn run(config: Config, shutdown: BoxFuture<'static, ()>) -> BoxFuture<'static, Result<(), StartError>> {
+    Box::pin(async move {
+        let env = security::surroundings(&config)?;
+        let result = tokio::select! {
+            result = Box::pin(run_in(config, &env, shutdown)) => result,
+            error = security::tend(env.clone()) => Err(error),
+        };
+        env.audit.flush();
+        result
+    })
 }
 
-async fn run_in(
-    config: Config,
-    env: &Env,
-    shutdown: impl Future<Output = ()> + Send,
-) -> Result<(), StartError> {
-    let mut shutdown = std::pin::pin!(shutdown);
+async fn run_in(config: Config, env: &Env, mut shutdown: BoxFuture<'static, ()>) -> Result<(), StartError> {
     let prepared = tokio::select! {
         prepared = prepare(config, env) => prepared?,
         () = &mut shutdown => return Ok(()),

@@ -18,6 +18,7 @@ use crate::node::admission::Admission;
 use crate::node::config::RepairConfig;
 use crate::node::consensus::Consensus;
 use crate::node::host::env::{Clock, CommitMode};
+use crate::node::host::tasks::spawn_boxed;
 use crate::node::peers::links::Links;
 use crate::node::store::Committer;
 use crate::node::store::job::Restored;
@@ -400,7 +401,7 @@ impl ScrubParts {
                         let question = Fetch::new(key, FetchReason::Heal);
                         let answer = self.links.ask(node, question, ANSWER_WITHIN);
                         let send = send.clone();
-                        tokio::spawn(async move {
+                        spawn_boxed(async move {
                             let record = answer.await.ok().and_then(record_of);
                             let _ = send.send((node, record));
                         });

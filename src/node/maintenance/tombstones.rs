@@ -22,6 +22,7 @@ use crate::machine::Machine as _;
 use crate::node::admission::Admission;
 use crate::node::consensus::Consensus;
 use crate::node::host::env::{Clock, CommitMode};
+use crate::node::host::tasks::spawn_boxed;
 use crate::node::peers::links::Links;
 use crate::node::store::Committer;
 use crate::replica::places::Condition;
@@ -407,7 +408,7 @@ impl Reaper {
                         let parts = self.parts.clone();
                         let batch = batch.clone();
                         let send = send.clone();
-                        tokio::spawn(async move {
+                        spawn_boxed(async move {
                             let event = carry_out(&parts, &batch, owners, effect).await;
                             let _ = send.send(event);
                         });

@@ -14,6 +14,7 @@ use tokio::sync::Semaphore;
 use crate::node::admission::Admission;
 use crate::node::cluster::ownership::check_tree;
 use crate::node::host::env::CommitMode;
+use crate::node::host::tasks::spawn_boxed;
 use crate::node::peers::links::Links;
 use crate::node::store::Committer;
 use crate::replica::places::Condition;
@@ -64,7 +65,7 @@ impl Source {
             return reply.refuse(PeerRefusal::new(Reason::Refilling, REFILLING));
         }
         let source = self.clone();
-        tokio::spawn(async move { reply.finish(source.read(question).await) });
+        spawn_boxed(async move { reply.finish(source.read(question).await) });
     }
 
     /// Answers a question for a page of a lost range.
@@ -78,7 +79,7 @@ impl Source {
             return reply.refuse(PeerRefusal::bad_request("owners: a salvage must name them"));
         };
         let source = self.clone();
-        tokio::spawn(async move { reply.finish(source.read_salvage(owners, question).await) });
+        spawn_boxed(async move { reply.finish(source.read_salvage(owners, question).await) });
     }
 
     async fn read_salvage(

@@ -12,6 +12,7 @@ use super::Coordinator;
 use crate::machine::Machine;
 use crate::node::host::env::Clock;
 use crate::node::host::inbox::{Inbox, InboxSender, inbox};
+use crate::node::host::tasks::spawn_boxed;
 use crate::node::host::trace::Trace;
 use crate::node::peers::refusals::Refusals;
 use crate::node::store::Committer;
@@ -289,7 +290,7 @@ impl<R: Reading> ReadTask<R> {
         let fail = self.own_failure();
         let trace = self.trace.clone();
         let clock = self.coordinator.clock.clone();
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             let read = committer.read_disk(within, move |committer, storage| {
                 trace.with(|timeline| timeline.reached_disk(clock.mono()));
                 read_own(&*reading, committer, storage)

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::peers::Peers;
 use super::replica::{refusal_of, tree_of};
 use crate::node::cluster::ownership::Role;
+use crate::node::host::tasks::spawn_boxed;
 use crate::ring::route::Route;
 use crate::rpc::messages::cas::{AskAcceptor, Fence, Propose};
 use crate::rpc::messages::{PeerRefusal, Reply};
@@ -69,6 +70,6 @@ impl Peers {
 
     pub(super) fn fence(&self, Fence(number): Fence, reply: Reply<Fence>) {
         let acceptor = self.coordinator.consensus.acceptor.clone();
-        tokio::spawn(async move { reply.finish(acceptor.fence(number).await.map_err(refusal_of)) });
+        spawn_boxed(async move { reply.finish(acceptor.fence(number).await.map_err(refusal_of)) });
     }
 }

@@ -10,6 +10,7 @@ use crate::api::guard::{AsAdmin, AsBackup, Guard};
 use crate::api::valid::Valid;
 use crate::api::{FeedHandler, Watching};
 use crate::net::transport::BoxFuture;
+use crate::node::host::tasks::spawn_boxed;
 use crate::node::requests::feed::watch::Watch;
 use crate::ring::modes::check_level;
 use crate::rpc::messages::feed::{BackupMarks, FetchListed, ListJournal};
@@ -105,7 +106,7 @@ impl FeedHandler for NodeService {
 impl Peers {
     pub(super) fn list_journal(&self, question: ListJournal, reply: Reply<ListJournal>) {
         let node = self.coordinator.clone();
-        tokio::spawn(async move { reply.finish(node.list_journal(question).await.map_err(refusal_of)) });
+        spawn_boxed(async move { reply.finish(node.list_journal(question).await.map_err(refusal_of)) });
     }
 
     pub(super) fn fetch_listed(&self, from: &Sender, question: FetchListed, reply: Reply<FetchListed>) {
@@ -113,13 +114,13 @@ impl Peers {
             return self.refuse(reply, PeerRefusal::bad_request("epoch: is missing"));
         };
         let node = self.coordinator.clone();
-        tokio::spawn(
+        spawn_boxed(
             async move { reply.finish(node.fetch_listed(owners, question).await.map_err(refusal_of)) },
         );
     }
 
     pub(super) fn merge_backups(&self, marks: BackupMarks, reply: Reply<BackupMarks>) {
         let standing = self.standing.clone();
-        tokio::spawn(async move { reply.finish(standing.backups.merge(marks).await.map_err(refusal_of)) });
+        spawn_boxed(async move { reply.finish(standing.backups.merge(marks).await.map_err(refusal_of)) });
     }
 }

@@ -27,6 +27,7 @@ use crate::hinted::kept::KeptHints;
 use crate::net::transport::BoxFuture;
 use crate::node::admission::Serving;
 use crate::node::cluster::decrees::{ChangeError, EditFailure, decided_but};
+use crate::node::host::tasks::spawn_boxed;
 use crate::node::peers::links::Contact;
 use crate::replica::fetch;
 use crate::ring::keyspaces::{Edit, KeyspaceChange};
@@ -472,7 +473,7 @@ impl ClusterHandler for NodeService {
             map,
             question: RunRepair { run: self.env.random(), selection },
         };
-        tokio::spawn(repair.run(send));
+        spawn_boxed(repair.run(send));
         Ok(receive)
     }
 

@@ -29,6 +29,7 @@ use crate::node::antientropy::runs::Runs;
 use crate::node::cluster::decrees::EditFailure;
 use crate::node::cluster::maps::Maps;
 use crate::node::cluster::ownership::{Ownership, Role};
+use crate::node::host::tasks::spawn_boxed;
 use crate::node::peers::hello::{Handshakes, OTHER_FOUNDING};
 use crate::node::rebalance::source::Source;
 use crate::node::requests::Coordinator;
@@ -128,7 +129,7 @@ impl Peers {
         let trees = self.replica.trees.clone();
         let map = self.maps.current();
         let mode = self.replica.links.mode();
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             let committer = trees.committer.clone();
             let answer = mode.run_apart(move || answer(&trees, &map, &question)).await;
             let is_synced = match committer.any_unsynced_group() {
@@ -252,7 +253,7 @@ impl Peers {
         let request = Permitted::by_peer(request, forward.keyspace);
         let coordinator = self.coordinator.clone();
         let node = from.node;
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             let tracked =
                 coordinator.track_forwarded(node, request.touch().verb, forward.keyspace, &request.key);
             let done = match coordinator.admission.admit_write(&request) {

@@ -14,6 +14,7 @@ use crate::node::admission::Admission;
 use crate::node::antientropy::own::OwnTrees;
 use crate::node::cluster::ownership::{Role, check_layout, check_tree};
 use crate::node::hinted::Hints;
+use crate::node::host::tasks::spawn_boxed;
 use crate::node::maintenance::tombstones::held;
 use crate::node::peers::links::Links;
 use crate::node::rebalance::copies::copies;
@@ -181,7 +182,7 @@ impl Replica {
         }
         let replica = self.clone();
         let from = *from;
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             let within = from.patience().map_or(TIMEOUT_DEFAULT, |left| left.min(TIMEOUT_DEFAULT));
             let read = replica.committer.read_disk(within, move |_, storage| {
                 has_room_for(storage, &key.storage_key, &record, bytes).then_some((key, record))
@@ -289,7 +290,7 @@ impl Replica {
         }
         let replica = self.clone();
         let from = *from;
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             let within = from.patience().unwrap_or(TIMEOUT_MAX);
             let reader = replica.clone();
             match replica.committer.read_disk(within, move |_, storage| read(&reader, &from, storage)).await {
@@ -484,7 +485,7 @@ impl Replica {
             return reply.refuse(refusal);
         }
         let committer = self.committer.clone();
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             let held = held(&committer, question.0.records).await;
             reply.finish(held.map_err(refusal_of));
         });
@@ -498,7 +499,7 @@ impl Replica {
         let committer = self.committer.clone();
         let tree = question.0.tree;
         let condition = from.owners.map(|owners| Condition::MayPurge(tree, owners.last_added));
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             reply.finish(committer.purge(question.0.records, condition).await.map_err(refusal_of));
         });
     }
