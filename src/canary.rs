@@ -11,7 +11,7 @@
 //! 2. In a release build without that cfg nothing can switch a canary on: there is no option and no variable
 //!    for it.
 
-/// A bug that can be switched on. Numbers like F18 refer to the table of known failures in `docs/testing.md`.
+/// A bug that can be switched on. Numbers like F18 refer to the table of known failures in `tests/README.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Canary {

@@ -1,1 +1,1 @@
-"""The modules of the scripts in bench/. docs/performance.md has the method of each measurement."""
+"""The modules of the scripts in bench/. bench/README.md has the method of each measurement."""

@@ -75,8 +75,8 @@
 //! # Conditional writes
 //!
 //! In a keyspace made by [`NewKeyspace::cas`], a write can depend on what the key holds: see [`Conditional`], [`Keyspace::add`],
-//! [`Keyspace::touch`], [`Keyspace::modify`] and [`Keyspace::lock`]. There "applied once" has no exception. Conditional writes are
-//! sent again after an error, but not because a node is silent.
+//! [`Keyspace::touch`], [`Keyspace::modify`] and [`Keyspace::lock`]. There "applied once" has no exception. A batch with such a
+//! write is sent again after an error, but not because a node is silent.
 //!
 //! # Changes
 //!

@@ -17,29 +17,12 @@
 //! 4. [`cluster`] knows the cluster map and which nodes are alive. [`hinted`] keeps the writes that other
 //!    nodes have missed, and delivers them later.
 //! 5. [`consensus`] decides the versions of keys in `cas` keyspaces.
-//! 6. [`requests`] runs the requests of clients. The background jobs are on the same level: [`antientropy`]
-//!    makes replicas equal, and [`maintenance`] cleans up the disk.
-//! 7. [`service`] is the entrance: everything that clients, operators and other nodes may ask.
-//! 8. [`lifecycle`] makes all these parts from a configuration, starts them, and stops them.
+//! 6. [`antientropy`] makes replicas equal, and [`maintenance`] cleans up the disk.
+//! 7. [`requests`] runs the requests of clients. [`rebalance`] copies records to the nodes that must have them.
+//! 8. [`service`] is the entrance: everything that clients, operators and other nodes may ask.
+//! 9. [`lifecycle`] makes all these parts from a configuration, starts them, and stops them.
 //!
-//! # The way of a put
-//!
-//! 1. `src/node/service/clients.rs` gets a validated request from the frontend, has its rights checked, and asks
-//!    [`admission`] whether there is room for it.
-//! 2. `src/node/requests/write.rs` finds the replicas of the key in the cluster map. If another node must
-//!    coordinate the write, `src/node/requests/forward.rs` sends the request there, and that node runs the
-//!    next steps. If the write has a request id, `src/node/requests/repeat.rs` first finds out whether it was
-//!    carried out before.
-//! 3. `src/node/requests/put_driver.rs` runs the state machine of the put (`src/quorum/put.rs`), which says
-//!    what must happen next.
-//! 4. The coordinator makes the new version. The job goes through `src/node/store/mod.rs` to the commit thread
-//!    (`src/node/store/writer.rs`), which merges the version into the stored record and syncs it.
-//! 5. The version is sent to the other replicas, in an `lww` keyspace while the coordinator still syncs. There `src/node/service/peers.rs` checks that the
-//!    replica owns the key, and `src/node/service/replica.rs` gives the record to the commit thread of that
-//!    node.
-//! 6. The client gets its answer when enough replicas have acknowledged the write. For each home replica that
-//!    has not acknowledged it by the deadline, `src/node/hinted/mod.rs` stores a hint.
-//!    `src/node/hinted/delivery.rs` sends the hint when that replica can be reached again.
+//! `ARCHITECTURE.md` follows a put and a get through these rooms.
 //!
 //! # Rules between the rooms
 //!

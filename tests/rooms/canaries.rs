@@ -20,7 +20,7 @@ pub struct Planted {
 pub fn plant(canary: Canary) -> Option<Planted> {
     let planted = Planted { _alone: SWITCH.write().unwrap_or_else(PoisonError::into_inner) };
     if !canary::plant(Some(canary)) {
-        eprintln!("SKIPPED: this build has no canaries; it needs --cfg quoral_canaries, see docs/testing.md");
+        eprintln!("SKIPPED: this build has no canaries; it needs --cfg quoral_canaries, see tests/README.md");
         return None;
     }
     Some(planted)

@@ -31,7 +31,7 @@ fn finds(canary: Canary, rule: &str, seed: u64) -> Option<String> {
 pub fn has_canaries() -> bool {
     let has = cfg!(any(debug_assertions, quoral_canaries));
     if !has {
-        eprintln!("SKIPPED: this build has no canaries; it needs --cfg quoral_canaries, see docs/testing.md");
+        eprintln!("SKIPPED: this build has no canaries; it needs --cfg quoral_canaries, see tests/README.md");
     }
     has
 }
@@ -105,7 +105,7 @@ fn canaries_are_found() {
     }
 }
 
-/// Each canary is found within 500 seeds. This takes long: see docs/testing.md.
+/// Each canary is found within 500 seeds. This takes long: see tests/README.md.
 #[test]
 #[ignore = "long: it runs hundreds of scenarios"]
 fn canaries_are_found_within_500_seeds() {

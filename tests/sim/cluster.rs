@@ -129,7 +129,7 @@ impl Cluster {
 
     fn begin(setup: Setup, first_map: ClusterMap) -> Cluster {
         let turn = take_turn();
-        assert!(canary::plant(setup.canary), "this build has no canaries: see docs/testing.md");
+        assert!(canary::plant(setup.canary), "this build has no canaries: see tests/README.md");
         let Setup { seed, weather, .. } = setup;
         let mut builder = turmoil::Builder::new();
         builder

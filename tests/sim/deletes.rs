@@ -1,5 +1,5 @@
 //! Scenarios in which deleted and expired data must stay deleted. They repeat known failures of other
-//! databases (`docs/testing.md`), and failures that this one once had.
+//! databases (`tests/README.md`), and failures that this one once had.
 
 use std::cell::Cell;
 use std::rc::Rc;

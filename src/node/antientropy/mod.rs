@@ -17,6 +17,9 @@
 //!   twice. The second node tries again later.
 //! - An exchange gives way to clients: it sends a limited number of bytes per second, and rests after each
 //!   question while clients are served.
+//!
+//! The commit thread keeps the trees (`src/antientropy/forest.rs`). The decisions are in `src/antientropy/pass.rs` and
+//! `src/antientropy/exchange.rs`. A record that arrives is merged like that of any write (`src/replica/apply.rs`).
 
 pub mod answers;
 pub mod exchange;

@@ -17,6 +17,18 @@
 //! Caveat: for a short time after a change, some nodes have the new map and others the old one. Each request
 //! works with one map from its beginning to its end, and two nodes with different layouts refuse each other's
 //! reads and writes.
+//!
+//! # A change of the map
+//!
+//! 1. A new, changed or dropped keyspace changes the newest map (`src/ring/keyspaces.rs`).
+//! 2. `src/node/cluster/decrees.rs` proposes the changed map to all members. `src/ring/decree.rs` is the vote:
+//!    for each version of the map, only one proposal can win. If another one wins, the change is tried again on
+//!    that map.
+//! 3. `src/node/cluster/maps.rs` stores the new map, puts it into effect, and sends it to the other nodes.
+//! 4. `src/node/maintenance/keyspaces.rs` deletes the records of dropped keyspaces.
+//!
+//! The level rises in the same way, when `src/ring/upgrade.rs` finds all nodes ready. Each node then notes in its data directory that
+//! older releases can't read it, before it stores the map.
 
 pub mod backups;
 pub mod decrees;

@@ -5,6 +5,17 @@
 //! - [`driver`] is the task that runs the coordinator's machine for one such key.
 //! - [`acceptor`] is this node's part as a replica.
 //! - [`fence`] raises the low-water marks of several nodes.
+//!
+//! # The way of a conditional write
+//!
+//! 1. `src/node/requests/cas.rs` turns the request into a command. `src/node/consensus/dispatch.rs` brings it to the first home replica.
+//! 2. There `src/node/consensus/driver.rs` runs the state machine `src/quorum/cas/proposer.rs` for the key. It asks for promises, unless
+//!    it has just written the key. `src/node/consensus/acceptor.rs` answers by `src/replica/promises.rs`.
+//! 3. `src/version/cas/draft.rs` runs all commands that wait on the newest version, which gives the next one.
+//! 4. The commit thread of each replica checks its promises and stores the version (`src/node/store/votes.rs`). With a majority, each
+//!    command gets its answer.
+//!
+//! A get goes the usual way. If its replicas don't show votes for one version, it becomes a command too.
 
 pub mod acceptor;
 pub mod dispatch;

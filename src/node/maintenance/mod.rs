@@ -14,6 +14,18 @@
 //!
 //! Caveat: tombstones are not purged, and damaged records are not healed, while a home replica of the key is
 //! away. Both jobs try again later.
+//!
+//! `src/tombstone/mod.rs` has the rules for deleted keys. A damaged record takes this way:
+//!
+//! 1. `src/node/maintenance/scrub.rs` reads all records from time to time, to find damaged ones early.
+//! 2. The commit thread moves a damaged record to the quarantine (`src/node/store/damage.rs`), and marks the key
+//!    as damaged.
+//! 3. The scrub asks the other home replicas for the record, and restores it when all of them have answered
+//!    (`src/replica/heal.rs`).
+//! 4. If no other replica has the record, an operator can give it up (`src/cli/give_up.rs`).
+//!
+//! A damaged block of a table becomes a *lost range*, in which reads fail (`src/storage/upkeep.rs`). `src/node/maintenance/lost.rs` asks the
+//! other replicas for its pages (`src/replica/salvage.rs`), `src/replica/range_heal.rs` decides, and `src/node/store/lost.rs` writes them.
 
 pub mod cas_purge;
 pub mod journals;

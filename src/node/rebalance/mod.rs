@@ -12,6 +12,23 @@
 //! [`own_disk`] says whether this node's disk has room for more partitions.
 //!
 //! [`source`] answers the questions of other nodes for pages.
+//!
+//! # A change of the owners
+//!
+//! 1. `src/ring/transition/wishes.rs` turns what is wanted into a cluster map that names the new owners.
+//! 2. On each node `src/ring/transition/place.rs` decides what its copies need: take records, compare them, or hand
+//!    them on and delete them. `src/node/rebalance/copier.rs` does it.
+//! 3. `src/node/rebalance/stepper.rs` asks all nodes how complete their copies are. `src/ring/transition/steps.rs`
+//!    says which map comes next.
+//!
+//! # A lost disk
+//!
+//! 1. A node that has lost its disk gets all its records back from the other replicas. Until then it does not
+//!    answer reads (`src/replica/refill.rs`).
+//! 2. `src/node/rebalance/receiver.rs` asks other nodes for the records of each tree, page by page.
+//!    `src/rebalance/transfers.rs` decides which tree comes next, and from which node. `src/rebalance/pace.rs`
+//!    gives way to clients. On the other node `src/node/rebalance/source.rs` answers.
+//! 3. The commit thread merges a page and syncs once for all its records (`src/node/store/page.rs`).
 
 pub mod copier;
 pub mod copies;

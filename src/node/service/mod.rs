@@ -19,6 +19,27 @@
 //!   as such, so the answer may have gaps.
 //! - A write that another node has forwarded counts like the write of a client. So it can be refused because
 //!   of too much load on this node.
+//!
+//! # The way of a login
+//!
+//! 1. `src/net/tls/mod.rs` makes the TLS handshake, in a task for this connection, and notes which certificate the caller has shown.
+//! 2. `src/frontend/grpc/login.rs` adds the token of each call, and refuses strangers before their messages are read.
+//! 3. `src/api/guard.rs` asks `src/security/login.rs` about each request, by the users in the current cluster map (`src/ring/access.rs`).
+//!    The coordinator takes only requests that have passed it.
+//! 4. A change of users is a change of the cluster map (`src/security/users.rs`, `src/node/service/users.rs`).
+//!
+//! # The built-in page
+//!
+//! 1. `src/frontend/http/page/assets` has plain JavaScript modules, which are part of the binary. `main.js` asks for one JSON.
+//! 2. `src/frontend/http/page/snapshot.rs` gathers it from all nodes, once for all viewers. The verdict comes from `src/frontend/status`,
+//!    as that of `quoral status` does.
+//! 3. Each node records its own last hour (`src/telemetry/history.rs`), and the showing node adds them up.
+//!
+//! # Busy keys and slow requests
+//!
+//! 1. While a request runs, the drivers note what it waits for (`src/node/host/trace.rs`). The state machines know nothing of that.
+//! 2. `src/node/requests/tracked.rs` counts it when it ends: in the metrics, and in `src/telemetry/top/recorder.rs`.
+//! 3. For `quoral top`, `src/node/service/top.rs` merges the reports of all nodes. `src/api/guard.rs` hides the keys that the caller may not read.
 
 pub mod cas;
 mod changes;

@@ -11,6 +11,9 @@
 //! 3. In a simulation each read runs at once, and no thread is used.
 //!
 //! A read must not hold a lock while it uses the storage, and must not start a task.
+//!
+//! Caveat: three things can still make an async thread wait for the disk: the question how much space is free, a put that ends while
+//! its own write waits for room in the commit log, and the list of damaged records while one is healed.
 
 use std::time::Duration;
 

@@ -26,6 +26,8 @@
 //! Invariants:
 //! 1. What was synced is found again, or the segment is refused.
 //! 2. A record is found only if all records before it are.
+//!
+//! Caveat: if the file `synced` is lost together with the last segment, or with its end, a start can't notice that.
 
 use std::fs::File;
 use std::hash::{BuildHasher as _, RandomState};

@@ -21,6 +21,13 @@
 //! damaged files.
 //!
 //! Caveat: only one thread merges at a time.
+//!
+//! Why `fjall` 3.1.13 as a whole is not used:
+//!
+//! - After one damaged block it merges its tables no more, and still takes new ones without an error. With about 300 of them the
+//!   database can't be opened.
+//! - It has no call that checks all its files.
+//! - After a full disk it merges no tables until it is opened again.
 
 mod blobs;
 mod compaction;

@@ -6,6 +6,9 @@
 //! 2. After a change or a sync has failed, all later ones fail until the next start, because the state of the
 //!    database is not known. Reads still work.
 //! 3. A panic in `sled` becomes an error.
+//!
+//! A start on a full disk writes its snapshot into memory (`open_on_full_disk`). A file that is kept only to be deleted at a start
+//! would be simpler, but a program that keeps writing takes that space first.
 
 use std::cell::Cell;
 use std::fs::{self, File};

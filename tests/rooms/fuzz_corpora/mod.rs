@@ -2,7 +2,7 @@
 //! encoders made.
 //!
 //! This runs the same functions as the fuzz targets (`fuzz/src/targets`). So after a change of a format,
-//! the tests fail for seeds that no longer have this format. How to fuzz is described in `docs/testing.md`.
+//! the tests fail for seeds that no longer have this format. How to fuzz is described in `fuzz/README.md`.
 //!
 //! `QUORAL_WRITE_SEEDS=1 cargo test --test rooms fuzz_corpora` writes the seeds into the corpora.
 

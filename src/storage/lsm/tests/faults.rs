@@ -8,6 +8,9 @@
 //! files that an honest crash before the acknowledgement leaves:
 //! 1. The write or the sync of the last group of batches is lost, and the power is cut before anything else in the log is synced.
 //! 2. The new manifest of a drop is lost, and no later one replaces it. The dropped keys are back.
+//!
+//! As a canary, the syncs of each kind of file and folder are left out in turn, and the test must fail. The model never tears a write that
+//! lies within one sector of 512 bytes. Of a table it sees only the syncs and the removal, because the crate `lsm-tree` writes it.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

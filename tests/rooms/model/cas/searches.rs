@@ -1,4 +1,4 @@
-//! The searches with all rules. None finds a wrong answer. docs/cas-model.md lists their sizes.
+//! The searches with all rules. None finds a wrong answer.
 
 use super::cluster::explore;
 use super::setup::Fault::{ForgottenPromises, LostDisk, Restart};
