@@ -1,4 +1,4 @@
-// This program puts a value into Quoral and gets it back. docs/go.md explains it.
+// This program puts a value into Quoral and gets it back. docs/clients.md explains it.
 //
 //	go run . 127.0.0.1:7400 127.0.0.1:7410 127.0.0.1:7420
 package main

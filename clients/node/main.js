@@ -1,4 +1,4 @@
-// This program puts a value into Quoral and gets it back. docs/node.md explains it.
+// This program puts a value into Quoral and gets it back. docs/clients.md explains it.
 //
 //     node main.js 127.0.0.1:7400 127.0.0.1:7410 127.0.0.1:7420
 import { randomBytes } from 'node:crypto';

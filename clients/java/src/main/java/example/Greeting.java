@@ -13,7 +13,7 @@ import quoral.v1.PutResponse;
 import quoral.v1.Sibling;
 
 /**
- * Puts a value into Quoral and gets it back. docs/java.md explains it.
+ * Puts a value into Quoral and gets it back. docs/clients.md explains it.
  *
  * <pre>mvn compile exec:java -Dexec.args="127.0.0.1:7400 127.0.0.1:7410 127.0.0.1:7420"</pre>
  */
