@@ -17,7 +17,11 @@
 //! the difference.
 //!
 //! Caveats:
-//! - Records of the last seconds are left out, because the writes themselves will probably bring them.
+//! - Records of the last 5 seconds are left out, because the writes themselves will probably bring them. So `quoral repair`
+//!   waits until earlier writes are old enough. A stamp that is more than `clock.max_skew_ms` ahead does not count as new,
+//!   because it comes from a wrong clock and does not tell when the record was written.
+//! - While a tree is written to all the time, its roots are never equal. Two complete exchanges in a row then prove that it
+//!   was equal before the first of them, so the proof is one interval older.
 //! - After a crash some parts of the trees are rebuilt. A tree can't be compared until it is complete again.
 //!
 //! Sources: Dynamo compares Merkle trees (DeCandia et al. 2007, section 4.7). Riak's active anti-entropy

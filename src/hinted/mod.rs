@@ -7,12 +7,16 @@
 //! ([`delivery`]). If the target has left the cluster, its hints go to the current home replicas of their
 //! keys ([`heirs`]). [`progress`] measures how fast hints are delivered.
 //!
+//! A replica that answers nothing at all gets a hint when the write has lasted for `HINT_SILENT_AFTER`, even if its
+//! connection is still open.
+//!
 //! A *fallback* is a node that takes a write in place of a home replica, if the client allowed that
 //! (`sloppy`). The hint is then the only copy of the write on that node, and reads can find it by its key.
 //!
 //! Caveats:
 //! - Some writes get no hint, because there are limits: a time, bytes for each target, bytes for all, and a
 //!   share of the disk. A hint is also lost if its disk is lost. Anti-entropy then makes the replicas equal.
+//!   At a limit the write itself goes on, unless it is sloppy and the hint would be its only copy.
 //! - Anti-entropy can't help if no home replica has the write, but only fallbacks. Such a write is lost if the
 //!   hint can't be delivered any more (see the last point).
 //! - Each write has a hint of its own, even if a key is written many times. Records merge in any order, so a

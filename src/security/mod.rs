@@ -11,6 +11,7 @@
 //!
 //! Caveats:
 //! - A node that is cut off goes by the last map that it has, so it accepts a token that was revoked since.
+//!   To a token that it does not know, it answers `UNAVAILABLE`, as does a node that starts, so that the client asks another one.
 //! - A node that has been taken over has the cluster key. Nothing here protects against it.
 
 pub mod login;

@@ -1,7 +1,7 @@
 //! Tokens: `qrl_`, an id of 8 hex digits, `_`, and 256 random bits as 64 hex digits.
 //!
 //! Scanners for leaked secrets can find the prefix. The id lets an operator see which token a program has, in order to revoke
-//! it. The cluster stores only the hash of the whole text.
+//! it. The cluster stores only the hash of the whole text. A fast hash is enough, because a token is random.
 
 use std::fmt::{self, Write as _};
 

@@ -13,6 +13,7 @@
 //! - Nodes that examples start in the background stop when the test ends, however it ends.
 //! - `quoral bench` measures for one second.
 
+mod configuration;
 mod examples;
 
 use std::fs::File;

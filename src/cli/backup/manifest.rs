@@ -1,4 +1,4 @@
-//! The manifest of one backup. The names of these fields are a stored format, which docs/backups.md describes.
+//! The manifest of one backup. The names of these fields are a stored format, which `src/cli/backup/mod.rs` describes.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

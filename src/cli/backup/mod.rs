@@ -16,6 +16,23 @@
 //! 14. `cas` values get new ballots (`src/version/restored.rs`).
 //!
 //! Hashes find damage, but no forgery: whoever can write the files can make a backup with any content.
+//!
+//! # When a new chain begins
+//!
+//! A backup is a new scan when the pieces are as large as the old scan and over 1 MiB, after 10 000 pieces, after a gap in the feed, when
+//! a file is missing, or when the feed makes no progress for a minute. A stopped scan without a feed keeps its mark, so it begins anew
+//! after a pause of two hours.
+//!
+//! # The format
+//!
+//! This is format 1, and `tests/process/backup/format-1` is its fixture.
+//!
+//! - `manifests/NUMBER-ENDED-HASH.json` is one backup (`manifest.rs`). If it is lost, the backup looks like one that was stopped, and a
+//!   restore takes the one before. So a restore always prints its marks.
+//! - `chains/NUMBER-BEGAN-RANDOM-KEYSPACE/NUMBER-HASH.zst` is a file of a chain, usually of up to 5 MiB. Its first line has `format`, the
+//!   file before it and the cursor behind it. `segment.rs` describes the events that follow. An empty record is a delete.
+//!
+//! `HASH` is the first 128 bits of the file's BLAKE3, and times are milliseconds since 1970.
 
 mod chain;
 mod cluster;
