@@ -2825,7 +2825,7 @@ pub mod cluster_client {
             req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Cluster", "Workers"));
             self.inner.unary(req, path, codec).await
         }
-        /// The busiest keys and the slowest requests of all nodes (see docs/top.md).
+        /// The busiest keys and the slowest requests of all nodes (see docs/monitoring.md).
         pub async fn top(
             &mut self,
             request: impl tonic::IntoRequest<super::TopRequest>,
@@ -3003,7 +3003,7 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::WorkersRequest>,
         ) -> std::result::Result<tonic::Response<super::WorkersResponse>, tonic::Status>;
-        /// The busiest keys and the slowest requests of all nodes (see docs/top.md).
+        /// The busiest keys and the slowest requests of all nodes (see docs/monitoring.md).
         async fn top(
             &self,
             request: tonic::Request<super::TopRequest>,

@@ -168,7 +168,7 @@ class ClusterServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Top(self, request, context):
-        """The busiest keys and the slowest requests of all nodes (see docs/top.md).
+        """The busiest keys and the slowest requests of all nodes (see docs/monitoring.md).
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
