@@ -14,6 +14,8 @@ use reader::paths;
 
 #[path = "tidy/circles.rs"]
 mod circles;
+#[path = "tidy/manual.rs"]
+mod manual;
 #[path = "tidy/reader.rs"]
 mod reader;
 
@@ -380,12 +382,13 @@ fn all_code() -> String {
 fn docs_name_what_exists() {
     let mut docs: Vec<String> = ROOT_DOCS.iter().map(ToString::to_string).collect();
     docs.extend(files("docs", ".md"));
+    docs.extend(["bench", "fuzz", "jepsen", "tests"].map(|folder| format!("{folder}/README.md")));
     // The folder `node_modules` has packages that npm has downloaded. Their files are not part of this project.
     docs.extend(files("clients", "README.md").into_iter().filter(|f| !f.contains("/node_modules/")));
     assert!(docs.contains(&"docs/testing.md".to_string()), "the documents were found");
     let (code, exists) = (all_code(), |path: &str| root().join(path).exists());
     assert_tidy(docs.iter().flat_map(|f| check_doc(f, &text_of(f), &exists, &code)).collect());
-    assert_tidy(check_test_names("docs/testing.md", &text_of("docs/testing.md"), &all_code()));
+    assert_tidy(check_test_names("tests/README.md", &text_of("tests/README.md"), &all_code()));
 }
 
 /// The ratios in the README's comparison that the page with the measurements does not have.
