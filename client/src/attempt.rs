@@ -1,14 +1,17 @@
 //! One attempt of a request: what the code that sends it gets from the client's retry loop.
 
-use std::sync::Arc;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Request, Response};
 
 use crate::copies::Copies;
 use crate::endpoint::Endpoint;
+use crate::error::Error;
 use crate::identity::KnownCluster;
 use crate::proto::cluster_client::ClusterClient;
 use crate::proto::feed_client::FeedClient;
@@ -18,6 +21,35 @@ use crate::streams::{self, StreamError, Streams};
 
 /// The largest message that the servers send or take.
 const MESSAGE_BYTES_MAX: usize = 1 << 30;
+
+/// An `async fn` is compiled again in each crate that awaits it, with the optimization of that crate. So large or hot ones stand
+/// behind a function that returns this, and is neither generic nor inlined.
+pub(crate) type Boxed<'a, T, E = Error> = Pin<Box<dyn Future<Output = Result<T, E>> + Send + 'a>>;
+
+/// Sends one attempt of any kind of request. The answer goes to an [`AnswerSlot`].
+pub(crate) type SendAttempt<'a> = &'a (dyn Fn(Attempt) -> Boxed<'a, (), StreamError> + Sync);
+
+/// Holds the answer of a request, so that the retry loop need not know its type, and is compiled only once.
+pub(crate) struct AnswerSlot<T>(Mutex<Option<T>>);
+
+impl<T: Send> AnswerSlot<T> {
+    pub fn new() -> AnswerSlot<T> {
+        AnswerSlot(Mutex::new(None))
+    }
+
+    pub fn fill<'a, E: Into<StreamError>>(&'a self, sent: impl Future<Output = Result<Response<T>, E>> + Send + 'a) -> Boxed<'a, (), StreamError> {
+        Box::pin(sent.map(|outcome| {
+            let answer = outcome.map_err(E::into)?.into_inner();
+            *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(answer);
+            Ok(())
+        }))
+    }
+
+    /// May be called once, after an attempt has succeeded.
+    pub fn take(&self) -> T {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take().expect("an attempt has succeeded")
+    }
+}
 
 /// One attempt to send a request: the connection to use, and the time for the answer. [`Client::call`](crate::Client::call)
 /// makes it.

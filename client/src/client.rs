@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::mem::take;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
@@ -22,21 +22,20 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
-use crate::attempt::{Attempt, History};
+use crate::attempt::{AnswerSlot, Attempt, Boxed, History, SendAttempt};
 use crate::connection::Connection;
 use crate::credentials::Login;
 use crate::endpoint::Endpoint;
-use crate::error::{AttemptError, Error, FailedAttempts, Reached};
+use crate::error::{Error, FailedAttempts, Reached};
 use crate::hedge::{Hedged, Silence, hedge};
 use crate::identity::KnownCluster;
 use crate::op::Op;
 use crate::proto;
 use crate::retry::{Budget, Decision, RequestState, RetryPolicy, decide, has_time_for_attempt, is_node_gone};
 use crate::route::{Candidate, Health, RoutingKey, RoutingTable, pick};
-use crate::streams::Streams;
+use crate::streams::{StreamError, Streams};
 use crate::tries::Tries;
 
-type Check<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>;
 /// The `conflicts` of the keyspaces by name, and until when they may be used.
 type Policies = Option<(Instant, BTreeMap<String, String>)>;
 
@@ -171,42 +170,6 @@ impl Client {
         refreshed.inspect_err(|_| self.postpone_refresh())
     }
 
-    /// Sends a request for which this crate has no method, with the retries, the budget and the timeout of
-    /// all others.
-    ///
-    /// `send` is called once for each attempt, and sends the request on the connection of the [`Attempt`].
-    /// `op` says whether the request may be sent again.
-    ///
-    /// ```no_run
-    /// # async fn f(client: quoral_client::Client) -> Result<(), quoral_client::Error> {
-    /// use quoral_client::{Op, proto};
-    /// let key = "cart:42".into();
-    /// let request = proto::ExplainRequest { keyspace: "carts".into(), key, ..Default::default() };
-    /// let answer = client.call(Op::Read, |attempt| {
-    ///     let request = request.clone();
-    ///     async move { attempt.cluster().explain(attempt.request(request)).await }
-    /// });
-    /// println!("partition {}", answer.await?.partition);
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub async fn call<T, F, Fut>(&self, op: Op, send: F) -> Result<T, Error>
-    where
-        F: Fn(Attempt) -> Fut,
-        Fut: Future<Output = Result<Response<T>, Status>>,
-    {
-        self.call_within(op, self.settings().timeout, send).await
-    }
-
-    /// Does the same as [`Client::call`], with a timeout of its own for all attempts together.
-    pub async fn call_within<T, F, Fut>(&self, op: Op, timeout: Duration, send: F) -> Result<T, Error>
-    where
-        F: Fn(Attempt) -> Fut,
-        Fut: Future<Output = Result<Response<T>, Status>>,
-    {
-        Ok(self.send_request(op, None, Instant::now() + timeout, send).await?.answer)
-    }
-
     pub(crate) fn streams(&self) -> &Streams {
         &self.shared.streams
     }
@@ -249,9 +212,10 @@ impl Client {
         send: F,
     ) -> impl Future<Output = Result<Answered<T>, Error>>
     where
-        E: AttemptError,
-        F: Fn(Attempt) -> Fut,
-        Fut: Future<Output = Result<Response<T>, E>>,
+        T: Send,
+        E: Into<StreamError>,
+        F: Fn(Attempt) -> Fut + Sync,
+        Fut: Future<Output = Result<Response<T>, E>> + Send,
     {
         self.send_hedged(op, key, deadline, self.settings().hedge_after, send)
     }
@@ -266,10 +230,23 @@ impl Client {
         send: F,
     ) -> Result<Answered<T>, Error>
     where
-        E: AttemptError,
-        F: Fn(Attempt) -> Fut,
-        Fut: Future<Output = Result<Response<T>, E>>,
+        T: Send,
+        E: Into<StreamError>,
+        F: Fn(Attempt) -> Fut + Sync,
+        Fut: Future<Output = Result<Response<T>, E>> + Send,
     {
+        let slot = AnswerSlot::new();
+        let send = |attempt| slot.fill(send(attempt));
+        let Answered { attempts, has_doubt, .. } = self.boxed_retries(op, key, deadline, hedge_after, &send).await?;
+        Ok(Answered { answer: slot.take(), attempts, has_doubt })
+    }
+
+    #[inline(never)]
+    fn boxed_retries<'a>(&'a self, op: Op, key: Option<RoutingKey<'a>>, deadline: Instant, hedge_after: Option<Duration>, send: SendAttempt<'a>) -> Boxed<'a, Answered<()>> {
+        Box::pin(self.retries(op, key, deadline, hedge_after, send))
+    }
+
+    async fn retries(&self, op: Op, key: Option<RoutingKey<'_>>, deadline: Instant, hedge_after: Option<Duration>, send: SendAttempt<'_>) -> Result<Answered<()>, Error> {
         let time_total = deadline.saturating_duration_since(Instant::now());
         lock(&self.shared.budget).earn();
         self.refresh_if_due();
@@ -284,7 +261,6 @@ impl Client {
             Op::NamedWrite => ALONE.saturating_sub(began.elapsed()),
             Op::Read | Op::Write => Duration::ZERO,
         };
-        let send = &send;
         loop {
             let endpoint = self.choose_endpoint(op, key, turn, &tries);
             let sent = Instant::now();
@@ -431,19 +407,7 @@ impl Client {
     }
 
     /// Sends a request once, to one endpoint.
-    pub(crate) async fn attempt<T, E, F, Fut>(
-        &self,
-        endpoint: &Arc<Endpoint>,
-        op: Op,
-        deadline: Instant,
-        history: History,
-        send: &F,
-    ) -> Result<T, Error>
-    where
-        E: AttemptError,
-        F: Fn(Attempt) -> Fut,
-        Fut: Future<Output = Result<Response<T>, E>>,
-    {
+    pub(crate) async fn attempt(&self, endpoint: &Arc<Endpoint>, op: Op, deadline: Instant, history: History, send: SendAttempt<'_>) -> Result<(), Error> {
         let mut may_reconnect = true;
         loop {
             let connection = endpoint.connection(deadline).await?;
@@ -473,9 +437,9 @@ impl Client {
             let sent = pin!(timeout_at(deadline, send(attempt)));
             // A check that is left runs beside the request. If it fails, the next request makes a new connection.
             let error = match join(OptionFuture::from(check), sent).await.1 {
-                Ok(Ok(answer)) => {
+                Ok(Ok(())) => {
                     endpoint.note_success();
-                    return Ok(answer.into_inner());
+                    return Ok(());
                 }
                 Ok(Err(error)) => error.into_error(&endpoint.address, op),
                 Err(_) => Error::no_answer(&endpoint.address, op),
@@ -494,7 +458,7 @@ impl Client {
         endpoint: &'a Endpoint,
         connection: &'a Connection,
         deadline: Instant,
-    ) -> Option<Check<'a>> {
+    ) -> Option<Boxed<'a, ()>> {
         if connection.is_checked() {
             return None;
         }
@@ -548,10 +512,7 @@ impl Client {
                 cluster.list_keyspaces(attempt.request(proto::ListKeyspacesRequest {})).await?.into_inner();
             Ok::<_, Status>(Response::new(RoutingTable::new(status, layout, keyspaces)))
         };
-        // A refresh is a request, and a request may begin a refresh. Such a recursive future must be boxed.
-        let fetched: Pin<Box<dyn Future<Output = _> + Send + '_>> =
-            Box::pin(self.send_request(Op::Read, None, Instant::now() + timeout, fetch));
-        let table = fetched.await?.answer;
+        let table = self.send_request(Op::Read, None, Instant::now() + timeout, fetch).await?.answer;
         self.update_endpoints(&table);
         let lifetime = if table.is_complete {
             TABLE_LIFETIME

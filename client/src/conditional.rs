@@ -191,17 +191,17 @@ impl Conditional {
 pub(crate) async fn verdict<F>(
     client: &Client,
     item: &Item,
-    send: impl Fn(Attempt) -> F,
+    send: impl Fn(Attempt) -> F + Sync,
 ) -> Result<Verdict, Error>
 where
-    F: Future<Output = Result<Response<session_response::Outcome>, StreamError>>,
+    F: Future<Output = Result<Response<session_response::Outcome>, StreamError>> + Send,
 {
     let deadline = client.deadline(item.timeout);
     let ask = || client.send_request(item.op, Some(item.routing_key()), deadline, &send);
     let Answered { mut answer, mut attempts, has_doubt } = ask().await.map_err(Error::of_conditional)?;
     if has_doubt && matches!(&answer, session_response::Outcome::Conditional(judged) if !judged.applied) {
         item.copies.note();
-        let repeat = Box::pin(ask()).await.map_err(Error::after_doubt)?;
+        let repeat = ask().await.map_err(Error::after_doubt)?;
         answer = repeat.answer;
         attempts += repeat.attempts;
     }

@@ -291,18 +291,6 @@ impl Error {
     }
 }
 
-/// The error of one attempt. There are several types, which all can become an [`Error`].
-pub(crate) trait AttemptError {
-    /// Converts the error of an attempt that was sent to `address`.
-    fn into_error(self, address: &str, op: Op) -> Error;
-}
-
-impl AttemptError for Status {
-    fn into_error(self, address: &str, op: Op) -> Error {
-        Error::from_status(address, &self, op)
-    }
-}
-
 /// A key has several values because of concurrent writes, and the caller asked for a single one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the key has {siblings} concurrent values, and a single one was asked for")]

@@ -105,6 +105,7 @@ mod attempt;
 mod backup;
 mod batch;
 mod builder;
+mod call;
 mod client;
 mod cluster;
 mod conditional;

@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use crate::attempt::Attempt;
+use crate::attempt::{Attempt, Boxed};
 use crate::client::{Answered, Client};
 use crate::conditional::{Conditional, verdict};
 use crate::error::Error;
@@ -87,7 +87,12 @@ impl Pipeline {
     /// Fails with `INVALID_ARGUMENT` if the request was made in a [`Session`](crate::Session), whose requests
     /// must be sent one after the other.
     pub async fn send(&self, item: impl Into<Item>) -> Result<Outcome, Error> {
-        let mut item: Item = item.into();
+        self.boxed_send(item.into()).await
+    }
+
+    #[inline(never)]
+    fn boxed_send(&self, mut item: Item) -> Boxed<'_, Outcome> {
+        Box::pin(async move {
         if item.in_session {
             return Err(Error::invalid("pipeline: can't be part of a session"));
         }
@@ -110,6 +115,7 @@ impl Pipeline {
             }
             session_response::Outcome::Error(error) => return Err(Error::from_request(error, item.op)),
         })
+})
     }
 }
 

@@ -17,7 +17,7 @@ use tonic::codegen::BoxFuture;
 use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 
-use crate::attempt::{Attempt, History};
+use crate::attempt::{AnswerSlot, Boxed, Attempt, History};
 use crate::client::Client;
 use crate::endpoint::Endpoint;
 use crate::error::{Code, Error, FailedAttempts, Reached};
@@ -127,6 +127,12 @@ impl RawWatch {
     /// Until the first message it fails like any read. After an error it may be called again, and goes on where it was. It is
     /// cancel-safe: if the future is dropped, no message is lost.
     pub async fn next(&mut self) -> Result<Option<WatchResponse>, Error> {
+        self.boxed_next().await
+    }
+
+    #[inline(never)]
+    fn boxed_next(&mut self) -> Boxed<'_, Option<WatchResponse>> {
+        Box::pin(async move {
         while !self.is_done {
             let since = *self.waiting_since.get_or_insert_with(Instant::now);
             let call = self.call.take().unwrap_or_else(|| self.new_call());
@@ -148,6 +154,7 @@ impl RawWatch {
             }
         }
         Ok(None)
+})
     }
 
     fn time_to_open(&self) -> Duration {
@@ -171,12 +178,14 @@ impl RawWatch {
         let within = self.time_to_open().saturating_sub(used);
         let next = Box::pin(async move {
             sleep(pause).await;
-            let send = move |attempt| open(attempt, request.clone());
+            let slot = AnswerSlot::new();
+let send = |attempt| slot.fill(open(attempt, request.clone()));
             // Unread messages count against the flow control of their connection. On a shared one, a few watchers that don't read
             // would stop all requests of the client.
             let own = Arc::new(Endpoint::new(&endpoint.address, false, &endpoint.login)?);
             let history = History { began: Instant::now(), is_alone: false, is_first: false };
-            client.attempt(&own, Op::Read, history.began + within, history, &send).await
+            client.attempt(&own, Op::Read, history.began + within, history, &send).await?;
+Ok(slot.take())
         });
         Call { address, next, partitions_left: None, idle: Duration::ZERO }
     }

@@ -153,9 +153,7 @@ impl Keyspace {
 ///
 /// In a session, the request first waits for the session's earlier requests. It is sent with the session's
 /// token, and the token in the answer replaces the old one.
-///
-/// The future of a gRPC call has over 2 KiB. The callers box it, or it would be copied into each future around it.
-async fn send<T, F, Fut>(
+async fn send<T: Send, F, Fut>(
     keyspace: &Keyspace,
     op: Op,
     partition_key: &[u8],
@@ -164,8 +162,8 @@ async fn send<T, F, Fut>(
     token_of: fn(&T) -> &Bytes,
 ) -> Result<Answered<T>, Error>
 where
-    F: Fn(Attempt, Option<Bytes>) -> Fut,
-    Fut: Future<Output = Result<Response<T>, Status>>,
+    F: Fn(Attempt, Option<Bytes>) -> Fut + Sync,
+    Fut: Future<Output = Result<Response<T>, Status>> + Send,
 {
     let deadline = keyspace.client.deadline(timeout);
     let mut session_token = match &keyspace.session {
@@ -290,11 +288,11 @@ impl Put {
     async fn send_as_call<T>(self, convert: Convert<proto::PutResponse, T>) -> Result<T, Error> {
         let send_attempt = |attempt: Attempt, session| {
             let message = self.message(&attempt, session);
-            Box::pin(async move {
+            async move {
                 let answer = attempt.kv().put(attempt.request(message)).await?;
                 attempt.endpoint.note_clock(attempt.connection_number, answer.get_ref().clock);
                 Ok(answer)
-            })
+            }
         };
         let key = &self.message.key;
         let sent = send(&self.keyspace, self.op(), key, self.timeout, send_attempt, |answer| &answer.session);
@@ -351,11 +349,11 @@ impl Delete {
     async fn send_as_call<T>(self, convert: Convert<proto::DeleteResponse, T>) -> Result<T, Error> {
         let send_attempt = |attempt: Attempt, session| {
             let message = self.message(&attempt, session);
-            Box::pin(async move {
+            async move {
                 let answer = attempt.kv().delete(attempt.request(message)).await?;
                 attempt.endpoint.note_clock(attempt.connection_number, answer.get_ref().clock);
                 Ok(answer)
-            })
+            }
         };
         let key = &self.message.key;
         let sent = send(&self.keyspace, self.op(), key, self.timeout, send_attempt, |answer| &answer.session);
@@ -437,7 +435,7 @@ impl Get {
     async fn send_as_call<T>(self, convert: Convert<proto::GetResponse, T>) -> Result<T, Error> {
         let send_attempt = |attempt: Attempt, session| {
             let message = self.message(&attempt, session);
-            Box::pin(async move { attempt.kv().get(attempt.request(message)).await })
+            async move { attempt.kv().get(attempt.request(message)).await }
         };
         let key = &self.message.key;
         let sent = send(&self.keyspace, self.op(), key, self.timeout, send_attempt, |answer| &answer.session);

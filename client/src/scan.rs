@@ -14,7 +14,7 @@ use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Response, Status, Streaming};
 
-use crate::attempt::Attempt;
+use crate::attempt::{Attempt, Boxed};
 use crate::error::Error;
 use crate::keyspace::Keyspace;
 use crate::op::Op;
@@ -172,6 +172,12 @@ impl Pages {
     ///
     /// After an error it may be called again, and then the scan continues where it was.
     pub async fn next(&mut self) -> Result<Option<Page>, Error> {
+        self.boxed_next().await
+    }
+
+    #[inline(never)]
+    fn boxed_next(&mut self) -> Boxed<'_, Option<Page>> {
+        Box::pin(async move {
         if self.scan.keyspace.session.is_some() {
             return Err(Error::invalid("scan: can't be part of a session"));
         }
@@ -193,6 +199,7 @@ impl Pages {
             }
         };
         Ok(message.map(|message| self.take_page(message)))
+})
     }
 
     /// Opens a new stream and returns its first page, or `None` if the stream has none.

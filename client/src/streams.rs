@@ -21,7 +21,7 @@ use tonic::{Code, Status};
 
 use crate::credentials::Login;
 use crate::endpoint::Endpoint;
-use crate::error::{AttemptError, Error, is_denied_by_node};
+use crate::error::{Error, is_denied_by_node};
 use crate::identity::KnownCluster;
 use crate::op::Op;
 use crate::proto::kv_client::KvClient;
@@ -77,11 +77,20 @@ pub enum StreamError {
     Refused(proto::RequestError),
     /// The stream ended with this status before the request was answered.
     Ended(Status),
-    /// The request was sent as a call of its own instead, which failed.
+    /// The request was sent as a call of its own, which failed.
     Call(Status),
 }
 
 impl StreamError {
+    /// Converts the error of an attempt that was sent to `address`.
+    pub fn into_error(self, address: &str, op: Op) -> Error {
+        match self {
+            StreamError::Refused(error) => Error::from_request(error, op),
+            StreamError::Call(status) => Error::from_status(address, &status, op),
+            StreamError::Ended(status) => Error::from_stream_end(address, &status, op),
+        }
+    }
+
     /// Whether the stream itself is not allowed, as a proxy in front of the node may decide.
     pub fn forbids_streams(&self) -> bool {
         let codes = [Code::Unimplemented, Code::PermissionDenied, Code::Unauthenticated];
@@ -118,13 +127,9 @@ pub(crate) async fn call(
     })
 }
 
-impl AttemptError for StreamError {
-    fn into_error(self, address: &str, op: Op) -> Error {
-        match self {
-            StreamError::Refused(error) => Error::from_request(error, op),
-            StreamError::Call(status) => status.into_error(address, op),
-            StreamError::Ended(status) => Error::from_stream_end(address, &status, op),
-        }
+impl From<Status> for StreamError {
+    fn from(status: Status) -> StreamError {
+        StreamError::Call(status)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests of retries, failover, budgets and deadlines, against fake nodes that fail on demand.
 
+use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -7,12 +8,12 @@ use std::time::{Duration, Instant};
 use crate::fake::{Fault, Node, Shared, lock, set_faults, shared, unavailable, unsure};
 use futures_util::TryStreamExt as _;
 use quoral_client::{
-    Applied, Builder, Client, Code, Conflict, Entry, Error, Found, Keyspace, Reached, RetryPolicy, Scan,
+    Applied, Builder, Client, Code, Conflict, Entry, Error, Found, Keyspace, Op, Reached, RetryPolicy, Scan,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tonic::Status;
+use tonic::{Response, Status};
 use tonic_types::StatusExt as _;
 
 /// Fake nodes that share their data.
@@ -389,4 +390,31 @@ async fn an_older_node_never_writes_without_the_condition() {
         assert!(error.message.contains("must be upgraded"), "{error}");
     }
     assert!(lock(&shared).rows.is_empty());
+}
+
+/// A reference to a `Cell` is neither `Send` nor `'static`.
+#[tokio::test]
+async fn a_call_is_retried_even_if_it_cannot_leave_its_thread() {
+    let (_shared, nodes) = nodes(1).await;
+    let client = builder(&nodes).connect_lazy().expect("addresses");
+    let count = &Cell::new(0);
+    let send = |_| async move {
+        count.set(count.get() + 1);
+        if count.get() < 3 { Err(unavailable()) } else { Ok(Response::new(count)) }
+    };
+    assert_eq!(client.call(Op::Write, send).await.expect("the third attempt succeeds").get(), 3);
+}
+
+#[tokio::test]
+async fn a_call_that_is_always_busy_ends_at_its_deadline() {
+    let (_shared, nodes) = nodes(1).await;
+    let client = builder(&nodes).connect().await.expect("a node");
+    let send = |_| async {
+        loop {
+            tokio::task::coop::consume_budget().await;
+        }
+    };
+    let call = async move { client.call_within::<(), _, _>(Op::Write, Duration::from_millis(500), send).await };
+    let error = tokio::spawn(call).await.expect("no panic").expect_err("no answer");
+    assert_eq!((error.code, error.applied, error.attempts), (Code::DeadlineExceeded, Applied::Maybe, 1));
 }
