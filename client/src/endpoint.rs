@@ -17,7 +17,7 @@ use tonic::transport;
 
 use crate::connection::{CONNECT_TIMEOUT, Connection, PATIENCE};
 use crate::credentials::Login;
-use crate::error::{Code, Error, Reached, message_with_causes};
+use crate::error::{Cause, Code, Error, Reached, message_with_causes};
 use crate::proto::ClockReading;
 use crate::proto::liveness::PING_TIMEOUT;
 use crate::route::Health;
@@ -271,14 +271,16 @@ impl Endpoint {
 
     fn connect_error(&self, error: &transport::Error) -> Error {
         let cause = std::error::Error::source(error);
-        let mut causes = std::iter::successors(cause, |cause| cause.source());
-        let untrusted = causes
-            .find_map(|cause| cause.downcast_ref::<std::io::Error>()?.get_ref()?.downcast_ref::<Untrusted>());
+        let causes = std::iter::successors(cause, |cause| cause.source());
+        let mut io_errors = causes.filter_map(|cause| cause.downcast_ref::<std::io::Error>());
+        let untrusted = io_errors.clone().find_map(|error| error.get_ref()?.downcast_ref::<Untrusted>());
         if let Some(untrusted) = untrusted {
             return Error::untrusted(format!("{}: {untrusted}", self.address));
         }
         let message = message_with_causes("can't connect", cause).unwrap_or_default();
-        Error::unreachable(format!("{}: {message}; nothing was sent", self.address))
+        let is_refused = io_errors.any(|error| error.kind() == std::io::ErrorKind::ConnectionRefused);
+let cause = is_refused.then_some(Cause::ConnectionRefused);
+Error { cause, ..Error::unreachable(format!("{}: {message}; nothing was sent", self.address)) }
     }
 
     fn open_connection(&self) -> Option<Connection> {
@@ -355,7 +357,7 @@ mod tests {
         let error = endpoint.connection(deadline).await.map(|_| ()).expect_err("nothing listens there");
         assert_eq!(error.reached, Reached::Nobody);
         assert_eq!(error.code, Code::Unavailable);
-        assert!(error.surely_not_applied());
+        assert!(error.surely_not_applied() && error.is_connection_refused());
         assert_eq!(endpoint.health(Instant::now()), Health::Unreachable);
     }
 }

@@ -76,8 +76,16 @@ pub struct Error {
     /// The number of attempts, including those that could not connect. 0 if the request failed before the
     /// first attempt.
     pub attempts: u32,
-    pub(crate) is_other_cluster: bool,
-    pub(crate) is_gap: bool,
+    pub(crate) cause: Option<Cause>,
+}
+
+/// The causes that callers must tell apart, and that have no gRPC code of their own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cause {
+    ConnectionRefused,
+    OtherCluster,
+    OlderNode,
+    Gap,
 }
 
 impl Error {
@@ -94,8 +102,7 @@ impl Error {
             silent: Vec::new(),
             retry_after: None,
             attempts: 0,
-            is_other_cluster: false,
-            is_gap: false,
+            cause: None,
         }
     }
 
@@ -124,7 +131,7 @@ impl Error {
         let message = format!(
             "{address}: this node belongs to cluster {theirs}, but the client belongs to cluster {ours}; nothing was sent"
         );
-        Error { is_other_cluster: true, ..Error::unreachable(message) }
+        Error { cause: Some(Cause::OtherCluster), ..Error::unreachable(message) }
     }
 
     /// Makes the error for a request whose deadline passed before anything was sent.
@@ -145,6 +152,17 @@ impl Error {
 
     /// Makes the error from the gRPC status with which a request to `address` ended.
     pub(crate) fn from_status(address: &str, status: &Status, op: Op) -> Error {
+        let error = Error::of_call(status, op);
+        if error.reached == Reached::Node {
+            return error;
+        }
+        // The transport has several codes for a broken connection. To the caller they all mean the same.
+        Error { code: Code::Unavailable, message: format!("{address}: {error}"), ..error }
+    }
+
+    /// Reads the status of a gRPC call that the caller has made itself, such as a stream on [`Attempt::channel`](crate::Attempt::channel).
+    /// The code stays that of the status, even if the connection broke.
+    pub fn of_call(status: &Status, op: Op) -> Error {
         let Details { failure, retry_after } = Details::of(status);
         let is_refused = failure.as_ref().is_some_and(|failure| failure.applied() == proto::Applied::No);
         let is_other_cluster = is_refused && status.metadata().contains_key(CLUSTER_KEY);
@@ -158,29 +176,28 @@ impl Error {
             _ => Applied::Maybe,
         };
         let mut message = message_for(op, message_of(status));
-        if reached != Reached::Node {
-            message = format!("{address}: {message}");
-        }
+        // The text is read only to avoid saying the same thing twice.
         if applied == Applied::Maybe && !message.contains("may ") {
             message.push_str(MAY_BE_APPLIED);
         }
-        // gRPC itself uses this code for a message that is too large, but adds no detail.
-        let is_gap = status.code() == Code::OutOfRange && failure.is_some();
+        let cause = match status.code() {
+            _ if is_other_cluster => Some(Cause::OtherCluster),
+            // gRPC itself uses this code for a message that is too large, but adds no detail.
+            Code::OutOfRange if failure.is_some() => Some(Cause::Gap),
+            _ => None,
+        };
         let failure = failure.unwrap_or_default();
-        // The transport has several codes for a broken connection. To the caller they all mean the same.
-        let code = if reached == Reached::Node { status.code() } else { Code::Unavailable };
         Error {
             applied,
             reached,
             retry_after,
-            is_other_cluster,
-            is_gap,
+            cause,
             required: failure.required,
             received: failure.received,
             alive: failure.alive,
             layout_version: failure.layout_version,
             silent: failure.silent,
-            ..Error::new(code, message)
+            ..Error::new(status.code(), message)
         }
     }
 
@@ -242,6 +259,7 @@ impl Error {
 
     /// Explains how an older node refuses a conditional write: it lacks the call, or sees an empty item in a batch or a stream.
     pub(crate) fn of_conditional(self) -> Error {
+        // Only the text tells this refusal of an older node from its others.
         let is_empty_item =
             self.code == Code::InvalidArgument && self.message.starts_with("request: is missing");
         if self.code != Code::Unimplemented && !is_empty_item {
@@ -250,13 +268,14 @@ impl Error {
         let effect = if self.surely_not_applied() { NOTHING_APPLIED } else { MAY_BE_APPLIED };
         let message =
             format!("the node runs a release without conditional writes, and must be upgraded{effect}");
-        Error { code: Code::Unimplemented, message, ..self }
+        Error { code: Code::Unimplemented, message, cause: Some(Cause::OlderNode), ..self }
     }
 
     /// Makes the error for a node that has no service `Feed`, or has ignored the setting `feed`.
     pub(crate) fn without_feeds() -> Error {
         let message = "the node runs a release without feeds and backups, and must be upgraded";
-        Error { reached: Reached::Node, attempts: 1, ..Error::new(Code::Unimplemented, message) }
+        let cause = Some(Cause::OlderNode);
+Error { reached: Reached::Node, attempts: 1, cause, ..Error::new(Code::Unimplemented, message) }
     }
 
     /// Explains how an older node refuses a call of the service `Feed`: with a code, but without words.
@@ -264,13 +283,13 @@ impl Error {
         if self.code != Code::Unimplemented || self.message != format!("{:?}", self.code) {
             return self;
         }
-        Error { message: Error::without_feeds().message, ..self }
+        Error { message: Error::without_feeds().message, cause: Some(Cause::OlderNode), ..self }
     }
 
     /// Whether a watch can't go on, because the changes after its cursor are no longer known. Deletes may be among them. So forget
     /// all that the watch has brought, and begin again with [`Watch::from_start`](crate::Watch::from_start) and no cursor.
     pub fn is_gap(&self) -> bool {
-        self.is_gap
+        self.cause == Some(Cause::Gap)
     }
 
     /// Whether the request surely changed nothing: [`Error::applied`] is [`Applied::No`].
@@ -281,13 +300,23 @@ impl Error {
     /// Whether the client reached a node of another cluster, and got no answer from a node of its own one. The message names
     /// both clusters. If the cluster was made anew on purpose, a new client can use it.
     pub fn is_other_cluster(&self) -> bool {
-        self.is_other_cluster
+        self.cause == Some(Cause::OtherCluster)
+    }
+
+    /// Whether the connection was refused, which usually means that no node listens at the address.
+    pub fn is_connection_refused(&self) -> bool {
+        self.cause == Some(Cause::ConnectionRefused)
+    }
+
+    /// Whether the request needs conditional writes or feeds, and the node runs a release without them.
+    pub fn is_older_node(&self) -> bool {
+        self.cause == Some(Cause::OlderNode)
     }
 
     /// Orders errors by how much they tell the caller. A node of another cluster, or one that is not trusted, tells more
     /// than a connection that fails.
     fn usefulness(&self) -> (bool, bool, Reached) {
-        (self.reached == Reached::Node, self.is_other_cluster || self.is_untrusted(), self.reached)
+        (self.reached == Reached::Node, self.is_other_cluster() || self.is_untrusted(), self.reached)
     }
 }
 
@@ -477,6 +506,13 @@ mod tests {
     fn a_message_that_is_too_large_is_no_gap() {
         assert!(error_of(&node_status(Code::OutOfRange, proto::Applied::No), Op::Read).is_gap());
         assert!(!error_of(&Status::out_of_range("message length too large"), Op::Read).is_gap());
+    }
+
+    #[test]
+    fn a_missing_call_means_an_older_node_only_for_newer_features() {
+        let missing = || error_of(&Status::unimplemented(""), Op::Read);
+        assert!(missing().of_feed().is_older_node() && missing().of_conditional().is_older_node());
+        assert!(!missing().is_older_node());
     }
 
     #[test]

@@ -99,15 +99,6 @@ const RETRIES: RetryPolicy = RetryPolicy {
 /// How many retries can be saved up; each request adds one. The number is large because `load` has many
 /// requests in progress when a node dies, and `RETRIES` already keeps each round short.
 const RETRIES_SAVED: u32 = 10_000;
-/// The shortest time that is enough for another attempt. With less time, the attempt would end before its
-/// answer, and then the outcome of a write that was refused before would be unknown.
-const ATTEMPT_MIN: Duration = Duration::from_millis(50);
-
-/// Whether another attempt after `pause` would have enough time for an answer. `left` is the time that is
-/// left of the `all` that the request had.
-pub fn has_time(left: Duration, pause: Duration, all: Duration) -> bool {
-    left > pause + ATTEMPT_MIN.min(all / 4)
-}
 
 /// Connections to a cluster. Cloning is cheap: clones share the connections.
 #[derive(Debug, Clone)]
@@ -278,7 +269,7 @@ impl Client {
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         let send = |Attempt { channel, timeout, .. }| send(channel, self.metadata(timeout));
-        Ok(self.inner.call_within(op.into(), self.timeout, send).await?)
+        Ok(self.inner.call_within(op, self.timeout, send).await?)
     }
 }
 

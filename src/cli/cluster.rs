@@ -185,7 +185,7 @@ async fn make(
         let request = request.clone();
         async move { cluster.change_nodes(request).await }
     };
-    client.call_cluster(Op::RepeatableWrite, ask).await
+    client.call_cluster(Op::NamedWrite, ask).await
 }
 
 /// Waits until this node has asked to join, and shows the plan.

@@ -224,7 +224,7 @@ impl WriteArgs {
     }
 
     fn op(&self) -> Op {
-        if self.request_id.is_some() { Op::RepeatableWrite } else { Op::Write }
+        if self.request_id.is_some() { Op::NamedWrite } else { Op::Write }
     }
 
     fn request_id(&self) -> Bytes {

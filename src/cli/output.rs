@@ -16,11 +16,10 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use prost::Message as _;
+pub use quoral_client::{Op, Reached};
 use serde_json::{Map, Value, json};
 use tonic::{Code, Status};
 
-use crate::proto;
 use crate::text::escape::{printable, write_json};
 pub use crate::text::rows::parse_base64;
 use crate::types::error::{Applied, Invalid};
@@ -90,29 +89,6 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// The kind of a request. It decides whether the request may be sent again, and what a lost answer means.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Op {
-    /// The request changes nothing.
-    Read,
-    /// The request changes something. It is sent again only if it was surely not applied.
-    Write,
-    /// The request changes something, and sending it twice does the same as sending it once, for example
-    /// because it has a request id.
-    RepeatableWrite,
-}
-
-/// How far an attempt to send a request came. The further it came, the more useful its error is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Reached {
-    /// No node accepted a connection, or no node was asked.
-    Nobody,
-    /// A node accepted the connection, which then broke or stayed silent.
-    Connection,
-    /// A node answered, and the error is its answer.
-    Answer,
-}
-
 /// What a command returns: the exit code, or the error to print.
 pub type CliResult = Result<Exit, CliError>;
 
@@ -179,35 +155,24 @@ impl CliError {
 
     /// Makes the error for a gRPC status that ended a request of the kind `op`.
     pub fn from_status(status: &Status, op: Op) -> CliError {
-        let (failure, retry_after) = details(status);
-        let applied = match &failure {
-            _ if op == Op::Read => Applied::No,
-            Some(f) if f.applied() == proto::Applied::Maybe => Applied::Maybe,
-            Some(f) if f.applied() == proto::Applied::No => Applied::No,
-            _ if surely_unsent(status) => Applied::No,
-            _ if refused_as_it_is(status.code()) => Applied::No,
-            _ => Applied::Maybe,
-        };
-        let exit = match status.code() {
-            // Servers of Quoral send these codes only with a `Failure` detail. Without one, the status comes
-            // from the transport in this process: Cancelled when the time is over, Unknown or Internal when a
-            // connection breaks.
-            Code::Cancelled | Code::Unknown if failure.is_none() => exit_of(Code::Unavailable, applied),
-            Code::Internal if failure.is_none() && std::error::Error::source(status).is_some() => {
-                exit_of(Code::Unavailable, applied)
-            }
-            code => exit_of(code, applied),
-        };
-        CliError {
-            exit,
-            code: code_name(status.code()),
-            message: describe(status, applied, op),
-            applied,
-            required: failure.as_ref().map_or(0, |f| f.required),
-            received: failure.as_ref().map_or(0, |f| f.received),
-            retry_after,
-            reached: reached(status),
+        let mut error = quoral_client::Error::of_call(status, op);
+        let has_source = std::error::Error::source(status).is_some();
+        if status.message().is_empty() && !has_source {
+            error.message = error.message.replace(&format!("{:?}", error.code), code_name(error.code));
         }
+        // The transport in this process says Cancelled when the time is over, and Unknown or Internal when a connection breaks.
+        let code = match error.code {
+            Code::Cancelled | Code::Unknown if error.reached != Reached::Node => Code::Unavailable,
+            Code::Internal if has_source => Code::Unavailable,
+            code => code,
+        };
+        CliError::of_client(exit_of(code, error.applied), error)
+    }
+
+    fn of_client(exit: Exit, error: quoral_client::Error) -> CliError {
+        let applied = if error.surely_not_applied() { Applied::No } else { Applied::Maybe };
+        let quoral_client::Error { code, message, required, received, retry_after, reached, .. } = error;
+        CliError { exit, code: code_name(code), message, applied, required, received, retry_after, reached }
     }
 
     /// The error as a JSON object, as `-o json` prints it.
@@ -238,55 +203,24 @@ impl CliError {
     }
 }
 
-impl From<Op> for quoral_client::Op {
-    fn from(op: Op) -> quoral_client::Op {
-        match op {
-            Op::Read => quoral_client::Op::Read,
-            Op::Write => quoral_client::Op::Write,
-            Op::RepeatableWrite => quoral_client::Op::NamedWrite,
-        }
-    }
-}
-
 impl From<quoral_client::Error> for CliError {
-    fn from(error: quoral_client::Error) -> CliError {
-        let applied = match error.applied {
-            quoral_client::Applied::No => Applied::No,
-            quoral_client::Applied::Maybe => Applied::Maybe,
-        };
-        let exit = if error.is_gap() { Exit::Gap } else { exit_of(error.code, applied) };
-        let mut message = error.message;
-        if error.reached == quoral_client::Reached::Nobody {
-            message = with_option_names(message);
+    fn from(mut error: quoral_client::Error) -> CliError {
+        if error.reached == Reached::Nobody {
+            error.message = with_option_names(error.message);
         }
         // The first thing that new users meet when no node runs, or when it listens on another address.
-        if error.reached == quoral_client::Reached::Nobody && message.contains("Connection refused") {
-            message += ". Does a node run there? `quoral dev` starts a cluster on this machine. See also \"A client \
-                        can't connect\" in docs/trouble.md";
-        } else if error.reached == quoral_client::Reached::Nobody && message.contains("Timeout expired") {
-            message += ". The node does not answer, and nothing was sent to it";
+        if error.is_connection_refused() {
+            error.message += ". Does a node run there? `quoral dev` starts a cluster on this machine. See also \"A client \
+                              can't connect\" in docs/trouble.md";
         }
-        // For a conditional write or a feed, the client has named the likelier cause already.
-        if error.code == Code::Unimplemented && !message.contains("must be upgraded") {
-            message = format!(
-                "the node does not know this request ({message}). Is this its port for clients? That is `listen.client`, \
+        if error.code == Code::Unimplemented && !error.is_older_node() {
+            error.message = format!(
+                "the node does not know this request ({error}). Is this its port for clients? That is `listen.client`, \
                  by default 7400"
             );
         }
-        CliError {
-            exit,
-            code: code_name(error.code),
-            message,
-            applied,
-            required: error.required,
-            received: error.received,
-            retry_after: error.retry_after,
-            reached: match error.reached {
-                quoral_client::Reached::Nobody => Reached::Nobody,
-                quoral_client::Reached::Connection => Reached::Connection,
-                quoral_client::Reached::Node => Reached::Answer,
-            },
-        }
+        let exit = if error.is_gap() { Exit::Gap } else { exit_of(error.code, error.applied) };
+        CliError::of_client(exit, error)
     }
 }
 
@@ -305,9 +239,9 @@ impl std::fmt::Display for CliError {
 impl std::error::Error for CliError {}
 
 /// The exit code for a gRPC code. `applied` says whether a write may have been applied.
-fn exit_of(code: Code, applied: Applied) -> Exit {
+fn exit_of(code: Code, applied: quoral_client::Applied) -> Exit {
     match (applied, code) {
-        (Applied::Maybe, _) => Exit::Unknown,
+        (quoral_client::Applied::Maybe, _) => Exit::Unknown,
         (_, Code::InvalidArgument | Code::OutOfRange) => Exit::Usage,
         (_, Code::AlreadyExists | Code::Aborted) => Exit::Conflict,
         (_, Code::Unavailable | Code::ResourceExhausted | Code::DeadlineExceeded) => Exit::Unavailable,
@@ -327,89 +261,6 @@ fn with_option_names(message: String) -> String {
         ("`key_file`", "--key-file"),
     ];
     names.into_iter().fold(message, |message, (setting, option)| message.replace(setting, option))
-}
-
-/// Whether a server that answers with this code has refused the request before it did anything.
-fn refused_as_it_is(code: Code) -> bool {
-    matches!(
-        code,
-        Code::InvalidArgument
-            | Code::OutOfRange
-            | Code::NotFound
-            | Code::AlreadyExists
-            | Code::Unimplemented
-            | Code::Unauthenticated
-            | Code::PermissionDenied
-            | Code::FailedPrecondition
-            | Code::ResourceExhausted
-    )
-}
-
-/// How far the attempt came that ended with this status.
-fn reached(status: &Status) -> Reached {
-    let by_transport =
-        matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled);
-    match status.details().is_empty() && by_transport {
-        _ if surely_unsent(status) => Reached::Nobody,
-        true => Reached::Connection,
-        false => Reached::Answer,
-    }
-}
-
-/// Whether the request was never sent, because no connection could be made.
-fn surely_unsent(status: &Status) -> bool {
-    let mut cause = std::error::Error::source(status);
-    while let Some(error) = cause {
-        if error.is::<tonic::ConnectError>() {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
-}
-
-/// The `Failure` detail and the retry delay of a status, if it has them.
-fn details(status: &Status) -> (Option<proto::Failure>, Option<Duration>) {
-    let Ok(rich) = tonic_types::Status::decode(status.details()) else { return (None, None) };
-    let mut failure = None;
-    let mut delay = None;
-    for any in rich.details {
-        match any.type_url.rsplit('/').next() {
-            Some("quoral.v1.Failure") => failure = proto::Failure::decode(any.value.as_slice()).ok(),
-            Some("google.rpc.RetryInfo") => {
-                delay = tonic_types::pb::RetryInfo::decode(any.value.as_slice())
-                    .ok()
-                    .and_then(|info| Duration::try_from(info.retry_delay?).ok());
-            }
-            _ => {}
-        }
-    }
-    (failure, delay)
-}
-
-/// The text of the error for the user. This is the message of the server, or the chain of causes if the
-/// connection failed. If a write may have been applied, the text says so.
-fn describe(status: &Status, applied: Applied, op: Op) -> String {
-    let mut text = status.message().to_string();
-    let mut cause = std::error::Error::source(status);
-    while let Some(error) = cause {
-        let more = error.to_string();
-        if !text.contains(&more) {
-            text = if text.is_empty() { more } else { format!("{text}: {more}") };
-        }
-        cause = error.source();
-    }
-    if text.is_empty() {
-        text = code_name(status.code()).to_string();
-    }
-    if applied == Applied::Maybe && !text.contains("may ") {
-        text.push_str("; the write may have been applied, or may still be applied later");
-    }
-    // A read never applies anything, so this would only surprise.
-    match text.strip_suffix("; nothing was applied") {
-        Some(problem) if op == Op::Read => problem.to_owned(),
-        _ => text,
-    }
 }
 
 /// Writes to stdout and flushes it. If stdout is closed, the error has no message.

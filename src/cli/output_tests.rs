@@ -1,7 +1,9 @@
 //! Tests of exit codes, and of errors as text and JSON.
 
 use super::*;
+use crate::proto;
 use bytes::Bytes;
+use prost::Message as _;
 
 /// Makes a gRPC status with a `Failure` detail, as a server does.
 fn status(code: Code, failure: Option<proto::Applied>) -> Status {
@@ -54,7 +56,7 @@ fn exit_codes_follow_code_and_detail() {
         (Code::Unknown, None, 6, 5),
         (Code::Internal, None, 6, 1),
     ] {
-        for (op, exit) in [(Op::Write, write), (Op::RepeatableWrite, write), (Op::Read, read)] {
+        for (op, exit) in [(Op::Write, write), (Op::NamedWrite, write), (Op::Read, read)] {
             let error = CliError::from_status(&status(code, detail), op);
             assert_eq!(error.exit.code(), exit, "{code:?} {detail:?} {op:?}");
             let maybe = error.exit == Exit::Unknown;
@@ -92,6 +94,11 @@ fn the_error_of_a_read_says_nothing_about_writes() {
     let message = |op| CliError::from_status(&status, op).message;
     assert_eq!(message(Op::Read), "1 alive");
     assert!(message(Op::Write).starts_with("1 alive; nothing was applied"));
+}
+
+#[test]
+fn a_status_without_words_is_named_by_its_code() {
+    assert_eq!(CliError::from_status(&Status::not_found(""), Op::Read).message, "NOT_FOUND");
 }
 
 #[test]

@@ -18,10 +18,11 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use quoral_client::retry::has_time_for_attempt;
 use quoral_client::{Keyspace, Pipeline, RequestId};
 use tokio::time::{Instant, sleep};
 
-use super::client::{self, Worst, has_time};
+use super::client::{self, Worst};
 use super::global::Global;
 use super::output::{CliError, Exit};
 use super::request::{client_key, client_level};
@@ -134,7 +135,7 @@ impl Sender {
     }
 
     fn has_time(&self, end: Instant, pause: Duration) -> bool {
-        has_time(end.saturating_duration_since(Instant::now()), pause, self.row_timeout)
+        has_time_for_attempt(end.saturating_duration_since(Instant::now() + pause), self.row_timeout)
     }
 
     /// The longest time for an attempt that begins now.

@@ -56,7 +56,7 @@ impl WorkersArgs {
             Some(WorkersVerb::Run { work: Begun::Scrub }) => Work::Scrub.name().to_owned(),
         };
         // Work that has begun already is not begun again, so the request may be repeated.
-        let op = if begin.is_empty() { Op::Read } else { Op::RepeatableWrite };
+        let op = if begin.is_empty() { Op::Read } else { Op::NamedWrite };
         let request = proto::WorkersRequest { node: self.node.unwrap_or_default(), begin };
         let ask = |mut cluster: Cluster| {
             let request = request.clone();

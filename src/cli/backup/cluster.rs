@@ -129,7 +129,7 @@ impl Cluster {
     pub async fn update(&self, request: &proto::UpdateKeyspaceRequest) -> Result<(), CliError> {
         let answer = self
             .client
-            .call_cluster(Op::RepeatableWrite, |mut node| async move {
+            .call_cluster(Op::NamedWrite, |mut node| async move {
                 node.update_keyspace(request.clone()).await
             })
             .await?;

@@ -181,7 +181,7 @@ const MAYBE: Does = Does::Fails(Code::DeadlineExceeded, Some(proto::Applied::May
 async fn a_dead_endpoint_is_passed_over_and_then_avoided() {
     let node = Node::start(Does::Answers);
     let client = client(&[dead(), node.address.to_string()], 5_000);
-    for op in [Op::Write, Op::Read, Op::RepeatableWrite] {
+    for op in [Op::Write, Op::Read, Op::NamedWrite] {
         ask(&client, op).await.expect("answered");
     }
     assert_eq!(node.asked(), 3);
@@ -190,10 +190,11 @@ async fn a_dead_endpoint_is_passed_over_and_then_avoided() {
 #[tokio::test]
 async fn with_all_endpoints_dead_nothing_was_sent() {
     let client = client(&[dead(), dead()], 60_000);
-    for op in [Op::Write, Op::Read, Op::RepeatableWrite] {
+    for op in [Op::Write, Op::Read, Op::NamedWrite] {
         let error = ask(&client, op).await.expect_err("dead");
         assert_eq!((error.exit, error.applied), (Exit::Unavailable, Applied::No), "{error}");
         assert!(error.message.contains("can't connect"), "{error}");
+        assert!(error.message.contains("Does a node run there?"), "{error}");
     }
 }
 
@@ -252,7 +253,7 @@ async fn silence_ends_at_the_timeout_and_the_server_is_told_of_it() {
 
 #[tokio::test]
 async fn a_connection_that_breaks_is_replaced_for_what_can_be_repeated() {
-    for (op, exit) in [(Op::Read, None), (Op::RepeatableWrite, None), (Op::Write, Some(Exit::Unknown))] {
+    for (op, exit) in [(Op::Read, None), (Op::NamedWrite, None), (Op::Write, Some(Exit::Unknown))] {
         let hangs = Node::start(Does::Hangs);
         let node = Node::start(Does::Answers);
         let client = client(&[hangs.address.to_string(), node.address.to_string()], 20_000);
@@ -273,7 +274,7 @@ async fn a_connection_that_breaks_is_replaced_for_what_can_be_repeated() {
 async fn an_earlier_maybe_is_not_forgotten() {
     let error = |exit, message: &str, reached| CliError { reached, ..CliError::new(exit, message) };
     let maybe = error(Exit::Unknown, "broken", Reached::Connection);
-    let refused = error(Exit::Unavailable, "refused; nothing was applied", Reached::Answer);
+    let refused = error(Exit::Unavailable, "refused; nothing was applied", Reached::Node);
     for order in [[&maybe, &refused], [&refused, &maybe]] {
         let mut worst = Worst::default();
         order.into_iter().for_each(|error| worst.add(error.clone()));
@@ -286,13 +287,13 @@ async fn an_earlier_maybe_is_not_forgotten() {
 #[test]
 fn an_attempt_that_runs_out_of_time_does_not_hide_the_cause() {
     for (reached, took_ms, expected) in [
-        (Reached::Answer, 90, "full; another attempt may have been applied"),
-        (Reached::Answer, 5, "last"),
+        (Reached::Node, 90, "full; another attempt may have been applied"),
+        (Reached::Node, 5, "last"),
         (Reached::Nobody, 90, "last"),
     ] {
         let mut worst = Worst::default();
         worst.add(CliError { reached, ..CliError::new(Exit::Unavailable, "full") });
-        let last = CliError { reached: Reached::Answer, ..CliError::new(Exit::Unknown, "last") };
+        let last = CliError { reached: Reached::Node, ..CliError::new(Exit::Unknown, "last") };
         worst.add_timed(last, Duration::from_millis(took_ms), Duration::from_millis(100));
         let error = worst.into_error();
         assert_eq!((error.exit, error.message.as_str()), (Exit::Unknown, expected));
@@ -302,7 +303,7 @@ fn an_attempt_that_runs_out_of_time_does_not_hide_the_cause() {
 /// Two of three nodes are dead, and the third refuses at once.
 #[tokio::test]
 async fn a_definite_answer_ends_the_call_whatever_is_dead() {
-    for op in [Op::Write, Op::Read, Op::RepeatableWrite] {
+    for op in [Op::Write, Op::Read, Op::NamedWrite] {
         let node = Node::start(UNAVAILABLE);
         let alive = node.address.to_string();
         for endpoints in [[alive.clone(), dead(), dead()], [dead(), dead(), alive.clone()]] {
@@ -316,7 +317,7 @@ async fn a_definite_answer_ends_the_call_whatever_is_dead() {
 
 #[tokio::test]
 async fn a_round_in_which_a_connection_broke_is_followed_by_one_more() {
-    for (op, exit) in [(Op::Read, Exit::Unavailable), (Op::RepeatableWrite, Exit::Unknown)] {
+    for (op, exit) in [(Op::Read, Exit::Unavailable), (Op::NamedWrite, Exit::Unknown)] {
         let refuses = Node::start(UNAVAILABLE);
         let hangs = Node::start(Does::Hangs);
         let client = client(&[refuses.address.to_string(), hangs.address.to_string(), dead()], 60_000);
@@ -349,9 +350,6 @@ async fn no_attempt_begins_when_time_is_nearly_up() {
         let nanos = told.strip_suffix('n').map(|nanos| nanos.parse::<u64>().expect("a number"));
         assert!(nanos.is_none_or(|nanos| nanos > 10_000_000), "{told} were left");
     }
-    assert!(has_time(Duration::from_millis(101), Duration::from_millis(50), client.timeout()));
-    assert!(!has_time(Duration::from_millis(100), Duration::from_millis(50), client.timeout()));
-    assert!(has_time(Duration::from_millis(6), Duration::ZERO, Duration::from_millis(20)), "of a short time");
 }
 
 #[test]

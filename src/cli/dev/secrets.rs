@@ -68,7 +68,7 @@ impl Secrets {
         };
         if let Ok(client) = client(with_key.clone().token_file(&file)) {
             match who_am_i(&client).await {
-                Err(error) if error.exit == Exit::Denied && error.reached == output::Reached::Answer => {}
+                Err(error) if error.exit == Exit::Denied && error.reached == output::Reached::Node => {}
                 // The user has given the nodes a certificate of another authority, so the token can't be checked here.
                 Err(error) if error.exit == Exit::Denied => return Ok(()),
                 other => return other.map(drop),
