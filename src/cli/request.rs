@@ -3,7 +3,6 @@
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
-use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::{Map, Value};
@@ -15,6 +14,7 @@ use crate::text::escape::excerpt;
 use crate::types::error::Invalid;
 use crate::types::key::Key;
 use crate::types::policy::{Conflicts, Level};
+pub use crate::types::time::millis;
 
 /// Decodes an argument to bytes. If `b64` is set, the argument is base64.
 pub fn arg_bytes(field: &str, argument: &OsString, b64: bool) -> Result<Bytes, Invalid> {
@@ -134,11 +134,6 @@ pub async fn get(client: &Client, request: proto::GetRequest) -> Result<proto::G
         async move { kv.get(request).await }
     };
     client.call_kv(Op::Read, send).await
-}
-
-/// Converts a duration to milliseconds, as requests need it.
-pub fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Makes the JSON object `{"key","sort"}` for a key. Bytes that are not UTF-8 are in base64, under `key_b64`

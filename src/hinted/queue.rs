@@ -31,7 +31,7 @@ use super::progress::Rate;
 use crate::storage::schema;
 use crate::storage::{Batch, Storage, StorageError};
 use crate::types::ids::NodeId;
-use crate::types::time::{Mono, WallMs};
+use crate::types::time::{Mono, WallMs, millis};
 
 /// The limits on the hints that a node stores.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -161,10 +161,6 @@ pub struct Book {
     /// The size of the disk in bytes; `None` if it is not known.
     disk: Option<u64>,
     last: u64,
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn length(bytes: usize) -> u64 {

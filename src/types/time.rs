@@ -16,6 +16,11 @@ pub struct WallMs(pub u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Mono(pub u64);
 
+/// A duration in whole milliseconds, or `u64::MAX` if it has more.
+pub fn millis(duration: std::time::Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
 impl WallMs {
     /// The time in UTC as RFC 3339 writes it, for example `2026-01-31T23:59:59.000Z`. Years after 9999 have
     /// more digits.

@@ -22,6 +22,7 @@ use crate::storage::disk::EngineKind;
 use crate::types::ids::{ClusterId, NodeId};
 use crate::types::limits;
 use crate::types::policy::{Durability, check_name};
+use crate::types::time::millis;
 
 /// The addresses on which a node listens by default.
 const LISTEN_CLIENT: &str = "127.0.0.1:7400";
@@ -365,10 +366,6 @@ fn required<T, E: fmt::Display>(
 fn size(values: &mut Values, key: &str, min: u64, max: usize, unit: &str) -> Option<usize> {
     let max = u64::try_from(max).unwrap_or(u64::MAX);
     values.number(key, min..=max, unit).and_then(|number| usize::try_from(number).ok())
-}
-
-fn millis(duration: std::time::Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn named(field: &str, text: &str) -> Result<String, String> {

@@ -1,7 +1,5 @@
 //! Sends the write of a client to the node that must coordinate it.
 
-use std::time::Duration;
-
 use super::question::{Question, on_keyspace};
 use crate::api::valid::Valid;
 use crate::api::{WriteDone, WriteRequest};
@@ -9,6 +7,7 @@ use crate::proto::{self, answer, forward, forwarded, operation};
 use crate::types::error::{Failure, Invalid};
 use crate::types::ids::KeyspaceId;
 use crate::types::policy::Level;
+use crate::types::time::millis;
 use crate::version::record::Payload;
 use crate::wire::failure::{failure_of_forward, forward_failed};
 use crate::wire::kv;
@@ -23,10 +22,6 @@ pub struct Forward {
     pub keyspace: KeyspaceId,
     /// The write. Its `w` is already a number, not a name like "majority".
     pub request: Valid<WriteRequest>,
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl Forward {
