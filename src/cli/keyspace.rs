@@ -278,7 +278,7 @@ fn in_answer(keyspace: Option<proto::KeyspaceInfo>) -> Result<proto::KeyspaceInf
     keyspace.ok_or_else(|| CliError::error("the answer has no keyspace"))
 }
 
-/// An update is never empty here. A node that says so has ignored all its fields.
+/// An update is never empty here. An older node that says so has ignored all its fields, and only its text shows that.
 fn of_older_node(error: CliError) -> CliError {
     if !error.message.starts_with("update: is empty") {
         return error;

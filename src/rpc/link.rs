@@ -157,6 +157,7 @@ impl LinkError {
         let causes = std::iter::successors(Some(error), |error| error.source());
         let cause = causes.last().unwrap_or(error).to_string();
         // rustls has a long text for a socket that just ends. HTTP/2 notices by itself if a message was cut short.
+        // Only the text tells this error from others of the kind `UnexpectedEof`.
         LinkError::Broken(if cause.contains("close_notify") {
             "the connection was closed".into()
         } else {

@@ -80,6 +80,9 @@ fn is_endpoint(text: &str) -> bool {
 }
 
 /// The kind `ResourceBusy` says that a later attempt may succeed.
+///
+/// The text decides, because `object_store` 0.14 keeps the status and the body of an answer in a private type (`RetryError`). Its public
+/// variants name only a few statuses, and none for a listing. A test notices if the wording changes.
 fn failure(error: object_store::Error) -> io::Error {
     let mut text = error.to_string();
     let root = std::iter::successors(std::error::Error::source(&error), |cause| cause.source()).last();
@@ -90,7 +93,6 @@ fn failure(error: object_store::Error) -> io::Error {
     if text.contains("<Code>NoSuchBucket</Code>") {
         return io::Error::other("the bucket does not exist (NoSuchBucket)");
     }
-    // For a listing, `object_store` has the status only in its text.
     if ["status code: 401", "status code: 403"].iter().any(|status| text.contains(status)) {
         return io::Error::other(format!("the server refuses the keys, or they lack a right: {text}"));
     }
@@ -158,6 +160,36 @@ impl Bucket {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+
+    #[tokio::test]
+    async fn the_answers_of_a_server_are_told_apart() {
+        let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let url = format!("http://{}", server.local_addr().expect("bound"));
+        let variables = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "x"), ("AWS_ENDPOINT_URL", &url)];
+        let builder = settings(variables.into_iter().map(|(name, value)| (name.into(), value.into())), false);
+        let once = RetryConfig { max_retries: 0, ..RetryConfig::default() };
+        #[allow(deprecated, reason = "as in `Bucket::open`")]
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let client = builder.expect("good").with_retry(once).with_bucket_name("b").build().expect("good");
+        let bucket = Bucket { client, prefix: Path::default() };
+        for (status, code, kind, words) in [
+            (404, "NoSuchBucket", ErrorKind::Other, "does not exist"),
+            (403, "AccessDenied", ErrorKind::Other, "refuses the keys"),
+            (400, "InvalidRequest", ErrorKind::Other, "InvalidRequest"),
+            (503, "SlowDown", ErrorKind::ResourceBusy, "503"),
+        ] {
+            let serve = async {
+                let mut lines = BufReader::new(server.accept().await.expect("a client").0).lines();
+                while lines.next_line().await.expect("a request").is_some_and(|line| !line.is_empty()) {}
+                let answer = format!("HTTP/1.1 {status} No\r\nconnection: close\r\n\r\n<Code>{code}</Code>");
+                lines.get_mut().write_all(answer.as_bytes()).await.expect("sent");
+                Ok(())
+            };
+            let error = tokio::try_join!(bucket.list("a"), serve).map(drop).expect_err("refused");
+            assert!(error.kind() == kind && error.to_string().contains(words), "{error:?}");
+        }
+    }
 
     #[test]
     fn missing_keys_and_bad_values_are_refused_before_a_client_exists() {

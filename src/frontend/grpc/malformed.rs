@@ -48,7 +48,8 @@ pub fn as_invalid(response: Response<Body>) -> Response<Body> {
 /// Makes the error for a message on a stream that can't be decoded: `INVALID_ARGUMENT` with `applied = NO`.
 /// For streams, tonic itself sends no answer.
 pub fn refusal(status: &Status) -> Status {
-    // The decoder names the field if a batch has too many items (`proto/src/codec.rs`).
+    // The decoder names the field if a batch has too many items (`proto/src/codec.rs`). No typed cause is left here,
+    // because tonic has turned the status into headers.
     let invalid = match status.message().strip_prefix("items: ") {
         Some(problem) => Invalid::new("items", problem),
         None => Invalid::new("message", format!("can't be decoded: {}", status.message())),

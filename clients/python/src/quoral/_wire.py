@@ -475,6 +475,7 @@ def failed_call(code: str, message: str, details: Optional[bytes]) -> FailedAtte
     if failure is not None:
         applied, known = _from_failure(failure)
         return FailedAttempt(code, message, applied, known, delay)
+    # grpcio gives only a code and a text for its own errors.
     if code == "UNAVAILABLE" and NOT_CONNECTED in message:
         for pattern, advice in TLS_MISTAKES.items():
             if re.search(pattern, message):
