@@ -55,7 +55,7 @@ pub enum StartError {
     #[error("bootstrap.join: the cluster does not take this node: {0}")]
     NotTaken(String),
     #[error("refused by node {by}: {reason}")]
-    Refused { by: NodeId, reason: String },
+    Refused { by: NodeId, reason: String, is_older_copy: bool },
     #[error(
         "node {by} has seen newer data of this node than its directory holds: {reason}. Start this node again"
     )]

@@ -58,11 +58,11 @@ fn answer_of(contact: &Contact) -> Answer {
 /// The refusal because of which this node must stop. A final refusal is more important than others.
 fn refusal_of(others: &[Neighbour]) -> Option<StartError> {
     let refusals = others.iter().filter_map(|other| match &other.contact {
-        Contact::Refused(refusal) => Some((refusal.is_final, other.id, &refusal.reason)),
+        Contact::Refused(refusal) => Some((other.id, refusal)),
         _ => None,
     });
-    let (_, by, reason) = refusals.max_by_key(|(is_final, ..)| *is_final)?;
-    Some(StartError::Refused { by, reason: reason.clone() })
+    let (by, refusal) = refusals.max_by_key(|(_, refusal)| refusal.is_final)?;
+    Some(StartError::Refused { by, reason: refusal.reason.clone(), is_older_copy: refusal.is_older_copy })
 }
 
 /// The demand of a peer that this node begins a new life of its data, if there is one.

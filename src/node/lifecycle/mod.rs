@@ -52,7 +52,6 @@ use self::node::{Disk, Node};
 use super::cluster::maps::{map_batch, name_batch, stored_map};
 use super::host::datadir::{self, DataDir, DataDirError};
 use super::host::env::Env;
-use super::peers::hello::IS_OLDER_COPY;
 use super::store::{compactor, flusher};
 use crate::node::config::Config;
 use crate::node::host::files;
@@ -324,9 +323,7 @@ async fn run_in(
     if let Err(StartError::Outlived { above, .. }) = &result {
         renew(&running.node, &mut running.dir, *above).await?;
     }
-    if let Err(StartError::Refused { reason, .. }) = &result
-        && reason.contains(IS_OLDER_COPY)
-    {
+    if let Err(StartError::Refused { is_older_copy: true, .. }) = &result {
         let committer = &running.node.service().coordinator.committer;
         let written = committer.write(evidence::of_older_copy(committer.storage())?).await;
         written.map_err(|cause| StartError::Storage(format!("{cause:?}")))?;

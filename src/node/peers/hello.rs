@@ -33,7 +33,7 @@ use crate::replica::mint::stored_number;
 use crate::ring::founding::Caller;
 use crate::ring::layout::ClusterMap;
 use crate::ring::release::{Disagreement, ReleaseLevel, Spoken, agree};
-use crate::rpc::messages::hello::{Hello, HelloRefusal, PeerClocks, Release, Welcome};
+use crate::rpc::messages::hello::{Hello, HelloRefusal, IS_OLDER_COPY, PeerClocks, Release, Welcome};
 use crate::storage::{Batch, schema};
 use crate::types::ids::{DiskId, Incarnation, NodeId, Nonce};
 use crate::types::limits::CLOCK_LEASE;
@@ -47,8 +47,6 @@ pub const IS_NO_MEMBER: &str = "is no member of this cluster (any more)";
 /// What a node is told whose cluster has the same cluster id, but another founding id.
 pub const OTHER_FOUNDING: &str = "the two nodes belong to different clusters that were founded from equal bootstrap lists: \
                                   see \"A cluster was founded twice\" in docs/trouble.md";
-/// What a node is told whose data directory has fewer starts than the known one. Release 0.1.0 says the same.
-pub const IS_OLDER_COPY: &str = "this is an older copy";
 /// What a node says that knows that it has left.
 pub const HAS_LEFT: &str = "this node has left the cluster";
 
@@ -410,7 +408,7 @@ impl Handshakes {
         let went_back = self.went_back(node, durable_clock).await;
         match check_disk(known, life, went_back, is_new) {
             DiskCheck::Unchanged => Ok(before.replaced),
-            DiskCheck::Copy => Err(HelloRefusal::for_good(format!(
+            DiskCheck::Copy => Err(HelloRefusal::older_copy(format!(
                 "node {node} ({name}) was known with start {} of its data directory, and comes with start \
                  {}: {IS_OLDER_COPY}, perhaps from a backup. It lacks later writes and votes, so it \
                  must not take part. Start the node on its latest data directory. If that is lost, start it \
@@ -432,6 +430,7 @@ impl Handshakes {
                     durable_clock.wall().utc()
                 ),
                 is_final: false,
+                is_older_copy: false,
                 renew_above: Some(before.incarnation),
             }),
             // The clock was slow when this directory was made, or fast when the one before was made.
@@ -441,6 +440,7 @@ impl Handshakes {
                      was wrong when one of them was made. The node corrects this by itself"
                 ),
                 is_final: false,
+                is_older_copy: false,
                 renew_above: Some(before.incarnation),
             }),
             DiskCheck::Retired => Err(HelloRefusal::for_good(format!(

@@ -12,6 +12,8 @@ use crate::version::median::Clocks;
 
 /// The most bytes of a release's name that are kept.
 const RELEASE_BYTES: usize = 32;
+/// Releases before 0.2.0 send and recognize [`HelloRefusal::is_older_copy`] only as these words in the reason.
+pub const IS_OLDER_COPY: &str = "this is an older copy";
 
 /// The greeting of a node, which is its first message on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,6 +50,8 @@ pub struct HelloRefusal {
     pub reason: String,
     /// Whether the refusal is final, so that trying again is useless.
     pub is_final: bool,
+    /// Whether the node's data directory has fewer starts than the known one.
+    pub is_older_copy: bool,
     /// If given, the node will be accepted when it begins a new incarnation of its data above this one.
     pub renew_above: Option<Incarnation>,
 }
@@ -55,12 +59,17 @@ pub struct HelloRefusal {
 impl HelloRefusal {
     /// A refusal after which the node may be accepted later.
     pub fn for_now(reason: impl Into<String>) -> HelloRefusal {
-        HelloRefusal { reason: reason.into(), is_final: false, renew_above: None }
+        HelloRefusal { reason: reason.into(), ..HelloRefusal::default() }
     }
 
     /// A final refusal: the node will never be accepted in its present state.
     pub fn for_good(reason: impl Into<String>) -> HelloRefusal {
-        HelloRefusal { reason: reason.into(), is_final: true, renew_above: None }
+        HelloRefusal { is_final: true, ..HelloRefusal::for_now(reason) }
+    }
+
+    /// The final refusal of an older copy. The reason must contain [`IS_OLDER_COPY`].
+    pub fn older_copy(reason: impl Into<String>) -> HelloRefusal {
+        HelloRefusal { is_older_copy: true, ..HelloRefusal::for_good(reason) }
     }
 }
 
@@ -170,6 +179,7 @@ impl Welcome {
         proto::HelloResponse {
             refused: refusal.reason,
             r#final: refusal.is_final,
+            older_copy: (!is_accepted).then_some(refusal.is_older_copy),
             node_id: self.node.to_string(),
             nonce: self.nonce.to_string(),
             replaced: self.has_replaced,
@@ -188,6 +198,7 @@ impl Welcome {
     /// Decodes the answer to a greeting; `None` if it is not valid.
     pub fn read(welcome: proto::HelloResponse) -> Option<Welcome> {
         let refusal = (!welcome.refused.is_empty()).then(|| HelloRefusal {
+            is_older_copy: welcome.older_copy.unwrap_or_else(|| welcome.refused.contains(IS_OLDER_COPY)),
             reason: welcome.refused,
             is_final: welcome.r#final,
             renew_above: (welcome.renew_above > 0).then_some(Incarnation(welcome.renew_above)),

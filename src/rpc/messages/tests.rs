@@ -372,7 +372,8 @@ fn a_greeting_arrives_and_one_that_makes_no_sense_is_refused() {
 
     let clocks = Clocks { wall: WallMs(1), believed: WallMs(2), up: Mono(3), knows_time: true };
     let renew = HelloRefusal { renew_above: Some(Incarnation(4)), ..HelloRefusal::for_now("a copy") };
-    for refusal in [None, Some(renew), Some(HelloRefusal::for_good("retired"))] {
+    let copy = HelloRefusal::older_copy("start 3: this is an older copy");
+    for refusal in [None, Some(renew), Some(copy), Some(HelloRefusal::for_good("retired"))] {
         let welcome = Welcome {
             refusal,
             node: NodeId(1),
@@ -383,6 +384,8 @@ fn a_greeting_arrives_and_one_that_makes_no_sense_is_refused() {
             clocks: Some(clocks),
             release: Release::own(),
         };
+        let of_older_node = proto::HelloResponse { older_copy: None, ..welcome.clone().to_wire() };
+        assert_eq!(Welcome::read(of_older_node).as_ref(), Some(&welcome));
         assert_eq!(Welcome::read(welcome.clone().to_wire()), Some(welcome));
     }
 }
