@@ -37,7 +37,10 @@ impl<T: Send> AnswerSlot<T> {
         AnswerSlot(Mutex::new(None))
     }
 
-    pub fn fill<'a, E: Into<StreamError>>(&'a self, sent: impl Future<Output = Result<Response<T>, E>> + Send + 'a) -> Boxed<'a, (), StreamError> {
+    pub fn fill<'a, E: Into<StreamError>>(
+        &'a self,
+        sent: impl Future<Output = Result<Response<T>, E>> + Send + 'a,
+    ) -> Boxed<'a, (), StreamError> {
         Box::pin(sent.map(|outcome| {
             let answer = outcome.map_err(E::into)?.into_inner();
             *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(answer);

@@ -16,14 +16,14 @@ impl Client {
     #[inline(never)]
     fn boxed_import(&self, request: ImportRequest) -> Boxed<'_, ()> {
         Box::pin(async move {
-        let send = |attempt: Attempt| {
-            let mut request = attempt.request(request.clone());
-            // The message has no field for the timeout.
-            request.set_timeout(attempt.timeout);
-            async move { attempt.feed().import(request).await }
-        };
-        self.call(Op::NamedWrite, send).await.map(drop).map_err(Error::of_feed)
-})
+            let send = |attempt: Attempt| {
+                let mut request = attempt.request(request.clone());
+                // The message has no field for the timeout.
+                request.set_timeout(attempt.timeout);
+                async move { attempt.feed().import(request).await }
+            };
+            self.call(Op::NamedWrite, send).await.map(drop).map_err(Error::of_feed)
+        })
     }
 
     /// Tells the cluster that a backup is complete, so that the status and the metrics show its age. It is safe to repeat.

@@ -237,16 +237,31 @@ impl Client {
     {
         let slot = AnswerSlot::new();
         let send = |attempt| slot.fill(send(attempt));
-        let Answered { attempts, has_doubt, .. } = self.boxed_retries(op, key, deadline, hedge_after, &send).await?;
+        let Answered { attempts, has_doubt, .. } =
+            self.boxed_retries(op, key, deadline, hedge_after, &send).await?;
         Ok(Answered { answer: slot.take(), attempts, has_doubt })
     }
 
     #[inline(never)]
-    fn boxed_retries<'a>(&'a self, op: Op, key: Option<RoutingKey<'a>>, deadline: Instant, hedge_after: Option<Duration>, send: SendAttempt<'a>) -> Boxed<'a, Answered<()>> {
+    fn boxed_retries<'a>(
+        &'a self,
+        op: Op,
+        key: Option<RoutingKey<'a>>,
+        deadline: Instant,
+        hedge_after: Option<Duration>,
+        send: SendAttempt<'a>,
+    ) -> Boxed<'a, Answered<()>> {
         Box::pin(self.retries(op, key, deadline, hedge_after, send))
     }
 
-    async fn retries(&self, op: Op, key: Option<RoutingKey<'_>>, deadline: Instant, hedge_after: Option<Duration>, send: SendAttempt<'_>) -> Result<Answered<()>, Error> {
+    async fn retries(
+        &self,
+        op: Op,
+        key: Option<RoutingKey<'_>>,
+        deadline: Instant,
+        hedge_after: Option<Duration>,
+        send: SendAttempt<'_>,
+    ) -> Result<Answered<()>, Error> {
         let time_total = deadline.saturating_duration_since(Instant::now());
         lock(&self.shared.budget).earn();
         self.refresh_if_due();
@@ -407,7 +422,14 @@ impl Client {
     }
 
     /// Sends a request once, to one endpoint.
-    pub(crate) async fn attempt(&self, endpoint: &Arc<Endpoint>, op: Op, deadline: Instant, history: History, send: SendAttempt<'_>) -> Result<(), Error> {
+    pub(crate) async fn attempt(
+        &self,
+        endpoint: &Arc<Endpoint>,
+        op: Op,
+        deadline: Instant,
+        history: History,
+        send: SendAttempt<'_>,
+    ) -> Result<(), Error> {
         let mut may_reconnect = true;
         loop {
             let connection = endpoint.connection(deadline).await?;

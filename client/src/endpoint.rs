@@ -279,8 +279,8 @@ impl Endpoint {
         }
         let message = message_with_causes("can't connect", cause).unwrap_or_default();
         let is_refused = io_errors.any(|error| error.kind() == std::io::ErrorKind::ConnectionRefused);
-let cause = is_refused.then_some(Cause::ConnectionRefused);
-Error { cause, ..Error::unreachable(format!("{}: {message}; nothing was sent", self.address)) }
+        let cause = is_refused.then_some(Cause::ConnectionRefused);
+        Error { cause, ..Error::unreachable(format!("{}: {message}; nothing was sent", self.address)) }
     }
 
     fn open_connection(&self) -> Option<Connection> {

@@ -275,7 +275,7 @@ impl Error {
     pub(crate) fn without_feeds() -> Error {
         let message = "the node runs a release without feeds and backups, and must be upgraded";
         let cause = Some(Cause::OlderNode);
-Error { reached: Reached::Node, attempts: 1, cause, ..Error::new(Code::Unimplemented, message) }
+        Error { reached: Reached::Node, attempts: 1, cause, ..Error::new(Code::Unimplemented, message) }
     }
 
     /// Explains how an older node refuses a call of the service `Feed`: with a code, but without words.

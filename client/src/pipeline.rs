@@ -93,29 +93,30 @@ impl Pipeline {
     #[inline(never)]
     fn boxed_send(&self, mut item: Item) -> Boxed<'_, Outcome> {
         Box::pin(async move {
-        if item.in_session {
-            return Err(Error::invalid("pipeline: can't be part of a session"));
-        }
-        let deadline = self.client.deadline(item.timeout);
-        if let Some(get) = item.read_before.take() {
-            // The read is boxed, so that it takes no room in the future of each request.
-            item.cover(Box::pin(get.context_to_delete(deadline)).await?.unwrap_or_default());
-        }
-        let send = |attempt: Attempt| attempt.on_stream(&self.streams, |attempt| item.for_stream(attempt));
-        let sent = self.client.send_request(item.op, Some(item.routing_key()), deadline, send);
-        let Answered { answer, attempts, .. } = sent.await?;
-        Ok(match answer {
-            session_response::Outcome::Put(put) => Outcome::Written(Written::from_put(put, attempts)),
-            session_response::Outcome::Delete(delete) => {
-                Outcome::Written(Written::from_delete(delete, attempts))
+            if item.in_session {
+                return Err(Error::invalid("pipeline: can't be part of a session"));
             }
-            session_response::Outcome::Get(get) => Outcome::Found(Found::new(get, attempts)),
-            session_response::Outcome::Conditional(_) => {
-                return Err(Error::from_request(Default::default(), item.op));
+            let deadline = self.client.deadline(item.timeout);
+            if let Some(get) = item.read_before.take() {
+                // The read is boxed, so that it takes no room in the future of each request.
+                item.cover(Box::pin(get.context_to_delete(deadline)).await?.unwrap_or_default());
             }
-            session_response::Outcome::Error(error) => return Err(Error::from_request(error, item.op)),
+            let send =
+                |attempt: Attempt| attempt.on_stream(&self.streams, |attempt| item.for_stream(attempt));
+            let sent = self.client.send_request(item.op, Some(item.routing_key()), deadline, send);
+            let Answered { answer, attempts, .. } = sent.await?;
+            Ok(match answer {
+                session_response::Outcome::Put(put) => Outcome::Written(Written::from_put(put, attempts)),
+                session_response::Outcome::Delete(delete) => {
+                    Outcome::Written(Written::from_delete(delete, attempts))
+                }
+                session_response::Outcome::Get(get) => Outcome::Found(Found::new(get, attempts)),
+                session_response::Outcome::Conditional(_) => {
+                    return Err(Error::from_request(Default::default(), item.op));
+                }
+                session_response::Outcome::Error(error) => return Err(Error::from_request(error, item.op)),
+            })
         })
-})
     }
 }
 

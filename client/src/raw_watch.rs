@@ -17,7 +17,7 @@ use tonic::codegen::BoxFuture;
 use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 
-use crate::attempt::{AnswerSlot, Boxed, Attempt, History};
+use crate::attempt::{AnswerSlot, Attempt, Boxed, History};
 use crate::client::Client;
 use crate::endpoint::Endpoint;
 use crate::error::{Code, Error, FailedAttempts, Reached};
@@ -133,28 +133,28 @@ impl RawWatch {
     #[inline(never)]
     fn boxed_next(&mut self) -> Boxed<'_, Option<WatchResponse>> {
         Box::pin(async move {
-        while !self.is_done {
-            let since = *self.waiting_since.get_or_insert_with(Instant::now);
-            let call = self.call.take().unwrap_or_else(|| self.new_call());
-            let received = self.call.insert(call).next.as_mut().await;
-            let mut call = self.call.take().expect("the call was stored before the wait");
-            // A longer time means that the caller has dropped this future, and was away.
-            let waited = since.elapsed().min(self.leave_after());
-            self.waiting_since = None;
-            self.trouble.waited += waited;
-            match received {
-                Ok((message, stream)) => {
-                    self.note_message(&mut call, &message, waited);
-                    let within = self.leave_after().saturating_sub(call.idle);
-                    call.next = Box::pin(receive(stream, call.address.clone(), within));
-                    self.call = (!self.is_done).then_some(call);
-                    return Ok(Some(message));
+            while !self.is_done {
+                let since = *self.waiting_since.get_or_insert_with(Instant::now);
+                let call = self.call.take().unwrap_or_else(|| self.new_call());
+                let received = self.call.insert(call).next.as_mut().await;
+                let mut call = self.call.take().expect("the call was stored before the wait");
+                // A longer time means that the caller has dropped this future, and was away.
+                let waited = since.elapsed().min(self.leave_after());
+                self.waiting_since = None;
+                self.trouble.waited += waited;
+                match received {
+                    Ok((message, stream)) => {
+                        self.note_message(&mut call, &message, waited);
+                        let within = self.leave_after().saturating_sub(call.idle);
+                        call.next = Box::pin(receive(stream, call.address.clone(), within));
+                        self.call = (!self.is_done).then_some(call);
+                        return Ok(Some(message));
+                    }
+                    Err(error) => self.note_failure(call.address, error.of_feed())?,
                 }
-                Err(error) => self.note_failure(call.address, error.of_feed())?,
             }
-        }
-        Ok(None)
-})
+            Ok(None)
+        })
     }
 
     fn time_to_open(&self) -> Duration {
@@ -179,13 +179,13 @@ impl RawWatch {
         let next = Box::pin(async move {
             sleep(pause).await;
             let slot = AnswerSlot::new();
-let send = |attempt| slot.fill(open(attempt, request.clone()));
+            let send = |attempt| slot.fill(open(attempt, request.clone()));
             // Unread messages count against the flow control of their connection. On a shared one, a few watchers that don't read
             // would stop all requests of the client.
             let own = Arc::new(Endpoint::new(&endpoint.address, false, &endpoint.login)?);
             let history = History { began: Instant::now(), is_alone: false, is_first: false };
             client.attempt(&own, Op::Read, history.began + within, history, &send).await?;
-Ok(slot.take())
+            Ok(slot.take())
         });
         Call { address, next, partitions_left: None, idle: Duration::ZERO }
     }

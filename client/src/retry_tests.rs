@@ -242,6 +242,7 @@ fn hedges_leave_half_of_the_budget_for_retries() {
 
 #[test]
 fn an_attempt_needs_50_ms_or_a_quarter_of_a_short_timeout() {
-    let has_time = |left, total| has_time_for_attempt(Duration::from_millis(left), Duration::from_millis(total));
+    let has_time =
+        |left, total| has_time_for_attempt(Duration::from_millis(left), Duration::from_millis(total));
     assert!(has_time(51, 400) && !has_time(50, 400) && has_time(6, 20));
 }

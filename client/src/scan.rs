@@ -178,28 +178,28 @@ impl Pages {
     #[inline(never)]
     fn boxed_next(&mut self) -> Boxed<'_, Option<Page>> {
         Box::pin(async move {
-        if self.scan.keyspace.session.is_some() {
-            return Err(Error::invalid("scan: can't be part of a session"));
-        }
-        if self.is_done {
-            return Ok(None);
-        }
-        let deadline = self.scan.keyspace.client.deadline(self.scan.timeout);
-        let received = match &mut self.stream {
-            Some(stream) => timeout_at(deadline, stream.message()).await,
-            None => Ok(Ok(None)),
-        };
-        let message = match received {
-            Ok(Ok(Some(message))) => Some(message),
-            // There is no stream yet, or it ended, broke or was too slow. A new one continues after the last
-            // page.
-            _ => {
-                self.stream = None;
-                self.open_stream(deadline).await?
+            if self.scan.keyspace.session.is_some() {
+                return Err(Error::invalid("scan: can't be part of a session"));
             }
-        };
-        Ok(message.map(|message| self.take_page(message)))
-})
+            if self.is_done {
+                return Ok(None);
+            }
+            let deadline = self.scan.keyspace.client.deadline(self.scan.timeout);
+            let received = match &mut self.stream {
+                Some(stream) => timeout_at(deadline, stream.message()).await,
+                None => Ok(Ok(None)),
+            };
+            let message = match received {
+                Ok(Ok(Some(message))) => Some(message),
+                // There is no stream yet, or it ended, broke or was too slow. A new one continues after the last
+                // page.
+                _ => {
+                    self.stream = None;
+                    self.open_stream(deadline).await?
+                }
+            };
+            Ok(message.map(|message| self.take_page(message)))
+        })
     }
 
     /// Opens a new stream and returns its first page, or `None` if the stream has none.

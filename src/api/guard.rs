@@ -113,7 +113,13 @@ pub struct AsAdmin {
 }
 
 /// The proof that a caller is an administrator who has logged in.
-pub struct AsUserAdmin(pub(crate) AsAdmin);
+pub struct AsUserAdmin(AsAdmin);
+
+impl From<AsUserAdmin> for AsAdmin {
+    fn from(proof: AsUserAdmin) -> AsAdmin {
+        proof.0
+    }
+}
 
 impl AsAdmin {
     /// An administrator may also see everything.

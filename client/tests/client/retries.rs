@@ -414,7 +414,8 @@ async fn a_call_that_is_always_busy_ends_at_its_deadline() {
             tokio::task::coop::consume_budget().await;
         }
     };
-    let call = async move { client.call_within::<(), _, _>(Op::Write, Duration::from_millis(500), send).await };
+    let call =
+        async move { client.call_within::<(), _, _>(Op::Write, Duration::from_millis(500), send).await };
     let error = tokio::spawn(call).await.expect("no panic").expect_err("no answer");
     assert_eq!((error.code, error.applied, error.attempts), (Code::DeadlineExceeded, Applied::Maybe, 1));
 }

@@ -127,12 +127,12 @@ impl Cluster {
     }
 
     pub async fn update(&self, request: &proto::UpdateKeyspaceRequest) -> Result<(), CliError> {
-        let answer = self
-            .client
-            .call_cluster(Op::NamedWrite, |mut node| async move {
-                node.update_keyspace(request.clone()).await
-            })
-            .await?;
+        let answer =
+            self.client
+                .call_cluster(Op::NamedWrite, |mut node| async move {
+                    node.update_keyspace(request.clone()).await
+                })
+                .await?;
         self.await_map(answer.map_version).await;
         Ok(())
     }

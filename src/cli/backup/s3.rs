@@ -166,7 +166,8 @@ mod tests {
     async fn the_answers_of_a_server_are_told_apart() {
         let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("http://{}", server.local_addr().expect("bound"));
-        let variables = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "x"), ("AWS_ENDPOINT_URL", &url)];
+        let variables =
+            [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "x"), ("AWS_ENDPOINT_URL", &url)];
         let builder = settings(variables.into_iter().map(|(name, value)| (name.into(), value.into())), false);
         let once = RetryConfig { max_retries: 0, ..RetryConfig::default() };
         #[allow(deprecated, reason = "as in `Bucket::open`")]

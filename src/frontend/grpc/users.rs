@@ -8,6 +8,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::call::split;
 use super::convert;
+use crate::api::guard::AsAdmin;
 use crate::api::{ChangeUserError, ClusterHandler, UserRequest};
 use crate::proto::{self, users_server::Users};
 use crate::ring::access::{Right, Scope, Token, check_user_name};
@@ -156,7 +157,7 @@ impl<H: ClusterHandler> Users for UsersService<H> {
     ) -> Result<Response<proto::ListUsersResponse>, Status> {
         let (call, proto::ListUsersRequest { name }) = split(request)?;
         let by = self.0.guard().user_admin(&call.caller, "list users").map_err(|f| convert::status(&f))?;
-        let map = self.0.newest_map(by.0.as_monitor()).await;
+        let map = self.0.newest_map(AsAdmin::from(by).as_monitor()).await;
         let users = if name.is_empty() {
             let mut tokens: Vec<&Token> = map.access.tokens.values().collect();
             tokens.sort_by_key(|token| &token.user);

@@ -293,7 +293,7 @@ impl ClusterHandler for NodeService {
         by: AsUserAdmin,
         request: UserRequest,
     ) -> BoxFuture<'_, Result<UserChanged, ChangeUserError>> {
-        Box::pin(self.edit_user(by.0, request))
+        Box::pin(self.edit_user(by.into(), request))
     }
 
     fn status(&self, by: AsMonitor) -> BoxFuture<'_, StatusView> {
