@@ -10,8 +10,9 @@
 //! This only saves work: two exchanges of one tree at the same time do no harm.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::types::ids::{NodeId, TreeId};
 use crate::types::time::Mono;
@@ -27,14 +28,10 @@ pub struct Engaged {
 }
 
 impl Engaged {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<NodeId, (TreeId, Mono)>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Notes that `asker` asks about a tree. Returns false if another node already has an exchange of this
     /// tree.
     pub fn enter(&self, now: Mono, asker: NodeId, tree_id: TreeId) -> bool {
-        let mut all = self.all();
+        let mut all = self.all.lock();
         let is_taken = |(other, (at, last)): (&NodeId, &(TreeId, Mono))| {
             *other != asker && *at == tree_id && now < *last + IDLE
         };
@@ -47,7 +44,7 @@ impl Engaged {
 
     /// Notes that `asker` continues its exchange of a tree. Does nothing if it has none.
     pub fn stay(&self, now: Mono, asker: NodeId, tree_id: TreeId) {
-        if let Some((at, last)) = self.all().get_mut(&asker)
+        if let Some((at, last)) = self.all.lock().get_mut(&asker)
             && *at == tree_id
         {
             *last = now;
@@ -56,7 +53,7 @@ impl Engaged {
 
     /// Notes that `asker`'s exchange has ended.
     pub fn leave(&self, asker: NodeId) {
-        self.all().remove(&asker);
+        self.all.lock().remove(&asker);
     }
 }
 

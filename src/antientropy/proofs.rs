@@ -10,8 +10,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::duties::{Duties, Pair};
@@ -146,12 +146,8 @@ impl Proofs {
         Ok(Proofs { incarnation, state: Mutex::new(state) })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn change(&self, peer: NodeId, tree_id: TreeId, change: impl FnOnce(&mut Known)) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.change(peer, tree_id, change) {
             state.changed.insert((peer, tree_id.keyspace));
         }
@@ -178,7 +174,7 @@ impl Proofs {
     /// Forgets all proofs with a peer that may have lost data. Returns the batch that deletes them from
     /// storage.
     pub fn forget(&self, peer: NodeId) -> Batch {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let State { known, changed, by_age, .. } = &mut *state;
         let of_peer = known.keys().filter(|(node, _)| *node == peer);
         changed.extend(of_peer.map(|(node, tree_id)| (*node, tree_id.keyspace)));
@@ -192,7 +188,7 @@ impl Proofs {
     /// The batch that stores all changed proofs, and the peers and keyspaces in it. `None` if nothing has
     /// changed.
     pub fn changes(&self) -> Option<(Batch, BTreeSet<(NodeId, KeyspaceId)>)> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let changed = std::mem::take(&mut state.changed);
         if changed.is_empty() {
             return None;
@@ -225,7 +221,7 @@ impl Proofs {
     /// Notes that the batch of [`Proofs::changes`] could not be written. So the next batch contains the same
     /// changes again.
     pub fn not_stored(&self, changes: BTreeSet<(NodeId, KeyspaceId)>) {
-        self.state().changed.extend(changes);
+        self.state.lock().changed.extend(changes);
     }
 
     /// The oldest proof of each partition. Of two nodes, the one with the lower id has to find the proofs. So
@@ -235,7 +231,7 @@ impl Proofs {
         let mut oldest = vec![ALONE; map.partitions.count() as usize];
         let duties = Duties::of(map, me);
         let counts = duties.counts();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.follow(duties);
         for (pair @ (_, partition), keyspaces) in counts {
             let complete = state.by_age.get(&pair).filter(|by_age| by_age.len() == keyspaces);
@@ -307,7 +303,7 @@ mod tests {
         }
         let of_keyspace_gone = TreeId { keyspace: KeyspaceId(77), ..tree_id };
         proofs.prove(NodeId(3), of_keyspace_gone, WallMs(10));
-        assert_eq!((of(1), proofs.state().known.len()), (WallMs(120), 2));
+        assert_eq!((of(1), proofs.state.lock().known.len()), (WallMs(120), 2));
     }
 
     fn with_keyspace(map: &ClusterMap, n: u8) -> ClusterMap {
@@ -362,7 +358,7 @@ mod tests {
                 );
             }
             assert_eq!(proofs.by_partition(map, me), expected);
-            assert!(proofs.state().known.keys().eq(model.keys()));
+            assert!(proofs.state.lock().known.keys().eq(model.keys()));
         }
     }
 
@@ -398,14 +394,14 @@ mod tests {
         let again = loaded(&storage, 7, 1_000);
         assert_eq!(of_first(&again), [500, 500, 600, UNPROVED.0]);
         again.exchanged(NodeId(2), half, WallMs(800));
-        assert_eq!(again.state().known[&(NodeId(2), half)].proved, None);
+        assert_eq!(again.state.lock().known[&(NodeId(2), half)].proved, None);
         // A new incarnation of the node may have lost data, so it begins without proofs. The proofs that it
         // stores replace the old ones.
         let other = loaded(&storage, 8, 1_000);
         assert_eq!(of_first(&other), [UNPROVED.0; 4]);
         prove(&other, 3, 0, 900);
         assert_eq!(store(&other, &storage), 2);
-        assert_eq!(loaded(&storage, 8, 1_000).state().known.len(), 1);
+        assert_eq!(loaded(&storage, 8, 1_000).state.lock().known.len(), 1);
     }
 
     #[test]
@@ -419,21 +415,21 @@ mod tests {
         storage.write(&proofs.forget(NodeId(3))).expect("written");
         assert_eq!(of_first(&proofs)[0], UNPROVED.0);
         let again = loaded(&storage, 7, 1_000);
-        assert_eq!(again.state().known.keys().collect::<Vec<_>>(), [&(NodeId(2), tree_id)]);
+        assert_eq!(again.state.lock().known.keys().collect::<Vec<_>>(), [&(NodeId(2), tree_id)]);
 
         // Node 9 is not in the cluster map, so its proofs are deleted when proofs are stored the next time.
         proofs.prove(NodeId(9), tree_id, WallMs(500));
         store(&proofs, &storage);
         of_first(&proofs);
         store(&proofs, &storage);
-        assert_eq!(loaded(&storage, 7, 1_000).state().known.len(), 1);
+        assert_eq!(loaded(&storage, 7, 1_000).state.lock().known.len(), 1);
         // A stored value that can't be decoded is ignored, and deleted when proofs are stored the next time.
         let key = key_of((NodeId(2), keyspace));
         let mut batch = Batch::new();
         batch.put(key.clone(), b"junk");
         storage.write(&batch).expect("written");
         let again = loaded(&storage, 7, 1_000);
-        assert_eq!(again.state().known.len(), 0);
+        assert_eq!(again.state.lock().known.len(), 0);
         assert_eq!(store(&again, &storage), 1);
         assert_eq!(storage.get(&key), Ok(None));
     }

@@ -7,8 +7,10 @@
 
 use std::collections::VecDeque;
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::forest::{Listed, SummaryOf};
 use super::tree::{RecordPrint, Sum, TreeNode, buckets};
@@ -125,7 +127,7 @@ impl Remembered<'_> {
                 && self.now < kept.since + KEPT_FOR
                 && (self.old_will_do || kept.records.is_none() || (sum.is_some() && kept.sum == sum))
         };
-        if let Some(kept) = self.leaves.kept().iter().find(|kept| is_good(kept)) {
+        if let Some(kept) = self.leaves.kept.lock().iter().find(|kept| is_good(kept)) {
             return Ok(kept.records.clone());
         }
         let mut records = Vec::new();
@@ -135,7 +137,7 @@ impl Remembered<'_> {
         })?;
         let records = (records.len() <= self.leaves.most).then(|| Arc::new(records));
         let sum = sum.filter(|before| (self.sum)(tree_id, leaf) == Some(*before));
-        let mut all = self.leaves.kept();
+        let mut all = self.leaves.kept.lock();
         all.retain(|kept| kept.at != at && self.now < kept.since + KEPT_FOR);
         all.truncate(KEPT - 1);
         all.push_front(Kept { at, sum, since: self.now, records: records.clone() });
@@ -147,10 +149,6 @@ impl Leaves {
     /// Makes an empty list of leaves. A leaf is kept only if it has at most `most` records.
     fn of(most: usize) -> Leaves {
         Leaves { kept: Mutex::default(), most }
-    }
-
-    fn kept(&self) -> std::sync::MutexGuard<'_, VecDeque<Kept>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

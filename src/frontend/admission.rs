@@ -27,8 +27,10 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::api::batch::{ItemDone, ItemOutcome};
 use crate::api::{HeldBytes, KvHandler};
@@ -146,7 +148,7 @@ impl AdmittedCall {
     /// `None` if the client has too many unread bytes. In both cases the bytes that were reserved for the
     /// call are free again.
     pub fn hold(self: &Arc<Self>, bytes: usize) -> Option<ClientBytes> {
-        let mut clients = self.call_admission.clients();
+        let mut clients = self.call_admission.clients.lock();
         let expected = self.expected.swap(0, Ordering::Relaxed);
         clients.take(self.client, expected);
         if let Some(reads) = self.reads {
@@ -158,7 +160,7 @@ impl AdmittedCall {
 
     /// Reserves bytes for what a get on a session stream will find.
     pub fn expect(self: &Arc<Self>) -> Option<ClientBytes> {
-        let clients = self.call_admission.clients();
+        let clients = self.call_admission.clients.lock();
         let expected = clients.by.get(&self.client).map_or(0, |mine| mine.usual.of(self.reads));
         self.count(clients, expected)
     }
@@ -177,7 +179,7 @@ impl AdmittedCall {
     /// Counts the bytes of a request on a stream until the request has its answer. Returns `None` if the
     /// streams of the client have too many such bytes. One request is always accepted.
     pub fn ask(self: &Arc<Self>, bytes: usize) -> Option<ClientBytes> {
-        let mut clients = self.call_admission.clients();
+        let mut clients = self.call_admission.clients.lock();
         let mine = clients.by.entry(self.client).or_default();
         if mine.asked > 0 && mine.asked + bytes > self.call_admission.client_bytes {
             return None;
@@ -189,7 +191,7 @@ impl AdmittedCall {
     /// Counts an announced message until it has arrived. Returns `None` if too many bytes are arriving.
     pub fn arrive(self: &Arc<Self>, bytes: usize) -> Option<ClientBytes> {
         let most = self.call_admission.client_bytes.saturating_mul(4);
-        let mut clients = self.call_admission.clients();
+        let mut clients = self.call_admission.clients.lock();
         let all = clients.arriving;
         let mine = clients.by.entry(self.client).or_default();
         let is_over = mine.arriving + bytes > most || all + bytes > most.saturating_mul(2);
@@ -211,7 +213,7 @@ impl AdmittedCall {
 
 impl Drop for AdmittedCall {
     fn drop(&mut self) {
-        let mut clients = self.call_admission.clients();
+        let mut clients = self.call_admission.clients.lock();
         clients.take(self.client, self.expected.load(Ordering::Relaxed));
         let Some(client) = clients.by.get_mut(&self.client) else { return };
         client.calls -= usize::from(!self.is_stream);
@@ -250,7 +252,7 @@ enum Are {
 
 impl Drop for ClientBytes {
     fn drop(&mut self) {
-        let mut clients = self.call.call_admission.clients();
+        let mut clients = self.call.call_admission.clients.lock();
         let Some(client) = clients.by.get_mut(&self.call.client) else { return };
         match self.are {
             Are::Found => clients.take(self.call.client, self.bytes),
@@ -275,10 +277,6 @@ impl CallAdmission {
         }
     }
 
-    fn clients(&self) -> MutexGuard<'_, Clients> {
-        self.clients.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sets how many calls are accepted at a time.
     pub fn set_limit(&self, limit: usize) {
         self.limit.store(limit, Ordering::Relaxed);
@@ -291,14 +289,14 @@ impl CallAdmission {
 
     /// The greatest number of calls in progress at the same time since this function was last called.
     pub fn take_most(&self) -> usize {
-        let mut clients = self.clients();
+        let mut clients = self.clients.lock();
         let now = clients.all;
         std::mem::replace(&mut clients.most, now)
     }
 
     /// Accepts a session stream, and begins to count for it.
     pub fn enter_stream(self: &Arc<Self>, client: SocketAddr) -> Arc<AdmittedCall> {
-        let mut clients = self.clients();
+        let mut clients = self.clients.lock();
         let usual = clients.usual;
         clients.by.entry(client).or_insert_with(|| Client { usual, ..Client::default() }).streams += 1;
         let call_admission = self.clone();
@@ -309,7 +307,7 @@ impl CallAdmission {
     /// Decides whether a call is accepted. If its answer may be large, `reads` is the kind of the call.
     pub fn enter(self: &Arc<Self>, client: SocketAddr, reads: Option<Reads>) -> Option<Arc<AdmittedCall>> {
         let limit = self.limit.load(Ordering::Relaxed);
-        let mut clients = self.clients();
+        let mut clients = self.clients.lock();
         let usual = clients.usual;
         let new = || Client { usual, ..Client::default() };
         let mine = clients.by.get(&client).copied().unwrap_or_else(new);
@@ -399,8 +397,8 @@ mod tests {
             (true, 0, 16)
         );
         drop((flood, others, many));
-        assert_eq!(call_admission.clients().all, 0);
-        assert!(call_admission.clients().by.is_empty());
+        assert_eq!(call_admission.clients.lock().all, 0);
+        assert!(call_admission.clients.lock().by.is_empty());
         call_admission.take_most();
         assert_eq!(call_admission.take_most(), 0);
     }
@@ -421,7 +419,7 @@ mod tests {
             drop(held);
             assert!(call_admission.enter(client(1), Some(reads)).is_some());
             drop(slow);
-            assert!(call_admission.clients().by.is_empty());
+            assert!(call_admission.clients.lock().by.is_empty());
         }
     }
 
@@ -440,9 +438,9 @@ mod tests {
         let pages: Vec<_> = (0..10).map_while(|_| scan.hold(40)).collect();
         assert_eq!(pages.len(), 2);
         drop((calls, scan));
-        assert_eq!(call_admission.clients().by.len(), 2, "what is not taken is still counted");
+        assert_eq!(call_admission.clients.lock().by.len(), 2, "what is not taken is still counted");
         drop((held, pages));
-        assert!(call_admission.clients().by.is_empty());
+        assert!(call_admission.clients.lock().by.is_empty());
     }
 
     #[test]
@@ -470,10 +468,10 @@ mod tests {
         let asked: Vec<_> = (0..10).map_while(|n| streams[n % 2].ask(40)).collect();
         assert_eq!(asked.len(), 2);
         drop(streams);
-        assert_eq!(call_admission.clients().by.len(), 1, "what is not taken is still counted");
+        assert_eq!(call_admission.clients.lock().by.len(), 1, "what is not taken is still counted");
         drop((found, asked));
-        assert!(call_admission.clients().by.is_empty());
-        assert_eq!(call_admission.clients().bytes, 0);
+        assert!(call_admission.clients.lock().by.is_empty());
+        assert_eq!(call_admission.clients.lock().bytes, 0);
     }
 
     #[test]
@@ -490,7 +488,7 @@ mod tests {
         let others: Vec<_> = others.collect();
         assert_eq!(others.iter().map(Vec::len).collect::<Vec<_>>(), [4, 1, 1, 1]);
         drop((one, of_one, others));
-        let clients = call_admission.clients();
+        let clients = call_admission.clients.lock();
         assert_eq!((clients.by.len(), clients.arriving), (0, 0));
     }
 

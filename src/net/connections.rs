@@ -21,16 +21,17 @@
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::place::{ConnectionPlace, Trials, lock};
+use super::place::{ConnectionPlace, Trials};
 use super::tls::Tls;
 use super::transport::{Connection, Listener, Stream};
 use crate::telemetry::process::{Port, PortLabels, ProcessMetrics};
@@ -141,7 +142,7 @@ impl BoundedListener {
         let Some(most) = self.strangers else { return };
         loop {
             {
-                let mut trials = lock(&self.trials);
+                let mut trials = self.trials.lock();
                 let is_full = trials.waiting.len() >= most;
                 let Some(oldest) = trials.waiting.first_entry().filter(|_| is_full) else { return };
                 if oldest.get().0.elapsed() >= FAIR_TRIAL {
@@ -171,7 +172,7 @@ impl BoundedListener {
                  one that has made no valid request yet. If there is none, the new one is refused"
             );
         }
-        let (_, (_, oldest)) = lock(&self.trials).waiting.pop_first()?;
+        let (_, (_, oldest)) = self.trials.lock().waiting.pop_first()?;
         // An error means that the connection has just ended. In that case its place is free too.
         let _ = oldest.send(());
         self.places.clone().acquire_owned().await.ok()
@@ -183,7 +184,7 @@ impl BoundedListener {
         permit: OwnedSemaphorePermit,
     ) -> Connection {
         let (close, closed) = oneshot::channel();
-        let mut trials = lock(&self.trials);
+        let mut trials = self.trials.lock();
         let number = trials.next;
         trials.next += 1;
         let since = Instant::now();

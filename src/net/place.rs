@@ -1,8 +1,9 @@
 //! The place that a connection has at its port.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -30,11 +31,6 @@ impl ConnectionPlace {
     /// Keeps the connection, because the other end speaks the protocol of the port. From now on it is not
     /// closed for a new one.
     pub fn keep(&self) {
-        lock(&self.trials).waiting.remove(&self.number);
+        self.trials.lock().waiting.remove(&self.number);
     }
-}
-
-/// Locks the list of connections on trial.
-pub fn lock(trials: &Mutex<Trials>) -> MutexGuard<'_, Trials> {
-    trials.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -43,9 +43,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::stored::LoadError;
@@ -145,10 +145,6 @@ pub struct Refill {
     others: Mutex<BTreeMap<NodeId, Mono>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// The home replicas of a tree. The list is empty if the map does not have the keyspace.
 fn homes_of(map: &ClusterMap, tree_id: TreeId) -> Vec<NodeId> {
     map.keyspace_by_id(tree_id.keyspace).map(|known| homes(map, known, tree_id.partition)).unwrap_or_default()
@@ -211,14 +207,14 @@ impl Refill {
         };
         let state = State { stored, ..State::default() };
         let refill = Refill { is_filling: AtomicBool::new(state.is_filling()), ..Refill::default() };
-        *lock(&refill.state) = state;
+        *refill.state.lock() = state;
         Ok(refill)
     }
 
     /// Notes what a peer said when it greeted this node. `replaced` says that the peer knew another disk of
     /// this node. Returns whether this node must be refilled.
     pub fn heard(&self, peer: NodeId, replaced: bool, map: MapVersion, clock: Stamp) -> bool {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let heard = state.heard.entry(peer).or_insert(Heard { map, clock });
         heard.map = heard.map.max(map);
         if replaced && state.stored.is_none() && !state.is_told {
@@ -237,7 +233,7 @@ impl Refill {
     /// Forgets an earlier refill, because the disk has lost data since and must be refilled again. Returns
     /// the batch that deletes the stored state.
     pub fn begin_life(&self) -> Batch {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let heard = std::mem::take(&mut state.heard);
         *state = State { heard, is_told: true, ..State::default() };
         self.is_filling.store(true, Ordering::Release);
@@ -251,7 +247,7 @@ impl Refill {
     /// Returns the batch that stores the beginning. The batch must be written before the node answers any
     /// request.
     pub fn begin(&self, now: WallMs) -> Option<Batch> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if !state.is_told || state.stored.is_some() {
             return None;
         }
@@ -270,7 +266,7 @@ impl Refill {
 
     /// Whether this node still lacks records of a tree. Then it must not use its copy for reads and purges.
     pub fn lacks(&self, tree_id: TreeId) -> bool {
-        self.is_filling() && lock(&self.state).lacks(tree_id) && !canary::is_on(Canary::LostDiskAnswers)
+        self.is_filling() && self.state.lock().lacks(tree_id) && !canary::is_on(Canary::LostDiskAnswers)
     }
 
     /// Whether this node still lacks records of the tree that covers a storage key. Then it must not use its
@@ -303,7 +299,7 @@ impl Refill {
         if !self.is_filling() {
             return Fresh::Take;
         }
-        let state = lock(&self.state);
+        let state = self.state.lock();
         if !state.lacks(tree_id) {
             return Fresh::Take;
         }
@@ -319,7 +315,7 @@ impl Refill {
 
     /// What this node can say about a request id that it does not remember (rule 5). `age` is that of the id, if it is known.
     pub fn memory(&self, now: WallMs, age: Option<Duration>) -> Memory {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let Some(stored) = &state.stored else {
             return if state.is_told { Memory::Lost } else { Memory::Whole };
         };
@@ -335,7 +331,7 @@ impl Refill {
     /// Says whether this node must not vote on the map version `asked`, because it may have voted on it with
     /// the lost disk. If so, returns the last version on which it must not vote.
     pub fn abstains(&self, asked: MapVersion, members: usize) -> Option<MapVersion> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let barrier = match &state.stored {
             Some(stored) => stored.barrier,
             None if state.is_told => MapVersion(u64::MAX),
@@ -347,17 +343,17 @@ impl Refill {
     /// The map version that the cluster must reach before the refill can end. From then on this node votes
     /// again, and the map has all keyspaces that the lost disk knew.
     pub fn barrier(&self) -> Option<MapVersion> {
-        lock(&self.state).stored.as_ref().map(|stored| stored.barrier)
+        self.state.lock().stored.as_ref().map(|stored| stored.barrier)
     }
 
     /// Notes that the barrier can't be reached. The node goes on abstaining, but it does not wait for its vote to be ready.
     pub fn give_up_vote(&self) {
-        lock(&self.state).is_vote_given_up = true;
+        self.state.lock().is_vote_given_up = true;
     }
 
     /// See [`Refill::give_up_vote`].
     pub fn is_vote_given_up(&self) -> bool {
-        lock(&self.state).is_vote_given_up
+        self.state.lock().is_vote_given_up
     }
 
     /// Whether a tree must not be compared with those of other replicas now, because this node still receives its
@@ -366,13 +362,13 @@ impl Refill {
         if !self.is_filling() {
             return false;
         }
-        let state = lock(&self.state);
+        let state = self.state.lock();
         state.lacks(tree_id) && !state.compared.contains(&tree_id)
     }
 
     /// Says whether a tree is held back from comparisons. At first all trees of a lost disk are.
     pub fn hold_back(&self, tree_id: TreeId, is_held_back: bool) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         match is_held_back {
             true => drop(state.compared.remove(&tree_id)),
             false => drop(state.compared.insert(tree_id)),
@@ -382,7 +378,7 @@ impl Refill {
     /// The trees whose records are not complete on this node, each with its other home replicas. Leaves out trees
     /// that have none.
     pub fn lacking(&self, map: &ClusterMap, me: NodeId) -> Vec<(TreeId, Vec<NodeId>)> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let others = |tree_id| -> Vec<NodeId> {
             homes_of(map, tree_id).into_iter().filter(|home| *home != me).collect()
         };
@@ -392,7 +388,7 @@ impl Refill {
 
     /// Whether this node must still copy the records that a peer has of a tree.
     pub fn wants(&self, peer: NodeId, tree_id: TreeId) -> bool {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         state.lacks(tree_id) && state.taken.get(&tree_id).is_none_or(|peers| !peers.contains(&peer))
     }
 
@@ -400,7 +396,7 @@ impl Refill {
     /// or the refill has ended, returns the batch that stores this.
     pub fn taken(&self, peer: NodeId, tree_ids: &[TreeId], map: &ClusterMap, me: NodeId) -> Option<Batch> {
         assert!(peer != me || tree_ids.is_empty(), "a lost disk would be refilled from itself");
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if !state.is_filling() {
             return None;
         }
@@ -437,24 +433,24 @@ impl Refill {
 
     /// Counts records that this node has received for its refill.
     pub fn count(&self, records: u64) {
-        lock(&self.state).records += records;
+        self.state.lock().records += records;
     }
 
     /// The peers that had a newer cluster map than this version when they greeted this node.
     pub fn greeted_above(&self, version: MapVersion) -> Vec<NodeId> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         state.heard.iter().filter(|(_, heard)| heard.map > version).map(|(peer, _)| *peer).collect()
     }
 
     /// Notes that a peer refused a read because that peer does not have its own data back yet.
     pub fn refused_by(&self, peer: NodeId, now: Mono) {
-        lock(&self.others).insert(peer, now);
+        self.others.lock().insert(peer, now);
     }
 
     /// Whether a peer has refused a read a short time ago because it does not have its data back. Such a peer
     /// is asked last.
     pub fn is_asked_last(&self, peer: NodeId, now: Mono) -> bool {
-        lock(&self.others).get(&peer).is_some_and(|at| now < *at + ASKED_LAST)
+        self.others.lock().get(&peer).is_some_and(|at| now < *at + ASKED_LAST)
     }
 }
 

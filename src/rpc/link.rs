@@ -16,11 +16,12 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -199,10 +200,6 @@ fn operation_bytes(operation: &proto::Operation) -> usize {
 }
 
 impl Shared {
-    fn in_flight(&self) -> MutexGuard<'_, InFlight> {
-        self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The time since the link was made.
     fn now(&self) -> Mono {
         Mono(0) + self.made.elapsed()
@@ -256,7 +253,7 @@ impl PeerLink {
         let bytes = operation_bytes(&operation);
         let id = self.shared.next_id.fetch_add(1, Ordering::Relaxed);
         operation.id = id;
-        let mut in_flight = self.shared.in_flight();
+        let mut in_flight = self.shared.in_flight.lock();
         // The state of the connection is checked under the lock. So if the connection breaks, either the
         // question is refused now, or `fail_all` finds it and calls its function.
         if !self.is_up() {
@@ -287,13 +284,13 @@ impl PeerLink {
     /// Whether the link has nearly as many open questions or bytes as it may have. A write should then not
     /// begin with this node.
     pub fn is_full(&self) -> bool {
-        self.in_flight() >= LINK_OPS / 8 * 7
+        self.in_flight.lock() >= LINK_OPS / 8 * 7
             || self.shared.bytes.load(Ordering::Relaxed) >= LINK_BYTES / 8 * 7
     }
 
     /// How many questions wait for an answer.
     pub fn in_flight(&self) -> usize {
-        self.shared.in_flight().questions.len()
+        self.shared.in_flight.lock().questions.len()
     }
 
     /// The size of the questions that wait for an answer, in bytes.
@@ -305,7 +302,7 @@ impl PeerLink {
     /// asks the node whether it is there, so the caller must look again later.
     pub fn is_silent(&self) -> bool {
         let now = self.shared.now();
-        let judgement = self.shared.in_flight().silence.judge(now);
+        let judgement = self.shared.in_flight.lock().silence.judge(now);
         if judgement == Judgement::Ask {
             self.ping(now);
         }
@@ -318,7 +315,7 @@ impl PeerLink {
         let is_there = move |heard: Heard<()>| {
             if heard.answer.is_ok() {
                 let took = Duration::from_micros(shared.now().micros_since(now));
-                shared.in_flight().silence.is_there(shared.now(), took);
+                shared.in_flight.lock().silence.is_there(shared.now(), took);
             }
         };
         // A link that is full or down needs no further question.
@@ -327,18 +324,18 @@ impl PeerLink {
 
     /// The shortest time that the other node lately took to say that it is there.
     pub fn usual_answer_time(&self) -> Option<Duration> {
-        self.shared.in_flight().silence.usual()
+        self.shared.in_flight.lock().silence.usual()
     }
 
     /// Notes that a message has come, after its answers were handed over.
     fn heard(&self) {
-        let mut in_flight = self.shared.in_flight();
+        let mut in_flight = self.shared.in_flight.lock();
         let is_open = !in_flight.questions.is_empty();
         in_flight.silence.heard(self.shared.now(), is_open);
     }
 
     fn answered(&self, answer: proto::Answer) {
-        let Some(entry) = self.shared.in_flight().questions.remove(&answer.id) else { return };
+        let Some(entry) = self.shared.in_flight.lock().questions.remove(&answer.id) else { return };
         self.release(entry.bytes);
         (entry.waiter)(answer.kind.ok_or(Lost));
     }
@@ -351,7 +348,7 @@ impl PeerLink {
 
     /// Marks the link as up. From now on it accepts questions.
     fn set_up(&self) {
-        let in_flight = self.shared.in_flight();
+        let in_flight = self.shared.in_flight.lock();
         assert!(in_flight.questions.is_empty(), "the function of a question that was lost was not called");
         let was_up = self.shared.up.swap(true, Ordering::AcqRel);
         assert!(!was_up, "two connections would take the questions of one link");
@@ -359,7 +356,7 @@ impl PeerLink {
 
     /// Marks the link as down, and calls the function of each open question with an error.
     fn fail_all(&self) {
-        let mut in_flight = self.shared.in_flight();
+        let mut in_flight = self.shared.in_flight.lock();
         self.shared.up.store(false, Ordering::Release);
         let all = std::mem::take(&mut *in_flight);
         drop(in_flight);

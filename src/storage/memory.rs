@@ -17,8 +17,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::span::Span;
 use super::upkeep::{CheckedFiles, LostRange, Upkeep};
@@ -77,7 +79,7 @@ impl MemoryStorage {
     /// batches since the last sync: `seed` decides how many. Returns the number of lost batches. Injected
     /// failures end with the crash, but the limit on the size stays.
     pub fn crash_with(&self, seed: u64) -> usize {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let kept = choose(seed, state.unsynced.len());
         let lost = state.unsynced.split_off(kept);
         let count = lost.len();
@@ -93,7 +95,7 @@ impl MemoryStorage {
 
     /// Loses all writes to `span`. `older` are the values that those writes hid. They show if the loss is forgotten too early.
     pub fn lose(&self, span: &Span, older: Vec<KeyValue>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.settle();
         let gone: Vec<Vec<u8>> = state.map.keys().filter(|key| span.contains(key)).cloned().collect();
         for key in gone {
@@ -108,45 +110,39 @@ impl MemoryStorage {
     /// Makes the next sync fail with [`StorageError::Io`], and all writes and syncs after it until the next
     /// crash.
     pub fn fail_next_sync(&self, problem: &str) {
-        self.lock().fail_next_sync = Some(StorageError::Io(problem.to_string()));
+        self.state.lock().fail_next_sync = Some(StorageError::Io(problem.to_string()));
     }
 
     /// Makes the next write fail with `error`. That write changes nothing, and the writes after it succeed.
     pub fn fail_next_write(&self, error: StorageError) {
-        self.lock().fail_next_write = Some(error);
+        self.state.lock().fail_next_write = Some(error);
     }
 
     /// Limits the storage to `bytes` of keys and values; `None` lifts the limit. A write that would exceed it
     /// is refused with [`StorageError::Full`], unless the storage is smaller after the write than before.
     pub fn set_capacity(&self, bytes: Option<u64>) {
-        self.lock().capacity = bytes;
+        self.state.lock().capacity = bytes;
     }
 
     /// Reserves the last `bytes` of the capacity. The values of clients may not use them, see
     /// [`Storage::check_room`].
     pub fn set_reserve(&self, bytes: u64) {
-        self.lock().reserve = bytes;
+        self.state.lock().reserve = bytes;
     }
 
     /// Sets how long each sync to the simulated disk takes.
     pub fn set_sync_takes(&self, time: Duration) {
-        self.lock().sync_takes = time;
+        self.state.lock().sync_takes = time;
     }
 
     /// The number of batches that a crash could lose now.
     pub fn unsynced(&self) -> usize {
-        self.lock().unsynced.len()
+        self.state.lock().unsynced.len()
     }
 
     /// How many times the storage was synced, also in earlier lives of its node.
     pub fn syncs(&self) -> u64 {
-        self.lock().syncs
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        // No code panics in the middle of a change while it holds the lock. So even if the lock is poisoned,
-        // the data behind it is complete.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().syncs
     }
 
     /// Copies the first entries between the bounds, at most `SCAN_CHUNK` of them.
@@ -154,7 +150,7 @@ impl MemoryStorage {
         if is_empty_range(from, to) {
             return Vec::new();
         }
-        let state = self.lock();
+        let state = self.state.lock();
         let range = state.map.range::<[u8], _>((from, to));
         let copy = |(key, value): (&Vec<u8>, &Value)| (key.clone(), value.clone());
         if reverse {
@@ -246,7 +242,7 @@ fn choose(seed: u64, max: usize) -> usize {
 
 impl Storage for MemoryStorage {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        let state = self.lock();
+        let state = self.state.lock();
         if state.is_lost(key) {
             return Err(StorageError::Lost);
         }
@@ -260,7 +256,7 @@ impl Storage for MemoryStorage {
         reverse: bool,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
-        let lost = self.lock().first_lost((from, to), reverse);
+        let lost = self.state.lock().first_lost((from, to), reverse);
         let (from, to) = match &lost {
             Some(lost) if reverse => (Bound::Included(&lost.to[..]), to),
             Some(lost) => (from, Bound::Excluded(&lost.from[..])),
@@ -286,11 +282,11 @@ impl Storage for MemoryStorage {
     }
 
     fn write(&self, batch: &Batch) -> Result<(), StorageError> {
-        self.lock().apply(batch)
+        self.state.lock().apply(batch)
     }
 
     fn check_room(&self, bytes: u64) -> Result<(), StorageError> {
-        let state = self.lock();
+        let state = self.state.lock();
         let needed = state.bytes.saturating_add(bytes).saturating_add(state.reserve);
         match state.capacity {
             Some(capacity) if needed > capacity => Err(StorageError::Full),
@@ -299,7 +295,7 @@ impl Storage for MemoryStorage {
     }
 
     fn sync(&self) -> Result<(), StorageError> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(error) = state.fail_next_sync.take() {
             state.failed = Some(error);
         }
@@ -312,7 +308,7 @@ impl Storage for MemoryStorage {
     }
 
     fn disk_bytes(&self) -> u64 {
-        self.lock().bytes
+        self.state.lock().bytes
     }
 
     fn upkeep(&self) -> Option<&dyn Upkeep> {
@@ -320,7 +316,7 @@ impl Storage for MemoryStorage {
     }
 
     fn sync_takes(&self) -> Duration {
-        self.lock().sync_takes
+        self.state.lock().sync_takes
     }
 }
 
@@ -340,7 +336,7 @@ impl Upkeep for MemoryStorage {
     }
 
     fn damaged_files(&self) -> u64 {
-        self.lock().losses.len() as u64
+        self.state.lock().losses.len() as u64
     }
 
     fn take_emptied(&self) -> Vec<Vec<u8>> {
@@ -353,7 +349,7 @@ impl Upkeep for MemoryStorage {
 
     fn lost(&self) -> Vec<LostRange> {
         let mut ranges = Vec::new();
-        for (id, loss) in (0..).zip(&self.lock().losses) {
+        for (id, loss) in (0..).zip(&self.state.lock().losses) {
             ranges.extend(loss.spans.iter().map(|span| LostRange { id, span: span.clone() }));
         }
         ranges
@@ -366,7 +362,7 @@ impl Upkeep for MemoryStorage {
 
     fn forget_lost(&self, id: u64, span: &Span) -> Result<(), StorageError> {
         self.sync()?;
-        if let Some(loss) = self.lock().losses.get_mut(usize::try_from(id).unwrap_or(usize::MAX)) {
+        if let Some(loss) = self.state.lock().losses.get_mut(usize::try_from(id).unwrap_or(usize::MAX)) {
             loss.spans = loss.spans.iter().flat_map(|lost| lost.without(span)).collect();
         }
         Ok(())

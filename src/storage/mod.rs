@@ -33,7 +33,6 @@ pub mod upkeep;
 use std::io::{self, ErrorKind};
 use std::ops::Bound;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 pub use self::error::StorageError;
@@ -102,12 +101,6 @@ fn unreadable_at(path: &Path) -> impl Fn(io::Error) -> StorageError {
         Some(rustix::io::Errno::IO) => StorageError::Corrupt(format!("{}: {error}", path.display())),
         _ => failed_at(path)(error),
     }
-}
-
-/// Locks a mutex, even if another thread has panicked while it held the lock. Such a panic stops the node. Reads must still
-/// work until then.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Gets each key and value of a scan, and returns whether the scan goes on.

@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use serde::Serialize;
 
 use super::log::Log;
@@ -124,15 +124,11 @@ impl Audit {
         let _ = log.clone().write(&line);
     }
 
-    fn refusals(&self) -> MutexGuard<'_, Refusals> {
-        self.refusals.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Writes a refusal, or counts it if it is a repeat.
     pub fn refuse(&self, from: SocketAddr, event: Event, reason: String) {
         SECURITY.refusals.inc();
         let key = (from.ip(), Event { from: None, ..event }, reason);
-        let mut refusals = self.refusals();
+        let mut refusals = self.refusals.lock();
         if let Some(repeats) = refusals.repeats.get_mut(&key) {
             *repeats += 1;
         } else if refusals.repeats.len() < REFUSALS {
@@ -145,7 +141,7 @@ impl Audit {
 
     /// Writes how often each refusal was repeated since the last call. One that was not repeated is forgotten.
     pub fn summarize(&self) {
-        let mut refusals = self.refusals();
+        let mut refusals = self.refusals.lock();
         refusals.repeats.retain(|_, repeats| *repeats > 0);
         for ((host, event, reason), repeats) in &mut refusals.repeats {
             let event = Event { from: Some(SocketAddr::new(*host, 0)), ..event.clone() };

@@ -8,8 +8,8 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::finished::{FinishedRequests, STEPS};
@@ -67,7 +67,7 @@ struct Recorded {
 impl NodeHistory {
     /// Must be called each second. At the end of a slot it calls `sample`, which counts the requests since the node's start.
     pub fn record(&self, now: WallMs, sample: impl FnOnce() -> Slot) {
-        let mut recorded = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recorded = self.0.lock();
         let number = now.0 / SLOT_MS;
         let Some(ended) = recorded.open.replace(number).filter(|open| *open != number) else { return };
         let mut slot = sample();
@@ -80,7 +80,7 @@ impl NodeHistory {
 
     /// The closed slots from this number on.
     pub fn since(&self, from: u64) -> Slots {
-        let recorded = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let recorded = self.0.lock();
         recorded.closed.range(from..).map(|(number, slot)| (*number, slot.clone())).collect()
     }
 }

@@ -8,10 +8,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -72,7 +73,7 @@ impl KeyspaceMetrics {
 
     /// Takes the names of all keyspaces, the oldest first. The series of other names go away.
     pub fn set_names<'a>(&self, names: impl IntoIterator<Item = &'a str>) {
-        let mut series = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut series = self.0.write();
         let mut before = std::mem::take(&mut series.named);
         let entry =
             |name: &str| before.remove_entry(name).unwrap_or_else(|| (name.into(), Counts::default()));
@@ -81,12 +82,12 @@ impl KeyspaceMetrics {
 
     /// Replaces all ages. Each keyspace with a backup has its own series, so that an alert can name it.
     pub fn set_backup_ages(&self, ages: Vec<(String, Duration)>) {
-        self.0.write().unwrap_or_else(PoisonError::into_inner).backup_ages = ages;
+        self.0.write().backup_ages = ages;
     }
 
     /// Counts a finished request. A batch is left out, because each of its items is counted.
     pub fn count(&self, keyspace: &str, verb: Verb, outcome: RequestOutcome, micros: u64) {
-        let series = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let series = self.0.read();
         let counts = series.named.get(keyspace).unwrap_or(&series.other);
         let of_verb = match verb {
             Verb::Put => &counts.puts,
@@ -105,7 +106,7 @@ impl KeyspaceMetrics {
 
 impl Collector for KeyspaceMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        let series = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let series = self.0.read();
         let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
 
         let help = format!(

@@ -126,7 +126,8 @@ fn write_all(mut output: impl Write, entries: &Receiver<Entry>, counter: &Counte
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex, MutexGuard, mpsc};
+    use parking_lot::{Mutex, MutexGuard};
+    use std::sync::{Arc, mpsc};
 
     use super::*;
 
@@ -139,10 +140,10 @@ mod tests {
 
     impl Write for Output {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            if *self.fails.lock().expect("no panic") {
+            if *self.fails.lock() {
                 return Err(io::ErrorKind::StorageFull.into());
             }
-            self.written.lock().expect("no panic").extend_from_slice(bytes);
+            self.written.lock().extend_from_slice(bytes);
             Ok(bytes.len())
         }
         fn flush(&mut self) -> io::Result<()> {
@@ -152,14 +153,14 @@ mod tests {
 
     impl Output {
         fn text(&self) -> String {
-            String::from_utf8(self.written.lock().expect("no panic").clone()).expect("UTF-8")
+            String::from_utf8(self.written.lock().clone()).expect("UTF-8")
         }
     }
 
     /// The count of lost lines is shared by all tests of the process, so only one of them may run at a time.
     fn alone() -> MutexGuard<'static, ()> {
         static ONE: Mutex<()> = Mutex::new(());
-        ONE.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+        ONE.lock()
     }
 
     #[test]
@@ -169,11 +170,11 @@ mod tests {
         let mut log = Log::start(output.clone()).expect("a thread");
         writeln!(log, "one").expect("never fails");
         log.flush();
-        *output.fails.lock().expect("no panic") = true;
+        *output.fails.lock() = true;
         log.write_all(b"two\n").expect("never fails");
         log.write_all(b"three\n").expect("never fails");
         log.flush();
-        *output.fails.lock().expect("no panic") = false;
+        *output.fails.lock() = false;
         log.write_all(b"four\n").expect("never fails");
         log.flush();
         let gap = "\nquoral: 2 lines of this log could not be written and are lost\n";

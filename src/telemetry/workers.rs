@@ -4,7 +4,8 @@
 //! shows this to operators. No decision depends on it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::types::ids::NodeId;
 use crate::types::time::WallMs;
@@ -201,13 +202,9 @@ pub struct Workers {
 }
 
 impl Workers {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<Work, WorkStatus>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Changes what is known about a job.
     pub fn update(&self, work: Work, change: impl FnOnce(&mut WorkStatus)) {
-        change(self.all().entry(work).or_default());
+        change(self.all.lock().entry(work).or_default());
     }
 
     /// Notes that a job works, and how far it is.
@@ -251,7 +248,7 @@ impl Workers {
 
     /// What is known about a job.
     pub fn status(&self, work: Work) -> WorkStatus {
-        self.all().get(&work).cloned().unwrap_or_default()
+        self.all.lock().get(&work).cloned().unwrap_or_default()
     }
 }
 

@@ -4,10 +4,10 @@
 //! [`SCAN_ROWS_MAX`] records share a partition key and differ in their sort keys, like the messages of a conversation.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::workload::{Distribution, Draw, Operation, Records, SCAN_ROWS_MAX, Workload};
 use crate::types::policy::Level;
@@ -90,7 +90,7 @@ impl Plan {
     /// The records that the measurement has inserted.
     pub fn inserts(&self) -> MutexGuard<'_, Records> {
         // No code panics while it holds the lock.
-        self.inserts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inserts.lock()
     }
 
     /// Draws the next request. An insert must be ended with [`Records::end`].

@@ -1,11 +1,12 @@
 //! Sends the requests of a measurement with many workers, and collects the latencies.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -220,7 +221,7 @@ async fn phase(plan: &Arc<Plan>, ways: &[Way], time: Duration, ops: Option<u64>)
         // result is lost.
         let _ = pacer.join();
     }
-    let mut measured = std::mem::replace(&mut *phase.lock(), Measured::new());
+    let mut measured = std::mem::replace(&mut *phase.measured.lock(), Measured::new());
     measured.took = start.elapsed();
     if schedule.is_some() {
         measured.unsent = total.saturating_sub(phase.next.load(Ordering::Relaxed));
@@ -229,12 +230,6 @@ async fn phase(plan: &Arc<Plan>, ways: &[Way], time: Duration, ops: Option<u64>)
 }
 
 impl Phase {
-    fn lock(&self) -> std::sync::MutexGuard<'_, Measured> {
-        // The results can be used even if the lock is poisoned: no code panics while it holds the lock, and a
-        // histogram is consistent after each call.
-        self.measured.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-    }
-
     /// Waits until the next request may be sent. Returns the time from which its latency counts, or `None` if
     /// the warm-up or the measurement is over.
     async fn begin(&self) -> Option<Instant> {
@@ -267,7 +262,7 @@ impl Phase {
             }
             let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX).max(1);
             {
-                let mut measured = self.lock();
+                let mut measured = self.measured.lock();
                 measured.late.saturating_record(micros(late));
                 match &result {
                     Ok(found) => {

@@ -2,10 +2,10 @@
 //! twice.
 
 use std::net::SocketAddr;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use prost::Message as _;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Code, transport::Server};
@@ -43,8 +43,8 @@ impl Handle {
     async fn answer<T, R: Default>(&self, request: &Request<T>) -> Result<Response<R>, Status> {
         self.0.asked.fetch_add(1, Ordering::SeqCst);
         let told = request.metadata().get("grpc-timeout").and_then(|told| told.to_str().ok());
-        *self.0.told.lock().expect("not poisoned") = told.map(str::to_string);
-        let does = self.0.does.lock().expect("not poisoned").clone();
+        *self.0.told.lock() = told.map(str::to_string);
+        let does = self.0.does.lock().clone();
         match does {
             Does::Answers => Ok(Response::new(R::default())),
             Does::Hangs => std::future::pending().await,
@@ -247,7 +247,7 @@ async fn silence_ends_at_the_timeout_and_the_server_is_told_of_it() {
     let write = ask(&client, Op::Write).await.expect_err("silent");
     assert_eq!((write.exit, write.applied), (Exit::Unknown, Applied::Maybe), "{write}");
     assert!(begin.elapsed() < Duration::from_secs(5), "{:?}", begin.elapsed());
-    let told = node.fake.told.lock().expect("not poisoned").clone();
+    let told = node.fake.told.lock().clone();
     assert!(told.is_some(), "the server must be told the deadline");
 }
 
@@ -345,7 +345,7 @@ async fn no_attempt_begins_when_time_is_nearly_up() {
     assert_eq!((error.exit, error.message.as_str()), (Exit::Unavailable, "why"), "the last definite answer");
     assert!(refuses.asked() > 1, "it went round");
     for node in [&refuses, &breaks] {
-        let told = node.fake.told.lock().expect("not poisoned").clone().expect("a deadline");
+        let told = node.fake.told.lock().clone().expect("a deadline");
         // gRPC sends a timeout in nanoseconds if that takes at most eight digits, so if it is below 100 ms.
         let nanos = told.strip_suffix('n').map(|nanos| nanos.parse::<u64>().expect("a number"));
         assert!(nanos.is_none_or(|nanos| nanos > 10_000_000), "{told} were left");

@@ -27,12 +27,13 @@
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_core::Stream;
+use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::StreamExt as _;
@@ -79,10 +80,6 @@ impl<H: KvHandler> Drop for Session<H> {
     fn drop(&mut self) {
         self.node.metrics().sessions.dec();
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Waits until a limit has room for `bytes` bytes, and takes them. If the limit itself is smaller, takes all
@@ -134,7 +131,7 @@ impl<H: KvHandler> OpenRequest<H> {
 impl<H: KvHandler> Drop for OpenRequest<H> {
     fn drop(&mut self) {
         if let Some(id) = self.id {
-            lock(&self.session.ids).remove(&id);
+            self.session.ids.lock().remove(&id);
         }
         let metrics = self.session.node.metrics();
         let bytes = self.answer.as_ref().map_or(0, Found::bytes);
@@ -188,7 +185,7 @@ impl<H: KvHandler> Stream for Answers<H> {
             // The request is dropped before its answer is sent. So its id can be used again as soon as the
             // client has the answer.
             Some((response, _held)) => Some(Ok(response)),
-            None => lock(&self.session.end).take().map(Err),
+            None => self.session.end.lock().take().map(Err),
         })
     }
 }
@@ -234,7 +231,7 @@ where
             let message = tokio::select! {
                 biased;
                 failure = &mut lapse => {
-                    *lock(&session.end) = Some(convert::status(&failure));
+                    *session.end.lock() = Some(convert::status(&failure));
                     None
                 }
                 message = incoming.next() => message,
@@ -252,13 +249,13 @@ where
         let message = match message {
             Ok(message) => message,
             Err(status) => {
-                *lock(&session.end) = Some(malformed::refusal(&status));
+                *session.end.lock() = Some(malformed::refusal(&status));
                 return;
             }
         };
         let id = message.id;
         session.node.metrics().session_requests.inc();
-        let is_new = lock(&session.ids).insert(id);
+        let is_new = session.ids.lock().insert(id);
         let held = OpenRequest {
             session: session.clone(),
             id: is_new.then_some(id),

@@ -281,9 +281,9 @@ async fn when_the_client_has_gone_nothing_is_left() {
 async fn what_has_waited_has_the_rest_of_its_time() {
     let given = Mutex::new(Vec::new());
     let run = |left: Duration| {
-        given.lock().expect("no panic").push(left.as_millis());
+        given.lock().push(left.as_millis());
         async { Err::<(), _>(Failure::early(Cause::Overloaded(Duration::from_millis(100)))) }
     };
     assert!(while_overloaded(Duration::from_millis(250), run).await.is_err());
-    assert_eq!(*given.lock().expect("no panic"), [250, 150, 50]);
+    assert_eq!(*given.lock(), [250, 150, 50]);
 }

@@ -64,7 +64,7 @@ async fn metrics(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::sync::mpsc;
 
@@ -93,7 +93,7 @@ mod tests {
 
     impl HttpState for Fake {
         fn ready(&self) -> Result<String, String> {
-            self.0.lock().expect("not poisoned").clone()
+            self.0.lock().clone()
         }
         fn metrics(&self) -> String {
             "quoral_up 1\n# EOF\n".into()
@@ -119,7 +119,7 @@ mod tests {
         let answer = ask(&to, "/readyz").await;
         assert!(answer.starts_with("HTTP/1.1 503") && answer.ends_with("waiting for peers\n"), "{answer}");
         assert!(ask(&to, "/healthz").await.starts_with("HTTP/1.1 200"));
-        *state.0.lock().expect("not poisoned") = Ok("ready".into());
+        *state.0.lock() = Ok("ready".into());
         let answer = ask(&to, "/readyz").await;
         assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with("ready\n"), "{answer}");
         let answer = ask(&to, "/metrics").await;

@@ -9,7 +9,7 @@
 
 use std::convert::Infallible;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -19,6 +19,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 use tower::ServiceExt as _;
@@ -50,13 +51,9 @@ struct Client {
 }
 
 impl Client {
-    fn deadline(&self) -> MutexGuard<'_, Instant> {
-        self.deadline.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn overdue(&self) {
         loop {
-            let deadline = *self.deadline();
+            let deadline = *self.deadline.lock();
             if deadline <= Instant::now() {
                 return;
             }
@@ -118,7 +115,7 @@ async fn serve_one(connection: Connection, routes: Arc<Routes>, go_away: GoAway)
 
 impl Routes {
     async fn answer(&self, client: &Client, mut request: Request<Incoming>) -> Result<Response, Infallible> {
-        *client.deadline() = Instant::now() + ANSWERED_WITHIN;
+        *client.deadline.lock() = Instant::now() + ANSWERED_WITHIN;
         let caller = client
             .caller
             .with_header(request.headers().get(header::AUTHORIZATION).map(HeaderValue::as_bytes));
@@ -134,7 +131,7 @@ impl Routes {
             }
         };
         response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-        *client.deadline() = Instant::now() + HTTP_IDLE;
+        *client.deadline.lock() = Instant::now() + HTTP_IDLE;
         Ok(response)
     }
 }

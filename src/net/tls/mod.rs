@@ -23,9 +23,10 @@ pub mod x509;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -95,10 +96,6 @@ pub struct Tls {
     keyed: Mutex<BTreeSet<SocketAddr>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Tls {
     /// Reads the files, and issues the certificates of the node. An error names the setting and the file.
     pub fn new(settings: Settings, audit: Arc<Audit>, now: WallMs) -> Result<Tls, Invalid> {
@@ -109,7 +106,7 @@ impl Tls {
     }
 
     fn material(&self) -> Arc<Material> {
-        lock(&self.material).clone()
+        self.material.lock().clone()
     }
 
     /// What this node reports for `status`. The caller knows whether it listens beyond loopback.
@@ -120,25 +117,25 @@ impl Tls {
             mode: self.settings.mode,
             keys: material.key_ids(),
             uses_new_key: material.keys.step() == Step::NewUsed,
-            old_key_connections: lock(&self.tracked).iter().filter(|one| one.is_outdated(used)).count()
+            old_key_connections: self.tracked.lock().iter().filter(|one| one.is_outdated(used)).count()
                 as u64,
             certificate_expires: material.operator_certificate_expires,
             is_beyond_loopback: false,
-            problem: lock(&self.problem).clone(),
+            problem: self.problem.lock().clone(),
         }
     }
 
     /// Follows changed files, renews certificates, and closes connections of old keys. It reads files, so it may block.
     pub fn tend(&self, now: WallMs) {
-        let mut files = lock(&self.files);
+        let mut files = self.files.lock();
         let changed = files.read_again();
         let problem = files.problem();
-        if std::mem::replace(&mut *lock(&self.problem), problem.clone()) != problem && !problem.is_empty() {
+        if std::mem::replace(&mut *self.problem.lock(), problem.clone()) != problem && !problem.is_empty() {
             tracing::error!(target: "quoral::net::tls", "{problem}; the node goes on with what the file had before");
         }
         if !changed.is_empty() || self.material().is_due(now) {
             match Material::new(&files, &self.settings.names, now) {
-                Ok(material) => *lock(&self.material) = Arc::new(material),
+                Ok(material) => *self.material.lock() = Arc::new(material),
                 Err(invalid) => {
                     tracing::error!(target: "quoral::net::tls", %invalid, "no new certificate can be issued")
                 }
@@ -148,7 +145,7 @@ impl Tls {
         let accepted = material.key_ids();
         let expires = material.operator_certificate_expires.map_or(0, |at| at.0 / 1_000);
         SECURITY.certificate_expiry.set(i64::try_from(expires).unwrap_or(i64::MAX));
-        let mut tracked = lock(&self.tracked);
+        let mut tracked = self.tracked.lock();
         tracked.retain(|one| !one.close.is_closed());
         for one in tracked.extract_if(.., |one| !accepted.contains(&one.theirs)) {
             let _ = one.close.send(());
@@ -165,7 +162,7 @@ impl Tls {
     pub fn outdated(&self) -> Option<String> {
         let keys = self.material().keys.clone();
         let used = keys.used().id;
-        let tracked = lock(&self.tracked);
+        let tracked = self.tracked.lock();
         let outdated = tracked.iter().filter(|one| keys.step() == Step::NewUsed && one.is_outdated(used));
         let is_due = |dialed: &&Dialed| dialed.own != used || dialed.redial_at <= Instant::now();
         outdated.filter_map(|one| one.dialed.as_ref()).find(is_due).map(|dialed| dialed.to.clone())
@@ -177,7 +174,7 @@ impl Tls {
         let must_close = |one: &mut Tracked| {
             one.is_outdated(used) && one.dialed.as_ref().is_some_and(|dialed| dialed.to == to)
         };
-        for one in lock(&self.tracked).extract_if(.., must_close) {
+        for one in self.tracked.lock().extract_if(.., must_close) {
             let _ = one.close.send(());
         }
     }
@@ -191,14 +188,14 @@ impl Tls {
     }
 
     fn has_shown_key(&self, address: SocketAddr) {
-        let mut keyed = lock(&self.keyed);
+        let mut keyed = self.keyed.lock();
         if self.settings.mode == Mode::Optional && keyed.len() < 4 * GOSSIP_MEMBERS_MAX {
             keyed.insert(canonical(address));
         }
     }
 
     fn may_send_plain(&self, to: SocketAddr) -> bool {
-        self.settings.mode == Mode::Optional && !lock(&self.keyed).contains(&canonical(to))
+        self.settings.mode == Mode::Optional && !self.keyed.lock().contains(&canonical(to))
     }
 
     /// Makes the handshake of a connection to one of the node's ports. Returns `None` if the connection is refused or has ended.
@@ -246,7 +243,7 @@ impl Tls {
         let stream = TlsAcceptor::from(material.server(port)).accept(socket).await?;
         let credential = material.credential(port, stream.get_ref().1.peer_certificates())?;
         if let Credential::ClusterKey(theirs) = credential {
-            lock(&self.tracked).push(Tracked { theirs, dialed: None, close });
+            self.tracked.lock().push(Tracked { theirs, dialed: None, close });
         }
         Ok(Connection {
             stream: Box::new(stream),
@@ -267,7 +264,7 @@ impl Tls {
             // The pauses double, because an operator may take hours to copy the file to all nodes.
             let redial_at = Instant::now() + material.made.elapsed().clamp(TEND_EVERY, REDIAL_PAUSE_MAX);
             let dialed = Some(Dialed { to: to.to_owned(), own: material.keys.used().id, redial_at });
-            lock(&self.tracked).push(Tracked { theirs, dialed, close });
+            self.tracked.lock().push(Tracked { theirs, dialed, close });
         }
         self.has_shown_key(address);
         let caller = Caller { address, transport: Transport::Tls, credential };

@@ -5,10 +5,12 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::datagrams::{SEALED_BYTES, is_sealed, open, seal};
-use super::{Tls, certificates, lock};
+use super::{Tls, certificates};
 use crate::machine::Machine;
 use crate::net::transport::{BoxFuture, Connection, Datagrams, Listener, Network};
 use crate::security::login::Mode;
@@ -86,7 +88,7 @@ impl SealedSocket {
     /// Carries out what the machine says about an event with this address. Returns a payload for gossip, if there is one.
     async fn step(&self, address: SocketAddr, event: Event) -> io::Result<Option<Vec<u8>>> {
         let mut effects = Vec::new();
-        lock(&self.sessions).step(Mono(0), event, &mut effects);
+        self.sessions.lock().step(Mono(0), event, &mut effects);
         for effect in effects {
             match effect {
                 Effect::Seal { to, header, payload } => {

@@ -19,10 +19,11 @@
 pub mod overload;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::api::{GetRequest, WriteRequest};
@@ -87,7 +88,7 @@ pub struct Admitted<'a> {
 impl Drop for Admitted<'_> {
     fn drop(&mut self) {
         if let Some(key) = self.key {
-            self.by.key_shares().leave(key);
+            self.by.key_shares.lock().leave(key);
         }
         self.by.requests.fetch_sub(self.requests, Ordering::AcqRel);
         self.by.bytes.fetch_sub(self.bytes, Ordering::AcqRel);
@@ -220,16 +221,12 @@ impl Admission {
         let hash = hasher.finish();
         let limit = self.requests_limit.min(self.limit_now.load(Ordering::Relaxed) / 2);
         let others = self.requests.load(Ordering::Relaxed).saturating_sub(1);
-        if !self.key_shares().enter(hash, others, limit) {
+        if !self.key_shares.lock().enter(hash, others, limit) {
             self.refused_for_key.fetch_add(1, Ordering::Relaxed);
             return Err(overloaded());
         }
         admitted.key = Some(hash);
         Ok(admitted)
-    }
-
-    fn key_shares(&self) -> MutexGuard<'_, KeyShares> {
-        self.key_shares.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// About how many bytes a get finds.

@@ -10,9 +10,10 @@
 //!    forgotten.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::schedule::Repairs;
@@ -54,17 +55,13 @@ impl Runs {
         Arc::new(Runs { repairs, by_id: Mutex::default() })
     }
 
-    fn by_id(&self) -> MutexGuard<'_, BTreeMap<u64, Run>> {
-        self.by_id.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Starts a run if there is none with this id. Returns how far it is.
     pub fn answer(self: &Arc<Runs>, question: &RunRepair) -> Result<NodeRepair, PeerRefusal> {
         let RunRepair { run: id, selection } = *question;
         let map = self.repairs.map.borrow().clone();
         let me = self.repairs.parts.trees.me;
         let now = self.repairs.parts.trees.clock.mono();
-        let mut runs = self.by_id();
+        let mut runs = self.by_id.lock();
         if let Some(run) = runs.get_mut(&id) {
             run.asked = now;
             return Ok(run.progress.borrow().report(me));
@@ -91,7 +88,7 @@ impl Runs {
 
     fn is_abandoned(&self, id: u64) -> bool {
         let now = self.repairs.parts.trees.clock.mono();
-        self.by_id().get(&id).is_none_or(|run| now >= run.asked + ABANDONED)
+        self.by_id.lock().get(&id).is_none_or(|run| now >= run.asked + ABANDONED)
     }
 
     async fn run(&self, id: u64, selection: Selection, progress: &watch::Sender<Progress>) {

@@ -3,12 +3,13 @@
 //! Each node stores what it has heard. The cluster map is no place for this: it would change every minute, and need a majority.
 //! A node that was away catches up at the next backup or `status`.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::maps::Maps;
 use crate::node::peers::links::Links;
-use crate::node::store::writer::lock;
 use crate::rpc::messages::feed::BackupMarks;
 use crate::storage::{Batch, StorageError, schema};
 use crate::telemetry::metrics::Metrics;
@@ -53,7 +54,7 @@ impl LastBackups {
         // A mark in the future would hide that backups have stopped.
         let now = self.maps.env.clock.wall();
         let (before, after) = {
-            let mut marks = lock(&self.marks);
+            let mut marks = self.marks.lock();
             let before = marks.clone();
             for (keyspace, mark) in heard.0 {
                 let known = marks.0.entry(keyspace).or_insert(mark);
@@ -64,7 +65,7 @@ impl LastBackups {
         };
         if after != before {
             let _turn = self.storing.lock().await;
-            let newest = lock(&self.marks).clone();
+            let newest = self.marks.lock().clone();
             let key = schema::meta_key(schema::META_BACKUPS);
             let mut batch = Batch::new();
             batch.put(
@@ -79,7 +80,7 @@ impl LastBackups {
     /// Makes the marks of all nodes that answer at least as new as those here, and takes theirs.
     pub async fn exchange(&self) {
         let map = self.maps.current();
-        let own = lock(&self.marks).clone();
+        let own = self.marks.lock().clone();
         let others =
             map.layout.members.iter().filter(|member| member.id != self.maps.me && map.level.brings().feed);
         let asked: Vec<_> =
@@ -95,7 +96,8 @@ impl LastBackups {
     /// Leaves out keyspaces that were dropped.
     pub fn by_name(&self) -> Vec<(String, WallMs)> {
         let map = self.maps.current();
-        lock(&self.marks)
+        self.marks
+            .lock()
             .0
             .iter()
             .filter_map(|(id, mark)| Some((map.keyspace_by_id(*id)?.name.clone(), *mark)))

@@ -5,9 +5,10 @@
 //! gossip, and then fetches the map from a node that has it.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
@@ -149,7 +150,7 @@ impl Maps {
         let map = Arc::new(map);
         self.committer.follow(map.clone(), map_batch(&map)).await?;
         log_adoption(&current, &map);
-        self.history.lock().unwrap_or_else(PoisonError::into_inner).note(&current, &map);
+        self.history.lock().note(&current, &map);
         let replaced = self.current.send_replace(map);
         assert_eq!(replaced.version, current.version, "only one map is adopted at a time");
         Ok(())
@@ -157,12 +158,12 @@ impl Maps {
 
     /// What has changed since the map with this version, in words. Empty if this node does not know it.
     pub fn changes_since(&self, version: MapVersion) -> String {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner).since(version)
+        self.history.lock().since(version)
     }
 
     /// A map with the weights and zones that an abort restores, as far as this node knows them.
     pub(crate) fn with_former(&self, map: &ClusterMap) -> ClusterMap {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner).with_former(map)
+        self.history.lock().with_former(map)
     }
 
     /// Must be called before a map of this level is stored. Releases that can't read it then refuse the data directory.

@@ -2,14 +2,16 @@
 //!
 //! A promise is made before the record is read, and needs no turn of the commit thread. So it does not wait for the syncs of other keys.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::node::host::env::Clock;
 use crate::node::host::tasks::spawn_boxed;
 use crate::node::store::Committer;
 use crate::node::store::job::{Done, Job, Vote, place_cause};
 use crate::node::store::shown::Shown;
-use crate::node::store::writer::{load_cause, lock};
+use crate::node::store::writer::load_cause;
 use crate::quorum::cas::messages::Response;
 use crate::replica::fetch::Copy;
 use crate::replica::places::Condition;
@@ -59,7 +61,7 @@ impl Acceptor {
 
     /// When this returns, each vote at or below `number` is on the disk, or will never be given.
     pub async fn fence(&self, number: BallotNumber) -> Result<BallotNumber, Cause> {
-        let greatest = lock(&self.promises).fence(number);
+        let greatest = self.promises.lock().fence(number);
         self.committer.secure_promises(&self.promises).await.map(|()| greatest)
     }
 
@@ -71,7 +73,7 @@ impl Acceptor {
         done: Done<Response>,
     ) {
         let key = KeyHash::of(&storage_key);
-        let mut promises = lock(&self.promises);
+        let mut promises = self.promises.lock();
         let promised = promises.promise(self.clock.mono(), key, ballot);
         self.metrics.cas_promises.set(i64::try_from(promises.count()).unwrap_or(i64::MAX));
         drop(promises);

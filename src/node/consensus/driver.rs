@@ -1,10 +1,11 @@
 //! The task that runs the coordinator's machine for one key (`src/quorum/cas/proposer.rs`). It ends when no command waits.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::Consensus;
@@ -15,7 +16,6 @@ use crate::node::host::inbox::{Inbox, InboxSender};
 use crate::node::host::tasks::spawn_boxed;
 use crate::node::host::trace::Trace;
 use crate::node::peers::refusals::Refusals;
-use crate::node::store::writer::lock;
 use crate::quorum::cas::messages::{CommandId, Decision, Effect, Event, Plan, Poll, Response};
 use crate::quorum::cas::proposer::Proposer;
 use crate::quorum::tally::Tally;
@@ -56,7 +56,7 @@ impl Consensus {
         let waiter = Waiter { reply, trace: Trace::current() };
         waiter.trace.begin(Stage::Queue, self.acceptor.clock.mono());
         let hash = KeyHash::of(&key.storage_key);
-        let opened = lock(&self.queues).send(hash, Message::Command(command, deadline, waiter));
+        let opened = self.queues.lock().send(hash, Message::Command(command, deadline, waiter));
         if let Some(Opened { inbox, sender, head_start }) = opened {
             let task = KeyTask {
                 consensus: self.clone(),
@@ -88,7 +88,7 @@ struct Missed {
 impl Drop for Missed {
     fn drop(&mut self) {
         if *self.is_decided.get_mut() {
-            lock(&self.nodes).iter().for_each(|node| self.hints.keep(*node, &self.storage_key, &self.record));
+            self.nodes.lock().iter().for_each(|node| self.hints.keep(*node, &self.storage_key, &self.record));
         }
     }
 }
@@ -124,7 +124,7 @@ impl KeyTask {
             } else if self.machine.wants_plan() {
                 Event::Begin(self.plan())
             } else if self.machine.is_idle() {
-                let mut queues = lock(&self.consensus.queues);
+                let mut queues = self.consensus.queues.lock();
                 let Some(message) = inbox.try_next() else {
                     return queues.close(hash, self.machine.take_head_start());
                 };
@@ -207,7 +207,7 @@ impl KeyTask {
             acceptor.committer.with_minter(|minter| minter.clock().last().next()).max(Stamp::at(wall));
         let moment = Moment { wall, stamp, mono: ClockReading { process, at: acceptor.clock.mono() } };
         let random = maps.env.random();
-        let mut promises = lock(&acceptor.promises);
+        let mut promises = acceptor.promises.lock();
         let ballot =
             CasBallot { epoch: self.route.owners().epoch, number: promises.issue(), process, sequel: 0 };
         Plan { ballot, low_water: promises.low_water(), voters, moment, random }
@@ -272,9 +272,9 @@ impl KeyTask {
         // This also runs after the task has ended.
         let note = move |response: Response| {
             match (&response, missed) {
-                (Response::Outbid(number), _) => lock(&promises).observe(*number),
-                (Response::Promised(Some(version)), _) => lock(&promises).observe(version.ballot.number),
-                (Response::Accepted, Some(missed)) => lock(&missed.nodes).retain(|other| *other != node),
+                (Response::Outbid(number), _) => promises.lock().observe(*number),
+                (Response::Promised(Some(version)), _) => promises.lock().observe(version.ballot.number),
+                (Response::Accepted, Some(missed)) => missed.nodes.lock().retain(|other| *other != node),
                 (Response::Promised(None) | Response::Accepted, _) => {}
             }
             Message::Heard(poll, node, response)

@@ -23,8 +23,10 @@ pub mod driver;
 pub mod fence;
 pub mod queues;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use self::acceptor::Acceptor;
 use self::queues::Queues;

@@ -6,9 +6,10 @@
 //! single hints whose key the other node does not own any more.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use super::{Hints, bytes_only};
@@ -211,7 +212,7 @@ impl Runner {
             // The machine lets go of a stray like of a hint that is too old.
             let is_stray = !is_dropped && self.hints.is_stray(self.target, &hint.storage_key);
             let too_old = is_dropped || is_stray;
-            let in_replacement = self.in_replacement();
+            let in_replacement = self.in_replacement.lock();
             if in_replacement.contains(&hint.seq) {
                 loaded.push(Loaded { seq: hint.seq, bytes: hint.bytes, too_old: true });
                 continue;
@@ -226,20 +227,16 @@ impl Runner {
         let _ = self.events.send(Event::Page(loaded, page.more));
     }
 
-    fn in_replacement(&self) -> MutexGuard<'_, BTreeSet<u64>> {
-        self.in_replacement.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Replaces a hint whose key the target does not own any more by hints for the present owners.
     fn replace(&self, hint: Hint) {
         let seq = hint.seq;
-        self.in_replacement().insert(seq);
+        self.in_replacement.lock().insert(seq);
         let hints = self.hints.clone();
         let target = self.target;
         let in_replacement = self.in_replacement.clone();
         spawn_boxed(async move {
             hints.hand_on_some(target, vec![hint]).await;
-            in_replacement.lock().unwrap_or_else(PoisonError::into_inner).remove(&seq);
+            in_replacement.lock().remove(&seq);
         });
     }
 

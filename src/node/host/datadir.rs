@@ -28,7 +28,9 @@ mod identity;
 use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use self::aside::{ASIDE, PEERS, STORAGE};
 pub use self::error::{DataDirError, IDENTITY};
@@ -199,7 +201,7 @@ pub struct LevelMark {
 
 impl LevelMark {
     fn lock(&self) -> MutexGuard<'_, ReleaseLevel> {
-        self.level.lock().unwrap_or_else(PoisonError::into_inner)
+        self.level.lock()
     }
 
     /// The data directory.

@@ -8,8 +8,9 @@
 
 use std::any::Any;
 use std::cell::Cell;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::task::{JoinError, JoinHandle};
@@ -43,7 +44,7 @@ impl ClusterClock {
     pub fn told(&self) -> Clocks {
         let wall = self.own.wall();
         let up = self.own.mono();
-        let others = self.others();
+        let others = self.others.lock();
         let believed = others.believe(wall, up, self.limit_ms);
         Clocks { wall, believed, up, knows_time: others.knows_time() }
     }
@@ -51,7 +52,7 @@ impl ClusterClock {
     /// Notes what another node reports about its clocks. Returns what that node's monotonic clock shows now.
     pub fn heard(&self, from: NodeId, clocks: Clocks) -> Mono {
         let at = self.own.mono();
-        let mut others = self.others();
+        let mut others = self.others.lock();
         others.heard(from, clocks, at);
         others.up(from, at).unwrap_or(clocks.up).max(clocks.up)
     }
@@ -59,11 +60,7 @@ impl ClusterClock {
     /// Notes that another node has a new connection. It may be a new process, which has a new monotonic
     /// clock.
     pub fn renew(&self, from: NodeId) {
-        self.others().renew(from);
-    }
-
-    fn others(&self) -> MutexGuard<'_, Median> {
-        self.others.lock().unwrap_or_else(PoisonError::into_inner)
+        self.others.lock().renew(from);
     }
 
     /// How far this node's own wall clock is ahead of the time that the node uses, in milliseconds. It is
@@ -203,6 +200,6 @@ impl Env {
 
     /// A random number.
     pub fn random(&self) -> u64 {
-        self.rng.lock().unwrap_or_else(PoisonError::into_inner).random()
+        self.rng.lock().random()
     }
 }

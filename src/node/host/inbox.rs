@@ -6,10 +6,11 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Sleep;
 
 use crate::node::host::env::Clock;
@@ -31,13 +32,9 @@ impl<T> Clone for InboxSender<T> {
 }
 
 impl<T> InboxSender<T> {
-    fn queue(&self) -> MutexGuard<'_, Queue<T>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a message. If the request has ended, the message is dropped together with the last sender.
     pub fn send(&self, message: T) {
-        let mut queue = self.queue();
+        let mut queue = self.0.lock();
         queue.messages.push_back(message);
         let waker = queue.waker.take();
         drop(queue);
@@ -63,13 +60,13 @@ pub fn inbox<T>() -> (InboxSender<T>, Inbox<T>) {
 impl<T> Inbox<T> {
     /// The next message, if one has arrived.
     pub fn try_next(&mut self) -> Option<T> {
-        self.sender.queue().messages.pop_front()
+        self.sender.0.lock().messages.pop_front()
     }
 
     /// Waits for the next message. Returns `None` if there is none at the time `until`.
     pub async fn next(&mut self, clock: &dyn Clock, until: Option<Mono>) -> Option<T> {
         poll_fn(|cx| {
-            let mut queue = self.sender.queue();
+            let mut queue = self.sender.0.lock();
             if let Some(message) = queue.messages.pop_front() {
                 return Poll::Ready(Some(message));
             }
@@ -90,7 +87,7 @@ impl<T> Inbox<T> {
 impl<T> Drop for Inbox<T> {
     /// A silent replica keeps a sender for a long time. It must not keep the memory of the request's task too.
     fn drop(&mut self) {
-        self.sender.queue().waker = None;
+        self.sender.0.lock().waker = None;
     }
 }
 

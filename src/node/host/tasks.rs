@@ -14,9 +14,10 @@ use std::future::{Future, poll_fn};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::Poll;
 
+use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
 /// The task that ended, and how.
@@ -85,7 +86,7 @@ impl Tasks {
             note(&first, name, ended.await);
         };
         let handle = tokio::spawn(watched).abort_handle();
-        match &mut *self.running.lock().unwrap_or_else(PoisonError::into_inner) {
+        match &mut *self.running.lock() {
             Some(running) => running.push(handle),
             // The node has stopped while one of its tasks started another one.
             None => handle.abort(),
@@ -104,12 +105,12 @@ impl Tasks {
 
     /// The first task that has ended, if one has.
     pub fn ended(&self) -> Option<Ended> {
-        self.first.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.first.lock().clone()
     }
 
     /// Ends all tasks. A thread ends by itself when no other part of the node can give it work any more.
     pub fn abort(&self) {
-        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let running = self.running.lock().take();
         running.iter().flatten().for_each(AbortHandle::abort);
     }
 }
@@ -128,7 +129,7 @@ fn note(first: &First, task: String, result: Result<(), Box<dyn Any + Send>>) {
             (_, Some(message)) => message.clone(),
             _ => "no message".to_owned(),
         });
-    let mut first = first.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut first = first.lock();
     // When a task panics, what it holds is dropped before the panic is noted here. So another task may have ended
     // already because of that.
     let is_cause = panic.is_some() && first.as_ref().is_some_and(|first| first.panic.is_none());

@@ -16,12 +16,12 @@ pub struct Planted {
 impl Planted {
     /// Notes the name of a task or thread.
     pub fn note(&self, name: &str) {
-        self.names.lock().expect("no panic").push(name.to_owned());
+        self.names.lock().push(name.to_owned());
     }
 
     /// All names.
     pub fn names(&self) -> Vec<String> {
-        self.names.lock().expect("no panic").clone()
+        self.names.lock().clone()
     }
 
     /// Makes a task panic, whatever the task is doing.

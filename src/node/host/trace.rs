@@ -3,7 +3,9 @@
 //! The trace is a task-local value, so the functions between a request's entrance and its waits need not pass it on. A new task
 //! does not inherit it, and must be given a clone.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::telemetry::top::timeline::{Stage, Timeline};
 use crate::types::time::Mono;
@@ -34,7 +36,7 @@ impl Trace {
 
     /// Calls `edit` under the lock of the timeline, if there is one.
     pub fn with<T>(&self, edit: impl FnOnce(&mut Timeline) -> T) -> Option<T> {
-        Some(edit(&mut self.0.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner)))
+        Some(edit(&mut self.0.as_ref()?.lock()))
     }
 
     /// See [`Timeline::begin`].

@@ -1,8 +1,9 @@
 //! Holds the parts of a node that most of the others use, and makes the jobs and services that need them.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::antientropy::proofs::Proofs;

@@ -9,7 +9,8 @@
 //! who answers there (`src/node/peers/contacts.rs`), and adds the answer to the list.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::ring::layout::ClusterMap;
 use crate::types::ids::NodeId;
@@ -24,20 +25,16 @@ impl ListedAddresses {
         ListedAddresses(Mutex::new(listed.into_iter().collect()))
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds the address at which a node was found. It takes the place of an earlier one.
     pub fn add(&self, node: NodeId, address: String) {
-        self.lock().insert(node, address);
+        self.0.lock().insert(node, address);
     }
 
     /// The addresses at which a member of the cluster may be found, in the order in which they are tried. Empty if
     /// the node is no member.
     pub fn of(&self, map: &ClusterMap, node: NodeId) -> Vec<String> {
         let Some(member) = map.member(node) else { return Vec::new() };
-        let listed = self.lock().get(&node).filter(|listed| **listed != member.address).cloned();
+        let listed = self.0.lock().get(&node).filter(|listed| **listed != member.address).cloned();
         std::iter::once(member.address.clone()).chain(listed).collect()
     }
 

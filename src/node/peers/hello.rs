@@ -17,9 +17,10 @@
 //! 3. If two live processes have the same node id, the later one is refused.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -153,10 +154,6 @@ pub struct Handshakes {
     judging: tokio::sync::Mutex<Logged>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Handshakes {
     /// No node has greeted this one.
     pub fn new(
@@ -197,7 +194,7 @@ impl Handshakes {
             Err(refusal) => Err(refusal.clone()),
         };
         if let (Ok(hello), Ok(_)) = (&hello, &judged) {
-            let mut accepted = lock(&self.accepted);
+            let mut accepted = self.accepted.lock();
             let known = accepted.get(&hello.node).filter(|known| known.nonce == hello.nonce).copied();
             let level = Spoken::OWN.newest.min(hello.spoken.newest);
             accepted.insert(hello.node, known.unwrap_or(Accepted { nonce: hello.nonce, streams: 0, level }));
@@ -235,7 +232,7 @@ impl Handshakes {
     /// Notes a new stream of another node's process. Returns the level whose protocol the two nodes use. If the process was
     /// not accepted, returns `None` and notes nothing.
     pub fn accepts(&self, node: NodeId, nonce: Nonce) -> Option<ReleaseLevel> {
-        let mut accepted = lock(&self.accepted);
+        let mut accepted = self.accepted.lock();
         let known = accepted.get_mut(&node).filter(|known| known.nonce == nonce)?;
         known.streams += 1;
         let level = known.level;
@@ -247,7 +244,7 @@ impl Handshakes {
 
     /// Notes that a stream of an accepted process has ended.
     pub fn gone(&self, node: NodeId, nonce: Nonce) {
-        let mut accepted = lock(&self.accepted);
+        let mut accepted = self.accepted.lock();
         if let Some(known) = accepted.get_mut(&node).filter(|known| known.nonce == nonce) {
             known.streams = known.streams.saturating_sub(1);
             if known.streams == 0 {
@@ -259,7 +256,7 @@ impl Handshakes {
 
     /// Notes what another node reports about its clocks. Returns what its monotonic clock shows now.
     pub fn observe_clock(&self, from: NodeId, told: PeerClocks) -> Mono {
-        let mut clocks = lock(&self.durable_clocks);
+        let mut clocks = self.durable_clocks.lock();
         let durable = clocks.entry(from).or_default();
         *durable = told.durable.max(*durable);
         drop(clocks);
@@ -337,7 +334,7 @@ impl Handshakes {
 
     /// Checks rule 3: no other live process has this node id.
     fn judge_process(&self, node: NodeId, nonce: Nonce) -> Result<(), HelloRefusal> {
-        match lock(&self.accepted).get(&node) {
+        match self.accepted.lock().get(&node) {
             Some(other) if other.nonce != nonce && other.streams > 0 => {
                 Err(HelloRefusal::for_now(format!("another process with node id {node} is alive")))
             }
@@ -348,7 +345,7 @@ impl Handshakes {
     /// Whether the clock on a node's disk is older than what the node has reported before. Then the disk has
     /// lost something.
     async fn went_back(&self, node: NodeId, durable_clock: Stamp) -> bool {
-        let told = lock(&self.durable_clocks).get(&node).copied().unwrap_or_default();
+        let told = self.durable_clocks.lock().get(&node).copied().unwrap_or_default();
         let stored =
             self.committer.read_in_background(move |_, storage| stored_number(storage, &clock_name(node)));
         // If the stored bound can't be read, it proves nothing.
@@ -359,7 +356,7 @@ impl Handshakes {
     /// Stores the last durable clock of a node whose streams have all ended. This process may end before that
     /// node is back, and would forget it otherwise.
     fn keep_durable_clock(&self, node: NodeId) {
-        let told = lock(&self.durable_clocks).get(&node).copied().unwrap_or_default();
+        let told = self.durable_clocks.lock().get(&node).copied().unwrap_or_default();
         if told == Stamp::default() {
             return;
         }
@@ -480,7 +477,7 @@ impl Handshakes {
                 batch.put(clock_key.clone(), schema::seal(&clock_key, &durable_clock.0.to_be_bytes()));
                 let written = committer.write(batch).await;
                 written.map_err(|cause| HelloRefusal::for_now(format!("{cause:?}")))?;
-                lock(&self.durable_clocks).remove(&node);
+                self.durable_clocks.lock().remove(&node);
                 Ok(life.replaced)
             }
         }

@@ -6,9 +6,10 @@
 //! tries at once. If the other node may be found at two addresses (`addresses.rs`), they are tried in turn.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
@@ -222,7 +223,7 @@ impl Links {
         for member in map.layout.members.iter().filter(|m| m.id != self.me.node) {
             let Some((channel, address)) = self.channel_at(&map, member.id, 0) else { continue };
             let (link, queue) = link::new_link();
-            let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut peers = self.peers.lock();
             if peers.contains_key(&member.id) {
                 continue;
             }
@@ -242,7 +243,7 @@ impl Links {
     fn channel_at(&self, map: &ClusterMap, node: NodeId, turn: usize) -> Option<(Channel, String)> {
         let addresses = self.listed.of(map, node);
         let address = addresses.get(turn.checked_rem(addresses.len())?)?;
-        let known = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.peers.lock();
         // The channel connects again by itself, so it can be used for as long as the address is the same.
         let known = known.get(&node).filter(|peer| peer.address == *address).map(|peer| peer.channel.clone());
         let made = known.map_or_else(|| link::channel(self.env.network.clone(), address), Ok);
@@ -285,7 +286,7 @@ impl Links {
     pub fn add(&self, node: NodeId, link: PeerLink) {
         let address = "127.0.0.1:1".to_owned();
         let channel = link::channel(self.env.network.clone(), &address).expect("a valid address");
-        self.peers.lock().expect("no panic").insert(node, Peer { link, channel, address });
+        self.peers.lock().insert(node, Peer { link, channel, address });
     }
 
     /// The number of this run of the node's process.
@@ -310,7 +311,7 @@ impl Links {
 
     /// The link to `node`, if it is up.
     pub fn up(&self, node: NodeId) -> Option<PeerLink> {
-        let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.lock();
         peers.get(&node).map(|peer| peer.link.clone()).filter(PeerLink::is_up)
     }
 
@@ -326,18 +327,18 @@ impl Links {
 
     /// A channel to `node` for single calls that don't use the link. It connects when it is used.
     pub fn channel(&self, node: NodeId) -> Option<Channel> {
-        let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.lock();
         peers.get(&node).map(|peer| peer.channel.clone())
     }
 
     /// What the greetings of other nodes have shown about the founding of the cluster.
     pub fn founder(&self) -> MutexGuard<'_, Founder> {
-        self.founder.lock().unwrap_or_else(PoisonError::into_inner)
+        self.founder.lock()
     }
 
     /// The current life of this node's data.
     pub fn life(&self) -> Life {
-        *self.life.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.life.lock()
     }
 
     /// The name under which readers know the journals of this node.
@@ -349,7 +350,7 @@ impl Links {
     pub fn begin_life(&self, life: Life) {
         let before = self.life().incarnation;
         assert!(life.incarnation > before, "the peers would refuse life {} after {before}", life.incarnation);
-        *self.life.lock().unwrap_or_else(PoisonError::into_inner) = life;
+        *self.life.lock() = life;
     }
 
     /// The result of the last attempt to connect to each other node. The receiver sees each change.
@@ -361,7 +362,7 @@ impl Links {
     pub fn neighbours(&self) -> Vec<Neighbour> {
         let map = self.map.borrow().clone();
         let contacts = self.contacts.borrow().clone();
-        let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.lock();
         let neighbour = |member: &Member| Neighbour {
             id: member.id,
             name: member.name.clone(),
@@ -386,11 +387,11 @@ impl Links {
 
     /// The release that another node ran when it was last connected to this one.
     pub fn release(&self, node: NodeId) -> Option<Release> {
-        self.releases.lock().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
+        self.releases.lock().get(&node).cloned()
     }
 
     fn note_release(&self, node: NodeId, release: Release) {
-        self.releases.lock().unwrap_or_else(PoisonError::into_inner).insert(node, release);
+        self.releases.lock().insert(node, release);
     }
 
     fn hello(&self, peer: NodeId) -> Hello {
@@ -423,7 +424,7 @@ impl Links {
                 }
                 continue;
             };
-            if let Some(known) = self.peers.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&peer) {
+            if let Some(known) = self.peers.lock().get_mut(&peer) {
                 known.channel = channel.clone();
                 known.address = address;
             }

@@ -2,7 +2,9 @@
 //! wrong clock, and not only the quorum that is missing because of it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::rpc::link::NoAnswer;
 use crate::types::error::{Cause, Failure, Refusal};
@@ -19,7 +21,7 @@ impl Refusals {
     /// Keeps the reason of a replica.
     pub fn add(&self, node: NodeId, why: &str) {
         let why = why.chars().take(CHARS_MAX).collect();
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(node, why);
+        self.0.lock().insert(node, why);
     }
 
     /// Keeps the reason why this node's own part failed.
@@ -36,7 +38,7 @@ impl Refusals {
 
     /// Adds the reasons to a failure.
     pub fn explain(&self, failure: Failure) -> Failure {
-        let refusals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let refusals = self.0.lock();
         let refusals = refusals.iter().map(|(node, why)| Refusal { node: *node, why: why.clone() }).collect();
         Failure { refusals, ..failure }
     }

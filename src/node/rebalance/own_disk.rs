@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::node::store::Committer;
 use crate::rebalance::speed::Speed;
@@ -27,10 +28,6 @@ pub struct OwnDisk {
     newcomers: Mutex<BTreeMap<NodeId, DiskSpace>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl OwnDisk {
     /// The disk that has the storage of `committer`. By the configuration, at most `limit` bytes are copied in a second.
     pub fn new(committer: Committer, limit: Option<u64>) -> OwnDisk {
@@ -45,18 +42,18 @@ impl OwnDisk {
 
     /// A transfer begins with a page.
     pub fn begin_page(&self, now: Mono) {
-        lock(&self.speed).begin(now);
+        self.speed.lock().begin(now);
     }
 
     /// A transfer has got a page of so many bytes, and has rested after it.
     pub fn end_page(&self, now: Mono, bytes: u64) {
-        lock(&self.speed).end(now, bytes);
+        self.speed.lock().end(now, bytes);
     }
 
     /// Notes the disk of a node that has asked to become a member. Forgets the nodes that are not staged any more in
     /// `map`, so the list stays short.
     pub fn note_newcomer(&self, map: &ClusterMap, node: NodeId, space: Option<DiskSpace>) {
-        let mut newcomers = lock(&self.newcomers);
+        let mut newcomers = self.newcomers.lock();
         newcomers.extend(space.map(|space| (node, space)));
         newcomers.retain(|node, _| map.plans.newcomers().any(|newcomer| newcomer.id == *node));
     }
@@ -86,12 +83,12 @@ impl OwnDisk {
 
     /// What other nodes get to know.
     pub fn report(&self) -> DiskReport {
-        let speed = lock(&self.speed).bytes_per_second();
+        let speed = self.speed.lock().bytes_per_second();
         DiskReport {
             space: self.committer.storage().disk_space(),
             waits_for_room: self.waits_for_room.load(Ordering::Relaxed),
             speed: speed.or(self.limit.map(|limit| limit.min(TRANSFER_SPEED))),
-            newcomers: lock(&self.newcomers).clone(),
+            newcomers: self.newcomers.lock().clone(),
         }
     }
 }

@@ -4,9 +4,10 @@
 //! how long the transfers rest. The task here asks for the pages and hands them to the commit thread.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -167,7 +168,7 @@ impl ReceiverParts {
     }
 
     fn with_pace<T>(&self, f: impl FnOnce(&mut Pace) -> T) -> T {
-        f(&mut self.pace.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut self.pace.lock())
     }
 
     /// Stores a page. Returns how long the commit thread worked on it.

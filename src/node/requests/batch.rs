@@ -195,7 +195,7 @@ async fn run_chains<F>(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
 
     use super::*;
     use crate::api::GetRequest;
@@ -239,7 +239,7 @@ mod tests {
             let seen = seen.clone();
             async move {
                 {
-                    let mut seen = seen.lock().expect("no panic");
+                    let mut seen = seen.lock();
                     assert!(!seen.2.contains(&(name(&item), true)), "two items of one key run at once");
                     seen.0 += 1;
                     seen.1 = seen.1.max(seen.0);
@@ -248,14 +248,14 @@ mod tests {
                 for _ in 0..item.place().1.bytes() {
                     tokio::task::yield_now().await;
                 }
-                let mut seen = seen.lock().expect("no panic");
+                let mut seen = seen.lock();
                 seen.0 -= 1;
                 seen.2.retain(|(one, _)| *one != name(&item));
                 Err(Failure::early(Cause::UnknownKeyspace(name(&item))))
             }
         };
         run_chains(chains, 8, run, &mut outcomes).await;
-        assert_eq!(seen.lock().expect("no panic").1, 8);
+        assert_eq!(seen.lock().1, 8);
         for (at, outcome) in outcomes.into_iter().enumerate() {
             let of_item = Failure::early(Cause::UnknownKeyspace(format!("a/key {}", at % 60)));
             assert_eq!(outcome, Some(Err(of_item)), "item {at}");

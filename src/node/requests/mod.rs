@@ -47,9 +47,10 @@ pub mod tracked;
 pub mod turns;
 pub mod write;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use self::turns::Turns;
@@ -191,7 +192,7 @@ impl Coordinator {
 
     /// Which replicas answer reads quickly.
     fn choice(&self) -> MutexGuard<'_, Choice> {
-        self.choice.lock().unwrap_or_else(PoisonError::into_inner)
+        self.choice.lock()
     }
 
     /// The time since `began`.

@@ -4,8 +4,9 @@
 //! not answered yet, the read goes on in a task of its own, because the late answer may show that a repair is needed.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use super::Coordinator;
@@ -518,7 +519,7 @@ impl AskedReplica {
 
 impl Drop for AskedReplica {
     fn drop(&mut self) {
-        let mut choice = self.choice.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut choice = self.choice.lock();
         choice.answered(self.clock.mono(), self.node, self.at);
     }
 }

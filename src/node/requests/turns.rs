@@ -1,8 +1,9 @@
 //! Lets writes with the same request id run one after the other.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
 use crate::types::ids::{Nonce, RequestId};
@@ -32,7 +33,7 @@ impl Turns {
 
     /// A new request id, for a write that has none.
     pub fn new_id(&self) -> RequestId {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         *last += 1;
         RequestId(*last)
     }
@@ -40,7 +41,7 @@ impl Turns {
     /// Waits until no other write with this request id is in progress.
     pub async fn take(&self, id: RequestId) -> Turn {
         let turn = {
-            let mut turns = self.in_progress.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut turns = self.in_progress.lock();
             turns.entry(id).or_default().clone()
         };
         // This is made before the wait. So if the future is dropped while it waits, the entry is removed too.
@@ -53,7 +54,7 @@ impl Turns {
 impl Drop for Turn {
     fn drop(&mut self) {
         self.held = None;
-        let mut turns = self.in_progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut turns = self.in_progress.lock();
         // Each write that waits for its turn also has a reference to the entry.
         if turns.get(&self.id).is_some_and(|turn| Arc::strong_count(turn) == 1) {
             turns.remove(&self.id);
@@ -81,6 +82,6 @@ mod tests {
         let second = second.await;
         drop(second);
         drop(other);
-        assert!(turns.in_progress.lock().expect("not poisoned").is_empty());
+        assert!(turns.in_progress.lock().is_empty());
     }
 }

@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use super::Committer;
 use super::job::{Job, Restored};
 use super::withheld::OwnVersions;
-use super::writer::{Writer, load_cause, lock, mint_cause};
+use super::writer::{Writer, load_cause, mint_cause};
 use crate::replica::lost;
 use crate::replica::mint::{self, Mint, Minted};
 use crate::replica::quarantine::{self, Healing};
@@ -48,7 +48,7 @@ impl Committer {
 
     /// Takes the storage keys of the damaged records that were noted since the last call.
     pub fn take_suspects(&self) -> BTreeSet<Vec<u8>> {
-        std::mem::take(&mut *lock(&self.writer().suspects))
+        std::mem::take(&mut *self.writer().suspects.lock())
     }
 
     /// Waits until a damaged record is noted. Returns at once if that happened since the last call.
@@ -58,13 +58,13 @@ impl Committer {
 
     /// The storage keys of the records that wait to be healed.
     pub fn waiting(&self) -> BTreeSet<Vec<u8>> {
-        lock(&self.writer().quarantine).waiting().clone()
+        self.writer().quarantine.lock().waiting().clone()
     }
 
     /// Takes the storage keys of waiting records of which another version has arrived since the last call.
     /// These can probably be healed now.
     pub fn take_renewed(&self) -> BTreeSet<Vec<u8>> {
-        std::mem::take(&mut *lock(&self.writer().renewed))
+        std::mem::take(&mut *self.writer().renewed.lock())
     }
 
     /// The Merkle trees that have records which wait to be healed.
@@ -74,7 +74,7 @@ impl Committer {
         let of_ranges =
             ranges.iter().flat_map(|range| lost::trees_in(&map, &range.span)).map(|(tree, _)| tree);
         let mut trees: BTreeSet<TreeId> = of_ranges.collect();
-        let quarantine = lock(&self.writer().quarantine);
+        let quarantine = self.writer().quarantine.lock();
         let tree = |key: &Vec<u8>| {
             schema::split_range(key).map(|(partition, keyspace)| TreeId { partition, keyspace })
         };
@@ -84,7 +84,7 @@ impl Committer {
 
     /// How many records wait to be healed, and how many are in quarantine.
     pub fn damaged(&self) -> (usize, usize) {
-        let quarantine = lock(&self.writer().quarantine);
+        let quarantine = self.writer().quarantine.lock();
         (quarantine.waiting().len(), quarantine.records())
     }
 
@@ -103,11 +103,11 @@ impl Writer {
     pub(super) fn suspect(&self, storage_key: &[u8]) {
         // A Merkle tree that is rebuilt leaves out a damaged record. A write that trusted the cache would then try to remove the
         // old digest from the tree, although the tree does not have it.
-        lock(&self.stamps).forget(storage_key);
-        if lock(&self.quarantine).waiting().contains(storage_key) {
+        self.stamps.lock().forget(storage_key);
+        if self.quarantine.lock().waiting().contains(storage_key) {
             return;
         }
-        let mut suspects = lock(&self.suspects);
+        let mut suspects = self.suspects.lock();
         if suspects.len() < QUARANTINE_WAITING && suspects.insert(storage_key.to_vec()) {
             self.suspected.notify_one();
         }
@@ -115,8 +115,8 @@ impl Writer {
 
     /// Notes that a version of a damaged record has arrived, so at least one other replica has a version.
     pub(super) fn version_came(&self, storage_key: &[u8]) {
-        if lock(&self.quarantine).waiting().contains(storage_key) {
-            lock(&self.renewed).insert(storage_key.to_vec());
+        if self.quarantine.lock().waiting().contains(storage_key) {
+            self.renewed.lock().insert(storage_key.to_vec());
         }
     }
 
@@ -151,7 +151,7 @@ impl Writer {
         let since = damage.since.map(|since| since.stamp()).unwrap_or_default();
         let write = Mint { above: write.above.max(since), ..write.clone() };
         let minted = {
-            let mut minter = lock(&self.minter);
+            let mut minter = self.minter.lock();
             mint::mint_onto(None, &mut minter, self.clock.wall(), &write)
         };
         let minted = self.write_minted(&write.storage_key, minted.map_err(mint_cause)?, own, wrote)?;
@@ -167,7 +167,7 @@ impl Writer {
     /// Notes that a record can be read again. `how` says how that happened, if it was not restored from the
     /// other replicas.
     fn note_sound(&self, storage_key: &[u8], how: Option<&str>, wrote: &mut bool) -> Result<(), Cause> {
-        let noted = lock(&self.quarantine).healed(&*self.storage, storage_key, self.clock.wall(), how);
+        let noted = self.quarantine.lock().healed(&*self.storage, storage_key, self.clock.wall(), how);
         self.show_waiting();
         let writes = noted.map_err(|error| Cause::Storage(error.to_string()))?;
         if writes.is_empty() { Ok(()) } else { self.write(&Batch { writes }, wrote) }
@@ -185,7 +185,7 @@ impl Writer {
 
     pub(super) fn show_waiting(&self) {
         let (waiting, not_kept) = {
-            let quarantine = lock(&self.quarantine);
+            let quarantine = self.quarantine.lock();
             (quarantine.waiting().len(), quarantine.not_kept())
         };
         self.metrics.scrub.damaged.set(u64::try_from(waiting).unwrap_or(u64::MAX));
@@ -202,13 +202,13 @@ impl Writer {
         mark: Vec<Write>,
         wrote: &mut bool,
     ) -> Result<(), Cause> {
-        let mut writes = lock(&self.quarantine).add(storage_key, self.clock.wall(), why, found);
+        let mut writes = self.quarantine.lock().add(storage_key, self.clock.wall(), why, found);
         writes.extend(mark);
         assert!(
             writes.iter().any(|write| matches!(write, Write::Put(key, _) if key == storage_key)),
             "without its mark, a damaged record would be read as \"not found\""
         );
-        let mut forest = lock(&self.forest);
+        let mut forest = self.forest.lock();
         // The digest of the damaged record in the Merkle tree is not known, so this part of the tree is
         // rebuilt.
         writes.splice(0..0, forest.before_write(storage_key));
@@ -228,7 +228,7 @@ impl Writer {
             let mark = vec![quarantine::mark(storage_key, None)];
             self.quarantine(storage_key, &damage.why, found, mark, wrote)?;
         } else {
-            lock(&self.quarantine).wait_for(storage_key);
+            self.quarantine.lock().wait_for(storage_key);
             self.show_waiting();
         }
         Ok(true)

@@ -6,8 +6,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::storage::{Storage, StorageError};
 use crate::telemetry::metrics::Metrics;
@@ -70,12 +71,12 @@ impl Disks {
 
     /// Notes that another node has refused a value because its disk is full.
     pub fn refused_by(&self, node: NodeId, now: Mono) {
-        self.refused.lock().unwrap_or_else(PoisonError::into_inner).insert(node, now);
+        self.refused.lock().insert(node, now);
     }
 
     /// Whether another node has refused a value in the last seconds.
     pub fn has_refused(&self, node: NodeId, now: Mono) -> bool {
-        let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let refused = self.refused.lock();
         refused.get(&node).is_some_and(|at| now < *at + REFUSED_FOR)
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::Committer;
 use super::job::{IncomingPage, Job};
-use super::writer::{Writer, lock};
+use super::writer::Writer;
 use crate::feed::entry::{Entry, FeedKey, Gap, JournalId, Pointer};
 use crate::ring::layout::ClusterMap;
 use crate::storage::{Batch, schema};
@@ -35,7 +35,7 @@ impl Committer {
 
 impl Writer {
     fn feed_of(&self, keyspace: KeyspaceId) -> Option<MapVersion> {
-        lock(&self.places).map().modes.feeds.get(&keyspace).copied()
+        self.places.lock().map().modes.feeds.get(&keyspace).copied()
     }
 
     /// Adds the entry to the batch, and calls `write` with that.
@@ -47,15 +47,15 @@ impl Writer {
         write: impl FnOnce(&mut Batch) -> Result<(), Cause>,
     ) -> Result<(), Cause> {
         // The hybrid clock has heard of the start of each reader, even if the wall clock here is behind.
-        let now = Stamp::at(self.clock.wall()).max(lock(&self.minter).clock().last());
+        let now = Stamp::at(self.clock.wall()).max(self.minter.lock().clock().last());
         let (head, map) = {
-            let places = lock(&self.places);
+            let places = self.places.lock();
             (places.journals.get(&feed).copied().unwrap_or_default(), places.map().version)
         };
         let (row, head) = head.append(feed, now, map, entry);
         batch.writes.push(row);
         write(batch)?;
-        lock(&self.places).journals.insert(feed, head);
+        self.places.lock().journals.insert(feed, head);
         Ok(())
     }
 
@@ -98,9 +98,9 @@ impl Writer {
 
     /// A journal begins with a gap if the node has stored records of the keyspace before. It may hear of the feed after a reader.
     pub(super) fn begin_journals(&self, next: &ClusterMap, wrote: &mut bool) -> Result<(), Cause> {
-        let known = lock(&self.places).map().version;
+        let known = self.places.lock().map().version;
         for (keyspace, feed) in next.modes.feeds.iter().filter(|(_, feed)| **feed > known) {
-            let has_records = lock(&self.forest).tree_ids().iter().any(|tree| tree.keyspace == *keyspace);
+            let has_records = self.forest.lock().tree_ids().iter().any(|tree| tree.keyspace == *keyspace);
             if has_records {
                 self.append_alone(*feed, Entry::Gap(Gap::SwitchedOn), wrote)?;
             }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use super::Committer;
 use super::job::{Job, Mending};
-use super::writer::{Writer, lock};
+use super::writer::Writer;
 use crate::node::host::env::CommitMode;
 use crate::replica::places::Condition;
 use crate::replica::{lost, stored};
@@ -132,8 +132,8 @@ impl Writer {
 
     /// Nobody knows which keys are gone without a trace. So all that is remembered about the span must go.
     fn doubt(&self, span: &Span, wrote: &mut bool) -> Result<(), Cause> {
-        lock(&self.stamps).clear();
-        let mut forest = lock(&self.forest);
+        self.stamps.lock().clear();
+        let mut forest = self.forest.lock();
         self.write(&forest.before_loss(span), wrote)?;
         forest.lost(span);
         Ok(())

@@ -69,7 +69,7 @@ use tokio::sync::{mpsc, oneshot};
 use self::job::{Done, Incoming, Job, check, refuse};
 use self::prefetch::Prefetcher;
 use self::readers::Readers;
-use self::writer::{Parts, Writer, fingerprint, lock};
+use self::writer::{Parts, Writer, fingerprint};
 use super::host::env::CommitMode;
 use super::host::tasks::Tasks;
 use crate::antientropy::forest::{Forest, Health};
@@ -182,13 +182,13 @@ impl Committer {
 
     /// Gives access to the part that makes stamps and dots (names of versions).
     pub fn with_minter<T>(&self, f: impl FnOnce(&mut Minter) -> T) -> T {
-        f(&mut lock(&self.writer.minter))
+        f(&mut self.writer.minter.lock())
     }
 
     /// Gives access to the Merkle trees. They may contain writes that are not durable yet. This waits while the commit thread waits
     /// for room in the log, so it must not be called on an async thread.
     pub fn with_forest<T>(&self, f: impl FnOnce(&Forest) -> T) -> T {
-        f(&lock(&self.writer.forest))
+        f(&self.writer.forest.lock())
     }
 
     /// Deletes the given dead records, except those that have changed since, if the condition still holds. Returns how
@@ -215,20 +215,20 @@ impl Committer {
         if canary::is_on(Canary::UnsyncedRead) {
             return None;
         }
-        let unsynced = lock(&self.writer.unsynced);
+        let unsynced = self.writer.unsynced.lock();
         (!unsynced.keys.is_empty() && unsynced.keys.contains(&fingerprint(key))).then_some(unsynced.group)
     }
 
     /// If anything that was just read may not be durable yet, returns the group of jobs to wait for.
     pub fn any_unsynced_group(&self) -> Option<u64> {
-        let unsynced = lock(&self.writer.unsynced);
+        let unsynced = self.writer.unsynced.lock();
         (!unsynced.keys.is_empty()).then_some(unsynced.group)
     }
 
     /// Waits until a group is synced. Returns false if that can't happen any more.
     pub async fn wait_synced(&self, group: u64) -> bool {
         assert!(
-            group <= lock(&self.writer.unsynced).group,
+            group <= self.writer.unsynced.lock().group,
             "a reader can only wait for a group that has begun"
         );
         let mut synced = self.writer.synced.subscribe();

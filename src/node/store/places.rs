@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::Committer;
 use super::job::Job;
-use super::writer::{Writer, lock};
+use super::writer::Writer;
 use crate::canary::{self, Canary};
 use crate::replica::places::{Condition, Places};
 use crate::ring::layout::ClusterMap;
@@ -40,12 +40,12 @@ impl Committer {
 
     /// Gives access to the places, for reading only.
     pub fn with_places<T>(&self, f: impl FnOnce(&Places) -> T) -> T {
-        f(&lock(&self.writer().places))
+        f(&self.writer().places.lock())
     }
 
     /// Takes what the places want to be done.
     pub fn take_effects(&self) -> Vec<(TreeId, crate::ring::transition::place::Effect)> {
-        lock(&self.writer().places).take_effects()
+        self.writer().places.lock().take_effects()
     }
 
     /// Waits until a place wants something to be done. Returns at once if that happened since the last call.
@@ -56,7 +56,7 @@ impl Committer {
     /// Notes which other nodes can be reached. Nothing of that is stored.
     pub fn note_reachable(&self, up: BTreeSet<NodeId>) {
         let writer = self.writer();
-        let mut places = lock(&writer.places);
+        let mut places = writer.places.lock();
         places.reachable(up, writer.clock.mono());
         if places.has_effects() {
             writer.places_due.notify_one();
@@ -72,11 +72,11 @@ impl Writer {
         wrote: &mut bool,
     ) -> Result<(), Cause> {
         // A cancelled caller may have stored a newer map than the node uses. An older map must not replace it.
-        if map.version < lock(&self.places).map().version && !canary::is_on(Canary::StaleMap) {
+        if map.version < self.places.lock().map().version && !canary::is_on(Canary::StaleMap) {
             return Ok(());
         }
         self.begin_journals(&map, wrote)?;
-        lock(&self.places).follow(map, self.clock.mono(), self.clock.wall());
+        self.places.lock().follow(map, self.clock.mono(), self.clock.wall());
         // The state of the places comes first. If a crash keeps only that, the node reads the older map, and follows
         // the newer one again.
         self.store_places(wrote)?;
@@ -86,18 +86,18 @@ impl Writer {
     pub(super) fn step_place(&self, tree: TreeId, event: Event, wrote: &mut bool) -> Result<(), Cause> {
         if matches!(event, Event::Deleted(_)) {
             // The records may have been dropped as a range, and the partition may come back.
-            lock(&self.stamps).forget_tree(tree);
-            let gone = lock(&self.forest).forget(|known| known == tree);
+            self.stamps.lock().forget_tree(tree);
+            let gone = self.forest.lock().forget(|known| known == tree);
             self.write(&gone, wrote)?;
         }
-        lock(&self.places).step(tree, event, self.clock.mono());
+        self.places.lock().step(tree, event, self.clock.mono());
         self.store_places(wrote)
     }
 
     /// Stores the places that have changed.
     fn store_places(&self, wrote: &mut bool) -> Result<(), Cause> {
         let writes = {
-            let places = lock(&self.places);
+            let places = self.places.lock();
             if places.has_effects() {
                 self.places_due.notify_one();
             }
@@ -105,7 +105,7 @@ impl Writer {
         };
         if !writes.is_empty() {
             self.write(&Batch { writes }, wrote)?;
-            lock(&self.places).stored();
+            self.places.lock().stored();
         }
         Ok(())
     }

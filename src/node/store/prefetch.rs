@@ -7,14 +7,15 @@
 //! 3. A read that fails or is left out changes nothing: the job makes it itself.
 
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use super::job::{Incoming, IncomingPage, Job};
 use super::prefetched::{Prefetched, Values};
-use super::writer::{Writer, lock};
+use super::writer::Writer;
 use crate::node::host::env::Clock;
 use crate::replica::stamp_cache::StampCache;
 use crate::storage::{Storage, StorageError};
@@ -61,7 +62,7 @@ impl Prefetcher {
         for job in jobs {
             match new_records(job, &*self.view) {
                 Some(new) => values.extend(new.iter().map(|new| (new.storage_key.clone(), None))),
-                None => add_keys(job, &lock(&writer.stamps), &mut keys),
+                None => add_keys(job, &writer.stamps.lock(), &mut keys),
             }
         }
         if keys.len() + values.len() < 2 {
@@ -88,12 +89,12 @@ impl Prefetcher {
         if missed.len() > 1 {
             values = self.read_disk(&writer.clock, &missed, values, bytes);
         }
-        *lock(&self.view.values) = values;
+        *self.view.values.lock() = values;
     }
 
     /// Drops the values that no job has used.
     pub fn end_group(&self) {
-        lock(&self.view.values).clear();
+        self.view.values.lock().clear();
     }
 
     /// Adds the values of `keys` to `values`, which have `bytes` bytes so far.
@@ -113,7 +114,7 @@ impl Prefetcher {
         }
         work_off(&backlog, &*self.view.storage, &**clock);
         let _ = ended.recv();
-        let mut backlog = lock(&backlog);
+        let mut backlog = backlog.lock();
         self.read_us = (backlog.took_us / count).max(self.read_us.min(THREAD_WORK_US) / 2);
         std::mem::take(&mut backlog.values)
     }
@@ -121,11 +122,11 @@ impl Prefetcher {
 
 fn work_off(backlog: &Mutex<Backlog>, storage: &dyn Storage, clock: &dyn Clock) {
     loop {
-        let Some((key, _running)) = lock(backlog).reads.pop() else { return };
+        let Some((key, _running)) = backlog.lock().reads.pop() else { return };
         let began = clock.mono();
         let found = storage.get(&key);
         let took_us = clock.mono().micros_since(began);
-        let mut backlog = lock(backlog);
+        let mut backlog = backlog.lock();
         backlog.took_us += took_us;
         if let Ok(value) = found {
             backlog.bytes += value.as_ref().map_or(0, Vec::len);

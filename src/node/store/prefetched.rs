@@ -6,9 +6,10 @@
 
 use std::collections::HashMap;
 use std::ops::Bound;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use super::writer::lock;
+use parking_lot::Mutex;
+
 use crate::storage::upkeep::Upkeep;
 use crate::storage::{Batch, Storage, StorageError, Visit};
 use crate::types::disk::DiskSpace;
@@ -24,12 +25,12 @@ pub(super) struct Prefetched {
 
 impl Storage for Prefetched {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        let known = lock(&self.values).remove(key);
+        let known = self.values.lock().remove(key);
         known.map_or_else(|| self.storage.get(key), Ok)
     }
 
     fn write(&self, batch: &Batch) -> Result<(), StorageError> {
-        let mut values = lock(&self.values);
+        let mut values = self.values.lock();
         if !values.is_empty() {
             batch.writes.iter().for_each(|write| drop(values.remove(write.key())));
         }

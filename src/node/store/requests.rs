@@ -1,11 +1,11 @@
 //! What the commit thread does to remember the outcomes of requests (`src/replica/request_memory.rs`), and how the rest of the
 //! node finds them.
 
-use std::sync::{PoisonError, RwLockReadGuard};
+use parking_lot::RwLockReadGuard;
 
 use super::Committer;
 use super::job::Job;
-use super::writer::{Writer, lock};
+use super::writer::Writer;
 use crate::replica::request_memory::{Location, RequestMemory};
 use crate::replica::request_packs::Maker;
 use crate::replica::requests::{self, RememberedRequest, WriteOutcome};
@@ -89,7 +89,7 @@ impl Committer {
 
     /// Notes that the data directory has got this level, so that its formats may be written.
     pub fn note_directory_level(&self, level: ReleaseLevel) {
-        *lock(&self.writer().directory_level) = level;
+        *self.writer().directory_level.lock() = level;
         self.allow_table_format(level);
     }
 
@@ -110,19 +110,19 @@ impl Committer {
 
 impl Writer {
     pub(super) fn read_requests(&self) -> RwLockReadGuard<'_, RequestMemory> {
-        self.requests.read().unwrap_or_else(PoisonError::into_inner)
+        self.requests.read()
     }
 
     /// Changes what is remembered, and keeps the metric up to date.
     pub(super) fn change_requests(&self, change: impl FnOnce(&mut RequestMemory)) {
-        let mut memory = self.requests.write().unwrap_or_else(PoisonError::into_inner);
+        let mut memory = self.requests.write();
         change(&mut memory);
         self.metrics.requests_remembered.set(memory.count());
     }
 
     /// The level of the data directory. It gets the level of a cluster map before that map is used.
     fn level(&self) -> ReleaseLevel {
-        (*lock(&self.directory_level)).max(self.map.borrow().level)
+        (*self.directory_level.lock()).max(self.map.borrow().level)
     }
 
     /// Adds the outcome of a request to the batch that stores its version.

@@ -11,7 +11,6 @@ use std::io::{self, BufReader, BufWriter};
 use std::path::Path;
 
 use super::Committer;
-use super::writer::lock;
 use crate::antientropy::tree::Sum;
 use crate::replica::mint::stored_number;
 use crate::replica::stamp_cache::StampCache;
@@ -35,7 +34,7 @@ impl Committer {
         else {
             return;
         };
-        let stamps = lock(&self.writer().stamps);
+        let stamps = self.writer().stamps.lock();
         let bytes = stamps.count() * StampCache::SAVED_ENTRY_BYTES;
         if stamps.count() < KEYS_MIN || self.storage().check_room(bytes as u64).is_err() {
             return;
@@ -54,14 +53,14 @@ impl Committer {
         let Ok(file) = File::open(&path) else { return };
         let _ = fs::remove_file(path);
         let stamps = &self.writer().stamps;
-        let bytes = lock(stamps).most_bytes();
+        let bytes = stamps.lock().most_bytes();
         // This lock keeps background jobs from writing a record meanwhile.
-        let forest = lock(&self.writer().forest);
+        let forest = self.writer().forest.lock();
         let state = forest.total().and_then(|total| self.state(total, 0));
         match state.and_then(|state| StampCache::load(bytes, &state, &mut BufReader::new(file))) {
             Some(cache) => {
                 tracing::info!(keys = cache.count(), "the stamp cache is loaded");
-                *lock(stamps) = cache;
+                *stamps.lock() = cache;
             }
             None => tracing::info!(
                 "the saved stamp cache is outdated or damaged, so it is filled from the records"

@@ -10,8 +10,7 @@ mod restart;
 mod stamps;
 mod trial;
 
-use std::sync::Mutex;
-
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::job::{Origin, Restored};
@@ -57,7 +56,7 @@ fn jobs(keyspace: u32, outcomes: &Arc<Mutex<Vec<Option<Cause>>>>) -> Vec<Job> {
         let key = Key::new(key.to_vec(), &b""[..]).expect("a valid key");
         schema::record_key(PartitionId(3), KeyspaceId(keyspace), &key)
     };
-    let note = |outcomes: &Arc<Mutex<Vec<_>>>, cause| lock(outcomes).push(cause);
+    let note = |outcomes: &Arc<Mutex<Vec<_>>>, cause| outcomes.lock().push(cause);
     let minted = outcomes.clone();
     let applied = outcomes.clone();
     let mint = Mint {
@@ -129,7 +128,7 @@ fn a_damaged_record_leaves_the_tree_and_comes_back_with_its_healing() {
     };
     let root = || {
         rebuild(&writer);
-        lock(&writer.forest).root(tree_id)
+        writer.forest.lock().root(tree_id)
     };
     let tree_of = |record: &Record| {
         let item = crate::antientropy::tree::RecordPrint::of(&storage_key, record.digest());
@@ -141,15 +140,15 @@ fn a_damaged_record_leaves_the_tree_and_comes_back_with_its_healing() {
     batch.put(storage_key.clone(), &b"junk"[..]);
     storage.write(&batch).expect("written");
     // After a restart the stamp of the damaged record is not known.
-    lock(&writer.stamps).forget(&storage_key);
+    writer.stamps.lock().forget(&storage_key);
     assert!(matches!(apply(lww(9), true), Err(Cause::Storage(_))), "a fresh write");
-    assert_eq!(lock(&writer.suspects).len(), 1);
+    assert_eq!(writer.suspects.lock().len(), 1);
     apply(lww(4), false).expect("a repair");
     assert!(matches!(stored::load(&*storage, &storage_key), Err(LoadError::Damaged(_))));
-    assert!(lock(&writer.renewed).is_empty(), "the record does not wait to be healed yet");
+    assert!(writer.renewed.lock().is_empty(), "the record does not wait to be healed yet");
     for (stamp, fresh) in [(9, true), (8, false)] {
         assert_eq!(apply(lww(stamp), fresh).is_ok(), !fresh);
-        assert_eq!(std::mem::take(&mut *lock(&writer.renewed)).len(), 1, "another replica has a version");
+        assert_eq!(std::mem::take(&mut *writer.renewed.lock()).len(), 1, "another replica has a version");
     }
     assert_eq!(root(), Some((Default::default(), 0)));
     assert_eq!((writer.metrics.scrub.quarantined.get(), writer.metrics.scrub.damaged.get()), (1, 1));
@@ -195,7 +194,7 @@ fn a_new_write_replaces_a_damaged_only_copy_and_no_other() {
         batch.put(mint.storage_key.clone(), &b"junk"[..]);
         storage.write(&batch).expect("written");
         // After a restart the stamp of the damaged record is not known.
-        lock(&writer.stamps).forget(&mint.storage_key);
+        writer.stamps.lock().forget(&mint.storage_key);
         let second = write();
         assert_eq!(second.is_ok(), is_replaced, "{nodes} {conflicts}: {second:?}");
         let found = stored::load(&*storage, &mint.storage_key);
@@ -225,7 +224,7 @@ fn a_late_write_of_a_dropped_keyspace_is_refused() {
     let run = |keyspace| {
         let group = writer.write_group(&mut jobs(keyspace, &outcomes)).expect("not failed");
         writer.sync(group).acknowledge();
-        (std::mem::take(&mut *lock(&outcomes)), storage.disk_bytes())
+        (std::mem::take(&mut *outcomes.lock()), storage.disk_bytes())
     };
     assert_eq!(run(2).0, [None, None]);
     maps.send_replace(Arc::new(changed(&map, KeyspaceChange::Drop("carts".into()))));
@@ -272,7 +271,7 @@ fn an_old_hint_is_refused_once_something_was_purged() {
             old_hint,
             entry: None,
         };
-        Job::Apply(incoming, Box::new(move |outcome| lock(&outcomes).push(outcome.expect("no error"))))
+        Job::Apply(incoming, Box::new(move |outcome| outcomes.lock().push(outcome.expect("no error"))))
     };
     let value = || record_of(5, Payload::Value("v".into()));
     let tombstone = record_of(7, Payload::Tombstone);
@@ -288,7 +287,7 @@ fn an_old_hint_is_refused_once_something_was_purged() {
     ];
     let group = writer.write_group(&mut jobs).expect("not failed");
     writer.sync(group).acknowledge();
-    let outcomes = lock(&outcomes);
+    let outcomes = outcomes.lock();
     assert!(matches!(outcomes[0], ApplyOutcome::Changed(_)), "nothing was purged yet: {outcomes:?}");
     assert_eq!(outcomes[2], ApplyOutcome::Unchanged, "the tombstone is still there");
     assert_eq!(outcomes[3], ApplyOutcome::TooOld);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Committer;
-use super::writer::{Writer, lock};
+use super::writer::Writer;
 use crate::antientropy::forest::{Health, STORE_AFTER};
 use crate::antientropy::rebuild::RebuildStep;
 use crate::node::host::env::CommitMode;
@@ -68,12 +68,12 @@ impl Writer {
         &self,
         unfinished: Option<RebuildStep>,
     ) -> Result<Option<RebuildStep>, StorageError> {
-        let end = |step| lock(&self.forest).end_step(self.clock.mono(), step);
+        let end = |step| self.forest.lock().end_step(self.clock.mono(), step);
         unfinished.map_or(Ok(()), end)?;
         let lost = self.storage.upkeep().map(|upkeep| upkeep.lost()).unwrap_or_default();
         let mut left = REBUILD_RECORDS;
         while left > 0 {
-            let Some(mut step) = lock(&self.forest).begin_step(&lost) else { break };
+            let Some(mut step) = self.forest.lock().begin_step(&lost) else { break };
             step.read(&*self.storage, |key, value| self.summary_of(key, value), &mut left);
             if step.has_damage {
                 return Ok(Some(step));
@@ -85,7 +85,7 @@ impl Writer {
 
     /// Stores some regions, or `all`, and deletes the trees of dropped keyspaces.
     pub(super) fn tend(&self, all: bool, wrote: &mut bool) -> Result<Health, Cause> {
-        let mut forest = lock(&self.forest);
+        let mut forest = self.forest.lock();
         let now = self.clock.mono();
         let (before, most) = match all {
             true => (Mono(u64::MAX), usize::MAX),

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::disks::CHECKED_TWICE_BYTES;
 use super::withheld::OwnVersions;
-use super::writer::{Writer, lock, mint_cause};
+use super::writer::{Writer, mint_cause};
 use crate::replica::mint::{self, Mint, MintError, Minted};
 use crate::replica::request_packs::Maker;
 use crate::replica::stored::LoadError;
@@ -18,7 +18,7 @@ use crate::version::record::LwwOrder;
 impl Writer {
     /// The `lww` version that is stored under a key, if the stamp cache knows it.
     pub(super) fn cached_version(&self, storage_key: &[u8]) -> Option<LwwOrder> {
-        lock(&self.stamps).get(storage_key)
+        self.stamps.lock().get(storage_key)
     }
 
     /// Makes a new version and writes it. It is not synced yet.
@@ -31,7 +31,7 @@ impl Writer {
         // The time limit is checked after the wall clock is read and the minter is locked. So a pause after the check can't
         // give the version a later stamp.
         let minter = || {
-            Some(lock(&self.minter)).filter(|_| !write.is_outdated(self.clock.mono())).ok_or(Cause::NotBegun)
+            Some(self.minter.lock()).filter(|_| !write.is_outdated(self.clock.mono())).ok_or(Cause::NotBegun)
         };
         let may_use_cache = write.conflicts == Conflicts::Lww && !write.stands_in;
         let minted = match may_use_cache.then(|| self.cached_version(&write.storage_key)).flatten() {
@@ -58,7 +58,7 @@ impl Writer {
         self.durability == Durability::Always
             && !write.stands_in
             && minted.stamp < Stamp(self.synced_bound.load(Ordering::Relaxed))
-            && minted.dot.is_none_or(|dot| dot.actor.incarnation == lock(&self.minter).incarnation_at_start())
+            && minted.dot.is_none_or(|dot| dot.actor.incarnation == self.minter.lock().incarnation_at_start())
     }
 
     pub(super) fn write_minted(
@@ -74,7 +74,7 @@ impl Writer {
         }
         let mut batch = std::mem::take(&mut minted.batch);
         own.add(&self.withheld, &minted, || self.write_record(storage_key, &mut batch, minted.change, wrote))
-            .inspect_err(|_| lock(&self.minter).forget_leases())?;
+            .inspect_err(|_| self.minter.lock().forget_leases())?;
         if minted.versions > SIBLINGS_WARN {
             self.metrics.many_siblings.inc();
         }

@@ -1,11 +1,13 @@
 //! What the commit thread does for `cas` keyspaces: it accepts versions, and stores the bound of the promises
 //! (`src/replica/promises.rs`). Both are synced before they are told, also with `durability = "interval"`.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::Committer;
 use super::job::{Job, Vote};
-use super::writer::{Writer, fingerprint, load_cause, lock};
+use super::writer::{Writer, fingerprint, load_cause};
 use crate::quorum::cas::messages::Response;
 use crate::replica::mint::put_number;
 use crate::replica::promises::{KeyHash, Promises};
@@ -25,7 +27,7 @@ impl Committer {
     /// Returns when all earlier votes are on the disk, with a bound of all ballots that this node has seen.
     pub async fn secure_promises(&self, promises: &Arc<Mutex<Promises>>) -> Result<(), Cause> {
         if let Some(bound) = self.ask(|done| Job::BoundPromises(promises.clone(), done)).await? {
-            lock(promises).bound_is_stored(bound);
+            promises.lock().bound_is_stored(bound);
         }
         Ok(())
     }
@@ -35,7 +37,7 @@ impl Writer {
     /// Must be called before the key is written. Its group is then synced with any durability, and readers wait for that.
     pub(super) fn force_sync(&self, key: &[u8]) {
         if self.durability == Durability::Interval {
-            lock(&self.unsynced).keys.insert(fingerprint(key));
+            self.unsynced.lock().keys.insert(fingerprint(key));
         }
     }
 
@@ -51,7 +53,7 @@ impl Writer {
         promises: &Mutex<Promises>,
         wrote: &mut bool,
     ) -> Result<Option<BallotNumber>, Cause> {
-        let Some(bound) = lock(promises).wanted_bound() else { return Ok(None) };
+        let Some(bound) = promises.lock().wanted_bound() else { return Ok(None) };
         let mut batch = Batch::new();
         put_number(&mut batch, schema::META_BALLOT_BOUND, bound.0);
         self.force_sync(&schema::meta_key(schema::META_BALLOT_BOUND));
@@ -82,13 +84,13 @@ impl Writer {
 
         let key = KeyHash::of(storage_key);
         if let Err(greatest) =
-            lock(promises).begin_accept(key, version.ballot, stored.map(|stored| stored.ballot))
+            promises.lock().begin_accept(key, version.ballot, stored.map(|stored| stored.ballot))
         {
             return Ok(Response::Outbid(greatest));
         }
         self.force_sync(storage_key);
         let written = self.write_record(storage_key, &mut batch, Some(change), wrote);
-        lock(promises).end_accept(written.is_ok().then_some(version.ballot));
+        promises.lock().end_accept(written.is_ok().then_some(version.ballot));
         written.map(|()| Response::Accepted)
     }
 }

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use super::Committer;
-use super::writer::lock;
 use crate::node::host::env::CommitMode;
 use crate::replica::stamp_warm_up::{WarmUp, WarmUpStep};
 
@@ -16,19 +15,19 @@ const REST: Duration = Duration::from_millis(2);
 /// Fills the stamp cache from the stored records. Then it waits for ever, because the tasks of a node must not end.
 pub async fn run(committer: Committer, mode: CommitMode) {
     let stamps = &committer.writer().stamps;
-    let mut next = WarmUp::begin(lock(stamps).most_bytes());
+    let mut next = WarmUp::begin(stamps.lock().most_bytes());
     let mut first_error = None;
-    while let Some(progress) = next.take().filter(|_| !lock(stamps).is_warm) {
+    while let Some(progress) = next.take().filter(|_| !stamps.lock().is_warm) {
         // This must come before the read. Otherwise the cache could get a version that a write has just replaced.
-        lock(stamps).begin_step();
+        stamps.lock().begin_step();
         let reader = committer.clone();
         let step = mode.run_apart(move || progress.step(reader.storage())).await;
         let WarmUpStep { versions, error, rest } = step.unwrap_or_default();
-        lock(stamps).end_step(&versions);
+        stamps.lock().end_step(&versions);
         (next, first_error) = (rest, first_error.or(error));
         tokio::time::sleep(REST).await;
     }
-    lock(stamps).is_warm = true;
+    stamps.lock().is_warm = true;
     match first_error {
         None => tracing::debug!("the stamp cache is filled"),
         Some(error) => {

@@ -10,10 +10,11 @@
 //! next process does not know which trials had ended, so it treats all older stamps of this node as undecided.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::replica::mint::Minted;
@@ -53,14 +54,6 @@ impl Withheld {
         }
     }
 
-    fn versions(&self) -> MutexGuard<'_, BTreeMap<Stamp, Waiting>> {
-        self.versions.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn undecided(&self) -> MutexGuard<'_, BTreeSet<(Stamp, RequestId)>> {
-        self.undecided.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Whether an earlier process of this node can have issued the stamp.
     pub fn is_before_start(&self, stamp: Stamp) -> bool {
         stamp <= self.before_start
@@ -68,8 +61,8 @@ impl Withheld {
 
     /// Whether this process has issued the stamp, and its trial is going on or has ended without a result.
     pub fn is_undecided(&self, stamp: Stamp, id: RequestId) -> bool {
-        let is_on_trial = self.versions().contains_key(&stamp);
-        is_on_trial || self.undecided().contains(&(stamp, id))
+        let is_on_trial = self.versions.lock().contains_key(&stamp);
+        is_on_trial || self.undecided.lock().contains(&(stamp, id))
     }
 
     /// The stamp of a record, if it is an `lww` version that this node has made.
@@ -82,13 +75,13 @@ impl Withheld {
 
     /// Whether this record is withheld.
     pub fn contains(&self, record: &Record) -> bool {
-        self.own_stamp(record).is_some_and(|stamp| self.versions().contains_key(&stamp))
+        self.own_stamp(record).is_some_and(|stamp| self.versions.lock().contains_key(&stamp))
     }
 
     /// If the version with this stamp is withheld, returns a receiver for the record to show in its place. The receiver
     /// fails if this node has no such record, or if too many gets wait.
     pub fn wait_for(&self, stamp: Stamp) -> Option<oneshot::Receiver<Bytes>> {
-        let mut versions = self.versions();
+        let mut versions = self.versions.lock();
         let waiting = versions.get_mut(&stamp)?;
         let (send, receive) = oneshot::channel();
         if waiting.len() < WAITING_MAX {
@@ -121,10 +114,6 @@ struct Made {
 }
 
 impl OwnVersions {
-    fn made(&self) -> MutexGuard<'_, Made> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a version, and calls `write` to store it. If that fails, nothing is added.
     pub fn add<E>(
         &self,
@@ -132,13 +121,13 @@ impl OwnVersions {
         minted: &Minted,
         write: impl FnOnce() -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut made = self.made();
+        let mut made = self.0.lock();
         let is_lww = minted.dot.is_none();
         if is_lww {
-            withheld.versions().insert(minted.stamp, Waiting::new());
+            withheld.versions.lock().insert(minted.stamp, Waiting::new());
             made.withheld = Some(withheld.clone());
         }
-        write().inspect_err(|_| drop(withheld.versions().remove(&minted.stamp)))?;
+        write().inspect_err(|_| drop(withheld.versions.lock().remove(&minted.stamp)))?;
         made.stamps.push(minted.stamp);
         made.request = minted.entry.map(|entry| entry.id);
         made.last = minted.change.map(|_| minted.record.clone());
@@ -147,29 +136,29 @@ impl OwnVersions {
 
     /// Whether the write has made no version yet.
     pub fn is_empty(&self) -> bool {
-        self.made().stamps.is_empty()
+        self.0.lock().stamps.is_empty()
     }
 
     /// Whether the write has made a version with this stamp.
     pub fn contains(&self, stamp: Stamp) -> bool {
-        self.made().stamps.contains(&stamp)
+        self.0.lock().stamps.contains(&stamp)
     }
 
     /// Lets gets see the last version, because its stamp is final.
     pub fn release(&self) {
-        self.made().release();
+        self.0.lock().release();
     }
 
     /// Lets gets see the last version, because its trial does not go on.
     pub fn abandon(&self) {
-        self.made().abandon();
+        self.0.lock().abandon();
     }
 }
 
 impl Made {
     fn abandon(&mut self) {
         if let Some(withheld) = &self.withheld {
-            let mut undecided = withheld.undecided();
+            let mut undecided = withheld.undecided.lock();
             undecided.extend(self.stamps.last().copied().zip(self.request));
             if undecided.len() > UNDECIDED_MAX {
                 undecided.pop_first();
@@ -183,7 +172,7 @@ impl Made {
         if self.stamps.len() > 1 {
             withheld.replacements.fetch_add(1, Ordering::SeqCst);
         }
-        for get in self.stamps.iter().filter_map(|stamp| withheld.versions().remove(stamp)).flatten() {
+        for get in self.stamps.iter().filter_map(|stamp| withheld.versions.lock().remove(stamp)).flatten() {
             if let Some(record) = &self.last {
                 // The get may have ended.
                 let _ = get.send(record.clone());

@@ -21,9 +21,10 @@
 
 use std::collections::{BTreeSet, HashSet};
 use std::hash::BuildHasher as _;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 
 use super::disks::{CHECKED_TWICE_BYTES, has_room_for};
@@ -142,12 +143,6 @@ pub struct Writer {
 /// they may not grow while the clock is behind them.
 const BOUND_EVERY_US: u64 = 1_000_000;
 
-/// Locks a mutex. It may be poisoned by a panic of another thread, but that does no harm here, because no
-/// change is left half done.
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// A short hash of a key, for the set of keys that are not yet synced.
 pub fn fingerprint(key: &[u8]) -> u64 {
     foldhash::quality::FixedState::default().hash_one(key)
@@ -254,7 +249,7 @@ impl Writer {
         self.metrics.commit_groups.inc();
         self.metrics.commit_jobs.inc_by(u64::try_from(jobs.len()).unwrap_or(0));
         let number = {
-            let mut unsynced = lock(&self.unsynced);
+            let mut unsynced = self.unsynced.lock();
             unsynced.group += 1;
             unsynced.group
         };
@@ -272,7 +267,7 @@ impl Writer {
                 None => acknowledge.extend(self.run_job(job, &mut early, &mut wrote)),
             }
         }
-        let clock_bound = lock(&self.minter).clock().bound();
+        let clock_bound = self.minter.lock().clock().bound();
         Some(Group { number, acknowledge, early, wrote, clock_bound })
     }
 
@@ -280,19 +275,19 @@ impl Writer {
     fn follow_stamps(&self, jobs: &[Job], wrote: &mut bool) -> Result<(), Cause> {
         let now = self.clock.mono();
         let is_due = now.micros_since(Mono(self.bound_at.load(Ordering::Relaxed))) > BOUND_EVERY_US;
-        let bound = lock(&self.minter).follow(jobs.iter().filter_map(stamp_of), is_due);
+        let bound = self.minter.lock().follow(jobs.iter().filter_map(stamp_of), is_due);
         if bound.writes.is_empty() {
             return Ok(());
         }
         self.bound_at.store(now.0, Ordering::Relaxed);
-        self.write(&bound, wrote).inspect_err(|_| lock(&self.minter).forget_leases())
+        self.write(&bound, wrote).inspect_err(|_| self.minter.lock().forget_leases())
     }
 
     /// Syncs a group. Early versions that were not taken from it are never announced.
     pub(super) fn sync(&self, group: Group) -> Results {
         let Group { number, acknowledge, wrote, clock_bound, .. } = group;
         assert!(number > *self.synced.borrow(), "groups are synced in the order in which they were written");
-        let is_forced = || !lock(&self.unsynced).keys.is_empty();
+        let is_forced = || !self.unsynced.lock().keys.is_empty();
         let result = if wrote && (self.durability == Durability::Always || is_forced()) {
             self.storage.sync().map_err(|error| Cause::InDoubt(error.to_string()))
         } else {
@@ -306,7 +301,7 @@ impl Writer {
             tracing::error!(?cause, "the storage failed: this node acknowledges nothing any more");
             self.failed.store(true, Ordering::Release);
         } else {
-            lock(&self.unsynced).keys.clear();
+            self.unsynced.lock().keys.clear();
             if self.durability == Durability::Always {
                 self.synced_bound.fetch_max(clock_bound.0, Ordering::Relaxed);
             }
@@ -349,7 +344,7 @@ impl Writer {
             Job::Follow(map, batch, done) => once_synced(self.follow_map(map, batch, wrote), done),
             Job::Place(tree, event, done) => once_synced(self.step_place(tree, event, wrote), done),
             Job::If(condition, job) => {
-                let checked = lock(&self.places).check(condition);
+                let checked = self.places.lock().check(condition);
                 match checked {
                     Ok(()) => self.run_job(*job, early, wrote),
                     Err(refusal) => {
@@ -408,7 +403,7 @@ impl Writer {
             batch.writes.iter().any(|write| write.key() == storage_key),
             "the Merkle tree must not be told of a record that the batch does not write"
         );
-        let mut forest = lock(&self.forest);
+        let mut forest = self.forest.lock();
         if let Some(mark) = forest.before_write(storage_key) {
             batch.writes.insert(0, mark);
         }
@@ -449,7 +444,7 @@ impl Writer {
         match (*origin, &outcome, newer) {
             // It came from a read earlier, and was replaced since. So this replica has stored it.
             (Origin::Write, ApplyOutcome::Superseded(_), _)
-                if lock(&self.copied).has(fingerprint(storage_key), record) =>
+                if self.copied.lock().has(fingerprint(storage_key), record) =>
             {
                 outcome = ApplyOutcome::Unchanged;
             }
@@ -465,8 +460,8 @@ impl Writer {
             (Origin::Read | Origin::Copy | Origin::Page, ApplyOutcome::Changed(_), _)
                 if matches!(**record, Record::Lww(_)) =>
             {
-                let newest = lock(&self.minter).clock().last();
-                lock(&self.copied).note(self.clock.mono(), fingerprint(storage_key), record, newest);
+                let newest = self.minter.lock().clock().last();
+                self.copied.lock().note(self.clock.mono(), fingerprint(storage_key), record, newest);
             }
             _ => {}
         }
@@ -510,7 +505,7 @@ impl Writer {
 
     /// Why a value is refused when this node has no room for it.
     pub(super) fn disk_full(&self) -> Cause {
-        let me = lock(&self.minter).node();
+        let me = self.minter.lock().node();
         Cause::DiskFull(
             self.map.borrow().member(me).map_or_else(|| me.to_string(), |member| member.name.clone()),
         )
@@ -519,7 +514,7 @@ impl Writer {
     /// Writes a batch. Its keys count as unsynced before readers can see them.
     pub(super) fn write(&self, batch: &Batch, wrote: &mut bool) -> Result<(), Cause> {
         if self.durability == Durability::Always {
-            let mut unsynced = lock(&self.unsynced);
+            let mut unsynced = self.unsynced.lock();
             unsynced.keys.extend(batch.writes.iter().map(|write| fingerprint(write.key())));
         }
         *wrote = true;
@@ -533,7 +528,7 @@ impl Writer {
             }
         });
         if written.is_ok() {
-            lock(&self.stamps).note(batch);
+            self.stamps.lock().note(batch);
             self.change_requests(|memory| memory.note(batch, growth, self.clock.mono()));
         }
         written

@@ -4,9 +4,10 @@
 //! The audit log has its own writer, and never passes this file.
 
 use std::io::{self, IsTerminal, Write};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde_json::json;
 use tracing::{Level, Metadata};
 use tracing_subscriber::filter::Targets;
@@ -69,7 +70,7 @@ impl Logger {
     }
 
     fn summarize(&self) {
-        let summaries = self.repeats.lock().unwrap_or_else(PoisonError::into_inner).summarize();
+        let summaries = self.repeats.lock().summarize();
         for Summary { line, repeats, last } in summaries {
             let line = match self.format {
                 LogFormat::Text => format!("{line} repeats={repeats} last={last}"),
@@ -134,7 +135,7 @@ impl Write for EventWriter<'_> {
         let line = String::from_utf8_lossy(event.trim_ascii_end());
         let time = now();
         let repeats = &self.logger.repeats;
-        if !self.is_counted || repeats.lock().unwrap_or_else(PoisonError::into_inner).admit(&line, &time) {
+        if !self.is_counted || repeats.lock().admit(&line, &time) {
             self.logger.send_at(&time, &line);
         }
         Ok(event.len())

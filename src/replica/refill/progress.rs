@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Refill, RefillView, State, lock};
+use super::{Refill, RefillView, State};
 use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::{homes, with_same_homes};
 use crate::ring::served::{Gap, Gaps};
@@ -38,7 +38,7 @@ impl State {
 impl Refill {
     /// How far the refill of this node is; `None` if the node is not being refilled.
     pub fn view(&self, map: &ClusterMap, me: NodeId) -> Option<RefillView> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         if !state.is_filling() {
             return None;
         }
@@ -57,7 +57,7 @@ impl Refill {
 
     /// Where this node refuses reads (rule 1) and writes (rule 4).
     pub fn gaps(&self, map: &ClusterMap, me: NodeId) -> Gaps {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let mut gaps = Gaps::new();
         if !state.is_filling() {
             return gaps;

@@ -37,14 +37,16 @@ mod upkeep;
 use std::ops::{Bound, RangeInclusive};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use self::files::Log;
 use self::segment::Segment;
 use self::tables::{Chunk, Table, Tables};
 use super::engine::{DiskEngine, Engine, Entry};
 use super::upkeep::Upkeep;
-use super::{Batch, Storage, StorageError, Visit, is_empty_range, lock};
+use super::{Batch, Storage, StorageError, Visit, is_empty_range};
 use crate::types::disk::DiskSpace;
 use crate::types::time::Mono;
 
@@ -128,11 +130,11 @@ impl<E: Engine + ?Sized> Logged<E> {
     }
 
     fn read_tables(&self) -> RwLockReadGuard<'_, Tables> {
-        self.tables.read().unwrap_or_else(PoisonError::into_inner)
+        self.tables.read()
     }
 
     fn change_tables(&self) -> RwLockWriteGuard<'_, Tables> {
-        self.tables.write().unwrap_or_else(PoisonError::into_inner)
+        self.tables.write()
     }
 
     fn check_failed(&self) -> Result<(), StorageError> {
@@ -188,7 +190,7 @@ impl<E: Engine + ?Sized> Logged<E> {
 
     /// Makes a segment ahead of time if the next one will soon be needed, because that takes a while.
     fn prepare_next(&self) -> Result<(), StorageError> {
-        let mut log = lock(&self.log);
+        let mut log = self.log.lock();
         let is_soon = {
             let Tables { active, frozen } = &*self.read_tables();
             frozen.is_none() && active.bytes as u64 >= self.last_bytes(&log) / 4
@@ -202,7 +204,7 @@ impl<E: Engine + ?Sized> Logged<E> {
         // This waits for the disk, so it is done without the lock.
         drop(log);
         let next = Segment::create(path, bytes)?;
-        lock(&self.log).free.push(next);
+        self.log.lock().free.push(next);
         Ok(())
     }
 
@@ -239,7 +241,7 @@ impl<E: Engine + ?Sized> Logged<E> {
     /// time when the disk is full: the engine can free space only when it knows what was deleted.
     pub fn freeze_now(&self) -> Result<(), StorageError> {
         self.sync()?;
-        let mut log = lock(&self.log);
+        let mut log = self.log.lock();
         self.check_failed()?;
         log.sync().and_then(|()| self.freeze(&mut log, 0)).map_err(|error| self.fail(error))
     }
@@ -269,7 +271,7 @@ impl<E: Engine + ?Sized> Logged<E> {
     /// Whether [`Logged::flush`] must hurry: new writes come so fast that the next table would be full before, or soon after,
     /// the frozen one is moved.
     pub fn is_flush_behind(&self) -> bool {
-        let log = lock(&self.log);
+        let log = self.log.lock();
         // The next table is frozen when new writes fill half of a segment. To have some time to spare, the engine should
         // have the whole frozen table when they fill a third.
         let filled = self.waiting(&log) as f64 / (self.last_bytes(&log) / 3) as f64;
@@ -279,7 +281,7 @@ impl<E: Engine + ?Sized> Logged<E> {
 
     fn flush_step(&self) -> Result<FlushStep, StorageError> {
         self.check_failed()?;
-        let mut flushed = lock(&self.flushed);
+        let mut flushed = self.flushed.lock();
         let Some(frozen) = self.read_tables().frozen.clone() else { return Ok(FlushStep::Idle) };
         self.move_entries(&frozen, &mut flushed, FLUSH_ENTRIES)?;
         if !frozen.next(flushed.as_ref(), 1).is_empty() {
@@ -322,7 +324,7 @@ impl<E: Engine + ?Sized> Logged<E> {
             // The background task holds the lock while it syncs the engine, and that needs no help.
             return Ok(());
         }
-        let mut flushed = lock(&self.flushed);
+        let mut flushed = self.flushed.lock();
         let frozen = self.read_tables().frozen.clone();
         match frozen.map_or(Ok(()), |frozen| self.move_entries(&frozen, &mut flushed, HELP_ENTRIES * writes))
         {
@@ -343,13 +345,13 @@ impl<E: Engine + ?Sized> Logged<E> {
         while self.flush_step()? == FlushStep::More {}
         self.sync()?;
         // Without room for another segment the log goes on in the old one, until the engine has everything.
-        let waiting = self.waiting(&lock(&self.log));
+        let waiting = self.waiting(&self.log.lock());
         if waiting >= most { self.flush_all() } else { Ok(()) }
     }
 
     /// Adds a batch to the buffer of the log and to the active table. If the disk has no room for it, nothing has changed.
     fn append(&self, batch: &Batch) -> Result<(), StorageError> {
-        let mut log = lock(&self.log);
+        let mut log = self.log.lock();
         if log.live.is_empty() {
             files::make_folder(&self.dir)?;
             let first_segment = self.extend(&mut log)?;
@@ -383,7 +385,7 @@ impl<E: Engine + ?Sized> Logged<E> {
 
     /// If the engine has everything, makes the last segment empty, so that its room can be used again.
     fn begin_again(&self) -> Result<(), StorageError> {
-        let mut log = lock(&self.log);
+        let mut log = self.log.lock();
         let tables = self.read_tables();
         let has_all = tables.active.is_empty() && tables.frozen.is_none() && log.buffer.is_empty();
         match log.live.last_mut() {
@@ -402,7 +404,7 @@ impl<E: Engine + ?Sized> Logged<E> {
     /// Frees the segments that come before the one with this number.
     fn free_before(&self, first_needed: u64) -> Result<(), StorageError> {
         loop {
-            let mut log = lock(&self.log);
+            let mut log = self.log.lock();
             if log.live.first().is_none_or(|first| first.number >= first_needed) {
                 return Ok(());
             }
@@ -413,7 +415,7 @@ impl<E: Engine + ?Sized> Logged<E> {
             oldest.name_as(0)?;
             let is_small = oldest.room() < next_bytes && self.engine.check_room_behind(0, next_bytes).is_ok();
             let is_replaced = is_small || oldest.room() > 2 * self.segment_bytes.end();
-            let mut log = lock(&self.log);
+            let mut log = self.log.lock();
             if log.free.len() < FREE_SEGMENTS && !is_replaced {
                 log.free.push(oldest);
             } else {
@@ -427,7 +429,7 @@ impl<E: Engine + ?Sized> Logged<E> {
     /// an older release can open the files.
     pub fn close(&self) -> Result<(), StorageError> {
         self.flush_all()?;
-        let mut log = lock(&self.log);
+        let mut log = self.log.lock();
         if !self.read_tables().active.is_empty() || log.live.iter().any(|segment| !segment.is_empty()) {
             return Err(StorageError::Io("something is still being written".into()));
         }
@@ -520,7 +522,7 @@ impl<E: Engine + ?Sized> Storage for Logged<E> {
         self.check_failed()?;
         self.engine.check(batch)?;
         let (waiting, most) = {
-            let log = lock(&self.log);
+            let log = self.log.lock();
             (self.waiting(&log), self.last_bytes(&log))
         };
         if waiting >= most / 2 {
@@ -551,7 +553,7 @@ impl<E: Engine + ?Sized> Storage for Logged<E> {
     }
 
     fn sync(&self) -> Result<(), StorageError> {
-        let mut log = lock(&self.log);
+        let mut log = self.log.lock();
         // The sync of another thread may have failed while this one waited. A second try would leave a hole, and report success.
         self.check_failed()?;
         // Half of the segment stays free, so that there is room for more groups of writes. If the next segment is not made yet,
@@ -564,7 +566,7 @@ impl<E: Engine + ?Sized> Storage for Logged<E> {
     }
 
     fn disk_bytes(&self) -> u64 {
-        if let Ok(log) = self.log.try_lock() {
+        if let Some(log) = self.log.try_lock() {
             self.log_bytes.store(log.bytes(), Ordering::Relaxed);
         }
         self.engine.file_bytes() + self.log_bytes.load(Ordering::Relaxed)

@@ -51,12 +51,12 @@ impl Engine for Shared {
 
     fn persist(&self, log_start: Option<u64>) -> Result<(), StorageError> {
         self.0.sync()?;
-        *lock(&self.1) = log_start;
+        *self.1.lock() = log_start;
         Ok(())
     }
 
     fn log_start(&self) -> Option<u64> {
-        *lock(&self.1)
+        *self.1.lock()
     }
 
     fn file_bytes(&self) -> u64 {
@@ -99,7 +99,7 @@ impl<E: Engine> Logged<E> {
     /// Writes a part of the buffer to the log, as a power cut in the middle of a sync does: some sectors are there, and
     /// others are not.
     fn tear(&self, draw: &mut Draw) {
-        let log = lock(&self.log);
+        let log = self.log.lock();
         let Some(last) = log.live.last() else { return };
         let file = std::fs::File::options().write(true).open(last.path()).expect("opened");
         for (number, sector) in log.buffer.chunks(64).enumerate() {
@@ -319,7 +319,7 @@ fn two_files(engine: &Shared, home: &Path) -> Vec<KeyValue> {
         let mut batch = Batch::new();
         batch.put([number], [number; 20]);
         storage.write(&batch).and_then(|()| storage.sync()).expect("stored");
-        if lock(&storage.log).live.get(1).is_some_and(|second| second.used() > 100) {
+        if storage.log.lock().live.get(1).is_some_and(|second| second.used() > 100) {
             break;
         }
     }
@@ -401,7 +401,7 @@ fn overwritten_values_do_not_fill_the_disk() {
             storage.sync().expect("synced");
         }
     }
-    let bytes = lock(&storage.log).bytes();
+    let bytes = storage.log.lock().bytes();
     assert!(bytes < 4 << 20, "{bytes} bytes of 12 million are left in the log");
     assert_eq!(storage.get(b"k"), Ok(Some(2_999_u32.to_be_bytes().repeat(1_000))));
 }
@@ -412,7 +412,7 @@ fn a_sync_that_waits_for_a_failing_one_fails_too() {
     let storage = open(&Shared::default(), dir.path()).expect("opened");
     storage.write(&Entry::with_value(b"key", b"value").to_batch()).expect("written");
     std::thread::scope(|scope| {
-        let log = lock(&storage.log);
+        let log = storage.log.lock();
         let (began, beginning) = std::sync::mpsc::channel();
         let storage = &storage;
         let waiting = scope.spawn(move || began.send(()).map(|()| storage.sync()));

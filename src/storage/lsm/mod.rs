@@ -51,8 +51,9 @@ mod upkeep;
 
 use std::ops::Bound;
 use std::path::Path;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
 
 use self::blobs::{Collector, blob_of};
 use self::compaction::Compaction;
@@ -68,7 +69,7 @@ use super::engine::{CompactionStep, DiskEngine, Engine, Entry};
 use super::space::{AMPLE_BYTES, Allowance};
 use super::span::Span;
 use super::upkeep::{LostRange, Upkeep};
-use super::{Batch, StorageError, Visit, is_empty_range, lock};
+use super::{Batch, StorageError, Visit, is_empty_range};
 use crate::types::disk::DiskSpace;
 use crate::types::time::Mono;
 
@@ -138,7 +139,7 @@ impl Lsm {
                 return;
             }
             drop(snapshot);
-            let mut compaction = lock(&self.compaction);
+            let mut compaction = self.compaction.lock();
             // The next table may have the deletes that free space, so it must not wait for a merge that has no room. The background
             // task reports an error when it tries the same step.
             if compaction.is_trimming() || compaction.step(&self.tree, &self.disk, Reason::Size).is_err() {
@@ -193,7 +194,7 @@ impl Engine for Lsm {
         if !is_empty_range(from, to)
             && let Some(span) = self.tree.snapshot().scan((from, to), reverse, visit)?
         {
-            *lock(&self.in_the_way) = Some(span);
+            *self.in_the_way.lock() = Some(span);
         }
         Ok(())
     }
@@ -222,14 +223,14 @@ impl Engine for Lsm {
     }
 
     fn store(&self, entry: &Entry) -> Result<(), StorageError> {
-        let mut entries = lock(&self.next_table);
+        let mut entries = self.next_table.lock();
         assert!(entries.last().is_none_or(|last| last.key() < entry.key()), "a table must be sorted");
         entries.push(entry.clone());
         Ok(())
     }
 
     fn persist(&self, log_start: Option<u64>) -> Result<(), StorageError> {
-        let mut entries = lock(&self.next_table);
+        let mut entries = self.next_table.lock();
         // The last number stays when the log is empty. So the next start needs no new manifest, and works on a full disk.
         let log_start = log_start.or(self.log_start());
         if entries.is_empty() && log_start == self.log_start() {
@@ -280,18 +281,18 @@ impl DiskEngine for Lsm {
             _ if self.file_bytes() >= least => Reason::Deletes,
             _ => Reason::Size,
         };
-        let mut compaction = lock(&self.compaction);
-        compaction.in_the_way = lock(&self.in_the_way).take();
+        let mut compaction = self.compaction.lock();
+        compaction.in_the_way = self.in_the_way.lock().take();
         let changes = self.changes.load(Ordering::Acquire);
         let blobs =
-            lock(&self.collector).step(&self.tree, &self.disk, now, changes, last_reason == Reason::Room)?;
+            self.collector.lock().step(&self.tree, &self.disk, now, changes, last_reason == Reason::Room)?;
         let merged = compaction.step(&self.tree, &self.disk, last_reason);
         drop(compaction);
         match merged {
             Ok(CompactionStep::Idle) | Err(StorageError::Full) if blobs != CompactionStep::Idle => Ok(blobs),
             Ok(CompactionStep::Idle)
                 if last_reason >= Reason::Deletes
-                    && lock(&self.garbage).is_worth_a_merge(&self.tree.snapshot(), now) =>
+                    && self.garbage.lock().is_worth_a_merge(&self.tree.snapshot(), now) =>
             {
                 self.compact_anyway().map(|()| CompactionStep::More)
             }
@@ -300,11 +301,11 @@ impl DiskEngine for Lsm {
     }
 
     fn wants_deletes(&self, now: Mono, is_deleted: &dyn Fn(&[u8]) -> bool) -> bool {
-        lock(&self.garbage).is_worth_a_table(&self.tree.snapshot(), now, is_deleted)
+        self.garbage.lock().is_worth_a_table(&self.tree.snapshot(), now, is_deleted)
     }
 
     fn compact_anyway(&self) -> Result<(), StorageError> {
-        lock(&self.compaction).begin(&self.tree, &self.disk, Reason::Room)
+        self.compaction.lock().begin(&self.tree, &self.disk, Reason::Room)
     }
 
     fn live_bytes(&self) -> u64 {

@@ -7,10 +7,9 @@
 //! Invariant: when [`Rows::update`] has returned, the cache has no older value of these keys, and will not get one.
 
 use std::hash::BuildHasher as _;
-use std::sync::PoisonError;
-use std::sync::RwLock;
 
 use foldhash::quality::RandomState;
+use parking_lot::RwLock;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
@@ -65,7 +64,7 @@ impl Rows {
         if let Some(entry) = self.cache.get(&hash).filter(|entry| entry.key() == key) {
             return Ok(entry.value().map(<[u8]>::to_vec));
         }
-        let updates = || self.updates.read().unwrap_or_else(PoisonError::into_inner);
+        let updates = || self.updates.read();
         let updates_before = *updates();
         let found = read()?;
         if let Some(value) = found.as_ref().filter(|value| key.len() + value.len() <= ROW_BYTES_MAX) {
@@ -80,7 +79,7 @@ impl Rows {
 
     /// Readers must already miss the keys of the spans in the tables.
     pub fn forget(&self, spans: &[Span]) {
-        *self.updates.write().unwrap_or_else(PoisonError::into_inner) += 1;
+        *self.updates.write() += 1;
         match spans {
             [span] => self.cache.retain(|_, entry| !span.contains(entry.key())),
             _ => self.cache.clear(),
@@ -88,14 +87,14 @@ impl Rows {
     }
 
     pub fn clear(&self) {
-        *self.updates.write().unwrap_or_else(PoisonError::into_inner) += 1;
+        *self.updates.write() += 1;
         self.cache.clear();
     }
 
     /// Replaces the cached values of these keys. The other keys are added while the cache has free room, because what was just
     /// written is often read soon. Readers must already find the new entries in the tables. Only one update may run at a time.
     pub fn update(&self, entries: &[Entry]) {
-        *self.updates.write().unwrap_or_else(PoisonError::into_inner) += 1;
+        *self.updates.write() += 1;
         let mut room = self.cache.capacity().saturating_sub(self.cache.weight());
         for entry in entries {
             let hash = self.hasher.hash_one(entry.key());

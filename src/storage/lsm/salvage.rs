@@ -3,8 +3,10 @@
 //! Blocks of items have their own lengths and checksums, so the index is only needed to get past a damaged one. To search for the
 //! next header would be unsafe, because a client's value can look like a block.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
+
+use parking_lot::Mutex;
 
 use super::blobs::PREFIX_BYTES;
 use super::format::{Item, Kind};
@@ -12,8 +14,8 @@ use super::room::Disk;
 use super::snapshot::BLOBS;
 use super::table::Table;
 use super::tree::Tree;
+use crate::storage::StorageError;
 use crate::storage::span::{Span, successor};
-use crate::storage::{StorageError, lock};
 
 /// Salvages all tables of the file with this id. Returns whether it has any. The keys of damaged blobs are added to `emptied`.
 pub(super) fn salvage(
@@ -40,7 +42,7 @@ pub(super) fn salvage(
                 edit.next.lost.extend(lost);
             })?;
             let keys: Vec<_> = lost_blobs.iter().flat_map(|span| owners_of_blobs(table, span)).collect();
-            lock(emptied).extend(keys);
+            emptied.lock().extend(keys);
             Ok(())
         })?;
     }

@@ -96,7 +96,7 @@ fn all(engine: &Lsm) -> Result<Model, StorageError> {
 }
 
 fn step(engine: &Lsm, last_reason: Reason) -> Result<CompactionStep, StorageError> {
-    lock(&engine.compaction).step(&engine.tree, &engine.disk, last_reason)
+    engine.compaction.lock().step(&engine.tree, &engine.disk, last_reason)
 }
 
 fn compact(engine: &Lsm, last_reason: Reason) {
@@ -163,7 +163,7 @@ fn follow_model(seed: u64) {
             }
             1 => {
                 // Trimming begins when a merge has failed halfway.
-                *lock(&engine.compaction) = Compaction::default();
+                *engine.compaction.lock() = Compaction::default();
                 for (_, table) in engine.tree.snapshot().tables().filter(|(run, _)| *run != BLOBS) {
                     trim::trim(table.id(), &engine.tree, &engine.disk).expect("trimmed");
                 }
@@ -171,7 +171,7 @@ fn follow_model(seed: u64) {
             2 | 3 if engine.drop_spans(std::slice::from_ref(&span)).expect("dropped") => {
                 model.retain(|key, _| !span.contains(key));
             }
-            4 | 5 => *lock(&engine.in_the_way) = Some(span),
+            4 | 5 => *engine.in_the_way.lock() = Some(span),
             6 => engine.compact_anyway().expect("begun"),
             7..25 => {
                 let write = |_| {

@@ -8,14 +8,16 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+
+use parking_lot::{Mutex, RwLock};
 
 use super::edit::Edit;
 use super::format::Folder;
 use super::manifest::{CHECKPOINT_PREFIX, Manifest};
 use super::snapshot::Snapshot;
-use crate::storage::{StorageError, failed_at, file_ops, lock};
+use crate::storage::{StorageError, failed_at, file_ops};
 
 /// The tables in a folder.
 pub(super) struct Tree {
@@ -74,19 +76,19 @@ impl Tree {
 
     /// This must wait until the commit log has shown that the manifest is not outdated. A start that is refused destroys nothing.
     pub fn remove_leftovers(&self) {
-        for name in lock(&self.leftovers).drain(..) {
+        for name in self.leftovers.lock().drain(..) {
             // If this fails, the next start finds the file again.
             let _ = file_ops::remove(&self.folder.path.join(name));
         }
     }
 
     pub fn snapshot(&self) -> Arc<Snapshot> {
-        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.current.read().clone()
     }
 
     /// Changes which tables count, durably. After an error readers see the tables as they were.
     pub fn change(&self, make: impl FnOnce(&mut Edit)) -> Result<(), StorageError> {
-        let mut stored = lock(&self.stored);
+        let mut stored = self.stored.lock();
         let before = self.snapshot();
         let mut edit = Edit { next: Snapshot::clone(&before), splices: Vec::new() };
         make(&mut edit);
@@ -97,7 +99,7 @@ impl Tree {
         }
         stored.manifest.remove_checkpoint(&self.folder.path, &manifest);
         *stored = Stored { manifest, in_doubt: Vec::new() };
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(edit.next);
+        *self.current.write() = Arc::new(edit.next);
         // To delete files takes a while, so it is done without the lock.
         drop(stored);
         drop(before);
@@ -106,7 +108,7 @@ impl Tree {
 
     /// If the manifest on the disk is damaged, writes it anew from memory, and returns what was wrong.
     pub fn mend_manifest(&self) -> Result<Option<String>, StorageError> {
-        let mut stored = lock(&self.stored);
+        let mut stored = self.stored.lock();
         let why = match stored.manifest.check(&self.folder.path) {
             Err(StorageError::Corrupt(why)) => why,
             checked => return checked.map(|()| None),

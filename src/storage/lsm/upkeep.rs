@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 use super::Lsm;
 use super::format::Wanted;
 use super::salvage::salvage;
+use crate::storage::StorageError;
 use crate::storage::span::Span;
 use crate::storage::upkeep::{CheckedFiles, LostRange, Upkeep};
-use crate::storage::{StorageError, lock};
 
 /// How many keys one call of [`Upkeep::remains`] returns.
 const REMAINS: usize = 256;
@@ -43,7 +43,7 @@ impl Lsm {
     /// that a newer one has just taken.
     pub(super) fn get(&self, wanted: &Wanted<'_>) -> Result<Option<Vec<u8>>, StorageError> {
         let snapshot = self.tree.snapshot();
-        let is_shown = |id| lock(&self.lost).iter().any(|shown| shown.id == id);
+        let is_shown = |id| self.lost.lock().iter().any(|shown| shown.id == id);
         match snapshot.get(wanted) {
             Err(StorageError::Lost) if !snapshot.lost_at(wanted.key).all(|lost| is_shown(lost.id())) => {
                 Err(StorageError::Corrupt("a table is being salvaged".into()))
@@ -55,7 +55,7 @@ impl Lsm {
     /// Updates what [`Upkeep::lost`] returns. New losses appear there only with `clears_rows`. Otherwise the healer could find a lost
     /// key in the row cache, take it for sound, and not restore it.
     pub(super) fn show_lost(&self, clears_rows: bool) {
-        let mut shown = lock(&self.lost);
+        let mut shown = self.lost.lock();
         let snapshot = self.tree.snapshot();
         if clears_rows {
             self.rows.clear();
@@ -77,7 +77,7 @@ impl Upkeep for Lsm {
         if spans.is_empty() || !may_cut {
             return Ok(may_cut);
         }
-        let mut compaction = lock(&self.compaction);
+        let mut compaction = self.compaction.lock();
         let runs: Vec<u64> = self.tree.snapshot().newest_first().map(|(id, _)| id).collect();
         let dropped = self.disk.write(0, || {
             self.tree.change(|edit| {
@@ -122,10 +122,10 @@ impl Upkeep for Lsm {
     }
 
     fn salvage(&self) -> Result<bool, StorageError> {
-        let suspects = lock(&self.tree.folder.suspects).clone();
+        let suspects = self.tree.folder.suspects.lock().clone();
         let before = self.damaged_files();
         for (id, why) in suspects {
-            let _no_merge = lock(&self.compaction);
+            let _no_merge = self.compaction.lock();
             let salvaged = salvage(id, &self.tree, &self.disk, &self.emptied);
             if salvaged != Ok(false) {
                 self.show_lost(true);
@@ -133,7 +133,7 @@ impl Upkeep for Lsm {
             if salvaged? {
                 self.count_damage(&why);
             }
-            lock(&self.tree.folder.suspects).remove(&id);
+            self.tree.folder.suspects.lock().remove(&id);
         }
         Ok(self.damaged_files() > before)
     }
@@ -143,15 +143,15 @@ impl Upkeep for Lsm {
     }
 
     fn take_emptied(&self) -> Vec<Vec<u8>> {
-        std::mem::take(&mut lock(&self.emptied))
+        std::mem::take(&mut self.emptied.lock())
     }
 
     fn is_salvaging(&self) -> bool {
-        !lock(&self.tree.folder.suspects).is_empty() || !lock(&self.emptied).is_empty()
+        !self.tree.folder.suspects.lock().is_empty() || !self.emptied.lock().is_empty()
     }
 
     fn lost(&self) -> Vec<LostRange> {
-        lock(&self.lost).clone()
+        self.lost.lock().clone()
     }
 
     fn remains(&self, span: &Span) -> Result<Vec<Vec<u8>>, StorageError> {

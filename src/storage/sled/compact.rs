@@ -19,8 +19,8 @@
 //! Caveat: the disk must have room for the copy, and while it is made its cache takes as much memory again.
 
 use std::fs::File;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use super::copy::{Copy, next_entries};
@@ -53,7 +53,7 @@ impl DiskEngine for SledStorage {
     }
 
     fn compact_anyway(&self) -> Result<(), StorageError> {
-        let mut state = self.compaction.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.compaction.lock();
         let engine = self.engine();
         engine.check_failed()?;
         if !matches!(state.phase, Phase::Resting | Phase::Counting { .. }) {
@@ -67,7 +67,7 @@ impl DiskEngine for SledStorage {
     /// much larger than the data. An error ends a compaction that was under way; the storage continues to
     /// work.
     fn compact(&self, now: Mono, least: u64) -> Result<CompactionStep, StorageError> {
-        let mut state = self.compaction.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.compaction.lock();
         self.engine().check_failed()?;
         let stepped = self.step(&mut state, now, least);
         if let (Err(_), Phase::Counting { began, .. }) = (&stepped, &state.phase) {

@@ -102,7 +102,7 @@ fn what_was_deleted_gives_its_space_back() {
     let left = all(&storage);
     // The data would not be counted again yet: the deletes add too little to the log, and the last count was
     // made a moment ago. So the test removes the result of the last count.
-    storage.compaction.lock().expect("alone").last = None;
+    storage.compaction.lock().last = None;
     let step = loop {
         match storage.compact(NOW, 0).expect("goes well") {
             CompactionStep::More => {}

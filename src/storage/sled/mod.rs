@@ -55,8 +55,10 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+
+use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use self::copy::Copy;
 use self::engine::{Engine, caught};
@@ -168,19 +170,17 @@ impl SledStorage {
     }
 
     fn engine(&self) -> Arc<Engine> {
-        self.engine.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.engine.read().clone()
     }
 
     fn writer(&self) -> MutexGuard<'_, Writer> {
-        // A panic can't leave the data behind this lock half changed. So the data can be used even if the
-        // lock is poisoned.
-        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
+        self.writer.lock()
     }
 
     /// Replaces the engine by `next`, which has the same data. Returns the old one.
     fn replace_engine(&self, writer: &mut Writer, next: Arc<Engine>) -> Arc<Engine> {
         writer.durable_segment = next.written() / SEGMENT_BYTES as u64;
-        std::mem::replace(&mut self.engine.write().unwrap_or_else(PoisonError::into_inner), next)
+        std::mem::replace(&mut self.engine.write(), next)
     }
 
     /// How much free space the disk has.

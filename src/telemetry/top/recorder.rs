@@ -5,8 +5,8 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
@@ -54,17 +54,13 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    fn slots(&self) -> MutexGuard<'_, VecDeque<Slot>> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Begins a new slot if it is time for that.
     fn advance(&self, now: Mono) {
         if now.0 < self.slot_end.load(Relaxed) {
             return;
         }
         let number = now.0 / SLOT_MICROS;
-        let mut slots = self.slots();
+        let mut slots = self.slots.lock();
         if slots.back().is_some_and(|newest| newest.number >= number) {
             return;
         }
@@ -90,7 +86,7 @@ impl Recorder {
         let Some(subject) = subject() else { return };
         let load =
             if is_write { Load { reads: 0, writes: weight } } else { Load { reads: weight, writes: 0 } };
-        if let Some(Slot { counts, .. }) = self.slots().back_mut() {
+        if let Some(Slot { counts, .. }) = self.slots.lock().back_mut() {
             counts.keyspaces.add(subject.keyspace, load);
             if !subject.partition_key.is_empty() {
                 counts.keys.add(subject, load);
@@ -103,7 +99,7 @@ impl Recorder {
         self.advance(now);
         if micros >= self.slow_micros.load(Relaxed)
             && let Some(request) = request()
-            && let Some(Slot { slowest, .. }) = self.slots().back_mut()
+            && let Some(Slot { slowest, .. }) = self.slots.lock().back_mut()
         {
             slowest.insert(slowest.partition_point(|(_, other)| other.micros >= micros), (now, request));
             slowest.truncate(TOP_ROWS);
@@ -122,7 +118,7 @@ impl Recorder {
             writes: load.writes as f64 / seconds,
         };
         let mut report = Report::default();
-        for Slot { counts, slowest, .. } in self.slots().iter() {
+        for Slot { counts, slowest, .. } in self.slots.lock().iter() {
             let keyspaces = counts.keyspaces.counts();
             report.keyspaces.extend(keyspaces.map(|(id, load)| busy(Subject::new(*id, &[], &[]), load)));
             report.keys.extend(counts.keys.counts().map(|(key, load)| busy(key.clone(), load)));
@@ -175,7 +171,7 @@ mod tests {
                 now.0 += pause;
                 recorder.keep_if_slow(now, micros, || Some(slow(micros)));
                 all.push((micros, now.0 / SLOT_MICROS));
-                let slots = recorder.slots();
+                let slots = recorder.slots.lock();
                 prop_assert!(slots.len() as u64 <= SLOW_SLOTS && slots.iter().all(|slot| slot.slowest.len() <= TOP_ROWS));
             }
             all.retain(|(_, slot)| now.0 / SLOT_MICROS - slot < SLOW_SLOTS);

@@ -14,11 +14,11 @@ fn mint(conflicts: Conflicts) -> (Job, Heard, Heard) {
     let (made, stored) = (Heard::default(), Heard::default());
     let on_made = {
         let made = made.clone();
-        Box::new(move |minted| lock(&made).push(minted))
+        Box::new(move |minted| made.lock().push(minted))
     };
     let done = {
         let stored = stored.clone();
-        Box::new(move |result: Result<Minted, Cause>| lock(&stored).push(result.expect("no failure")))
+        Box::new(move |result: Result<Minted, Cause>| stored.lock().push(result.expect("no failure")))
     };
     (Job::Mint(Mint { storage_key, conflicts, ..mint }, OwnVersions::default(), on_made, done), made, stored)
 }
@@ -35,7 +35,7 @@ fn write_and_announce(writer: &Writer, job: Job) -> Group {
 #[test]
 fn a_version_leaves_early_only_if_its_name_is_never_used_again() {
     let (storage, _maps, writer) = halted(map(3));
-    let count = |heard: &Heard| lock(heard).len();
+    let count = |heard: &Heard| heard.lock().len();
     for (conflicts, leaves_early, why) in [
         (Conflicts::Lww, false, "the bound above its stamp is not durable yet"),
         (Conflicts::Lww, true, "the bound is durable"),
@@ -52,7 +52,7 @@ fn a_version_leaves_early_only_if_its_name_is_never_used_again() {
     let _never_synced = write_and_announce(&writer, job);
     storage.crash_with(1);
     let bound = stored_number(&*storage, schema::META_CLOCK_BOUND).expect("readable");
-    let lost = lock(&made)[0].stamp;
+    let lost = made.lock()[0].stamp;
     assert!(Stamp(bound) > lost, "after the crash the clock continues above {lost:?}");
 }
 
@@ -63,12 +63,12 @@ fn a_sibling_waits_for_its_sync_if_its_incarnation_is_new() {
     let run = |job| writer.sync(write_and_announce(&writer, job)).acknowledge();
     let (job, _, stored) = mint(Conflicts::Siblings);
     run(job);
-    let mut later = lock(&stored)[0].dot.expect("a sibling");
+    let mut later = stored.lock()[0].dot.expect("a sibling");
     later.actor.incarnation.0 += 1;
 
     let (mut job, made, stored) = mint(Conflicts::Siblings);
     let Job::Mint(write, ..) = &mut job else { panic!("a mint") };
     write.seen.insert(later);
     run(job);
-    assert_eq!((lock(&made).len(), lock(&stored).len()), (0, 1));
+    assert_eq!((made.lock().len(), stored.lock().len()), (0, 1));
 }

@@ -11,11 +11,11 @@ struct Pausing(Mutex<Mono>, std::time::Duration);
 
 impl Clock for Pausing {
     fn mono(&self) -> Mono {
-        *lock(&self.0)
+        *self.0.lock()
     }
 
     fn wall(&self) -> WallMs {
-        let mut now = lock(&self.0);
+        let mut now = self.0.lock();
         *now = *now + self.1;
         WallMs(now.0 / 1_000)
     }

@@ -96,8 +96,8 @@ fn a_page_is_merged_with_what_is_there() {
         assert_eq!(stored_record(&storage, name), Some(expected), "{name}");
     }
     assert_eq!(position::load(&*storage), Ok(BTreeMap::from([(TREE, position)])));
-    assert_eq!(lock(&writer.forest).root(TREE), rebuilt(&storage, &writer));
-    assert_eq!(lock(&writer.forest).root(TREE).map(|(_, records)| records), Some(5));
+    assert_eq!(writer.forest.lock().root(TREE), rebuilt(&storage, &writer));
+    assert_eq!(writer.forest.lock().root(TREE).map(|(_, records)| records), Some(5));
     let mut dead = Vec::new();
     let range = (Bound::Included(&[schema::DEAD_TAG][..]), Bound::Excluded(&[schema::DEAD_TAG + 1][..]));
     let visit = &mut |key: &[u8], _: &[u8]| {

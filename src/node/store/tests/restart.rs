@@ -12,7 +12,7 @@ use crate::node::host::env::CommitMode;
 use crate::node::host::tasks::Tasks;
 use crate::node::store::job::{Incoming, Job, Origin};
 use crate::node::store::stamp_file::KEYS_MIN;
-use crate::node::store::writer::{Parts, Writer, lock};
+use crate::node::store::writer::{Parts, Writer};
 use crate::node::store::{Committer, samples};
 use crate::replica::mint::put_number;
 use crate::replica::stamp_cache::StampCache;
@@ -61,10 +61,10 @@ fn start(storage: Arc<dyn Storage>, number: u64) -> Committer {
 }
 
 fn assert_tree_has_the_records(writer: &Writer) {
-    let root = lock(&writer.forest).root(TREE);
-    lock(&writer.forest).written_blindly(&key(TREE, 0));
+    let root = writer.forest.lock().root(TREE);
+    writer.forest.lock().written_blindly(&key(TREE, 0));
     rebuild(writer);
-    assert_eq!(root.expect("whole"), lock(&writer.forest).root(TREE).expect("whole"));
+    assert_eq!(root.expect("whole"), writer.forest.lock().root(TREE).expect("whole"));
 }
 
 #[tokio::test]
@@ -101,10 +101,10 @@ async fn the_saved_stamps_count_only_for_the_next_start_of_the_same_records() {
 fn saved_stamps_with_a_flipped_bit_a_missing_end_or_another_size_are_refused() {
     let (_, _maps, writer) = halted(map(1));
     write(&writer, key(TREE, 0), 5);
-    lock(&writer.stamps).forget_tree(TREE);
+    writer.stamps.lock().forget_tree(TREE);
     write(&writer, key(TREE, 1), 5);
     let mut saved = Vec::new();
-    lock(&writer.stamps).save(b"state", &mut saved).expect("saved");
+    writer.stamps.lock().save(b"state", &mut saved).expect("saved");
     let load = |mut bytes: &[u8]| StampCache::load(1 << 20, b"state", &mut bytes);
     let loaded = load(&saved).expect("sound");
     assert_eq!([0, 1].map(|number| loaded.get(&key(TREE, number)).is_some()), [false, true]);
@@ -146,7 +146,7 @@ proptest! {
     fn writes_before_and_after_the_read_of_a_rebuild_count_once(changes in prop::collection::vec((0..8_usize, any::<bool>()), 0..16)) {
         let (storage, _maps, writer) = halted(map(1));
         (1..7).for_each(|number| drop(write(&writer, key(TREE, number), 1)));
-        lock(&writer.forest).written_blindly(&key(TREE, 0));
+        writer.forest.lock().written_blindly(&key(TREE, 0));
         let mut changes = changes.into_iter().zip(2..);
         let mut change = || {
             let Some(((number, is_purged), stamp)) = changes.next() else { return };
@@ -156,11 +156,11 @@ proptest! {
             }
         };
         loop {
-            let Some(mut step) = lock(&writer.forest).begin_step(&[]) else { break };
+            let Some(mut step) = writer.forest.lock().begin_step(&[]) else { break };
             change();
             step.read(&*storage, |key, value| writer.summary_of(key, value), &mut 2);
             change();
-            lock(&writer.forest).end_step(Mono(0), step).expect("read");
+            writer.forest.lock().end_step(Mono(0), step).expect("read");
             change();
         }
         assert_tree_has_the_records(&writer);

@@ -12,7 +12,7 @@ use crate::node::host::env::CommitMode;
 use crate::node::host::tasks::Tasks;
 use crate::node::store::job::{Incoming, Job, Origin};
 use crate::node::store::withheld::OwnVersions;
-use crate::node::store::writer::{Writer, lock};
+use crate::node::store::writer::Writer;
 use crate::node::store::{Committer, samples, warm_up};
 use crate::replica::apply::ApplyOutcome;
 use crate::replica::mint::Mint;
@@ -42,7 +42,7 @@ struct Node {
 impl Node {
     fn new(cache_bytes: u64) -> Node {
         let (storage, _maps, writer) = halted(map(3));
-        *lock(&writer.stamps) = StampCache::new(cache_bytes);
+        *writer.stamps.lock() = StampCache::new(cache_bytes);
         let key = Key::new(&b"key"[..], &b""[..]).expect("a valid key");
         Node { storage, writer, key: schema::record_key(TREE.partition, TREE.keyspace, &key) }
     }
@@ -81,7 +81,7 @@ impl Node {
 
     /// Empties the cache, as a restart does, and reads the storage for the warm-up. Returns what was read.
     fn begin_warm_up(&self) -> WarmUpStep {
-        let mut cache = lock(&self.writer.stamps);
+        let mut cache = self.writer.stamps.lock();
         *cache = StampCache::new(cache.most_bytes());
         cache.begin_step();
         WarmUp::begin(cache.most_bytes()).expect("a cache").step(&*self.storage)
@@ -98,7 +98,7 @@ impl Node {
         super::rebuild(&self.writer);
         let print = self.record().map(|record| RecordPrint::of(&self.key, record.digest()));
         let expected = print.map_or((Sum::default(), 0), |print| (Sum::default().plus(print), 1));
-        assert_eq!(lock(&self.writer.forest).root(TREE), Some(expected));
+        assert_eq!(self.writer.forest.lock().root(TREE), Some(expected));
     }
 }
 
@@ -125,7 +125,7 @@ proptest! {
                 read = with.begin_warm_up();
             }
             if number == warm_up_begins + warm_up_takes {
-                lock(&with.writer.stamps).end_step(&read.versions);
+                with.writer.stamps.lock().end_step(&read.versions);
             }
             match step {
                 Some((stamp, node, origin)) => {
@@ -205,8 +205,8 @@ fn a_record_that_a_rebuilt_tree_has_left_out_is_not_replaced() {
     let node = Node::new(1 << 20);
     node.apply(5, 2, Origin::Write).expect("applied");
     node.damage();
-    lock(&node.writer.forest).written_blindly(&node.key);
+    node.writer.forest.lock().written_blindly(&node.key);
     super::rebuild(&node.writer);
     assert!(node.apply(6, 2, Origin::Write).is_err());
-    assert_eq!(lock(&node.writer.forest).root(TREE), Some((Sum::default(), 0)));
+    assert_eq!(node.writer.forest.lock().root(TREE), Some((Sum::default(), 0)));
 }

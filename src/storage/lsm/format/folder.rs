@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use lsm_tree::{Cache, DescriptorTable};
+use parking_lot::Mutex;
 use rustix::io::Errno;
 
-use crate::storage::{StorageError, failed_at, lock};
+use crate::storage::{StorageError, failed_at};
 
 /// The number of the tree in the keys of the caches. Each engine has its own caches.
 pub(super) const TREE: u64 = 0;
@@ -68,7 +69,7 @@ impl Folder {
             },
             _ => format!("{}: a block or its checksum is wrong", path.display()),
         };
-        lock(&self.suspects).insert(id, why.clone());
+        self.suspects.lock().insert(id, why.clone());
         StorageError::Corrupt(why)
     }
 }
