@@ -20,7 +20,8 @@ mod manual;
 mod reader;
 
 /// Rooms and their layers. A room imports itself and rooms of a lower number.
-const LAYERS: [(&str, u8); 28] = [
+const LAYERS: [(&str, u8); 29] = [
+    ("effort", 0),
     ("canary", 0),
     ("machine", 0),
     ("types", 0),

@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 use proptest::prelude::*;
 
 use super::*;
+use crate::effort::effort;
 
 /// Random byte strings that often contain the bytes 0, 1 and 255, which the encoding of keys treats
 /// specially.
@@ -39,7 +40,7 @@ fn order(a: &Place, b: &Place) -> Ordering {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2_000))]
+    #![proptest_config(ProptestConfig::with_cases(effort(256, 2_000)))]
 
     #[test]
     fn keys_keep_their_order_and_never_collide(a in any_place(), b in any_place()) {

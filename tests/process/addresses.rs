@@ -71,6 +71,7 @@ fn nodes_find_each_other_when_all_addresses_are_new() {
 
 /// All nodes have new addresses. A node that has joined later finds the others by the new address of one of them.
 #[test]
+#[ignore = "long: ./check full runs it"]
 fn a_node_that_has_joined_finds_the_others_when_all_addresses_are_new() {
     let mut cluster = Cluster::start(3);
     let mut fourth = newcomer(&cluster, "n4", "00000000000000a4");
@@ -97,6 +98,7 @@ fn a_node_that_has_joined_finds_the_others_when_all_addresses_are_new() {
 
 /// The only founder has no list of the others, and one contact would give none of them a majority.
 #[test]
+#[ignore = "long: ./check full runs it"]
 fn nodes_that_have_all_joined_find_a_majority_when_all_addresses_are_new() {
     let mut cluster = Cluster::start(1);
     let founder = cluster.all_clients();

@@ -3,8 +3,6 @@
 //! Each node is a child process with its own directory, configuration and log. Invariants:
 //! 1. No node outlives the test, even if the test is killed, because each node stops when its stdin closes.
 //! 2. When a test fails, the end of each log is printed. When a test passes, no log may contain a panic.
-//! 3. Only one test with a cluster runs at a time ([`alone`]), because the tests measure pauses and share few
-//!    cores.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};

@@ -260,6 +260,7 @@ async fn writes_refused_while_nodes_die_are_not_applied() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: ./check full runs it"]
 async fn a_stopped_node_makes_no_pause_and_converges() {
     let mut cluster = Cluster::start(3);
     // The load uses only the two other nodes, because this is no test of how clients treat a silent node.

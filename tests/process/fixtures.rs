@@ -194,6 +194,7 @@ fn hints_are_delivered_with_lsm() {
 }
 
 #[test]
+#[ignore = "long: ./check full runs it"]
 fn hints_are_delivered_with_sled() {
     hints_are_delivered("sled");
 }
@@ -204,6 +205,7 @@ fn repeated_writes_get_their_first_answer_with_lsm() {
 }
 
 #[test]
+#[ignore = "long: ./check full runs it"]
 fn repeated_writes_get_their_first_answer_with_sled() {
     repeated_writes_get_their_first_answer("sled");
 }

@@ -74,6 +74,7 @@ fn founders_that_lose_their_disks_together_get_their_cluster_back() {
 }
 
 #[test]
+#[ignore = "long: ./check full runs it"]
 fn a_second_founding_stops_and_keeps_its_records_to_itself() {
     let mut cluster = grown(1, 1);
     let [founder, joiner] = &mut cluster.nodes[..] else { panic!("two nodes") };

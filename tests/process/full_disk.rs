@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use quoral::effort::effort;
+
 use crate::cluster::{Cluster, cli, eventually, http_get, in_one_line, said};
 use crate::members::{commit, newcomer, wait_until_staged};
 use crate::mounts::{CAN_FILL, in_own_mounts_for_each, variant};
@@ -106,7 +108,7 @@ fn check_full_disk(disk: &Path, fill: impl Fn(&Path), empty: impl Fn(&Path)) {
 
 #[test]
 fn a_node_starts_and_serves_without_a_free_byte() {
-    let Some(disk) = on_small_disk("size=120m", BOTH_ENGINES) else {
+    let Some(disk) = on_small_disk("size=120m", effort(&["lsm"], BOTH_ENGINES)) else {
         return;
     };
     let fill = |disk: &Path| {
@@ -117,6 +119,7 @@ fn a_node_starts_and_serves_without_a_free_byte() {
 }
 
 #[test]
+#[ignore = "long: ./check full runs it"]
 fn a_node_starts_and_serves_without_a_free_inode() {
     let Some(disk) = on_small_disk("size=1g,nr_inodes=120", BOTH_ENGINES) else {
         return;
@@ -131,6 +134,7 @@ fn a_node_starts_and_serves_without_a_free_inode() {
 /// The data of the nodes fills the disk. After a keyspace is dropped there is room again, also for large
 /// values.
 #[test]
+#[ignore = "long: ./check full runs it"]
 fn a_dropped_keyspace_makes_room_on_a_full_disk() {
     let Some(disk) = on_small_disk("size=120m", BOTH_ENGINES) else {
         return;
@@ -186,6 +190,7 @@ fn leave_free(disk: &Path, left: u64) {
 /// A node can't join while its disk is too small. Then it joins, and other files fill its disk meanwhile. It stops
 /// copying, says why, and goes on when there is room.
 #[test]
+#[ignore = "long: ./check full runs it"]
 fn a_node_copies_partitions_only_while_its_disk_has_room() {
     let Some(disk) = on_small_disk("size=120m", &["lsm"]) else {
         return;

@@ -205,6 +205,7 @@ async fn repair_reports_damaged_records() {
 /// Damaged records are repaired only when all their replicas can be reached. Until then the node never
 /// answers with them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: ./check full runs it"]
 async fn f29_damaged_records_are_never_served_and_are_healed_by_the_scrub_alone() {
     const COUNT: u32 = 400;
     let mut cluster = scrubbing();

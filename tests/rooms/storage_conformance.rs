@@ -10,6 +10,7 @@ use std::ops::Bound;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use quoral::effort::effort;
 use quoral::storage::disk::{self, EngineKind};
 use quoral::storage::memory::MemoryStorage;
 use quoral::storage::{Batch, KeyValue, Storage, StorageError};
@@ -317,6 +318,7 @@ fn open_again(engine: EngineKind) {
 /// The longest keys, 256 in one inner page, and the longest values that stay in pages. Even then no page may
 /// get so large that `sled` puts it into a separate file, which it never syncs.
 #[test]
+#[ignore = "long: ./check full runs it"]
 fn no_page_outgrows_the_log() {
     let dir = tempfile::tempdir().expect("a directory");
     let storage = open(dir.path(), EngineKind::Sled);
@@ -428,7 +430,7 @@ fn kill_the_child(engine: EngineKind) {
     let dir = tempfile::tempdir().expect("a directory");
     drop(open(dir.path(), engine));
     let mut next = 1;
-    for round in 0..8 {
+    for round in 0..effort(2, 8) {
         let mut command = Command::new(std::env::current_exe().expect("this test"));
         let this = "storage_conformance::nothing_acknowledged_is_lost_in_a_kill";
         command.args(["--exact", this, "--nocapture"]);

@@ -89,6 +89,7 @@ fn first_find(canary: Canary, rule: &str) -> Option<(u64, String)> {
 /// Each script is clean without its canary, and breaks the expected guarantee with it.
 #[test]
 fn canaries_are_found() {
+    apart!();
     if !has_canaries() || is_shared_out("canaries::canaries_are_found") {
         return;
     }
@@ -109,6 +110,7 @@ fn canaries_are_found() {
 #[test]
 #[ignore = "long: it runs hundreds of scenarios"]
 fn canaries_are_found_within_500_seeds() {
+    apart!();
     if !has_canaries() || is_shared_out("canaries::canaries_are_found_within_500_seeds") {
         return;
     }

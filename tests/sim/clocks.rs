@@ -51,6 +51,7 @@ fn assert_all_done(ops: &[Op]) {
 /// another node.
 #[test]
 fn f17_a_node_that_starts_hours_ahead_leaves_every_key_writable() {
+    apart!();
     let mut cluster = Cluster::new(Setup::plain(3, &[0, 0, 0], WEATHER));
     cluster.until_ready(10_000);
     use_all_keys(&mut cluster, "before", 0);
@@ -77,6 +78,7 @@ fn f17_a_node_that_starts_hours_ahead_leaves_every_key_writable() {
 /// All clocks are a day ahead. They are set right while no node runs.
 #[test]
 fn f17_clocks_that_were_a_day_ahead_leave_every_key_writable() {
+    apart!();
     let mut cluster = Cluster::new(Setup::plain(4, &[24 * HOUR; 3], WEATHER));
     cluster.until_ready(10_000);
     use_all_keys(&mut cluster, "ahead", 0);
@@ -96,6 +98,7 @@ fn f17_clocks_that_were_a_day_ahead_leave_every_key_writable() {
 /// short a life.
 #[test]
 fn a_node_that_starts_with_a_wrong_clock_expires_nothing_too_early() {
+    apart!();
     let right = 10 * HOUR;
     for wrong in [right + 2 * HOUR, right - 2 * HOUR] {
         let mut cluster = Cluster::new(Setup::plain(5, &[right; 3], WEATHER));

@@ -9,8 +9,8 @@ mod hosts;
 mod setup;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use quoral::canary;
@@ -35,6 +35,7 @@ use crate::check::state::{HintWatch, MapWatch};
 use crate::clock::EPOCH_MS;
 use crate::history::Recorder;
 use crate::net::Loss;
+use crate::processes::APART;
 use crate::upkeep::APART_MS;
 
 /// A simulation that takes longer than this counts as hung. In simulated time.
@@ -70,7 +71,6 @@ pub struct Cluster {
     newest_map: Option<Arc<ClusterMap>>,
     /// What was found wrong while the simulation ran.
     pub seen_wrong: Vec<Finding>,
-    _turn: MutexGuard<'static, ()>,
 }
 
 impl Drop for Cluster {
@@ -79,18 +79,13 @@ impl Drop for Cluster {
     }
 }
 
-/// Only one simulation runs at a time in this process, see [`take_turn`].
-static TURN: Mutex<()> = Mutex::new(());
-
-/// Waits until no other simulation runs, and makes the ids of tokio's tasks start at the same place. A
+/// Makes the ids of tokio's tasks start at the same place. A
 /// runtime that is dropped, as at a crash, drops its tasks in an order that depends on their ids modulo 4.
 /// This order decides which connection is closed first, and the ids are counted through the whole process.
-fn take_turn() -> MutexGuard<'static, ()> {
-    let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+fn align_task_ids() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime without drivers");
     let next_id = || runtime.spawn(async {}).id().to_string().parse::<u64>().expect("an id is a number");
     while next_id() % 64 != 63 {}
-    turn
 }
 
 /// A hash of a seed and two numbers (the last step of SplitMix64): similar inputs give very different results.
@@ -128,7 +123,8 @@ impl Cluster {
     }
 
     fn begin(setup: Setup, first_map: ClusterMap) -> Cluster {
-        let turn = take_turn();
+        assert!(std::env::var_os(APART).is_some(), "the test must begin with `apart!()`");
+        align_task_ids();
         assert!(canary::plant(setup.canary), "this build has no canaries: see tests/README.md");
         let Setup { seed, weather, .. } = setup;
         let mut builder = turmoil::Builder::new();
@@ -169,7 +165,6 @@ impl Cluster {
             hint_watch: HintWatch::default(),
             newest_map: None,
             seen_wrong: Vec::new(),
-            _turn: turn,
         }
     }
 

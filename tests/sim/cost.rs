@@ -83,12 +83,14 @@ fn assert_allocations(request: Request, committed: f64) {
 
 #[test]
 fn a_put_needs_as_many_allocations_as_before() {
+    apart!();
     assert_allocations(Request::Put, 227.0);
     assert_allocations(Request::NamedPut, 415.0);
 }
 
 #[test]
 fn a_get_needs_as_many_allocations_as_before() {
+    apart!();
     assert_allocations(Request::Get, 137.0);
     assert_allocations(Request::FoundGet, 156.0);
 }
@@ -121,6 +123,7 @@ fn bytes_for_large_values(puts: u64, gets: u64) -> u64 {
 /// its value, a get would need 13 copies.
 #[test]
 fn a_large_value_is_copied_as_often_as_before() {
+    apart!();
     let (few, many) = (10, 50);
     let base = bytes_for_large_values(few, few);
     let copies = |bytes: u64| (bytes - base) as f64 / (many - few) as f64 / LARGE_BYTES as f64;
@@ -131,6 +134,7 @@ fn a_large_value_is_copied_as_often_as_before() {
 /// `QUORAL_REQUESTS=put:100` sends a hundred puts.
 #[test]
 fn some_requests() {
+    apart!();
     let text = std::env::var("QUORAL_REQUESTS").unwrap_or("get:1".into());
     let (request, count) = text.split_once(':').expect("REQUEST:COUNT");
     let request = match request {
@@ -168,6 +172,7 @@ fn allocations_of_a_status(keyspaces: u64) -> u64 {
 /// Each client asks for the status again and again, so a node must not look at each partition of each keyspace for it.
 #[test]
 fn the_work_for_a_status_does_not_grow_with_keyspaces_times_partitions() {
+    apart!();
     let (keyspaces, partitions) = (40, 16);
     let more = allocations_of_a_status(keyspaces).saturating_sub(allocations_of_a_status(0));
     assert!(more < keyspaces * partitions, "{more} more allocations with {keyspaces} more keyspaces");

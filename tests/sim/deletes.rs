@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quoral::canary::Canary;
+use quoral::effort::effort;
 use quoral::ring::preflist::homes;
 use quoral::storage::Storage as _;
 use quoral::types::key::Position;
@@ -169,6 +170,7 @@ fn hint_comes_late(first: Deed, then: Deed, canary: Option<Canary>) -> (Cluster,
 /// write that came later.
 #[test]
 fn f03_a_tombstone_that_is_handed_on_late_kills_no_new_write() {
+    apart!();
     let (mut cluster, space) = hint_comes_late(Deed::Delete, Deed::Put, None);
     let written = cluster.recorder.ops().len();
     for node in 0..4 {
@@ -183,6 +185,7 @@ fn f03_a_tombstone_that_is_handed_on_late_kills_no_new_write() {
 /// then.
 #[test]
 fn f04_an_old_write_that_comes_after_the_purge_is_not_taken() {
+    apart!();
     for canary in with(Canary::HintNeverTooOld) {
         let (mut cluster, space) = hint_comes_late(Deed::Put, Deed::Get, canary);
         let back: Vec<usize> =
@@ -195,7 +198,8 @@ fn f04_an_old_write_that_comes_after_the_purge_is_not_taken() {
 /// F06: a purged key stays deleted, whatever a power cut of all nodes has left of it on their disks.
 #[test]
 fn f06_a_power_cut_after_the_purge_brings_nothing_back() {
-    for seed in 0..4 {
+    apart!();
+    for seed in 0..effort(1, 4) {
         let space = space("s", false);
         let mut cluster = cluster(3, 0, &space, HASTY, None);
         let (homes, _) = places(&cluster, &space, "k");
@@ -221,6 +225,7 @@ fn f06_a_power_cut_after_the_purge_brings_nothing_back() {
 /// difference, and the value is purged like a deleted one.
 #[test]
 fn f08_an_expired_value_is_no_difference_and_is_collected() {
+    apart!();
     let space = space(BRIEF, false);
     let mut cluster = cluster(3, 200, &space, HASTY, None);
     let (homes, _) = places(&cluster, &space, "k");
@@ -247,6 +252,7 @@ fn f08_an_expired_value_is_no_difference_and_is_collected() {
 /// expired there.
 #[test]
 fn f08_an_expired_value_that_repair_brings_is_not_revived() {
+    apart!();
     for canary in with(Canary::ExpiryForgotten) {
         let space = space(BRIEF, false);
         let mut cluster = cluster(3, 200, &space, HASTY, canary);
@@ -274,6 +280,7 @@ fn f08_an_expired_value_that_repair_brings_is_not_revived() {
 /// F09: an acknowledged delete is on stable storage. After a power cut of all nodes the key is still deleted.
 #[test]
 fn f09_a_delete_survives_a_power_cut_of_all_nodes() {
+    apart!();
     for canary in with(Canary::AckBeforeSync) {
         let mut back = 0;
         for seed in 0..4 {
@@ -300,6 +307,7 @@ fn f09_a_delete_survives_a_power_cut_of_all_nodes() {
 /// whatever order the replicas answer.
 #[test]
 fn f18_an_empty_replica_outvotes_no_full_one() {
+    apart!();
     for canary in with(Canary::NotFoundWins) {
         let upkeep = Upkeep { window_ms: Some(0), read_repair: false, ..Upkeep::USUAL };
         let space = space("s", false);
@@ -326,6 +334,7 @@ fn f18_an_empty_replica_outvotes_no_full_one() {
 /// there is room.
 #[test]
 fn full_disks_take_deletes_and_no_puts() {
+    apart!();
     let space = space("wide", false);
     let mut cluster = cluster(3, 0, &space, HASTY, None);
     does(&mut cluster, Deed::Put, ask(0, &space, 2));
@@ -345,6 +354,7 @@ fn full_disks_take_deletes_and_no_puts() {
 /// If one of three disks is full, writes still work through every node.
 #[test]
 fn with_one_full_disk_the_others_take_the_puts() {
+    apart!();
     let space = space("wide", false);
     let mut cluster = cluster(3, 0, &space, HASTY, None);
     let full = cluster.hosts[1].storage.clone();

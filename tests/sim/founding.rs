@@ -36,6 +36,7 @@ fn served(cluster: &mut Cluster) -> BTreeSet<Option<FoundingId>> {
 /// The crash falls into the vote, which begins after 1.5 seconds.
 #[test]
 fn founders_agree_on_one_founding_id_although_one_of_them_crashes() {
+    apart!();
     let mut all = BTreeSet::new();
     for seed in 0..6 {
         let mut cluster = unfounded(seed, 3);
@@ -53,6 +54,7 @@ fn founders_agree_on_one_founding_id_although_one_of_them_crashes() {
 
 #[test]
 fn founders_of_a_grown_cluster_that_lose_their_disks_do_not_found_it_again() {
+    apart!();
     for (seed, founders, nodes) in [(1, 1, 2), (2, 1, 3), (3, 2, 5)] {
         let mut cluster = unfounded(seed, founders);
         let first = served(&mut cluster);
@@ -74,6 +76,7 @@ fn founders_of_a_grown_cluster_that_lose_their_disks_do_not_found_it_again() {
 
 #[test]
 fn a_new_cluster_begins_with_the_newest_level_unless_a_founder_is_missing() {
+    apart!();
     for (missing, level) in [(0, ReleaseLevel::NEWEST), (1, ReleaseLevel::FIRST)] {
         let mut cluster = unfounded(1, 4);
         (0..missing).for_each(|host| cluster.crash(host, 1, false));

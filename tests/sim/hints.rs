@@ -12,6 +12,7 @@ const WEATHER: Weather = Weather { latency_min: 1, latency_max: 3, random_order:
 /// The connection to a silent node breaks only after about a second.
 #[test]
 fn a_silent_replica_gets_its_hints_before_its_connection_breaks() {
+    apart!();
     let mut cluster = Cluster::new(Setup::plain(1, &[0, 0, 0], WEATHER));
     cluster.until_ready(10_000);
     cluster.run_for(100);

@@ -4,6 +4,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quoral::effort::effort;
 use quoral::proto::{self, cluster_client::ClusterClient};
 use quoral::rpc::link;
 use quoral::storage::{Storage as _, schema};
@@ -90,8 +91,9 @@ fn one_map(cluster: &mut Cluster) -> quoral::ring::layout::ClusterMap {
 /// gets an error.
 #[test]
 fn f23_of_two_creations_on_two_sides_one_wins() {
-    for (seed, nodes, minority) in [(1, 3, vec![2]), (2, 3, vec![0]), (3, 5, vec![1, 3]), (4, 4, vec![0, 1])]
-    {
+    apart!();
+    let cuts = [(1, 3, vec![2]), (2, 3, vec![0]), (3, 5, vec![1, 3]), (4, 4, vec![0, 1])];
+    for (seed, nodes, minority) in cuts.into_iter().take(effort(1, 4)) {
         let mut cluster = calm(seed, nodes);
         let majority: Vec<usize> = (0..nodes).filter(|node| !minority.contains(node)).collect();
         let names = cluster.node_names();
@@ -122,6 +124,7 @@ fn f23_of_two_creations_on_two_sides_one_wins() {
 /// dropped. These changes are meant for the old keyspace, so they must fail and not affect the new one.
 #[test]
 fn a_change_of_a_dropped_keyspace_never_affects_its_successor() {
+    apart!();
     let mut cluster = calm(5, 3);
     let names = cluster.node_names();
     let answers = Answers::default();
@@ -183,6 +186,7 @@ fn records_of(cluster: &Cluster, host: usize, keyspace: KeyspaceId) -> usize {
 /// keyspace is empty on all nodes.
 #[test]
 fn a_node_that_missed_a_drop_deletes_its_records_too() {
+    apart!();
     let mut cluster = calm(6, 3);
     let carts = cluster.setup.spaces[1].clone();
     let old = cluster.first_map.keyspace(&carts.name).expect("a keyspace from the start").id;
@@ -270,7 +274,8 @@ fn a_node_that_missed_a_drop_deletes_its_records_too() {
 /// deletes the records. In the end no disk has any record or hint of the keyspace.
 #[test]
 fn no_late_write_survives_a_drop() {
-    for seed in 1..4 {
+    apart!();
+    for seed in 1..effort(2, 4) {
         let weather = Weather { latency_min: 1, latency_max: 10, random_order: true, tick_ms: 1 };
         let mut cluster = Cluster::new(Setup { sync_ms: 10, ..Setup::plain(seed, &[0; 3], weather) });
         cluster.until_ready(10_000);

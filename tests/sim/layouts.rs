@@ -102,6 +102,7 @@ fn until_equal(cluster: &mut Cluster, what: &str) {
 /// and both count for the quorums of clients.
 #[test]
 fn replicas_of_different_layouts_become_equal() {
+    apart!();
     for odd in [0, 2] {
         let mut cluster = cluster(1, 3);
         let near = 2 - odd;
@@ -172,6 +173,7 @@ fn replicas_of_different_layouts_become_equal() {
 /// home replicas, because these may have purged the tombstone of an old value.
 #[test]
 fn a_former_home_brings_nothing_back() {
+    apart!();
     let mut cluster = cluster(2, 4);
     let space = cluster.setup.spaces[0].clone();
     let first = cluster.first_map.clone();

@@ -75,6 +75,7 @@ fn play(world: World, script: impl Fn(&mut Stage)) {
 
 #[test]
 fn a_range_waits_for_the_only_replica_with_the_last_write_and_shows_no_older_value() {
+    apart!();
     for conflicts in [Conflicts::Lww, Conflicts::Siblings] {
         play(World { conflicts, ..World::NO_HINTS }, |stage| {
             stage.play(&[Done(Put(A, 3))]);
@@ -91,6 +92,7 @@ fn a_range_waits_for_the_only_replica_with_the_last_write_and_shows_no_older_val
 
 #[test]
 fn a_purged_key_does_not_come_back() {
+    apart!();
     play(World { upkeep: purging(0), ..World::LWW }, |stage| {
         stage.play(&[Done(Put(A, 3))]);
         let older = records(&stage.cluster, stage.node(A));
@@ -104,6 +106,7 @@ fn a_purged_key_does_not_come_back() {
 
 #[test]
 fn a_refill_and_a_lost_range_do_not_wait_for_each_other() {
+    apart!();
     play(World::NO_HINTS, |stage| {
         stage.play(&[Done(Put(A, 3)), Stop(&[A, C]), LoseDisk(C)]);
         // After its crash A must rebuild the tree, so C can't compare with it before the range is healed.
@@ -116,6 +119,7 @@ fn a_refill_and_a_lost_range_do_not_wait_for_each_other() {
 
 #[test]
 fn a_key_that_is_gone_without_a_trace_leaves_the_tree_and_the_stamp_cache() {
+    apart!();
     let mut stage = Stage::new(World::NO_HINTS, 0, None);
     stage.play(&[Stop(&[B, C]), Done(Put(A, 1)), Start(&[B, C])]);
     lose(&stage, A, Vec::new());
@@ -156,6 +160,7 @@ fn filled(count: usize, partitions: u16) -> Cluster {
 
 #[test]
 fn overlapping_ranges_of_all_replicas_are_healed_page_by_page() {
+    apart!();
     let mut cluster = filled(1_300, 1);
     let before = holding(&*cluster.hosts[0].storage);
     let all = records(&cluster, 0);
@@ -171,6 +176,7 @@ fn overlapping_ranges_of_all_replicas_are_healed_page_by_page() {
 
 #[test]
 fn a_key_that_all_have_lost_stays_an_error_and_holds_up_nothing_else() {
+    apart!();
     let mut cluster = filled(20, 4);
     let first = records(&cluster, 0).remove(0).0;
     let hole = Span::through(&first, &first);
@@ -192,6 +198,7 @@ fn a_key_that_all_have_lost_stays_an_error_and_holds_up_nothing_else() {
 
 #[test]
 fn a_dead_node_is_replaced_although_a_source_and_the_new_copy_lose_records() {
+    apart!();
     let mut cluster = filled(20, 4);
     let before = holding(&*cluster.hosts[0].storage);
     cluster.crash(2, Cluster::LOSES_ALL, false);
@@ -208,6 +215,7 @@ fn a_dead_node_is_replaced_although_a_source_and_the_new_copy_lose_records() {
 
 #[test]
 fn a_copy_that_is_handed_on_loses_its_range_and_is_deleted() {
+    apart!();
     let mut cluster = filled(5, 16);
     let map = commit(&mut cluster, &[Wish::Add(member(3))], 1);
     cluster.add_node(&map);

@@ -8,6 +8,9 @@
 //! `QUORAL_SIM_SEEDS=a..b` runs the seeds from `a` up to `b - 1`. `QUORAL_SIM_TRACE=1` prints the traces.
 //! `QUORAL_SIM_LOG=quoral=debug` prints what the nodes log.
 
+#[macro_use]
+mod processes;
+
 mod canaries;
 mod cas;
 mod check;
@@ -31,7 +34,6 @@ mod net;
 mod operator;
 mod owners;
 mod procedures;
-mod processes;
 mod regressions;
 mod repairs;
 mod rights;
@@ -47,6 +49,8 @@ mod upkeep;
 mod workload;
 
 use std::ops::Range;
+
+use quoral::effort::effort;
 
 /// When a test panics, prints how to run its seed again.
 struct Replay(u64);
@@ -101,8 +105,9 @@ fn play(seed: u64) -> Result<swarm::Report, String> {
 /// process of its own.
 #[test]
 fn swarm() {
+    apart!();
     let Some(seeds) = seeds() else {
-        let seeds = (0..6).map(|seed| format!("{seed}..{}", seed + 1));
+        let seeds = (0..effort(2, 6)).map(|seed| format!("{seed}..{}", seed + 1));
         let failed = processes::run_each("swarm", SEEDS, seeds.collect());
         assert!(failed.is_empty(), "the output above says what is wrong with these seeds: {failed:?}");
         return;
@@ -146,9 +151,7 @@ fn swarm() {
 /// The same seed gives the same trace, including the faults. Another seed gives another trace.
 #[test]
 fn a_seed_decides_everything() {
-    if !processes::is_apart() {
-        return;
-    }
+    apart!();
     let play = |seed| play(seed).unwrap_or_else(|wrong| panic!("{wrong}"));
     let one = play(1_000);
     let again = play(1_000);

@@ -134,10 +134,9 @@ fn converge(cluster: &mut Cluster, within_ms: u64) {
 }
 
 #[test]
+#[ignore = "long: ./check full runs it"]
 fn a_node_joins_and_another_one_leaves_under_load() {
-    if !crate::processes::is_apart() {
-        return;
-    }
+    apart!();
     let mut cluster = Cluster::new(Setup::plain(1, &[0, 0, 0], WEATHER));
     cluster.until_ready(10_000);
     for number in 0..4 {
@@ -164,6 +163,7 @@ fn a_node_joins_and_another_one_leaves_under_load() {
 #[test]
 #[ignore = "long: ./check full runs it"]
 fn a_write_back_that_meets_new_owners_fails_no_read() {
+    apart!();
     let alone = 2;
     // The nodes learn of a new map at different times.
     let slow = Weather { latency_min: 5, latency_max: 40, ..WEATHER };
@@ -216,6 +216,7 @@ fn a_write_back_that_meets_new_owners_fails_no_read() {
 /// newest map, and the new owners get these writes.
 #[test]
 fn f19_an_owner_that_slept_through_a_change_hands_on_what_only_it_has() {
+    apart!();
     let asleep = 2;
     let mut cluster = Cluster::new(Setup::plain(2, &[0, 0, 0], WEATHER));
     cluster.until_ready(10_000);
@@ -296,6 +297,7 @@ fn step_for(cluster: &mut Cluster, ms: u64) {
 #[test]
 #[ignore = "long: ./check full runs it"]
 fn changes_of_the_owners_survive_faults() {
+    apart!();
     for seed in seeds() {
         // A node can crash after a failed write and before it has kept hints for it. Then only anti-entropy makes the
         // replicas equal.
@@ -332,6 +334,7 @@ fn seeds() -> std::ops::Range<u64> {
 #[test]
 #[ignore = "long: ./check full runs it"]
 fn a_disk_is_lost_in_the_middle_of_a_change() {
+    apart!();
     for seed in seeds() {
         let mut cluster = Cluster::new(Setup::plain(seed, &[0, 0, 0], WEATHER));
         cluster.until_ready(10_000);
@@ -367,10 +370,9 @@ async fn ask(node: String, change: Change, if_version: Option<u64>) -> Result<u6
 
 /// A keyspace gets one replica, and then three again. No request fails, and nothing is lost.
 #[test]
+#[ignore = "long: ./check full runs it"]
 fn the_number_of_replicas_changes_under_load() {
-    if !crate::processes::is_apart() {
-        return;
-    }
+    apart!();
     let mut cluster = Cluster::new(Setup::plain(4, &[0, 0, 0], WEATHER));
     cluster.until_ready(10_000);
     for number in 0..4 {
@@ -391,6 +393,7 @@ fn the_number_of_replicas_changes_under_load() {
 /// the numbers under which it has ended.
 #[test]
 fn a_put_that_outlasts_a_change_of_the_number_of_replicas_succeeds() {
+    apart!();
     let slow = Weather { latency_min: 5, latency_max: 80, tick_ms: 5, ..WEATHER };
     let mut cluster = Cluster::new(Setup::plain(4, &[0, 0, 0], slow));
     cluster.until_ready(10_000);
@@ -421,6 +424,7 @@ fn a_put_that_outlasts_a_change_of_the_number_of_replicas_succeeds() {
 /// A keyspace is created and written to while a node joins. The change also moves this keyspace, and all writes are there.
 #[test]
 fn a_keyspace_that_is_created_while_a_node_joins_moves_too() {
+    apart!();
     let mut cluster = Cluster::new(Setup::plain(5, &[0, 0, 0], WEATHER));
     cluster.until_ready(10_000);
     let copying = commit(&mut cluster, &[Wish::Add(member(3))], 1);
@@ -467,6 +471,7 @@ fn a_keyspace_that_is_created_while_a_node_joins_moves_too() {
 /// is told.
 #[test]
 fn of_two_commits_on_two_sides_of_a_partition_one_wins() {
+    apart!();
     let mut cluster = Cluster::new(Setup::plain(3, &[0, 0, 0, 0, 0], WEATHER));
     cluster.until_ready(10_000);
     let weight = |node: &str| Change::Weight(proto::NodeWeight { node: node.into(), weight: 2 });

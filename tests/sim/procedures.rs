@@ -321,6 +321,7 @@ pub fn run(seed: u64) -> Report {
 
 #[test]
 fn rounds_draw_each_change_with_each_mishap_that_loses_no_data() {
+    apart!();
     let rng = &mut StdRng::seed_from_u64(1);
     let rounds: std::collections::BTreeSet<Round> = (0..1_000).map(|_| Round::draw(rng)).collect();
     assert_eq!(rounds.len(), 2 * (1 + 2 + 3 * 3), "{rounds:?}");
@@ -329,6 +330,7 @@ fn rounds_draw_each_change_with_each_mishap_that_loses_no_data() {
 #[test]
 #[ignore = "long: ./check full runs it"]
 fn an_operator_can_trust_readiness_and_status() {
+    apart!();
     let seeds = (0..12 * EVERY).filter(|seed| has(*seed)).map(|seed| format!("{seed}..{}", seed + 1));
     let failed = crate::processes::run_each("swarm", crate::SEEDS, seeds.collect());
     assert!(failed.is_empty(), "the output above says what is wrong with these seeds: {failed:?}");

@@ -1,12 +1,25 @@
-//! Runs simulations in several processes at a time, because only one can run in each.
+//! Runs simulations in several processes at a time, because only one can run in each: the canary and the ids of tokio's
+//! tasks belong to the whole process.
 
-use std::process::Command;
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::thread;
 
-/// Runs the calling test in a process of its own, so that the others need not wait for its turn. Returns true in that process.
+/// Set in a process that runs only one test.
+pub const APART: &str = "QUORAL_TEST_APART";
+
+/// The first line of each test with a simulation. The rest of the test runs in a process of its own.
+macro_rules! apart {
+    () => {
+        if !$crate::processes::is_apart() {
+            return;
+        }
+    };
+}
+
+/// Runs the calling test in a process of its own. Returns true in that process.
 pub fn is_apart() -> bool {
-    const APART: &str = "QUORAL_TEST_APART";
     if std::env::var_os(APART).is_some() {
         return true;
     }
@@ -25,13 +38,18 @@ pub fn run_each(test: &str, variable: &str, values: Vec<String>) -> Vec<String> 
             let Some(value) = waiting.lock().expect("no worker panics").pop() else { return };
             let program = std::env::current_exe().expect("the path of this test program");
             let mut run = Command::new(program);
-            run.args([test, "--exact", "--include-ignored", "--nocapture"]).env(variable, &value);
-            let output = run.output().expect("the test program starts");
-            let printed = String::from_utf8_lossy(&output.stdout);
-            println!("{printed}");
+            run.args([test, "--exact", "--include-ignored", "--nocapture"])
+                .env(variable, &value)
+                .env(APART, "1");
+            let mut child = run.stdout(Stdio::piped()).spawn().expect("the test program starts");
+            let mut has_passed = false;
+            // A run of many seeds shows each one when it has ended.
+            for line in BufReader::new(child.stdout.take().expect("a pipe")).lines().map_while(Result::ok) {
+                has_passed |= line.contains("1 passed");
+                println!("{line}");
+            }
             // With a wrong name of the test, the process would run nothing and succeed.
-            if !output.status.success() || !printed.contains("1 passed") {
-                println!("{}", String::from_utf8_lossy(&output.stderr));
+            if !child.wait().expect("it was started").success() || !has_passed {
                 failed.lock().expect("no worker panics").push(value);
             }
         }

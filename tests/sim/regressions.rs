@@ -21,6 +21,7 @@ fn is_clean(world: World, steps: &[Step]) {
 /// C lacks the value, and so does the fallback D. Their two answers must not make a quorum.
 #[test]
 fn a_fallback_does_not_answer_for_a_slow_home_replica() {
+    apart!();
     let miss = [Stop(&[C]), Done(Put(A, 2)), Start(&[C])];
     let read = [SlowLinks(C, &[A, B], 200), Done(Get(C, 2)), Found(1)];
     is_clean(World { nodes: 4, sloppy: true, ..World::NO_HINTS }, &[miss, read].concat());
@@ -29,6 +30,7 @@ fn a_fallback_does_not_answer_for_a_slow_home_replica() {
 /// A gives no answer, and B reaches too few replicas. D forwards the write to B, and B takes it over itself.
 #[test]
 fn a_forwarded_write_stays_in_doubt_when_the_next_home_replica_refuses_it() {
+    apart!();
     for node in [D, B] {
         let steps = [Stop(&[C]), Refused(Put(B, 3)), Hold(node, &[A]), InDoubt(NamedPut(node, 3))];
         is_clean(World { nodes: 4, ..World::SIBLINGS }, &steps);
@@ -38,6 +40,7 @@ fn a_forwarded_write_stays_in_doubt_when_the_next_home_replica_refuses_it() {
 /// A gives no answer, and B is busy with a put that waits for the disk of C.
 #[test]
 fn a_forwarded_write_stays_in_doubt_when_the_next_home_replica_is_overloaded() {
+    apart!();
     let overload = [SlowDisk(&[C], 1_500), Send(Put(B, 3)), Wait(50), Refused(Put(B, 2))];
     let forward = [Hold(D, &[A]), InDoubt(NamedPut(D, 2))];
     is_clean(World { nodes: 4, ..NARROW }, &[&overload[..], &forward].concat());
@@ -46,6 +49,7 @@ fn a_forwarded_write_stays_in_doubt_when_the_next_home_replica_is_overloaded() {
 /// The second put waits for half of its time until the first has failed, and then for the disk of C.
 #[test]
 fn a_request_on_a_stream_keeps_its_deadline_while_the_node_is_overloaded() {
+    apart!();
     let overload = [SlowDisk(&[C], 2_000), Send(Put(A, 3)), Wait(500), Refused(Put(A, 2))];
     is_clean(NARROW, &[&overload[..], &[InDoubt(StreamedPut(A, 3))]].concat());
 }
@@ -53,6 +57,7 @@ fn a_request_on_a_stream_keeps_its_deadline_while_the_node_is_overloaded() {
 /// C loses the first attempt. The attempt that is acknowledged must have stored the write there.
 #[test]
 fn a_repeated_write_reaches_its_quorum_without_read_repair() {
+    apart!();
     let upkeep = Upkeep { read_repair: false, ..World::NO_HINTS.upkeep };
     let lose = [SlowDisk(&[C], 500), Send(RetriedPut(A, 3)), Wait(100), Stop(&[C])];
     let repeat = [Start(&[C]), Answers, Done(Get(C, 1)), Found(1)];
@@ -63,6 +68,7 @@ fn a_repeated_write_reaches_its_quorum_without_read_repair() {
 /// its key. The node accepts such a batch far above its limit, but nothing beside it.
 #[test]
 fn a_batch_above_the_limit_of_bytes_is_accepted_alone() {
+    apart!();
     const SIBLINGS: usize = 13;
     for seed in seeds() {
         let mut stage = Stage::new(World { bytes_limit: 64, ..World::SIBLINGS }, seed, None);

@@ -12,6 +12,7 @@ use crate::upkeep::Upkeep;
 /// sends them.
 #[test]
 fn a_long_exchange_is_left_to_one_peer() {
+    apart!();
     let weather = Weather { latency_min: 1, latency_max: 5, random_order: false, tick_ms: 2 };
     let upkeep = Upkeep { interval_ms: 300, read_repair: false, window_ms: Some(0), ..Upkeep::USUAL };
     let upkeep = Upkeep { rate_bytes: Some(4_000), ..upkeep };

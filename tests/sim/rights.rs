@@ -138,6 +138,7 @@ async fn work_and_revoke() {
 
 #[test]
 fn a_revoked_token_ends_at_once_in_the_majority_and_elsewhere_after_the_heal() {
+    apart!();
     for seed in crate::seeds().unwrap_or(0..2) {
         println!("seed {seed}");
         let weather = Weather { latency_min: 1, latency_max: 10, random_order: true, tick_ms: 1 };

@@ -67,6 +67,7 @@ fn ready_cluster(seed: u64, offsets: &[u64]) -> Cluster {
 /// F30: a put that needs a copy whose sync fails returns "maybe". The node goes on to serve with the other replicas.
 #[test]
 fn f30_a_write_whose_sync_failed_is_in_doubt() {
+    apart!();
     let mut cluster = ready_cluster(1, &[0, 0, 0]);
     let recorder = cluster.recorder.clone();
     let disk = cluster.hosts[0].storage.clone();
@@ -101,6 +102,7 @@ fn f30_a_write_whose_sync_failed_is_in_doubt() {
 /// coordinator's own copy.
 #[test]
 fn a_write_survives_the_failed_sync_of_its_coordinator() {
+    apart!();
     for space in 0..2 {
         let mut cluster = ready_cluster(1, &[0, 0, 0]);
         let recorder = cluster.recorder.clone();
@@ -124,6 +126,7 @@ fn a_write_survives_the_failed_sync_of_its_coordinator() {
 /// them out.
 #[test]
 fn with_one_bad_disk_every_node_takes_writes() {
+    apart!();
     let mut cluster = ready_cluster(1, &[0; 5]);
     let recorder = cluster.recorder.clone();
     let disk = cluster.hosts[0].storage.clone();
@@ -154,6 +157,7 @@ fn with_one_bad_disk_every_node_takes_writes() {
 /// it. However long the cut was, every node must reach all replicas soon after the repair.
 #[test]
 fn links_recover_soon_after_a_repair() {
+    apart!();
     for (seed, cut_ms) in [20, 200, 600, 1_300, 1_700, 6_000].into_iter().enumerate() {
         let weather = Weather { latency_min: 1, latency_max: 10, random_order: false, tick_ms: 1 };
         let mut cluster = Cluster::new(Setup::plain(seed as u64, &[0, 0, 0], weather));
@@ -175,6 +179,7 @@ fn links_recover_soon_after_a_repair() {
 /// write is out of order.
 #[test]
 fn clocks_that_jump_by_hours_stop_no_requests() {
+    apart!();
     const HOUR: u64 = 3_600_000;
     let weather = Weather { latency_min: 1, latency_max: 20, random_order: false, tick_ms: 1 };
     let offsets = [10 * HOUR, 10 * HOUR + 100, 10 * HOUR];
@@ -211,6 +216,7 @@ fn clocks_that_jump_by_hours_stop_no_requests() {
 /// does not follow them, and all replicas go on accepting its writes.
 #[test]
 fn two_clocks_that_are_wrong_in_turn_stop_no_writes() {
+    apart!();
     let mut cluster = ready_cluster(4, &[0, 0, 0]);
     for (phase, offsets) in [[0, 0, 0], [0, 1_100, 0], [0, 0, 0], [1_000, 0, 0]].into_iter().enumerate() {
         for (host, offset) in cluster.hosts.iter().zip(offsets) {
@@ -237,6 +243,7 @@ fn two_clocks_that_are_wrong_in_turn_stop_no_writes() {
 /// ahead can be written again through every node, before and after its clock is set right.
 #[test]
 fn f17_a_node_alone_with_a_clock_ahead_poisons_no_key() {
+    apart!();
     const HOUR: u64 = 3_600_000;
     let mut cluster = ready_cluster(5, &[10 * HOUR; 3]);
     cluster.crash(2, 1, false);
@@ -278,6 +285,7 @@ fn f17_a_node_alone_with_a_clock_ahead_poisons_no_key() {
 /// it, because other reads write back what they found, durably, before they answer.
 #[test]
 fn a_power_cut_takes_nothing_that_was_read() {
+    apart!();
     let canaries = if has_canaries() { vec![None, Some(Canary::UnsyncedRead)] } else { vec![None] };
     for canary in canaries {
         let weather = Weather { latency_min: 1, latency_max: 5, random_order: false, tick_ms: 1 };
@@ -323,6 +331,7 @@ fn a_power_cut_takes_nothing_that_was_read() {
 /// Two runs with the same seed give the same trace, and another seed gives another.
 #[test]
 fn three_hosts_put_and_get_through_a_partition_and_its_repair() {
+    apart!();
     let one = through_a_partition(7);
     let again = through_a_partition(7);
     let other = through_a_partition(8);
@@ -335,6 +344,7 @@ fn three_hosts_put_and_get_through_a_partition_and_its_repair() {
 /// the next one soon. Without the look at its silence they would wait for more than a second.
 #[test]
 fn a_node_that_is_cut_off_delays_named_writes_only_a_little() {
+    apart!();
     let mut cluster = ready_cluster(7, &[0, 0, 0]);
     let names = cluster.node_names();
     let spaces = cluster.setup.spaces.clone();
@@ -367,6 +377,7 @@ fn a_node_that_is_cut_off_delays_named_writes_only_a_little() {
 /// succeed nevertheless, and no node counts as silent only because it is far away.
 #[test]
 fn named_writes_succeed_between_distant_nodes() {
+    apart!();
     let weather = Weather { latency_min: 90, latency_max: 100, random_order: false, tick_ms: 1 };
     let mut cluster = Cluster::new(Setup::plain(8, &[0, 0, 0], weather));
     cluster.until_ready(30_000);
@@ -389,6 +400,7 @@ fn named_writes_succeed_between_distant_nodes() {
 /// does not exist (G2). With the planted bug the checker finds this.
 #[test]
 fn a_node_that_lost_its_disk_does_not_say_that_a_key_is_missing() {
+    apart!();
     let canaries = if has_canaries() { vec![None, Some(Canary::LostDiskAnswers)] } else { vec![None] };
     for canary in canaries {
         let weather = Weather { latency_min: 1, latency_max: 5, random_order: false, tick_ms: 1 };

@@ -71,6 +71,7 @@ fn repair(cluster: &mut Cluster, name: &str, mut meanwhile: impl FnMut(&Cluster)
 /// writes that the other node made while they could not reach each other are exchanged.
 #[test]
 fn a_clock_that_is_minutes_behind_stops_no_exchange() {
+    apart!();
     const MINUTES: u64 = 10 * 60_000;
     for (behind, offsets) in [[0, MINUTES], [MINUTES, 0]].into_iter().enumerate() {
         let mut cluster = two(offsets, 300);
@@ -92,6 +93,7 @@ fn a_clock_that_is_minutes_behind_stops_no_exchange() {
 /// they never are, and the repair reports this.
 #[test]
 fn a_repair_reports_records_that_stay_too_new() {
+    apart!();
     const HOUR: u64 = 3_600_000;
     let mut cluster = two([HOUR, HOUR], 0);
     cluster.cut_off(1);

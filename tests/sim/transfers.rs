@@ -61,6 +61,7 @@ fn step_until(cluster: &mut Cluster, what: &str, is_reached: impl Fn(&Cluster) -
 /// it was, gets everything, and needs about one sync for each page, not for each record.
 #[test]
 fn a_lost_disk_is_refilled_in_pages_although_a_source_dies_and_the_node_restarts() {
+    apart!();
     let weather = Weather { latency_min: 1, latency_max: 5, random_order: false, tick_ms: 1 };
     // Nothing else brings the node any records.
     let upkeep = Upkeep { interval_ms: 0, read_repair: false, window_ms: Some(0), ..Upkeep::USUAL };

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quoral::effort::effort;
 use tokio::time::sleep;
 
 use crate::check::check;
@@ -36,6 +37,7 @@ fn client(cluster: &Cluster, number: usize) -> impl FnOnce() -> Client + use<> {
 /// The first attempt fails with a stamp below that of a finished write. The other replicas hear of it only by hints.
 #[test]
 fn a_repeated_write_does_not_lose_against_one_that_was_finished_before_it() {
+    apart!();
     let (mut cluster, ask) = cluster(3);
     let client = client(&cluster, 0);
     cluster.client("client", async move {
@@ -64,6 +66,7 @@ fn a_repeated_write_does_not_lose_against_one_that_was_finished_before_it() {
 /// The same, but the coordinator restarts, and n3 stays away for a while. So for that time nobody knows how the trial has ended.
 #[test]
 fn a_coordinator_that_has_restarted_is_no_witness_for_its_own_write() {
+    apart!();
     let (mut cluster, ask) = cluster(3);
     let client = client(&cluster, 0);
     cluster.client("client", async move {
@@ -93,7 +96,8 @@ fn a_coordinator_that_has_restarted_is_no_witness_for_its_own_write() {
 /// Clients write and read one key through all nodes, while n1 hears nothing from as many nodes as it can do without.
 #[test]
 fn a_busy_key_is_atomic_and_no_put_waits_for_a_silent_replica() {
-    for nodes in [3, 5] {
+    apart!();
+    for nodes in effort(vec![3], vec![3, 5]) {
         let (mut cluster, ask) = cluster(nodes);
         let names = cluster.node_names();
         for silent in &names[names.len() / 2 + 1..] {

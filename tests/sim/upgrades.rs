@@ -20,6 +20,7 @@ fn until_risen(cluster: &mut Cluster, count: usize) {
 /// it is back. Then all have the new level.
 #[test]
 fn all_nodes_reach_the_new_level_whoever_dies() {
+    apart!();
     let weather = Weather { latency_min: 1, latency_max: 20, random_order: true, tick_ms: 1 };
     for dies in 0..3 {
         let plain = Setup::plain(dies as u64, &[0; 3], weather);

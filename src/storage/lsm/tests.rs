@@ -16,6 +16,7 @@ use super::blobs::BLOB_BYTES_MIN;
 use super::plan::{Size, WIDTH};
 use super::snapshot::DELETES_IN_THE_WAY;
 use super::*;
+use crate::effort::effort;
 use crate::storage::{KeyValue, Write};
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -136,7 +137,8 @@ fn compare(engine: &Lsm, model: &Model, keys: u32, random: &mut StdRng) {
 /// format changes on the way.
 #[test]
 fn the_engine_is_a_sorted_map_at_each_step_of_its_merges() {
-    let seeds = std::env::var("QUORAL_LSM_SEEDS").map_or(2, |count| count.parse().expect("a number"));
+    let seeds =
+        std::env::var("QUORAL_LSM_SEEDS").map_or(effort(1, 2), |count| count.parse().expect("a number"));
     (0..seeds).for_each(follow_model);
 }
 

@@ -56,6 +56,7 @@ async fn a_watcher_misses_nothing_when_its_node_is_killed_or_frozen() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: ./check full runs it"]
 async fn a_node_that_answers_but_makes_no_mark_is_no_progress() {
     let (mut cluster, client) = start(2, "").await;
     let keys = with_feed(&client, NewKeyspace::lww("carts").n(1)).await;

@@ -23,6 +23,8 @@ use std::collections::HashSet;
 use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
 
+use quoral::effort::effort;
+
 /// A state of a model. Only its hash is remembered. Among a million states, the chance that two have the same
 /// 64-bit hash is one in 30 million. One of them would then not be examined.
 pub trait World: Clone + Hash {
@@ -40,6 +42,11 @@ pub trait Start: Copy + Debug {
     type World: World<Flaw: Debug + PartialEq>;
     /// The first state.
     fn start(self) -> Self::World;
+}
+
+/// For a search that takes seconds. `cargo test` leaves its last step, which has most of the states, to `./check full`.
+fn assert_sound_deep(setup: impl Start, depth: usize, at_least: usize) {
+    assert_sound(setup, effort(depth - 1, depth), effort(at_least / 10, at_least));
 }
 
 /// The search finds no fault, and has examined at least this many states.

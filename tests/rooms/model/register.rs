@@ -21,7 +21,7 @@ use quoral::types::ids::{LayoutVersion, NodeId};
 use quoral::types::time::Mono;
 use quoral::version::hlc::Stamp;
 
-use super::{Start, World, assert_found, assert_sound};
+use super::{Start, World, assert_found, assert_sound, assert_sound_deep};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Setup {
@@ -545,15 +545,15 @@ impl Start for Setup {
 
 #[test]
 fn an_lww_key_is_an_atomic_register() {
-    assert_sound(Setup { looks: 1, ..SOUND }, 7, 150_000);
+    assert_sound_deep(Setup { looks: 1, ..SOUND }, 7, 150_000);
     assert_sound(Setup { begins_late: true, ..SOUND }, 7, 10_000);
-    assert_sound(Setup { reads: false, ..SOUND }, 9, 10_000);
+    assert_sound_deep(Setup { reads: false, ..SOUND }, 9, 10_000);
 }
 
 /// A version is sent while its coordinator still syncs its own copy, and the coordinator may crash then.
 #[test]
 fn an_lww_key_is_an_atomic_register_when_versions_are_sent_before_they_are_durable() {
-    assert_sound(Setup { reads: false, sends_early: true, ..SOUND }, 9, 10_000);
+    assert_sound_deep(Setup { reads: false, sends_early: true, ..SOUND }, 9, 10_000);
 }
 
 #[test]
@@ -588,12 +588,12 @@ const FIVE: Setup = Setup { nodes: 5, reads: false, ..SOUND };
 
 #[test]
 fn an_lww_key_with_five_replicas_is_an_atomic_register() {
-    assert_sound(FIVE, 6, 10_000);
+    assert_sound_deep(FIVE, 6, 10_000);
 }
 
 /// A coordinator has a trial if it could not read the newest stamp. That is safe, but the put may have to wait.
 #[test]
 fn with_five_replicas_a_trial_is_safe_but_a_majority_may_not_end_it() {
-    assert_sound(Setup { learns: false, judges_waiting: false, ..FIVE }, 6, 10_000);
+    assert_sound_deep(Setup { learns: false, judges_waiting: false, ..FIVE }, 6, 10_000);
     assert_found(Setup { learns: false, ..FIVE }, 4, Flaw::Waits);
 }

@@ -15,7 +15,7 @@ use quoral::version::dvv::{Actor, Context, Dot};
 use quoral::version::hlc::Stamp;
 use quoral::version::record::{Payload, Record, Sibling};
 
-use super::{Start, World, assert_found, assert_sound};
+use super::{Start, World, assert_found, assert_sound, assert_sound_deep};
 
 /// A set of writes: a bit for each.
 type Writes = u16;
@@ -365,19 +365,19 @@ impl Start for Setup {
 /// Guarantee G4 with two replicas and many steps.
 #[test]
 fn no_acknowledged_write_vanishes_on_two_replicas() {
-    assert_sound(SOUND, 7, 50_000);
+    assert_sound_deep(SOUND, 7, 50_000);
 }
 
 /// Guarantee G4 with three replicas, so that a version can reach a replica in two ways.
 #[test]
 fn no_acknowledged_write_vanishes_on_three_replicas() {
-    assert_sound(Setup { replicas: 3, ..SOUND }, 6, 100_000);
+    assert_sound_deep(Setup { replicas: 3, ..SOUND }, 6, 100_000);
 }
 
 /// F10 and F11: records and data directories are lost at any moment.
 #[test]
 fn f10_f11_lost_records_and_directories_reuse_no_dot() {
-    assert_sound(Setup { losses: 2, ..SOUND }, 6, 60_000);
+    assert_sound_deep(Setup { losses: 2, ..SOUND }, 6, 60_000);
     assert_sound(CANARY, 8, 60_000);
 }
 
@@ -398,7 +398,7 @@ fn f10_canary_without_a_new_incarnation_a_write_is_lost() {
 
 #[test]
 fn a_version_that_was_sent_before_a_crash_keeps_its_dot_for_itself() {
-    assert_sound(Setup { crashes: 2, ..SOUND }, 6, 40_000);
+    assert_sound_deep(Setup { crashes: 2, ..SOUND }, 6, 40_000);
 }
 
 #[test]

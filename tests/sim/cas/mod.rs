@@ -16,6 +16,7 @@ mod workload;
 use std::ops::Range;
 
 use quoral::canary::Canary;
+use quoral::effort::effort;
 
 use self::run::{Played, Totals};
 use self::scenario::Scenario;
@@ -32,10 +33,12 @@ fn replay(test: &str, seed: u64) -> String {
 /// Runs the seeds in `QUORAL_SIM_SEEDS`, or else a few.
 #[test]
 fn seeds() {
+    apart!();
     let Some(seeds) = crate::seeds() else {
         // Together these have a lost disk, damaged records, new owners and purges. In the last one a page of a refill comes
         // after its partition was given away.
-        let failed = run_each(TEST, crate::SEEDS, vec!["2..4".into(), "15..16".into(), "435..436".into()]);
+        let seeds = &["2..4", "15..16", "435..436"][effort(1, 0)..];
+        let failed = run_each(TEST, crate::SEEDS, seeds.iter().map(ToString::to_string).collect());
         return assert!(
             failed.is_empty(),
             "the output above says what is wrong with these seeds: {failed:?}"
@@ -69,6 +72,7 @@ pub fn play_each(test: &str, seeds: Range<u64>, draw: fn(u64) -> Scenario, run: 
 #[test]
 #[ignore = "long: it runs scenarios until one fails"]
 fn a_drawn_scenario_finds_votes_that_are_not_synced() {
+    apart!();
     if !crate::canaries::has_canaries() {
         return;
     }

@@ -129,6 +129,7 @@ impl Stage {
 
 #[test]
 fn a_value_that_nobody_reads_expires_and_is_purged() {
+    apart!();
     let adjust = |setup: &mut Setup| setup.upkeep = purging(0);
     play_with(adjust, |stage, [a, b, c]| {
         // The clocks are set back after the purge, so the wall clock alone would give a smaller stamp.
@@ -152,6 +153,7 @@ fn a_value_that_nobody_reads_expires_and_is_purged() {
 
 #[test]
 fn a_first_write_takes_two_round_trips_and_the_next_takes_one() {
+    apart!();
     play(|stage, [a, b, c]| {
         let stamp = stage.write(a, request(Put(1)));
         assert_eq!(stage.rounds(a), (1, 1));
@@ -164,6 +166,7 @@ fn a_first_write_takes_two_round_trips_and_the_next_takes_one() {
 
 #[test]
 fn adds_that_wait_share_versions() {
+    apart!();
     let adjust = |setup: &mut Setup| setup.sync_ms = 20;
     play_with(adjust, |stage, [a, ..]| {
         let clients = vec![stage.client.clone(); 48].into_iter().enumerate();
@@ -176,6 +179,7 @@ fn adds_that_wait_share_versions() {
 
 #[test]
 fn a_repeat_whose_receipt_is_dropped_does_not_count_again() {
+    apart!();
     play(|stage, [a, b, _]| {
         let client = stage.client.clone();
         stage.spawn([async move {
@@ -193,6 +197,7 @@ fn a_repeat_whose_receipt_is_dropped_does_not_count_again() {
 /// A node repeats a write because its coordinator is silent. The repeat is refused, but the first attempt is still on its way.
 #[test]
 fn a_write_stays_in_doubt_when_its_repeat_finds_no_room_for_a_receipt() {
+    apart!();
     play(|stage, [a, b, _]| {
         let clients = vec![stage.client.clone(); CAS_PINNED_RECEIPTS].into_iter();
         stage.spawn(clients.map(|client| async move {
@@ -207,6 +212,7 @@ fn a_write_stays_in_doubt_when_its_repeat_finds_no_room_for_a_receipt() {
 
 #[test]
 fn a_busy_key_goes_on_within_a_second_without_its_coordinator() {
+    apart!();
     let faults: [fn(Homes) -> Deed; 3] = [
         |[a, ..]| Deed::Fail(a, HostFault::Crash { silent: false }),
         |[a, ..]| Deed::Fail(a, HostFault::Crash { silent: true }),
@@ -228,6 +234,7 @@ fn a_busy_key_goes_on_within_a_second_without_its_coordinator() {
 
 #[test]
 fn two_coordinators_that_do_not_see_each_other_both_make_progress() {
+    apart!();
     play(|stage, [a, b, c]| {
         stage.act(Deed::Begin(NetFault::Cut(vec![(a, b)])));
         stage.keep_adding([a, b], 3_000);
@@ -239,6 +246,7 @@ fn two_coordinators_that_do_not_see_each_other_both_make_progress() {
 
 #[test]
 fn a_damaged_record_is_healed_only_with_all_other_replicas() {
+    apart!();
     play(|stage, [a, b, c]| {
         stage.leave_behind([a, b, c]);
         stage.stop(&[b]);
@@ -253,6 +261,7 @@ fn a_damaged_record_is_healed_only_with_all_other_replicas() {
 
 #[test]
 fn a_lost_range_is_healed_only_with_all_other_replicas_and_has_no_votes() {
+    apart!();
     play(|stage, [a, b, c]| {
         stage.leave_behind([a, b, c]);
         stage.stop(&[b]);
@@ -285,6 +294,7 @@ fn lose_a_disk(stage: &mut Stage, [a, b, c]: Homes) {
 
 #[test]
 fn a_lost_disk_votes_only_after_its_refill() {
+    apart!();
     play(lose_a_disk);
 }
 
@@ -299,6 +309,7 @@ fn cut_all_power(stage: &mut Stage, homes: Homes) {
 
 #[test]
 fn a_power_cut_loses_no_write_with_any_durability() {
+    apart!();
     for durability in [Durability::Always, Durability::Interval] {
         play_with(|setup| setup.durability = durability, cut_all_power);
     }
@@ -306,6 +317,7 @@ fn a_power_cut_loses_no_write_with_any_durability() {
 
 #[test]
 fn the_checker_finds_planted_bugs() {
+    apart!();
     let is_found = |canary, script: fn(&mut Stage, Homes)| {
         verdicts(|setup| setup.canary = Some(canary), script).iter().all(Result::is_err)
     };
@@ -317,6 +329,7 @@ fn the_checker_finds_planted_bugs() {
 
 #[test]
 fn without_a_majority_a_write_is_surely_not_applied() {
+    apart!();
     play(|stage, [a, b, c]| {
         stage.write(a, request(Put(1)));
         stage.stop(&[b, c]);
@@ -331,6 +344,7 @@ fn without_a_majority_a_write_is_surely_not_applied() {
 
 #[test]
 fn one_full_disk_stops_nothing_and_three_stop_only_new_values() {
+    apart!();
     let fill = |stage: &Stage, node: usize| {
         let storage = &stage.cluster.hosts[node].storage;
         storage.set_reserve(2 << 20);

@@ -12,6 +12,7 @@ mod watcher;
 use std::sync::Arc;
 
 use quoral::canary::Canary;
+use quoral::effort::effort;
 
 use crate::canaries::{has_canaries, is_wanted};
 use crate::cluster::Cluster;
@@ -36,15 +37,17 @@ fn play_apart(seeds: impl IntoIterator<Item = u64>) {
 /// Runs the seeds in `QUORAL_SIM_SEEDS`, or else a few.
 #[test]
 fn seeds() {
+    apart!();
     match crate::seeds() {
         Some(seeds) => crate::cas::play_each(TEST, seeds, run::draw, run::run),
-        None => play_apart([1, 2, 15]),
+        None => play_apart([1, 2, 15].into_iter().take(effort(1, 3))),
     }
 }
 
 #[test]
 #[ignore = "long: ./check full runs it"]
 fn watchers_keep_their_copies_in_forty_scenarios() {
+    apart!();
     play_apart(0..40);
 }
 
@@ -52,6 +55,7 @@ fn watchers_keep_their_copies_in_forty_scenarios() {
 #[test]
 #[ignore = "long: it runs scenarios until one fails"]
 fn drawn_scenarios_find_canaries() {
+    apart!();
     let canaries = [Canary::PositionTwice, Canary::EndsNotedLate];
     for canary in canaries.into_iter().filter(|canary| has_canaries() && is_wanted(*canary)) {
         let finding = crate::seeds().unwrap_or(0..500).find_map(|seed| {

@@ -23,7 +23,6 @@ use crate::cluster::{Cluster, Setup, Weather};
 use crate::draw::default_space;
 use crate::history::Space;
 use crate::owners::{commit, member};
-use crate::processes::is_apart;
 use crate::script::seeds;
 use crate::upkeep::Upkeep;
 
@@ -96,9 +95,6 @@ impl Scene {
 
 /// The script must be clean, and fail with each of these bugs.
 fn play(script: fn(u64, Option<Canary>) -> Verdict, canaries: &[Canary]) {
-    if !is_apart() {
-        return;
-    }
     for seed in seeds() {
         script(seed, None).unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"));
         for canary in canaries.iter().filter(|_| crate::canaries::has_canaries()) {
@@ -113,6 +109,7 @@ fn play(script: fn(u64, Option<Canary>) -> Verdict, canaries: &[Canary]) {
 
 #[test]
 fn a_lost_range_ends_no_stream() {
+    apart!();
     let script = |seed, canary| {
         let mut scene = Scene::new(seed, Upkeep::USUAL, JOURNAL_BYTES, canary);
         scene.watch(Watcher::default());
@@ -127,6 +124,7 @@ fn a_lost_range_ends_no_stream() {
 
 #[test]
 fn an_operators_work_ends_no_stream_and_repeats_under_one_percent() {
+    apart!();
     const RECORDS: usize = 600;
     let script = |seed, canary| {
         let mut scene = Scene::new(seed, Upkeep::USUAL, JOURNAL_BYTES, canary);
@@ -166,6 +164,7 @@ fn an_operators_work_ends_no_stream_and_repeats_under_one_percent() {
 
 #[test]
 fn a_purged_delete_reaches_a_reader_that_has_paused() {
+    apart!();
     let script = |seed, canary| {
         let mut scene = Scene::new(seed, purging(0), JOURNAL_BYTES, canary);
         scene.write(0, Deed::Put, 0..3, 3);
@@ -186,6 +185,7 @@ fn a_purged_delete_reaches_a_reader_that_has_paused() {
 /// There are no hints and no anti-entropy, so only the node's journal leads to these records.
 #[test]
 fn a_node_that_was_down_at_the_start_brings_what_only_it_has() {
+    apart!();
     let script = |seed, canary| {
         let mut scene =
             Scene::new(seed, Upkeep { window_ms: Some(0), ..Upkeep::USUAL }, JOURNAL_BYTES, canary);
@@ -204,6 +204,7 @@ fn a_node_that_was_down_at_the_start_brings_what_only_it_has() {
 
 #[test]
 fn a_write_that_hints_have_spread_comes_without_its_coordinator() {
+    apart!();
     let script = |seed, canary| {
         let mut scene = Scene::new(seed, Upkeep::USUAL, JOURNAL_BYTES, canary);
         let watcher = scene.watch(Watcher::default());
@@ -222,6 +223,7 @@ fn a_write_that_hints_have_spread_comes_without_its_coordinator() {
 
 #[test]
 fn a_reader_whose_entries_are_trimmed_is_told() {
+    apart!();
     let script = |seed, canary| {
         let mut scene = Scene::new(seed, Upkeep::USUAL, 500, canary);
         let watcher = scene.watch(Watcher::default());
@@ -243,6 +245,7 @@ fn a_reader_whose_entries_are_trimmed_is_told() {
 /// a value from the middle of that version, no entry would be left to bring the last one.
 #[test]
 fn a_read_that_shares_a_version_with_writes_brings_the_last_of_them() {
+    apart!();
     let script = |seed, _| {
         let mut setup = Setup { journal_bytes: Some(JOURNAL_BYTES), ..stage::setup(seed, 3, 3) };
         // The replicas often differ, so the reads go to the coordinator.

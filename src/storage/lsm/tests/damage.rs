@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use super::*;
+use crate::effort::effort;
 use crate::storage::span::successor;
 
 fn path(dir: &Path, id: u64) -> PathBuf {
@@ -80,7 +81,7 @@ fn damage_is_never_a_wrong_answer_and_the_check_finds_all_that_a_read_finds() {
             fs::read_dir(dir.path().join(FOLDER)).expect("listed").map(|entry| entry.expect("one").path());
         for path in paths.collect::<Vec<_>>() {
             let whole = fs::read(&path).expect("read");
-            for at in 0..whole.len() {
+            for at in (0..whole.len()).step_by(effort(7, 1)) {
                 let mut bytes = whole.clone();
                 bytes[at] ^= 0x80 | 1 << (at % 8);
                 fs::write(&path, bytes).expect("written");
@@ -175,7 +176,7 @@ fn any_damage_in_the_middle_of_merges_ends_with_the_right_data() {
     engine.disk.unit = 50_000;
     let mut model = Model::new();
     let random = &mut StdRng::seed_from_u64(3);
-    for round in 0..120 {
+    for round in 0..effort(40, 120) {
         let write = |_| (random.random_range(0..KEYS), random.random_bool(0.7).then(|| noise(random, 800)));
         add(&engine, &mut model, (0..80).map(write).collect::<Vec<_>>());
         let ids = ids(&engine);

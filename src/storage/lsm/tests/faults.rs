@@ -264,6 +264,7 @@ fn a_failed_operation_loses_nothing_and_the_storage_starts() {
 }
 
 #[test]
+#[ignore = "long: ./check full runs it"]
 fn an_operation_without_space_loses_nothing_and_the_storage_starts() {
     at_each_operation(2, Fault::Error(Errno::NOSPC));
 }
