@@ -73,16 +73,17 @@ def of_class(path: str, cls: type) -> Iterator[str]:
 
 
 def of_module(module: ModuleType) -> Iterator[str]:
-    """Names that the module imports are left out, unless `__all__` has them."""
+    """Names that belong to other modules are left out, unless `__all__` has them."""
     for name in getattr(module, "__all__", []):
         exported = getattr(module, name)
         yield f"{module.__name__}.{name}: exported"
         if inspect.isclass(exported):
             yield f"{module.__name__}.{name}: is {exported.__module__}.{exported.__name__}"
+    for name, cls in inspect.getmembers(module, inspect.isclass):
+        if is_public(name) and cls.__module__ == module.__name__:
+            yield from of_class(f"{module.__name__}.{name}", cls)
     for statement in ast.parse(inspect.getsource(module)).body:
-        if isinstance(statement, ast.ClassDef) and is_public(statement.name):
-            yield from of_class(f"{module.__name__}.{statement.name}", getattr(module, statement.name))
-        elif isinstance(statement, (ast.FunctionDef, ast.AsyncFunctionDef)) and is_public(statement.name):
+        if isinstance(statement, (ast.FunctionDef, ast.AsyncFunctionDef)) and is_public(statement.name):
             yield from of_function(f"{module.__name__}.{statement.name}", getattr(module, statement.name))
         elif isinstance(statement, (ast.Assign, ast.AnnAssign)) and statement.value:
             target = statement.targets[0] if isinstance(statement, ast.Assign) else statement.target

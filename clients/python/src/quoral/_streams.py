@@ -11,28 +11,43 @@ import threading
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack
 from math import inf
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 import grpc
 import grpc.aio
 
+from ._blocking import Runner
 from ._channel import failed_attempt
+from ._core import Call, Operation
+from ._credentials import Credentials
 from ._decide import FailedAttempt
 from ._watch import ENDED, SILENT, Watcher
 from .changes import WatchPage
 from .v1.feed_pb2 import WatchResponse
 
-if TYPE_CHECKING:
-    from . import aio
-    from .client import Client
-
 NOT_OPEN = "a watch can only be read inside its block: `with client.watch(...) as pages`, or `async with` in asyncio"
+
+
+class BlockingClient(Protocol):
+    _credentials: Credentials
+    _runner: Runner
+
+    def _refresh_if_due(self) -> None: ...
+    def _run(self, op: Operation[Call], deadline: float) -> Call: ...
+
+
+class AsyncClient(Protocol):
+    _credentials: Credentials
+
+    def _refresh_if_due(self) -> None: ...
+    async def _run(self, op: Operation[Call], deadline: float) -> Call: ...
+    def _send(self, call: Call) -> Any: ...
 
 
 class Pages:
     """The pages of a watch of the blocking client, for one thread."""
 
-    def __init__(self, client: Client, watcher: Watcher) -> None:
+    def __init__(self, client: BlockingClient, watcher: Watcher) -> None:
         self._client = client
         self._watcher = watcher
         self._is_open = False
@@ -96,7 +111,7 @@ class Pages:
 class AsyncPages:
     """The pages of a watch of the asyncio client, for one task."""
 
-    def __init__(self, client: aio.Client, watcher: Watcher) -> None:
+    def __init__(self, client: AsyncClient, watcher: Watcher) -> None:
         self._client = client
         self._watcher = watcher
         self._is_open = False

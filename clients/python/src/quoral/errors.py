@@ -9,10 +9,9 @@ from __future__ import annotations
 
 import enum
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Optional, Sequence, Tuple
+from typing import Any, Optional, Sequence, Tuple
 
-if TYPE_CHECKING:
-    from .types import Sibling
+from ._sibling import Sibling
 
 
 class Applied(enum.Enum):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import List, Literal, Optional, Tuple, Union
 
+from ._sibling import Sibling as Sibling
 from .errors import Conflict
 
 #: A key or a value. A `str` is sent as UTF-8; answers always hold `bytes`. Other types raise a `TypeError`.
@@ -14,17 +15,6 @@ Level = Union[int, Literal["one", "quorum", "all"]]
 #: 16 bytes that identify a write, so that it is applied once even if it is sent twice. `auto` means a new
 #: id, and None means that the write has no id.
 RequestId = Union[bytes, None, Literal["auto"]]
-
-
-@dataclass(frozen=True)
-class Sibling:
-    """One of the concurrent values of a key."""
-
-    value: bytes
-    #: The version's time, from a hybrid logical clock: (milliseconds since 1970) << 16 | counter.
-    stamp: int
-    #: When the value expires, in milliseconds since 1970; 0 means never.
-    expires_at_ms: int = 0
 
 
 @dataclass(frozen=True)
