@@ -1,7 +1,8 @@
 //! The data directories that each release has left open whole: with every record, hint and request id.
 //!
 //! `tests/process/fixtures/make` makes them with the program of a release, and says what is in them. The tests expect the
-//! answers that this program gave. `upgrades.rs` has the fixture of level 1, and [`users`] those with users.
+//! answers that this program gave. `upgrades.rs` has the fixture of level 1. Levels 4 to 6 have none for the engines,
+//! because they change none of these bytes. [`users`], [`cas`] and [`feed`] have what they add.
 //!
 //! Why the age of a fixture does not matter:
 //! 1. A node remembers request ids for ten minutes from its start, whenever they were stored.
@@ -15,7 +16,6 @@ mod formats;
 mod tables;
 mod users;
 
-use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -26,6 +26,7 @@ use serde_json::Value;
 use crate::cluster::{Cluster, Node, cli, eventually, said};
 use crate::repair::metric;
 
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/process/fixtures");
 const WITHIN: Duration = Duration::from_secs(60);
 /// Anti-entropy is off, because it would bring a node what it has failed to read from its own files.
 const SETTINGS: &str = "[repair]\ninterval_ms = 0\n[hints]\nwindow_ms = 1\n";
@@ -43,17 +44,22 @@ struct Fixture {
     cluster: Cluster,
 }
 
-/// The fixtures of an engine. A release that brings a new level must add its own, or this panics. Levels 4 to 6 have none, because
-/// they change none of these bytes. [`users`], [`cas`] and [`feed`] have what they add.
-fn fixtures(engine: &str) -> impl Iterator<Item = Fixture> {
-    let levels = (3..=ReleaseLevel::NEWEST.0).filter(|level| ![4, 5, 6].contains(level));
-    levels.map(move |level| Fixture::unpack(format!("level-{level}-{engine}"), 3))
+/// All fixtures of a kind. A release that brings a new level must add its own, or this panics.
+fn fixtures(kind: &str) -> impl Iterator<Item = Fixture> {
+    let files =
+        std::fs::read_dir(FOLDER).expect("a folder").map(|entry| entry.expect("an entry").file_name());
+    let names = files.filter_map(|file| Some(file.to_str()?.strip_suffix(".tar.gz")?.to_owned()));
+    let mut names: Vec<String> = names.filter(|name| name.ends_with(kind)).collect();
+    names.sort();
+    let newest = format!("level-{}-", ReleaseLevel::NEWEST);
+    assert!(names.iter().any(|name| name.starts_with(&newest)), "no {newest}*{kind}: run {FOLDER}/make");
+    let nodes = if matches!(kind, "lsm" | "sled") { 3 } else { 1 };
+    names.into_iter().map(move |name| Fixture::unpack(name, nodes))
 }
 
 impl Fixture {
     fn unpack(name: String, nodes: u16) -> Fixture {
-        let archive = format!("{}/tests/process/fixtures/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
-        assert!(Path::new(&archive).exists(), "{archive} is missing: run tests/process/fixtures/make");
+        let archive = format!("{FOLDER}/{name}.tar.gz");
         let cluster = Cluster::made(nodes);
         let folder = cluster.dir.path().join("fixture");
         std::fs::create_dir(&folder).expect("a folder");

@@ -1,4 +1,5 @@
-//! Each release must restore the backups of all earlier ones. `format-1` was written by the script `make`, and never changes.
+//! Each release must restore the backups of all earlier ones. The script `make` has written the fixtures, and they never change.
+//! Each has a full and an incremental backup. `format-1` is from the first build with backups, and the others name their release.
 
 use std::path::Path;
 
@@ -8,15 +9,21 @@ use super::place::Place;
 use super::{WITHIN, content, values};
 use crate::cluster::{Cluster, copy_dir, eventually};
 
-fn fixture() -> Place {
+fn fixture(name: &str) -> Place {
     let place = Place::folder();
-    copy_dir(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/process/backup/format-1"), &place.root());
+    copy_dir(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/process/backup").join(name), &place.root());
     place
 }
 
 #[test]
 fn format_1_is_restored_with_its_settings_and_users() {
-    let mut place = fixture();
+    for name in ["format-1", "format-1-27f012a5"] {
+        println!("{name}");
+        assert_restored(fixture(name));
+    }
+}
+
+fn assert_restored(mut place: Place) {
     place.exits(0, "key init secrets");
     let key = place.dir.path().join("secrets/cluster.key").display().to_string();
     let mut cluster = Cluster::made(1);
@@ -65,7 +72,7 @@ fn format_1_is_restored_with_its_settings_and_users() {
 
 #[test]
 fn a_drill_needs_no_cluster_and_leaves_nothing_behind() {
-    let mut place = fixture();
+    let mut place = fixture("format-1");
     let scratch = place.dir.path().join("scratch");
     std::fs::create_dir(&scratch).expect("a folder");
     place.variables.insert("QUORAL_NODE_DATA_DIR", scratch.join("of-a-real-node").display().to_string());
