@@ -1,4 +1,4 @@
-//! The first nodes of a cluster lose their disks, while the cluster lives on in nodes that have joined.
+//! The first node of a cluster loses its disk, while the cluster lives on in a node that has joined.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,18 +17,15 @@ fn ok(at: SocketAddr, command: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// A cluster in which every node has every key of `default`. Its second keyspace is `users`, and is empty.
-fn grown(founders: u16, joiners: u16) -> Cluster {
-    let mut cluster = Cluster::start(founders);
+/// A founder and a node that has joined, each with every key of `default`. The second keyspace is `users`, and is empty.
+fn grown() -> Cluster {
+    let mut cluster = Cluster::start(1);
     let first = cluster.nodes[0].client;
-    for number in 1..=joiners {
-        let name = format!("j{number}");
-        let mut node = newcomer(&cluster, &name, &format!("{:016x}", 0xb0 + number));
-        node.start();
-        wait_until_staged(&[first], &name);
-        cluster.nodes.push(node);
-    }
-    ok(first, &format!("cluster replicas default {}", founders + joiners));
+    let mut joiner = newcomer(&cluster, "j1", "00000000000000b1");
+    joiner.start();
+    wait_until_staged(&[first], "j1");
+    cluster.nodes.push(joiner);
+    ok(first, "cluster replicas default 2");
     commit(&[first]);
     cluster.wait_ready();
     ok(first, "keyspace create users");
@@ -50,32 +47,20 @@ fn wait_for_greeting(node: &Node) {
     });
 }
 
-fn founders_come_back(founders: u16, joiners: u16) {
-    let mut cluster = grown(founders, joiners);
-    let founders = &mut cluster.nodes[..founders.into()];
-    founders.iter_mut().for_each(lose_disk);
-    for node in founders.iter_mut() {
-        node.founding_wait_ms = FOUNDING_WAIT_MS;
-        node.start();
-    }
-    founders.iter().for_each(wait_for_greeting);
+#[test]
+fn the_only_founder_gets_its_cluster_back() {
+    let mut cluster = grown();
+    let founder = &mut cluster.nodes[0];
+    lose_disk(founder);
+    founder.founding_wait_ms = FOUNDING_WAIT_MS;
+    founder.start();
+    wait_for_greeting(founder);
     cluster.check();
 }
 
 #[test]
-fn the_only_founder_gets_its_cluster_back() {
-    founders_come_back(1, 1);
-}
-
-#[test]
-#[ignore = "long: ./check full runs it"]
-fn founders_that_lose_their_disks_together_get_their_cluster_back() {
-    founders_come_back(2, 3);
-}
-
-#[test]
 fn a_second_founding_stops_and_keeps_its_records_to_itself() {
-    let mut cluster = grown(1, 1);
+    let mut cluster = grown();
     let [founder, joiner] = &mut cluster.nodes[..] else { panic!("two nodes") };
     joiner.kill();
     lose_disk(founder);

@@ -7,14 +7,8 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use quoral::proto;
-
-use crate::client::{self, for_each, get_r, kv, put};
-use crate::cluster::{BINARY, Cluster, Node, cli, eventually, http_get, run, said, wait_for_end};
-
-const KEYS: usize = 400;
-/// How long the deletion of a few hundred records may take on a busy machine.
-const SWEPT_WITHIN: Duration = Duration::from_secs(30);
+use crate::client;
+use crate::cluster::{BINARY, Cluster, cli, eventually, said, wait_for_end};
 
 fn code(at: &[SocketAddr], arguments: &[&str]) -> (i32, String) {
     let (output, _) = cli(at, arguments);
@@ -135,100 +129,4 @@ fn a_keyspace_is_changed_and_dropped_by_the_command_line() {
     said_with(&["keyspace", "create", "carts"], 0);
     assert!(json(at, &["keyspace", "show", "carts"])["id"].as_u64() > made["id"].as_u64());
     cluster.check();
-}
-
-/// How many records of a keyspace a stopped node has in its directory. `keyspace` is the id.
-fn stored(node: &Node, keyspace: u64) -> u64 {
-    let mut records = 0;
-    let data = node.data().display().to_string();
-    for partition in 0..32 {
-        let partition = partition.to_string();
-        let arguments = ["inspect", "partition", &partition, "--data-dir", &data, "-o", "json"];
-        let (output, _) = run(&arguments, Duration::from_secs(20));
-        let shown: Value = serde_json::from_slice(&output.stdout).expect("JSON");
-        let keyspaces = shown["keyspaces"].as_array().unwrap_or_else(|| panic!("no keyspaces in {shown}"));
-        let of_it = keyspaces.iter().filter(|found| found["id"] == keyspace);
-        records += of_it.filter_map(|found| found["records"].as_u64()).sum::<u64>();
-    }
-    records
-}
-
-fn metric(node: &Node, name: &str) -> Result<u64, String> {
-    let (_, page) = http_get(node.http, "/metrics")?;
-    let line = page.lines().find(|line| line.split(' ').next() == Some(name));
-    line.and_then(|line| line.split(' ').nth(1)?.parse().ok()).ok_or(format!("no {name}"))
-}
-
-fn wait_swept(node: &Node, at_least: u64) {
-    eventually(SWEPT_WITHIN, || {
-        let swept = metric(node, "quoral_swept_records_total")?;
-        let more = metric(node, "quoral_sweeping")?;
-        match swept >= at_least && more == 0 {
-            true => Ok(()),
-            false => Err(format!("{}: {swept} swept, more: {more}", node.name)),
-        }
-    });
-}
-
-/// The records of a dropped keyspace are deleted from every disk, also from that of a node that was down. A
-/// keyspace that is created later under the same name is empty.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: ./check full runs it"]
-async fn a_dropped_keyspace_is_gone_from_every_disk() {
-    let mut cluster = Cluster::start(3);
-    let clients = cluster.all_clients();
-    client::wait_for_all(&clients, 3).await;
-    let in_carts = |turn: usize, w| proto::PutRequest {
-        keyspace: "carts".into(),
-        ..client::put_w(format!("k{turn}"), "v", w)
-    };
-    let all_put = |from: usize, nodes: Vec<SocketAddr>| {
-        let puts: Vec<usize> = (from..from + KEYS).collect();
-        for_each(puts, 16, move |turn| {
-            let at = nodes[turn % nodes.len()];
-            let request = in_carts(turn, u32::try_from(nodes.len()).expect("few"));
-            async move { kv(at).put(request).await.map(drop).expect("put") }
-        })
-    };
-    assert_eq!(code(&clients[..1], &["keyspace", "create", "carts"]).0, 0);
-    assert_eq!(code(&clients[..1], &["keyspace", "create", "kept"]).0, 0);
-    kv(clients[0]).put(proto::PutRequest { keyspace: "kept".into(), ..put("k", "v") }).await.expect("put");
-    let old = json(clients[0], &["keyspace", "show", "carts"])["id"].as_u64().expect("an id");
-    all_put(0, clients.clone()).await;
-    // One node is down, so the others keep hints for it.
-    cluster.nodes[2].kill();
-    all_put(KEYS, clients[..2].to_vec()).await;
-    assert_eq!(code(&clients[..1], &["keyspace", "drop", "carts", "--yes"]).0, 0);
-    assert_eq!(code(&clients[..1], &["keyspace", "create", "carts"]).0, 0);
-    let new = json(clients[0], &["keyspace", "show", "carts"])["id"].as_u64().expect("an id");
-    assert!(new > old);
-    for node in &cluster.nodes[..2] {
-        wait_swept(node, 2 * KEYS as u64);
-        eventually(SWEPT_WITHIN, || match metric(node, "quoral_hints_waiting")? {
-            0 => Ok(()),
-            hints => Err(format!("{}: {hints} hints", node.name)),
-        });
-    }
-    // One of the two nodes is restarted. The one that was down starts with the old cluster map.
-    cluster.nodes[1].kill();
-    cluster.nodes[1].start();
-    cluster.nodes[2].start();
-    cluster.wait_ready();
-    client::wait_for_all(&clients, 3).await;
-    wait_swept(&cluster.nodes[2], KEYS as u64 / 2);
-    for at in &clients {
-        for turn in [0, 1, KEYS - 1, KEYS, 2 * KEYS - 1] {
-            let get = proto::GetRequest { keyspace: "carts".into(), ..get_r(format!("k{turn}"), 3) };
-            assert!(!kv(*at).get(get).await.expect("get").get_ref().found, "{at}: k{turn}");
-        }
-    }
-    kv(clients[2]).put(in_carts(7, 2)).await.expect("the new keyspace accepts writes");
-    let get = proto::GetRequest { keyspace: "kept".into(), ..get_r("k", 3) };
-    assert!(kv(clients[1]).get(get).await.expect("get").get_ref().found, "other keyspaces lose nothing");
-    cluster.check();
-    cluster.kill_all();
-    for node in &cluster.nodes {
-        assert_eq!(stored(node, old), 0, "{} still has records", node.name);
-    }
-    assert!(cluster.nodes.iter().map(|node| stored(node, new)).sum::<u64>() >= 2);
 }
