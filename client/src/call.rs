@@ -77,7 +77,7 @@ impl Client {
     fn order_attempts(&self, op: Op, timeout: Duration) -> (Boxed<'_, ()>, Orders) {
         let (orders, receiver) = mpsc::unbounded_channel();
         let send = move |attempt| {
-            let (sender, outcome) = oneshot::channel();
+            let (sender, outcome) = oneshot::channel::<Result<(), Status>>();
             let _ = orders.send((attempt, sender));
             async { outcome.await.expect("the attempts run as long as the loop").map(Response::new) }
         };

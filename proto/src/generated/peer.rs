@@ -100,6 +100,9 @@ pub struct HelloResponse {
     pub release_level: u32,
     #[prost(string, tag = "14")]
     pub release: ::prost::alloc::string::String,
+    /// Whether the caller is refused because its data directory is an older copy. Releases before 0.2.0 leave it out.
+    #[prost(bool, optional, tag = "16")]
+    pub older_copy: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Operations {
