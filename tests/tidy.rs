@@ -368,7 +368,7 @@ fn log_targets_begin_with_the_name_of_the_program() {
 #[test]
 fn files_say_what_they_are_and_stay_small() {
     let mut all = sources();
-    for folder in ["tests", "client", "proto/tests", "bench/load/src"] {
+    for folder in ["tests", "client", "proto/generator", "bench/load/src"] {
         all.extend(files(folder, ".rs").into_iter().map(|f| (f.clone(), text_of(&f))));
     }
     assert_tidy(all.iter().flat_map(|(f, t)| check_shape(f, t)).collect());

@@ -2,7 +2,7 @@
 //!
 //! The generated code is kept in the repository, because a compiler for protobuf files takes longer to build
 //! than this crate. After a change of a protobuf file, run
-//! `QUORAL_WRITE_PROTOS=1 cargo test -p quoral-proto`. Without the variable, that test fails when the code is
+//! `QUORAL_WRITE_PROTOS=1 cargo test -p quoral-generator`. Without the variable, that test fails when the code is
 //! not what the files give.
 //!
 //! Without features there are the messages of clients and the clients of both services. The feature `server`

@@ -86,9 +86,9 @@ fn a_leaf_that_changes_while_it_is_read_is_read_again() {
     let records = Remembered { stored, leaves: &leaves, sum: &sum, now: Mono(0), old_will_do: false };
     assert!(records.leaf(PLACE, leaf).expect("read").is_some());
     changes.set(false);
-    assert!(leaves.kept().iter().all(|kept| kept.sum.is_none()));
+    assert!(leaves.kept.lock().iter().all(|kept| kept.sum.is_none()));
     records.leaf(PLACE, leaf).expect("read");
-    assert!(leaves.kept().iter().all(|kept| kept.sum == Some(sums[1])));
+    assert!(leaves.kept.lock().iter().all(|kept| kept.sum == Some(sums[1])));
 }
 
 /// If a leaf is too large to be kept in memory, each of its buckets is read from storage separately. The node
@@ -125,7 +125,7 @@ fn a_leaf_that_is_too_large_is_read_part_by_part() {
     let parts = leaf.fan_out() as u64;
     assert_eq!(count(&forest, Mono(0)), (plain.clone(), 101 + all, 1_000, parts * all));
     assert_eq!(count(&forest, Mono(0)), (plain, all, 1_000, parts * all));
-    assert!(leaves.kept().iter().all(|kept| kept.records.is_none()));
+    assert!(leaves.kept.lock().iter().all(|kept| kept.records.is_none()));
     write(&storage, &mut forest, RECORDS);
     let (_, of_sums, listed, _) = count(&forest, Mono(0));
     assert_eq!((of_sums, listed), (all + 1, 1_001), "a write or two don't change that");

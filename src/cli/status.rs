@@ -102,7 +102,7 @@ impl StatusArgs {
 }
 
 /// Asks for the whole state. Fails with exit code 7 if the caller gets only what routing needs.
-pub(super) async fn ask(client: &Client) -> Result<proto::StatusResponse, CliError> {
+pub async fn ask(client: &Client) -> Result<proto::StatusResponse, CliError> {
     let ask =
         |mut cluster: super::client::Cluster| async move { cluster.status(proto::StatusRequest {}).await };
     let status = client.call_cluster(Op::Read, ask).await?;

@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -284,7 +284,7 @@ impl PeerLink {
     /// Whether the link has nearly as many open questions or bytes as it may have. A write should then not
     /// begin with this node.
     pub fn is_full(&self) -> bool {
-        self.in_flight.lock() >= LINK_OPS / 8 * 7
+        self.in_flight() >= LINK_OPS / 8 * 7
             || self.shared.bytes.load(Ordering::Relaxed) >= LINK_BYTES / 8 * 7
     }
 

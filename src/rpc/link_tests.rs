@@ -16,7 +16,7 @@ pub fn full_link() -> (PeerLink, LinkQueue) {
 impl PeerLink {
     /// Answers the oldest open question, so that the link has room for another one.
     pub fn make_room(&self) {
-        let oldest = self.shared.in_flight().questions.keys().next().copied();
+        let oldest = self.shared.in_flight.lock().questions.keys().next().copied();
         let id = oldest.expect("a question is open");
         self.answered(proto::Answer { id, kind: Some(answer::Kind::Pong(true)) });
     }

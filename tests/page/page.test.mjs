@@ -224,7 +224,7 @@ describe("the page", { concurrency: 2 }, () => {
 
   test("knows each topic of `status`, and names only sections that the manual has", () => {
     const findings = readFileSync("src/frontend/http/page/assets/findings.js", "utf8");
-    const topics = [...readFileSync("src/frontend/status/notes.rs", "utf8").matchAll(/^ +\(("\w+"), /gm)];
+    const topics = [...readFileSync("src/report/status/notes.rs", "utf8").matchAll(/^ +\(("\w+"), /gm)];
     const sections = [...findings.matchAll(/section(?::| =) "([^"]+)"/g)];
     assert.ok(topics.length > 10 && sections.length > 10);
     for (const [, topic] of topics) assert.ok(findings.includes(`topic: ${topic}`), topic);

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quoral::cli::output::{CliError, Op as CallKind};
 use quoral::proto::cluster_client::ClusterClient;
 use quoral::proto::kv_client::KvClient;
 use quoral::proto::{self, delete_request, get_request, put_request, scan_request};
@@ -17,6 +16,7 @@ use quoral::types::error::Applied;
 use quoral::types::ids::NodeId;
 use quoral::types::key::Position;
 use quoral::version::codec::{self, ClientContext};
+use quoral_cli::cli::output::{CliError, Op as CallKind};
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::transport::Channel;

@@ -22,7 +22,7 @@
 //!    as damaged.
 //! 3. The scrub asks the other home replicas for the record, and restores it when all of them have answered
 //!    (`src/replica/heal.rs`).
-//! 4. If no other replica has the record, an operator can give it up (`src/cli/give_up.rs`).
+//! 4. If no other replica has the record, an operator can give it up (`src/program/give_up.rs`).
 //!
 //! A damaged block of a table becomes a *lost range*, in which reads fail (`src/storage/upkeep.rs`). `src/node/maintenance/lost.rs` asks the
 //! other replicas for its pages (`src/replica/salvage.rs`), `src/replica/range_heal.rs` decides, and `src/node/store/lost.rs` writes them.

@@ -31,7 +31,7 @@
 //! # The built-in page
 //!
 //! 1. `src/frontend/http/page/assets` has plain JavaScript modules, which are part of the binary. `main.js` asks for one JSON.
-//! 2. `src/frontend/http/page/snapshot.rs` gathers it from all nodes, once for all viewers. The verdict comes from `src/frontend/status`,
+//! 2. `src/frontend/http/page/snapshot.rs` gathers it from all nodes, once for all viewers. The verdict comes from `src/report/status`,
 //!    as that of `quoral status` does.
 //! 3. Each node records its own last hour (`src/telemetry/history.rs`), and the showing node adds them up.
 //!

@@ -6,12 +6,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quoral::cli::output::{CliError, Op as CallKind};
 use quoral::proto::batch_item::Request as Message;
 use quoral::proto::batch_status::Outcome;
 use quoral::proto::precondition::Kind;
 use quoral::proto::{self, kv_client::KvClient};
 use quoral::types::error::Applied;
+use quoral_cli::cli::output::{CliError, Op as CallKind};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use quoral::cli::output::{CliError, Op as CallKind};
 use quoral::proto::{self, cluster_client::ClusterClient};
 use quoral::types::error::Applied;
+use quoral_cli::cli::output::{CliError, Op as CallKind};
 use tonic::Status;
 
 use super::Client;

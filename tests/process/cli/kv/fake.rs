@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
-use quoral::proto::cluster_server::{Cluster, ClusterServer};
-use quoral::proto::kv_server::{Kv, KvServer};
-use quoral::proto::*;
-use quoral::types::key::Position;
+use quoral_core::types::key::Position;
+use quoral_proto::cluster_server::{Cluster, ClusterServer};
+use quoral_proto::kv_server::{Kv, KvServer};
+use quoral_proto::*;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
@@ -258,34 +258,34 @@ impl Kv for Fake {
 
     async fn put_if(
         &self,
-        _: Request<quoral::proto::PutIfRequest>,
-    ) -> Result<Response<quoral::proto::ConditionalResponse>, Status> {
+        _: Request<quoral_proto::PutIfRequest>,
+    ) -> Result<Response<quoral_proto::ConditionalResponse>, Status> {
         Err(Status::unimplemented(""))
     }
 
     async fn delete_if(
         &self,
-        _: Request<quoral::proto::DeleteIfRequest>,
-    ) -> Result<Response<quoral::proto::ConditionalResponse>, Status> {
+        _: Request<quoral_proto::DeleteIfRequest>,
+    ) -> Result<Response<quoral_proto::ConditionalResponse>, Status> {
         Err(Status::unimplemented(""))
     }
 
     /// A first attempt is out of bounds, and says so when its hedge has come. The hedge is applied, but only later repeats hear that.
     async fn add(
         &self,
-        request: Request<quoral::proto::AddRequest>,
-    ) -> Result<Response<quoral::proto::ConditionalResponse>, Status> {
+        request: Request<quoral_proto::AddRequest>,
+    ) -> Result<Response<quoral_proto::ConditionalResponse>, Status> {
         let repeats = lock(&self.0).repeated_adds.clone();
         let applied = !request.get_ref().first_attempt;
         repeats.send_modify(|count| *count += u32::from(applied));
         repeats.subscribe().wait_for(|count| *count > u32::from(applied)).await.expect("the sender lives");
-        Ok(Response::new(quoral::proto::ConditionalResponse { applied, ..Default::default() }))
+        Ok(Response::new(quoral_proto::ConditionalResponse { applied, ..Default::default() }))
     }
 
     async fn touch(
         &self,
-        _: Request<quoral::proto::TouchRequest>,
-    ) -> Result<Response<quoral::proto::ConditionalResponse>, Status> {
+        _: Request<quoral_proto::TouchRequest>,
+    ) -> Result<Response<quoral_proto::ConditionalResponse>, Status> {
         Err(Status::unimplemented(""))
     }
 

@@ -11,6 +11,8 @@ use std::path::Path;
 use prost::Message as _;
 use prost_types::FileDescriptorSet;
 
+const PROTO: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
 /// Generates code with the settings of `builder`.
 fn generate(builder: tonic_prost_build::Builder, files: FileDescriptorSet) -> Vec<u8> {
     let out = tempfile::tempdir().expect("a folder");
@@ -22,7 +24,7 @@ fn generate(builder: tonic_prost_build::Builder, files: FileDescriptorSet) -> Ve
 fn generated() -> [(&'static str, Vec<u8>); 3] {
     let compile = |names: &[&str]| {
         let paths = names.iter().map(|name| format!("quoral/v1/{name}.proto"));
-        protox::compile(paths, [env!("CARGO_MANIFEST_DIR")]).expect("the files are valid")
+        protox::compile(paths, [PROTO]).expect("the files are valid")
     };
     let clients = compile(&["failure", "kv", "cluster", "users", "feed"]);
     let all = compile(&["failure", "kv", "cluster", "users", "feed", "peer"]);
@@ -57,7 +59,7 @@ fn generated() -> [(&'static str, Vec<u8>); 3] {
 
 #[test]
 fn the_generated_files_are_what_the_protobuf_files_give() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/generated");
+    let folder = Path::new(PROTO).join("src/generated");
     let renew = std::env::var_os("QUORAL_WRITE_PROTOS").is_some();
     for (name, content) in generated() {
         let path = folder.join(name);
@@ -65,6 +67,9 @@ fn the_generated_files_are_what_the_protobuf_files_give() {
             fs::write(&path, &content).expect("the file can be written");
         }
         let is_current = fs::read(&path).is_ok_and(|found| found == content);
-        assert!(is_current, "{name} is out of date: run QUORAL_WRITE_PROTOS=1 cargo test --test generated");
+        assert!(
+            is_current,
+            "{name} is out of date: run QUORAL_WRITE_PROTOS=1 cargo test -p quoral-generator"
+        );
     }
 }
