@@ -146,6 +146,7 @@ async fn of_two_damaged_nodes_neither_gives_up_its_storage() {
 
 /// The configuration of the founder names no other node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: ./check full runs it"]
 async fn a_grown_cluster_heals_its_founder_and_its_newcomer_but_keeps_an_only_copy() {
     let mut cluster = filled(1).await;
     let at = cluster.all_clients();

@@ -7,6 +7,7 @@ use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quoral::effort::effort;
 use quoral::proto::{self, cluster_client::ClusterClient};
 use quoral::types::limits;
 use tonic::codegen::http;
@@ -268,7 +269,7 @@ async fn broken_grpc_messages_are_refused() {
         ("the greatest length".into(), frame(0, u32::MAX, &good)),
         ("two messages".into(), [frame(0, size(&good), &good), frame(0, size(&good), &good)].concat()),
     ];
-    for round in 0..60 {
+    for round in 0..effort(10, 60) {
         let junk = {
             let length = 1 + noise.below(300);
             noise.bytes(length)

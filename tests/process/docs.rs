@@ -23,6 +23,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use quoral::effort::effort;
+
 use self::examples::{Example, Language, comparable, examples};
 use crate::cluster::{BINARY, free_ports, run, said, wait_for_end};
 use crate::dev::Dev;
@@ -193,6 +195,8 @@ fn pages() -> Vec<Vec<String>> {
     let mut names: Vec<String> = names.map(|name| format!("docs/{}", name.to_string_lossy())).collect();
     names.retain(|name| name.ends_with(".md") && name != "docs/tour.md");
     names.sort();
+    // `cargo test` types only what a newcomer types.
+    names.retain(|_| effort(std::env::var_os("QUORAL_DOCS_PAGE").is_some(), true));
     let mut groups = vec![vec!["README.md".to_owned(), "docs/tour.md".to_owned()]];
     groups.extend(names.into_iter().map(|name| vec![name]));
     groups
@@ -231,7 +235,7 @@ fn the_examples_of_the_documentation_work() {
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    assert!(count > if only.is_some() { 0 } else { 20 }, "only {count} examples were found");
+    assert!(count > if only.is_some() { 0 } else { effort(10, 20) }, "only {count} examples were found");
 }
 
 #[test]

@@ -19,6 +19,7 @@ mod users;
 use std::process::Command;
 use std::time::Duration;
 
+use quoral::effort::effort;
 use quoral::ring::release::ReleaseLevel;
 use serde::Deserialize;
 use serde_json::Value;
@@ -51,6 +52,8 @@ fn fixtures(kind: &str) -> impl Iterator<Item = Fixture> {
     let names = files.filter_map(|file| Some(file.to_str()?.strip_suffix(".tar.gz")?.to_owned()));
     let mut names: Vec<String> = names.filter(|name| name.ends_with(kind)).collect();
     names.sort();
+    // `cargo test` opens one fixture of each level.
+    names.dedup_by(|a, b| effort(a.split('-').nth(1) == b.split('-').nth(1), false));
     let newest = format!("level-{}-", ReleaseLevel::NEWEST);
     assert!(names.iter().any(|name| name.starts_with(&newest)), "no {newest}*{kind}: run {FOLDER}/make");
     let nodes = if matches!(kind, "lsm" | "sled") { 3 } else { 1 };
@@ -170,7 +173,7 @@ fn hints_are_delivered(engine: &str) {
 
 /// The context of an answer has the stamp and the dot of the write. A write that is applied again gets other ones.
 fn repeated_writes_get_their_first_answer(engine: &str) {
-    for mut fixture in fixtures(engine) {
+    for mut fixture in fixtures(engine).take(effort(1, usize::MAX)) {
         fixture.cluster.start_all();
         let node = &fixture.cluster.nodes[0];
         eventually(WITHIN, || ask(node, &["hints", "wait"]));

@@ -74,6 +74,7 @@ async fn hints_bring_a_dead_node_what_it_missed() {
 /// When a hint log is full, hints are refused but writes succeed. `status`, the metrics and the log show it,
 /// and also the progress of the other hints.
 #[tokio::test]
+#[ignore = "long: ./check full runs it"]
 async fn f26_a_full_hint_log_refuses_politely() {
     let mut cluster = Cluster::made(3);
     let bootstrap = cluster.bootstrap();

@@ -80,6 +80,7 @@ async fn the_client_finds_every_node_and_asks_home_replicas() {
 /// A node that is not the first home replica of a key forwards its puts. That would be two puts in three if `bench` chose the
 /// nodes without regard to the keys.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: ./check full runs it"]
 async fn bench_sends_its_puts_to_the_first_home_replica_also_on_streams() {
     let (mut cluster, clients) = three().await;
     // `bench` asks the first node for the addresses of all nodes. So the test waits until that node has learned them by gossip.

@@ -156,6 +156,7 @@ async fn a_range_without_another_replica_is_an_error_until_it_is_given_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: ./check full runs it"]
 async fn a_range_that_both_replicas_have_lost_is_given_up_on_one_of_them() {
     let mut cluster = written_twice(2).await;
     stop(&mut cluster.nodes[1]);

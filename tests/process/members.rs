@@ -284,6 +284,7 @@ fn a_node_with_data_of_its_own_does_not_join() {
 
 /// A keyspace should get more replicas, but one of the nodes that should have them is gone for good.
 #[test]
+#[ignore = "long: ./check full runs it"]
 fn a_keyspace_gets_its_old_number_of_replicas_back() {
     let mut cluster = Cluster::start(5);
     let rest = cluster.clients(&[0, 1, 2, 3]);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quoral::effort::effort;
 use quoral::proto;
 use rustix::process::Signal;
 use tonic::Code;
@@ -152,7 +153,7 @@ async fn a_retry_after_its_coordinator_died_is_applied_once() {
     let mut cluster = Cluster::start(3);
     client::wait_for_all(&cluster.all_clients(), 3).await;
     let carts = siblings_keyspace(&cluster).await;
-    for round in 0..6u128 {
+    for round in 0..effort(2, 6u128) {
         let away = usize::try_from(round % 3).expect("small");
         let clients = cluster.all_clients();
         let writes: Vec<u128> = (0..30).map(|write| 1_000 * round + write).collect();

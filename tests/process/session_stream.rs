@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use quoral::effort::effort;
 use quoral::proto::kv_client::KvClient;
 use quoral::proto::{self, SessionRequest, SessionResponse, session_request, session_response::Outcome};
 use quoral::types::limits;
@@ -259,7 +260,7 @@ async fn all_streams_of_a_slow_reader_share_one_limit() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_vanishes_leaves_nothing_behind() {
     let mut cluster = Cluster::start(3);
-    for round in 0..10 {
+    for round in 0..effort(4, 10) {
         let session = Session::open(&cluster.nodes[round % 3]).await;
         for n in 0..1_000 {
             session.send(n, a_put(format!("round {round} key {n}"), "v")).await;
@@ -281,17 +282,18 @@ async fn a_client_that_vanishes_leaves_nothing_behind() {
 async fn a_stopping_node_answers_all_requests_that_it_has_read() {
     let mut cluster = Cluster::start(3);
     let mut session = Session::open(&cluster.nodes[0]).await;
-    for n in 0..2_000 {
+    let before = effort(500, 2_000);
+    for n in 0..before {
         session.send(n, a_put(format!("key {n}"), "v")).await;
     }
     // One answer has arrived. The other requests are in progress.
     let mut outcomes = BTreeMap::from([session.next().await]);
     cluster.nodes[0].signal(Signal::TERM);
     // The client sends a few more requests while the node stops, until the stream breaks.
-    let mut sent = 2_000;
+    let mut sent = before;
     loop {
         let request = Some(a_put(format!("key {sent}"), "v"));
-        if sent < 2_020 && session.send.try_send(SessionRequest { id: sent, request }).is_ok() {
+        if sent < before + 20 && session.send.try_send(SessionRequest { id: sent, request }).is_ok() {
             sent += 1;
         }
         match tokio::time::timeout(Duration::from_secs(30), session.answers.message()).await {

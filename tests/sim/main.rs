@@ -155,9 +155,10 @@ fn a_seed_decides_everything() {
     let play = |seed| play(seed).unwrap_or_else(|wrong| panic!("{wrong}"));
     let one = play(1_000);
     let again = play(1_000);
-    let other = play(1_001);
     let differs = one.trace.iter().zip(&again.trace).find(|(a, b)| a != b);
     assert_eq!(differs, None, "both traces are equal");
     assert_eq!(one.trace.len(), again.trace.len());
-    assert_ne!(one.trace, other.trace);
+    if effort(false, true) {
+        assert_ne!(one.trace, play(1_001).trace);
+    }
 }

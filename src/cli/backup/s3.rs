@@ -160,11 +160,11 @@ impl Bucket {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+    use std::io::{BufRead as _, BufReader, Write as _};
 
     #[tokio::test]
     async fn the_answers_of_a_server_are_told_apart() {
-        let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let server = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let url = format!("http://{}", server.local_addr().expect("bound"));
         let variables =
             [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "x"), ("AWS_ENDPOINT_URL", &url)];
@@ -180,14 +180,13 @@ mod tests {
             (400, "InvalidRequest", ErrorKind::Other, "InvalidRequest"),
             (503, "SlowDown", ErrorKind::ResourceBusy, "503"),
         ] {
-            let serve = async {
-                let mut lines = BufReader::new(server.accept().await.expect("a client").0).lines();
-                while lines.next_line().await.expect("a request").is_some_and(|line| !line.is_empty()) {}
-                let answer = format!("HTTP/1.1 {status} No\r\nconnection: close\r\n\r\n<Code>{code}</Code>");
-                lines.get_mut().write_all(answer.as_bytes()).await.expect("sent");
-                Ok(())
-            };
-            let error = tokio::try_join!(bucket.list("a"), serve).map(drop).expect_err("refused");
+            let server = server.try_clone().expect("a second handle");
+            std::thread::spawn(move || {
+                let mut client = server.accept()?.0;
+                BufReader::new(&client).lines().map_while(Result::ok).find(String::is_empty);
+                write!(client, "HTTP/1.1 {status} No\r\nconnection: close\r\n\r\n<Code>{code}</Code>")
+            });
+            let error = bucket.list("a").await.map(drop).expect_err("refused");
             assert!(error.kind() == kind && error.to_string().contains(words), "{error:?}");
         }
     }

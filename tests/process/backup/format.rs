@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use quoral::effort::effort;
 use serde_json::json;
 
 use super::place::Place;
@@ -17,7 +18,7 @@ fn fixture(name: &str) -> Place {
 
 #[test]
 fn format_1_is_restored_with_its_settings_and_users() {
-    for name in ["format-1", "format-1-27f012a5"] {
+    for name in ["format-1-27f012a5", "format-1"].into_iter().take(effort(1, 2)) {
         println!("{name}");
         assert_restored(fixture(name));
     }

@@ -5,6 +5,7 @@ use std::mem::discriminant;
 use std::ops::Range;
 
 use quoral::canary::Canary;
+use quoral::effort::effort;
 use quoral::ring::transition::quorum::Quorum;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -135,7 +136,7 @@ fn assert_runs_sound(seeds: Range<u64>) {
 
 #[test]
 fn random_runs_with_all_faults_keep_the_promises() {
-    assert_runs_sound(0..1_500);
+    assert_runs_sound(0..effort(600, 1_500));
 }
 
 #[test]
