@@ -158,6 +158,7 @@ impl CliError {
         let mut error = quoral_client::Error::of_call(status, op);
         let has_source = std::error::Error::source(status).is_some();
         if status.message().is_empty() && !has_source {
+            // The client writes the code as `NotFound`, and the command line as `NOT_FOUND`.
             error.message = error.message.replace(&format!("{:?}", error.code), code_name(error.code));
         }
         // The transport in this process says Cancelled when the time is over, and Unknown or Internal when a connection breaks.

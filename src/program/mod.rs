@@ -37,7 +37,8 @@ When it prints `ready`, put and get a value in a second terminal:
 
 /// A leaderless quorum key-value database.
 #[derive(Debug, Parser)]
-#[command(name = "quoral", version, about, max_term_width = 100)]
+#[command(name = "quoral", version, max_term_width = 100)]
+#[command(about = "A Dynamo-style leaderless quorum key-value database")]
 #[command(after_help = "Start with `quoral dev`. Then try `quoral put greeting hello` and\n\
     `quoral get greeting`. `quoral help VERB` shows examples.")]
 struct Cli {

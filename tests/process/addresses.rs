@@ -46,7 +46,6 @@ fn a_node_with_a_new_address_gets_writes_again() {
 
 /// All nodes have new addresses, and each one knows the new address of only one other node.
 #[test]
-#[ignore = "long: ./check full runs it"]
 fn nodes_find_each_other_when_all_addresses_are_new() {
     let mut cluster = Cluster::start(3);
     write_to_all(&cluster, "before");

@@ -1,4 +1,5 @@
-//! Runs the examples of README.md and of the pages in `docs` as a reader would type them, on a real cluster.
+//! Runs the examples of README.md and of the pages in `docs` as a reader would type them, on a real cluster. Without
+//! `QUORAL_TEST_FULL`, only the README and the tour run.
 //!
 //! Each page begins in an empty folder with three new nodes, and its examples are run in their order. The tour follows the
 //! README, so these two share their nodes. `docs/examples.rs` says which blocks are run, and how their output is compared.
@@ -196,7 +197,9 @@ fn pages() -> Vec<Vec<String>> {
     names.retain(|name| name.ends_with(".md") && name != "docs/tour.md");
     names.sort();
     // `cargo test` types only what a newcomer types.
-    names.retain(|_| effort(std::env::var_os("QUORAL_DOCS_PAGE").is_some(), true));
+    if effort(std::env::var_os("QUORAL_DOCS_PAGE").is_none(), false) {
+        names.clear();
+    }
     let mut groups = vec![vec!["README.md".to_owned(), "docs/tour.md".to_owned()]];
     groups.extend(names.into_iter().map(|name| vec![name]));
     groups

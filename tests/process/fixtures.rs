@@ -45,7 +45,7 @@ struct Fixture {
     cluster: Cluster,
 }
 
-/// All fixtures of a kind. A release that brings a new level must add its own, or this panics.
+/// The fixtures of a kind, the newest first. A release that brings a new level must add its own, or this panics.
 fn fixtures(kind: &str) -> impl Iterator<Item = Fixture> {
     let files =
         std::fs::read_dir(FOLDER).expect("a folder").map(|entry| entry.expect("an entry").file_name());
@@ -54,10 +54,19 @@ fn fixtures(kind: &str) -> impl Iterator<Item = Fixture> {
     names.sort();
     // `cargo test` opens one fixture of each level.
     names.dedup_by(|a, b| effort(a.split('-').nth(1) == b.split('-').nth(1), false));
-    let newest = format!("level-{}-", ReleaseLevel::NEWEST);
-    assert!(names.iter().any(|name| name.starts_with(&newest)), "no {newest}*{kind}: run {FOLDER}/make");
+    // Levels 4 to 6 change no bytes of the engines.
+    let older: &[_] = match kind {
+        "users" => &[4, 5, 6],
+        "cas" => &[5, 6],
+        "feed" => &[6],
+        _ => &[3],
+    };
+    for level in older.iter().copied().chain(7..=ReleaseLevel::NEWEST.0) {
+        let start = format!("level-{level}-");
+        assert!(names.iter().any(|name| name.starts_with(&start)), "no {start}*{kind}: run {FOLDER}/make");
+    }
     let nodes = if matches!(kind, "lsm" | "sled") { 3 } else { 1 };
-    names.into_iter().map(move |name| Fixture::unpack(name, nodes))
+    names.into_iter().rev().map(move |name| Fixture::unpack(name, nodes))
 }
 
 impl Fixture {

@@ -59,7 +59,6 @@ fn the_only_founder_gets_its_cluster_back() {
 }
 
 #[test]
-#[ignore = "long: ./check full runs it"]
 fn a_second_founding_stops_and_keeps_its_records_to_itself() {
     let mut cluster = grown();
     let [founder, joiner] = &mut cluster.nodes[..] else { panic!("two nodes") };

@@ -1,5 +1,5 @@
-//! Promises to clients, tested through each of three real nodes: siblings across crashes, scans, and the limit of bytes.
-//! `python_client.py` tests plain puts, gets, deletes, contexts and expiry.
+//! The promises to clients, tested through each of three real nodes: both conflict policies, expiry and
+//! scans.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -10,15 +10,15 @@ use rustix::process::Signal;
 use tonic::Code;
 use tonic_types::StatusExt as _;
 
-use crate::client::{self, Kv, bytes, get, kv, put};
+use crate::client::{self, Kv, bytes, get, get_r, kv, put};
 use crate::cluster::Cluster;
 
 fn kvs(cluster: &Cluster) -> Vec<Kv> {
     cluster.all_clients().into_iter().map(kv).collect()
 }
 
-fn delete(key: impl Into<Vec<u8>>) -> proto::DeleteRequest {
-    proto::DeleteRequest { key: bytes(key), timeout_ms: 2_000, ..Default::default() }
+fn delete(key: impl Into<Vec<u8>>, context: Bytes) -> proto::DeleteRequest {
+    proto::DeleteRequest { key: bytes(key), context, timeout_ms: 2_000, ..Default::default() }
 }
 
 /// Creates a keyspace with siblings, and waits until each node knows it.
@@ -55,6 +55,164 @@ pub async fn siblings_keyspace(cluster: &Cluster) -> String {
         }
     }
     name
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: ./check full runs it"]
+async fn lww_reads_its_writes_through_any_node() {
+    let mut cluster = Cluster::start(3);
+    let mut kvs = kvs(&cluster);
+    // G2: every node returns a write at once, whichever node took it.
+    for round in 0..300 {
+        let key = format!("key {}", round % 7);
+        let value = format!("value {round}");
+        kvs[round % 3].put(put(key.clone(), value.clone())).await.expect("put");
+        for at in [1, 2] {
+            let answer = kvs[(round + at) % 3].get(get(key.clone())).await.expect("get").into_inner();
+            assert_eq!(client::values(&answer), [value.as_str()], "round {round}");
+        }
+    }
+    // A put without a context replaces an earlier one. So does a delete, and a put after the delete.
+    let told = kvs[0].delete(delete("key 1", Bytes::new())).await.expect("deleted").into_inner();
+    assert!(told.acks >= 2 && !told.context.is_empty(), "{told:?}");
+    for kv in &mut kvs {
+        let answer = kv.get(get("key 1")).await.expect("get").into_inner();
+        assert!(!answer.found && answer.siblings.is_empty(), "{answer:?}");
+    }
+    kvs[1].put(put("key 1", "again")).await.expect("put");
+    for kv in &mut kvs {
+        assert_eq!(client::values(kv.get(get("key 1")).await.expect("get").get_ref()), ["again"]);
+    }
+    // It is no error to delete a key that does not exist.
+    kvs[2].delete(delete("never was", Bytes::new())).await.expect("deleted");
+    assert!(!kvs[0].get(get("never was")).await.expect("get").get_ref().found);
+    cluster.check();
+}
+
+/// Many clients write one key through all nodes. In the end all nodes have the same value, and it is one that
+/// was written.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: ./check full runs it"]
+async fn lww_writers_of_one_key_agree() {
+    let mut cluster = Cluster::start(3);
+    let kvs = kvs(&cluster);
+    let writes: Vec<usize> = (0..300).collect();
+    let results = client::for_each(writes, 24, |number| {
+        let mut kv = kvs[number % 3].clone();
+        async move { kv.put(put("contended", format!("value {number}"))).await.map(|_| number) }
+    });
+    let results = results.await;
+    let written: BTreeSet<String> =
+        results.iter().filter_map(|result| result.as_ref().ok()).map(|n| format!("value {n}")).collect();
+    assert_eq!(written.len(), 300, "{:?}", results.iter().find(|result| result.is_err()));
+    let mut seen = BTreeSet::new();
+    for kv in &kvs {
+        let answer = kv.clone().get(get_r("contended", 3)).await.expect("get").into_inner();
+        assert_eq!(answer.siblings.len(), 1, "{answer:?}");
+        seen.insert(answer.siblings[0].value.clone());
+    }
+    assert_eq!(seen.len(), 1, "{seen:?}");
+    let value = String::from_utf8_lossy(seen.first().expect("one")).into_owned();
+    assert!(written.contains(&value), "{value:?} was not written");
+    cluster.check();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn values_expire() {
+    let mut cluster = Cluster::start(3);
+    let mut kvs = kvs(&cluster);
+    let written = Instant::now();
+    let request = proto::PutRequest { ttl_ms: 1_500, ..put("brief", "v") };
+    kvs[0].put(request).await.expect("put");
+    kvs[0].put(put("lasting", "v")).await.expect("put");
+    let answer = kvs[1].get(get("brief")).await.expect("get").into_inner();
+    if written.elapsed() < Duration::from_millis(1_400) {
+        assert_eq!(client::values(&answer), ["v"]);
+        assert!(answer.siblings[0].expires_at_ms > 0, "{answer:?}");
+    }
+    let left = Duration::from_millis(1_700).saturating_sub(written.elapsed());
+    tokio::time::sleep(left).await;
+    for kv in &mut kvs {
+        let answer = kv.get(get("brief")).await.expect("get").into_inner();
+        assert!(!answer.found && answer.siblings.is_empty(), "{answer:?}");
+        let answer = kv.get(get("lasting")).await.expect("get").into_inner();
+        assert!(answer.found && answer.siblings[0].expires_at_ms == 0, "{answer:?}");
+        let rows = scan(kv, proto::ScanRequest { key: bytes("brief"), ..Default::default() }).await;
+        assert_eq!(rows.len(), 0, "an expired value is in a scan");
+    }
+    // The key can be written again.
+    kvs[2].put(put("brief", "anew")).await.expect("put");
+    assert_eq!(client::values(kvs[0].get(get("brief")).await.expect("get").get_ref()), ["anew"]);
+    cluster.check();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn siblings_are_all_kept_until_replaced() {
+    let mut cluster = Cluster::start(3);
+    let keyspace = siblings_keyspace(&cluster).await;
+    let kvs = kvs(&cluster);
+    let of = |request: proto::PutRequest| proto::PutRequest { keyspace: keyspace.clone(), ..request };
+    let get = |at: usize, key: &str| {
+        let mut kv = kvs[at].clone();
+        let request = proto::GetRequest { keyspace: keyspace.clone(), ..get(key.to_owned()) };
+        async move { kv.get(request).await.expect("get").into_inner() }
+    };
+
+    // Writes without a context, sent at once through all nodes. All values are kept.
+    let blind: Vec<usize> = (0..24).collect();
+    let acknowledged = client::for_each(blind, 24, |number| {
+        let mut kv = kvs[number % 3].clone();
+        let request = of(put("cart", format!("item {number:02}")));
+        async move { kv.put(request).await.map(|_| number) }
+    });
+    let acknowledged = acknowledged.await;
+    assert!(acknowledged.iter().all(Result::is_ok), "{acknowledged:?}");
+    let wanted: Vec<Bytes> = (0..24).map(|number| Bytes::from(format!("item {number:02}"))).collect();
+    let mut context = Bytes::new();
+    for at in 0..3 {
+        let answer = get(at, "cart").await;
+        assert_eq!(client::values(&answer), wanted, "through node {at}");
+        context = answer.context;
+    }
+
+    // One write has no context, the other one has seen the 24 values. Only these two writes remain.
+    kvs[0].clone().put(of(put("cart", "late"))).await.expect("put");
+    let resolve = proto::PutRequest { context: context.clone(), ..of(put("cart", "resolved")) };
+    let resolved = kvs[1].clone().put(resolve).await.expect("put").into_inner();
+    for at in 0..3 {
+        assert_eq!(client::values(&get(at, "cart").await), ["late", "resolved"], "through node {at}");
+    }
+    // A write with the context from a put replaces only that put.
+    let next = proto::PutRequest { context: resolved.context, ..of(put("cart", "next")) };
+    kvs[2].clone().put(next).await.expect("put");
+    for at in 0..3 {
+        assert_eq!(client::values(&get(at, "cart").await), ["late", "next"], "through node {at}");
+    }
+    // An old context replaces only what it has seen.
+    let old = proto::PutRequest { context, ..of(put("cart", "old")) };
+    kvs[0].clone().put(old).await.expect("put");
+    let answer = get(1, "cart").await;
+    assert_eq!(client::values(&answer), ["late", "next", "old"]);
+
+    // A delete without a context removes nothing. A delete with the context removes everything that it has
+    // seen. A put after the delete stays.
+    let of_delete =
+        |context: Bytes| proto::DeleteRequest { keyspace: keyspace.clone(), ..delete("cart", context) };
+    kvs[1].clone().delete(of_delete(Bytes::new())).await.expect("deleted");
+    assert_eq!(client::values(&get(2, "cart").await), ["late", "next", "old"]);
+    let context = get(2, "cart").await.context;
+    kvs[2].clone().delete(of_delete(context)).await.expect("deleted");
+    for at in 0..3 {
+        let answer = get(at, "cart").await;
+        assert!(!answer.found && !answer.context.is_empty(), "{answer:?}");
+    }
+    kvs[0].clone().put(of(put("cart", "new"))).await.expect("put");
+    for at in 0..3 {
+        assert_eq!(client::values(&get(at, "cart").await), ["new"], "through node {at}");
+    }
+    // A key in another keyspace is another key.
+    assert!(!kvs[0].clone().get(client::get("cart")).await.expect("get").get_ref().found);
+    cluster.check();
 }
 
 /// F10: a coordinator that is killed just after it acknowledged a write must not issue the same dot again.
@@ -184,7 +342,7 @@ async fn a_scan_gives_the_sort_keys_in_order() {
         fill(&kvs, vec![(near.to_vec(), b"row 00001".to_vec(), "a neighbour's".into())]).await;
     }
     fill(&kvs, vec![(key.to_vec(), b"row 01000 and more".to_vec(), "to be deleted".into())]).await;
-    let gone = proto::DeleteRequest { sort: bytes(&b"row 01000 and more"[..]), ..delete(key) };
+    let gone = proto::DeleteRequest { sort: bytes(&b"row 01000 and more"[..]), ..delete(key, Bytes::new()) };
     kvs[0].clone().delete(gone).await.expect("deleted");
 
     let all = || proto::ScanRequest { key: bytes(key), ..Default::default() };
@@ -286,7 +444,7 @@ async fn a_scan_of_the_keyspace_gives_every_key_once() {
     fill(&kvs, rows.iter().map(|((key, sort), value)| (key.clone(), sort.clone(), value.clone())).collect())
         .await;
     kvs[0].clone().put(put("gone", "v")).await.expect("put");
-    kvs[1].clone().delete(delete("gone")).await.expect("deleted");
+    kvs[1].clone().delete(delete("gone", Bytes::new())).await.expect("deleted");
 
     let check = |what: &str, found: Vec<Row>| {
         let mut seen = BTreeMap::new();

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use quoral::proto;
+use quoral::proto::{self, cluster_client::ClusterClient};
 use serde_json::Value;
 use tonic::Code;
 
@@ -94,6 +94,58 @@ async fn without_home_replicas_a_sloppy_write_is_accepted_and_delivered_later() 
     }
     let found = kv(left[1]).get(get_r("cart", 3)).await.expect("get").into_inner();
     assert_eq!(values(&found), ["butter"]);
+    cluster.check();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sloppy_keyspace_accepts_writes_on_both_sides() {
+    let mut cluster = Cluster::start(4);
+    let clients = cluster.all_clients();
+    client::wait_for_all(&clients, 3).await;
+    let (output, _) = cli(&clients, &["keyspace", "create", "carts", "--conflicts", "siblings", "--sloppy"]);
+    assert_eq!(output.status.code(), Some(0), "{}", said(&output));
+    for at in &clients {
+        let list = ClusterClient::new(client::channel(*at));
+        let heard = async || {
+            let list = list.clone().list_keyspaces(proto::ListKeyspacesRequest {}).await;
+            list.is_ok_and(|list| list.into_inner().keyspaces.iter().any(|k| k.name == "carts" && k.sloppy))
+        };
+        while !heard().await {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+    let of = |value: &str| proto::PutRequest { keyspace: "carts".into(), ..put("cart", value) };
+    let of_get = || proto::GetRequest { keyspace: "carts".into(), ..get("cart") };
+    // The nodes of one side are killed, then those of the other. Each side accepts an item.
+    for (side, item) in [([0, 1], "milk"), ([2, 3], "eggs")] {
+        for at in side {
+            cluster.nodes[at].kill();
+        }
+        let there: Vec<usize> = (0..4).filter(|at| !side.contains(at)).collect();
+        for at in &there {
+            // Until the node notices that the others are silent, a write may have an unknown outcome and
+            // still be applied.
+            let end = std::time::Instant::now() + Duration::from_secs(10);
+            loop {
+                let named = proto::PutRequest { request_id: bytes([there[0] as u8; 16]), ..of(item) };
+                match kv(clients[*at]).put(named).await {
+                    Ok(done) => break assert!(done.into_inner().acks >= 2),
+                    Err(status) => assert!(std::time::Instant::now() < end, "{status:?}"),
+                }
+            }
+        }
+        for at in side {
+            cluster.nodes[at].start();
+        }
+        cluster.wait_ready();
+        client::wait_for_all(&clients, 3).await;
+    }
+    let (waited, _) = cli(&clients[..1], &["hints", "wait", "--timeout", "20s"]);
+    assert_eq!(waited.status.code(), Some(0), "{}", said(&waited));
+    for at in &clients {
+        let found = kv(*at).get(of_get()).await.expect("get").into_inner();
+        assert_eq!((values(&found), found.sloppy), (vec![bytes("eggs"), bytes("milk")], false));
+    }
     cluster.check();
 }
 

@@ -318,7 +318,6 @@ fn open_again(engine: EngineKind) {
 /// The longest keys, 256 in one inner page, and the longest values that stay in pages. Even then no page may
 /// get so large that `sled` puts it into a separate file, which it never syncs.
 #[test]
-#[ignore = "long: ./check full runs it"]
 fn no_page_outgrows_the_log() {
     let dir = tempfile::tempdir().expect("a directory");
     let storage = open(dir.path(), EngineKind::Sled);

@@ -321,7 +321,6 @@ pub fn run(seed: u64) -> Report {
 
 #[test]
 fn rounds_draw_each_change_with_each_mishap_that_loses_no_data() {
-    apart!();
     let rng = &mut StdRng::seed_from_u64(1);
     let rounds: std::collections::BTreeSet<Round> = (0..1_000).map(|_| Round::draw(rng)).collect();
     assert_eq!(rounds.len(), 2 * (1 + 2 + 3 * 3), "{rounds:?}");

@@ -89,7 +89,6 @@ impl Plan {
 
     /// The records that the measurement has inserted.
     pub fn inserts(&self) -> MutexGuard<'_, Records> {
-        // No code panics while it holds the lock.
         self.inserts.lock()
     }
 

@@ -116,7 +116,7 @@ impl Tasks {
 }
 
 /// Starts a task that ends by itself. `tokio::spawn` saves an allocation, but compiles the runtime's code for a task again at
-/// each call. So only the path of puts and gets uses that.
+/// each call. So only the tasks that most requests need use that.
 pub fn spawn_boxed(task: impl Future<Output = ()> + Send + 'static) {
     let task: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(task);
     tokio::spawn(task);

@@ -150,6 +150,7 @@ fn help_and_version_exit_0() {
     assert_eq!(code(&help), 0);
     assert!(stdout(&help).contains("Examples:\n  quoral explain"), "{}", stdout(&help));
     assert_eq!(stdout(&run(&["help", "explain", "--help"])), stdout(&help));
+    assert!(stdout(&run(&["--help"])).starts_with(env!("CARGO_PKG_DESCRIPTION")));
     assert_eq!(stdout(&run(&["--version"])), format!("quoral {}\n", env!("CARGO_PKG_VERSION")));
 }
 
