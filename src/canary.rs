@@ -104,6 +104,32 @@ pub enum Canary {
     MissedPageIgnored,
     /// Rule 9 of the feed: an unknown journal is read only from the reader's start on.
     LookBackOff,
+    /// Rule 1 of indexes: only the first version of a key gets entries.
+    UpdateUnindexed,
+    /// Rule 2 of indexes: only the first sibling gets entries.
+    SiblingUnindexed,
+    /// Rule 3 of indexes: a version beside a damage mark gets no entries.
+    MarkUnindexed,
+    /// Rule 4 of indexes: a node lists entries before its build has ended.
+    ListedUnbuilt,
+    /// Rule 5 of indexes: a node that has lost entries does not build again.
+    LossUnbuilt,
+    /// Rule 6 of indexes: a new index gets the id of a dropped one.
+    IndexIdReused,
+    /// Rule 7 of indexes: a query needs one listing less.
+    ListingsTooFew,
+    /// Rule 7 of indexes: the listing of an owner that lacks records counts.
+    ListingOfIncomplete,
+    /// Rule 7 of indexes: a listing counts whatever the map of its node is.
+    ListingOfOtherEpoch,
+    /// Rule 8 of indexes: listings are united beyond the end of one that has more.
+    ListingsUncut,
+    /// Rule 9 of indexes: any term within the bounds makes a candidate a row.
+    CandidateBelieved,
+    /// Rule 10 of indexes: a page without rows ends the query.
+    EmptyPageEnds,
+    /// Rule 11 of indexes: the entries of a cut end are not read.
+    CutEndExcluded,
 }
 
 impl Canary {
@@ -126,7 +152,7 @@ impl Canary {
         Canary::LookBackOff,
     ];
 
-    /// All canaries but those of [`Canary::FEED`].
+    /// All canaries but those of [`Canary::FEED`], and those of indexes, which `tests/rooms/index/rules.rs` plants.
     pub const ALL: [Canary; 26] = [
         Canary::AckBeforeSync,
         Canary::UnsyncedRead,

@@ -287,10 +287,18 @@ impl Error {
 
     /// Explains how an older node refuses a call of the service `Feed`: with a code, but without words.
     pub(crate) fn of_feed(self) -> Error {
+        self.if_unknown_call(Error::without_feeds().message)
+    }
+
+    pub(crate) fn of_indexes(self) -> Error {
+        self.if_unknown_call("the node runs a release without indexes, and must be upgraded".into())
+    }
+
+    fn if_unknown_call(self, message: String) -> Error {
         if self.code != Code::Unimplemented || self.message != format!("{:?}", self.code) {
             return self;
         }
-        Error { message: Error::without_feeds().message, cause: Some(Cause::OlderNode), ..self }
+        Error { message, cause: Some(Cause::OlderNode), ..self }
     }
 
     /// Whether a watch can't go on, because the changes after its cursor are no longer known. Deletes may be among them. So forget

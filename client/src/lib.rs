@@ -78,6 +78,10 @@
 //! [`Keyspace::touch`], [`Keyspace::modify`] and [`Keyspace::lock`]. There "applied once" has no exception. A batch with such a
 //! write is sent again after an error, but not because a node is silent.
 //!
+//! # Indexes
+//!
+//! [`Keyspace::query`] finds keys by a field of their JSON values, after [`Keyspace::create_index`].
+//!
 //! # Changes
 //!
 //! [`Keyspace::watch`] follows the changes of a keyspace with a feed, for example to fill a cache or a search index.
@@ -118,6 +122,7 @@ mod endpoint;
 mod error;
 mod hedge;
 mod identity;
+mod index;
 mod item;
 mod keyspace;
 mod lock;
@@ -125,6 +130,7 @@ mod modify;
 mod op;
 mod pipeline;
 pub mod proto;
+mod query;
 mod raw_watch;
 mod request;
 pub mod retry;
@@ -153,13 +159,15 @@ pub use conditional::{Add, Conditional, Touch};
 pub use credentials::Credentials;
 pub use error::{Applied, Code, Conflict, Error, Reached};
 pub use identity::KnownCluster;
+pub use index::NewIndex;
 pub use item::{Item, MixedOutcome, Outcome};
 pub use keyspace::Keyspace;
 pub use lock::{HeldLock, Lock};
 pub use modify::Modify;
 pub use op::Op;
 pub use pipeline::Pipeline;
-pub use proto::{KeyspaceInfo, NodeStatus, StatusResponse};
+pub use proto::{IndexInfo, KeyspaceInfo, NodeStatus, StatusResponse};
+pub use query::{Query, QueryPage, Row};
 pub use raw_watch::RawWatch;
 pub use request::{Answer, Delete, Get, Put, RequestId};
 pub use retry::RetryPolicy;

@@ -63,6 +63,16 @@ pub struct Entry {
     pub context: Context,
 }
 
+impl Entry {
+    pub(crate) fn of(entry: proto::ScanEntry) -> Entry {
+        Entry {
+            key: Key { partition: entry.key, sort: entry.sort },
+            siblings: entry.siblings.into_iter().map(Sibling::from).collect(),
+            context: entry.context.into(),
+        }
+    }
+}
+
 /// Some entries of a scan, as a node sent them in one message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
@@ -234,11 +244,6 @@ impl Pages {
             }
         }
         remaining.cursor = message.cursor.clone();
-        let entry = |entry: proto::ScanEntry| Entry {
-            key: Key { partition: entry.key, sort: entry.sort },
-            siblings: entry.siblings.into_iter().map(Sibling::from).collect(),
-            context: entry.context.into(),
-        };
-        Page { entries: message.entries.into_iter().map(entry).collect(), cursor: message.cursor }
+        Page { entries: message.entries.into_iter().map(Entry::of).collect(), cursor: message.cursor }
     }
 }

@@ -94,6 +94,10 @@ impl Level {
     pub(crate) fn for_scan(self) -> proto::scan_request::Answers {
         self.message(proto::scan_request::Answers::R, proto::scan_request::Answers::RLevel)
     }
+
+    pub(crate) fn for_query(self) -> proto::query_request::Answers {
+        self.message(proto::query_request::Answers::R, proto::query_request::Answers::RLevel)
+    }
 }
 
 /// Opaque bytes that say which versions of one key a client has seen.

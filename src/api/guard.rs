@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use super::batch::{BatchRequest, Item};
 use super::conditional::Conditional;
 use super::feed::WatchRequest;
+use super::index::QueryRequest;
 use super::requests::{ExplainRequest, GetRequest, ScanRequest, WriteRequest};
 use super::top::{ClusterTop, TopView};
 use super::valid::Valid;
@@ -251,6 +252,20 @@ impl KeyRequest for ScanRequest {
     }
 }
 
+impl KeyRequest for QueryRequest {
+    fn touch(&self) -> Touch<'_> {
+        let partition_key = self.partition_key.as_deref().unwrap_or_default();
+        Touch {
+            verb: "query",
+            is_write: false,
+            is_read: true,
+            keyspace: &self.keyspace,
+            partition_key,
+            sort_key: &[],
+        }
+    }
+}
+
 impl KeyRequest for WatchRequest {
     fn touch(&self) -> Touch<'_> {
         let partition_key = self.partition_key.as_deref().unwrap_or_default();
@@ -409,6 +424,24 @@ impl Guard {
             .filter(|known| *known == id)
             .map(AsBackup)
             .ok_or_else(|| Failure::early(Cause::UnknownKeyspace(keyspace.into())))
+    }
+
+    /// Checks a call that shows the settings of a keyspace in `map`, and returns its id.
+    pub fn know(
+        &self,
+        map: &ClusterMap,
+        caller: &Caller,
+        what: &'static str,
+        keyspace: &str,
+    ) -> Result<KeyspaceId, Failure> {
+        let known = map.keyspace(keyspace).map(|known| known.id);
+        self.require(
+            caller,
+            what,
+            known.map_or(Need::Monitor, Need::Know),
+            &format!("`read` or `write` for keyspace {keyspace:?}"),
+        )?;
+        known.ok_or_else(|| Failure::early(Cause::UnknownKeyspace(keyspace.into())))
     }
 
     /// Checks each item of a batch, and replaces those that are not allowed by their refusal. There is an entry for each item.

@@ -8,6 +8,7 @@ pub mod batch;
 pub mod conditional;
 pub mod feed;
 pub mod guard;
+pub mod index;
 pub mod page;
 pub mod requests;
 pub mod top;
@@ -22,6 +23,7 @@ use tokio::sync::mpsc;
 use self::batch::{BatchRequest, ItemOutcome};
 use self::feed::{ImportRequest, WatchPage, WatchRequest};
 use self::guard::{AsAdmin, AsBackup, AsMonitor, AsUserAdmin, Guard};
+use self::index::{IndexView, QueryPage, QueryRequest, unknown_index};
 pub use self::requests::{
     ExplainRequest, GetDone, GetRequest, LeftOut, ScanEntry, ScanPage, ScanRequest, WriteDone, WriteRequest,
 };
@@ -34,7 +36,7 @@ use crate::replica::quarantine::DamageReport;
 use crate::replica::refill::RefillView;
 use crate::ring::keyspaces::KeyspaceChange;
 use crate::ring::layout::ClusterMap;
-use crate::ring::modes::ModesUpdate;
+use crate::ring::modes::{IndexError, ModesUpdate};
 use crate::ring::served::{Served, Working};
 use crate::ring::transition::room::KnownDisks;
 use crate::ring::transition::wishes::{ClusterEdit, EditError};
@@ -121,6 +123,23 @@ pub trait FeedHandler: KvHandler {
 
     /// Tells all nodes that answer the mark of a complete backup.
     fn confirm_backup(&self, by: AsBackup, mark: WallMs) -> BoxFuture<'_, Result<(), Failure>>;
+}
+
+/// Serves queries. [`ClusterHandler::change_keyspace`] creates and drops their indexes.
+pub trait IndexHandler: KvHandler {
+    /// Reads the next page of a query.
+    fn query_page<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<QueryRequest>,
+    ) -> BoxFuture<'a, Result<QueryPage, Failure>>;
+
+    /// Asks all members how far they have built the indexes of a keyspace. Those with an older map fetch the one here.
+    fn indexes<'a>(
+        &'a self,
+        by: AsMonitor,
+        keyspace: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<IndexView>, Failure>>;
 }
 
 /// What the command `status` shows about one node.
@@ -328,6 +347,15 @@ pub enum ChangeKeyspaceError {
     /// The nodes could not decide on the new cluster map.
     #[error("{0}")]
     Failed(Failure),
+}
+
+impl From<IndexError> for ChangeKeyspaceError {
+    fn from(error: IndexError) -> ChangeKeyspaceError {
+        match &error {
+            IndexError::Exists(_) => ChangeKeyspaceError::Conflict(error.to_string()),
+            IndexError::Unknown(name) => ChangeKeyspaceError::Failed(unknown_index(name)),
+        }
+    }
 }
 
 /// Why a change of the cluster's nodes was not made.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::batch::{BatchRequest, Item};
 use super::feed::{ImportRequest, WatchRequest};
+use super::index::QueryRequest;
 use super::requests::{ExplainRequest, GetRequest, ScanRequest, WriteRequest};
 use crate::ring::layout::DEFAULT_KEYSPACE;
 use crate::types::error::{Failure, Invalid};
@@ -122,6 +123,27 @@ impl Valid<ScanRequest> {
     pub fn next_page(self, entries: usize, cursor: bytes::Bytes) -> Option<Self> {
         let limit = self.limit.map(|limit| limit.saturating_sub(entries as u64));
         (limit != Some(0)).then_some(Valid(ScanRequest { limit, cursor, ..self.0 }))
+    }
+}
+
+impl QueryRequest {
+    /// What depends on the index, and the cursor, are checked by the coordinator.
+    pub fn validate(self) -> Result<Valid<QueryRequest>, Invalid> {
+        check_name("index", &self.index)?;
+        self.partition_key.iter().try_for_each(|key| check_partition_key(key))?;
+        let filter = &self.filter;
+        for (field, term) in
+            [("eq", &filter.eq), ("prefix", &filter.prefix), ("start", &filter.start), ("end", &filter.end)]
+        {
+            Invalid::check_max(
+                field,
+                term.as_ref().map_or(0, String::len),
+                limits::QUERY_TERM_BYTES,
+                "bytes",
+            )?;
+        }
+        let timeout = self.timeout.min(limits::TIMEOUT_MAX);
+        Ok(Valid(QueryRequest { keyspace: keyspace(self.keyspace)?, timeout, ..self }))
     }
 }
 

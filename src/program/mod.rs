@@ -16,8 +16,8 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use crate::cli::global::{Caller, Global, block_on};
 use crate::cli::output::{CliError, CliResult, Exit, Output};
 use crate::cli::{
-    add, backup, bench, cluster, completion, dump, explain, health, hints, key, keyspace, kv, load, lock,
-    manual, output, repair, scan, shell, status, top, touch, user, watch, workers,
+    add, backup, bench, cluster, completion, dump, explain, health, hints, index, key, keyspace, kv, load,
+    lock, manual, output, query, repair, scan, shell, status, top, touch, user, watch, workers,
 };
 
 /// What `quoral` prints when it is called without arguments.
@@ -65,6 +65,7 @@ enum Verb {
     #[command(hide = true)]
     LockChild(lock::LockChildArgs),
     Scan(scan::ScanArgs),
+    Query(query::QueryArgs),
     Watch(watch::WatchArgs),
     Load(load::LoadArgs),
     Dump(dump::DumpArgs),
@@ -74,6 +75,8 @@ enum Verb {
     // These verbs show the state of a cluster, or change it.
     #[command(subcommand)]
     Keyspace(keyspace::KeyspaceVerb),
+    #[command(subcommand)]
+    Index(index::IndexVerb),
     Explain(explain::ExplainArgs),
     Status(status::StatusArgs),
     Health(health::HealthArgs),
@@ -193,12 +196,14 @@ impl Verb {
             Verb::Lock(args) => block_on(args.run(global)),
             Verb::LockChild(args) => args.run(),
             Verb::Scan(args) => global.run(args.run(global)),
+            Verb::Query(args) => global.run(args.run(global)),
             Verb::Watch(args) => block_on(args.run(global)),
             Verb::Load(args) => global.run(args.run(global)),
             Verb::Dump(args) => global.run(args.run(global)),
             Verb::Backup(verb) => block_on(verb.run(global)),
             Verb::Bench(args) => block_on(args.run(global)),
             Verb::Keyspace(verb) => global.run(verb.run(global)),
+            Verb::Index(verb) => global.run(verb.run(global)),
             Verb::Explain(args) => global.run(args.run(global)),
             Verb::Status(args) => global.run(args.run(global)),
             Verb::Health(args) => global.run(args.run(global)),

@@ -13,7 +13,7 @@
 //! [`choice`] decides which replicas a read asks first, and when it asks one more. [`limiter`] limits how
 //! many requests a node accepts at a time. [`silence`] notices a node that stands still, so that writes go to another
 //! one. [`recall`] and [`inquiry`] find out what became of the earlier attempts of a repeated write. [`lease`] says how long
-//! their answers hold.
+//! their answers hold. A [`query`] finds keys through an index.
 //!
 //! The machines are pure. The drivers in `node/requests` pass events to them and carry out their effects in
 //! order. Each rule of a machine has a golden script in `scripts`, whose first line states the rule.
@@ -32,6 +32,7 @@ pub mod lease;
 pub mod limiter;
 pub mod page;
 pub mod put;
+pub mod query;
 pub mod read;
 pub mod recall;
 pub mod silence;

@@ -21,6 +21,7 @@
 //!   [`request_index`] says in which one.
 //! - [`places`] knows of which partitions this node may use its copy.
 //! - [`transfer`] reads a page of a tree for a node that copies all of it.
+//! - [`index`] keeps the entries of indexes in step with the records.
 //! - [`sweep`] finds the records of dropped keyspaces.
 //! - [`refill`] says what a node that lost its disk must not do until it has its records back.
 //!
@@ -42,6 +43,7 @@ pub mod copied;
 pub mod duplicates;
 pub mod fetch;
 pub mod heal;
+pub mod index;
 pub mod journal;
 pub mod last_purge;
 pub mod lease;

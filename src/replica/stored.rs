@@ -122,13 +122,17 @@ pub fn encode_set_aside(key: &[u8], since: Option<&Record>) -> Vec<u8> {
 /// Reads what is stored under `key`. If the checksum is right and the bytes still can't be decoded, a newer
 /// release has written them: that is an error, not damage.
 pub fn place(storage: &dyn Storage, key: &[u8]) -> Result<Slot, LoadError> {
-    let Some(value) = storage.get(key)? else { return Ok(Slot::Nothing) };
-    let body = match schema::open(key, &value) {
+    storage.get(key)?.map_or(Ok(Slot::Nothing), |value| slot(key, &value))
+}
+
+/// Does the same as [`place`] for a value that is at hand.
+pub fn slot(key: &[u8], value: &[u8]) -> Result<Slot, LoadError> {
+    let body = match schema::open(key, value) {
         Ok(body) => body,
         Err(newer @ schema::Damaged::Version(_)) => return Err(LoadError::Damaged(newer.to_string())),
         Err(damaged) => {
             let why = damaged.to_string();
-            return Ok(Slot::Damaged(Damage { why, found: Some(value), since: None }));
+            return Ok(Slot::Damaged(Damage { why, found: Some(value.to_vec()), since: None }));
         }
     };
     match body {

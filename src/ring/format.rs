@@ -4,7 +4,7 @@
 //! Format 1 is that of the first releases. It has no plans, and one list of owners for each partition. Format 2 has
 //! everything but the level of the cluster (`src/ring/release.rs`). Format 3 has that too, and at its end the weights and
 //! zones that an abort restores, if there are any. Format 4 always has these, and then users and rights (`src/ring/access.rs`).
-//! Format 5 adds the modes of keyspaces (`src/ring/modes.rs`), and is used only while one has a mode.
+//! Format 5 adds the modes of keyspaces (`src/ring/modes.rs`), and is used only while one has a mode. Format 6 adds indexes in the same way.
 //!
 //! A map is written in the oldest format that has room for it. So format 2 begins when an operator first wants to
 //! change the nodes of the cluster, and format 3 when the cluster reaches level 2, which means that all members can
@@ -35,6 +35,8 @@ const SECOND_FORMAT: u8 = ReleaseLevel::FIRST.brings().map_format;
 const THIRD_FORMAT: u8 = 3;
 /// The newest format of a map without modes.
 const FOURTH_FORMAT: u8 = 4;
+/// The newest format of a map without indexes.
+const FIFTH_FORMAT: u8 = 5;
 
 /// A layout in format 1.
 #[derive(Serialize, Deserialize)]
@@ -110,7 +112,13 @@ impl ClusterMap {
                 let fourth = (self.level, self, former, &self.access);
                 match *self.modes == Modes::default() {
                     true => postcard::to_extend(&fourth, vec![MAP_MARKER, FOURTH_FORMAT]),
-                    false => postcard::to_extend(&(fourth, &self.modes), vec![MAP_MARKER, MAP_FORMAT]),
+                    false if self.modes.indexes.is_empty() => {
+                        postcard::to_extend(&(fourth, &self.modes), vec![MAP_MARKER, FIFTH_FORMAT])
+                    }
+                    false => postcard::to_extend(
+                        &(fourth, &self.modes, &self.modes.indexes),
+                        vec![MAP_MARKER, MAP_FORMAT],
+                    ),
                 }
             }
             None => {
@@ -154,8 +162,11 @@ impl ClusterMap {
                     if *format >= FOURTH_FORMAT {
                         (map.access, rest) = postcard::take_from_bytes(rest)?;
                     }
-                    if *format == MAP_FORMAT {
+                    if *format >= FIFTH_FORMAT {
                         (map.modes, rest) = postcard::take_from_bytes(rest)?;
+                    }
+                    if *format == MAP_FORMAT {
+                        (Arc::make_mut(&mut map.modes).indexes, rest) = postcard::take_from_bytes(rest)?;
                     }
                     Ok((map, rest))
                 })

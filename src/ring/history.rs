@@ -169,7 +169,11 @@ pub fn staged(map: &ClusterMap, wish: &Wish) -> String {
 fn keyspaces(before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
     let one = |keyspace: &Keyspace, what: &str| format!("keyspace {:?} was {what}", keyspace.name);
     let modes = |map: &ClusterMap, of: &Keyspace| {
-        (map.modes.feeds.get(&of.id).copied(), map.modes.restoring.get(&of.id).cloned())
+        (
+            map.modes.feeds.get(&of.id).copied(),
+            map.modes.restoring.get(&of.id).cloned(),
+            map.modes.indexes.get(&of.id).cloned(),
+        )
     };
     let dropped = before.keyspaces.iter().filter(|known| after.keyspace_by_id(known.id).is_none());
     let dropped = dropped.map(|keyspace| one(keyspace, "dropped"));

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use super::access::Audited;
 use super::layout::{ClusterMap, DEFAULT_KEYSPACE, KeyspaceError, NewKeyspace};
-use super::modes::ModesUpdate;
+use super::modes::{IndexChange, ModesUpdate};
 use super::transition::plans::Wish;
 use crate::types::error::Invalid;
 use crate::types::ids::{KeyspaceId, MapVersion};
@@ -43,6 +43,8 @@ pub struct KeyspaceUpdate {
     pub audit: Option<Audited>,
     /// Whether it has a feed, and whether it is closed.
     pub modes: ModesUpdate,
+    /// An index to create or to drop.
+    pub index: Option<IndexChange>,
 }
 
 /// A change that a user wants.
@@ -165,7 +167,13 @@ impl Edit {
         };
         new.validate(map.layout.members.len())?;
         let audit = update.audit.filter(|audit| *audit != map.access.audited(old.id));
-        let modes = map.modes.updated(old.id, &update.modes, MapVersion(map.version.0.saturating_add(1)));
+        let version = MapVersion(map.version.0.saturating_add(1));
+        let mut modes = map.modes.updated(old.id, &update.modes, version);
+        if let Some(change) = &update.index {
+            let changed = Arc::make_mut(&mut modes).change_index(old.id, change, version);
+            changed
+                .map_err(|error| if self.may_be_made() { KeyspaceError::InDoubt } else { error.into() })?;
+        }
         if new == old && audit.is_none() && modes == map.modes {
             return Ok(Next::Done(old, map.version));
         }
@@ -201,6 +209,7 @@ impl Edit {
             &ModesUpdate { feed: Some(false), restoring: Some(String::new()) },
             next.version,
         );
+        Arc::make_mut(&mut next.modes).indexes.remove(&old.id);
         Arc::make_mut(&mut next.access).forget(old.id);
         if let Some(change) = &mut next.plans.change {
             change.quorums.remove(&old.id);

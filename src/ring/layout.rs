@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use super::access::Access;
 pub use super::member::Member;
 use super::member::{check_addresses, check_members};
-use super::modes::{Modes, ModesUpdate};
+use super::modes::{IndexError, Modes, ModesUpdate};
 use super::partition::Partitions;
 use super::placement::{self, Wanted};
 use super::release::ReleaseLevel;
@@ -110,7 +110,7 @@ pub struct ClusterMap {
     /// Users and their rights. The encoded form has them behind all other fields.
     #[serde(skip)]
     pub access: Arc<Access>,
-    /// Feeds and restores. The encoded form has them behind the users.
+    /// Feeds, restores and indexes. The encoded form has them behind the users.
     #[serde(skip)]
     pub modes: Arc<Modes>,
 }
@@ -159,6 +159,9 @@ pub enum KeyspaceError {
     /// The change may have been decided in a version that this node has not seen.
     #[error("the change may have been made")]
     InDoubt,
+    /// The name of an index is taken, or unknown.
+    #[error(transparent)]
+    Index(#[from] IndexError),
     /// The settings break a rule.
     #[error(transparent)]
     Invalid(#[from] Invalid),

@@ -1,4 +1,5 @@
-//! Which keyspaces have a feed, and which are closed for a restore. The cluster map has this from level 6 on.
+//! Which keyspaces have a feed, and which are closed for a restore. The cluster map has this from level 6 on, and their
+//! indexes from level 8 on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,8 +7,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::release::ReleaseLevel;
+use crate::canary::{self, Canary};
 use crate::types::error::Invalid;
 use crate::types::ids::{KeyspaceId, MapVersion};
+use crate::types::index::Index;
+use crate::types::limits::{INDEXES_MAX, INDEXES_OF_KEYSPACE};
 use crate::types::policy::{Keyspace, check_name};
 
 /// Keyspaces without a mode are left out.
@@ -17,6 +21,28 @@ pub struct Modes {
     pub feeds: BTreeMap<KeyspaceId, MapVersion>,
     /// The name of the restore that may fill each closed keyspace.
     pub restoring: BTreeMap<KeyspaceId, String>,
+    /// The indexes by the versions that created them. The encoded map has them behind the other modes.
+    #[serde(skip)]
+    pub indexes: BTreeMap<KeyspaceId, BTreeMap<MapVersion, Index>>,
+}
+
+/// A change of one keyspace's indexes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum IndexChange {
+    /// Changes nothing if the keyspace has this very index.
+    Create(Index),
+    /// By its name.
+    Drop(String),
+}
+
+/// Why the indexes of a keyspace were not changed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs)]
+pub enum IndexError {
+    #[error("name: the keyspace has another index of this name: {0}")]
+    Exists(Index),
+    #[error("name: the keyspace has no index {0:?}")]
+    Unknown(String),
 }
 
 /// What is `None` stays as it is.
@@ -42,6 +68,52 @@ impl Modes {
         Arc::new(next)
     }
 
+    /// Makes a change for the map with this `version`.
+    pub fn change_index(
+        &mut self,
+        keyspace: KeyspaceId,
+        change: &IndexChange,
+        version: MapVersion,
+    ) -> Result<(), IndexError> {
+        match change {
+            IndexChange::Create(new) => match self.index(keyspace, &new.name) {
+                Some((_, known)) if known == new => {}
+                Some((_, known)) => return Err(IndexError::Exists(known.clone())),
+                None => {
+                    let id = if canary::is_on(Canary::IndexIdReused) { MapVersion(1) } else { version };
+                    self.indexes.entry(keyspace).or_default().insert(id, new.clone());
+                }
+            },
+            IndexChange::Drop(name) => {
+                let (id, _) = self.index(keyspace, name).ok_or_else(|| IndexError::Unknown(name.clone()))?;
+                self.indexes.entry(keyspace).or_default().remove(&id);
+                self.indexes.retain(|_, indexes| !indexes.is_empty());
+            }
+        }
+        Ok(())
+    }
+
+    /// The indexes of a keyspace with their ids, the oldest first.
+    pub fn indexes_of(&self, keyspace: KeyspaceId) -> impl Iterator<Item = (MapVersion, &Index)> {
+        self.indexes.get(&keyspace).into_iter().flatten().map(|(id, index)| (*id, index))
+    }
+
+    /// The same for all keyspaces.
+    pub fn all_indexes(&self) -> impl Iterator<Item = (KeyspaceId, MapVersion, &Index)> + Send {
+        let of = |keyspace| self.indexes_of(keyspace).map(move |(id, index)| (keyspace, id, index));
+        self.indexes.keys().copied().flat_map(of)
+    }
+
+    /// The index with this name, and its id.
+    pub fn index(&self, keyspace: KeyspaceId, name: &str) -> Option<(MapVersion, &Index)> {
+        self.indexes_of(keyspace).find(|(_, index)| index.name == name)
+    }
+
+    /// `None` if it was dropped, or is newer than this map.
+    pub fn index_by_id(&self, keyspace: KeyspaceId, id: MapVersion) -> Option<&Index> {
+        self.indexes.get(&keyspace)?.get(&id)
+    }
+
     /// Refuses the request of a client while a restore fills the keyspace.
     pub fn check_open(&self, keyspace: &Keyspace) -> Result<(), Invalid> {
         if !self.restoring.contains_key(&keyspace.id) {
@@ -58,23 +130,48 @@ impl Modes {
         version: MapVersion,
         keyspaces: &[Keyspace],
     ) -> Result<(), Invalid> {
+        self.check_indexes(level, version)?;
         if *self != Modes::default() {
             check_level(level)?;
         }
         let is_known = |id: &KeyspaceId| keyspaces.binary_search_by_key(id, |keyspace| keyspace.id).is_ok();
         let names: BTreeSet<&MapVersion> = self.feeds.values().filter(|since| **since <= version).collect();
-        if names.len() < self.feeds.len() || !self.feeds.keys().chain(self.restoring.keys()).all(is_known) {
+        if names.len() < self.feeds.len()
+            || !self.feeds.keys().chain(self.restoring.keys()).chain(self.indexes.keys()).all(is_known)
+        {
             return Err(Invalid::new("modes", "name an unknown keyspace, or an impossible version"));
         }
         self.restoring.values().try_for_each(|name| check_name("restoring", name))
+    }
+
+    fn check_indexes(&self, level: ReleaseLevel, version: MapVersion) -> Result<(), Invalid> {
+        if !self.indexes.is_empty() && !level.brings().indexes {
+            return Err(too_low(level, "indexes need level 8"));
+        }
+        let mut ids = BTreeSet::new();
+        for indexes in self.indexes.values() {
+            Invalid::check_max("keyspace", indexes.len(), INDEXES_OF_KEYSPACE, "indexes")?;
+            indexes.values().try_for_each(Index::validate)?;
+            let names: BTreeSet<&String> = indexes.values().map(|index| &index.name).collect();
+            if names.len() != indexes.len().max(1)
+                || !indexes.keys().all(|id| *id <= version && ids.insert(*id))
+            {
+                return Err(Invalid::new("indexes", "have a name twice, or an impossible id"));
+            }
+        }
+        Invalid::check_max("cluster", ids.len(), INDEXES_MAX, "indexes")
     }
 }
 
 /// Nodes of an older release could read neither the modes nor the questions of a feed.
 pub fn check_level(level: ReleaseLevel) -> Result<(), Invalid> {
+    if level.brings().feed { Ok(()) } else { Err(too_low(level, "feeds and backups need level 6")) }
+}
+
+fn too_low(level: ReleaseLevel, need: &str) -> Invalid {
     let problem = format!(
-        "is {level}, but feeds and backups need level 6: it rises when all nodes have run this release for upgrade.settle_ms \
+        "is {level}, but {need}: it rises when all nodes have run this release for upgrade.settle_ms \
          (`quoral status --wide` says what it waits for)"
     );
-    if level.brings().feed { Ok(()) } else { Err(Invalid::new("the cluster's level", problem)) }
+    Invalid::new("the cluster's level", problem)
 }

@@ -48,13 +48,15 @@ pub struct Brings {
     /// Whether the engine `lsm` compresses its tables, keeps large values apart, and writes format 2 of its manifest. Like packs,
     /// these files never leave their node, so the level of the data directory decides.
     pub compressed_tables: bool,
+    /// Whether there can be indexes, with their entries and questions (`src/quorum/query.rs`).
+    pub indexes: bool,
 }
 
 impl ReleaseLevel {
     /// The level of the first releases, and of each first map. It is also the oldest that this release speaks.
     pub const FIRST: ReleaseLevel = ReleaseLevel(1);
     /// The level of this release.
-    pub const NEWEST: ReleaseLevel = ReleaseLevel(7);
+    pub const NEWEST: ReleaseLevel = ReleaseLevel(8);
 
     /// The level that a message names. Releases of the first level do not name it, which is read as 0.
     pub fn of_wire(level: u32) -> ReleaseLevel {
@@ -70,7 +72,8 @@ impl ReleaseLevel {
                 0 | 1 => 2,
                 2 | 3 => 3,
                 4 | 5 => 4,
-                _ => 5,
+                6 | 7 => 5,
+                _ => 6,
             },
             identity_format: if level >= 2 { 3 } else { 2 },
             request_packs: level >= 3,
@@ -79,6 +82,7 @@ impl ReleaseLevel {
             cas: level >= 5,
             feed: level >= 6,
             compressed_tables: level >= 7,
+            indexes: level >= 8,
         }
     }
 }

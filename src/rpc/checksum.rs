@@ -52,7 +52,9 @@ pub fn of_questions(questions: &[proto::Operation]) -> u32 {
                 | operation::Kind::Propose(body)
                 | operation::Kind::ListJournal(body)
                 | operation::Kind::FetchListed(body)
-                | operation::Kind::BackupMarks(body),
+                | operation::Kind::BackupMarks(body)
+                | operation::Kind::ListEntries(body)
+                | operation::Kind::ListBuilds(body),
             ) => add(&mut sum, body),
             Some(operation::Kind::Fence(number)) => sum.update(&number.to_be_bytes()),
             // These bring nothing that is stored. They are listed, so that a new kind can't be forgotten.

@@ -16,6 +16,8 @@
 //!   The value is empty.
 //! - `q`, the bytes of a damaged record (see `replica::quarantine`): the storage key of the record.
 //! - `j`, an entry of a journal (see `replica::journal`): the map version that switched the feed on (8), position (8).
+//! - `i`, an entry of an index (see `replica::index`): the map version that created the index (8), term and key. The value is
+//!   empty. Without term and key, the value says how far the index is built.
 //! - `m`, a piece of the node's own state: its name. The value is mostly encoded with `postcard`.
 //!
 //! All values that are not empty have a checksum.
@@ -67,6 +69,8 @@ pub const REGION_TAG: u8 = b't';
 pub const DEAD_TAG: u8 = b'g';
 /// First byte of the key under which the bytes of a damaged record are kept.
 pub const QUARANTINE_TAG: u8 = b'q';
+/// First byte of the key of an entry of an index.
+pub const INDEX_TAG: u8 = b'i';
 /// First byte of the key of an entry of a journal.
 pub const JOURNAL_TAG: u8 = b'j';
 /// First byte of the key of a piece of the node's own state.

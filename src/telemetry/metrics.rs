@@ -11,6 +11,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
 use super::finished::{Finished, RequestOutcome, Verb};
+use super::indexes::IndexMetrics;
 use super::keyspaces::KeyspaceMetrics;
 use super::process::ProcessMetrics;
 use super::process_usage::ProcessUsage;
@@ -173,6 +174,8 @@ pub struct Metrics {
     pub repair: RepairMetrics,
     /// The metrics of the scrub (the search for damaged data) and of damaged records.
     pub scrub: ScrubMetrics,
+    /// Queries are counted as scans too.
+    pub indexes: IndexMetrics,
     /// The metrics of connections, lost log lines and panics.
     pub process: ProcessMetrics,
     /// Other nodes to which there is a working connection.
@@ -441,6 +444,7 @@ impl Default for Metrics {
             ),
             repair: RepairMetrics::new(registry.sub_registry_with_prefix("repair")),
             scrub: ScrubMetrics::new(registry.sub_registry_with_prefix("scrub")),
+            indexes: IndexMetrics::new(registry.sub_registry_with_prefix("index")),
             process: ProcessMetrics::new(&mut registry),
             links: register!(
                 "peer_links",

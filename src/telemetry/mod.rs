@@ -17,6 +17,7 @@
 pub mod audit;
 pub mod finished;
 pub mod history;
+pub mod indexes;
 pub mod keyspaces;
 pub mod log;
 pub mod metrics;

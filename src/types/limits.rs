@@ -368,6 +368,27 @@ pub const SWEEP_REST: (u32, u32) = (1, 9);
 /// error of the storage.
 pub const SWEEP_REST_MAX: Duration = Duration::from_secs(1);
 
+/// The most indexes of a keyspace. Each one parses the old and the new value of a put.
+pub const INDEXES_OF_KEYSPACE: usize = 8;
+/// The most indexes in a cluster map, which is always sent as a whole.
+pub const INDEXES_MAX: usize = 1_000;
+/// Longest field of an index, in bytes.
+pub const INDEX_FIELD_BYTES: usize = 256;
+/// The most names in the field of an index. A part of the value is parsed once for each.
+pub const INDEX_FIELD_DEPTH: usize = 8;
+/// How many elements of an array are terms. This is part of a stored format.
+pub const INDEX_ELEMENTS: usize = 256;
+/// How many bytes of a term its entry has, so that the longest entry fits into `sled`. This is part of a stored format.
+pub const INDEX_TERM_BYTES: usize = 256;
+/// A step of a build ends with the record that brings it to this many entries, because the writes of clients wait for it.
+pub const INDEX_BUILD_ENTRIES: usize = 512;
+/// Longest term in a query, in bytes.
+pub const QUERY_TERM_BYTES: usize = 64 << 10;
+/// When a node has listed this many bytes of entries for a query, it adds no more.
+pub const QUERY_LISTED_BYTES: usize = 256 << 10;
+/// How many gets a query runs at a time. Each may find the largest value.
+pub const QUERY_GETS: usize = 16;
+
 /// The most entries in one page of a scan.
 pub const SCAN_PAGE_ITEMS: usize = 1_000;
 /// When a page of a scan has this many bytes of records, no more are added.

@@ -8,6 +8,7 @@
 pub mod disk;
 pub mod error;
 pub mod ids;
+pub mod index;
 pub mod key;
 pub mod limits;
 pub mod policy;

@@ -33,14 +33,16 @@
 //!
 //! The files: [`dvv`] has dots and contexts, [`hlc`] the clock for stamps, [`record`] the records and their
 //! merge, [`codec`] their encoded form, [`session`] the tokens with which a client reads its own writes, and
-//! [`median`] compares the wall clocks of the cluster.
+//! [`median`] compares the wall clocks of the cluster. [`terms`] and [`entries`] are what an index makes of a value.
 
 pub mod cas;
 pub mod codec;
 pub mod dvv;
+pub mod entries;
 pub mod hlc;
 pub mod median;
 pub mod payload;
 pub mod record;
 pub mod restored;
 pub mod session;
+pub mod terms;

@@ -17,7 +17,8 @@ use crate::types::time::{ClockReading, Mono};
 use crate::version::cas::receipts::time_of;
 use crate::version::record::{Live, Payload};
 
-fn level(field: &str, name: i32) -> Result<Level, Invalid> {
+/// Reads the name of a consistency level.
+pub fn level(field: &str, name: i32) -> Result<Level, Invalid> {
     match proto::Level::try_from(name) {
         Ok(proto::Level::One) => Ok(Level::One),
         Ok(proto::Level::Quorum) => Ok(Level::Quorum),
@@ -195,15 +196,19 @@ pub fn get_response(done: GetDone) -> proto::GetResponse {
     }
 }
 
-/// Encodes a page of a scan as a message.
-pub fn scan_response(page: ScanPage) -> proto::ScanResponse {
-    let entry = |entry: ScanEntry| proto::ScanEntry {
+/// One key of a scan or a query.
+pub fn scan_entry(entry: ScanEntry) -> proto::ScanEntry {
+    proto::ScanEntry {
         key: entry.key.partition_key().clone(),
         sort: entry.key.sort_key().clone(),
         siblings: entry.siblings.into_iter().map(sibling).collect(),
         context: entry.context,
-    };
-    let entries = page.entries.into_iter().map(entry).collect();
+    }
+}
+
+/// Encodes a page of a scan as a message.
+pub fn scan_response(page: ScanPage) -> proto::ScanResponse {
+    let entries = page.entries.into_iter().map(scan_entry).collect();
     let left_out = |LeftOut { partition, key }| proto::LeftOut {
         partition: partition.0.into(),
         key: key.as_ref().map(Key::partition_key).cloned().unwrap_or_default(),

@@ -20,7 +20,7 @@ const WITHIN: Duration = Duration::from_secs(90);
 type Changes = BTreeMap<Key, Change>;
 
 /// `more` is TOML for each node.
-async fn start(count: u16, more: &str) -> (Cluster, Client) {
+pub async fn start(count: u16, more: &str) -> (Cluster, Client) {
     let mut cluster = Cluster::made(count);
     cluster.nodes.iter().for_each(|node| node.configure(more, &cluster.bootstrap()));
     cluster.start_all();
@@ -30,7 +30,7 @@ async fn start(count: u16, more: &str) -> (Cluster, Client) {
 }
 
 /// The client is patient, because a busy machine can make a node seem down.
-fn builder(cluster: &Cluster) -> Builder {
+pub fn builder(cluster: &Cluster) -> Builder {
     let retries = quoral_client::RetryPolicy { attempts: 100, ..Default::default() };
     let endpoints = cluster.all_clients().into_iter().map(|at| at.to_string());
     Client::builder()
@@ -44,7 +44,7 @@ async fn with_feed(client: &Client, new: NewKeyspace) -> Keyspace {
     client.keyspace(client.create_keyspace(new.feed(true)).await.expect("a keyspace").name)
 }
 
-async fn in_time<T>(work: impl Future<Output = T>) -> T {
+pub async fn in_time<T>(work: impl Future<Output = T>) -> T {
     tokio::time::timeout(WITHIN, work).await.expect("in time")
 }
 
@@ -80,7 +80,7 @@ fn show(changes: &Changes) -> String {
 }
 
 #[track_caller]
-fn assert_fails<T: std::fmt::Debug>(result: Result<T, Error>, code: Code, part: &str) {
+pub fn assert_fails<T: std::fmt::Debug>(result: Result<T, Error>, code: Code, part: &str) {
     let error = result.expect_err(part);
     assert!(error.code == code && error.message.contains(part), "{error:?}");
     assert_eq!(error.is_gap(), code == Code::OutOfRange);
@@ -88,7 +88,7 @@ fn assert_fails<T: std::fmt::Debug>(result: Result<T, Error>, code: Code, part: 
 
 /// Runs a command that must end with this code, and returns all that it has printed. Spaces separate its words.
 #[track_caller]
-fn quoral(cluster: &Cluster, exit: i32, command: &str) -> String {
+pub fn quoral(cluster: &Cluster, exit: i32, command: &str) -> String {
     let words = Vec::from_iter(["--timeout", "15s"].into_iter().chain(command.split(' ')));
     let (output, _) = cli(&cluster.all_clients(), &words);
     assert_eq!(output.status.code(), Some(exit), "{command}: {}", said(&output));

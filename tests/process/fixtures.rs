@@ -2,7 +2,7 @@
 //!
 //! `tests/process/fixtures/make` makes them with the program of a release, and says what is in them. The tests expect the
 //! answers that this program gave. `upgrades.rs` has the fixture of level 1. Levels 4 to 6 have none for the engines,
-//! because they change none of these bytes. [`users`], [`cas`] and [`feed`] have what they add.
+//! because they change none of these bytes. [`users`], [`cas`], [`feed`] and [`index`] have what they add.
 //!
 //! Why the age of a fixture does not matter:
 //! 1. A node remembers request ids for ten minutes from its start, whenever they were stored.
@@ -13,6 +13,7 @@
 mod cas;
 mod feed;
 mod formats;
+mod index;
 mod tables;
 mod users;
 
@@ -59,9 +60,10 @@ fn fixtures(kind: &str) -> impl Iterator<Item = Fixture> {
         "users" => &[4, 5, 6],
         "cas" => &[5, 6],
         "feed" => &[6],
+        "index" => &[],
         _ => &[3],
     };
-    for level in older.iter().copied().chain(7..=ReleaseLevel::NEWEST.0) {
+    for level in older.iter().copied().chain(if kind == "index" { 8 } else { 7 }..=ReleaseLevel::NEWEST.0) {
         let start = format!("level-{level}-");
         assert!(names.iter().any(|name| name.starts_with(&start)), "no {start}*{kind}: run {FOLDER}/make");
     }

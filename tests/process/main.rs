@@ -39,6 +39,7 @@ mod health;
 mod hints;
 mod http;
 mod identity;
+mod indexes;
 mod keyspaces;
 mod late;
 mod library;

@@ -7,6 +7,7 @@
 //! - [`model`]: small models of records, searched completely.
 //! - [`cas`]: properties of the drafts, receipts and promises of `cas` keyspaces, with seeded random input.
 //! - [`feed`]: the same for journals, cursors, modes and restored records.
+//! - [`index`]: terms, entries and declarations of indexes, and a scene for each of their rules.
 //! - [`storage_conformance`], [`storage_model`], [`storage_disk`], [`storage_file_systems`]: the storage engines, also
 //!   after crashes.
 //! - [`storage_space`]: the space of deleted data comes back.
@@ -17,6 +18,7 @@ mod cas;
 mod feed;
 mod fuzz_corpora;
 mod golden;
+mod index;
 mod model;
 mod mounts;
 mod storage_conformance;

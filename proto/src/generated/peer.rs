@@ -163,7 +163,7 @@ pub struct Operation {
     pub until_us: u64,
     #[prost(
         oneof = "operation::Kind",
-        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 40, 41, 42, 43, 50, 51, 52, 60, 70"
+        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 40, 41, 42, 43, 50, 51, 52, 53, 54, 60, 70"
     )]
     pub kind: ::core::option::Option<operation::Kind>,
 }
@@ -231,6 +231,11 @@ pub mod operation {
         FetchListed(::prost::bytes::Bytes),
         #[prost(bytes, tag = "52")]
         BackupMarks(::prost::bytes::Bytes),
+        /// From level 8 on. src/rpc/messages/index.rs encodes the bodies.
+        #[prost(bytes, tag = "53")]
+        ListEntries(::prost::bytes::Bytes),
+        #[prost(bytes, tag = "54")]
+        ListBuilds(::prost::bytes::Bytes),
         /// Asks for the answering node's busiest keys and slowest requests.
         #[prost(bool, tag = "60")]
         Top(bool),
@@ -568,7 +573,7 @@ pub mod answer {
         /// To `prepare`, `accept`, `propose` and `fence`.
         #[prost(bytes, tag = "40")]
         Cas(::prost::bytes::Bytes),
-        /// The answer to `list_journal`, `fetch_listed` or `backup_marks`.
+        /// The answer to `list_journal`, `fetch_listed`, `backup_marks`, `list_entries` or `list_builds`.
         #[prost(bytes, tag = "50")]
         Feed(::prost::bytes::Bytes),
         /// src/rpc/messages/top.rs encodes it.

@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quoral_client::{Attempt, Code};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::manifest::Settings;
 use crate::cli::client::{self, Access, Client};
 use crate::cli::global::Global;
+use crate::cli::index::new_index;
 use crate::cli::output::{CliError, Exit, Op};
 use crate::cli::progress::Progress;
 use crate::cli::request::millis;
@@ -16,6 +18,7 @@ use crate::feed::topology::owners_for_mark;
 use crate::proto;
 use crate::report::status::verdict;
 use crate::ring::transition::quorum::Quorum;
+use crate::types::index::Index;
 use crate::types::time::WallMs;
 use crate::version::codec::decode_record;
 use crate::version::record::Live;
@@ -234,6 +237,34 @@ impl Cluster {
 
     pub async fn keyspaces(&self) -> Result<Vec<proto::KeyspaceInfo>, CliError> {
         Ok(list_keyspaces(&self.client).await?.keyspaces)
+    }
+
+    pub async fn indexes(&self, keyspace: &str) -> Result<Vec<Index>, CliError> {
+        let send = |attempt: Attempt| {
+            let request =
+                attempt.request(proto::ListIndexesRequest { keyspace: keyspace.into(), builds: false });
+            async move { attempt.indexes().list_indexes(request).await }
+        };
+        let listed = match self.routed.call(Op::Read, send).await {
+            // A cluster with a node of an older release has no indexes.
+            Err(error) if error.code == Code::Unimplemented => Vec::new(),
+            answer => answer?.indexes,
+        };
+        let index = |of: proto::IndexDefinition| Index {
+            name: of.name,
+            field: of.field,
+            is_number: of.number,
+            is_per_key: of.per_key,
+        };
+        Ok(listed.into_iter().filter_map(|info| info.index).map(index).collect())
+    }
+
+    /// It can be repeated.
+    pub async fn declare(&self, keyspace: &str, indexes: &[Index]) -> Result<(), CliError> {
+        for index in indexes {
+            self.routed.keyspace(keyspace).create_index(new_index(index)).await?;
+        }
+        Ok(())
     }
 
     pub async fn create(&self, request: &proto::CreateKeyspaceRequest) -> Result<(), CliError> {

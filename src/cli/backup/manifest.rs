@@ -6,6 +6,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::names::{ChainName, ManifestName, SegmentName, check_hash, hash};
+use crate::types::index::Index;
 use crate::types::limits::{ACCESS_BYTES, N_MAX};
 use crate::types::policy::{Conflicts, check_name};
 use crate::types::time::WallMs;
@@ -73,7 +74,7 @@ pub struct Saved {
     pub bytes: u64,
 }
 
-/// These fields of `KeyspaceInfo`.
+/// These fields of `KeyspaceInfo`, and the indexes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Settings {
     pub conflicts: Conflicts,
@@ -84,6 +85,9 @@ pub struct Settings {
     pub ttl_ms: u64,
     pub audit: String,
     pub feed: bool,
+    /// Releases below level 8 don't write these, and restore the keyspace without them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub indexes: Vec<Index>,
 }
 
 /// The end of a chain at some moment, with all that is needed to extend it.
@@ -189,7 +193,10 @@ impl Saved {
     fn is_valid(&self) -> bool {
         let Settings { n, r, w, ref audit, .. } = self.settings;
         let has_quorums = n <= N_MAX.into() && (1..=n).contains(&r) && (1..=n).contains(&w);
-        self.name == self.chain.keyspace && has_quorums && ["off", "writes", "all"].contains(&audit.as_str())
+        self.name == self.chain.keyspace
+            && has_quorums
+            && ["off", "writes", "all"].contains(&audit.as_str())
+            && self.settings.indexes.iter().all(|index| index.validate().is_ok())
     }
 }
 
@@ -218,6 +225,7 @@ impl Manifest {
                 ttl_ms: 0,
                 audit: "off".into(),
                 feed: true,
+                indexes: Vec::new(),
             },
             mark_ms: ended_ms,
             chain: ChainName { backup: number, began: ended_ms, nonce: 0, keyspace: name.to_string() },

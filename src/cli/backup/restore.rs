@@ -318,6 +318,8 @@ impl Restore<'_> {
             note(format!("restore: {name} is open already, and stays as it is. It {how}"));
             return Ok(sums);
         }
+        // The imports then write the entries, so that no build has to read the records again.
+        self.cluster.declare(name, &destination.settings.indexes).await?;
         let sums = source.fill(self.cluster, name, restoring, *state == State::Begun).await?;
         destination.open(self.cluster).await.map(|()| sums)
     }

@@ -63,6 +63,7 @@ impl Saver<'_> {
             ttl_ms,
             audit: info.audit.clone(),
             feed,
+            indexes: self.cluster.indexes(name).await?,
         };
         let new = |scan_only| {
             let chain = ChainName {

@@ -78,7 +78,7 @@ impl<H: ClusterHandler> ClusterService<H> {
 }
 
 /// Makes the gRPC status for a failed change of a keyspace.
-fn change_status(error: ChangeKeyspaceError) -> Status {
+pub(super) fn change_status(error: ChangeKeyspaceError) -> Status {
     match error {
         ChangeKeyspaceError::Invalid(invalid) => convert::status(&Failure::from(invalid)),
         ChangeKeyspaceError::Unknown(name) => convert::status(&Failure::early(Cause::UnknownKeyspace(name))),

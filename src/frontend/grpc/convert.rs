@@ -100,6 +100,7 @@ pub fn keyspace_update(message: proto::UpdateKeyspaceRequest) -> Result<Keyspace
         ttl_ms: message.ttl_ms.map(|ttl| (ttl > 0).then_some(ttl)),
         audit: message.audit.map(|text| text.parse()).transpose()?,
         modes: modes(message.feed, message.restoring)?,
+        index: None,
     };
     if update == KeyspaceUpdate::default() {
         return Err(Invalid::new(

@@ -16,6 +16,7 @@ pub mod goaway;
 pub mod http2;
 pub mod identity;
 pub mod incoming;
+pub mod index;
 pub mod kv;
 pub mod login;
 pub mod malformed;

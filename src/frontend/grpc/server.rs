@@ -14,12 +14,13 @@ use tower::{Service, ServiceExt as _};
 
 use super::cluster::ClusterService;
 use super::feed::FeedService;
+use super::index::IndexService;
 use super::kv::KvService;
 use super::users::UsersService;
-use crate::api::{ClusterHandler, FeedHandler, KvHandler};
+use crate::api::{ClusterHandler, FeedHandler, IndexHandler, KvHandler};
 use crate::proto::{
-    self, cluster_server::ClusterServer, feed_server::FeedServer, kv_server::KvServer,
-    users_server::UsersServer,
+    self, cluster_server::ClusterServer, feed_server::FeedServer, indexes_server::IndexesServer,
+    kv_server::KvServer, users_server::UsersServer,
 };
 use crate::types::limits::{IMPORT_BYTES, MESSAGE_BYTES_MAX, VALUE_BYTES_MAX};
 
@@ -38,7 +39,7 @@ pub fn health(reporter: &HealthReporter) -> HealthServer<HealthService> {
 }
 
 /// Makes all services of the client port, which pass requests to `node`.
-pub fn routes<H: FeedHandler + ClusterHandler>(
+pub fn routes<H: FeedHandler + IndexHandler + ClusterHandler>(
     node: &Arc<H>,
     reporter: &HealthReporter,
 ) -> Result<ClientRoutes<H>, tonic_reflection::server::Error> {
@@ -53,6 +54,7 @@ pub fn routes<H: FeedHandler + ClusterHandler>(
     let others = Routes::new(ClusterServer::new(ClusterService::new(node.clone())))
         .add_service(UsersServer::new(UsersService(node.clone())))
         .add_service(FeedServer::new(FeedService(node.clone())).max_decoding_message_size(IMPORT_BYTES))
+        .add_service(IndexesServer::new(IndexService(node.clone())))
         .add_service(health(reporter))
         .add_service(reflection().build_v1()?.max_decoding_message_size(NAMES_MESSAGE_MAX))
         .add_service(reflection().build_v1alpha()?.max_decoding_message_size(NAMES_MESSAGE_MAX))

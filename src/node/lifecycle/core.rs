@@ -18,6 +18,7 @@ use crate::node::config::Config;
 use crate::node::consensus::Consensus;
 use crate::node::hinted::Hints;
 use crate::node::host::env::{Clock, ClusterClock, Env};
+use crate::node::maintenance::indexes::Indexer;
 use crate::node::maintenance::keyspaces::Sweeper;
 use crate::node::maintenance::scrub::{self, Scrubber};
 use crate::node::maintenance::tombstones::{self, Reaper};
@@ -233,6 +234,16 @@ impl Core {
             admission: self.admission.clone(),
             clock: self.clock(),
             metrics: self.metrics.clone(),
+        }
+    }
+
+    /// The job that builds and deletes indexes.
+    pub fn indexer(&self) -> Indexer {
+        Indexer {
+            map: self.maps.watch(),
+            committer: self.committer.clone(),
+            admission: self.admission.clone(),
+            clock: self.clock(),
         }
     }
 

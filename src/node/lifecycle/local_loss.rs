@@ -9,6 +9,7 @@
 //! | outcomes of requests | the other replicas decide for ten minutes whether a request is new |
 //! | regions of Merkle trees | they are rebuilt |
 //! | entries of a journal | its readers get a gap |
+//! | entries of an index | it is built again |
 //! | entries of the quarantine | the scrub finds the damage marks again |
 //! | pointers to dead records | nothing: these records may never be purged |
 //! | the node's own state | nothing: the whole storage must be replaced, see [`own_state_damage`] |
@@ -18,7 +19,7 @@
 use crate::antientropy::forest::Forest;
 use crate::antientropy::tree::{REGION_BITS, Region};
 use crate::replica::mint::stored_number;
-use crate::replica::{journal, request_memory};
+use crate::replica::{index, journal, request_memory};
 use crate::ring::layout::ClusterMap;
 use crate::storage::schema::{self, Damaged};
 use crate::storage::span::{Span, successor};
@@ -136,6 +137,9 @@ impl Loss<'_> {
         }
         if touches(schema::REGION_TAG) {
             self.doubt_regions(map)?;
+        }
+        if touches(schema::INDEX_TAG) {
+            self.storage.write(&index::after_loss(&map.modes, self.span))?;
         }
         map.modes.feeds.values().try_for_each(|feed| self.end_journal(*feed, now))
     }

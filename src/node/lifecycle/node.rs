@@ -348,6 +348,7 @@ impl Node {
         node.tasks.spawn("receiver", receiver.run());
         node.tasks.spawn("cluster maps", core.maps.clone().follow(core.links.clone(), gossip));
         node.tasks.spawn("sweeper", core.sweeper().run());
+        node.tasks.spawn("indexes", core.indexer().run());
         node.tasks.spawn("request ids", forget_requests(core.committer.clone()));
         let trim = trim_journals(core.committer.clone(), config.storage.journal_bytes, core.metrics.clone());
         node.tasks.spawn("journals", trim);

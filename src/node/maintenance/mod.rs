@@ -6,6 +6,7 @@
 //! - [`scrub`] reads all records to find damaged ones, and heals them from the other replicas.
 //! - [`lost`] heals the ranges of records that were lost with a damaged file.
 //! - [`request_ids`] deletes the remembered outcomes of old requests.
+//! - [`indexes`] builds new indexes, and deletes the entries of dropped ones.
 //!
 //! The first three read through the whole storage or a large part of it. So they work in small steps with a
 //! pause after each, and the pauses are longer while clients are served. None of them uses
@@ -28,6 +29,7 @@
 //! other replicas for its pages (`src/replica/salvage.rs`), `src/replica/range_heal.rs` decides, and `src/node/store/lost.rs` writes them.
 
 pub mod cas_purge;
+pub mod indexes;
 pub mod journals;
 pub mod keyspaces;
 pub mod lost;

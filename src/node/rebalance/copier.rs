@@ -292,7 +292,11 @@ impl CopierParts {
             let found = found.ok_or_else(|| Cause::Storage("the records can't be read".into()))?;
             // A drop costs several syncs, which is more than one batch of deletes.
             let is_small = found.as_ref().is_ok_and(|found| found.next.is_none());
+            // An index must see each record go. Only if they can't be read are its entries left behind.
+            let is_indexed =
+                committer.with_places(|places| places.map().modes.indexes.contains_key(&tree.keyspace));
             if !is_small
+                && (!is_indexed || found.is_err())
                 && std::mem::take(&mut may_drop)
                 && committer.drop_trees(&[tree], self.exchange.mode).await?
             {

@@ -14,6 +14,7 @@
 //!   machine, and [`readings`] has the differences between the two.
 //! - [`cas`] runs the requests of `cas` keyspaces, whose writes use none of the above.
 //! - [`feed`] serves watchers, backups and restores.
+//! - [`query`] finds keys through an index.
 //! - [`batch`] runs many requests that came in one message.
 //! - [`tracked`] counts each request when it ends.
 //! - [`context`] and [`session`] decode what a client knows about its keys, and encode what it knows after
@@ -39,6 +40,7 @@ pub mod forward;
 pub mod get;
 pub mod lease_driver;
 pub mod put_driver;
+pub mod query;
 pub mod read_driver;
 pub mod readings;
 pub mod repeat;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::Coordinator;
 use crate::api::guard::{KeyRequest as _, Permit};
+use crate::api::index::QueryRequest;
 use crate::api::{GetRequest, ScanRequest, WriteRequest};
 use crate::node::host::trace::Trace;
 use crate::telemetry::finished::{RequestOutcome, Verb};
@@ -68,6 +69,14 @@ impl Coordinator {
     pub fn track_scan(&self, request: &ScanRequest, permit: Permit) -> Tracked<'_> {
         let source = Source::Client { verb: Verb::Scan, keyspace: request.keyspace.clone(), permit };
         let mut tracked = self.track(source, "scan", None);
+        tracked.partition_key = request.partition_key.clone().unwrap_or_default();
+        tracked
+    }
+
+    /// Begins to track one page of a query, which the metrics count as a scan. Its terms are not kept.
+    pub fn track_query(&self, request: &QueryRequest, permit: Permit) -> Tracked<'_> {
+        let source = Source::Client { verb: Verb::Scan, keyspace: request.keyspace.clone(), permit };
+        let mut tracked = self.track(source, "query", None);
         tracked.partition_key = request.partition_key.clone().unwrap_or_default();
         tracked
     }

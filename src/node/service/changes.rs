@@ -3,6 +3,7 @@
 use crate::ring::history::staged;
 use crate::ring::keyspaces::KeyspaceChange;
 use crate::ring::layout::ClusterMap;
+use crate::ring::modes::IndexChange;
 use crate::ring::transition::wishes::ClusterEdit;
 
 fn setting(name: &str, value: Option<impl ToString>) -> Option<String> {
@@ -35,6 +36,10 @@ pub fn describe_keyspace_change(change: &KeyspaceChange) -> (&str, Option<String
                 setting("audit", update.audit),
                 setting("feed", update.modes.feed),
                 setting("restoring", update.modes.restoring.as_ref()),
+                update.index.as_ref().map(|change| match change {
+                    IndexChange::Create(index) => format!("index={index}"),
+                    IndexChange::Drop(name) => format!("index={name}"),
+                }),
             ],
         ),
         KeyspaceChange::Drop(name) => return (name, None),

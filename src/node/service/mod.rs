@@ -45,6 +45,7 @@ pub mod cas;
 mod changes;
 pub mod clients;
 pub mod feed;
+mod index;
 pub mod operators;
 mod page;
 pub mod peers;

@@ -519,6 +519,7 @@ impl ClusterHandler for NodeService {
                 ChangeError::Refused(KeyspaceError::Invalid(invalid)) => {
                     ChangeKeyspaceError::Invalid(invalid)
                 }
+                ChangeError::Refused(KeyspaceError::Index(error)) => error.into(),
                 ChangeError::Refused(KeyspaceError::Unknown(name)) => ChangeKeyspaceError::Unknown(name),
                 ChangeError::Refused(KeyspaceError::InDoubt) => {
                     ChangeKeyspaceError::Failed(decided_but(Cause::TooFewAcks))

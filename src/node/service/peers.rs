@@ -239,6 +239,8 @@ impl Peers {
             Asked::ListJournal(question, reply) => self.list_journal(question, reply),
             Asked::FetchListed(question, reply) => self.fetch_listed(from, question, reply),
             Asked::BackupMarks(marks, reply) => self.merge_backups(marks, reply),
+            Asked::ListEntries(question, reply) => self.list_entries(from, question, reply),
+            Asked::ListBuilds(question, reply) => self.list_builds(question, reply),
             Asked::Top(reply) => reply.send(self.coordinator.top.report(self.coordinator.clock.mono())),
             Asked::Ping(reply) => reply.send(()),
         }

@@ -13,6 +13,7 @@ use crate::antientropy::forest::Health;
 use crate::feed::entry::{Gap, Pointer};
 use crate::quorum::cas::messages::Response;
 use crate::replica::apply::ApplyOutcome;
+use crate::replica::index::BuildStep;
 use crate::replica::mint::{Mint, Minted};
 use crate::replica::places::Condition;
 use crate::replica::promises::Promises;
@@ -73,6 +74,8 @@ pub enum Job {
     Write(Batch, Done<()>),
     /// Add a gap to the journal of the keyspace, if it has a feed.
     Gap(KeyspaceId, Gap, Done<()>),
+    /// Store the entries of old records for a new index.
+    Build(BuildStep, Done<()>),
     /// Continue to store the Merkle trees. With `true`, store all that can be stored.
     Tend(bool, Done<Health>),
     /// Delete dead records that all home replicas have, except those that have changed since. The result is
@@ -222,7 +225,7 @@ pub fn refuse(job: Job, cause: Cause) {
         Job::Accept(_, done) => done(Err(cause)),
         Job::BoundPromises(_, done) => done(Err(cause)),
         Job::Page(_, _, done) => done(Err(cause)),
-        Job::Write(_, done) | Job::Gap(_, _, done) => done(Err(cause)),
+        Job::Write(_, done) | Job::Gap(_, _, done) | Job::Build(_, done) => done(Err(cause)),
         Job::Tend(_, done) => done(Err(cause)),
         Job::Purge(_, done) => done(Err(cause)),
         Job::Forget(_, done) => done(Err(cause)),
@@ -282,7 +285,8 @@ pub fn check(job: &Job) {
         | Job::Place(..)
         | Job::Forget(..)
         | Job::BoundPromises(..)
-        | Job::Gap(..) => {}
+        | Job::Gap(..)
+        | Job::Build(..) => {}
     }
 }
 
@@ -296,7 +300,12 @@ pub fn stamp_of(job: &Job) -> Option<Stamp> {
         Job::Mend(mending, _) => mending.keys.iter().flat_map(|(_, record)| record).map(Record::stamp).max(),
         Job::If(_, job) => stamp_of(job),
         Job::Mint(..) | Job::Write(..) | Job::Tend(..) | Job::Purge(..) | Job::SetAside(..) => None,
-        Job::Follow(..) | Job::Place(..) | Job::Forget(..) | Job::BoundPromises(..) | Job::Gap(..) => None,
+        Job::Follow(..)
+        | Job::Place(..)
+        | Job::Forget(..)
+        | Job::BoundPromises(..)
+        | Job::Gap(..)
+        | Job::Build(..) => None,
     }
 }
 
@@ -312,7 +321,12 @@ pub fn dropped_keyspace(job: &Job, map: &ClusterMap) -> Option<KeyspaceId> {
         Job::Accept(vote, _) => &vote.storage_key,
         Job::SetAside(..) | Job::Restore(..) | Job::Mend(..) => return None,
         Job::Write(..) | Job::Tend(..) | Job::Purge(..) => return None,
-        Job::Follow(..) | Job::Place(..) | Job::Forget(..) | Job::BoundPromises(..) | Job::Gap(..) => {
+        Job::Follow(..)
+        | Job::Place(..)
+        | Job::Forget(..)
+        | Job::BoundPromises(..)
+        | Job::Gap(..)
+        | Job::Build(..) => {
             return None;
         }
     };

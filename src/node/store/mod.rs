@@ -16,6 +16,7 @@
 //! - [`damage`] sets damaged records aside and restores them.
 //! - [`lost`] restores the records that were lost with a damaged file. Both first wait for the [`open_puts`].
 //! - [`journal`] lists the changes of keyspaces with a feed.
+//! - [`index`] adds the entries of indexes to each write.
 //! - [`page`] stores many records that another node has sent together.
 //! - [`places`] follows the cluster map, and knows of which partitions this node may use its copy.
 //! - [`requests`] remembers the outcomes of writes with a request id, and forgets old ones.
@@ -38,6 +39,7 @@ pub mod disks;
 pub mod drops;
 pub mod flusher;
 pub mod groups;
+pub mod index;
 pub mod interval;
 pub mod job;
 pub mod journal;

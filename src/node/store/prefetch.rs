@@ -7,6 +7,7 @@
 //! 3. A read that fails or is left out changes nothing: the job makes it itself.
 
 use std::ops::Bound;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use super::prefetched::{Prefetched, Values};
 use super::writer::Writer;
 use crate::node::host::env::Clock;
 use crate::replica::stamp_cache::StampCache;
-use crate::storage::{Storage, StorageError};
+use crate::storage::{Storage, StorageError, Write, schema};
 use crate::types::limits::READ_THREADS;
 use crate::version::record::Record;
 
@@ -49,7 +50,7 @@ struct Backlog {
 impl Prefetcher {
     pub fn new(storage: Arc<dyn Storage>, pool: Handle) -> Prefetcher {
         Prefetcher {
-            view: Arc::new(Prefetched { storage, values: Mutex::default() }),
+            view: Arc::new(Prefetched { storage, values: Mutex::default(), is_read_twice: false.into() }),
             pool,
             read_us: THREAD_WORK_US,
         }
@@ -59,15 +60,21 @@ impl Prefetcher {
     pub fn begin_group(&mut self, writer: &Writer, jobs: &[Job]) {
         let mut keys = Vec::new();
         let mut values = Values::default();
+        let modes = writer.places.lock().map().modes.clone();
+        let is_indexed = |key: &[u8]| {
+            schema::split_range(key).is_some_and(|(_, keyspace)| modes.indexes.contains_key(&keyspace))
+        };
         for job in jobs {
             match new_records(job, &*self.view) {
                 Some(new) => values.extend(new.iter().map(|new| (new.storage_key.clone(), None))),
-                None => add_keys(job, &writer.stamps.lock(), &mut keys),
+                None => add_keys(job, &writer.stamps.lock(), &is_indexed, &mut keys),
             }
         }
         if keys.len() + values.len() < 2 {
             return;
         }
+        let is_read_twice = keys.iter().copied().chain(values.keys().map(Vec::as_slice)).any(is_indexed);
+        self.view.is_read_twice.store(is_read_twice, Ordering::Relaxed);
         values.reserve(keys.len());
         let mut bytes = 0;
         let mut missed = Vec::new();
@@ -161,24 +168,35 @@ fn new_records<'a>(job: &'a Job, storage: &dyn Storage) -> Option<&'a [Incoming]
     (read.is_ok() && is_empty).then_some(records)
 }
 
-/// Adds the storage keys of the records that a job will probably read.
-fn add_keys<'a>(job: &'a Job, stamps: &StampCache, keys: &mut Vec<&'a [u8]>) {
+/// Adds the storage keys of the records that a job will probably read. An index needs the old record, even if its stamp is known.
+fn add_keys<'a>(
+    job: &'a Job,
+    stamps: &StampCache,
+    is_indexed: &impl Fn(&[u8]) -> bool,
+    keys: &mut Vec<&'a [u8]>,
+) {
     let unless_replaced = |incoming: &'a Incoming| {
         let replaces = match &*incoming.record {
             Record::Lww(new) => stamps.get(&incoming.storage_key).is_some_and(|stored| stored < new.order()),
             Record::Siblings(_) | Record::Cas(_) => false,
         };
-        (!replaces).then_some(&incoming.storage_key[..])
+        (!replaces || is_indexed(&incoming.storage_key)).then_some(&incoming.storage_key[..])
     };
     match job {
-        Job::Mint(write, ..) if write.stands_in || stamps.get(&write.storage_key).is_some() => {}
+        Job::Mint(write, ..)
+            if write.stands_in
+                || (stamps.get(&write.storage_key).is_some() && !is_indexed(&write.storage_key)) => {}
         Job::Mint(write, ..) => keys.push(&write.storage_key),
         Job::Apply(incoming, _) => keys.extend(unless_replaced(incoming)),
         Job::Accept(vote, _) => keys.push(&vote.storage_key),
         Job::Page(page, from, _) => keys.extend(next_turn(page, *from).iter().filter_map(unless_replaced)),
         Job::Purge(doomed, _) => keys.extend(doomed.iter().map(|dead| &dead.storage_key[..])),
-        Job::If(_, job) => add_keys(job, stamps, keys),
-        Job::SetAside(..) | Job::Restore(..) | Job::Mend(..) | Job::Write(..) | Job::Tend(..) => {}
+        Job::Build(step, _) => keys.extend(step.storage_keys.iter().map(Vec::as_slice)),
+        Job::Write(batch, _) => {
+            keys.extend(batch.writes.iter().map(Write::key).filter(|key| is_indexed(key)))
+        }
+        Job::If(_, job) => add_keys(job, stamps, is_indexed, keys),
+        Job::SetAside(..) | Job::Restore(..) | Job::Mend(..) | Job::Tend(..) => {}
         Job::Follow(..) | Job::Place(..) | Job::Forget(..) | Job::BoundPromises(..) | Job::Gap(..) => {}
     }
 }

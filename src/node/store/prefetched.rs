@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
@@ -21,11 +22,16 @@ pub(super) struct Prefetched {
     pub storage: Arc<dyn Storage>,
     /// Must be emptied after each group, because the drop of a range does not pass through here.
     pub values: Mutex<Values>,
+    /// Whether a get leaves its value here, because an index reads the old record a second time.
+    pub is_read_twice: AtomicBool,
 }
 
 impl Storage for Prefetched {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        let known = self.values.lock().remove(key);
+        let known = match self.is_read_twice.load(Ordering::Relaxed) {
+            true => self.values.lock().get(key).cloned(),
+            false => self.values.lock().remove(key),
+        };
         known.map_or_else(|| self.storage.get(key), Ok)
     }
 

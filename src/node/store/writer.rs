@@ -335,6 +335,7 @@ impl Writer {
             Job::Page(page, from, done) => once_synced(self.store_page(&page, from, wrote), done),
             Job::Write(batch, done) => once_synced(self.write(&batch, wrote), done),
             Job::Gap(keyspace, gap, done) => once_synced(self.list_gap(keyspace, gap, wrote), done),
+            Job::Build(step, done) => once_synced(self.build_index(&step, wrote), done),
             Job::Purge(doomed, done) => once_synced(self.purge(&doomed, wrote), done),
             Job::Forget(most, done) => once_synced(self.forget_requests(most, wrote), done),
             Job::Tend(all, done) => once_synced(self.tend(all, wrote), done),
@@ -511,15 +512,16 @@ impl Writer {
         )
     }
 
-    /// Writes a batch. Its keys count as unsynced before readers can see them.
+    /// Writes a batch, with the entries that indexes need for it. Its keys count as unsynced before readers can see them.
     pub(super) fn write(&self, batch: &Batch, wrote: &mut bool) -> Result<(), Cause> {
+        let indexed = self.with_entries(batch);
         if self.durability == Durability::Always {
             let mut unsynced = self.unsynced.lock();
             unsynced.keys.extend(batch.writes.iter().map(|write| fingerprint(write.key())));
         }
         *wrote = true;
         let growth = self.read_requests().growth(&*self.storage, batch);
-        let written = self.storage.write(batch).map_err(|error| match error {
+        let written = self.storage.write(indexed.as_ref().unwrap_or(batch)).map_err(|error| match error {
             StorageError::Full | StorageError::Unreadable(_) => Cause::Storage(error.to_string()),
             StorageError::LongKey { .. } => Cause::Invalid(Invalid::new("key", error.to_string())),
             error => {

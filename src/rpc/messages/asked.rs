@@ -5,6 +5,7 @@ use super::disk::AskDisk;
 use super::feed::{self, BackupMarks, FetchListed, ListJournal};
 use super::forward::{self, Forward};
 use super::history::AskHistory;
+use super::index::ListBuilds;
 use super::owners::AskCopies;
 use super::question::{AnswerSlot, PeerRefusal, Question, Reply};
 use super::records::{self, Fetch, FindRequest, Store};
@@ -15,6 +16,7 @@ use super::top::AskTop;
 use super::transfer::TransferRecords;
 use super::trees::{CompareLists, CompareNodes, CompareRoots, FetchRecords};
 use crate::proto::{self, operation};
+use crate::replica::index::ListEntries;
 use crate::replica::scan::PageRequest;
 use crate::types::ids::KeyspaceId;
 use crate::types::key::Key;
@@ -51,6 +53,8 @@ pub enum Asked {
     ListJournal(ListJournal, Reply<ListJournal>),
     FetchListed(FetchListed, Reply<FetchListed>),
     BackupMarks(BackupMarks, Reply<BackupMarks>),
+    ListEntries(ListEntries, Reply<ListEntries>),
+    ListBuilds(ListBuilds, Reply<ListBuilds>),
 }
 
 /// Combines a decoded question with the object that sends its answer. If the question could not be decoded,
@@ -148,6 +152,8 @@ impl Asked {
             operation::Kind::ListJournal(body) => accept(feed::read(&body), slot, Asked::ListJournal),
             operation::Kind::FetchListed(body) => accept(feed::read(&body), slot, Asked::FetchListed),
             operation::Kind::BackupMarks(body) => accept(feed::read(&body), slot, Asked::BackupMarks),
+            operation::Kind::ListEntries(body) => accept(feed::read(&body), slot, Asked::ListEntries),
+            operation::Kind::ListBuilds(body) => accept(feed::read(&body), slot, Asked::ListBuilds),
             operation::Kind::Hints(_) => accept(Ok(AskHints), slot, |_, reply| Asked::Hints(reply)),
             operation::Kind::RunRepair(run) => accept(RunRepair::read(run), slot, Asked::RunRepair),
             operation::Kind::Proofs(_) => accept(Ok(AskStanding), slot, |_, reply| Asked::Standing(reply)),

@@ -21,8 +21,9 @@ pub(super) fn decode<T: DeserializeOwned>(body: &[u8], most: usize) -> Option<T>
 }
 
 pub(super) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, PeerRefusal> {
-    decode(body, FEED_CURSOR_BYTES)
-        .ok_or_else(|| PeerRefusal::bad_request("the body of a question about a feed can't be decoded"))
+    decode(body, FEED_CURSOR_BYTES).ok_or_else(|| {
+        PeerRefusal::bad_request("the body of a question about a feed or an index can't be decoded")
+    })
 }
 
 /// Asks for the next entries of a node's journal.
@@ -71,6 +72,8 @@ macro_rules! question {
         }
     };
 }
+
+pub(super) use question;
 
 question!(ListJournal, Listing, 4 * FEED_LISTED_BYTES);
 question!(FetchListed, (JournalId, Option<Bytes>), MESSAGE_BYTES_MAX);

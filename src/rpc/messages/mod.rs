@@ -14,6 +14,7 @@
 //! - [`forward`]: run the write of a client.
 //! - [`disk`]: how much space the disk of a node has.
 //! - [`history`]: the requests of the last hour.
+//! - [`index`]: the entries of an index, and how far it is built.
 //! - [`status`]: hints, repairs, and the state of a node.
 //! - [`hello`]: greet another node; this is not a question, but the first message on a connection.
 //! - [`maps`]: the cluster map, and votes on the next one.
@@ -25,6 +26,7 @@ pub mod feed;
 pub mod forward;
 pub mod hello;
 pub mod history;
+pub mod index;
 pub mod maps;
 pub mod owners;
 pub mod question;

@@ -19,7 +19,7 @@ use serde_json::Value;
 
 use super::mock::Mock;
 use super::{Facts, assert_still_offered};
-use crate::cluster::{BINARY, Cluster, run, said, wait_for_end};
+use crate::cluster::{BINARY, Cluster, eventually, run, said, wait_for_end};
 
 const ENDS_WITHIN: Duration = Duration::from_secs(30);
 
@@ -204,6 +204,25 @@ impl Observer {
         self.exit("lock, it is taken", &lock);
     }
 
+    fn indexes(&mut self) {
+        self.json("keyspace create", "indexed --ttl 1h");
+        self.json("index create", "by_f --field f --keyspace indexed");
+        KEYS.iter()
+            .for_each(|key| drop(self.json("put", &format!(r#"{key} '{{"f":1}}' --keyspace indexed"#))));
+        eventually(ENDS_WITHIN, || {
+            let listed = self.json("index list", "--keyspace indexed");
+            if listed["indexes"][0]["built"] == true { Ok(()) } else { Err(listed.to_string()) }
+        });
+        for arguments in ["", "--limit 1", "--count"] {
+            self.json("query", &format!("by_f {arguments} --keyspace indexed"));
+        }
+        self.exit("query, no rows", "query by_f --eq 2 --keyspace indexed");
+        self.error("index create, the name is taken", "index create by_f --field g --keyspace indexed");
+        self.json("index drop", "by_f --keyspace indexed");
+        self.error("index drop, no such index", "index drop by_f --keyspace indexed");
+        self.error("query, no such index", "query by_f --keyspace indexed");
+    }
+
     fn cluster_key(&mut self, folder: &Path) {
         let secrets = format!("{:?}", folder.join("secrets"));
         for verb in ["key init", "key rotate", "key show"] {
@@ -350,6 +369,7 @@ fn json_fields_and_exit_codes_stay() {
     observer.keyspaces();
     observer.keys(&node.dir);
     observer.conditional_writes();
+    observer.indexes();
     observer.cluster_key(&node.dir);
     observer.bench();
     observer.backups(&node.dir);

@@ -15,9 +15,16 @@ const ROWS: [(&str, &[&str]); 15] = [
     ("health checks", &["/grpc.health.v1.Health/Check", "/grpc.health.v1.Health/Watch"]),
     (
         "routing",
-        &["Cluster/Status", "Cluster/Layout", "Cluster/ListKeyspaces", "Cluster/Identify", "Users/WhoAmI"],
+        &[
+            "Cluster/Status",
+            "Cluster/Layout",
+            "Cluster/ListKeyspaces",
+            "Cluster/Identify",
+            "Indexes/ListIndexes",
+            "Users/WhoAmI",
+        ],
     ),
-    ("get, scan", &["Kv/Get", "Kv/Scan", "Feed/Watch", "Cluster/Explain"]),
+    ("get, scan", &["Kv/Get", "Kv/Scan", "Feed/Watch", "Indexes/Query", "Cluster/Explain"]),
     ("put, delete", &["Kv/Put", "Kv/Delete"]),
     ("all of `status`", &["Cluster/Hints", "Cluster/Workers", "Cluster/Top", "Cluster/Plan"]),
     (
@@ -29,6 +36,8 @@ const ROWS: [(&str, &[&str]); 15] = [
             "Cluster/ChangeNodes",
             "Cluster/Repair",
             "Feed/Import",
+            "Indexes/CreateIndex",
+            "Indexes/DropIndex",
             // It needs two rights, and each user of the table has one.
             "Feed/ConfirmBackup",
         ],
@@ -67,6 +76,11 @@ async fn is_allowed(secured: &Secured, dialer: &Dialer, port: &str, call: &str) 
         (_, "Kv/Scan") => {
             dialer
                 .call(node.client, &path, &proto::ScanRequest { key: "k".into(), ..Default::default() })
+                .await
+        }
+        (_, "Indexes/Query") => {
+            dialer
+                .call(node.client, &path, &proto::QueryRequest { index: "i".into(), ..Default::default() })
                 .await
         }
         // These two have the key and the condition in the same fields.

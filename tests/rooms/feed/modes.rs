@@ -91,7 +91,8 @@ fn modes_are_refused_below_level_6() {
 fn a_map_with_impossible_modes_is_refused() {
     let is_read = |feeds: &[(u32, u64)], closed: u32, name: &str| {
         let feeds = feeds.iter().map(|(id, since)| (KeyspaceId(*id), MapVersion(*since))).collect();
-        let modes = Modes { feeds, restoring: [(KeyspaceId(closed), name.into())].into() }.into();
+        let modes =
+            Modes { feeds, restoring: [(KeyspaceId(closed), name.into())].into(), ..Modes::default() }.into();
         ClusterMap::decode(&ClusterMap { modes, ..map_at(ReleaseLevel(6)) }.encode()).is_ok()
     };
     assert!(is_read(&[(1, 1), (2, 2)], 1, "one"));

@@ -16,6 +16,7 @@ mod feed;
 mod founding;
 mod lease;
 mod owners;
+mod query;
 mod quorum;
 mod range;
 mod rebalance;
@@ -132,12 +133,13 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 26] = [
+const MACHINES: [(&str, Begin); 27] = [
     ("put", quorum::put),
     ("read", quorum::read),
     ("forward", quorum::forward),
     ("recall", quorum::recall),
     ("inquiry", quorum::inquiry),
+    ("query", query::query),
     ("lease", lease::lease),
     ("hints", background::hint),
     ("exchange", background::exchange),

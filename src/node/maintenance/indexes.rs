@@ -1,0 +1,95 @@
+//! Builds the indexes that this node lacks, and deletes the entries of dropped ones (`src/replica/index.rs`).
+//!
+//! The job sees a map only after the commit thread has stored it. So from the first step of a build on, each write has its entries,
+//! and none are written behind the sweep of a dropped index. The indexes take turns, so one that waits at damage stops no other.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use crate::node::admission::Admission;
+use crate::node::host::env::Clock;
+use crate::node::host::log_pace::LogPace;
+use crate::node::store::Committer;
+use crate::replica::index::{self, BuildStep};
+use crate::replica::sweep;
+use crate::ring::layout::ClusterMap;
+use crate::types::error::Cause;
+use crate::types::ids::{KeyspaceId, MapVersion};
+use crate::types::limits::SWEEP_REST_MAX;
+
+/// The job, with what it uses of the node.
+#[allow(missing_docs)]
+pub struct Indexer {
+    pub map: watch::Receiver<Arc<ClusterMap>>,
+    pub committer: Committer,
+    pub admission: Arc<Admission>,
+    pub clock: Arc<dyn Clock>,
+}
+
+impl Indexer {
+    /// Runs for as long as the node does.
+    pub async fn run(mut self) {
+        let mut pace = LogPace::default();
+        let mut known = MapVersion(0);
+        // The last key that the sweep has deleted. `None` if it has nothing to do under the known map.
+        let mut swept = None;
+        while !self.committer.has_failed() {
+            let map = self.map.borrow_and_update().clone();
+            if std::mem::replace(&mut known, map.version) != map.version && map.level.brings().indexes {
+                swept = Some(Vec::new());
+            }
+            let began = self.clock.mono();
+            let mut steps = vec![self.sweep(&map, &mut swept).await];
+            for (keyspace, id, _) in map.modes.all_indexes() {
+                steps.push(self.build(&map, keyspace, id).await);
+            }
+            if let Some(cause) = steps.iter().find_map(|step| step.as_ref().err())
+                && pace.is_due(self.clock.mono())
+            {
+                tracing::warn!(?cause, "an index can't be built or deleted now");
+            }
+            if steps.contains(&Ok(true)) {
+                let took = Duration::from_micros(self.clock.mono().micros_since(began));
+                tokio::time::sleep(sweep::rest(took, self.admission.is_busy())).await;
+                continue;
+            }
+            // The stored progress of a complete index may get damaged, so it is read again and again.
+            let must_look = swept.is_some() || !map.modes.indexes.is_empty();
+            tokio::select! {
+                biased;
+                changed = self.map.changed() => if changed.is_err() { return },
+                () = tokio::time::sleep(SWEEP_REST_MAX), if must_look => {}
+            }
+        }
+    }
+
+    /// Returns whether there was work.
+    async fn build(&self, map: &ClusterMap, keyspace: KeyspaceId, id: MapVersion) -> Result<bool, Cause> {
+        let partitions = map.partitions;
+        let step = self
+            .committer
+            .read_in_background(move |_, storage| BuildStep::next(storage, partitions, keyspace, id));
+        let step = step.await.map_err(|bad| {
+            bad.storage_key.iter().for_each(|key| self.committer.suspect(key, &bad.error));
+            Cause::Storage(bad.to_string())
+        })?;
+        let Some(step) = step else { return Ok(false) };
+        self.committer.build_index(step).await.map(|()| true)
+    }
+
+    /// Returns whether there was work.
+    async fn sweep(&self, map: &Arc<ClusterMap>, swept: &mut Option<Vec<u8>>) -> Result<bool, Cause> {
+        let Some(after) = swept.clone() else { return Ok(false) };
+        let map = map.clone();
+        let batch = self.committer.read_in_background(move |_, storage| index::sweep(storage, &map, &after));
+        let batch = batch.await.map_err(|error| Cause::Storage(error.to_string()))?;
+        let last = batch.writes.last().map(|write| write.key().to_vec());
+        if last.is_some() {
+            self.committer.write_patiently(batch).await?;
+        }
+        *swept = last;
+        Ok(swept.is_some())
+    }
+}

@@ -1,0 +1,41 @@
+//! Writes the entries of indexes (`src/replica/index.rs`).
+//!
+//! Every write of the node passes [`Writer::write`], and gets its entries there. So transfers, repairs, purges and sweeps need not
+//! know of indexes. The map of the places decides which indexes there are, because the commit thread follows it in the order of its jobs.
+
+use super::Committer;
+use super::job::Job;
+use super::writer::{Writer, load_cause};
+use crate::replica::index::{self, BuildStep, Changes};
+use crate::storage::{Batch, Write, schema};
+use crate::types::error::Cause;
+
+impl Committer {
+    /// Stores the entries of some or all records of the step, with the new progress.
+    pub async fn build_index(&self, step: BuildStep) -> Result<(), Cause> {
+        self.ask(|done| Job::Build(step, done)).await
+    }
+}
+
+impl Writer {
+    /// The batch with its entries. `None` if it needs none.
+    pub(super) fn with_entries(&self, batch: &Batch) -> Option<Batch> {
+        batch.writes.iter().find_map(|write| schema::split_range(write.key()))?;
+        let modes = Some(&self.places.lock().map().modes).filter(|modes| !modes.indexes.is_empty())?.clone();
+        let entries = self.counted(index::changes(&*self.storage, &modes, batch));
+        (!entries.is_empty()).then(|| Batch { writes: batch.writes.iter().cloned().chain(entries).collect() })
+    }
+
+    pub(super) fn build_index(&self, step: &BuildStep, wrote: &mut bool) -> Result<(), Cause> {
+        let modes = self.places.lock().map().modes.clone();
+        let Some(index) = modes.index_by_id(step.keyspace, step.id) else { return Ok(()) };
+        let changes = step.changes(&*self.storage, index).map_err(|error| load_cause(&error))?;
+        self.write(&Batch { writes: self.counted(changes) }, wrote)
+    }
+
+    fn counted(&self, changes: Changes) -> Vec<Write> {
+        self.metrics.indexes.broken_values.inc_by(changes.broken_values);
+        self.metrics.indexes.cut_arrays.inc_by(changes.cut_arrays);
+        changes.writes
+    }
+}

@@ -1,0 +1,333 @@
+//! Reads one page of a query: finds keys by the terms of their values (`src/version/terms.rs`).
+//!
+//! Each node keeps the entries of an index for its own records (`src/replica/index.rs`), and never sends them to be stored
+//! elsewhere. An entry only names a *candidate*, and a get says what is there. So an index can't drift from its records.
+//!
+//! | | rule | without it |
+//! | --- | --- | --- |
+//! | 1 | The batch of a record adds the entries of its new terms, and deletes those of its lost terms | a crash or a transfer hides a key |
+//! | 2 | Each stored sibling counts, even if it has expired | a sibling is missed, or entries stay for ever |
+//! | 3 | An unreadable record removes no entry. Versions beside a damage mark get entries | an acknowledged write is missed |
+//! | 4 | Each node builds alone, after it has stored the map. It waits at damage, and lists nothing before the end | old records are missed |
+//! | 5 | A node that loses entries builds again, and notes that before it forgets the loss | holes stay unnoticed |
+//! | 6 | The id of an index is the map version that created it | a new index answers with the entries of a dropped one |
+//! | 7 | All owners are asked, and `r` of each list of each partition must answer, with a complete copy and in the same epoch | moves and refills hide keys |
+//! | 8 | Listings are united only up to the earliest end of one that has more | the cursor jumps over keys |
+//! | 9 | A candidate becomes a row if a get finds its very term in a live value. A failed get fails the page | stale, undecided or missing rows |
+//! | 10 | The cursor is the last candidate that was examined, and the limit counts rows | stale candidates end a query early |
+//! | 11 | Entries and bounds have cut terms, and the value of the get is compared exactly | long terms fail writes, or are missed |
+//!
+//! This machine keeps rules 7 to 10.
+//!
+//! Caveats:
+//! - An unfinished or failed write that removes a term can hide its key, while a get still shows the old value.
+//! - A query is no snapshot. A key whose term changes meanwhile may come twice, or not at all.
+//! - Terms that are equal when they are cut have no order, and a key has one row for all of them.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::canary::{self, Canary};
+use crate::machine::Machine;
+use crate::ring::transition::replicas::Replicas;
+use crate::types::error::{Cause, Failure, Invalid, Refusal};
+use crate::types::ids::{MapVersion, NodeId, PartitionId};
+use crate::types::index::Index;
+use crate::types::key::Key;
+use crate::types::limits::{QUERY_GETS, SCAN_PAGE_BYTES};
+use crate::types::policy::Level;
+use crate::types::time::Mono;
+use crate::version::entries::{self, Bounds};
+use crate::version::record::Live;
+use crate::version::terms::Terms;
+
+/// The first entries that one node has in a range.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listing {
+    /// In the order of the query.
+    pub entries: Vec<Vec<u8>>,
+    /// Whether the node has more after these.
+    pub more: bool,
+    /// The map that the node had before and after it read them.
+    pub map: MapVersion,
+    /// The partitions in which it would have refused a get at one of these times.
+    pub incomplete: BTreeSet<PartitionId>,
+}
+
+/// One list of owners of one partition, which still lacks answers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Need {
+    partition: PartitionId,
+    epoch: MapVersion,
+    owners: Vec<NodeId>,
+    r: u8,
+    answered: u8,
+    counted: u8,
+}
+
+impl Need {
+    /// What a get with this level would need.
+    pub fn of(partition: PartitionId, replicas: Replicas, r: Option<Level>) -> Result<Vec<Need>, Invalid> {
+        let epoch = replicas.version.epoch;
+        let lists = [replicas.owners].into_iter().chain(replicas.second);
+        lists
+            .map(|list| {
+                Ok(Need { partition, epoch, r: list.r(r)?, owners: list.nodes, answered: 0, counted: 0 })
+            })
+            .collect()
+    }
+
+    fn is_impossible(&self) -> bool {
+        self.owners.len() - usize::from(self.answered - self.counted) < self.r.into()
+    }
+}
+
+/// All that is known before the first question.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct Plan {
+    pub index: Index,
+    pub bounds: Bounds,
+    /// The entries of the bounds that lie after the cursor.
+    pub range: Range<Vec<u8>>,
+    pub reverse: bool,
+    /// The most rows of the page, at least 1.
+    pub limit: usize,
+    /// The map that `needs` come from.
+    pub map: MapVersion,
+    pub needs: Vec<Need>,
+    /// From this time on the page ends after its running gets. So many stale candidates cause no timeout.
+    pub reply_at: Mono,
+}
+
+/// What a get has returned.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct Found {
+    pub siblings: Vec<Live>,
+    pub context: Bytes,
+}
+
+/// At least one of the siblings has the term.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct Row {
+    pub term: String,
+    pub key: Key,
+    pub found: Found,
+}
+
+impl Row {
+    /// Counts against the limits of a page and of the client.
+    pub fn bytes(&self) -> usize {
+        let values: usize = self.found.siblings.iter().map(|live| live.value.len()).sum();
+        self.term.len() + self.key.bytes() + self.found.context.len() + values
+    }
+}
+
+/// What can happen to a query.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Event {
+    /// Comes first.
+    Start,
+    /// The answer to [`Effect::List`], or why there is none. It must come by the deadline.
+    Listed(NodeId, Result<Listing, String>),
+    /// The results of [`Effect::Get`], in its order.
+    Got(Vec<Result<Found, Failure>>),
+}
+
+/// The last three end the page.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Effect {
+    /// Ask this node for the first entries of the range.
+    List(NodeId),
+    /// Get these keys.
+    Get(Vec<Key>),
+    /// The rows, and the entry after which the query goes on, if it does.
+    Reply(Vec<Row>, Option<Vec<u8>>),
+    /// Begin again with the newer map of this node, or fail like this.
+    Outdated(NodeId, Failure),
+    /// No rows are returned.
+    Fail(Failure),
+}
+
+/// One page of a query.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Query {
+    plan: Plan,
+    awaited: BTreeSet<NodeId>,
+    listings: Vec<Listing>,
+    refusals: Vec<Refusal>,
+    /// A node with a newer map.
+    ahead: Option<NodeId>,
+    candidates: VecDeque<Vec<u8>>,
+    /// Whether there are entries after the candidates.
+    more: bool,
+    rows: Vec<Row>,
+    bytes: usize,
+    cursor: Option<Vec<u8>>,
+}
+
+impl Query {
+    /// The plan must have at least one need.
+    pub fn new(plan: Plan) -> Query {
+        Query {
+            awaited: plan.needs.iter().flat_map(|need| need.owners.iter().copied()).collect(),
+            plan,
+            listings: Vec::new(),
+            refusals: Vec::new(),
+            ahead: None,
+            candidates: VecDeque::new(),
+            more: false,
+            rows: Vec::new(),
+            bytes: 0,
+            cursor: None,
+        }
+    }
+
+    /// Rule 7.
+    fn count(&mut self, node: NodeId, answer: Result<Listing, String>) -> Option<Effect> {
+        let map = self.plan.map;
+        let mut why = None;
+        for need in self.plan.needs.iter_mut().filter(|need| need.owners.contains(&node)) {
+            need.answered += 1;
+            match &answer {
+                Err(problem) => why = Some(problem.as_str()),
+                Ok(listing)
+                    if !(need.epoch..=map).contains(&listing.map)
+                        && !canary::is_on(Canary::ListingOfOtherEpoch) =>
+                {
+                    why = Some("it has another cluster map");
+                }
+                Ok(listing)
+                    if listing.incomplete.contains(&need.partition)
+                        && !canary::is_on(Canary::ListingOfIncomplete) =>
+                {
+                    why = Some("it lacks records of some partitions");
+                }
+                Ok(_) => need.counted += 1,
+            }
+        }
+        self.refusals.extend(why.map(|why| Refusal { node, why: why.into() }));
+        self.ahead = answer.as_ref().is_ok_and(|listing| listing.map > map).then_some(node).or(self.ahead);
+        self.listings.extend(answer);
+        self.plan
+            .needs
+            .retain(|need| need.counted + u8::from(canary::is_on(Canary::ListingsTooFew)) < need.r);
+        let need = self.plan.needs.iter().find(|need| need.is_impossible())?;
+        let refusals = self.refusals.iter().filter(|refusal| need.owners.contains(&refusal.node));
+        let cause = Cause::Forwarded {
+            like: Box::new(Cause::Unavailable),
+            text: format!(
+                "too few replicas can answer from index {:?}: {} needed",
+                self.plan.index.name, need.r
+            ),
+        };
+        let failure = Failure {
+            required: need.r.into(),
+            received: need.counted.into(),
+            refusals: refusals.cloned().collect(),
+            ..Failure::early(cause)
+        };
+        Some(match self.ahead {
+            Some(node) => Effect::Outdated(node, failure),
+            None => Effect::Fail(failure),
+        })
+    }
+
+    /// Rule 8.
+    fn unite(&mut self) {
+        let Plan { index, range, reverse, .. } = &self.plan;
+        let listings = std::mem::take(&mut self.listings);
+        let ends =
+            listings.iter().filter(|listing| listing.more).filter_map(|listing| listing.entries.last());
+        let end = if *reverse { ends.max() } else { ends.min() }.cloned();
+        let is_covered = |entry: &Vec<u8>| {
+            end.as_ref().is_none_or(|end| if *reverse { entry >= end } else { entry <= end })
+                || canary::is_on(Canary::ListingsUncut)
+        };
+        // The rights of the client may end where the range ends.
+        let is_wanted = |entry: &Vec<u8>| range.contains(entry) && entries::key_of(index, entry).is_some();
+        let all = listings.into_iter().flat_map(|listing| listing.entries);
+        let all: BTreeSet<Vec<u8>> = all.filter(is_covered).collect();
+        let wanted = all.into_iter().filter(is_wanted);
+        self.candidates = if *reverse { wanted.rev().collect() } else { wanted.collect() };
+        self.more = end.is_some();
+        self.cursor = end;
+    }
+
+    /// Rule 9.
+    fn examine(&mut self, entry: Vec<u8>, found: Found) {
+        let Plan { index, bounds, .. } = &self.plan;
+        let key = entries::key_of(index, &entry).expect("a candidate has a key");
+        let terms = found.siblings.iter().flat_map(|live| Terms::of(index, &live.value).terms);
+        let term = terms.filter(|term| bounds.contains(term)).find(|term| {
+            entries::entry(index, term, &key) == entry || canary::is_on(Canary::CandidateBelieved)
+        });
+        if let Some(term) = term {
+            let row = Row { term: term.text, key, found };
+            self.bytes += row.bytes();
+            self.rows.push(row);
+        }
+        self.cursor = Some(entry);
+    }
+
+    /// Rule 10.
+    fn go_on(&mut self, is_late: bool) -> Effect {
+        let wanted = (self.plan.limit - self.rows.len()).min(QUERY_GETS);
+        if wanted > 0 && !self.candidates.is_empty() && self.bytes < SCAN_PAGE_BYTES && !is_late {
+            let next = self.candidates.iter().take(wanted);
+            return Effect::Get(next.filter_map(|entry| entries::key_of(&self.plan.index, entry)).collect());
+        }
+        let goes_on = (self.more || !self.candidates.is_empty())
+            && !(self.rows.is_empty() && canary::is_on(Canary::EmptyPageEnds));
+        Effect::Reply(std::mem::take(&mut self.rows), self.cursor.take().filter(|_| goes_on))
+    }
+}
+
+impl Machine for Query {
+    type Event = Event;
+    type Effect = Effect;
+
+    fn step(&mut self, now: Mono, event: Event, effects: &mut Vec<Effect>) {
+        match event {
+            Event::Start => effects.extend(self.awaited.iter().copied().map(Effect::List)),
+            Event::Listed(node, _) if !self.awaited.contains(&node) => {}
+            Event::Listed(node, answer) => {
+                self.awaited.remove(&node);
+                if let Some(failure) = self.count(node, answer) {
+                    self.awaited.clear();
+                    effects.push(failure);
+                } else if self.plan.needs.is_empty() {
+                    self.awaited.clear();
+                    self.unite();
+                    effects.push(self.go_on(false));
+                }
+            }
+            Event::Got(results) => {
+                for result in results {
+                    if self.bytes >= SCAN_PAGE_BYTES {
+                        break;
+                    }
+                    let entry = self.candidates.pop_front().expect("each get has a candidate");
+                    match result {
+                        Ok(found) => self.examine(entry, found),
+                        Err(failure) => return effects.push(Effect::Fail(failure)),
+                    }
+                }
+                effects.push(self.go_on(now >= self.plan.reply_at));
+            }
+        }
+    }
+
+    fn check_invariants(&self) {
+        assert!(self.rows.len() <= self.plan.limit, "a page has more rows than its limit");
+        assert!(
+            self.candidates.is_empty() || self.plan.needs.is_empty(),
+            "too few replicas have named the candidates"
+        );
+    }
+}

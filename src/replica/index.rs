@@ -1,0 +1,278 @@
+//! The entries that this node keeps for its own records (rules 1 to 5 of `src/quorum/query.rs`).
+//!
+//! The storage key of an entry is `i`, the id of its index, and the bytes of `src/version/entries.rs`. It has no value. It has no
+//! partition either, so a query seeks once on each node. The key without an entry has the [`Progress`] of the build.
+//!
+//! Invariant: a readable record that the build has passed has all its entries. A damaged one can leave entries behind, which
+//! only cost a get.
+
+use std::collections::BTreeSet;
+use std::ops::{Bound, Range};
+
+use serde::{Deserialize, Serialize};
+
+use super::lost;
+use super::scan::{self, BadPage, PageRequest};
+use super::stored::{self, LoadError, Slot};
+use crate::canary::{self, Canary};
+use crate::ring::layout::ClusterMap;
+use crate::ring::modes::Modes;
+use crate::ring::partition::Partitions;
+use crate::storage::span::{Span, successor};
+use crate::storage::{Batch, Storage, StorageError, Write, schema};
+use crate::types::ids::{KeyspaceId, MapVersion, PartitionId};
+use crate::types::index::Index;
+use crate::types::key::Key;
+use crate::types::limits::{INDEX_BUILD_ENTRIES, QUERY_LISTED_BYTES, SWEEP_RANGES, SWEEP_RECORDS};
+use crate::types::time::WallMs;
+use crate::version::entries::entry;
+use crate::version::record::Record;
+use crate::version::terms::Terms;
+
+const PREFIX_BYTES: usize = 1 + 8;
+
+fn key_of(id: MapVersion, entry: &[u8]) -> Vec<u8> {
+    [&[schema::INDEX_TAG][..], &id.0.to_be_bytes(), entry].concat()
+}
+
+/// All that is stored of one index.
+pub fn span(id: MapVersion) -> Span {
+    Span::of_prefix(&key_of(id, &[]))
+}
+
+/// Writes of entries, and how many of their values an index could not use in full.
+#[derive(Debug, Default)]
+#[allow(missing_docs)]
+pub struct Changes {
+    pub writes: Vec<Write>,
+    pub broken_values: u64,
+    pub cut_arrays: u64,
+}
+
+impl Changes {
+    fn entries(&mut self, index: &Index, key: &Key, record: Option<&Record>) -> BTreeSet<Vec<u8>> {
+        let mut values = record.map(|record| record.live(WallMs(0))).unwrap_or_default();
+        if canary::is_on(Canary::SiblingUnindexed) {
+            values.truncate(1);
+        }
+        let mut entries = BTreeSet::new();
+        for live in values {
+            let Terms { terms, is_broken, is_cut } = Terms::of(index, &live.value);
+            self.broken_values += u64::from(is_broken);
+            self.cut_arrays += u64::from(is_cut);
+            entries.extend(terms.iter().map(|term| entry(index, term, key)));
+        }
+        entries
+    }
+}
+
+/// What must be written together with `batch`. It reads the old records of keyspaces that have an index.
+pub fn changes(storage: &dyn Storage, modes: &Modes, batch: &Batch) -> Changes {
+    let mut changes = Changes::default();
+    let mut seen = BTreeSet::new();
+    // The last write of a key counts.
+    for write in batch.writes.iter().rev() {
+        let indexes = schema::split_range(write.key()).and_then(|(_, keyspace)| modes.indexes.get(&keyspace));
+        let Some(indexes) = indexes.filter(|_| seen.insert(write.key())) else { continue };
+        let Some((_, _, key)) = schema::split_record_key(write.key()) else { continue };
+        let new = match write {
+            Write::Put(storage_key, value) => stored::slot(storage_key, value),
+            Write::Delete(_) => Ok(Slot::Nothing),
+        };
+        let old = || stored::load(storage, write.key()).ok().flatten().map(|stored| stored.record);
+        let (old, new) = match new {
+            Ok(Slot::Nothing) => (old(), None),
+            Ok(Slot::Sound(stored)) => (old(), Some(stored.record)),
+            Ok(Slot::Damaged(damage)) => {
+                (None, damage.since.filter(|_| !canary::is_on(Canary::MarkUnindexed)))
+            }
+            Err(_) => continue,
+        };
+        if old.is_some() && canary::is_on(Canary::UpdateUnindexed) {
+            continue;
+        }
+        for (id, index) in indexes {
+            let old = Changes::default().entries(index, &key, old.as_ref());
+            let new = changes.entries(index, &key, new.as_ref());
+            changes.writes.extend(old.difference(&new).map(|entry| Write::Delete(key_of(*id, entry))));
+            changes
+                .writes
+                .extend(new.difference(&old).map(|entry| Write::Put(key_of(*id, entry), Vec::new())));
+        }
+    }
+    changes
+}
+
+/// How far the build of an index is on this node.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Progress {
+    /// The partitions below this one are done.
+    pub partitions: u32,
+    /// The suffix of the last record that is done in the next one.
+    after: Option<Vec<u8>>,
+}
+
+impl Progress {
+    /// If the stored value is damaged, the build begins again.
+    pub fn load(storage: &dyn Storage, id: MapVersion) -> Result<Progress, StorageError> {
+        let key = key_of(id, &[]);
+        let value = storage.get(&key)?;
+        let body = value.as_deref().and_then(|value| schema::open(&key, value).ok());
+        Ok(body.and_then(|body| postcard::from_bytes(body).ok()).unwrap_or_default())
+    }
+
+    /// Only then may the node list entries.
+    pub fn is_complete(&self, partitions: Partitions) -> bool {
+        self.partitions >= partitions.count()
+    }
+
+    fn write(&self, id: MapVersion) -> Write {
+        let key = key_of(id, &[]);
+        let body = postcard::to_extend(self, Vec::new()).expect("a Vec takes any progress");
+        Write::Put(key.clone(), schema::seal(&key, &body))
+    }
+}
+
+/// The next records of a build. Only their keys are kept, because they may change before the commit thread comes to them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct BuildStep {
+    pub keyspace: KeyspaceId,
+    pub id: MapVersion,
+    pub storage_keys: Vec<Vec<u8>>,
+    /// The progress after all of them.
+    end: Progress,
+}
+
+impl BuildStep {
+    /// `None` if the index is complete. Fails at damage, and if the disk is full.
+    pub fn next(
+        storage: &dyn Storage,
+        partitions: Partitions,
+        keyspace: KeyspaceId,
+        id: MapVersion,
+    ) -> Result<Option<BuildStep>, BadPage> {
+        let mut end = Progress::load(storage, id)?;
+        if end.is_complete(partitions) {
+            return Ok(None);
+        }
+        storage.check_room(QUERY_LISTED_BYTES as u64)?;
+        let mut storage_keys = Vec::new();
+        for _ in 0..SWEEP_RANGES {
+            let partition = PartitionId(end.partitions as u16);
+            let from = end.after.take().map_or(Bound::Unbounded, Bound::Excluded);
+            let request = PageRequest {
+                partition,
+                keyspace,
+                from,
+                to: Bound::Unbounded,
+                reverse: false,
+                items: SWEEP_RECORDS,
+            };
+            let page = scan::page(storage, &request)?;
+            let prefix = schema::range_prefix(partition, keyspace);
+            storage_keys.extend(page.entries.iter().map(|(suffix, _)| [&prefix[..], suffix].concat()));
+            end.after = page.entries.last().filter(|_| page.more).map(|(suffix, _)| suffix.clone());
+            end.partitions += u32::from(!page.more);
+            if !storage_keys.is_empty() || end.is_complete(partitions) {
+                break;
+            }
+        }
+        Ok(Some(BuildStep { keyspace, id, storage_keys, end }))
+    }
+
+    /// Reads the records again, and returns their entries with the new progress. No record may be written before these are.
+    pub fn changes(&self, storage: &dyn Storage, index: &Index) -> Result<Changes, LoadError> {
+        let mut changes = Changes::default();
+        let mut end = self.end.clone();
+        for storage_key in &self.storage_keys {
+            let Some((partition, _, key)) = schema::split_record_key(storage_key) else { continue };
+            let record = stored::load(storage, storage_key)?.map(|stored| stored.record);
+            let entries = changes.entries(index, &key, record.as_ref());
+            changes.writes.extend(entries.iter().map(|entry| Write::Put(key_of(self.id, entry), Vec::new())));
+            if changes.writes.len() >= INDEX_BUILD_ENTRIES {
+                let after = Some(storage_key[schema::RANGE_BYTES..].to_vec());
+                end = Progress { partitions: partition.0.into(), after };
+                break;
+            }
+        }
+        changes.writes.push(end.write(self.id));
+        Ok(changes)
+    }
+}
+
+/// Makes the indexes that had keys in a lost range begin again. It must be written before the loss is forgotten.
+pub fn after_loss(modes: &Modes, lost: &Span) -> Batch {
+    let is_hit =
+        |id: &MapVersion| lost.within(span(*id).bounds()).is_some() && !canary::is_on(Canary::LossUnbuilt);
+    let hit = modes.all_indexes().map(|(_, id, _)| id).filter(is_hit);
+    Batch { writes: hit.map(|id| Write::Delete(key_of(id, &[]))).collect() }
+}
+
+/// Why a node lists no entries.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs)]
+pub enum Unlisted {
+    #[error("it is still building the index, and has done {done} of {all} partitions")]
+    Building { done: u32, all: u32 },
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}
+
+/// Asks for the first entries of a range.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub struct ListEntries {
+    pub keyspace: KeyspaceId,
+    pub id: MapVersion,
+    pub range: Range<Vec<u8>>,
+    pub reverse: bool,
+    pub most: u16,
+}
+
+impl ListEntries {
+    /// Returns the entries, and whether there are more. Then there is at least one.
+    pub fn read(
+        &self,
+        storage: &dyn Storage,
+        partitions: Partitions,
+    ) -> Result<(Vec<Vec<u8>>, bool), Unlisted> {
+        let progress = Progress::load(storage, self.id)?;
+        if !progress.is_complete(partitions) && !canary::is_on(Canary::ListedUnbuilt) {
+            return Err(Unlisted::Building { done: progress.partitions, all: partitions.count() });
+        }
+        let from = key_of(self.id, &self.range.start).max(successor(&key_of(self.id, &[])));
+        let to = key_of(self.id, &self.range.end);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        let mut more = false;
+        if from < to {
+            storage.scan(Bound::Included(&from), Bound::Excluded(&to), self.reverse, &mut |key, _| {
+                more = entries.len() >= self.most.max(1).into() || bytes >= QUERY_LISTED_BYTES;
+                bytes += key.len();
+                entries.extend((!more).then(|| key[PREFIX_BYTES..].to_vec()));
+                !more
+            })?;
+        }
+        Ok((entries, more))
+    }
+}
+
+/// Deletes for the first keys of dropped indexes after the key `after`. The batch is empty if there are none. An id above the
+/// version of the map is left alone: after a crash, entries can be newer than the stored map.
+pub fn sweep(storage: &dyn Storage, map: &ClusterMap, after: &[u8]) -> Result<Batch, StorageError> {
+    let mut kept: BTreeSet<MapVersion> = map.modes.all_indexes().map(|(_, id, _)| id).collect();
+    kept.insert(MapVersion(map.version.0.saturating_add(1)));
+    let mut batch = Batch::new();
+    let mut from = successor(after).max(vec![schema::INDEX_TAG]);
+    for kept in kept.into_iter().map(span) {
+        if batch.is_empty() && from < kept.from {
+            lost::scan_around(storage, &Span { from: from.clone(), to: kept.from }, &mut |key, _| {
+                batch.delete(key);
+                batch.writes.len() < SWEEP_RECORDS
+            })?;
+        }
+        from = from.max(kept.to);
+    }
+    Ok(batch)
+}

@@ -1,0 +1,31 @@
+//! Metrics of indexes and queries.
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::registry::Registry;
+
+/// [`IndexMetrics::new`] has their help texts.
+#[derive(Debug)]
+#[allow(missing_docs)]
+pub struct IndexMetrics {
+    pub candidates: Counter,
+    pub rows: Counter,
+    pub broken_values: Counter,
+    pub cut_arrays: Counter,
+}
+
+impl IndexMetrics {
+    /// All of them begin at 0.
+    pub fn new(registry: &mut Registry) -> IndexMetrics {
+        let mut counter = |name: &str, help: &str| {
+            let counter = Counter::default();
+            registry.register(name, help, counter.clone());
+            counter
+        };
+        IndexMetrics {
+            candidates: counter("candidates", "Gets that queries have made for the entries of indexes"),
+            rows: counter("rows", "Rows that queries have returned"),
+            broken_values: counter("broken_values", "How often an index has met a value that is not JSON"),
+            cut_arrays: counter("cut_arrays", "How often an index has left out the end of a long array"),
+        }
+    }
+}

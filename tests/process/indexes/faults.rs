@@ -1,0 +1,82 @@
+//! An index follows its records through restarts, hints, refills and changes of the ring.
+
+use quoral_client::{Code, NewIndex, RetryPolicy};
+
+use super::{
+    ENGINES, assert_fails, builder, built, create, fill, filled, quoral, show, start, wait_for_exact_entries,
+};
+use crate::members::{commit, newcomer, wait_until_staged};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_index_outlives_kills_and_a_lost_disk_on_both_engines() {
+    for engine in ENGINES {
+        let (mut cluster, client) = start(3, engine).await;
+        let keys = client.keyspace("default");
+        fill(&keys, 100, 0).await;
+        create(&keys, NewIndex::text("dropped", "n")).await;
+        cluster.nodes[2].kill();
+        keys.drop_index("dropped").await.expect("dropped");
+        keys.create_index(NewIndex::number("n", "n")).await.expect("an index");
+        fill(&keys, 100, 500).await;
+        assert_eq!(show(keys.query("n")).await, filled(100, 500));
+        let impatient =
+            builder(&cluster).retries(RetryPolicy::NEVER).endpoints([cluster.nodes[0].client.to_string()]);
+        let all = impatient.connect().await.expect("a node").keyspace("default").query("n").r(3);
+        assert_fails(all.count().await, Code::Unavailable, "");
+
+        cluster.kill_all();
+        cluster.start_all();
+        built(&keys).await;
+        assert_eq!(show(keys.query("n")).await, filled(100, 500));
+
+        cluster.nodes[0].kill();
+        std::fs::remove_dir_all(cluster.nodes[0].data()).expect("removed");
+        cluster.nodes[0].start();
+        assert_eq!(show(keys.query("n")).await, filled(100, 500));
+        cluster.wait_ready();
+        assert_eq!(show(keys.query("n").r(3)).await, filled(100, 500));
+        cluster.nodes.iter_mut().for_each(|node| wait_for_exact_entries(node, |records| records == 100));
+        cluster.check();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn queries_miss_nothing_while_partitions_move_and_entries_leave_with_them() {
+    let (mut cluster, client) = start(3, "").await;
+    let keys = client.keyspace("default");
+    create(&keys, NewIndex::number("n", "n")).await;
+    fill(&keys, 100, 0).await;
+    let mut fourth = newcomer(&cluster, "n4", "00000000000000a4");
+    fourth.start();
+    let all = cluster.all_clients();
+    wait_until_staged(&all, "n4");
+    let moving = std::thread::spawn(move || commit(&all));
+    while !moving.is_finished() {
+        assert_eq!(show(keys.query("n")).await, filled(100, 0));
+    }
+    moving.join().expect("the change is complete");
+    fourth.wait_ready();
+    cluster.nodes.push(fourth);
+    built(&keys).await;
+    assert_eq!(show(keys.query("n").r(3)).await, filled(100, 0));
+    cluster.nodes.iter_mut().for_each(|node| wait_for_exact_entries(node, |records| records < 100));
+    assert!(quoral(&cluster, 0, "index list").contains("4 of 4 nodes"));
+    cluster.check();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_brings_the_indexes_back() {
+    let (cluster, client) = start(1, "").await;
+    let keys = client.keyspace("default");
+    create(&keys, NewIndex::number("n", "n")).await;
+    fill(&keys, 20, 0).await;
+    let place = cluster.dir.path().join("backups");
+    quoral(&cluster, 0, &format!("backup create {}", place.display()));
+    keys.drop_index("n").await.expect("dropped");
+    quoral(&cluster, 0, &format!("backup restore {} --keyspace default --as old", place.display()));
+    quoral(&cluster, 0, &format!("backup restore {} --replace-default", place.display()));
+    for keys in [client.keyspace("old"), keys] {
+        built(&keys).await;
+        assert_eq!(show(keys.query("n")).await, filled(20, 0));
+    }
+}
