@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 use std::ops::{Bound, Range};
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::lost;
@@ -49,20 +50,48 @@ pub struct Changes {
     pub cut_arrays: u64,
 }
 
+/// Those that have expired too.
+fn values(record: Option<Record>) -> BTreeSet<Bytes> {
+    let all = record.map(|record| record.live(WallMs(0))).unwrap_or_default();
+    let most = if canary::is_on(Canary::SiblingUnindexed) { 1 } else { all.len() };
+    all.into_iter().take(most).map(|live| live.value).collect()
+}
+
 impl Changes {
-    fn entries(&mut self, index: &Index, key: &Key, record: Option<&Record>) -> BTreeSet<Vec<u8>> {
-        let mut values = record.map(|record| record.live(WallMs(0))).unwrap_or_default();
-        if canary::is_on(Canary::SiblingUnindexed) {
-            values.truncate(1);
-        }
+    fn entries<'a>(
+        &mut self,
+        index: &Index,
+        key: &Key,
+        values: impl Iterator<Item = &'a Bytes>,
+    ) -> BTreeSet<Vec<u8>> {
         let mut entries = BTreeSet::new();
-        for live in values {
-            let Terms { terms, is_broken, is_cut } = Terms::of(index, &live.value);
+        for value in values {
+            let Terms { terms, is_broken, is_cut } = Terms::of(index, value);
             self.broken_values += u64::from(is_broken);
             self.cut_arrays += u64::from(is_cut);
             entries.extend(terms.iter().map(|term| entry(index, term, key)));
         }
         entries
+    }
+
+    /// Siblings that stay are parsed only if a term may be lost. Otherwise each put would pay for all of them.
+    fn replace(
+        &mut self,
+        id: MapVersion,
+        index: &Index,
+        key: &Key,
+        old: &BTreeSet<Bytes>,
+        new: &BTreeSet<Bytes>,
+    ) {
+        let uncounted = &mut Changes::default();
+        let added = self.entries(index, key, new.difference(old));
+        let mut lost = uncounted.entries(index, key, old.difference(new));
+        let puts = added.iter().filter(|entry| !lost.remove(*entry));
+        self.writes.extend(puts.map(|entry| Write::Put(key_of(id, entry), Vec::new())));
+        if !lost.is_empty() {
+            let kept = uncounted.entries(index, key, old.intersection(new));
+            self.writes.extend(lost.difference(&kept).map(|entry| Write::Delete(key_of(id, entry))));
+        }
     }
 }
 
@@ -91,14 +120,8 @@ pub fn changes(storage: &dyn Storage, modes: &Modes, batch: &Batch) -> Changes {
         if old.is_some() && canary::is_on(Canary::UpdateUnindexed) {
             continue;
         }
-        for (id, index) in indexes {
-            let old = Changes::default().entries(index, &key, old.as_ref());
-            let new = changes.entries(index, &key, new.as_ref());
-            changes.writes.extend(old.difference(&new).map(|entry| Write::Delete(key_of(*id, entry))));
-            changes
-                .writes
-                .extend(new.difference(&old).map(|entry| Write::Put(key_of(*id, entry), Vec::new())));
-        }
+        let (old, new) = (values(old), values(new));
+        indexes.iter().for_each(|(id, index)| changes.replace(*id, index, &key, &old, &new));
     }
     changes
 }
@@ -141,7 +164,7 @@ pub struct BuildStep {
     pub id: MapVersion,
     pub storage_keys: Vec<Vec<u8>>,
     /// The progress after all of them.
-    end: Progress,
+    pub end: Progress,
 }
 
 impl BuildStep {
@@ -188,8 +211,7 @@ impl BuildStep {
         for storage_key in &self.storage_keys {
             let Some((partition, _, key)) = schema::split_record_key(storage_key) else { continue };
             let record = stored::load(storage, storage_key)?.map(|stored| stored.record);
-            let entries = changes.entries(index, &key, record.as_ref());
-            changes.writes.extend(entries.iter().map(|entry| Write::Put(key_of(self.id, entry), Vec::new())));
+            changes.replace(self.id, index, &key, &BTreeSet::new(), &values(record));
             if changes.writes.len() >= INDEX_BUILD_ENTRIES {
                 let after = Some(storage_key[schema::RANGE_BYTES..].to_vec());
                 end = Progress { partitions: partition.0.into(), after };

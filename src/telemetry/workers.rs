@@ -35,11 +35,13 @@ pub enum Work {
     Compaction,
     /// Reads a keyspace for `quoral backup create`.
     Backup,
+    /// Builds new indexes, and deletes the entries of dropped ones.
+    Indexes,
 }
 
 impl Work {
     /// All kinds, in the order in which they are shown.
-    pub const ALL: [Work; 11] = [
+    pub const ALL: [Work; 12] = [
         Work::AntiEntropy,
         Work::Hints,
         Work::Refill,
@@ -51,6 +53,7 @@ impl Work {
         Work::LostRanges,
         Work::Compaction,
         Work::Backup,
+        Work::Indexes,
     ];
 
     /// The name that operators see.
@@ -67,6 +70,7 @@ impl Work {
             Work::LostRanges => "lost ranges",
             Work::Compaction => "compaction",
             Work::Backup => "backup",
+            Work::Indexes => "indexes",
         }
     }
 
@@ -82,7 +86,7 @@ impl Work {
             Work::Hints => "hints",
             Work::Tombstones => "tombstones",
             Work::DroppedKeyspaces | Work::Healing => "records",
-            Work::Scrub | Work::Backup => "partitions",
+            Work::Scrub | Work::Backup | Work::Indexes => "partitions",
             Work::LostRanges => "ranges",
             Work::Compaction => "",
         }

@@ -6,6 +6,7 @@ use crate::replica::request_memory::RequestMemory;
 use crate::ring::samples::map;
 use crate::storage::memory::MemoryStorage;
 use crate::types::ids::{NodeId, PartitionId, TreeId};
+use crate::types::index::Index;
 use crate::types::key::Key;
 use crate::types::limits::REQUEST_MEMORY;
 use crate::types::time::Mono;
@@ -79,6 +80,28 @@ fn a_reader_gets_a_gap_at_any_lost_row_even_if_the_clock_went_back() {
         let (listed, _) = journal::list(&storage, feed, Stamp(0), end, None).expect("listed");
         assert!(matches!(listed[lost].entry, Entry::Gap(Gap::Damaged | Gap::Trimmed)), "{listed:?}");
     }
+}
+
+#[test]
+fn only_an_index_that_has_lost_keys_is_built_again() {
+    let mut map = map(3);
+    let keyspace = map.keyspaces[0].id;
+    let declared = Index { name: "i".into(), field: "f".into(), is_number: false, is_per_key: false };
+    let ids = [2, 3].map(MapVersion);
+    std::sync::Arc::make_mut(&mut map.modes)
+        .indexes
+        .insert(keyspace, ids.map(|id| (id, declared.clone())).into());
+    let storage = MemoryStorage::default();
+    let next = |id| index::BuildStep::next(&storage, map.partitions, keyspace, id).expect("readable");
+    for step in ids.into_iter().filter_map(next) {
+        storage
+            .write(&Batch { writes: step.changes(&storage, &declared).expect("readable").writes })
+            .expect("written");
+    }
+    let entry = successor(&index::span(ids[1]).from);
+    storage.lose(&Span::through(&entry, &entry), Vec::new());
+    assert_eq!(mend(&storage, &map, WallMs(1)), Ok(1));
+    assert_eq!(ids.map(|id| next(id).is_some()), [false, true]);
 }
 
 #[test]

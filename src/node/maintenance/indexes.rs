@@ -15,6 +15,8 @@ use crate::node::store::Committer;
 use crate::replica::index::{self, BuildStep};
 use crate::replica::sweep;
 use crate::ring::layout::ClusterMap;
+use crate::telemetry::metrics::Metrics;
+use crate::telemetry::workers::{Work, WorkState};
 use crate::types::error::Cause;
 use crate::types::ids::{KeyspaceId, MapVersion};
 use crate::types::limits::SWEEP_REST_MAX;
@@ -26,6 +28,7 @@ pub struct Indexer {
     pub committer: Committer,
     pub admission: Arc<Admission>,
     pub clock: Arc<dyn Clock>,
+    pub metrics: Arc<Metrics>,
 }
 
 impl Indexer {
@@ -55,6 +58,12 @@ impl Indexer {
                 tokio::time::sleep(sweep::rest(took, self.admission.is_busy())).await;
                 continue;
             }
+            let workers = &self.metrics.workers;
+            if steps.iter().any(Result::is_err) {
+                workers.failed(Work::Indexes);
+            } else if workers.status(Work::Indexes).state != WorkState::Idle {
+                workers.idle(Work::Indexes, Some(self.clock.wall()));
+            }
             // The stored progress of a complete index may get damaged, so it is read again and again.
             let must_look = swept.is_some() || !map.modes.indexes.is_empty();
             tokio::select! {
@@ -76,6 +85,12 @@ impl Indexer {
             Cause::Storage(bad.to_string())
         })?;
         let Some(step) = step else { return Ok(false) };
+        let done = step.end.partitions;
+        self.metrics.workers.running(
+            Work::Indexes,
+            done.into(),
+            partitions.count().saturating_sub(done).into(),
+        );
         self.committer.build_index(step).await.map(|()| true)
     }
 
@@ -87,6 +102,7 @@ impl Indexer {
         let batch = batch.await.map_err(|error| Cause::Storage(error.to_string()))?;
         let last = batch.writes.last().map(|write| write.key().to_vec());
         if last.is_some() {
+            self.metrics.workers.update(Work::Indexes, |status| status.state = WorkState::Running);
             self.committer.write_patiently(batch).await?;
         }
         *swept = last;

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::{Client, ask, create, get, started};
 use crate::client;
+use crate::cluster::{READY_WITHIN, cli, eventually};
 
 #[tokio::test]
 async fn any_bytes_are_the_same_key_as_in_grpc() {
@@ -218,4 +219,27 @@ fn the_pages_of_a_scan_have_the_rows_of_a_batch() {
         answer["failed"] == 4 && found["value"] == r#"{"n":1}"# && found["expires_at_ms"].is_u64(),
         "{answer}"
     );
+}
+
+#[test]
+fn a_query_gives_rows_with_their_terms_page_by_page() {
+    let cluster = started(1, "");
+    let node = &cluster.nodes[0];
+    let value = r#"{"f":["x","y z"]}"#;
+    ask(node, "PUT /v1/default/k", &[], value).is(204);
+    get(node, "/v1/default?index=i").refuses(404, "has no index");
+    assert!(cli(&[node.client], &["index", "create", "i", "--field", "f"]).0.status.success());
+    let first = eventually(READY_WITHIN, || {
+        let answer = get(node, "/v1/default?index=i&limit=1");
+        if answer.status == 200 { Ok(answer.json()) } else { Err(answer.is(503).body) }
+    });
+    assert_eq!(first["rows"], json!([{"key": "k", "value": value, "term": "x"}]));
+    let rest = json!({"rows": [{"key": "k", "value": value, "term": "y z"}]});
+    for query in
+        ["eq=y+z", "prefix=y", "start=y", &format!("cursor={}", first["cursor"].as_str().expect("a cursor"))]
+    {
+        assert_eq!(get(node, &format!("/v1/default?index=i&{query}")).is(200).json(), rest, "{query}");
+    }
+    get(node, "/v1/default?eq=x").refuses(400, "needs the parameter index");
+    get(node, "/v1/default?index=i&eq=%FF").refuses(400, "UTF-8");
 }

@@ -5,6 +5,7 @@ use quoral_client::{Code, NewIndex, RetryPolicy};
 use super::{
     ENGINES, assert_fails, builder, built, create, fill, filled, quoral, show, start, wait_for_exact_entries,
 };
+use crate::cluster::Node;
 use crate::members::{commit, newcomer, wait_until_staged};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -24,7 +25,7 @@ async fn an_index_outlives_kills_and_a_lost_disk_on_both_engines() {
         let all = impatient.connect().await.expect("a node").keyspace("default").query("n").r(3);
         assert_fails(all.count().await, Code::Unavailable, "");
 
-        cluster.kill_all();
+        cluster.nodes.iter_mut().for_each(Node::kill);
         cluster.start_all();
         built(&keys).await;
         assert_eq!(show(keys.query("n")).await, filled(100, 500));

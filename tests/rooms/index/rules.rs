@@ -8,10 +8,10 @@ use quoral::storage::{Batch, Storage};
 use quoral::types::ids::{Birth, Incarnation, MapVersion, NodeId};
 use quoral::version::dvv::{Actor, Context, Dot};
 use quoral::version::hlc::Stamp;
-use quoral::version::record::{Record, Sibling};
+use quoral::version::record::{Payload, Record, Sibling};
 
 use super::key;
-use super::world::{PARTITION, World, payload, storage_key};
+use super::world::{PARTITION, World, storage_key};
 use crate::canaries;
 
 const ALL: &[usize] = &[0, 1, 2];
@@ -59,21 +59,28 @@ fn rule_1_entries_follow_their_record() {
     });
 }
 
+fn siblings(values: &[&'static str]) -> Record {
+    let sibling = |(value, node): (&&'static str, u64)| Sibling {
+        dot: Dot {
+            actor: Actor { node: NodeId(node), incarnation: Incarnation(1), birth: Birth(1) },
+            counter: 1,
+        },
+        past: Context::new(),
+        request: None,
+        stamp: Stamp(1),
+        payload: Payload::Value((*value).into()),
+        expires_at: None,
+    };
+    Record::Siblings(values.iter().zip(1..).map(sibling).collect())
+}
+
 #[test]
 fn rule_2_each_sibling_counts() {
     check(Canary::SiblingUnindexed, "x:a y:a", |world| {
-        let sibling = |(term, node)| Sibling {
-            dot: Dot {
-                actor: Actor { node: NodeId(node), incarnation: Incarnation(1), birth: Birth(1) },
-                counter: 1,
-            },
-            past: Context::new(),
-            request: None,
-            stamp: Stamp(1),
-            payload: payload(term),
-            expires_at: None,
-        };
-        world.store("a", &Record::Siblings([("x", 1), ("y", 2)].map(sibling).into()), ALL);
+        world.store("a", &siblings(&[r#"{"f":"w"}"#, r#"{"f":"x"}"#, r#"{"f":["x","z"]}"#]), ALL);
+        // A sibling with the term x goes, and another one stays.
+        world.store("a", &siblings(&[r#"{"f":"y"}"#, r#"{"f":"x"}"#]), ALL);
+        assert!(world.entries(0).len() <= 3, "the progress, and two entries");
     });
 }
 

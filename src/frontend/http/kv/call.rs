@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 
-use crate::api::{GetRequest, KvHandler, WriteRequest, valid};
+use crate::api::{GetRequest, IndexHandler, WriteRequest, valid};
 use crate::frontend::admission::{AdmittedCall, CallAdmission, Reads, overloaded};
 use crate::frontend::http::query::{Query, percent_decoded};
 use crate::security::login::Caller;
@@ -20,7 +20,7 @@ use crate::version::record::Payload;
 
 /// A request whose login and origin were accepted.
 pub struct HttpCall {
-    pub node: Arc<dyn KvHandler>,
+    pub node: Arc<dyn IndexHandler>,
     pub admission: Arc<CallAdmission>,
     pub caller: Caller,
     pub keyspace: String,

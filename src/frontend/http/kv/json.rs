@@ -65,17 +65,21 @@ impl Json {
     pub fn rows(&mut self, keys: impl IntoIterator<Item = (Key, Vec<Live>)>) -> &mut Json {
         let rows =
             keys.into_iter().flat_map(|(key, all)| all.into_iter().map(move |live| (key.clone(), live)));
-        self.array(rows, |json, (key, live)| {
-            json.raw("{").field("key", key.partition_key().clone());
-            if !key.sort_key().is_empty() {
-                json.raw(",").field("sort", key.sort_key().clone());
-            }
-            json.raw(",").field("value", live.value);
-            if let Some(at) = live.expires_at {
-                json.raw(r#","expires_at_ms":"#).value(&at.0);
-            }
-            json.raw("}");
-        })
+        self.array(rows, |json, (key, live)| json.row(&key, live, None))
+    }
+
+    /// Appends one row. Only that of a query has a term.
+    pub fn row(&mut self, key: &Key, live: Live, term: Option<Bytes>) {
+        self.raw("{").field("key", key.partition_key().clone());
+        if !key.sort_key().is_empty() {
+            self.raw(",").field("sort", key.sort_key().clone());
+        }
+        self.raw(",").field("value", live.value);
+        if let Some(at) = live.expires_at {
+            self.raw(r#","expires_at_ms":"#).value(&at.0);
+        }
+        term.into_iter().for_each(|term| self.raw(",").field("term", term));
+        self.raw("}");
     }
 
     fn field(&mut self, name: &str, bytes: Bytes) {

@@ -32,7 +32,7 @@ use self::call::HttpCall;
 use super::origin::OwnHosts;
 use super::problem::Problem;
 use super::query::{Query, percent_decoded};
-use crate::api::KvHandler;
+use crate::api::IndexHandler;
 use crate::frontend::admission::CallAdmission;
 use crate::net::place::ConnectionPlace;
 use crate::security::login::Caller;
@@ -46,7 +46,7 @@ const OPENAPI: &str = include_str!("openapi.json");
 
 /// The routes for keys.
 pub struct KvApi {
-    node: Arc<dyn KvHandler>,
+    node: Arc<dyn IndexHandler>,
     admission: Arc<CallAdmission>,
     hosts: OwnHosts,
     places: Arc<Semaphore>,
@@ -84,7 +84,7 @@ impl ClientPlace {
 impl KvApi {
     /// At most `places` connections use these routes at a time.
     pub fn new(
-        node: Arc<dyn KvHandler>,
+        node: Arc<dyn IndexHandler>,
         admission: Arc<CallAdmission>,
         hosts: OwnHosts,
         places: usize,
