@@ -26,6 +26,7 @@ mod feed;
 mod founding;
 mod hints;
 mod history;
+mod index;
 mod keyspaces;
 mod layouts;
 mod log;

@@ -5,7 +5,7 @@
 
 mod audience;
 mod checker;
-mod run;
+pub mod run;
 mod scripts;
 mod watcher;
 

@@ -84,7 +84,7 @@ fn writer(cluster: &Cluster, number: usize, until_ms: u64) -> impl Future<Output
 }
 
 /// Damages one of the last 20 rows with this tag. Returns whether there was one.
-fn damage(cluster: &Cluster, node: usize, tag: u8, rng: &mut StdRng) -> bool {
+pub fn damage(cluster: &Cluster, node: usize, tag: u8, rng: &mut StdRng) -> bool {
     let storage = &cluster.hosts[node].storage;
     let mut left = rng.random_range(1..=20);
     let mut batch = Batch::new();

@@ -1,0 +1,333 @@
+//! Adds an index, writers and a querying client to a scenario of `tests/sim/cas`, which has all kinds of faults. The index is created
+//! while they occur. Each query is judged against the history of writes. At the end a query equals a scan, and each undamaged
+//! node has exactly the entries of its records. The environment variables are those of the swarm.
+//!
+//! The keyspace has majorities, no sloppy writes and no times to live.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quoral::canary::Canary;
+use quoral::effort::effort;
+use quoral::proto::{self, indexes_client::IndexesClient, kv_client::KvClient};
+use quoral::replica::index::{self, Progress};
+use quoral::replica::lost;
+use quoral::storage::memory::MemoryStorage;
+use quoral::storage::span::{Span, successor};
+use quoral::storage::{Batch, Storage, Write, schema};
+use quoral::types::policy::{Conflicts, Durability};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use crate::canaries::has_canaries;
+use crate::cas::run::{Played, Run};
+use crate::cas::scenario::{self, Scenario};
+use crate::cas::stage::Stage;
+use crate::clock::now_ms;
+use crate::cluster::mix;
+use crate::draw::one_of;
+use crate::feed::run::damage;
+use crate::history::Space;
+
+use crate::processes::run_each;
+
+const TEST: &str = "index::seeds";
+/// The name of the keyspace and of its index.
+const NAME: &str = "indexed";
+const TIMEOUT_MS: u64 = 600;
+
+/// A term and a key.
+type Row = (String, String);
+
+/// A write. A delete has no terms, and a write that has failed never ends.
+#[derive(Debug)]
+struct Written {
+    terms: Vec<String>,
+    began_ms: u64,
+    ended_ms: u64,
+}
+
+#[derive(Debug)]
+struct Queried {
+    rows: Vec<Row>,
+    began_ms: u64,
+    ended_ms: u64,
+}
+
+#[derive(Default)]
+struct History {
+    writes: BTreeMap<String, Vec<Written>>,
+    queries: Vec<Queried>,
+}
+
+impl History {
+    /// Returns how many rows the query had to find.
+    fn judge(&self, query: &Queried) -> Result<u64, String> {
+        if !query.rows.is_sorted_by(|a, b| a < b) {
+            return Err(format!("rows are out of order, or come twice: {query:?}"));
+        }
+        let mut required = BTreeSet::new();
+        for (key, writes) in &self.writes {
+            let begun = || writes.iter().filter(|write| write.began_ms <= query.ended_ms);
+            for write in writes.iter().filter(|write| write.ended_ms < query.began_ms) {
+                let stays = |term: &&String| {
+                    begun().all(|other| other.ended_ms < write.began_ms || other.terms.contains(term))
+                };
+                required.extend(write.terms.iter().filter(stays).map(|term| (term.clone(), key.clone())));
+            }
+        }
+        match required.iter().find(|row| !query.rows.contains(row)) {
+            Some(row) => Err(format!("{row:?} is missing in {query:?}, after {:?}", self.writes[&row.1])),
+            None => Ok(required.len() as u64),
+        }
+    }
+}
+
+fn channel(node: usize) -> tonic::transport::Channel {
+    crate::keyspaces::channel(&format!("n{}", node + 1))
+}
+
+fn draw(seed: u64) -> Scenario {
+    let mut scenario = scenario::draw(seed);
+    let conflicts = [Conflicts::Lww, Conflicts::Siblings, Conflicts::Cas][seed as usize % 3];
+    let space = Space { name: NAME.into(), conflicts, ..(*scenario.setup.spaces[1]).clone() };
+    scenario.setup.spaces.push(Arc::new(space));
+    // Only `cas` keeps its acknowledged writes with the other setting.
+    scenario.setup.durability = Durability::Always;
+    Scenario { clients: 1, pause_ms: 1_000, ..scenario }
+}
+
+/// A node that is cut off does not even say that the time is up.
+async fn answer<T>(call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>) -> Option<T> {
+    Some(tokio::time::timeout(Duration::from_millis(TIMEOUT_MS + 200), call).await.ok()?.ok()?.into_inner())
+}
+
+fn rows_of(entry: &proto::ScanEntry) -> Vec<Row> {
+    let terms = |sibling: &proto::Sibling| {
+        let mut value: BTreeMap<String, Vec<String>> = serde_json::from_slice(&sibling.value).expect("JSON");
+        value.remove("f").expect("the field")
+    };
+    entry.siblings.iter().flat_map(terms).map(|term| (term, entry.key.escape_ascii().to_string())).collect()
+}
+
+/// It moves on to new keys all the time, so that no later write excuses a missed one.
+async fn write(
+    history: Rc<RefCell<History>>,
+    mut rng: StdRng,
+    nodes: usize,
+    has_siblings: bool,
+    until_ms: u64,
+) {
+    let channels = Vec::from_iter((0..nodes).map(channel));
+    while now_ms() < until_ms {
+        let key = format!("k{:04}", now_ms() / 300 + rng.random_range(0..3));
+        let mut kv = KvClient::new(channels[rng.random_range(0..nodes)].clone());
+        let mut put = proto::PutRequest {
+            keyspace: NAME.into(),
+            key: key.clone().into(),
+            timeout_ms: TIMEOUT_MS,
+            ..Default::default()
+        };
+        let proto::PutRequest { keyspace, timeout_ms, .. } = put.clone();
+        if has_siblings && rng.random_bool(0.6) {
+            let get = proto::GetRequest {
+                keyspace: keyspace.clone(),
+                key: put.key.clone(),
+                timeout_ms,
+                ..Default::default()
+            };
+            put.context = answer(kv.get(get)).await.unwrap_or_default().context;
+        }
+        let terms = match rng.random_bool(0.15) {
+            true => Vec::new(),
+            false => vec!["all".to_owned(), one_of(&mut rng, ["x", "y", "z"]).to_owned()],
+        };
+        put.value = format!("{{\"f\":{terms:?}}}").into();
+        let began_ms = now_ms();
+        let is_done = if terms.is_empty() {
+            let delete = proto::DeleteRequest {
+                keyspace,
+                key: put.key,
+                context: put.context,
+                timeout_ms,
+                ..Default::default()
+            };
+            answer(kv.delete(delete)).await.is_some()
+        } else {
+            answer(kv.put(put)).await.is_some()
+        };
+        let ended_ms = if is_done { now_ms() } else { u64::MAX };
+        history.borrow_mut().writes.entry(key).or_default().push(Written { terms, began_ms, ended_ms });
+        tokio::time::sleep(Duration::from_millis(rng.random_range(0..250))).await;
+    }
+}
+
+/// Reads all pages, each through any of the nodes. `None` if one of them fails three times.
+async fn query(rng: &mut StdRng, nodes: &[tonic::transport::Channel]) -> Option<Queried> {
+    let mut request = proto::QueryRequest {
+        keyspace: NAME.into(),
+        index: NAME.into(),
+        limit: one_of(rng, [0, 0, 12]),
+        reverse: rng.random_bool(0.5),
+        timeout_ms: TIMEOUT_MS,
+        ..Default::default()
+    };
+    let began_ms = now_ms();
+    let mut rows = Vec::new();
+    let mut failures = 0;
+    while failures < 3 {
+        let mut node = IndexesClient::new(nodes[rng.random_range(0..nodes.len())].clone());
+        let Some(page) = answer(node.query(request.clone())).await else {
+            failures += 1;
+            continue;
+        };
+        for proto::QueryRow { term, entry } in page.rows {
+            let row = rows_of(&entry.expect("an entry")).into_iter().find(|row| row.0 == term);
+            rows.push(row.expect("a value of a row has its term"));
+        }
+        if page.cursor.is_empty() {
+            if request.reverse {
+                rows.reverse();
+            }
+            return Some(Queried { rows, began_ms, ended_ms: now_ms() });
+        }
+        (request.cursor, failures) = (page.cursor, 0);
+    }
+    None
+}
+
+/// Creates the index at some moment, and queries from then on.
+async fn ask(history: Rc<RefCell<History>>, mut rng: StdRng, nodes: usize, until_ms: u64) {
+    let channels = Vec::from_iter((0..nodes).map(channel));
+    tokio::time::sleep(Duration::from_millis(rng.random_range(0..until_ms.saturating_sub(now_ms()) / 2)))
+        .await;
+    let index = proto::IndexDefinition { name: NAME.into(), field: "f".into(), ..Default::default() };
+    let request = proto::CreateIndexRequest { keyspace: NAME.into(), index: Some(index) };
+    while answer(
+        IndexesClient::new(channels[rng.random_range(0..nodes)].clone()).create_index(request.clone()),
+    )
+    .await
+    .is_none()
+    {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    while now_ms() < until_ms {
+        let queried = query(&mut rng, &channels).await;
+        history.borrow_mut().queries.extend(queried);
+        tokio::time::sleep(Duration::from_millis(rng.random_range(10..300))).await;
+    }
+}
+
+fn content(storage: &dyn Storage, span: &Span) -> Vec<Write> {
+    let mut all = Vec::new();
+    let mut add = |key: &[u8], value: &[u8]| {
+        all.push(Write::Put(key.to_vec(), value.to_vec()));
+        true
+    };
+    storage.scan(span.bounds().0, span.bounds().1, false, &mut add).expect("readable");
+    all
+}
+
+/// An undamaged member that has not built the index, or whose entries are not those of its records.
+fn inexact(stage: &Stage, damaged: Option<usize>) -> Option<String> {
+    let map = stage.cluster.newest_map();
+    let (_, id, _) = map.modes.all_indexes().next().expect("the index");
+    let is_exact = |node: usize| {
+        let storage = &*stage.cluster.hosts[node].storage;
+        let records = Batch { writes: content(storage, &lost::all_records()) };
+        let mut expected = index::changes(&MemoryStorage::default(), &map.modes, &records).writes;
+        expected.sort_by(|a, b| a.key().cmp(b.key()));
+        let all = index::span(id);
+        Progress::load(storage, id).expect("readable").is_complete(map.partitions)
+            && content(storage, &Span { from: successor(&all.from), to: all.to }) == expected
+    };
+    let node = stage.members().into_iter().find(|node| Some(*node) != damaged && !is_exact(*node))?;
+    Some(format!("n{} has other entries than its records give", node + 1))
+}
+
+/// A failed write may be on one replica only. So the first scan asks all, if it may.
+async fn compare_with_scan(mut rng: StdRng, node: usize, asks_all: bool) -> Result<Queried, String> {
+    let mut scanned = BTreeSet::new();
+    let answers = asks_all.then_some(proto::scan_request::Answers::RLevel(proto::Level::All.into()));
+    let request = proto::ScanRequest { keyspace: NAME.into(), answers, ..Default::default() };
+    let mut pages =
+        KvClient::new(channel(node)).scan(request).await.map_err(|status| status.to_string())?.into_inner();
+    while let Some(page) = pages.message().await.map_err(|status| status.to_string())? {
+        scanned.extend(page.entries.iter().flat_map(rows_of));
+    }
+    let queried = query(&mut rng, &[channel(node)]).await.ok_or("a query fails in the calm phase")?;
+    match queried.rows.iter().eq(&scanned) {
+        true => Ok(queried),
+        false => Err(format!("a scan gives {scanned:?}, but a query {:?}", queried.rows)),
+    }
+}
+
+fn run(scenario: &Scenario) -> Played {
+    let rng = |number| StdRng::seed_from_u64(mix(scenario.setup.seed, 52, number));
+    let mut run = Run::new(scenario);
+    let nodes = run.stage.cluster.hosts.len();
+    let until_ms = run.stage.cluster.now_ms() + scenario.lead_ms + scenario.chaos_ms;
+    let conflicts = scenario.setup.spaces.last().expect("a keyspace").conflicts;
+    let history = Rc::<RefCell<History>>::default();
+    run.stage.spawn(
+        [0, 1, 2]
+            .map(|at| write(history.clone(), rng(at), nodes, conflicts == Conflicts::Siblings, until_ms)),
+    );
+    run.stage.spawn([ask(history.clone(), rng(3), nodes, until_ms)]);
+    let mut damage_rng = rng(4);
+    run.chaos(|cluster| {
+        if let Some(node) = scenario.damaged.filter(|_| cluster.now_ms().is_multiple_of(500)) {
+            damage(cluster, node, schema::RECORD_TAG, &mut damage_rng);
+        }
+    });
+    let verdict = run.recover().and_then(|()| {
+        let stage = &mut run.stage;
+        stage.wait_out(|stage| inexact(stage, scenario.damaged))?;
+        let node =
+            stage.members().into_iter().find(|node| Some(*node) != scenario.damaged).expect("a member");
+        let asks_all = conflicts != Conflicts::Cas && scenario.damaged.is_none();
+        let last = stage.operator.run(&mut stage.cluster, compare_with_scan(rng(5), node, asks_all))?;
+        let history = history.borrow();
+        for query in history.queries.iter().chain([&last]) {
+            run.totals.add("queries", 1);
+            run.totals.add("required_rows", history.judge(query)?);
+        }
+        Ok(())
+    });
+    (run.totals, verdict)
+}
+
+fn play_apart(seeds: std::ops::Range<u64>) {
+    let failed = run_each(TEST, crate::SEEDS, seeds.map(|seed| format!("{seed}..{}", seed + 1)).collect());
+    assert!(failed.is_empty(), "the output above says what is wrong with these seeds: {failed:?}");
+}
+
+/// Runs the seeds in `QUORAL_SIM_SEEDS`, or else a few.
+#[test]
+fn seeds() {
+    apart!();
+    match crate::seeds() {
+        Some(seeds) => crate::cas::play_each(TEST, seeds, draw, run),
+        None => play_apart(0..effort(1, 3)),
+    }
+}
+
+#[test]
+#[ignore = "long: it runs scenarios until one fails"]
+fn drawn_scenarios_find_canaries() {
+    apart!();
+    for canary in [Canary::UpdateUnindexed, Canary::ListedUnbuilt]
+        .into_iter()
+        .filter(|canary| has_canaries() && crate::canaries::is_wanted(*canary))
+    {
+        let finding = crate::seeds().unwrap_or(0..500).find_map(|seed| {
+            let mut scenario = draw(seed);
+            scenario.setup.canary = Some(canary);
+            Some(format!("seed {seed}: {}", run(&scenario).1.err()?))
+        });
+        println!("{canary:?}, {}", finding.unwrap_or_else(|| panic!("no seed finds {canary:?}")));
+    }
+}
