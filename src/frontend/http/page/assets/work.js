@@ -51,7 +51,7 @@ function repairs(data) {
   return card("Repairs", unproved ? `${number(unproved)} to compare` : settled,
     all > 0 && task("Proved equal", `${number(proved)} of ${count(all, "partition")}`, proved / all, unproved ? "busy" : "good"),
     running(data, "anti-entropy", "Comparing"), running(data, "scrub", "Scrub"), running(data, "healing", "Healing"),
-    running(data, "lost ranges", "Healing lost ranges"),
+    running(data, "lost ranges", "Healing lost ranges"), running(data, "indexes", "Indexes"),
     waits.length > 0 && muted(`Waits for ${names(waits)}.`));
 }
 
