@@ -50,6 +50,8 @@ pub struct Brings {
     pub compressed_tables: bool,
     /// Whether there can be indexes, with their entries and questions (`src/quorum/query.rs`).
     pub indexes: bool,
+    /// Whether the coordinator of a `cas` key can be asked for the value that it touches.
+    pub get_and_touch: bool,
 }
 
 impl ReleaseLevel {
@@ -83,6 +85,7 @@ impl ReleaseLevel {
             feed: level >= 6,
             compressed_tables: level >= 7,
             indexes: level >= 8,
+            get_and_touch: level >= 8,
         }
     }
 }

@@ -79,6 +79,19 @@ fn wait_for_level(all: &[SocketAddr], level: u32) {
     });
 }
 
+/// Only the first node runs this release. It must send the others nothing that they don't know.
+fn assert_level_7_is_kept(all: &[SocketAddr]) {
+    let ask = |command: &str| json(&all[..1], &Vec::from_iter(command.split(' ')));
+    assert!(ask("index create i --field f").expect_err("too early").contains("indexes need level 8"));
+    ask("keyspace create sessions --conflicts cas").expect("a keyspace");
+    // Each node is the coordinator of some of these keys.
+    for key in 0..20 {
+        eventually(WITHIN, || ask(&format!("put k{key} open --keyspace sessions")));
+        let touched = ask(&format!("get k{key} --touch 1h --keyspace sessions")).expect("a touch");
+        assert!(touched.to_string().contains("open"), "{touched}");
+    }
+}
+
 /// Three nodes get this release one by one while clients read and write. One of them goes back in between. When all run this
 /// release, the cluster has the newest level.
 async fn upgrade(old: &Path, old_level: u32) -> (Cluster, Report) {
@@ -111,6 +124,9 @@ async fn upgrade(old: &Path, old_level: u32) -> (Cluster, Report) {
                 let waits = status["upgrade"].as_str().unwrap_or_default();
                 if waits.contains("n3 must follow") { Ok(()) } else { Err(status.to_string()) }
             });
+        }
+        if at == 0 && old_level == 7 {
+            assert_level_7_is_kept(&all);
         }
     }
     wait_for_level(&all, newest);

@@ -115,7 +115,7 @@ impl Coordinator {
             }
             _ => effect.is_none(),
         };
-        // A coordinator of an older release does not return the value that it has touched, so this node reads the key.
+        // Below level 8 a coordinator does not return the value that it has touched, so this node reads the key.
         if tells_value && effect.is_some() && found == Register::ABSENT {
             let read = Box::pin(self.consensus.run(route, &request.key, Command::Read, deadline)).await;
             found = read.map_err(Failure::in_doubt)?.result.found;
@@ -146,6 +146,11 @@ impl Coordinator {
             (Some(Conditional::Add { addition, .. }), _) => Mutation::Add(*addition),
             (Some(Conditional::Touch { .. }), _) if ttl_ms.is_none() => {
                 return Err(Invalid::new("ttl", "must be given for a touch, because the keyspace has none"));
+            }
+            (Some(Conditional::Touch { gets_value: true, .. }), _)
+                if route.map.level.brings().get_and_touch =>
+            {
+                Mutation::GetAndTouch
             }
             (Some(Conditional::Touch { .. }), _) => Mutation::Touch,
             (_, Payload::Tombstone) => Mutation::Delete,

@@ -60,6 +60,8 @@ pub enum Mutation {
     Add(Addition),
     /// Puts the value that is there.
     Touch,
+    /// A touch whose result has the value. It needs level 8.
+    GetAndTouch,
 }
 
 /// One attempt of a client's write.
@@ -76,7 +78,9 @@ pub struct CasWrite {
 impl CasWrite {
     /// A hash that shows when a request id is used for another write. It leaves out the time to live, which a retry may compute anew.
     pub fn print(&self) -> [u8; 4] {
-        let hasher = postcard::to_io(&(&self.mutation, &self.condition), blake3::Hasher::new());
+        // The cluster may reach level 8 between two attempts.
+        let mutation = if self.mutation == Mutation::GetAndTouch { &Mutation::Touch } else { &self.mutation };
+        let hasher = postcard::to_io(&(mutation, &self.condition), blake3::Hasher::new());
         let hash = hasher.expect("a hasher takes any bytes").finalize();
         *hash.as_bytes().first_chunk().expect("a hash has 32 bytes")
     }
@@ -85,7 +89,7 @@ impl CasWrite {
     pub fn value(&self) -> Option<&Bytes> {
         match &self.mutation {
             Mutation::Put(value) | Mutation::Update(value) => Some(value),
-            Mutation::Delete | Mutation::Add(_) | Mutation::Touch => None,
+            Mutation::Delete | Mutation::Add(_) | Mutation::Touch | Mutation::GetAndTouch => None,
         }
     }
 }
@@ -116,7 +120,7 @@ impl Command {
 pub struct CommandResult {
     /// A read has [`Outcome::Unchanged`].
     pub outcome: Result<Outcome, Obstacle>,
-    /// What the key holds after the command, if that is a touch or its outcome is [`Outcome::Unchanged`].
+    /// What the key holds after the command, if that is a get and touch, or its outcome is [`Outcome::Unchanged`].
     pub found: Register,
 }
 

@@ -58,13 +58,9 @@ impl Draft {
         };
         // Without a version of this process, the pinned receipts would never grow old.
         self.is_changed |= outcome == Err(Obstacle::TooManyPinned) && !self.is_aging;
-        // The command does not say whether its client wants the value, so that a get and touch needs no new level.
-        let is_touch = matches!(command, Command::Write(CasWrite { mutation: Mutation::Touch, .. }));
-        let found = if is_touch || outcome == Ok(Outcome::Unchanged) {
-            self.register.clone()
-        } else {
-            Register::ABSENT
-        };
+        let gets = matches!(command, Command::Write(CasWrite { mutation: Mutation::GetAndTouch, .. }));
+        let found =
+            if gets || outcome == Ok(Outcome::Unchanged) { self.register.clone() } else { Register::ABSENT };
         CommandResult { outcome, found }
     }
 
@@ -101,13 +97,13 @@ impl Draft {
         let anew = write.ttl_ms.map(|ttl| WallMs(self.now.wall.0.saturating_add(ttl)));
         let kept = if old.is_some() { self.register.expires_at } else { anew };
         let stamp = match (&write.mutation, old) {
-            (Mutation::Put(value), _) | (Mutation::Touch, Some(value)) => {
+            (Mutation::Put(value), _) | (Mutation::Touch | Mutation::GetAndTouch, Some(value)) => {
                 self.set(Payload::Value(value.clone()), anew)
             }
             (Mutation::Update(value), _) => self.set(Payload::Value(value.clone()), kept),
             (Mutation::Delete, _) => self.set(Payload::Tombstone, None),
             (Mutation::Add(addition), _) => return self.add(*addition, kept),
-            (Mutation::Touch, None) => return Outcome::Unchanged,
+            (Mutation::Touch | Mutation::GetAndTouch, None) => return Outcome::Unchanged,
         };
         Outcome::Applied { stamp, sum: 0 }
     }

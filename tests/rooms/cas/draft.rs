@@ -59,8 +59,8 @@ impl Reference {
         match &write.mutation {
             Mutation::Put(value) | Mutation::Update(value) => self.set(now, Some(value.to_vec()), expires_at),
             Mutation::Delete => self.set(now, None, None),
-            Mutation::Touch if self.value.is_none() => return Outcome::Unchanged,
-            Mutation::Touch => self.set(now, self.value.clone(), expires_at),
+            Mutation::Touch | Mutation::GetAndTouch if self.value.is_none() => return Outcome::Unchanged,
+            Mutation::Touch | Mutation::GetAndTouch => self.set(now, self.value.clone(), expires_at),
             Mutation::Add(addition) => {
                 sum = match self.sum(*addition) {
                     Ok(sum) => sum,
@@ -78,7 +78,8 @@ fn any_write(random: &mut StdRng, stamp: Stamp) -> CasWrite {
         0 => Mutation::Put(pick(random, &VALUES).into()),
         1 => Mutation::Update(pick(random, &VALUES).into()),
         2 => Mutation::Delete,
-        3 => Mutation::Touch,
+        3 if random.random() => Mutation::Touch,
+        3 => Mutation::GetAndTouch,
         _ => Mutation::Add(Addition {
             amount: pick(random, &[-1, 0, 1, 3, i64::MIN, i64::MAX]),
             min: pick(random, &[None, Some(0)]),
@@ -121,9 +122,11 @@ fn a_draft_does_what_a_single_machine_would() {
             for _ in 0..random.random_range(0..5) {
                 let write = any_write(&mut random, reference.stamp);
                 let expected = reference.write(now, &write);
-                let tells = expected == Outcome::Unchanged || write.mutation == Mutation::Touch;
+                let tells = expected == Outcome::Unchanged || write.mutation == Mutation::GetAndTouch;
                 let result = draft.run(&Command::Write(write), None);
                 assert_eq!(result.outcome, Ok(expected), "seed {seed}");
+                // A node of an older release counts any value in a result as that of a failed condition.
+                assert!(tells || result.found == Register::ABSENT, "seed {seed}");
                 let read = if tells { result } else { draft.run(&Command::Read, None) };
                 assert_eq!(Reference::of(&read.found), reference, "seed {seed}");
                 kinds_of_outcomes.insert(std::mem::discriminant(&expected));
