@@ -4,13 +4,13 @@
 use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
+use bytes::Bytes;
 use prost::encoding::encode_varint;
 use quoral_client::proto::{ImportRequest, UpdateKeyspaceRequest, WholeRecord};
 use quoral_client::{Attempt, Client, Error, Op};
 use tokio::task::JoinSet;
 
 use crate::key;
-use crate::values::value;
 
 const KEYSPACE: &str = "default";
 const RESTORE: &str = "bench";
@@ -24,7 +24,7 @@ const RETRIES: usize = 60;
 pub async fn fill(
     endpoints: &[String],
     numbers: Range<usize>,
-    value_bytes: usize,
+    value: impl Fn(&[u8]) -> Bytes,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let client = Client::builder().endpoints(endpoints).timeout(Duration::from_secs(20)).hedge_after(None);
     let client = client.connect().await?;
@@ -34,7 +34,7 @@ pub async fn fill(
         // A stamp has the milliseconds above a counter of 16 bits.
         let stamps = (SystemTime::UNIX_EPOCH.elapsed()?.as_millis() as u64) << 16..;
         let records = (first..numbers.end).take(RECORDS).zip(stamps);
-        let records = records.map(|(number, stamp)| record(number, stamp, value_bytes)).collect();
+        let records = records.map(|(number, stamp)| record(key(number), stamp, &value)).collect();
         if imports.len() == IN_FLIGHT
             && let Some(ended) = imports.join_next().await
         {
@@ -68,17 +68,17 @@ async fn set_restoring(client: &Client, restoring: &str) -> Result<(), Error> {
 }
 
 /// An `lww` record in format 1 of src/version/codec.rs. Backups have this format, so every later release reads it.
-fn record(number: usize, stamp: u64, value_bytes: usize) -> WholeRecord {
+fn record(key: Bytes, stamp: u64, value: impl Fn(&[u8]) -> Bytes) -> WholeRecord {
     const LWW: u64 = 0;
     const NODE: u64 = 1;
     const VALUE: u64 = 0;
-    let key = key(number);
-    let mut record = Vec::with_capacity(value_bytes + 32);
+    let value = value(&key);
+    let mut record = Vec::with_capacity(value.len() + 32);
     record.extend(b"R\x01");
-    for field in [LWW, stamp, NODE, VALUE, value_bytes as u64] {
+    for field in [LWW, stamp, NODE, VALUE, value.len() as u64] {
         encode_varint(field, &mut record);
     }
-    record.extend_from_slice(&value(&key, value_bytes));
+    record.extend_from_slice(&value);
     // The version has no time of expiry and no request id.
     record.extend([0, 0]);
     WholeRecord { key, record: record.into(), ..Default::default() }

@@ -23,7 +23,7 @@ use tokio::time::{Instant, Interval, interval_at, sleep_until};
 
 use self::clients::{Client, System};
 use self::keys::{BUSY_KEY, Keys, Pattern};
-use self::values::value;
+use self::values::{document, email, value};
 
 /// A command of this program.
 #[derive(Debug, Parser)]
@@ -43,6 +43,9 @@ enum Command {
         keys: usize,
         #[arg(long, default_value_t = 100)]
         value_bytes: usize,
+        /// Write JSON with the field `email`.
+        #[arg(long)]
+        json: bool,
     },
     /// Send requests for a while, and print how fast they were.
     Measure {
@@ -73,6 +76,12 @@ enum Operation {
     PutIf,
     /// Adds 1. With `--pattern busy` the sum is checked at the end.
     Add,
+    /// A put of JSON with the `email` that `import --json` has written.
+    PutJson,
+    /// A put of JSON with another `email` each time.
+    PutNewEmail,
+    /// Finds a key by the `email` that `import --json` has written, in the index "email".
+    Query,
 }
 
 #[derive(Debug, Args)]
@@ -146,8 +155,10 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     match Command::parse() {
         Command::ServeEcho { address } => Ok(echo::serve(address).await?),
         Command::Fill(load) => fill(&load).await,
-        Command::Import { endpoints, skip, keys, value_bytes } => {
-            import::fill(&endpoints, skip..keys, value_bytes).await
+        Command::Import { endpoints, skip, keys, value_bytes, json } => {
+            let make =
+                |key: &[u8]| if json { document(key, value_bytes, 0) } else { value(key, value_bytes) };
+            import::fill(&endpoints, skip..keys, make).await
         }
         Command::Measure { operation, load, warmup, seconds, pids } => {
             let start = Instant::now() + Duration::from_secs(warmup);
@@ -269,6 +280,15 @@ async fn work(
                 .await
             }
             Operation::PutIf => client.put_if(key.clone(), value(&key, value_bytes), exists).await,
+            Operation::PutJson | Operation::PutNewEmail => {
+                let version =
+                    if matches!(operation, Operation::PutJson) { 0 } else { keys.random.next() % 1_000_000 };
+                client.put(key.clone(), document(&key, value_bytes, version)).await.map(|()| true)
+            }
+            Operation::Query => {
+                async { Ok(client.keyspace()?.query("email").equal(email(&key, 0)).count().await? == 1) }
+                    .await
+            }
             Operation::Add => client.add(key, 1).await.map(|_| true),
         };
         let answered = Instant::now();

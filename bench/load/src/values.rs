@@ -23,3 +23,17 @@ pub fn value(key: &[u8], length: usize) -> Bytes {
     bytes.truncate(length);
     bytes.into()
 }
+
+/// A JSON object of about this length, whose field `email` depends on the key and on `version`.
+pub fn document(key: &[u8], length: usize, version: u64) -> Bytes {
+    let email = email(key, version);
+    let mut random = random_of(key);
+    let words = length.saturating_sub(email.len() + 23).div_ceil(16);
+    let token: String = (0..words).map(|_| format!("{:016x}", random.next())).collect();
+    format!(r#"{{"email":"{email}","token":"{token}"}}"#).into()
+}
+
+/// Emails are in another order than their keys.
+pub fn email(key: &[u8], version: u64) -> String {
+    format!("{:016x}.{version}@example.com", random_of(key).next())
+}
