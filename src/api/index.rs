@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 
 use crate::quorum::query::Row;
 use crate::types::error::{Cause, Failure};
-use crate::types::index::Index;
+use crate::types::index::{Build, Index};
 use crate::types::policy::Level;
 use crate::version::entries::Filter;
 
@@ -34,22 +33,14 @@ pub struct QueryPage {
     pub cursor: Option<Bytes>,
 }
 
-/// How far one node has built one index.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Build {
-    /// Of all partitions of the cluster.
-    pub partitions: u32,
-    /// Why the build waits, or why nothing is known about it. Mostly empty.
-    pub problem: String,
-}
-
-/// An index, with the name and the build of each member.
+/// An index, with the name of each member and its build, or why it has not answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct IndexView {
+    pub keyspace: String,
     pub index: Index,
     pub partitions: u32,
-    pub builds: Vec<(String, Build)>,
+    pub builds: Vec<(String, Result<Build, String>)>,
 }
 
 /// It has the code of an unknown keyspace.

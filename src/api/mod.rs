@@ -36,7 +36,7 @@ use crate::replica::quarantine::DamageReport;
 use crate::replica::refill::RefillView;
 use crate::ring::keyspaces::KeyspaceChange;
 use crate::ring::layout::ClusterMap;
-use crate::ring::modes::{IndexError, ModesUpdate};
+use crate::ring::modes::{IndexChange, IndexError, ModesUpdate};
 use crate::ring::served::{Served, Working};
 use crate::ring::transition::room::KnownDisks;
 use crate::ring::transition::wishes::{ClusterEdit, EditError};
@@ -125,7 +125,7 @@ pub trait FeedHandler: KvHandler {
     fn confirm_backup(&self, by: AsBackup, mark: WallMs) -> BoxFuture<'_, Result<(), Failure>>;
 }
 
-/// Serves queries. [`ClusterHandler::change_keyspace`] creates and drops their indexes.
+/// Serves queries, and manages their indexes.
 pub trait IndexHandler: KvHandler {
     /// Reads the next page of a query.
     fn query_page<'a>(
@@ -134,11 +134,20 @@ pub trait IndexHandler: KvHandler {
         request: Valid<QueryRequest>,
     ) -> BoxFuture<'a, Result<QueryPage, Failure>>;
 
-    /// Asks all members how far they have built the indexes of a keyspace. Those with an older map fetch the one here.
-    fn indexes<'a>(
+    /// Returns the version of the map that has the change. All nodes that answer have fetched that map.
+    fn change_index<'a>(
         &'a self,
-        by: AsMonitor,
+        caller: &'a Caller,
         keyspace: &'a str,
+        change: IndexChange,
+    ) -> BoxFuture<'a, Result<u64, ChangeKeyspaceError>>;
+
+    /// The builds need the right `monitor`.
+    fn list_indexes<'a>(
+        &'a self,
+        caller: &'a Caller,
+        keyspace: &'a str,
+        with_builds: bool,
     ) -> BoxFuture<'a, Result<Vec<IndexView>, Failure>>;
 }
 
@@ -417,6 +426,8 @@ pub trait ClusterHandler: Guarded {
     ) -> BoxFuture<'_, Result<UserChanged, ChangeUserError>>;
     /// Returns the nodes of the cluster and their states.
     fn status(&self, by: AsMonitor) -> BoxFuture<'_, StatusView>;
+    /// Asks all members how far they have built the indexes of all keyspaces.
+    fn index_builds(&self, by: AsMonitor) -> BoxFuture<'_, Vec<IndexView>>;
     /// Returns the hints that wait for delivery on all nodes.
     fn hints(&self, by: AsMonitor) -> BoxFuture<'_, HintsView>;
     /// Asks all nodes for their busiest keys and slowest requests. [`Guard::show_top`] says what a caller sees of them.

@@ -11,6 +11,7 @@ use super::global::Global;
 use super::output::{self, CliError, CliResult, Exit};
 use super::request::not_found;
 use crate::proto::{IndexBuild, IndexInfo};
+use crate::report::indexes::{is_built, to_json};
 use crate::text::escape::escape;
 use crate::types::index::Index;
 
@@ -57,26 +58,6 @@ pub enum IndexVerb {
 pub fn new_index(Index { name, field, is_number, is_per_key }: &Index) -> NewIndex {
     let new = if *is_number { NewIndex::number(name, field) } else { NewIndex::text(name, field) };
     if *is_per_key { new.per_key() } else { new }
-}
-
-fn is_built(build: &IndexBuild) -> bool {
-    build.partitions_built >= build.partitions
-}
-
-fn to_json(info: &IndexInfo) -> Value {
-    let index = info.index.clone().unwrap_or_default();
-    let build = |build: &IndexBuild| {
-        let IndexBuild { node, partitions_built, partitions, problem } = build;
-        json!({ "node": node, "partitions_built": partitions_built, "partitions": partitions, "problem": problem })
-    };
-    json!({
-        "name": index.name,
-        "field": index.field,
-        "number": index.number,
-        "per_key": index.per_key,
-        "built": info.builds.iter().all(is_built),
-        "nodes": Vec::from_iter(info.builds.iter().map(build)),
-    })
 }
 
 /// A table, and a line for each node that has not built an index.
@@ -130,9 +111,7 @@ impl IndexVerb {
                 say(json!({ "created": name }), note)?;
             }
             IndexVerb::List => match (keyspace.indexes().await?, global.json()) {
-                (indexes, true) => {
-                    output::print_json(&json!({ "indexes": Vec::from_iter(indexes.iter().map(to_json)) }))?
-                }
+                (indexes, true) => output::print_json(&to_json(&indexes))?,
                 (indexes, false) => output::print(to_text(&indexes))?,
             },
             IndexVerb::Drop { name } => {

@@ -96,6 +96,8 @@ pub struct Plan {
     pub reverse: bool,
     /// The most rows of the page, at least 1.
     pub limit: usize,
+    /// The bytes that a row is expected to have. Greater rows raise it.
+    pub row_bytes: usize,
     /// The map that `needs` come from.
     pub map: MapVersion,
     pub needs: Vec<Need>,
@@ -168,6 +170,8 @@ pub struct Query {
     more: bool,
     rows: Vec<Row>,
     bytes: usize,
+    /// How many candidates have given no row.
+    stale: usize,
     cursor: Option<Vec<u8>>,
 }
 
@@ -184,6 +188,7 @@ impl Query {
             more: false,
             rows: Vec::new(),
             bytes: 0,
+            stale: 0,
             cursor: None,
         }
     }
@@ -270,15 +275,23 @@ impl Query {
         if let Some(term) = term {
             let row = Row { term: term.text, key, found };
             self.bytes += row.bytes();
+            self.plan.row_bytes = self.plan.row_bytes.max(row.bytes());
             self.rows.push(row);
+        } else {
+            self.stale += 1;
         }
         self.cursor = Some(entry);
     }
 
-    /// Rule 10.
+    fn is_full(&self) -> bool {
+        self.rows.len() >= self.plan.limit || self.bytes >= SCAN_PAGE_BYTES
+    }
+
+    /// Rule 10. It gets as many keys as will probably fit into the page, and more at once the more of them were stale.
     fn go_on(&mut self, is_late: bool) -> Effect {
-        let wanted = (self.plan.limit - self.rows.len()).min(QUERY_GETS);
-        if wanted > 0 && !self.candidates.is_empty() && self.bytes < SCAN_PAGE_BYTES && !is_late {
+        if !self.is_full() && !self.candidates.is_empty() && !is_late {
+            let fitting = (SCAN_PAGE_BYTES - self.bytes).div_ceil(self.plan.row_bytes.max(1));
+            let wanted = (self.plan.limit - self.rows.len()).max(self.stale).min(fitting).min(QUERY_GETS);
             let next = self.candidates.iter().take(wanted);
             return Effect::Get(next.filter_map(|entry| entries::key_of(&self.plan.index, entry)).collect());
         }
@@ -309,7 +322,7 @@ impl Machine for Query {
             }
             Event::Got(results) => {
                 for result in results {
-                    if self.bytes >= SCAN_PAGE_BYTES {
+                    if self.is_full() {
                         break;
                     }
                     let entry = self.candidates.pop_front().expect("each get has a candidate");

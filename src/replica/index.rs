@@ -24,7 +24,9 @@ use crate::storage::{Batch, Storage, StorageError, Write, schema};
 use crate::types::ids::{KeyspaceId, MapVersion, PartitionId};
 use crate::types::index::Index;
 use crate::types::key::Key;
-use crate::types::limits::{INDEX_BUILD_ENTRIES, QUERY_LISTED_BYTES, SWEEP_RANGES, SWEEP_RECORDS};
+use crate::types::limits::{
+    INDEX_BUILD_ENTRIES, INDEX_KEY_BYTES, QUERY_LISTED_BYTES, SWEEP_RANGES, SWEEP_RECORDS,
+};
 use crate::types::time::WallMs;
 use crate::version::entries::entry;
 use crate::version::record::Record;
@@ -39,6 +41,11 @@ fn key_of(id: MapVersion, entry: &[u8]) -> Vec<u8> {
 /// All that is stored of one index.
 pub fn span(id: MapVersion) -> Span {
     Span::of_prefix(&key_of(id, &[]))
+}
+
+/// The same for the index that has this storage key.
+pub fn span_around(storage_key: &[u8]) -> Span {
+    Span::of_prefix(storage_key.get(..PREFIX_BYTES).unwrap_or(storage_key))
 }
 
 /// Writes of entries, and how many of their values an index could not use in full.
@@ -58,6 +65,15 @@ fn values(record: Option<Record>) -> BTreeSet<Bytes> {
 }
 
 impl Changes {
+    /// Fails if the entries become more, and the disk is full. A small record can have many, so its own check for room is not enough.
+    pub fn check_room(&self, storage: &dyn Storage) -> Result<(), StorageError> {
+        let added = || self.writes.iter().filter(|write| matches!(write, Write::Put(..)));
+        match 2 * added().count() > self.writes.len() {
+            true => storage.check_room(added().map(|write| write.key().len() as u64).sum()),
+            false => Ok(()),
+        }
+    }
+
     fn entries<'a>(
         &mut self,
         index: &Index,
@@ -68,8 +84,9 @@ impl Changes {
         for value in values {
             let Terms { terms, is_broken, is_cut } = Terms::of(index, value);
             self.broken_values += u64::from(is_broken);
-            self.cut_arrays += u64::from(is_cut);
-            entries.extend(terms.iter().map(|term| entry(index, term, key)));
+            let most = INDEX_KEY_BYTES / key.bytes().max(1);
+            self.cut_arrays += u64::from(is_cut || terms.len() > most);
+            entries.extend(terms.iter().take(most).map(|term| entry(index, term, key)));
         }
         entries
     }

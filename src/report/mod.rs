@@ -1,4 +1,5 @@
 //! The reports that the command line and the page both show, as words and as JSON.
 
+pub mod indexes;
 pub mod status;
 pub mod top;

@@ -165,7 +165,7 @@ impl ClusterMap {
                     if *format >= FIFTH_FORMAT {
                         (map.modes, rest) = postcard::take_from_bytes(rest)?;
                     }
-                    if *format == MAP_FORMAT {
+                    if *format > FIFTH_FORMAT {
                         (Arc::make_mut(&mut map.modes).indexes, rest) = postcard::take_from_bytes(rest)?;
                     }
                     Ok((map, rest))

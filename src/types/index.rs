@@ -1,4 +1,4 @@
-//! The declaration of an index. `src/quorum/query.rs` says how indexes work.
+//! The declaration of an index, and the state of its build. `src/quorum/query.rs` says how indexes work.
 
 use std::fmt;
 
@@ -41,4 +41,13 @@ impl fmt::Display for Index {
         let Index { name, field, is_number, is_per_key } = self;
         write!(f, "{name} field={field:?} number={is_number} per_key={is_per_key}")
     }
+}
+
+/// How far one node has built one index.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Build {
+    /// Of all partitions of the cluster.
+    pub partitions: u32,
+    /// Why the build waits. Mostly empty.
+    pub problem: String,
 }

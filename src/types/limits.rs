@@ -378,6 +378,8 @@ pub const INDEX_FIELD_BYTES: usize = 256;
 pub const INDEX_FIELD_DEPTH: usize = 8;
 /// How many elements of an array are terms. This is part of a stored format.
 pub const INDEX_ELEMENTS: usize = 256;
+/// Each entry repeats its key. So a value has only as many terms as its key fits into these bytes. This is part of a stored format.
+pub const INDEX_KEY_BYTES: usize = 64 << 10;
 /// How many bytes of a term its entry has, so that the longest entry fits into `sled`. This is part of a stored format.
 pub const INDEX_TERM_BYTES: usize = 256;
 /// A step of a build ends with the record that brings it to this many entries, because the writes of clients wait for it.
@@ -386,7 +388,7 @@ pub const INDEX_BUILD_ENTRIES: usize = 512;
 pub const QUERY_TERM_BYTES: usize = 64 << 10;
 /// When a node has listed this many bytes of entries for a query, it adds no more.
 pub const QUERY_LISTED_BYTES: usize = 256 << 10;
-/// How many gets a query runs at a time. Each may find the largest value.
+/// The most gets that a query runs at a time.
 pub const QUERY_GETS: usize = 16;
 
 /// The most entries in one page of a scan.

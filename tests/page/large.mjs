@@ -31,8 +31,12 @@ export function enlarged(real) {
     notes: {
       way_out: ["to serve all requests again: bring back quoral-2, quoral-5, quoral-8 and 30 more; make room on quoral-40"],
       full_disks: ["the disk of quoral-40 is full"], refills: ["quoral-9 lost its disk"], restores: ["keyspace tenant-5 is closed"],
+      indexes: ["index by_email of tenant-6 is being built: quoral-40 waits at 12% (the disk is full)"],
     },
-    status: { ...real.status, nodes, keyspaces, backups, partitions: 256, refusing: true, restoring: ["tenant-5"], answered_by: "id0" },
+    status: {
+      ...real.status, nodes, keyspaces, backups, partitions: 256, refusing: true, restoring: ["tenant-5"], answered_by: "id0",
+      unbuilt_indexes: [{ name: "by_email", node: "quoral-40", problem: "the disk is full" }],
+    },
     details: Object.fromEntries(details),
     policies: Object.fromEntries(keyspaces.map(({ name }) => [name, real.policies.default])),
     proofs: { proved: 60, unproved: 196, oldest_ms: real.now_ms - 700_000 },

@@ -119,6 +119,42 @@ fn a_node_starts_and_serves_without_a_free_byte() {
 }
 
 #[test]
+fn an_index_waits_for_room_and_says_so() {
+    let Some(disk) = on_small_disk("size=120m", effort(&["lsm"], BOTH_ENGINES)) else {
+        return;
+    };
+    let mut cluster = cluster_on(&disk);
+    let ask = |command: &str| run(&cluster, &Vec::from_iter(command.split(' ')));
+    let until = |command: &str, part: &str| {
+        eventually(Duration::from_secs(60), || {
+            let text = in_one_line(&ask(command).unwrap_or_else(|error| error));
+            if text.contains(part) { Ok(()) } else { Err(text) }
+        });
+    };
+    eventually(Duration::from_secs(60), || ask("index create early --field f"));
+    for key in ["kept", "deleted"] {
+        ask(&format!(r#"put {key} {{"f":"a-long-term"}} --w 3"#)).expect("put");
+    }
+    until("index list", "3 of 3 nodes");
+    let mut filler = File::create(disk.join("filler")).expect("a file");
+    while filler.write_all(&[7; 4_096]).is_ok() {}
+    ask(r#"put kept {"f":[1,2,3]}"#).expect_err("the value is smaller, but has more entries");
+    ask("del deleted").expect("deletes work on a full disk");
+    ask("index create late --field f").expect("declared");
+    until("status", "index late of default is being built: n1 waits at 0% (");
+    until("status -o json", r#""partitions_built":0,"problem":""#);
+    until("query late", "is still building the index");
+    assert_eq!(metric(&cluster.nodes[0], "quoral_index_unbuilt"), Ok(1));
+    assert_eq!(ask("query early --count"), Ok("1".into()));
+
+    filler.set_len(0).expect("emptied");
+    until("index list", "late f text no 3 of 3 nodes");
+    assert_eq!(ask("query late --count"), Ok("1".into()));
+    until("status -o json", r#""unbuilt_indexes":[]"#);
+    cluster.check();
+}
+
+#[test]
 #[ignore = "long: ./check full runs it"]
 fn a_node_starts_and_serves_without_a_free_inode() {
     let Some(disk) = on_small_disk("size=1g,nr_inodes=120", BOTH_ENGINES) else {

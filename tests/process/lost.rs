@@ -70,7 +70,11 @@ fn middle_key(node: &Node) -> u32 {
 
 /// Flips a bit in the newest value of a key.
 fn flip(node: &Node, key: u32) {
-    let wanted = &value_of(1, key)[200..216];
+    flip_in_tables(node, &value_of(1, key)[200..216]);
+}
+
+/// Flips a bit wherever the tables of a stopped node have these bytes.
+pub fn flip_in_tables(node: &Node, wanted: &[u8]) {
     let mut flipped = 0;
     for entry in std::fs::read_dir(node.data().join("storage/db")).expect("listed") {
         let path = entry.expect("an entry").path();
@@ -82,7 +86,7 @@ fn flip(node: &Node, key: u32) {
             flipped += 1;
         }
     }
-    assert!(flipped > 0, "no table has the value of key {key}");
+    assert!(flipped > 0, "no table has {wanted:?}");
 }
 
 /// Returns how many gets have failed, and how many have found nothing. No other one may have an older value.

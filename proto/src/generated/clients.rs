@@ -2142,6 +2142,25 @@ pub struct StatusResponse {
     /// The names of the keyspaces that are closed for a restore.
     #[prost(string, repeated, tag = "18")]
     pub restoring: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// One for each index and each node that answers and has not built it. Those of one index follow each other.
+    #[prost(message, repeated, tag = "19")]
+    pub unbuilt_indexes: ::prost::alloc::vec::Vec<UnbuiltIndex>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UnbuiltIndex {
+    #[prost(string, tag = "1")]
+    pub keyspace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// The name of the node.
+    #[prost(string, tag = "3")]
+    pub node: ::prost::alloc::string::String,
+    /// Of all partitions of the cluster.
+    #[prost(uint32, tag = "4")]
+    pub partitions_built: u32,
+    /// Why the build waits. Empty if it goes on.
+    #[prost(string, tag = "5")]
+    pub problem: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LastBackup {

@@ -17,8 +17,10 @@ use crate::cli::request::millis;
 use crate::feed::topology::owners_for_mark;
 use crate::proto;
 use crate::report::status::verdict;
+use crate::ring::release::ReleaseLevel;
 use crate::ring::transition::quorum::Quorum;
 use crate::types::index::Index;
+use crate::types::limits::INDEXES_OF_KEYSPACE;
 use crate::types::time::WallMs;
 use crate::version::codec::decode_record;
 use crate::version::record::Live;
@@ -257,6 +259,28 @@ impl Cluster {
             is_per_key: of.per_key,
         };
         Ok(listed.into_iter().filter_map(|info| info.index).map(index).collect())
+    }
+
+    /// Fails if the cluster is too old for indexes, or if `name` keeps indexes beside which these can't be declared.
+    pub async fn check_declarable(&self, name: &str, is_kept: bool, saved: &[Index]) -> Result<(), CliError> {
+        if saved.is_empty() {
+            return Ok(());
+        }
+        let text = format!(
+            "the backup of {name:?} has indexes, which need a cluster of level 8 (`quoral status --wide` says what it waits for)"
+        );
+        self.check(|view| (!ReleaseLevel(view.release_level).brings().indexes).then(|| text.clone())).await?;
+        let mut own = if is_kept { self.indexes(name).await? } else { Vec::new() };
+        own.retain(|index| !saved.contains(index));
+        let is_too_many = own.len() + saved.len() > INDEXES_OF_KEYSPACE;
+        let clash = own.iter().find(|own| saved.iter().any(|index| index.name == own.name));
+        let Some(Index { name: index, .. }) = clash.or(own.first().filter(|_| is_too_many)) else {
+            return Ok(());
+        };
+        let text = format!(
+            "index {index:?} of {name:?} is in the way of the backup's indexes: run `quoral index drop {index}` first"
+        );
+        Err(CliError { code: "ALREADY_EXISTS", ..CliError::new(Exit::Conflict, text) })
     }
 
     /// It can be repeated.

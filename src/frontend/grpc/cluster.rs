@@ -121,7 +121,7 @@ fn node_status(node: NodeView) -> proto::NodeStatus {
 
 /// Asks all nodes how they are. The page judges the same message as the command line.
 pub async fn status_of(node: &impl ClusterHandler, by: AsMonitor) -> proto::StatusResponse {
-    let view = node.status(by).await;
+    let (view, indexes) = tokio::join!(node.status(by), node.index_builds(by));
     let served = |served: Served| proto::KeyspaceService {
         keyspace: served.keyspace,
         unreadable: served.unreadable,
@@ -155,6 +155,7 @@ pub async fn status_of(node: &impl ClusterHandler, by: AsMonitor) -> proto::Stat
             .map(|(keyspace, mark)| proto::LastBackup { keyspace, mark_ms: mark.0 })
             .collect(),
         restoring: view.restoring,
+        unbuilt_indexes: indexes.into_iter().flat_map(super::index::unbuilt).collect(),
         routing_only: false,
     }
 }

@@ -1,4 +1,4 @@
-//! `quoral.v1.Indexes`: turns messages into validated requests. To create or drop an index is to update its keyspace.
+//! `quoral.v1.Indexes`: turns messages into validated requests.
 
 use std::sync::Arc;
 
@@ -7,19 +7,18 @@ use tonic::{Request, Response, Status};
 use super::call::split;
 use super::cluster::change_status;
 use super::convert;
-use crate::api::guard::AsAdmin;
 use crate::api::index::{IndexView, QueryRequest};
 use crate::api::valid::{self, Valid};
-use crate::api::{ClusterHandler, IndexHandler, ScanEntry};
+use crate::api::{IndexHandler, ScanEntry};
 use crate::frontend::admission::hold;
 use crate::proto::query_request::Answers;
 use crate::proto::{self, indexes_server::Indexes};
 use crate::quorum::query::Row;
-use crate::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate};
 use crate::ring::modes::IndexChange;
+use crate::security::login::Caller;
 use crate::types::error::Invalid;
-use crate::types::index::Index;
-use crate::types::policy::{Level, check_name};
+use crate::types::index::{Build, Index};
+use crate::types::policy::Level;
 use crate::version::entries::Filter;
 use crate::wire::kv;
 
@@ -68,13 +67,13 @@ fn row(Row { term, key, found }: Row) -> proto::QueryRow {
     proto::QueryRow { term, entry: Some(entry) }
 }
 
-fn info(IndexView { index, partitions, builds }: IndexView) -> proto::IndexInfo {
+/// HTTP makes its JSON from the same message as the command line.
+pub fn info(IndexView { index, partitions, builds, .. }: IndexView) -> proto::IndexInfo {
     let Index { name, field, is_number: number, is_per_key: per_key } = index;
-    let builds = builds.into_iter().map(|(node, build)| proto::IndexBuild {
-        node,
-        partitions_built: build.partitions,
-        partitions,
-        problem: build.problem,
+    let builds = builds.into_iter().map(|(node, build)| {
+        let Build { partitions: partitions_built, problem } =
+            build.unwrap_or_else(|problem| Build { partitions: 0, problem });
+        proto::IndexBuild { node, partitions_built, partitions, problem }
     });
     proto::IndexInfo {
         index: Some(proto::IndexDefinition { name, field, number, per_key }),
@@ -82,23 +81,24 @@ fn info(IndexView { index, partitions, builds }: IndexView) -> proto::IndexInfo 
     }
 }
 
-impl<H: IndexHandler + ClusterHandler> IndexService<H> {
-    /// Returns the version of the map that has the change.
-    async fn change(&self, by: AsAdmin, keyspace: String, change: IndexChange) -> Result<u64, Status> {
+/// The builds that `status` shows. It says elsewhere which nodes don't answer.
+pub(super) fn unbuilt(view: IndexView) -> impl Iterator<Item = proto::UnbuiltIndex> {
+    view.builds.into_iter().filter_map(move |(node, build)| {
+        let Build { partitions, problem } = build.ok().filter(|build| build.partitions < view.partitions)?;
+        let (keyspace, name) = (view.keyspace.clone(), view.index.name.clone());
+        Some(proto::UnbuiltIndex { keyspace, name, node, partitions_built: partitions, problem })
+    })
+}
+
+impl<H: IndexHandler> IndexService<H> {
+    async fn change(&self, caller: &Caller, keyspace: String, change: IndexChange) -> Result<u64, Status> {
         let keyspace = valid::keyspace(keyspace).map_err(convert::invalid)?;
-        let sees = by.as_monitor();
-        let update = KeyspaceUpdate { index: Some(change), ..KeyspaceUpdate::default() };
-        let changed =
-            self.0.change_keyspace(by, KeyspaceChange::Update(keyspace.clone(), update), None).await;
-        let (_, version) = changed.map_err(change_status)?;
-        // Each node that answers has fetched the map, so the client can go on through any of them.
-        let _ = self.0.indexes(sees, &keyspace).await;
-        Ok(version)
+        self.0.change_index(caller, &keyspace, change).await.map_err(change_status)
     }
 }
 
 #[tonic::async_trait]
-impl<H: IndexHandler + ClusterHandler> Indexes for IndexService<H> {
+impl<H: IndexHandler> Indexes for IndexService<H> {
     async fn query(
         &self,
         request: Request<proto::QueryRequest>,
@@ -120,11 +120,9 @@ impl<H: IndexHandler + ClusterHandler> Indexes for IndexService<H> {
         request: Request<proto::CreateIndexRequest>,
     ) -> Result<Response<proto::CreateIndexResponse>, Status> {
         let (call, proto::CreateIndexRequest { keyspace, index }) = split(request)?;
-        let by = self.0.guard().admin(&call.caller, "create index").map_err(|f| convert::status(&f))?;
         let proto::IndexDefinition { name, field, number, per_key } = index.unwrap_or_default();
         let index = Index { name, field, is_number: number, is_per_key: per_key };
-        index.validate().map_err(convert::invalid)?;
-        let map_version = self.change(by, keyspace, IndexChange::Create(index)).await?;
+        let map_version = self.change(&call.caller, keyspace, IndexChange::Create(index)).await?;
         Ok(Response::new(proto::CreateIndexResponse { map_version }))
     }
 
@@ -134,21 +132,8 @@ impl<H: IndexHandler + ClusterHandler> Indexes for IndexService<H> {
     ) -> Result<Response<proto::ListIndexesResponse>, Status> {
         let (call, proto::ListIndexesRequest { keyspace, builds }) = split(request)?;
         let keyspace = valid::keyspace(keyspace).map_err(convert::invalid)?;
-        let guard = self.0.guard();
-        let views = if builds {
-            let by = guard.monitor(&call.caller, "list indexes").map_err(|f| convert::status(&f))?;
-            self.0.indexes(by, &keyspace).await.map_err(|f| convert::status(&f))?
-        } else {
-            let map = guard.map();
-            let id =
-                guard.know(&map, &call.caller, "list indexes", &keyspace).map_err(|f| convert::status(&f))?;
-            let view = |(_, index): (_, &Index)| IndexView {
-                index: index.clone(),
-                partitions: 0,
-                builds: Vec::new(),
-            };
-            map.modes.indexes_of(id).map(view).collect()
-        };
+        let views =
+            self.0.list_indexes(&call.caller, &keyspace, builds).await.map_err(|f| convert::status(&f))?;
         Ok(Response::new(proto::ListIndexesResponse { indexes: views.into_iter().map(info).collect() }))
     }
 
@@ -157,9 +142,7 @@ impl<H: IndexHandler + ClusterHandler> Indexes for IndexService<H> {
         request: Request<proto::DropIndexRequest>,
     ) -> Result<Response<proto::DropIndexResponse>, Status> {
         let (call, proto::DropIndexRequest { keyspace, name }) = split(request)?;
-        let by = self.0.guard().admin(&call.caller, "drop index").map_err(|f| convert::status(&f))?;
-        check_name("name", &name).map_err(convert::invalid)?;
-        let map_version = self.change(by, keyspace, IndexChange::Drop(name)).await?;
+        let map_version = self.change(&call.caller, keyspace, IndexChange::Drop(name)).await?;
         Ok(Response::new(proto::DropIndexResponse { map_version }))
     }
 }

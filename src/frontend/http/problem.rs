@@ -42,6 +42,7 @@ impl Problem {
             StatusCode::UNAUTHORIZED => Code::Unauthenticated,
             StatusCode::FORBIDDEN => Code::PermissionDenied,
             StatusCode::NOT_FOUND => Code::NotFound,
+            StatusCode::CONFLICT => Code::Aborted,
             StatusCode::PRECONDITION_FAILED => Code::FailedPrecondition,
             StatusCode::NOT_IMPLEMENTED => Code::Unimplemented,
             _ if status.is_server_error() => Code::Unavailable,

@@ -3,23 +3,25 @@
 //! The job sees a map only after the commit thread has stored it. So from the first step of a build on, each write has its entries,
 //! and none are written behind the sweep of a dropped index. The indexes take turns, so one that waits at damage stops no other.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 
 use crate::node::admission::Admission;
-use crate::node::host::env::Clock;
+use crate::node::host::env::{Clock, CommitMode};
 use crate::node::host::log_pace::LogPace;
 use crate::node::store::Committer;
-use crate::replica::index::{self, BuildStep};
+use crate::replica::index::{self, BuildStep, Progress};
 use crate::replica::sweep;
 use crate::ring::layout::ClusterMap;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::workers::{Work, WorkState};
-use crate::types::error::Cause;
+use crate::types::error::{Cause, Failure};
 use crate::types::ids::{KeyspaceId, MapVersion};
-use crate::types::limits::SWEEP_REST_MAX;
+use crate::types::index::Build;
+use crate::types::limits::{SWEEP_RECORDS, SWEEP_REST_MAX};
 
 /// The job, with what it uses of the node.
 #[allow(missing_docs)]
@@ -29,6 +31,7 @@ pub struct Indexer {
     pub admission: Arc<Admission>,
     pub clock: Arc<dyn Clock>,
     pub metrics: Arc<Metrics>,
+    pub mode: CommitMode,
 }
 
 impl Indexer {
@@ -45,9 +48,14 @@ impl Indexer {
             }
             let began = self.clock.mono();
             let mut steps = vec![self.sweep(&map, &mut swept).await];
+            let mut builds = BTreeMap::new();
             for (keyspace, id, _) in map.modes.all_indexes() {
-                steps.push(self.build(&map, keyspace, id).await);
+                let (partitions, step) = self.build(&map, keyspace, id).await;
+                let problem = step.clone().err().map(|cause| Failure::early(cause).problem());
+                builds.insert(id, Build { partitions, problem: problem.unwrap_or_default() });
+                steps.push(step);
             }
+            self.publish(builds, map.partitions.count());
             if let Some(cause) = steps.iter().find_map(|step| step.as_ref().err())
                 && pace.is_due(self.clock.mono())
             {
@@ -74,24 +82,43 @@ impl Indexer {
         }
     }
 
-    /// Returns whether there was work.
-    async fn build(&self, map: &ClusterMap, keyspace: KeyspaceId, id: MapVersion) -> Result<bool, Cause> {
+    fn publish(&self, builds: BTreeMap<MapVersion, Build>, partitions: u32) {
+        let unbuilt =
+            Vec::from_iter(builds.values().map(|build| build.partitions).filter(|done| *done < partitions));
+        if !unbuilt.is_empty() {
+            let done: u64 = unbuilt.iter().copied().map(u64::from).sum();
+            self.metrics.workers.running(
+                Work::Indexes,
+                done,
+                unbuilt.len() as u64 * u64::from(partitions) - done,
+            );
+        }
+        self.metrics.indexes.unbuilt.set(unbuilt.len() as i64);
+        *self.metrics.indexes.builds.lock() = builds;
+    }
+
+    /// Returns the partitions that were done before this step, and whether there was work.
+    async fn build(
+        &self,
+        map: &ClusterMap,
+        keyspace: KeyspaceId,
+        id: MapVersion,
+    ) -> (u32, Result<bool, Cause>) {
         let partitions = map.partitions;
-        let step = self
-            .committer
-            .read_in_background(move |_, storage| BuildStep::next(storage, partitions, keyspace, id));
-        let step = step.await.map_err(|bad| {
-            bad.storage_key.iter().for_each(|key| self.committer.suspect(key, &bad.error));
-            Cause::Storage(bad.to_string())
-        })?;
-        let Some(step) = step else { return Ok(false) };
-        let done = step.end.partitions;
-        self.metrics.workers.running(
-            Work::Indexes,
-            done.into(),
-            partitions.count().saturating_sub(done).into(),
-        );
-        self.committer.build_index(step).await.map(|()| true)
+        let read = self.committer.read_in_background(move |_, storage| {
+            let done = Progress::load(storage, id).unwrap_or_default().partitions;
+            (done, BuildStep::next(storage, partitions, keyspace, id))
+        });
+        let (done, step) = read.await;
+        let worked = match step {
+            Ok(None) => Ok(false),
+            Ok(Some(step)) => self.committer.build_index(step).await.map(|()| true),
+            Err(bad) => {
+                bad.storage_key.iter().for_each(|key| self.committer.suspect(key, &bad.error));
+                Err(Cause::Storage(bad.to_string()))
+            }
+        };
+        (done, worked)
     }
 
     /// Returns whether there was work.
@@ -101,8 +128,12 @@ impl Indexer {
         let batch = self.committer.read_in_background(move |_, storage| index::sweep(storage, &map, &after));
         let batch = batch.await.map_err(|error| Cause::Storage(error.to_string()))?;
         let last = batch.writes.last().map(|write| write.key().to_vec());
-        if last.is_some() {
+        if let Some(last) = &last {
             self.metrics.workers.update(Work::Indexes, |status| status.state = WorkState::Running);
+            // A drop costs several syncs, which is more than one batch of deletes.
+            if batch.writes.len() == SWEEP_RECORDS {
+                self.committer.drop_spans(vec![index::span_around(last)], self.mode).await?;
+            }
             self.committer.write_patiently(batch).await?;
         }
         *swept = last;

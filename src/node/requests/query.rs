@@ -124,7 +124,9 @@ impl Coordinator {
             };
             let reply_at = self.clock.mono() + self.left(deadline) / 4;
             let map = route.map.version;
-            let plan = Plan { index: index.clone(), bounds, range, reverse, limit, map, needs, reply_at };
+            let row_bytes = self.admission.usual_get();
+            let plan =
+                Plan { index: index.clone(), bounds, range, reverse, limit, row_bytes, map, needs, reply_at };
             let list = |node| self.list_on(node, map, question.clone(), deadline);
             let get = |key| self.get_candidate(&request, permit, key, deadline);
             let (ahead, failure) = match self.drive(Query::new(plan), list, get).await {

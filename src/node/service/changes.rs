@@ -38,7 +38,7 @@ pub fn describe_keyspace_change(change: &KeyspaceChange) -> (&str, Option<String
                 setting("restoring", update.modes.restoring.as_ref()),
                 update.index.as_ref().map(|change| match change {
                     IndexChange::Create(index) => format!("index={index}"),
-                    IndexChange::Drop(name) => format!("index={name}"),
+                    IndexChange::Drop(name) => format!("drop_index={name}"),
                 }),
             ],
         ),

@@ -1,4 +1,4 @@
-//! Serves queries: checks their rights and that there is room for them. Also tells operators and other nodes about this node's indexes.
+//! Checks the rights for queries and for changes of indexes, and tells operators and other nodes how far the indexes are built.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -8,39 +8,74 @@ use futures_util::future::join_all;
 
 use super::clients::NodeService;
 use super::peers::Peers;
-use crate::api::IndexHandler;
-use crate::api::guard::AsMonitor;
-use crate::api::index::{Build, IndexView, QueryPage, QueryRequest};
+use crate::api::index::{IndexView, QueryPage, QueryRequest};
 use crate::api::valid::Valid;
+use crate::api::{ChangeKeyspaceError, ClusterHandler as _, IndexHandler};
 use crate::net::transport::BoxFuture;
 use crate::node::host::tasks::spawn_boxed;
-use crate::node::requests::Coordinator;
 use crate::node::requests::query::based_on;
-use crate::replica::index::{BuildStep, ListEntries, Progress};
-use crate::ring::layout::Member;
+use crate::replica::index::ListEntries;
+use crate::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate};
+use crate::ring::layout::{ClusterMap, Member};
+use crate::ring::modes::IndexChange;
 use crate::rpc::messages::index::ListBuilds;
 use crate::rpc::messages::{PeerRefusal, Reason, Reply};
 use crate::rpc::service::Sender;
 use crate::security::login::Caller;
-use crate::types::error::{Cause, Failure};
-use crate::types::ids::{KeyspaceId, MapVersion};
-use crate::types::limits::{QUERY_GETS, TIMEOUT_MAX};
+use crate::types::error::{Failure, Invalid};
+use crate::types::ids::MapVersion;
+use crate::types::index::{Build, Index};
+use crate::types::limits::{QUERY_GETS, SCAN_PAGE_BYTES, TIMEOUT_MAX};
+use crate::types::policy::check_name;
 
 /// How long an operator waits for the builds of a node.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
-/// To learn why a build waits, this reads what its next step would.
-async fn own_builds(node: &Coordinator, keyspace: KeyspaceId) -> BTreeMap<MapVersion, Build> {
-    let map = node.maps.current();
-    let read = node.committer.read_in_background(move |_, storage| {
-        let build = |id| Build {
-            partitions: Progress::load(storage, id).unwrap_or_default().partitions,
-            problem: BuildStep::next(storage, map.partitions, keyspace, id)
-                .map_or_else(|bad| bad.to_string(), |_| String::new()),
+/// The name of a member, and its builds or why it has not answered.
+type Builds = (String, Result<BTreeMap<MapVersion, Build>, String>);
+
+pub(super) fn index_views(map: &ClusterMap, members: &[Builds]) -> Vec<IndexView> {
+    let view = |(keyspace, id, index): (_, MapVersion, &Index)| {
+        let build = |(name, builds): &Builds| {
+            let build = builds.as_ref().map(|builds| builds.get(&id).cloned().unwrap_or_default());
+            (name.clone(), build.map_err(String::clone))
         };
-        map.modes.indexes_of(keyspace).map(|(id, _)| (id, build(id))).collect()
-    });
-    read.await
+        Some(IndexView {
+            keyspace: map.keyspace_by_id(keyspace)?.name.clone(),
+            index: index.clone(),
+            partitions: map.partitions.count(),
+            builds: members.iter().map(build).collect(),
+        })
+    };
+    map.modes.all_indexes().filter_map(view).collect()
+}
+
+impl NodeService {
+    /// Members with an older map fetch this one first.
+    pub(super) async fn builds(&self, map: &ClusterMap) -> Vec<Builds> {
+        let node = &self.coordinator;
+        let ask = async |member: &Member| {
+            let builds = match member.id == node.me {
+                true => Ok(node.metrics.indexes.builds.lock().clone()),
+                false => node.links.ask(member.id, based_on(map.version, ListBuilds), ANSWER_WITHIN).await,
+            };
+            (member.name.clone(), builds.map_err(|error| error.to_string()))
+        };
+        let mut asked = Vec::new();
+        // Nodes of an older release don't know the question.
+        if map.level.brings().indexes {
+            map.layout.members.iter().for_each(|member| asked.push(ask(member)));
+        }
+        join_all(asked).await
+    }
+}
+
+fn check(keyspace: &str, change: &IndexChange) -> Result<(), Invalid> {
+    check_name("keyspace", keyspace)?;
+    match change {
+        IndexChange::Create(index) => index.validate(),
+        IndexChange::Drop(name) => check_name("name", name),
+    }
 }
 
 impl IndexHandler for NodeService {
@@ -53,7 +88,9 @@ impl IndexHandler for NodeService {
             let (request, entry) = self.guard.permit(caller, request)?;
             let node = &self.coordinator;
             let tracked = node.track_query(&request, request.permit());
-            let result = match node.admission.admit(QUERY_GETS * node.admission.usual_get()) {
+            let usual = node.admission.usual_get();
+            // The machine runs no more gets at once than fill a page.
+            let result = match node.admission.admit((QUERY_GETS * usual).min(SCAN_PAGE_BYTES + usual)) {
                 Ok(_admitted) => tracked.trace.follow(pin!(node.query_page(request))).await,
                 Err(failure) => Err(failure),
             };
@@ -63,45 +100,44 @@ impl IndexHandler for NodeService {
         })
     }
 
-    fn indexes<'a>(
+    fn change_index<'a>(
         &'a self,
-        _: AsMonitor,
+        caller: &'a Caller,
         keyspace: &'a str,
+        change: IndexChange,
+    ) -> BoxFuture<'a, Result<u64, ChangeKeyspaceError>> {
+        Box::pin(async move {
+            let what = match change {
+                IndexChange::Create(_) => "create index",
+                IndexChange::Drop(_) => "drop index",
+            };
+            let by = self.guard.admin(caller, what).map_err(ChangeKeyspaceError::Failed)?;
+            check(keyspace, &change).map_err(ChangeKeyspaceError::Invalid)?;
+            let update = KeyspaceUpdate { index: Some(change), ..KeyspaceUpdate::default() };
+            let (_, version) =
+                self.change_keyspace(by, KeyspaceChange::Update(keyspace.into(), update), None).await?;
+            // Each node that answers has fetched the map, so the client can go on through any of them.
+            self.builds(&self.maps.current()).await;
+            Ok(version)
+        })
+    }
+
+    fn list_indexes<'a>(
+        &'a self,
+        caller: &'a Caller,
+        keyspace: &'a str,
+        with_builds: bool,
     ) -> BoxFuture<'a, Result<Vec<IndexView>, Failure>> {
         Box::pin(async move {
-            let node = &self.coordinator;
-            node.admission.check_serving()?;
-            let map = self.maps.current();
-            let unknown = || Failure::early(Cause::UnknownKeyspace(keyspace.into()));
-            let keyspace = map.keyspace(keyspace).ok_or_else(unknown)?.id;
-            let ask = |member: &Member| {
-                let id = member.id;
-                let question = based_on(map.version, ListBuilds(keyspace));
-                async move {
-                    match id == node.me {
-                        true => Ok(own_builds(node, keyspace).await),
-                        false => node.links.ask(id, question, ANSWER_WITHIN).await,
-                    }
-                }
-            };
-            // Nodes of an older release don't know the question.
-            let members = if map.level.brings().indexes { &map.layout.members[..] } else { &[] };
-            let answers = join_all(members.iter().map(ask).collect::<Vec<_>>()).await;
-            let mut views = Vec::new();
-            for (id, index) in map.modes.indexes_of(keyspace) {
-                let builds = members.iter().zip(&answers).map(|(member, answer)| {
-                    let build = match answer {
-                        Ok(builds) => builds.get(&id).cloned().unwrap_or_default(),
-                        Err(error) => Build { partitions: 0, problem: error.to_string() },
-                    };
-                    (member.name.clone(), build)
-                });
-                views.push(IndexView {
-                    index: index.clone(),
-                    partitions: map.partitions.count(),
-                    builds: builds.collect(),
-                });
+            if with_builds {
+                self.guard.monitor(caller, "list indexes")?;
             }
+            self.coordinator.admission.check_serving()?;
+            let map = self.maps.current();
+            self.guard.know(&map, caller, "list indexes", keyspace)?;
+            let builds = if with_builds { self.builds(&map).await } else { Vec::new() };
+            let mut views = index_views(&map, &builds);
+            views.retain(|view| view.keyspace == keyspace);
             Ok(views)
         })
     }
@@ -117,8 +153,7 @@ impl Peers {
         });
     }
 
-    pub(super) fn list_builds(&self, question: ListBuilds, reply: Reply<ListBuilds>) {
-        let node = self.coordinator.clone();
-        spawn_boxed(async move { reply.send(own_builds(&node, question.0).await) });
+    pub(super) fn list_builds(&self, reply: Reply<ListBuilds>) {
+        reply.send(self.coordinator.metrics.indexes.builds.lock().clone());
     }
 }

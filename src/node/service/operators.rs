@@ -10,10 +10,12 @@ use tokio::task::JoinSet;
 
 use super::changes::{describe_edit, describe_keyspace_change};
 use super::clients::NodeService;
+use super::index::index_views;
 use super::repair::{ClusterRepair, selection};
 use super::standing::ClusterStanding;
 use crate::antientropy::proofs::{ALONE, add};
 use crate::api::guard::{AsAdmin, AsMonitor, AsUserAdmin, Entry};
+use crate::api::index::IndexView;
 use crate::api::top::ClusterTop;
 use crate::api::valid::Valid;
 use crate::api::{
@@ -359,6 +361,17 @@ impl ClusterHandler for NodeService {
                 security_notes,
                 release_level: map.level.0,
                 upgrade: self.upgrade_text(&map),
+            }
+        })
+    }
+
+    fn index_builds(&self, _: AsMonitor) -> BoxFuture<'_, Vec<IndexView>> {
+        Box::pin(async move {
+            let map = self.maps.current();
+            if map.modes.indexes.is_empty() {
+                Vec::new()
+            } else {
+                index_views(&map, &self.builds(&map).await)
             }
         })
     }

@@ -240,7 +240,7 @@ impl Peers {
             Asked::FetchListed(question, reply) => self.fetch_listed(from, question, reply),
             Asked::BackupMarks(marks, reply) => self.merge_backups(marks, reply),
             Asked::ListEntries(question, reply) => self.list_entries(from, question, reply),
-            Asked::ListBuilds(question, reply) => self.list_builds(question, reply),
+            Asked::ListBuilds(_, reply) => self.list_builds(reply),
             Asked::Top(reply) => reply.send(self.coordinator.top.report(self.coordinator.clock.mono())),
             Asked::Ping(reply) => reply.send(()),
         }

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::verdict;
 use crate::proto;
+use crate::report::indexes;
 
 /// How many partitions each node gets and gives away.
 pub fn moves_json(moves: &[proto::NodeMoves]) -> Value {
@@ -140,6 +141,7 @@ pub fn to_json(status: &proto::StatusResponse, with_partitions: bool) -> Value {
         "keyspaces": status.keyspaces.iter().map(served).collect::<Vec<_>>(),
         "backups": status.backups.iter().map(backup).collect::<Vec<_>>(),
         "restoring": status.restoring,
+        "unbuilt_indexes": status.unbuilt_indexes.iter().map(indexes::unbuilt_json).collect::<Vec<_>>(),
         "change": change_json(status.change.as_ref()),
         "staged": status.staged,
         "nodes": status.nodes.iter().map(node).collect::<Vec<_>>(),

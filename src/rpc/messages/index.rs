@@ -7,16 +7,16 @@ use serde::{Deserialize, Serialize};
 use super::cas::encode;
 use super::feed::{decode, question};
 use super::question::{Question, on_keyspace};
-use crate::api::index::Build;
 use crate::proto::{self, answer, operation};
 use crate::quorum::query::Listing;
 use crate::replica::index::ListEntries;
 use crate::types::ids::{KeyspaceId, MapVersion};
+use crate::types::index::Build;
 use crate::types::limits::QUERY_LISTED_BYTES;
 
-/// Asks how far a node has built the indexes of a keyspace.
+/// Asks how far a node has built all indexes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ListBuilds(pub KeyspaceId);
+pub struct ListBuilds;
 
 question!(ListEntries, Listing, 4 * QUERY_LISTED_BYTES);
-question!(ListBuilds, BTreeMap<MapVersion, Build>, QUERY_LISTED_BYTES);
+question!(ListBuilds, BTreeMap<MapVersion, Build>, 4 * QUERY_LISTED_BYTES);

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::{Client, ask, create, get, started};
 use crate::client;
-use crate::cluster::{READY_WITHIN, cli, eventually};
+use crate::cluster::{READY_WITHIN, eventually};
 
 #[tokio::test]
 async fn any_bytes_are_the_same_key_as_in_grpc() {
@@ -228,7 +228,14 @@ fn a_query_gives_rows_with_their_terms_page_by_page() {
     let value = r#"{"f":["x","y z"]}"#;
     ask(node, "PUT /v1/default/k", &[], value).is(204);
     get(node, "/v1/default?index=i").refuses(404, "has no index");
-    assert!(cli(&[node.client], &["index", "create", "i", "--field", "f"]).0.status.success());
+    let change = |request: &str| ask(node, request, &[], "");
+    change("PUT /v1/default:indexes/i?field=f").is(204);
+    change("PUT /v1/default:indexes/i?field=f&number=true").refuses(409, "another index of this name");
+    change("PUT /v1/default:indexes/j").refuses(400, "field: must be given");
+    change("DELETE /v1/default:indexes/").refuses(400, "name: ");
+    change("DELETE /v1/default:indexes").is(405);
+    let listed = json!({"indexes": [{"name": "i", "field": "f", "number": false, "per_key": false}]});
+    assert_eq!(get(node, "/v1/default:indexes").is(200).json(), listed);
     let first = eventually(READY_WITHIN, || {
         let answer = get(node, "/v1/default?index=i&limit=1");
         if answer.status == 200 { Ok(answer.json()) } else { Err(answer.is(503).body) }
@@ -242,4 +249,10 @@ fn a_query_gives_rows_with_their_terms_page_by_page() {
     }
     get(node, "/v1/default?eq=x").refuses(400, "needs the parameter index");
     get(node, "/v1/default?index=i&eq=%FF").refuses(400, "UTF-8");
+    assert_eq!(
+        get(node, "/v1/default:indexes?builds=true").is(200).json()["indexes"][0]["nodes"][0]["node"],
+        "n1"
+    );
+    change("DELETE /v1/default:indexes/i").is(204);
+    change("DELETE /v1/default:indexes/i").refuses(404, "has no index");
 }

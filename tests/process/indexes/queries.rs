@@ -83,6 +83,14 @@ async fn both_engines_take_the_longest_keys_and_terms_and_many_full_arrays() {
             assert_eq!(rows(keys.query("own").key(key.partition.clone()).reverse()).await[0].entry.key, *key);
         }
         assert_eq!(keys.query("all").equal(&term).count().await.expect("a count"), 2);
+        let many = format!("{{\"f\":{:?}}}", Vec::from_iter(0..256));
+        keys.put(longest[0].clone(), many).await.expect("a sibling");
+        assert_eq!(
+            keys.query("all").end("a").count().await.expect("a count"),
+            32,
+            "each entry repeats the key"
+        );
+        keys.delete(longest[0].clone()).await.expect("a delete");
 
         for sibling in 0..100 {
             let terms = Vec::from_iter((0..257).map(|at| sibling * 1_000 + at));

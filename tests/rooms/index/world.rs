@@ -174,6 +174,7 @@ impl World {
         let bounds = Bounds::of(index, &self.filter).expect("text");
         let replicas = self.map.replicas(&self.map.keyspaces[0], PARTITION).expect("owners");
         let mut plan = Plan {
+            row_bytes: 0,
             index: index.clone(),
             range: bounds.entries(None),
             bounds,

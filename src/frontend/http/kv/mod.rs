@@ -14,6 +14,7 @@ mod body;
 mod call;
 mod etag;
 mod headers;
+mod indexes;
 mod json;
 mod key;
 mod operation;
@@ -133,6 +134,8 @@ impl KvApi {
         place.keep(&self.places)?;
         let (keyspace, key) =
             path.split_once('/').map_or((path, None), |(keyspace, key)| (keyspace, Some(key)));
+        let of_indexes = keyspace.strip_suffix(indexes::SUFFIX);
+        let keyspace = of_indexes.unwrap_or(keyspace);
         let call = |parameters: &[&'static str]| -> Result<HttpCall, Problem> {
             let keyspace = String::from_utf8_lossy(&percent_decoded("keyspace", keyspace)?).into_owned();
             check_name("keyspace", &keyspace)?;
@@ -146,6 +149,15 @@ impl KvApi {
                 headers,
             })
         };
+        if of_indexes.is_some() {
+            return match (method, key) {
+                (Method::GET | Method::HEAD, None) => indexes::list(call(indexes::LIST_PARAMETERS)?).await,
+                (Method::PUT, Some(name)) => indexes::create(call(indexes::CREATE_PARAMETERS)?, name).await,
+                (Method::DELETE, Some(name)) => indexes::drop(call(&[])?, name).await,
+                (_, Some(_)) => Ok(only("PUT, DELETE")),
+                (_, None) => Ok(only("GET, HEAD")),
+            };
+        }
         match (method, key) {
             (Method::GET | Method::HEAD, Some(key)) => key::get(call(key::GET_PARAMETERS)?, key).await,
             (Method::PUT, Some(key)) => {
@@ -203,6 +215,8 @@ mod tests {
             ("/v1/{keyspace}/{key}", "post", operation::PARAMETERS),
             ("/v1/{keyspace}", "get", scan::PARAMETERS),
             ("/v1/{keyspace}", "post", batch::PARAMETERS),
+            ("/v1/{keyspace}:indexes", "get", indexes::LIST_PARAMETERS),
+            ("/v1/{keyspace}:indexes/{name}", "put", indexes::CREATE_PARAMETERS),
         ] {
             let listed = file["paths"][path][method]["parameters"].as_array().expect("a list").iter();
             let resolved =

@@ -118,7 +118,8 @@ function ofDisks(data) {
 }
 
 /** @param {Snapshot} data @returns {Candidates} */
-function ofCluster({ status: { change, restoring, backups }, notes, staged }) {
+function ofCluster({ status: { change, restoring, backups, unbuilt_indexes: unbuilt }, notes, staged }) {
+  const waiting = unbuilt.find((build) => build.problem);
   const old = backups.filter((backup) => backup.age_ms > OLD_BACKUP_MS);
   const isStuck = !!change && (!!change.problem || (!change.aborted && change.waits_for.length > 0));
   const section = "A change does not end";
@@ -142,6 +143,11 @@ function ofCluster({ status: { change, restoring, backups }, notes, staged }) {
     notes.restores && {
       topic: "restores", level: "busy", title: `${are(restoring.map((name) => ({ name })))} closed for a restore`,
       advice: "If `quoral backup restore` was stopped, run it again.",
+    },
+    notes.indexes && {
+      topic: "indexes", level: waiting ? "warn" : "busy",
+      title: waiting ? `The build of the index ${waiting.name} waits on ${waiting.node}` : "Indexes are being built",
+      advice: waiting ? "It goes on when the disk has room and no damage." : "Queries work when enough replicas have finished.",
     },
     old.length > 0 && {
       topic: "backups", level: "warn", section: "Backups are old",

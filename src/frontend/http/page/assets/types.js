@@ -29,6 +29,7 @@
  * @property {{name: string, unreadable: number, unwritable: number, damaged?: number}[]} keyspaces
  * @property {{keyspace: string, age_ms: number}[]} backups
  * @property {string[]} restoring
+ * @property {{name: string, node: string, problem: string | null}[]} unbuilt_indexes
  * @property {Change | null} change
  */
 
