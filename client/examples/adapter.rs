@@ -7,7 +7,7 @@ use futures_util::TryStreamExt as _;
 use futures_util::future::try_join_all;
 use quoral_client::{
     Client, Code, Conditional, Credentials, Error, Found, HeldLock, Key, Keyspace, MixedBatch, MixedOutcome,
-    NewKeyspace, Scan, Sibling, Stamp, Verdict, Watcher,
+    NewIndex, NewKeyspace, Query, Row, Scan, Sibling, Stamp, Verdict, Watcher,
 };
 use serde_json::{Value, json};
 
@@ -56,6 +56,19 @@ impl<'a> Request<'a> {
         let scan = scan.limit(self.0["limit"].as_u64().unwrap_or(0));
         if self.0["reverse"] == true { scan.reverse() } else { scan }
     }
+
+    /// The library turns a number into its text, so `number` makes no difference.
+    fn query(self, keys: &Keyspace) -> Query {
+        let query = keys.query(self.text("index").expect("an index")).key(self.bytes("key"));
+        let query = with(query, self.text("eq"), Query::equal);
+        let query = with(query, self.text("prefix"), Query::prefix);
+        let query = with(query, self.text("start"), Query::start);
+        let query = with(query, self.text("end"), Query::end);
+        let query = with(query, self.hex("cursor"), Query::cursor);
+        let query = with(query, self.0["limit"].as_u64(), Query::limit);
+        let query = with(query, self.0["r"].as_u64(), |query, r| query.r(r as u32));
+        if self.0["reverse"] == true { query.reverse() } else { query }
+    }
 }
 
 /// Applies an option of a builder if the request has it.
@@ -77,6 +90,12 @@ fn values(siblings: &[Sibling]) -> Vec<String> {
 fn row(key: &Key, siblings: &[Sibling]) -> Value {
     let text = |bytes| String::from_utf8_lossy(bytes);
     json!({"key": text(&key.partition), "sort": text(&key.sort), "values": values(siblings)})
+}
+
+fn queried(found: Row) -> Value {
+    let mut answer = row(&found.entry.key, &found.entry.siblings);
+    answer["term"] = found.term.into();
+    answer
 }
 
 fn failed(error: Error) -> Value {
@@ -194,6 +213,43 @@ async fn update(keys: &Keyspace, request: Request<'_>) -> Result<Value, Error> {
     }
 }
 
+async fn on_index(keys: &Keyspace, request: Request<'_>) -> Result<Value, Error> {
+    let text = |name| request.text(name).expect("a name");
+    Ok(match request.op() {
+        "create_index" => {
+            let new = if request.0["number"] == true { NewIndex::number } else { NewIndex::text };
+            let new = new(text("index"), text("field"));
+            keys.create_index(if request.0["per_key"] == true { new.per_key() } else { new }).await?;
+            json!({})
+        }
+        "drop_index" => keys.drop_index(text("index")).await.map(|()| json!({}))?,
+        "indexes" => {
+            let listed = keys.indexes().await?.into_iter().map(|info| {
+                let index = info.index.unwrap_or_default();
+                let built = info.builds.iter().map(|build| build.partitions_built == build.partitions);
+                json!({
+                    "name": index.name, "field": index.field, "number": index.number, "per_key": index.per_key,
+                    "built": Vec::from_iter(built),
+                })
+            });
+            json!({"indexes": Vec::from_iter(listed)})
+        }
+        "query" => json!({"rows": request.query(keys).rows().map_ok(queried).try_collect::<Vec<_>>().await?}),
+        "query_pages" => {
+            let mut query = request.query(keys);
+            let mut rows = Vec::new();
+            let mut cursors = Vec::new();
+            while let Some(page) = query.next_page().await? {
+                rows.extend(page.rows.into_iter().map(queried));
+                cursors.push(hex(&page.cursor));
+            }
+            json!({"rows": rows, "pages": cursors.len(), "cursor": cursors.last()})
+        }
+        "count_query" => json!({"count": request.query(keys).count().await?}),
+        other => panic!("unknown op {other}"),
+    })
+}
+
 /// Runs a request that needs no state of the adapter.
 async fn call(keys: &Keyspace, request: Request<'_>) -> Result<Value, Error> {
     Ok(match request.op() {
@@ -210,6 +266,7 @@ async fn call(keys: &Keyspace, request: Request<'_>) -> Result<Value, Error> {
         "count" => json!({"count": request.scan(keys).count().await?}),
         "delete_all" => json!({"count": request.scan(keys).delete_all().await?}),
         "expire_all" => json!({"count": request.scan(keys).expire_all(request.ttl()).await?}),
+        op if op.contains("index") || op.contains("query") => on_index(keys, request).await?,
         _ => match prepare(keys, request) {
             Prepared::Get(get) => found(get.await?),
             Prepared::Put(put) => written(put.await?.stamp),

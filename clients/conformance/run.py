@@ -113,9 +113,14 @@ class Scene:
         ended = self._cluster.cli(f"--keyspace {self._keyspace} {line.replace('KEYSPACE', self._keyspace)}")
         return {"exit": ended.returncode, "output": ended.stdout.strip()}
 
-    def fill(self, key: str, first: int, count: int, repeat: int) -> Json:
-        """Row 7 has the sort key `00007`, and `repeat` times `<00007>` as its value."""
-        rows = [{"key": key, "sort": f"{n:05}", "value": f"<{n:05}>" * repeat} for n in range(first, first + count)]
+    def fill(self, key: str, first: int, count: int, repeat: int, as_json: bool = False) -> Json:
+        """Row 7 has the sort key `00007`, and `repeat` times `<00007>` as its value. In JSON, `n` is 7 beside that."""
+
+        def value(n: int) -> str:
+            text = f"<{n:05}>" * repeat
+            return json.dumps({"n": n, "text": text}) if as_json else text
+
+        rows = [{"key": key, "sort": f"{n:05}", "value": value(n)} for n in range(first, first + count)]
         lines = "\n".join(map(json.dumps, rows))
         loaded = self._cluster.cli(f"load - --keyspace {self._keyspace}", lines)
         assert loaded.returncode == 0, loaded.stderr
@@ -131,6 +136,15 @@ class Scene:
                 break
             assert time.monotonic() < deadline, f"the watch has brought {latest}"
         return page
+
+    def built(self) -> Json:
+        """Lists the indexes until all nodes have built them."""
+        deadline = time.monotonic() + PATIENCE
+        while "error" not in (listed := self._adapter("indexes", keyspace=self._keyspace, builds=True)):
+            if all(index["built"] == [True] * len(self._cluster.nodes) for index in listed["indexes"]):
+                break
+            assert time.monotonic() < deadline, f"the indexes are {listed}"
+        return listed
 
     def lose(self, **fields: Any) -> None:
         assert self._proxies and (not self._proxies.loss or self._proxies.loss.has_happened)

@@ -167,6 +167,68 @@
     - {repeat: {times: 60, callers: 1, request: {op: put, key: k, value: v}}}
     - {expire_all: {key: k, ttl_ms: 600000}, is: {error: "*", maybe: true, message: siblings}}
 
+- name: an index is created, queried and dropped
+  policies: [siblings]
+  steps:
+    - {put: {key: a, value: '{"to": {"name": "ada"}}'}}
+    - {create_index: {index: names, field: to.name}}
+    - {create_index: {index: names, field: to.name}}
+    - {create_index: {index: names, field: other}, is: {error: "*", maybe: false, message: another index}}
+    - {create_index: {index: "no name", field: f}, is: {error: invalid, maybe: false, message: name}}
+    - {put: {key: b, sort: s, value: '{"to": {"name": ["adam", "zoë", ""]}}'}}
+    - {built: {}}
+    - {indexes: {}, is: {indexes: [{name: names, field: to.name, number: false, per_key: false}]}}
+    - {query: {index: names, eq: ada}, is: {rows: [{key: a, term: ada, values: ['{"to": {"name": "ada"}}']}]}}
+    - {query: {index: names, eq: ""}, is: {rows: [{key: b, sort: s, term: ""}]}}
+    - {query: {index: names, prefix: ad, reverse: true}, is: {rows: [{term: adam}, {term: ada}]}}
+    - {query: {index: names, start: adam}, is: {rows: [{term: adam}, {term: zoë}]}}
+    - {count_query: {index: names}, is: {count: 4}}
+    - {query: {index: names, key: a}, is: {error: invalid, message: per key}}
+    - {query: {keyspace: nowhere, index: names}, is: {error: not_found, message: nowhere}}
+    - {drop_index: {index: names}}
+    - {indexes: {}, is: {indexes: []}}
+    - {drop_index: {index: names}, is: {error: not_found, maybe: false, message: no index}}
+    - {query_pages: {index: names}, is: {error: not_found, maybe: false, message: no index}}
+
+- name: an index keeps numbers exact, and its queries go on from a cursor
+  policies: [cas]
+  steps:
+    - {create_index: {index: ids, field: id, number: true, per_key: true}}
+    - {put: {key: k, value: '{"id": [-2.5, 9, 10, 9223372036854775806, 9223372036854775807]}'}}
+    - {put: {key: other, value: '{"id": 9}'}}
+    - {built: {}, is: {indexes: [{number: true, per_key: true}]}}
+    - {query: {index: ids, key: k, number: true, eq: "9223372036854775807"}, is: {rows: [{term: "9223372036854775807"}]}}
+    - {query: {index: ids, key: k, number: true, start: "-2.5", end: "10"}, is: {rows: [{term: "-2.5"}, {term: "9"}]}}
+    - {query_pages: {index: ids, key: k, reverse: true, limit: 3}, is: {rows: [{}, {}, {term: "10"}]}, as: first}
+    - {query_pages: {index: ids, key: k, reverse: true, cursor: $first.cursor}, is: {rows: [{term: "9"}, {term: "-2.5"}], cursor: ""}}
+    - {query: {index: ids, key: k, cursor: $first.cursor}, is: {error: invalid, message: another query}}
+    - {query: {index: ids, key: k, number: true, start: NaN}, is: {error: invalid, message: number}}
+    - {query: {index: ids, key: k, prefix: "1"}, is: {error: invalid, message: prefix}}
+
+- name: an empty page of an index does not end a query
+  policies: [lww]
+  steps:
+    - {create_index: {index: by_n, field: n, number: true}}
+    # An expired value stays in the index until it is purged. These are more than a page with this limit examines.
+    - {repeat: {times: 24, callers: 24, request: {op: put, key: "expired:#", value: '{"n": 1}', ttl_ms: 1}}}
+    - {put: {key: live, value: '{"n": [2, 3]}'}}
+    - {built: {}}
+    - {query_pages: {index: by_n, limit: 1}, is: {rows: [{term: "2"}], pages: {above: 1}}}
+    - {query: {index: by_n, limit: 1}, is: {rows: [{term: "2"}]}}
+
+- name: a query of an index goes on through another node
+  policies: [lww]
+  steps:
+    - {create_index: {index: by_n, field: n, number: true}}
+    # These have 2 MiB, so the first page is shorter than the limit.
+    - {fill: {key: k, first: 0, count: 40, repeat: 7500, as_json: true}, as: filled}
+    - {fill: {key: k, first: 40, count: 3, repeat: 1, as_json: true}}
+    - {built: {}}
+    - {lose: {text: "<00039>", then: kill}}
+    - {query: {index: by_n, limit: 40}, is: {rows: $filled.rows}}
+    - {connect: {timeout_ms: 2000}}
+    - {query: {index: by_n, r: 3}, is: {error: unavailable, maybe: false}}
+
 - name: a lock has one holder
   policies: [cas]
   steps:
@@ -305,6 +367,7 @@
     - {get: {keyspace: default, key: home}, is: {values: [v]}}
     - {repeat: {times: 8, callers: 8, request: {op: get, key: "key:#"}}}
     - {replace: {nodes: [2]}}
+    - {indexes: {keyspace: default}, is: {error: unavailable}}
     - {get: {keyspace: default, key: home}, is: {error: unavailable, maybe: false}}
     - {put: {keyspace: default, key: home, value: w}, is: {error: unavailable, maybe: false}}
 
@@ -327,10 +390,14 @@
   secure: true
   steps:
     - {put: {key: k, value: v}}
+    - {create_index: {index: i, field: f}}
+    - {built: {}}
     - {cli: {line: user add reader --read KEYSPACE}, is: {exit: 0}, as: reader}
     - {connect: {token: $reader.output}}
     - {get: {key: k}, is: {values: [v]}}
     - {put: {key: k, value: w}, is: {error: denied, maybe: false, message: write}}
+    - {query: {index: i}, is: {rows: []}}
+    - {drop_index: {index: i}, is: {error: denied, maybe: false, message: admin}}
     - {connect: {token: wrong}}
     - {get: {key: k}, is: {error: unauthenticated, maybe: false}}
     - {connect: {token: null}}

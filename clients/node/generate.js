@@ -4,7 +4,7 @@ import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import protobuf from 'protobufjs';
 
-const files = ['quoral/v1/kv.proto', 'quoral/v1/feed.proto', 'quoral/v1/cluster.proto', 'status.proto'];
+const files = ['quoral/v1/kv.proto', 'quoral/v1/feed.proto', 'quoral/v1/cluster.proto', 'quoral/v1/index.proto', 'status.proto'];
 for (const folder of ['dist', 'src/generated']) {
   rmSync(folder, { recursive: true, force: true });
   mkdirSync(folder);

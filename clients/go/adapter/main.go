@@ -12,6 +12,7 @@ import (
 	"runtime"
 	"runtime/pprof"
 	"strconv"
+	"strings"
 	"time"
 
 	"quoral"
@@ -31,6 +32,12 @@ type request struct {
 	Items                                                          []request
 	Request                                                        *request
 
+	Index, Field   string
+	Eq             *string
+	R              *quoral.Level
+	Number, Builds bool
+
+	PerKey    bool     `json:"per_key"`
 	CAFile    string   `json:"ca_file"`
 	TimeoutMs float64  `json:"timeout_ms"`
 	TTLMs     *float64 `json:"ttl_ms"`
@@ -91,7 +98,16 @@ func (r request) options() (options []quoral.Option) {
 	}
 	add(r.Sort != nil, func() quoral.Option { return quoral.Sort(*r.Sort) })
 	add(r.Prefix != nil, func() quoral.Option { return quoral.Prefix(*r.Prefix) })
-	add(r.Start+r.End != "", func() quoral.Option { return quoral.Range(r.Start, r.End) })
+	if strings.Contains(r.Op, "query") {
+		add(r.Key != "", func() quoral.Option { return quoral.Key(r.Key) })
+		add(r.Eq != nil, func() quoral.Option { return r.term(*r.Eq, quoral.Equal, quoral.Equal, quoral.Equal) })
+		add(r.Start != "", func() quoral.Option { return r.term(r.Start, quoral.Start, quoral.Start, quoral.Start) })
+		add(r.End != "", func() quoral.Option { return r.term(r.End, quoral.End, quoral.End, quoral.End) })
+	} else {
+		add(r.Start+r.End != "", func() quoral.Option { return quoral.Range(r.Start, r.End) })
+		add(r.Number, quoral.Numbers)
+	}
+	add(r.R != nil, func() quoral.Option { return quoral.R(*r.R) })
 	add(r.Limit != nil, func() quoral.Option { return quoral.Limit(*r.Limit) })
 	add(r.Context != nil, func() quoral.Option { return quoral.Replacing(must(hex.DecodeString(*r.Context))) })
 	add(r.Cursor != nil, func() quoral.Option { return quoral.After(must(hex.DecodeString(*r.Cursor))) })
@@ -105,12 +121,24 @@ func (r request) options() (options []quoral.Option) {
 	add(r.KeepTTL, quoral.KeepTTL)
 	add(r.Reverse, quoral.Reverse)
 	add(r.FromStart, quoral.FromStart)
+	add(r.PerKey, quoral.PerKey)
+	add(r.Builds, quoral.Builds)
 	return options
+}
+
+func (r request) term(term string, text func(string) quoral.Option, whole func(int64) quoral.Option, float func(float64) quoral.Option) quoral.Option {
+	if !r.Number {
+		return text(term)
+	} else if number, err := strconv.ParseInt(term, 10, 64); err == nil {
+		return whole(number)
+	}
+	return float(must(strconv.ParseFloat(term, 64)))
 }
 
 var errorNames = map[error]string{
 	quoral.ErrInvalid: "invalid", quoral.ErrUnavailable: "unavailable", quoral.ErrUnauthenticated: "unauthenticated",
 	quoral.ErrDenied: "denied", quoral.ErrNoKeyspace: "not_found", quoral.ErrGap: "gap", quoral.ErrLockLost: "lock_lost",
+	quoral.ErrNoIndex: "not_found",
 }
 
 func answer(result object, err error) object {
@@ -161,4 +189,8 @@ func listed(rows []quoral.Row) []object {
 		list = append(list, object{"key": row.Key, "sort": row.Sort, "values": texts(row.Values())})
 	}
 	return list
+}
+
+func queried(row quoral.QueryRow) object {
+	return object{"key": row.Key, "sort": row.Sort, "values": texts(row.Values()), "term": row.Term}
 }

@@ -137,6 +137,50 @@ func (a *adapter) runInKeyspace(ctx context.Context, k *quoral.Keyspace, r reque
 		_, err, _ := a.nextPage()
 		return object{}, err
 	}
+	return runOnIndex(ctx, k, r, options)
+}
+
+func runOnIndex(ctx context.Context, k *quoral.Keyspace, r request, options []quoral.Option) (object, error) {
+	list := []object{}
+	switch r.Op {
+	case "create_index":
+		return object{}, k.CreateIndex(ctx, r.Index, r.Field, options...)
+	case "drop_index":
+		return object{}, k.DropIndex(ctx, r.Index)
+	case "indexes":
+		infos, err := k.Indexes(ctx, options...)
+		for _, info := range infos {
+			index, built := info.Index, []bool{}
+			for _, build := range info.Builds {
+				built = append(built, build.PartitionsBuilt == build.Partitions)
+			}
+			list = append(list, object{"name": index.Name, "field": index.Field, "number": index.Number, "per_key": index.PerKey, "built": built})
+		}
+		return object{"indexes": list}, err
+	case "query":
+		for row, err := range k.Query(ctx, r.Index, options...) {
+			if err != nil {
+				return nil, err
+			}
+			list = append(list, queried(row))
+		}
+		return object{"rows": list}, nil
+	case "query_pages":
+		pages, cursor := 0, ""
+		for page, err := range k.QueryPages(ctx, r.Index, options...) {
+			if err != nil {
+				return nil, err
+			}
+			for _, row := range page.Rows {
+				list = append(list, queried(row))
+			}
+			pages, cursor = pages+1, hex.EncodeToString(page.Cursor)
+		}
+		return object{"rows": list, "pages": pages, "cursor": cursor}, nil
+	case "count_query":
+		count, err := k.CountQuery(ctx, r.Index, options...)
+		return object{"count": count}, err
+	}
 	return nil, fmt.Errorf("there is no op %q", r.Op)
 }
 

@@ -25,6 +25,8 @@ var (
 	ErrDenied = errors.New("quoral: permission denied")
 	// ErrNoKeyspace says that the keyspace does not exist. An absent key is no error.
 	ErrNoKeyspace = errors.New("quoral: no such keyspace")
+	// ErrNoIndex says that the index of a query or a drop does not exist, or that its keyspace does not.
+	ErrNoIndex = errors.New("quoral: no such index")
 	// ErrCondition matches each [ConditionError].
 	ErrCondition = errors.New("quoral: the condition does not hold")
 	// ErrConflict says that one value was asked for, but the key has several.

@@ -24,6 +24,11 @@ type settings struct {
 	condition                   *quoralv1.Precondition
 	conditions                  int
 	keepTTL, reverse, fromStart bool
+
+	// Only for indexes.
+	key                     string
+	equal, first, beyond    any
+	numbers, perKey, builds bool
 }
 
 // A Level is a number of replicas: 1, 2 and so on, [Quorum] or [All].
@@ -80,7 +85,7 @@ func Min(least int64) Option { return Option{"Min", func(s *settings) { s.min = 
 // Max is the condition that the sum of an Add is at most this.
 func Max(most int64) Option { return Option{"Max", func(s *settings) { s.max = &most }} }
 
-// Prefix chooses the rows whose sort keys begin with this.
+// Prefix chooses the rows whose sort keys begin with this, or in a query their terms.
 func Prefix(prefix string) Option { return Option{"Prefix", func(s *settings) { s.prefix = prefix }} }
 
 // Range chooses the sort keys from start up to, but without, end. An empty bound is none.
@@ -88,16 +93,17 @@ func Range(start, end string) Option {
 	return Option{"Range", func(s *settings) { s.start, s.end = start, end }}
 }
 
-// Limit ends a scan after this many rows.
+// Limit ends a scan or a query after this many rows.
 func Limit(rows int) Option { return Option{"Limit", func(s *settings) { s.limit = &rows }} }
 
-// Reverse scans from the last sort key to the first.
+// Reverse goes from the last sort key or term to the first.
 func Reverse() Option { return Option{"Reverse", func(s *settings) { s.reverse = true }} }
 
 // FromStart lets a watch bring all that is stored, too.
 func FromStart() Option { return Option{"FromStart", func(s *settings) { s.fromStart = true }} }
 
-// After lets a watch go on after the page with this [Page.Cursor]. Then FromStart does not count.
+// After lets a watch go on after the page with this [Page.Cursor]. Then FromStart does not count. A query
+// takes a [QueryPage.Cursor].
 func After(cursor []byte) Option {
 	return Option{"After", func(s *settings) { s.cursor = append([]byte{}, cursor...) }}
 }
@@ -143,6 +149,13 @@ func (s *settings) ttlMs() uint64 {
 		return 0
 	}
 	return uint64(s.ttl.Milliseconds())
+}
+
+func (s *settings) rowsMax() int {
+	if s.limit == nil {
+		return math.MaxInt
+	}
+	return *s.limit
 }
 
 func (l *Level) valid() bool {

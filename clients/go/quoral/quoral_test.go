@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"math"
 	"net"
 	"net/http/httptest"
 	"os"
@@ -235,5 +236,23 @@ func TestWhichBatchesMayBeRepeated(t *testing.T) {
 	}
 	if !keepsOrderIfRepeated([]Item{Put("a", nil), Add("a", 1), Get("a"), Put("a", nil, Sort("other"))}) {
 		t.Error("no write of the row follows the add")
+	}
+}
+
+func TestQueriesAreCheckedAndAnOlderNodeIsNamed(t *testing.T) {
+	k := mocked(t, nil)
+	for _, bad := range []Option{Equal(math.NaN()), End(math.Inf(1)), Prefix("\xc3"), After(nil), Range("a", "b")} {
+		_, err := k.CountQuery(t.Context(), "index", bad)
+		expect(t, err, ErrInvalid)
+	}
+	if count, err := k.CountQuery(t.Context(), "index", Limit(0)); count != 0 || err != nil {
+		t.Errorf("the limit 0 gives %d and %v", count, err)
+	}
+	_, queried := k.CountQuery(t.Context(), "index")
+	_, listed := k.Indexes(t.Context())
+	for _, err := range []error{queried, listed, k.CreateIndex(t.Context(), "index", "field"), k.DropIndex(t.Context(), "index")} {
+		if expect(t, err); err == nil || !strings.Contains(err.Error(), "must be upgraded") {
+			t.Errorf("an older node gives %v", err)
+		}
 	}
 }

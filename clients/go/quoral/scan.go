@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"math"
 	"time"
 
 	quoralv1 "quoral/v1"
@@ -22,10 +21,66 @@ const (
 // Scan yields the rows of a partition key in the order of their sort keys, or all rows of the keyspace if key is empty.
 // An error is the last thing that it yields. Options: [Prefix], [Range], [Limit], [Reverse], [R].
 func (k *Keyspace) Scan(ctx context.Context, key string, options ...Option) iter.Seq2[Row, error] {
-	return func(yield func(Row, error) bool) {
-		s, err := parse("Scan", options, "Prefix", "Range", "Limit", "Reverse", "R")
-		for pages := k.pages(key, s); err == nil && pages.wanted > 0; {
-			var rows []Row
+	s, err := parse("Scan", options, "Prefix", "Range", "Limit", "Reverse", "R")
+	return k.pages(key, s).rows(ctx, err)
+}
+
+// A pager makes a request of its own for each page of a scan or a query. So any node can go on, and nothing times out or
+// piles up while the caller works.
+type pager[T any] struct {
+	cluster *Cluster
+	key     string
+	cursor  []byte
+	// How many rows may still come. It is 0 after the last page.
+	wanted int
+	// ask is one attempt. It returns the rows after the cursor, and the cursor after these.
+	ask func(ctx context.Context, to *node, cursor []byte, limit uint64) ([]T, []byte, error)
+}
+
+func (k *Keyspace) pages(key string, s settings) pager[Row] {
+	ask := func(ctx context.Context, to *node, cursor []byte, limit uint64) (rows []Row, _ []byte, _ error) {
+		scan := &quoralv1.ScanRequest{Keyspace: k.name, Key: []byte(key), Cursor: cursor, Limit: limit, TimeoutMs: nodeTimeout(ctx),
+			Prefix: []byte(s.prefix), Start: []byte(s.start), End: []byte(s.end), Reverse: s.reverse}
+		if name, number := s.r.wire(); name != 0 {
+			scan.Answers = &quoralv1.ScanRequest_RLevel{RLevel: name}
+		} else if number != 0 {
+			scan.Answers = &quoralv1.ScanRequest_R{R: number}
+		}
+		stream, err := quoralv1.NewKvClient(to).Scan(ctx, scan)
+		if err != nil {
+			return nil, nil, err
+		}
+		page, err := stream.Recv()
+		for _, entry := range page.GetEntries() {
+			rows = append(rows, rowOfEntry(entry))
+		}
+		return rows, page.GetCursor(), err
+	}
+	return pager[Row]{k.cluster, key, nil, s.rowsMax(), ask}
+}
+
+func rowOfEntry(entry *quoralv1.ScanEntry) Row {
+	return rowOf(string(entry.GetKey()), string(entry.GetSort()), entry.GetContext(), entry.GetSiblings()...)
+}
+
+func (p *pager[T]) next(ctx context.Context) (rows []T, err error) {
+	var cursor []byte
+	err = p.cluster.call(ctx, request{key: p.key, reads: true}, func(ctx context.Context, to *node, _ bool) (err error) {
+		rows, cursor, err = p.ask(ctx, to, p.cursor, uint64(min(p.wanted, pageRowsMax)))
+		return err
+	})
+	if p.cursor, p.wanted = cursor, p.wanted-len(rows); len(cursor) == 0 {
+		p.wanted = 0
+	}
+	return rows, err
+}
+
+// rows yields only refusal, the error about the caller's arguments, if there is one. Each loop begins anew.
+func (p pager[T]) rows(ctx context.Context, refusal error) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		err := refusal
+		for pages := p; err == nil && pages.wanted > 0; {
+			var rows []T
 			rows, err = pages.next(ctx)
 			for _, row := range rows {
 				if !yield(row, nil) {
@@ -34,56 +89,18 @@ func (k *Keyspace) Scan(ctx context.Context, key string, options ...Option) iter
 			}
 		}
 		if err != nil {
-			yield(Row{}, err)
+			yield(*new(T), err)
 		}
 	}
-}
-
-// A pager makes a request of its own for each page. So any node can go on, and nothing times out or piles up while the
-// caller works.
-type pager struct {
-	cluster *Cluster
-	scan    *quoralv1.ScanRequest
-	// How many rows may still come. It is 0 after the last page.
-	wanted int
-}
-
-func (k *Keyspace) pages(key string, s settings) pager {
-	scan := &quoralv1.ScanRequest{Keyspace: k.name, Key: []byte(key),
-		Prefix: []byte(s.prefix), Start: []byte(s.start), End: []byte(s.end), Reverse: s.reverse}
-	if name, number := s.r.wire(); name != 0 {
-		scan.Answers = &quoralv1.ScanRequest_RLevel{RLevel: name}
-	} else if number != 0 {
-		scan.Answers = &quoralv1.ScanRequest_R{R: number}
-	}
-	if s.limit != nil {
-		return pager{k.cluster, scan, *s.limit}
-	}
-	return pager{k.cluster, scan, math.MaxInt}
-}
-
-func (p *pager) next(ctx context.Context) (rows []Row, err error) {
-	var page *quoralv1.ScanResponse
-	err = p.cluster.call(ctx, request{key: string(p.scan.Key), reads: true}, func(ctx context.Context, to *node, _ bool) error {
-		p.scan.Limit, p.scan.TimeoutMs = uint64(min(p.wanted, pageRowsMax)), nodeTimeout(ctx)
-		stream, err := quoralv1.NewKvClient(to).Scan(ctx, p.scan)
-		if err == nil {
-			page, err = stream.Recv()
-		}
-		return err
-	})
-	for _, entry := range page.GetEntries() {
-		rows = append(rows, rowOf(string(entry.Key), string(entry.Sort), entry.Context, entry.Siblings...))
-	}
-	if p.scan.Cursor, p.wanted = page.GetCursor(), p.wanted-len(rows); len(p.scan.Cursor) == 0 {
-		p.wanted = 0
-	}
-	return rows, err
 }
 
 // Count reads the rows that [Keyspace.Scan] would yield with the same arguments, and returns their number.
 func (k *Keyspace) Count(ctx context.Context, key string, options ...Option) (count int, err error) {
-	for _, err := range k.Scan(ctx, key, options...) {
+	return countRows(k.Scan(ctx, key, options...))
+}
+
+func countRows[T any](rows iter.Seq2[T, error]) (count int, _ error) {
+	for _, err := range rows {
 		if err != nil {
 			return count, err
 		}

@@ -31,6 +31,7 @@ import java.util.concurrent.CompletionException;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.Consumer;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
@@ -45,8 +46,12 @@ import quoral.Keyspace;
 import quoral.Lock;
 import quoral.LockLostException;
 import quoral.LockRequest;
+import quoral.NewIndex;
 import quoral.Page;
 import quoral.Put;
+import quoral.Query;
+import quoral.QueryPage;
+import quoral.QueryRow;
 import quoral.QuoralException;
 import quoral.Request;
 import quoral.Results;
@@ -58,6 +63,7 @@ import quoral.Value;
 import quoral.Watch;
 import quoral.Written;
 import quoral.v1.GetRequest;
+import quoral.v1.IndexInfo;
 import quoral.v1.KvGrpc;
 import quoral.v1.PutRequest;
 
@@ -149,8 +155,55 @@ public final class Adapter {
       }
       case "repeat" -> repeat(in);
       case "bare_get", "bare_put" -> bare(in);
+      default -> runOnIndex(in, keyspace(in));
+    };
+  }
+
+  private static Map<String, Object> runOnIndex(Fields in, Keyspace keyspace) {
+    return switch (in.text("op")) {
+      case "create_index" -> {
+        NewIndex index = new NewIndex(in.text("index"), in.text("field"));
+        in.ifSet("number", index::number);
+        in.ifSet("per_key", index::perKey);
+        yield done(keyspace.createIndex(index));
+      }
+      case "drop_index" -> done(keyspace.dropIndex(in.text("index")));
+      case "indexes" -> Map.of("indexes",
+          (in.json().has("builds") ? keyspace.indexesWithBuilds() : keyspace.indexes()).join().stream().map(Adapter::index).toList());
+      case "query" -> Map.of("rows", queried(keyspace.query(query(in)).stream()));
+      case "query_pages" -> {
+        List<QueryPage> pages = keyspace.queryPages(query(in)).stream().toList();
+        yield Map.of("rows", queried(pages.stream().flatMap(page -> page.rows().stream())),
+            "pages", pages.size(), "cursor", hex(pages.get(pages.size() - 1).cursor()));
+      }
+      case "count_query" -> Map.of("count", keyspace.countQuery(query(in)).join());
       default -> throw new UnsupportedOperationException(in.text("op"));
     };
+  }
+
+  private static Query query(Fields in) {
+    Query query = new Query(in.text("index"));
+    in.optional("key").ifPresent(query::key);
+    in.optional("prefix").ifPresent(query::prefix);
+    in.term("eq", query::eq, query::eq);
+    in.term("start", query::start, query::start);
+    in.term("end", query::end, query::end);
+    in.number("limit").ifPresent(query::limit);
+    in.number("r").map(Long::intValue).ifPresent(query::r);
+    in.bytes("cursor").ifPresent(query::cursor);
+    in.ifSet("reverse", query::reverse);
+    return query;
+  }
+
+  private static Map<String, Object> index(IndexInfo info) {
+    var index = info.getIndex();
+    return Map.of("name", index.getName(), "field", index.getField(), "number", index.getNumber(), "per_key", index.getPerKey(),
+        "built", info.getBuildsList().stream().map(build -> build.getPartitionsBuilt() == build.getPartitions()).toList());
+  }
+
+  private static List<?> queried(Stream<QueryRow> rows) {
+    return rows.map(found -> Map.of("term", found.term(), "key", found.row().key().toStringUtf8(),
+        "sort", found.row().sort().toStringUtf8(), "values", texts(found.row().values().stream()))).toList();
   }
 
   private Keyspace keyspace(Fields in) {
@@ -347,6 +400,16 @@ public final class Adapter {
 
     Stream<JsonElement> list(String name) {
       return json.getAsJsonArray(name).asList().stream();
+    }
+
+    void term(String name, Consumer<String> ofText, Consumer<Number> ofNumber) {
+      if (!json.has("number")) {
+        optional(name).ifPresent(ofText);
+      } else if (text(name).matches("-?\\d+")) {
+        number(name).ifPresent(ofNumber);
+      } else {
+        optional(name).map(Double::valueOf).ifPresent(ofNumber);
+      }
     }
 
     void ifSet(String name, Runnable option) {

@@ -30,6 +30,12 @@ export function notEmpty(name: string, value: Bytes): Buffer {
   return checked;
 }
 
+/** Replaces half of a surrogate pair, as `bytes` does. Protobuf would send it as bytes that a node can't decode. */
+export function text(name: string, value: string): string {
+  if (typeof value !== 'string') throw wrongType(name, value, 'a string');
+  return Buffer.from(value).toString();
+}
+
 /** gRPC would take any text, and fail only at the first request. */
 export function isHostAndPort(address: string): boolean {
   const port = Number(/^(?:[\w.-]+|\[[\w:.%-]+\]):(\d+)$/.exec(address)?.[1]);

@@ -1,5 +1,6 @@
-// What a get, a scan and a watch tell about one row.
+// What a get, a scan, a query and a watch tell about one row.
 import { QuoralError } from './errors';
+import type { ScanEntry__Output } from './generated/quoral/v1/ScanEntry';
 import type { Sibling__Output } from './generated/quoral/v1/Sibling';
 
 /** One value of a key. */
@@ -55,5 +56,17 @@ export class Entry {
       throw new QuoralError('CONFLICT', `the key has ${this.siblings.length} values: read "values", or merge them with "update"`);
     }
     return this.siblings[0];
+  }
+}
+
+/** A row that a query has found. A key comes once for each of its terms. */
+export class QueryRow extends Entry {
+  /** As a value has it, without quotes and escapes. At least one of the siblings has it. */
+  readonly term: string;
+
+  /** @internal */
+  constructor(term: string, entry: ScanEntry__Output) {
+    super(entry, entry);
+    this.term = term;
   }
 }

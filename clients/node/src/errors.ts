@@ -17,7 +17,7 @@ export type ErrorCode =
   | 'UNAUTHENTICATED'
   /** The user lacks a right. */
   | 'DENIED'
-  /** There is no such keyspace. */
+  /** There is no such keyspace or index. */
   | 'NOT_FOUND'
   /** The error is a `ConditionFailedError`. */
   | 'CONDITION'

@@ -1,7 +1,7 @@
 // What the package offers.
 export { Client, type ClientOptions } from './client';
 export { Cluster } from './cluster';
-export { Entry, type Sibling } from './entry';
+export { Entry, QueryRow, type Sibling } from './entry';
 export { ConditionFailedError, QuoralError, type ErrorCode } from './errors';
 export type { Keyspace } from './keyspace';
 export type { Lock } from './lock';

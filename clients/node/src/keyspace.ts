@@ -1,20 +1,22 @@
 // The calls on one keyspace.
 import { BATCH_ITEMS, operationOf, sendBatch, sendBatchWithContexts } from './batch';
 import * as check from './check';
-import { siblingOf, type Entry, type Sibling } from './entry';
+import { siblingOf, type Entry, type QueryRow, type Sibling } from './entry';
 import { ConditionFailedError } from './errors';
 import type { ConditionalResponse__Output } from './generated/quoral/v1/ConditionalResponse';
+import { callIndexes, queryPages } from './indexes';
 import { Lock } from './lock';
 import * as operation from './operation';
 import { checkOptions } from './options';
 import type { Policies } from './policies';
-import { Kv } from './protocol';
+import { Indexes, Kv } from './protocol';
 import { changeRows, pages, type Steps } from './rows';
 import { sleep, type Limit } from './time';
 import type { Transport } from './transport';
 import type {
-  Added, AddOptions, BatchItem, BatchOutcomes, Bytes, CallOptions, DeleteOptions, ExpireOptions, GetOptions, LockOptions,
-  Policy, PrefixOptions, PutOptions, ScanOptions, TouchOptions, UpdateOptions, WatchOptions, Written,
+  Added, AddOptions, BatchItem, BatchOutcomes, Bytes, CallOptions, DeleteOptions, ExpireOptions, GetOptions, IndexInfo,
+  IndexOptions, ListIndexesOptions, LockOptions, Policy, PrefixOptions, PutOptions, QueryOptions, QueryPage, ScanOptions,
+  TouchOptions, UpdateOptions, WatchOptions, Written,
 } from './types';
 import { beginWatch, type Watch } from './watch';
 
@@ -163,6 +165,53 @@ export class Keyspace {
       const others = rows.flatMap((row) => row.values.slice(0, -1).map((value) => put(row.sort, value)));
       return [others, rows.map((row) => put(row.sort, row.values.at(-1)!, row.context))];
     });
+  }
+
+  /**
+   * Declares an index on a field of JSON values, such as `contact.email`, unless the keyspace has it. It fails if another index
+   * has the name. The nodes build it in the background, and until enough of them have finished, queries fail with `UNAVAILABLE`.
+   */
+  async createIndex(name: string, field: string, options: IndexOptions = {}): Promise<void> {
+    checkOptions.createIndex(options);
+    const kind = { number: check.flag('number', options.number), perKey: check.flag('perKey', options.perKey) };
+    const request = { keyspace: this.name, index: { name: check.text('name', name), field: check.text('field', field), ...kind } };
+    const plan = { limit: this.#transport.limit(options), kind: 'write' } as const;
+    await this.#transport.run(plan, (attempt) => callIndexes(attempt, Indexes.CreateIndex, request));
+  }
+
+  /** Lists the indexes of the keyspace. */
+  async indexes(options: ListIndexesOptions = {}): Promise<IndexInfo[]> {
+    checkOptions.indexes(options);
+    const request = { keyspace: this.name, builds: check.flag('builds', options.builds) };
+    const plan = { limit: this.#transport.limit(options), kind: 'read' } as const;
+    const { indexes } = await this.#transport.run(plan, (attempt) => callIndexes(attempt, Indexes.ListIndexes, request));
+    return indexes.map(({ index, builds }) => ({ ...index!, builds }));
+  }
+
+  /** Removes an index, or fails with `NOT_FOUND`. The rows stay. */
+  async dropIndex(name: string, options: CallOptions = {}): Promise<void> {
+    checkOptions.call(options);
+    const request = { keyspace: this.name, name: check.text('name', name) };
+    const plan = { limit: this.#transport.limit(options), kind: 'once' } as const;
+    await this.#transport.run(plan, (attempt) => callIndexes(attempt, Indexes.DropIndex, request));
+  }
+
+  /** Finds rows by the field of an index, in the order of their terms. It is no snapshot. */
+  async *query(index: string, options: QueryOptions = {}): AsyncGenerator<QueryRow, void> {
+    for await (const page of this.queryPages(index, options)) yield* page.rows;
+  }
+
+  /** Like `query`, but yields pages, whose cursors let a later query go on. */
+  async *queryPages(index: string, options: QueryOptions = {}): AsyncGenerator<QueryPage, void> {
+    checkOptions.query(options);
+    yield* queryPages(this.#transport, this.name, index, options);
+  }
+
+  /** Counts the rows of a query. It reads them all. */
+  async countQuery(index: string, options: QueryOptions = {}): Promise<number> {
+    let count = 0;
+    for await (const page of this.queryPages(index, options)) count += page.rows.length;
+    return count;
   }
 
   /** Waits for a lock in a `cas` keyspace, and renews it until it is released. It is not reentrant. */

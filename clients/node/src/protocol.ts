@@ -7,16 +7,18 @@ import type { Status__Output } from './generated/google/rpc/Status';
 import type { ClusterDefinition } from './generated/quoral/v1/Cluster';
 import type { Failure__Output } from './generated/quoral/v1/Failure';
 import type { FeedDefinition } from './generated/quoral/v1/Feed';
+import type { IndexesDefinition } from './generated/quoral/v1/Indexes';
 import type { KvDefinition } from './generated/quoral/v1/Kv';
 
 /**
- * The services `Kv`, `Feed` and `Cluster`, for `loadPackageDefinition` of `@grpc/grpc-js`. In their messages, numbers of
- * 64 bits and enums are text.
+ * The services `Kv`, `Feed`, `Indexes` and `Cluster`, for `loadPackageDefinition` of `@grpc/grpc-js`. In their messages,
+ * numbers of 64 bits and enums are text.
  */
 export const definitions: PackageDefinition = fromJSON(descriptor as object, { longs: String, enums: String, defaults: true });
 
 export const Kv = definitions['quoral.v1.Kv'] as unknown as KvDefinition;
 export const Feed = definitions['quoral.v1.Feed'] as unknown as FeedDefinition;
+export const Indexes = definitions['quoral.v1.Indexes'] as unknown as IndexesDefinition;
 export const Operations = definitions['quoral.v1.Cluster'] as unknown as ClusterDefinition;
 
 export type Method<Request, Answer> = MethodDefinition<Request, never, unknown, Answer>;

@@ -3,8 +3,8 @@ import * as check from './check';
 import { Entry } from './entry';
 import { ConditionFailedError, QuoralError } from './errors';
 import { Kv } from './protocol';
-import type { Transport } from './transport';
-import type { BatchItem, ScanOptions } from './types';
+import type { Attempt, Transport } from './transport';
+import type { BatchItem, CallOptions, ScanOptions } from './types';
 
 const PAGE_ROWS = 1_000;
 /** A busy node refuses a large batch as a whole. */
@@ -12,9 +12,27 @@ const BATCH_ITEMS = 100;
 const BATCH_BYTES = 4 << 20;
 
 /**
- * Each page is a request of its own, which takes the first message of a stream. So any node can go on from the cursor, and
- * nothing waits or times out while the consumer is slow.
+ * Each page of a scan or a query is a request of its own. So any node can go on from the cursor, and nothing waits or times out
+ * while the consumer is slow. `ask` is one attempt, and gets the fields of the request that change.
  */
+export async function* paged<Row>(
+  transport: Transport,
+  options: CallOptions & { limit?: number },
+  { key, cursor }: { key: Buffer; cursor: Buffer },
+  ask: (attempt: Attempt, fields: { cursor: Buffer; limit: number; timeoutMs: number }) => Promise<{ rows: Row[]; cursor: Buffer }>,
+): AsyncGenerator<{ rows: Row[]; cursor: Buffer }, void> {
+  let wanted = check.within('limit', options.limit ?? Infinity, 0, Infinity);
+  while (wanted > 0) {
+    const plan = { limit: transport.limit(options), kind: 'read', key } as const;
+    const limit = Math.min(wanted, PAGE_ROWS);
+    const page = await transport.run(plan, (attempt) => ask(attempt, { cursor, limit, timeoutMs: attempt.timeoutMs }));
+    ({ cursor } = page);
+    wanted = cursor.length > 0 ? wanted - page.rows.length : 0;
+    yield page;
+  }
+}
+
+/** A page of a scan is the first message of a stream. */
 export async function* pages(transport: Transport, keyspace: string, options: ScanOptions): AsyncGenerator<Entry[]> {
   const request = {
     keyspace,
@@ -26,17 +44,12 @@ export async function* pages(transport: Transport, keyspace: string, options: Sc
     cursor: check.EMPTY as Buffer,
     ...check.level('r', options.r),
   };
-  let wanted = check.within('limit', options.limit ?? Infinity, 0, Infinity);
-  while (wanted > 0) {
-    const plan = { limit: transport.limit(options), kind: 'read', key: request.key } as const;
-    const { entries, cursor } = await transport.run(plan, ({ endpoint, deadline, signals, timeoutMs }) => {
-      const stream = endpoint.open(Kv.Scan, { ...request, limit: Math.min(wanted, PAGE_ROWS), timeoutMs }, signals);
-      return stream.next(deadline).finally(stream.cancel);
-    });
-    yield entries.map((entry) => new Entry(entry, entry));
-    wanted = cursor.length > 0 ? wanted - entries.length : 0;
-    request.cursor = cursor;
-  }
+  const found = paged(transport, options, request, async ({ endpoint, deadline, signals }, fields) => {
+    const stream = endpoint.open(Kv.Scan, { ...request, ...fields }, signals);
+    const { entries, cursor } = await stream.next(deadline).finally(stream.cancel);
+    return { rows: entries.map((entry) => new Entry(entry, entry)), cursor };
+  });
+  for await (const { rows } of found) yield rows;
 }
 
 /** Splits items into batches that a node takes. A value that is larger than a batch goes alone. */

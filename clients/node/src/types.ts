@@ -1,5 +1,5 @@
 // The arguments and results of the calls. An option that is undefined counts as left out.
-import type { Entry } from './entry';
+import type { Entry, QueryRow } from './entry';
 
 /** A key or value. Text is sent as UTF-8. An array is not copied, so don't change it during the call. */
 export type Bytes = string | Uint8Array;
@@ -14,7 +14,7 @@ export type Policy = 'lww' | 'siblings' | 'cas';
 export interface CallOptions {
   /** Ends the call with `ABORTED`. A write that was sent may still be applied. */
   signal?: AbortSignal;
-  /** The longest time for a request with all its attempts, in place of the client's. Each page of a scan is a request. */
+  /** The longest time for a request with all its attempts, in place of the client's. Each page of a scan or query is a request. */
   timeoutMs?: number;
 }
 
@@ -99,6 +99,59 @@ export interface ScanOptions extends PrefixOptions, Pick<GetOptions, 'r'> {
   limit?: number;
   /** From the last sort key to the first. This needs `key`. */
   reverse?: boolean;
+}
+
+/** What the field of an index holds. Any number can also be given as its decimal text. */
+export type Term = string | number | bigint;
+
+/** The options of `query`, `queryPages` and `countQuery`. A term must meet all conditions. */
+export interface QueryOptions extends CallOptions, Pick<ScanOptions, 'limit' | 'r'> {
+  /** The partition key. Only an index per key takes one, and needs it. */
+  key?: Bytes;
+  /** Only this term. */
+  eq?: Term;
+  /** Only text that begins with this. */
+  prefix?: string;
+  /** The first term. */
+  start?: Term;
+  /** The query ends before this term. */
+  end?: Term;
+  /** From the last term to the first. */
+  reverse?: boolean;
+  /** Goes on after the page that had this cursor. The key, the conditions and the direction must be the same. */
+  cursor?: Uint8Array;
+}
+
+/** One answer to a query. */
+export interface QueryPage {
+  /** There may be none, even if more pages follow. */
+  readonly rows: readonly QueryRow[];
+  /** It is empty if no rows are left. */
+  readonly cursor: Buffer;
+}
+
+/** The options of `createIndex`. */
+export interface IndexOptions extends CallOptions {
+  /** Only numbers are terms, ordered by their values. Otherwise strings, numbers and booleans are terms, ordered as text. */
+  number?: boolean;
+  /** Each query needs a `key`, and asks only the replicas of that key. */
+  perKey?: boolean;
+}
+
+/** The options of `indexes`. */
+export interface ListIndexesOptions extends CallOptions {
+  /** Also asks each node how far it has built the indexes. This needs the right `monitor`. */
+  builds?: boolean;
+}
+
+/** An index, as `createIndex` has declared it. */
+export interface IndexInfo {
+  readonly name: string;
+  readonly field: string;
+  readonly number: boolean;
+  readonly perKey: boolean;
+  /** One for each node, if they were asked for. `problem` says why a build waits, or why the node has not answered. */
+  readonly builds: readonly { node: string; partitionsBuilt: number; partitions: number; problem: string }[];
 }
 
 /** The options of `lock`. The signal ends only the wait for the lock. */

@@ -3,7 +3,7 @@ import { createInterface } from 'node:readline';
 import * as grpc from '@grpc/grpc-js';
 import {
   Client, ConditionFailedError, definitions, Entry, QuoralError,
-  type Added, type BatchItem, type Lock, type Policy, type Watch, type WatchPage, type Written,
+  type Added, type BatchItem, type Lock, type Policy, type QueryRow, type Term, type Watch, type WatchPage, type Written,
 } from 'quoral';
 
 interface Request {
@@ -12,6 +12,7 @@ interface Request {
   ttl_ms: number; wait_ms?: number; if_absent?: boolean; if_stamp?: string; if_value?: string; keep_ttl?: boolean;
   amount: bigint; min?: bigint; max?: bigint; items: Request[];
   prefix?: string; start?: string; end?: string; limit?: number; reverse?: boolean; from_start?: boolean; cursor?: string;
+  index: string; field: string; number?: boolean; per_key?: boolean; builds?: boolean; eq?: string; r?: number;
   request: Request; times: number; callers: number;
 }
 
@@ -159,6 +160,45 @@ async function performInKeyspace(request: Request): Promise<object> {
       watch = await keyspace.watch({ key, fromStart: request.from_start, cursor: fromHex(request.cursor) });
       pages = watch[Symbol.asyncIterator]();
       return {};
+    default:
+      return performOnIndex(request);
+  }
+}
+
+async function performOnIndex(request: Request): Promise<object> {
+  const { op, index, key, prefix, limit, reverse, r, number } = request;
+  const keyspace = client.keyspace(request.keyspace);
+  const term = (text?: string): Term | undefined => (!text || !number ? text : /^-?\d+$/.test(text) ? BigInt(text) : Number(text));
+  const bounds = { eq: term(request.eq), start: term(request.start), end: term(request.end) };
+  const options = { key, prefix, limit, reverse, r, cursor: fromHex(request.cursor), ...bounds };
+  const queried = (row: QueryRow): object => ({ ...rowOf(row), term: row.term });
+  const rows = [];
+  switch (op) {
+    case 'create_index':
+      await keyspace.createIndex(index, request.field, { number, perKey: request.per_key });
+      return {};
+    case 'drop_index':
+      await keyspace.dropIndex(index);
+      return {};
+    case 'indexes': {
+      const indexes = (await keyspace.indexes({ builds: request.builds })).map((info) => (
+        { ...info, per_key: info.perKey, built: info.builds.map((build) => build.partitionsBuilt === build.partitions) }
+      ));
+      return { indexes };
+    }
+    case 'query':
+      for await (const row of keyspace.query(index, options)) rows.push(queried(row));
+      return { rows };
+    case 'query_pages': {
+      const cursors = [];
+      for await (const page of keyspace.queryPages(index, options)) {
+        rows.push(...page.rows.map(queried));
+        cursors.push(page.cursor.toString('hex'));
+      }
+      return { rows, pages: cursors.length, cursor: cursors.at(-1) };
+    }
+    case 'count_query':
+      return { count: await keyspace.countQuery(index, options) };
     default:
       throw new Error(`there is no op ${op}`);
   }

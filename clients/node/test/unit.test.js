@@ -194,3 +194,15 @@ test('close ends a TLS handshake with a node that stands still', { timeout: 30_0
   client.close();
   await Promise.all([failed, once(socket, 'close')]);
 });
+
+test('queries are checked, and an older node is named', async (t) => {
+  const { keyspace } = await fakeNode(t, {});
+  for (const bad of [{ eq: NaN }, { end: Infinity }, { start: 2 ** 53 }, { cursor: Buffer.alloc(0) }]) {
+    await assert.rejects(keyspace.countQuery('index', bad), RangeError);
+  }
+  for (const bad of [{ eq: null }, { prefix: 1 }, { equal: 'a' }]) await assert.rejects(keyspace.countQuery('index', bad), TypeError);
+  assert.equal(await keyspace.countQuery('index', { limit: 0 }), 0);
+  for (const [call, ...given] of [['countQuery', 'index'], ['indexes'], ['createIndex', 'index', 'field'], ['dropIndex', 'index']]) {
+    await assert.rejects(keyspace[call](...given), { message: /must be upgraded/, maybeApplied: false });
+  }
+});

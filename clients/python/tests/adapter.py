@@ -40,6 +40,10 @@ def rows(entries):
     return [{"key": row.key.decode(), "sort": row.sort.decode(), "values": values(row.siblings)} for row in entries]
 
 
+def queried(found):
+    return [{**rows([row])[0], "term": row.term} for row in found]
+
+
 def answer(outcome):
     if isinstance(outcome, quoral.QuoralError):
         kind = next(name for kind, name in ERRORS.items() if isinstance(outcome, kind))
@@ -92,6 +96,33 @@ class Adapter:
 
     def scan(self, **fields):
         return {"rows": rows(self.client.scan(**fields))}
+
+    def create_index(self, index, **fields):
+        self.client.create_index(index, **fields)
+
+    def drop_index(self, index, **fields):
+        self.client.drop_index(index, **fields)
+
+    def indexes(self, **fields):
+        def listed(builds, **index):
+            return {**index, "built": [build.partitions_built == build.partitions for build in builds]}
+
+        return {"indexes": [listed(**vars(index)) for index in self.client.indexes(**fields)]}
+
+    def begin_query(self, number=False, **fields):
+        terms = {name: json.loads(fields[name]) for name in ("eq", "start", "end") if number and name in fields}
+        return self.client.query(**{**fields, **terms})
+
+    def query(self, **fields):
+        return {"rows": queried(self.begin_query(**fields))}
+
+    def query_pages(self, **fields):
+        pages = list(self.begin_query(**fields).pages())
+        found = queried(row for page in pages for row in page.rows)
+        return {"rows": found, "pages": len(pages), "cursor": pages[-1].cursor.hex()}
+
+    def count_query(self, **fields):
+        return self.begin_query(**fields).count()
 
     def lock(self, **fields):
         self.held = self.locked.enter_context(self.client.lock(**fields))

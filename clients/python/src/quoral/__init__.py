@@ -30,6 +30,7 @@ from .errors import (
     Unavailable,
     Unknown,
 )
+from .indexes import AsyncQuery, IndexBuild, IndexInfo, Query, QueryPage, QueryRow
 from .lock import AsyncHeldLock, HeldLock
 from .types import Delete, Entry, Get, Got, Item, Keyspace, Put, Sibling, Written
 
@@ -39,6 +40,7 @@ __all__ = [
     "AlreadyExists",
     "Applied",
     "AsyncHeldLock",
+    "AsyncQuery",
     "Change",
     "Client",
     "ConditionFailed",
@@ -51,6 +53,8 @@ __all__ = [
     "Get",
     "Got",
     "HeldLock",
+    "IndexBuild",
+    "IndexInfo",
     "InvalidArgument",
     "Item",
     "Keyspace",
@@ -61,6 +65,9 @@ __all__ = [
     "PermissionDenied",
     "Put",
     "PutIf",
+    "Query",
+    "QueryPage",
+    "QueryRow",
     "QuoralError",
     "Session",
     "Sibling",

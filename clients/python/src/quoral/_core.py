@@ -28,9 +28,9 @@ from ._route import REFRESH_EVERY, REFRESH_EVERY_INCOMPLETE, REFRESH_RETRY, Rout
 from .conditional import ConditionalItem, DeleteIf, PutIf, Touch
 from .errors import Applied, InvalidArgument, NotFound, QuoralError, Unavailable, Unknown
 from .types import Delete, Entry, Get, Got, Keyspace, Put, Sibling, Written
-from .v1 import cluster_pb2, kv_pb2
+from .v1 import cluster_pb2, index_pb2, kv_pb2
 
-#: Entries that one page of a scan has at most.
+#: Entries that one page of a scan or a query has at most.
 PAGE_MAX = 1_000
 #: Seconds within which a newly learnt node must answer once before it gets requests.
 PROBE_TIMEOUT = 1.0
@@ -40,6 +40,7 @@ CHECK_POLL = 0.005
 POLICIES_KNOWN_FOR = 1.0
 
 T = TypeVar("T")
+PagedRequest = Union[kv_pb2.ScanRequest, index_pb2.QueryRequest]
 
 
 @dataclass(frozen=True, eq=False)
@@ -258,6 +259,8 @@ class Core:
                 may_apply.discard(call)
             if answer.code == "UNIMPLEMENTED" and method.response is kv_pb2.ConditionalResponse:
                 answer = replace(answer, message=wire.TOO_OLD)
+            if answer.code == "UNIMPLEMENTED" and method in wire.INDEXES:
+                answer = replace(answer, message=wire.NO_INDEXES)
             with self._lock:
                 self._notice_newer_layout(answer, now)
                 if known and answer.details is None:
@@ -575,23 +578,25 @@ class Core:
         return [_outcome(item, status, keyspace, is_repeat) for item, status in zip(items, answer.statuses)]
 
     def page(
-        self, request: kv_pb2.ScanRequest, cursor: bytes, limit: Optional[int], deadline: float
+        self, request: PagedRequest, cursor: bytes, limit: Optional[int], deadline: float
     ) -> Operation[Tuple[List[Entry], bytes]]:
-        """Reads the page of a scan that begins at `cursor`. Returns its entries and the next page's cursor,
+        """Reads the page of a scan or a query that begins at `cursor`. Returns its entries and the next page's cursor,
         which is empty after the last page. Any node can serve any page."""
-        page_request = kv_pb2.ScanRequest()
+        is_scan = isinstance(request, kv_pb2.ScanRequest)
+        page_request: Any = type(request)()
         page_request.CopyFrom(request)
         page_request.cursor = cursor
         page_request.limit = PAGE_MAX if limit is None else min(PAGE_MAX, limit)
         answer = yield from self.request(
-            wire.SCAN,
+            wire.SCAN if is_scan else wire.QUERY,
             _with_time_and_token(page_request, None),
             deadline,
             reads=True,
             keyspace=request.keyspace,
             key=request.key or None,
         )
-        return [wire.entry(entry) for entry in answer.entries], answer.cursor
+        entries = map(wire.entry, answer.entries) if is_scan else map(wire.query_row, answer.rows)
+        return list(entries), answer.cursor
 
     def create_keyspace(
         self, request: cluster_pb2.CreateKeyspaceRequest, deadline: float
@@ -624,26 +629,26 @@ class Core:
 
 
 class Scan:
-    """A scan's progress. Each page is a request of its own, so another node can go on when one fails."""
+    """The progress of a scan or a query. Each page is a request of its own, so another node can go on."""
 
-    def __init__(self, core: Core, request: kv_pb2.ScanRequest, limit: Optional[int]) -> None:
+    def __init__(self, core: Core, request: PagedRequest, limit: Optional[int]) -> None:
         if limit is not None and check.integer("limit", limit) < 0:
             raise InvalidArgument(f"limit is {limit}, must not be below 0")
         self.is_finished = limit == 0
         self._core = core
         self._request = request
-        self._cursor = b""
+        self.cursor = request.cursor
         #: How many more entries the caller wants; None means all.
         self._wanted = limit
 
     def next_page(self, deadline: float) -> Operation[List[Entry]]:
-        entries, self._cursor = yield from self._core.page(
-            self._request, self._cursor, self._wanted, deadline
+        entries, self.cursor = yield from self._core.page(
+            self._request, self.cursor, self._wanted, deadline
         )
         if self._wanted is not None:
             self._wanted -= len(entries)
         has_enough = self._wanted is not None and self._wanted <= 0
-        self.is_finished = has_enough or not self._cursor
+        self.is_finished = has_enough or not self.cursor
         return entries
 
 

@@ -33,8 +33,9 @@ from .errors import (
     Unavailable,
     Unknown,
 )
+from .indexes import QueryRow
 from .types import Delete, Entry, Get, Got, Item, Keyspace, Level, Put, RequestId, Sibling, Text, Written
-from .v1 import cluster_pb2, failure_pb2, feed_pb2, kv_pb2
+from .v1 import cluster_pb2, failure_pb2, feed_pb2, index_pb2, kv_pb2
 
 AnyItem = Union[Item, ConditionalItem]
 
@@ -44,6 +45,7 @@ TIMED_ID = b"\x51\xc5"
 UNKNOWN_ITEM = "is missing: must be a put"
 TOO_OLD = "the node does not know conditional writes: upgrade all nodes, and use a keyspace with conflicts = \"cas\""
 NO_FEEDS = "the node does not know feeds: upgrade all nodes"
+NO_INDEXES = "the node runs a release without indexes, and must be upgraded"
 LEVELS = {"one": kv_pb2.ONE, "quorum": kv_pb2.QUORUM, "all": kv_pb2.ALL}
 CODES: Dict[int, str] = {code.value[0]: code.name for code in grpc.StatusCode}
 DETAILS_KEY = "grpc-status-details-bin"
@@ -107,18 +109,23 @@ LAYOUT = Method("Cluster", "Layout", cluster_pb2.LayoutRequest, cluster_pb2.Layo
 IDENTIFY = Method("Cluster", "Identify", cluster_pb2.IdentifyRequest, cluster_pb2.IdentifyResponse)
 #: `LAYOUT`, when it is called to learn the cluster of a node that lacks `IDENTIFY`.
 IDENTIFY_BY_LAYOUT = Method("Cluster", "Layout", cluster_pb2.LayoutRequest, cluster_pb2.LayoutResponse)
+QUERY = Method("Indexes", "Query", index_pb2.QueryRequest, index_pb2.QueryResponse)
+CREATE_INDEX = Method("Indexes", "CreateIndex", index_pb2.CreateIndexRequest, index_pb2.CreateIndexResponse)
+LIST_INDEXES = Method("Indexes", "ListIndexes", index_pb2.ListIndexesRequest, index_pb2.ListIndexesResponse)
+DROP_INDEX = Method("Indexes", "DropIndex", index_pb2.DropIndexRequest, index_pb2.DropIndexResponse)
+INDEXES = (QUERY, CREATE_INDEX, LIST_INDEXES, DROP_INDEX)
 #: The conditional writes, each with its field in an item of a batch.
 CONDITIONAL = {PUT_IF: "put_if", DELETE_IF: "delete_if", ADD: "add", TOUCH: "touch"}
 CONDITIONAL_ITEMS = (PutIf, DeleteIf, Add, Touch)
 METHODS: Tuple[Method, ...] = (PUT, GET, DELETE, BATCH, SCAN, WATCH, GET_AND_TOUCH, *CONDITIONAL)
-METHODS += (CREATE, UPDATE, LIST, STATUS, LAYOUT, IDENTIFY)
+METHODS += (CREATE, UPDATE, LIST, STATUS, LAYOUT, IDENTIFY, *INDEXES)
 
 
 def milliseconds(seconds: float) -> int:
     return max(1, int(seconds * 1000))
 
 
-def _add_level(fields: Dict[str, Any], name: str, level: Optional[Level]) -> None:
+def add_level(fields: Dict[str, Any], name: str, level: Optional[Level]) -> None:
     """Sets the field for `r` or `w`, which has one form for numbers and one for names."""
     if isinstance(level, str):
         if level not in LEVELS:
@@ -149,7 +156,7 @@ def _write_fields(item: Union[Put, Delete]) -> Dict[str, Any]:
     fields["sloppy"] = item.sloppy
     fields["context"] = b"" if item.context is None else check.only_bytes("context", item.context)
     fields["request_id"] = _request_id(item.request_id)
-    _add_level(fields, "w", item.w)
+    add_level(fields, "w", item.w)
     return fields
 
 
@@ -173,7 +180,7 @@ def delete_request(item: Delete) -> kv_pb2.DeleteRequest:
 def get_request(item: Get) -> kv_pb2.GetRequest:
     fields = _key_fields(item)
     fields["sloppy"] = item.sloppy
-    _add_level(fields, "r", item.r)
+    add_level(fields, "r", item.r)
     return kv_pb2.GetRequest(**fields)
 
 
@@ -289,7 +296,7 @@ def scan_request(
     r: Optional[Level],
 ) -> kv_pb2.ScanRequest:
     fields: Dict[str, Any] = {}
-    _add_level(fields, "r", r)
+    add_level(fields, "r", r)
     partition_key = b"" if key is None else check.to_bytes("key", key)
     if key is not None and not partition_key:
         raise InvalidArgument(
@@ -373,6 +380,10 @@ def conditional_outcome(item: AnyItem, answer: kv_pb2.ConditionalResponse) -> Un
 
 def entry(message: kv_pb2.ScanEntry) -> Entry:
     return Entry(message.key, message.sort, _siblings(message.siblings), message.context)
+
+
+def query_row(message: index_pb2.QueryRow) -> QueryRow:
+    return QueryRow(**vars(entry(message.entry)), term=message.term)
 
 
 def watch_page(message: feed_pb2.WatchResponse) -> WatchPage:

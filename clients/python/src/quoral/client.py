@@ -16,6 +16,7 @@ from typing import Callable, Iterable, Iterator, List, Literal, Optional, Sequen
 
 from . import _check as check
 from . import _core as core
+from . import _indexes
 from . import _wire as wire
 from ._blocking import Runner
 from ._credentials import Credentials, Path
@@ -28,6 +29,7 @@ from ._watch import Watcher
 from .changes import WatchPage
 from .conditional import UNSET, Add, Added, ConditionalItem, DeleteIf, IfStamp, IfValue, PutIf, Touch
 from .errors import QuoralError
+from .indexes import IndexInfo, Query, QueryPage, Term
 from .lock import HeldLock
 from .types import Delete, Entry, Get, Got, Item, Keyspace, Level, Put, RequestId, Sibling, Text, Written
 
@@ -388,6 +390,67 @@ class Client(_KeyRequests):
         """
         rows = AllRows(self._core, key, keyspace, prefix, check.seconds("ttl", ttl), timeout)
         return self._run(rows.run(), math.inf)
+
+    def query(
+        self,
+        index: str,
+        key: Optional[Text] = None,
+        *,
+        keyspace: str = "default",
+        eq: Optional[Term] = None,
+        prefix: Optional[str] = None,
+        start: Optional[Term] = None,
+        end: Optional[Term] = None,
+        limit: Optional[int] = None,
+        reverse: bool = False,
+        cursor: Optional[bytes] = None,
+        r: Optional[Level] = None,
+        timeout: Optional[float] = None,
+    ) -> Query:
+        """Finds keys by the field of an index, in the order of their terms. The rows are read like those of `scan`.
+
+        A term must meet all conditions. The range includes `start` and excludes `end`. Only an index per key takes a
+        `key`, and needs it. The result also has `count()` and `pages()`. With the `cursor` of a page, a query with the
+        same key, conditions and direction goes on after that page.
+        """
+        request = _indexes.query_request(keyspace, index, key, eq, prefix, start, end, reverse, cursor, r)
+        return Query(self._query_pages(core.Scan(self._core, request, limit), timeout))
+
+    def _query_pages(self, query: core.Scan, timeout: Optional[float]) -> Iterator[QueryPage]:
+        while not query.is_finished:
+            deadline = self._core.deadline(timeout)
+            yield self._run(_indexes.next_page(query, deadline), deadline)
+
+    def create_index(
+        self,
+        name: str,
+        field: str,
+        *,
+        keyspace: str = "default",
+        number: bool = False,
+        per_key: bool = False,
+        timeout: Optional[float] = None,
+    ) -> None:
+        """Declares an index on a field of JSON values, such as "contact.email", unless the keyspace has it.
+
+        With `number` only numbers are terms, ordered by their values. With `per_key` each query looks into one
+        partition key. It fails if another index has the name. The nodes build it in the background, and until enough
+        of them have finished, queries raise `Unavailable`.
+        """
+        deadline = self._core.deadline(timeout)
+        self._run(_indexes.create(self._core, keyspace, name, field, number, per_key, deadline), deadline)
+
+    def indexes(
+        self, *, keyspace: str = "default", builds: bool = False, timeout: Optional[float] = None
+    ) -> List[IndexInfo]:
+        """Lists the indexes. With `builds`, which needs the right `monitor`, each node tells how far it is."""
+        deadline = self._core.deadline(timeout)
+        return self._run(_indexes.listed(self._core, keyspace, builds, deadline), deadline)
+
+    def drop_index(self, name: str, *, keyspace: str = "default", timeout: Optional[float] = None) -> None:
+        """Removes an index, or raises `NotFound`. The keys stay."""
+        deadline = self._core.deadline(timeout)
+        self._run(_indexes.drop(self._core, keyspace, name, deadline), deadline)
 
     def watch(
         self,

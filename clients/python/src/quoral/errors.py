@@ -106,7 +106,7 @@ class PermissionDenied(QuoralError):
 
 
 class NotFound(QuoralError):
-    """There is no keyspace of this name. (A missing key is not an error: then `Got.found` is False.)"""
+    """There is no keyspace or index of this name. (A missing key is not an error: then `Got.found` is False.)"""
 
     def __init__(
         self,

@@ -24,6 +24,10 @@ final class Check {
     return bytes;
   }
 
+  static String text(String name, String text) {
+    return utf8(name, text).toStringUtf8();
+  }
+
   /** In the protocol 0 ms means "not given", so a shorter time must not be rounded to it. */
   static long millis(String name, Duration time) {
     long millis = TimeUnit.MILLISECONDS.convert(Objects.requireNonNull(time, name));

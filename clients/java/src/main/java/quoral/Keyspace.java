@@ -1,11 +1,18 @@
 package quoral;
 
+import io.grpc.MethodDescriptor;
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
+import quoral.v1.CreateIndexRequest;
+import quoral.v1.DropIndexRequest;
+import quoral.v1.IndexInfo;
+import quoral.v1.IndexesGrpc;
 import quoral.v1.KvGrpc;
+import quoral.v1.ListIndexesRequest;
+import quoral.v1.ListIndexesResponse;
 
 /**
  * The calls on one keyspace. Threads can share it.
@@ -25,7 +32,7 @@ public final class Keyspace {
     this.timeoutMs = timeoutMs;
   }
 
-  /** Returns a handle whose requests have this timeout. In a scan it counts for each page. */
+  /** Returns a handle whose requests have this timeout. In a scan or a query it counts for each page. */
   public Keyspace withTimeout(Duration timeout) {
     return new Keyspace(nodes, name, Check.millis("timeout", timeout));
   }
@@ -100,8 +107,7 @@ public final class Keyspace {
 
   /** Counts rows by reading them. */
   public CompletableFuture<Long> count(Scan scan) {
-    Results<Row> rows = scan(scan);
-    return rows.op.runBlocking(() -> rows.stream().count());
+    return countRows(scan(scan));
   }
 
   /**
@@ -121,6 +127,46 @@ public final class Keyspace {
     return new Sweep(operation()).run(scan, ttl);
   }
 
+  /**
+   * Declares an index, unless the keyspace has it. Fails with {@code ABORTED} if another index has its name. The nodes
+   * build it in the background, and until enough of them have finished, queries fail with {@code UNAVAILABLE}.
+   */
+  public CompletableFuture<Void> createIndex(NewIndex index) {
+    var request = CreateIndexRequest.newBuilder().setKeyspace(name).setIndex(index.definition).build();
+    return callIndexes(Retry.Kind.REPEATABLE_WRITE, IndexesGrpc.getCreateIndexMethod(), request, answer -> null);
+  }
+
+  /** Lists the indexes of the keyspace. */
+  public CompletableFuture<List<IndexInfo>> indexes() {
+    return listIndexes(false);
+  }
+
+  /** Lists the indexes, and how far each node has built them. This needs the right {@code monitor}. */
+  public CompletableFuture<List<IndexInfo>> indexesWithBuilds() {
+    return listIndexes(true);
+  }
+
+  /** Removes an index, or fails with {@code NOT_FOUND}. The rows stay. */
+  public CompletableFuture<Void> dropIndex(String index) {
+    var request = DropIndexRequest.newBuilder().setKeyspace(name).setName(Check.text("index", index)).build();
+    return callIndexes(Retry.Kind.SINGLE_WRITE, IndexesGrpc.getDropIndexMethod(), request, answer -> null);
+  }
+
+  /** Finds rows through an index, and reads them like {@link #scan}. */
+  public Results<QueryRow> query(Query query) {
+    return new Query.Reader<>(operation(), query, QueryPage::rows);
+  }
+
+  /** Like {@link #query}, but gives pages, whose cursors let a later query go on. */
+  public Results<QueryPage> queryPages(Query query) {
+    return new Query.Reader<>(operation(), query, List::of);
+  }
+
+  /** Counts the rows of a query by reading them. */
+  public CompletableFuture<Long> countQuery(Query query) {
+    return countRows(query(query));
+  }
+
   /** Waits until the lock is free, and takes it. Close the result to release it. */
   public CompletableFuture<Lock> lock(LockRequest request) {
     return new Lock(operation(), request).acquire(operation(), request.waitNanos);
@@ -129,6 +175,20 @@ public final class Keyspace {
   /** Opens a watch. When a node dies or stands still, another one goes on. Close the result to end it. */
   public CompletableFuture<Results<Page>> watch(Watch watch) {
     return run(op -> new Watcher(op, watch).begin());
+  }
+
+  private static CompletableFuture<Long> countRows(Results<?> rows) {
+    return rows.op.runBlocking(() -> rows.stream().count());
+  }
+
+  private CompletableFuture<List<IndexInfo>> listIndexes(boolean builds) {
+    var request = ListIndexesRequest.newBuilder().setKeyspace(name).setBuilds(builds).build();
+    return callIndexes(Retry.Kind.READ, IndexesGrpc.getListIndexesMethod(), request, ListIndexesResponse::getIndexesList);
+  }
+
+  private <Q, A, R> CompletableFuture<R> callIndexes(
+      Retry.Kind kind, MethodDescriptor<Q, A> method, Q request, Function<A, R> result) {
+    return run(op -> Retry.request(op, name.hashCode(), kind, at -> Query.call(at, method, request)).thenApply(result));
   }
 
   private <R> CompletableFuture<R> send(Request<R, ?> request) {

@@ -12,8 +12,8 @@ import java.util.stream.Stream;
 import java.util.stream.StreamSupport;
 
 /**
- * The rows of a scan, or the pages of a watch. They are fetched as you ask for them, so the iterator blocks, and throws
- * a {@link QuoralException} if that fails. One thread may iterate. Each element comes once, also with a new iterator.
+ * The rows or pages of a scan, a query or a watch. They are fetched as you ask for them, so the iterator blocks, and
+ * throws a {@link QuoralException} if that fails. One thread may iterate. Each element comes once, also with a new iterator.
  *
  * @param <T> the elements
  */

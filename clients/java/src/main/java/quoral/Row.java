@@ -3,9 +3,10 @@ package quoral;
 import com.google.protobuf.ByteString;
 import java.util.List;
 import java.util.Optional;
+import quoral.v1.ScanEntry;
 import quoral.v1.Sibling;
 
-/** What a key holds, from a get, a scan or a watch. */
+/** What a key holds, from a get, a scan, a query or a watch. */
 public final class Row {
   private final ByteString key;
   private final ByteString sort;
@@ -17,6 +18,10 @@ public final class Row {
     this.sort = sort;
     this.siblings = siblings;
     this.context = context;
+  }
+
+  Row(ScanEntry entry) {
+    this(entry.getKey(), entry.getSort(), entry.getSiblingsList(), entry.getContext());
   }
 
   /** Returns the partition key. */

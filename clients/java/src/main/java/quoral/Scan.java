@@ -87,31 +87,22 @@ public final class Scan {
     return this;
   }
 
-  /** Each page is a request of its own, so any node can serve it, and no call waits for the user. */
-  static final class Reader extends Results<Row> {
-    private static final int PAGE_ROWS = 1_000;
-
+  /** A page is the first message of a stream. */
+  static final class Reader extends Paged<Row> {
     private final ScanRequest.Builder request;
-    private long rowsLeft;
 
     Reader(Operation op, Scan scan) {
-      super(op);
+      super(op, scan.request.getKey(), scan.request.getLimit());
       request = scan.request.clone().setKeyspace(op.keyspace);
-      rowsLeft = request.getLimit();
     }
 
     @Override
-    boolean fetch() {
-      if (rowsLeft <= 0) {
-        return false;
-      }
-      request.setLimit(Math.min(PAGE_ROWS, rowsLeft));
-      ScanResponse page = op.await(Retry.request(op.restart(), request.getKey().hashCode(), Retry.Kind.READ, this::firstAnswer));
+    Progress readPage(long limit) {
+      request.setLimit(limit);
+      ScanResponse page = read(this::firstAnswer);
       request.setCursor(page.getCursor());
-      rowsLeft = page.getCursor().isEmpty() ? 0 : rowsLeft - page.getEntriesCount();
-      page.getEntriesList().forEach(
-          entry -> fetched.add(new Row(entry.getKey(), entry.getSort(), entry.getSiblingsList(), entry.getContext())));
-      return true;
+      page.getEntriesList().forEach(entry -> fetched.add(new Row(entry)));
+      return new Progress(page.getEntriesCount(), page.getCursor());
     }
 
     private CompletableFuture<ScanResponse> firstAnswer(Retry.Attempt at) {

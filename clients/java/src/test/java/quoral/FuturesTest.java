@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.google.protobuf.Any;
+import com.google.protobuf.ByteString;
 import io.grpc.Server;
 import io.grpc.Status;
 import io.grpc.StatusRuntimeException;
@@ -16,6 +17,7 @@ import io.grpc.protobuf.StatusProto;
 import io.grpc.stub.ServerCallStreamObserver;
 import io.grpc.stub.StreamObserver;
 import java.io.IOException;
+import java.math.BigDecimal;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
 import java.time.Duration;
@@ -149,6 +151,18 @@ class FuturesTest {
   @Test
   void rowsAreNotDeletedByAGuessOfThePolicy() {
     assertEquals(Status.Code.UNAVAILABLE, errorOf(client.keyspace("unlisted").deleteAll(new Scan("a"))).code());
+  }
+
+  @Test
+  void queriesAreCheckedAndAnOlderNodeIsNamed() {
+    Query query = new Query("index");
+    assertThrows(IllegalArgumentException.class, () -> query.end(Double.POSITIVE_INFINITY));
+    assertThrows(IllegalArgumentException.class, () -> query.cursor(ByteString.EMPTY));
+    for (var call : List.of(keyspace.countQuery(query.start(-1e300).end(new BigDecimal("1e400"))), keyspace.indexes(),
+        keyspace.createIndex(new NewIndex("index", "field")), keyspace.dropIndex("index"))) {
+      assertTrue(errorOf(call).getMessage().endsWith("must be upgraded"));
+    }
+    assertEquals(0, keyspace.countQuery(query.limit(0)).join());
   }
 
   @Test
