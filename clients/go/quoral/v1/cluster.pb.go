@@ -2080,9 +2080,11 @@ type StatusResponse struct {
 	// The keyspaces of which a backup was confirmed.
 	Backups []*LastBackup `protobuf:"bytes,17,rep,name=backups,proto3" json:"backups,omitempty"`
 	// The names of the keyspaces that are closed for a restore.
-	Restoring     []string `protobuf:"bytes,18,rep,name=restoring,proto3" json:"restoring,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Restoring []string `protobuf:"bytes,18,rep,name=restoring,proto3" json:"restoring,omitempty"`
+	// One for each index and each node that answers and has not built it. Those of one index follow each other.
+	UnbuiltIndexes []*UnbuiltIndex `protobuf:"bytes,19,rep,name=unbuilt_indexes,json=unbuiltIndexes,proto3" json:"unbuilt_indexes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
@@ -2241,6 +2243,92 @@ func (x *StatusResponse) GetRestoring() []string {
 	return nil
 }
 
+func (x *StatusResponse) GetUnbuiltIndexes() []*UnbuiltIndex {
+	if x != nil {
+		return x.UnbuiltIndexes
+	}
+	return nil
+}
+
+type UnbuiltIndex struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Keyspace string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
+	Name     string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// The name of the node.
+	Node string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
+	// Of all partitions of the cluster.
+	PartitionsBuilt uint32 `protobuf:"varint,4,opt,name=partitions_built,json=partitionsBuilt,proto3" json:"partitions_built,omitempty"`
+	// Why the build waits. Empty if it goes on.
+	Problem       string `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnbuiltIndex) Reset() {
+	*x = UnbuiltIndex{}
+	mi := &file_quoral_v1_cluster_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnbuiltIndex) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnbuiltIndex) ProtoMessage() {}
+
+func (x *UnbuiltIndex) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_cluster_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnbuiltIndex.ProtoReflect.Descriptor instead.
+func (*UnbuiltIndex) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *UnbuiltIndex) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
+	}
+	return ""
+}
+
+func (x *UnbuiltIndex) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *UnbuiltIndex) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *UnbuiltIndex) GetPartitionsBuilt() uint32 {
+	if x != nil {
+		return x.PartitionsBuilt
+	}
+	return 0
+}
+
+func (x *UnbuiltIndex) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
 type LastBackup struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Keyspace string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
@@ -2252,7 +2340,7 @@ type LastBackup struct {
 
 func (x *LastBackup) Reset() {
 	*x = LastBackup{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[26]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2264,7 +2352,7 @@ func (x *LastBackup) String() string {
 func (*LastBackup) ProtoMessage() {}
 
 func (x *LastBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[26]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2277,7 +2365,7 @@ func (x *LastBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastBackup.ProtoReflect.Descriptor instead.
 func (*LastBackup) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{26}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *LastBackup) GetKeyspace() string {
@@ -2302,7 +2390,7 @@ type LayoutRequest struct {
 
 func (x *LayoutRequest) Reset() {
 	*x = LayoutRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[27]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2314,7 +2402,7 @@ func (x *LayoutRequest) String() string {
 func (*LayoutRequest) ProtoMessage() {}
 
 func (x *LayoutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[27]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2327,7 +2415,7 @@ func (x *LayoutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LayoutRequest.ProtoReflect.Descriptor instead.
 func (*LayoutRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{27}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 type LayoutMember struct {
@@ -2343,7 +2431,7 @@ type LayoutMember struct {
 
 func (x *LayoutMember) Reset() {
 	*x = LayoutMember{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[28]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2355,7 +2443,7 @@ func (x *LayoutMember) String() string {
 func (*LayoutMember) ProtoMessage() {}
 
 func (x *LayoutMember) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[28]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2368,7 +2456,7 @@ func (x *LayoutMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LayoutMember.ProtoReflect.Descriptor instead.
 func (*LayoutMember) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{28}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *LayoutMember) GetNodeId() string {
@@ -2416,7 +2504,7 @@ type PartitionOwners struct {
 
 func (x *PartitionOwners) Reset() {
 	*x = PartitionOwners{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[29]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2428,7 +2516,7 @@ func (x *PartitionOwners) String() string {
 func (*PartitionOwners) ProtoMessage() {}
 
 func (x *PartitionOwners) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[29]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2441,7 +2529,7 @@ func (x *PartitionOwners) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionOwners.ProtoReflect.Descriptor instead.
 func (*PartitionOwners) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{29}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PartitionOwners) GetOwners() []string {
@@ -2465,7 +2553,7 @@ type LayoutResponse struct {
 
 func (x *LayoutResponse) Reset() {
 	*x = LayoutResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[30]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2477,7 +2565,7 @@ func (x *LayoutResponse) String() string {
 func (*LayoutResponse) ProtoMessage() {}
 
 func (x *LayoutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[30]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2490,7 +2578,7 @@ func (x *LayoutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LayoutResponse.ProtoReflect.Descriptor instead.
 func (*LayoutResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{30}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *LayoutResponse) GetClusterId() string {
@@ -2553,7 +2641,7 @@ type KeyspaceInfo struct {
 
 func (x *KeyspaceInfo) Reset() {
 	*x = KeyspaceInfo{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[31]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2565,7 +2653,7 @@ func (x *KeyspaceInfo) String() string {
 func (*KeyspaceInfo) ProtoMessage() {}
 
 func (x *KeyspaceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[31]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2578,7 +2666,7 @@ func (x *KeyspaceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyspaceInfo.ProtoReflect.Descriptor instead.
 func (*KeyspaceInfo) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{31}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *KeyspaceInfo) GetId() uint32 {
@@ -2680,7 +2768,7 @@ type CreateKeyspaceRequest struct {
 
 func (x *CreateKeyspaceRequest) Reset() {
 	*x = CreateKeyspaceRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[32]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2692,7 +2780,7 @@ func (x *CreateKeyspaceRequest) String() string {
 func (*CreateKeyspaceRequest) ProtoMessage() {}
 
 func (x *CreateKeyspaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[32]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2705,7 +2793,7 @@ func (x *CreateKeyspaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateKeyspaceRequest.ProtoReflect.Descriptor instead.
 func (*CreateKeyspaceRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{32}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CreateKeyspaceRequest) GetName() string {
@@ -2781,7 +2869,7 @@ type CreateKeyspaceResponse struct {
 
 func (x *CreateKeyspaceResponse) Reset() {
 	*x = CreateKeyspaceResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2793,7 +2881,7 @@ func (x *CreateKeyspaceResponse) String() string {
 func (*CreateKeyspaceResponse) ProtoMessage() {}
 
 func (x *CreateKeyspaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2806,7 +2894,7 @@ func (x *CreateKeyspaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateKeyspaceResponse.ProtoReflect.Descriptor instead.
 func (*CreateKeyspaceResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{33}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CreateKeyspaceResponse) GetKeyspace() *KeyspaceInfo {
@@ -2845,7 +2933,7 @@ type UpdateKeyspaceRequest struct {
 
 func (x *UpdateKeyspaceRequest) Reset() {
 	*x = UpdateKeyspaceRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2857,7 +2945,7 @@ func (x *UpdateKeyspaceRequest) String() string {
 func (*UpdateKeyspaceRequest) ProtoMessage() {}
 
 func (x *UpdateKeyspaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2870,7 +2958,7 @@ func (x *UpdateKeyspaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateKeyspaceRequest.ProtoReflect.Descriptor instead.
 func (*UpdateKeyspaceRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{34}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *UpdateKeyspaceRequest) GetName() string {
@@ -2946,7 +3034,7 @@ type UpdateKeyspaceResponse struct {
 
 func (x *UpdateKeyspaceResponse) Reset() {
 	*x = UpdateKeyspaceResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2958,7 +3046,7 @@ func (x *UpdateKeyspaceResponse) String() string {
 func (*UpdateKeyspaceResponse) ProtoMessage() {}
 
 func (x *UpdateKeyspaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2971,7 +3059,7 @@ func (x *UpdateKeyspaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateKeyspaceResponse.ProtoReflect.Descriptor instead.
 func (*UpdateKeyspaceResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{35}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *UpdateKeyspaceResponse) GetKeyspace() *KeyspaceInfo {
@@ -2999,7 +3087,7 @@ type DropKeyspaceRequest struct {
 
 func (x *DropKeyspaceRequest) Reset() {
 	*x = DropKeyspaceRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3011,7 +3099,7 @@ func (x *DropKeyspaceRequest) String() string {
 func (*DropKeyspaceRequest) ProtoMessage() {}
 
 func (x *DropKeyspaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3024,7 +3112,7 @@ func (x *DropKeyspaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropKeyspaceRequest.ProtoReflect.Descriptor instead.
 func (*DropKeyspaceRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{36}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *DropKeyspaceRequest) GetName() string {
@@ -3052,7 +3140,7 @@ type DropKeyspaceResponse struct {
 
 func (x *DropKeyspaceResponse) Reset() {
 	*x = DropKeyspaceResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3064,7 +3152,7 @@ func (x *DropKeyspaceResponse) String() string {
 func (*DropKeyspaceResponse) ProtoMessage() {}
 
 func (x *DropKeyspaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3077,7 +3165,7 @@ func (x *DropKeyspaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropKeyspaceResponse.ProtoReflect.Descriptor instead.
 func (*DropKeyspaceResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *DropKeyspaceResponse) GetKeyspace() *KeyspaceInfo {
@@ -3102,7 +3190,7 @@ type ListKeyspacesRequest struct {
 
 func (x *ListKeyspacesRequest) Reset() {
 	*x = ListKeyspacesRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3114,7 +3202,7 @@ func (x *ListKeyspacesRequest) String() string {
 func (*ListKeyspacesRequest) ProtoMessage() {}
 
 func (x *ListKeyspacesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3127,7 +3215,7 @@ func (x *ListKeyspacesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeyspacesRequest.ProtoReflect.Descriptor instead.
 func (*ListKeyspacesRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 type ListKeyspacesResponse struct {
@@ -3140,7 +3228,7 @@ type ListKeyspacesResponse struct {
 
 func (x *ListKeyspacesResponse) Reset() {
 	*x = ListKeyspacesResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3152,7 +3240,7 @@ func (x *ListKeyspacesResponse) String() string {
 func (*ListKeyspacesResponse) ProtoMessage() {}
 
 func (x *ListKeyspacesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3165,7 +3253,7 @@ func (x *ListKeyspacesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeyspacesResponse.ProtoReflect.Descriptor instead.
 func (*ListKeyspacesResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ListKeyspacesResponse) GetKeyspaces() []*KeyspaceInfo {
@@ -3193,7 +3281,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3205,7 +3293,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3218,7 +3306,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ExplainRequest) GetKeyspace() string {
@@ -3259,7 +3347,7 @@ type ReplicaView struct {
 
 func (x *ReplicaView) Reset() {
 	*x = ReplicaView{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3271,7 +3359,7 @@ func (x *ReplicaView) String() string {
 func (*ReplicaView) ProtoMessage() {}
 
 func (x *ReplicaView) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3284,7 +3372,7 @@ func (x *ReplicaView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaView.ProtoReflect.Descriptor instead.
 func (*ReplicaView) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ReplicaView) GetNodeId() string {
@@ -3343,7 +3431,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3355,7 +3443,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3368,7 +3456,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{42}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ExplainResponse) GetKeyspace() string {
@@ -3414,7 +3502,7 @@ type HintsRequest struct {
 
 func (x *HintsRequest) Reset() {
 	*x = HintsRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3426,7 +3514,7 @@ func (x *HintsRequest) String() string {
 func (*HintsRequest) ProtoMessage() {}
 
 func (x *HintsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3439,7 +3527,7 @@ func (x *HintsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsRequest.ProtoReflect.Descriptor instead.
 func (*HintsRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{43}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 // The hints that one node (the holder) keeps for another one (the target).
@@ -3471,7 +3559,7 @@ type HintLog struct {
 
 func (x *HintLog) Reset() {
 	*x = HintLog{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3483,7 +3571,7 @@ func (x *HintLog) String() string {
 func (*HintLog) ProtoMessage() {}
 
 func (x *HintLog) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3496,7 +3584,7 @@ func (x *HintLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintLog.ProtoReflect.Descriptor instead.
 func (*HintLog) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{44}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *HintLog) GetHolder() string {
@@ -3609,7 +3697,7 @@ type HintsResponse struct {
 
 func (x *HintsResponse) Reset() {
 	*x = HintsResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3621,7 +3709,7 @@ func (x *HintsResponse) String() string {
 func (*HintsResponse) ProtoMessage() {}
 
 func (x *HintsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3634,7 +3722,7 @@ func (x *HintsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsResponse.ProtoReflect.Descriptor instead.
 func (*HintsResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{45}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *HintsResponse) GetLogs() []*HintLog {
@@ -3670,7 +3758,7 @@ type WorkersRequest struct {
 
 func (x *WorkersRequest) Reset() {
 	*x = WorkersRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3682,7 +3770,7 @@ func (x *WorkersRequest) String() string {
 func (*WorkersRequest) ProtoMessage() {}
 
 func (x *WorkersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3695,7 +3783,7 @@ func (x *WorkersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkersRequest.ProtoReflect.Descriptor instead.
 func (*WorkersRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{46}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *WorkersRequest) GetNode() string {
@@ -3737,7 +3825,7 @@ type Worker struct {
 
 func (x *Worker) Reset() {
 	*x = Worker{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3749,7 +3837,7 @@ func (x *Worker) String() string {
 func (*Worker) ProtoMessage() {}
 
 func (x *Worker) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3762,7 +3850,7 @@ func (x *Worker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Worker.ProtoReflect.Descriptor instead.
 func (*Worker) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{47}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Worker) GetWork() string {
@@ -3834,7 +3922,7 @@ type NodeWorkers struct {
 
 func (x *NodeWorkers) Reset() {
 	*x = NodeWorkers{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3846,7 +3934,7 @@ func (x *NodeWorkers) String() string {
 func (*NodeWorkers) ProtoMessage() {}
 
 func (x *NodeWorkers) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3859,7 +3947,7 @@ func (x *NodeWorkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeWorkers.ProtoReflect.Descriptor instead.
 func (*NodeWorkers) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{48}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *NodeWorkers) GetNodeId() string {
@@ -3899,7 +3987,7 @@ type WorkersResponse struct {
 
 func (x *WorkersResponse) Reset() {
 	*x = WorkersResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3911,7 +3999,7 @@ func (x *WorkersResponse) String() string {
 func (*WorkersResponse) ProtoMessage() {}
 
 func (x *WorkersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3924,7 +4012,7 @@ func (x *WorkersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkersResponse.ProtoReflect.Descriptor instead.
 func (*WorkersResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{49}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *WorkersResponse) GetNodes() []*NodeWorkers {
@@ -3946,7 +4034,7 @@ type RepairRequest struct {
 
 func (x *RepairRequest) Reset() {
 	*x = RepairRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3958,7 +4046,7 @@ func (x *RepairRequest) String() string {
 func (*RepairRequest) ProtoMessage() {}
 
 func (x *RepairRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3971,7 +4059,7 @@ func (x *RepairRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairRequest.ProtoReflect.Descriptor instead.
 func (*RepairRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{50}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RepairRequest) GetKeyspace() string {
@@ -4000,7 +4088,7 @@ type RepairProblem struct {
 
 func (x *RepairProblem) Reset() {
 	*x = RepairProblem{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4012,7 +4100,7 @@ func (x *RepairProblem) String() string {
 func (*RepairProblem) ProtoMessage() {}
 
 func (x *RepairProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4025,7 +4113,7 @@ func (x *RepairProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairProblem.ProtoReflect.Descriptor instead.
 func (*RepairProblem) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{51}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RepairProblem) GetPeer() string {
@@ -4072,7 +4160,7 @@ type NodeRepair struct {
 
 func (x *NodeRepair) Reset() {
 	*x = NodeRepair{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4084,7 +4172,7 @@ func (x *NodeRepair) String() string {
 func (*NodeRepair) ProtoMessage() {}
 
 func (x *NodeRepair) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4097,7 +4185,7 @@ func (x *NodeRepair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRepair.ProtoReflect.Descriptor instead.
 func (*NodeRepair) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{52}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *NodeRepair) GetNodeId() string {
@@ -4195,7 +4283,7 @@ type RepairResponse struct {
 
 func (x *RepairResponse) Reset() {
 	*x = RepairResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4207,7 +4295,7 @@ func (x *RepairResponse) String() string {
 func (*RepairResponse) ProtoMessage() {}
 
 func (x *RepairResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4220,7 +4308,7 @@ func (x *RepairResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairResponse.ProtoReflect.Descriptor instead.
 func (*RepairResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{53}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RepairResponse) GetNodes() []*NodeRepair {
@@ -4245,7 +4333,7 @@ type TopRequest struct {
 
 func (x *TopRequest) Reset() {
 	*x = TopRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4257,7 +4345,7 @@ func (x *TopRequest) String() string {
 func (*TopRequest) ProtoMessage() {}
 
 func (x *TopRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4270,7 +4358,7 @@ func (x *TopRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopRequest.ProtoReflect.Descriptor instead.
 func (*TopRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{54}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{55}
 }
 
 // Each of the first three lists has at most 20 rows, the greatest first. Nodes are given by their names.
@@ -4289,7 +4377,7 @@ type TopResponse struct {
 
 func (x *TopResponse) Reset() {
 	*x = TopResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4301,7 +4389,7 @@ func (x *TopResponse) String() string {
 func (*TopResponse) ProtoMessage() {}
 
 func (x *TopResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4314,7 +4402,7 @@ func (x *TopResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopResponse.ProtoReflect.Descriptor instead.
 func (*TopResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{55}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *TopResponse) GetKeyspaces() []*RequestRate {
@@ -4360,7 +4448,7 @@ type RequestRate struct {
 
 func (x *RequestRate) Reset() {
 	*x = RequestRate{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4372,7 +4460,7 @@ func (x *RequestRate) String() string {
 func (*RequestRate) ProtoMessage() {}
 
 func (x *RequestRate) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4385,7 +4473,7 @@ func (x *RequestRate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestRate.ProtoReflect.Descriptor instead.
 func (*RequestRate) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{56}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RequestRate) GetKeyspace() string {
@@ -4458,7 +4546,7 @@ type SlowRequest struct {
 
 func (x *SlowRequest) Reset() {
 	*x = SlowRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4470,7 +4558,7 @@ func (x *SlowRequest) String() string {
 func (*SlowRequest) ProtoMessage() {}
 
 func (x *SlowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4483,7 +4571,7 @@ func (x *SlowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowRequest.ProtoReflect.Descriptor instead.
 func (*SlowRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{57}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *SlowRequest) GetVerb() string {
@@ -4604,7 +4692,7 @@ type NodeWait struct {
 
 func (x *NodeWait) Reset() {
 	*x = NodeWait{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4616,7 +4704,7 @@ func (x *NodeWait) String() string {
 func (*NodeWait) ProtoMessage() {}
 
 func (x *NodeWait) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4629,7 +4717,7 @@ func (x *NodeWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeWait.ProtoReflect.Descriptor instead.
 func (*NodeWait) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{58}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *NodeWait) GetNode() string {
@@ -4663,7 +4751,7 @@ type MissingNode struct {
 
 func (x *MissingNode) Reset() {
 	*x = MissingNode{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4675,7 +4763,7 @@ func (x *MissingNode) String() string {
 func (*MissingNode) ProtoMessage() {}
 
 func (x *MissingNode) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4688,7 +4776,7 @@ func (x *MissingNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingNode.ProtoReflect.Descriptor instead.
 func (*MissingNode) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{59}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *MissingNode) GetNode() string {
@@ -4879,7 +4967,7 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"unwritable\x18\x03 \x01(\rR\n" +
 	"unwritable\x12\x18\n" +
-	"\adamaged\x18\x04 \x01(\rR\adamaged\"\x94\x05\n" +
+	"\adamaged\x18\x04 \x01(\rR\adamaged\"\xd6\x05\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12%\n" +
@@ -4905,7 +4993,14 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\x0esecurity_notes\x18\x0f \x03(\tR\rsecurityNotes\x12!\n" +
 	"\frouting_only\x18\x10 \x01(\bR\vroutingOnly\x12/\n" +
 	"\abackups\x18\x11 \x03(\v2\x15.quoral.v1.LastBackupR\abackups\x12\x1c\n" +
-	"\trestoring\x18\x12 \x03(\tR\trestoring\"A\n" +
+	"\trestoring\x18\x12 \x03(\tR\trestoring\x12@\n" +
+	"\x0funbuilt_indexes\x18\x13 \x03(\v2\x17.quoral.v1.UnbuiltIndexR\x0eunbuiltIndexes\"\x97\x01\n" +
+	"\fUnbuiltIndex\x12\x1a\n" +
+	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
+	"\x04node\x18\x03 \x01(\tR\x04node\x12)\n" +
+	"\x10partitions_built\x18\x04 \x01(\rR\x0fpartitionsBuilt\x12\x18\n" +
+	"\aproblem\x18\x05 \x01(\tR\aproblem\"A\n" +
 	"\n" +
 	"LastBackup\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x17\n" +
@@ -5152,7 +5247,7 @@ func file_quoral_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_quoral_v1_cluster_proto_rawDescData
 }
 
-var file_quoral_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
+var file_quoral_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
 var file_quoral_v1_cluster_proto_goTypes = []any{
 	(*IdentifyRequest)(nil),        // 0: quoral.v1.IdentifyRequest
 	(*IdentifyResponse)(nil),       // 1: quoral.v1.IdentifyResponse
@@ -5180,40 +5275,41 @@ var file_quoral_v1_cluster_proto_goTypes = []any{
 	(*NodeSecurity)(nil),           // 23: quoral.v1.NodeSecurity
 	(*KeyspaceService)(nil),        // 24: quoral.v1.KeyspaceService
 	(*StatusResponse)(nil),         // 25: quoral.v1.StatusResponse
-	(*LastBackup)(nil),             // 26: quoral.v1.LastBackup
-	(*LayoutRequest)(nil),          // 27: quoral.v1.LayoutRequest
-	(*LayoutMember)(nil),           // 28: quoral.v1.LayoutMember
-	(*PartitionOwners)(nil),        // 29: quoral.v1.PartitionOwners
-	(*LayoutResponse)(nil),         // 30: quoral.v1.LayoutResponse
-	(*KeyspaceInfo)(nil),           // 31: quoral.v1.KeyspaceInfo
-	(*CreateKeyspaceRequest)(nil),  // 32: quoral.v1.CreateKeyspaceRequest
-	(*CreateKeyspaceResponse)(nil), // 33: quoral.v1.CreateKeyspaceResponse
-	(*UpdateKeyspaceRequest)(nil),  // 34: quoral.v1.UpdateKeyspaceRequest
-	(*UpdateKeyspaceResponse)(nil), // 35: quoral.v1.UpdateKeyspaceResponse
-	(*DropKeyspaceRequest)(nil),    // 36: quoral.v1.DropKeyspaceRequest
-	(*DropKeyspaceResponse)(nil),   // 37: quoral.v1.DropKeyspaceResponse
-	(*ListKeyspacesRequest)(nil),   // 38: quoral.v1.ListKeyspacesRequest
-	(*ListKeyspacesResponse)(nil),  // 39: quoral.v1.ListKeyspacesResponse
-	(*ExplainRequest)(nil),         // 40: quoral.v1.ExplainRequest
-	(*ReplicaView)(nil),            // 41: quoral.v1.ReplicaView
-	(*ExplainResponse)(nil),        // 42: quoral.v1.ExplainResponse
-	(*HintsRequest)(nil),           // 43: quoral.v1.HintsRequest
-	(*HintLog)(nil),                // 44: quoral.v1.HintLog
-	(*HintsResponse)(nil),          // 45: quoral.v1.HintsResponse
-	(*WorkersRequest)(nil),         // 46: quoral.v1.WorkersRequest
-	(*Worker)(nil),                 // 47: quoral.v1.Worker
-	(*NodeWorkers)(nil),            // 48: quoral.v1.NodeWorkers
-	(*WorkersResponse)(nil),        // 49: quoral.v1.WorkersResponse
-	(*RepairRequest)(nil),          // 50: quoral.v1.RepairRequest
-	(*RepairProblem)(nil),          // 51: quoral.v1.RepairProblem
-	(*NodeRepair)(nil),             // 52: quoral.v1.NodeRepair
-	(*RepairResponse)(nil),         // 53: quoral.v1.RepairResponse
-	(*TopRequest)(nil),             // 54: quoral.v1.TopRequest
-	(*TopResponse)(nil),            // 55: quoral.v1.TopResponse
-	(*RequestRate)(nil),            // 56: quoral.v1.RequestRate
-	(*SlowRequest)(nil),            // 57: quoral.v1.SlowRequest
-	(*NodeWait)(nil),               // 58: quoral.v1.NodeWait
-	(*MissingNode)(nil),            // 59: quoral.v1.MissingNode
+	(*UnbuiltIndex)(nil),           // 26: quoral.v1.UnbuiltIndex
+	(*LastBackup)(nil),             // 27: quoral.v1.LastBackup
+	(*LayoutRequest)(nil),          // 28: quoral.v1.LayoutRequest
+	(*LayoutMember)(nil),           // 29: quoral.v1.LayoutMember
+	(*PartitionOwners)(nil),        // 30: quoral.v1.PartitionOwners
+	(*LayoutResponse)(nil),         // 31: quoral.v1.LayoutResponse
+	(*KeyspaceInfo)(nil),           // 32: quoral.v1.KeyspaceInfo
+	(*CreateKeyspaceRequest)(nil),  // 33: quoral.v1.CreateKeyspaceRequest
+	(*CreateKeyspaceResponse)(nil), // 34: quoral.v1.CreateKeyspaceResponse
+	(*UpdateKeyspaceRequest)(nil),  // 35: quoral.v1.UpdateKeyspaceRequest
+	(*UpdateKeyspaceResponse)(nil), // 36: quoral.v1.UpdateKeyspaceResponse
+	(*DropKeyspaceRequest)(nil),    // 37: quoral.v1.DropKeyspaceRequest
+	(*DropKeyspaceResponse)(nil),   // 38: quoral.v1.DropKeyspaceResponse
+	(*ListKeyspacesRequest)(nil),   // 39: quoral.v1.ListKeyspacesRequest
+	(*ListKeyspacesResponse)(nil),  // 40: quoral.v1.ListKeyspacesResponse
+	(*ExplainRequest)(nil),         // 41: quoral.v1.ExplainRequest
+	(*ReplicaView)(nil),            // 42: quoral.v1.ReplicaView
+	(*ExplainResponse)(nil),        // 43: quoral.v1.ExplainResponse
+	(*HintsRequest)(nil),           // 44: quoral.v1.HintsRequest
+	(*HintLog)(nil),                // 45: quoral.v1.HintLog
+	(*HintsResponse)(nil),          // 46: quoral.v1.HintsResponse
+	(*WorkersRequest)(nil),         // 47: quoral.v1.WorkersRequest
+	(*Worker)(nil),                 // 48: quoral.v1.Worker
+	(*NodeWorkers)(nil),            // 49: quoral.v1.NodeWorkers
+	(*WorkersResponse)(nil),        // 50: quoral.v1.WorkersResponse
+	(*RepairRequest)(nil),          // 51: quoral.v1.RepairRequest
+	(*RepairProblem)(nil),          // 52: quoral.v1.RepairProblem
+	(*NodeRepair)(nil),             // 53: quoral.v1.NodeRepair
+	(*RepairResponse)(nil),         // 54: quoral.v1.RepairResponse
+	(*TopRequest)(nil),             // 55: quoral.v1.TopRequest
+	(*TopResponse)(nil),            // 56: quoral.v1.TopResponse
+	(*RequestRate)(nil),            // 57: quoral.v1.RequestRate
+	(*SlowRequest)(nil),            // 58: quoral.v1.SlowRequest
+	(*NodeWait)(nil),               // 59: quoral.v1.NodeWait
+	(*MissingNode)(nil),            // 60: quoral.v1.MissingNode
 }
 var file_quoral_v1_cluster_proto_depIdxs = []int32{
 	3,  // 0: quoral.v1.ChangeNodesRequest.replace:type_name -> quoral.v1.ReplaceNode
@@ -5222,7 +5318,7 @@ var file_quoral_v1_cluster_proto_depIdxs = []int32{
 	6,  // 3: quoral.v1.ChangeNodesRequest.replicas:type_name -> quoral.v1.KeyspaceReplicas
 	7,  // 4: quoral.v1.ChangeNodesRequest.clear:type_name -> quoral.v1.Clear
 	8,  // 5: quoral.v1.ChangeNodesRequest.abort:type_name -> quoral.v1.Abort
-	31, // 6: quoral.v1.Obstacle.keyspaces:type_name -> quoral.v1.KeyspaceInfo
+	32, // 6: quoral.v1.Obstacle.keyspaces:type_name -> quoral.v1.KeyspaceInfo
 	11, // 7: quoral.v1.NodesChange.moves:type_name -> quoral.v1.NodeMoves
 	12, // 8: quoral.v1.NodesChange.waits_for:type_name -> quoral.v1.Obstacle
 	10, // 9: quoral.v1.PlanResponse.staged:type_name -> quoral.v1.StagedChange
@@ -5239,58 +5335,59 @@ var file_quoral_v1_cluster_proto_depIdxs = []int32{
 	22, // 20: quoral.v1.StatusResponse.nodes:type_name -> quoral.v1.NodeStatus
 	24, // 21: quoral.v1.StatusResponse.keyspaces:type_name -> quoral.v1.KeyspaceService
 	13, // 22: quoral.v1.StatusResponse.change:type_name -> quoral.v1.NodesChange
-	26, // 23: quoral.v1.StatusResponse.backups:type_name -> quoral.v1.LastBackup
-	28, // 24: quoral.v1.LayoutResponse.members:type_name -> quoral.v1.LayoutMember
-	29, // 25: quoral.v1.LayoutResponse.partitions:type_name -> quoral.v1.PartitionOwners
-	31, // 26: quoral.v1.CreateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
-	31, // 27: quoral.v1.UpdateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
-	31, // 28: quoral.v1.DropKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
-	31, // 29: quoral.v1.ListKeyspacesResponse.keyspaces:type_name -> quoral.v1.KeyspaceInfo
-	41, // 30: quoral.v1.ExplainResponse.replicas:type_name -> quoral.v1.ReplicaView
-	44, // 31: quoral.v1.HintsResponse.logs:type_name -> quoral.v1.HintLog
-	47, // 32: quoral.v1.NodeWorkers.workers:type_name -> quoral.v1.Worker
-	48, // 33: quoral.v1.WorkersResponse.nodes:type_name -> quoral.v1.NodeWorkers
-	51, // 34: quoral.v1.NodeRepair.problems:type_name -> quoral.v1.RepairProblem
-	52, // 35: quoral.v1.RepairResponse.nodes:type_name -> quoral.v1.NodeRepair
-	56, // 36: quoral.v1.TopResponse.keyspaces:type_name -> quoral.v1.RequestRate
-	56, // 37: quoral.v1.TopResponse.keys:type_name -> quoral.v1.RequestRate
-	57, // 38: quoral.v1.TopResponse.slowest:type_name -> quoral.v1.SlowRequest
-	59, // 39: quoral.v1.TopResponse.missing:type_name -> quoral.v1.MissingNode
-	58, // 40: quoral.v1.SlowRequest.replicas:type_name -> quoral.v1.NodeWait
-	58, // 41: quoral.v1.SlowRequest.forwarded_to:type_name -> quoral.v1.NodeWait
-	16, // 42: quoral.v1.Cluster.Status:input_type -> quoral.v1.StatusRequest
-	27, // 43: quoral.v1.Cluster.Layout:input_type -> quoral.v1.LayoutRequest
-	32, // 44: quoral.v1.Cluster.CreateKeyspace:input_type -> quoral.v1.CreateKeyspaceRequest
-	34, // 45: quoral.v1.Cluster.UpdateKeyspace:input_type -> quoral.v1.UpdateKeyspaceRequest
-	36, // 46: quoral.v1.Cluster.DropKeyspace:input_type -> quoral.v1.DropKeyspaceRequest
-	38, // 47: quoral.v1.Cluster.ListKeyspaces:input_type -> quoral.v1.ListKeyspacesRequest
-	40, // 48: quoral.v1.Cluster.Explain:input_type -> quoral.v1.ExplainRequest
-	43, // 49: quoral.v1.Cluster.Hints:input_type -> quoral.v1.HintsRequest
-	50, // 50: quoral.v1.Cluster.Repair:input_type -> quoral.v1.RepairRequest
-	46, // 51: quoral.v1.Cluster.Workers:input_type -> quoral.v1.WorkersRequest
-	54, // 52: quoral.v1.Cluster.Top:input_type -> quoral.v1.TopRequest
-	2,  // 53: quoral.v1.Cluster.ChangeNodes:input_type -> quoral.v1.ChangeNodesRequest
-	9,  // 54: quoral.v1.Cluster.Plan:input_type -> quoral.v1.PlanRequest
-	0,  // 55: quoral.v1.Cluster.Identify:input_type -> quoral.v1.IdentifyRequest
-	25, // 56: quoral.v1.Cluster.Status:output_type -> quoral.v1.StatusResponse
-	30, // 57: quoral.v1.Cluster.Layout:output_type -> quoral.v1.LayoutResponse
-	33, // 58: quoral.v1.Cluster.CreateKeyspace:output_type -> quoral.v1.CreateKeyspaceResponse
-	35, // 59: quoral.v1.Cluster.UpdateKeyspace:output_type -> quoral.v1.UpdateKeyspaceResponse
-	37, // 60: quoral.v1.Cluster.DropKeyspace:output_type -> quoral.v1.DropKeyspaceResponse
-	39, // 61: quoral.v1.Cluster.ListKeyspaces:output_type -> quoral.v1.ListKeyspacesResponse
-	42, // 62: quoral.v1.Cluster.Explain:output_type -> quoral.v1.ExplainResponse
-	45, // 63: quoral.v1.Cluster.Hints:output_type -> quoral.v1.HintsResponse
-	53, // 64: quoral.v1.Cluster.Repair:output_type -> quoral.v1.RepairResponse
-	49, // 65: quoral.v1.Cluster.Workers:output_type -> quoral.v1.WorkersResponse
-	55, // 66: quoral.v1.Cluster.Top:output_type -> quoral.v1.TopResponse
-	15, // 67: quoral.v1.Cluster.ChangeNodes:output_type -> quoral.v1.PlanResponse
-	15, // 68: quoral.v1.Cluster.Plan:output_type -> quoral.v1.PlanResponse
-	1,  // 69: quoral.v1.Cluster.Identify:output_type -> quoral.v1.IdentifyResponse
-	56, // [56:70] is the sub-list for method output_type
-	42, // [42:56] is the sub-list for method input_type
-	42, // [42:42] is the sub-list for extension type_name
-	42, // [42:42] is the sub-list for extension extendee
-	0,  // [0:42] is the sub-list for field type_name
+	27, // 23: quoral.v1.StatusResponse.backups:type_name -> quoral.v1.LastBackup
+	26, // 24: quoral.v1.StatusResponse.unbuilt_indexes:type_name -> quoral.v1.UnbuiltIndex
+	29, // 25: quoral.v1.LayoutResponse.members:type_name -> quoral.v1.LayoutMember
+	30, // 26: quoral.v1.LayoutResponse.partitions:type_name -> quoral.v1.PartitionOwners
+	32, // 27: quoral.v1.CreateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
+	32, // 28: quoral.v1.UpdateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
+	32, // 29: quoral.v1.DropKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
+	32, // 30: quoral.v1.ListKeyspacesResponse.keyspaces:type_name -> quoral.v1.KeyspaceInfo
+	42, // 31: quoral.v1.ExplainResponse.replicas:type_name -> quoral.v1.ReplicaView
+	45, // 32: quoral.v1.HintsResponse.logs:type_name -> quoral.v1.HintLog
+	48, // 33: quoral.v1.NodeWorkers.workers:type_name -> quoral.v1.Worker
+	49, // 34: quoral.v1.WorkersResponse.nodes:type_name -> quoral.v1.NodeWorkers
+	52, // 35: quoral.v1.NodeRepair.problems:type_name -> quoral.v1.RepairProblem
+	53, // 36: quoral.v1.RepairResponse.nodes:type_name -> quoral.v1.NodeRepair
+	57, // 37: quoral.v1.TopResponse.keyspaces:type_name -> quoral.v1.RequestRate
+	57, // 38: quoral.v1.TopResponse.keys:type_name -> quoral.v1.RequestRate
+	58, // 39: quoral.v1.TopResponse.slowest:type_name -> quoral.v1.SlowRequest
+	60, // 40: quoral.v1.TopResponse.missing:type_name -> quoral.v1.MissingNode
+	59, // 41: quoral.v1.SlowRequest.replicas:type_name -> quoral.v1.NodeWait
+	59, // 42: quoral.v1.SlowRequest.forwarded_to:type_name -> quoral.v1.NodeWait
+	16, // 43: quoral.v1.Cluster.Status:input_type -> quoral.v1.StatusRequest
+	28, // 44: quoral.v1.Cluster.Layout:input_type -> quoral.v1.LayoutRequest
+	33, // 45: quoral.v1.Cluster.CreateKeyspace:input_type -> quoral.v1.CreateKeyspaceRequest
+	35, // 46: quoral.v1.Cluster.UpdateKeyspace:input_type -> quoral.v1.UpdateKeyspaceRequest
+	37, // 47: quoral.v1.Cluster.DropKeyspace:input_type -> quoral.v1.DropKeyspaceRequest
+	39, // 48: quoral.v1.Cluster.ListKeyspaces:input_type -> quoral.v1.ListKeyspacesRequest
+	41, // 49: quoral.v1.Cluster.Explain:input_type -> quoral.v1.ExplainRequest
+	44, // 50: quoral.v1.Cluster.Hints:input_type -> quoral.v1.HintsRequest
+	51, // 51: quoral.v1.Cluster.Repair:input_type -> quoral.v1.RepairRequest
+	47, // 52: quoral.v1.Cluster.Workers:input_type -> quoral.v1.WorkersRequest
+	55, // 53: quoral.v1.Cluster.Top:input_type -> quoral.v1.TopRequest
+	2,  // 54: quoral.v1.Cluster.ChangeNodes:input_type -> quoral.v1.ChangeNodesRequest
+	9,  // 55: quoral.v1.Cluster.Plan:input_type -> quoral.v1.PlanRequest
+	0,  // 56: quoral.v1.Cluster.Identify:input_type -> quoral.v1.IdentifyRequest
+	25, // 57: quoral.v1.Cluster.Status:output_type -> quoral.v1.StatusResponse
+	31, // 58: quoral.v1.Cluster.Layout:output_type -> quoral.v1.LayoutResponse
+	34, // 59: quoral.v1.Cluster.CreateKeyspace:output_type -> quoral.v1.CreateKeyspaceResponse
+	36, // 60: quoral.v1.Cluster.UpdateKeyspace:output_type -> quoral.v1.UpdateKeyspaceResponse
+	38, // 61: quoral.v1.Cluster.DropKeyspace:output_type -> quoral.v1.DropKeyspaceResponse
+	40, // 62: quoral.v1.Cluster.ListKeyspaces:output_type -> quoral.v1.ListKeyspacesResponse
+	43, // 63: quoral.v1.Cluster.Explain:output_type -> quoral.v1.ExplainResponse
+	46, // 64: quoral.v1.Cluster.Hints:output_type -> quoral.v1.HintsResponse
+	54, // 65: quoral.v1.Cluster.Repair:output_type -> quoral.v1.RepairResponse
+	50, // 66: quoral.v1.Cluster.Workers:output_type -> quoral.v1.WorkersResponse
+	56, // 67: quoral.v1.Cluster.Top:output_type -> quoral.v1.TopResponse
+	15, // 68: quoral.v1.Cluster.ChangeNodes:output_type -> quoral.v1.PlanResponse
+	15, // 69: quoral.v1.Cluster.Plan:output_type -> quoral.v1.PlanResponse
+	1,  // 70: quoral.v1.Cluster.Identify:output_type -> quoral.v1.IdentifyResponse
+	57, // [57:71] is the sub-list for method output_type
+	43, // [43:57] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_quoral_v1_cluster_proto_init() }
@@ -5309,18 +5406,18 @@ func file_quoral_v1_cluster_proto_init() {
 		(*ChangeNodesRequest_Clear)(nil),
 		(*ChangeNodesRequest_Abort)(nil),
 	}
-	file_quoral_v1_cluster_proto_msgTypes[34].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[36].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[47].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[50].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[57].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[35].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[37].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[48].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[51].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[58].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quoral_v1_cluster_proto_rawDesc), len(file_quoral_v1_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   60,
+			NumMessages:   61,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -336,7 +336,7 @@ class KeyspaceService(_message.Message):
     def __init__(self, keyspace: _Optional[str] = ..., unreadable: _Optional[int] = ..., unwritable: _Optional[int] = ..., damaged: _Optional[int] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("cluster_id", "layout_version", "map_version", "partitions", "nodes", "answered_by", "proved_ms", "now_ms", "release_level", "upgrade", "keyspaces", "change", "staged", "map_problem", "security_notes", "routing_only", "backups", "restoring")
+    __slots__ = ("cluster_id", "layout_version", "map_version", "partitions", "nodes", "answered_by", "proved_ms", "now_ms", "release_level", "upgrade", "keyspaces", "change", "staged", "map_problem", "security_notes", "routing_only", "backups", "restoring", "unbuilt_indexes")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_VERSION_FIELD_NUMBER: _ClassVar[int]
     MAP_VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -355,6 +355,7 @@ class StatusResponse(_message.Message):
     ROUTING_ONLY_FIELD_NUMBER: _ClassVar[int]
     BACKUPS_FIELD_NUMBER: _ClassVar[int]
     RESTORING_FIELD_NUMBER: _ClassVar[int]
+    UNBUILT_INDEXES_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     layout_version: int
     map_version: int
@@ -373,7 +374,22 @@ class StatusResponse(_message.Message):
     routing_only: bool
     backups: _containers.RepeatedCompositeFieldContainer[LastBackup]
     restoring: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, cluster_id: _Optional[str] = ..., layout_version: _Optional[int] = ..., map_version: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., answered_by: _Optional[str] = ..., proved_ms: _Optional[_Iterable[int]] = ..., now_ms: _Optional[int] = ..., release_level: _Optional[int] = ..., upgrade: _Optional[str] = ..., keyspaces: _Optional[_Iterable[_Union[KeyspaceService, _Mapping]]] = ..., change: _Optional[_Union[NodesChange, _Mapping]] = ..., staged: _Optional[int] = ..., map_problem: _Optional[str] = ..., security_notes: _Optional[_Iterable[str]] = ..., routing_only: bool = ..., backups: _Optional[_Iterable[_Union[LastBackup, _Mapping]]] = ..., restoring: _Optional[_Iterable[str]] = ...) -> None: ...
+    unbuilt_indexes: _containers.RepeatedCompositeFieldContainer[UnbuiltIndex]
+    def __init__(self, cluster_id: _Optional[str] = ..., layout_version: _Optional[int] = ..., map_version: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., answered_by: _Optional[str] = ..., proved_ms: _Optional[_Iterable[int]] = ..., now_ms: _Optional[int] = ..., release_level: _Optional[int] = ..., upgrade: _Optional[str] = ..., keyspaces: _Optional[_Iterable[_Union[KeyspaceService, _Mapping]]] = ..., change: _Optional[_Union[NodesChange, _Mapping]] = ..., staged: _Optional[int] = ..., map_problem: _Optional[str] = ..., security_notes: _Optional[_Iterable[str]] = ..., routing_only: bool = ..., backups: _Optional[_Iterable[_Union[LastBackup, _Mapping]]] = ..., restoring: _Optional[_Iterable[str]] = ..., unbuilt_indexes: _Optional[_Iterable[_Union[UnbuiltIndex, _Mapping]]] = ...) -> None: ...
+
+class UnbuiltIndex(_message.Message):
+    __slots__ = ("keyspace", "name", "node", "partitions_built", "problem")
+    KEYSPACE_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    PARTITIONS_BUILT_FIELD_NUMBER: _ClassVar[int]
+    PROBLEM_FIELD_NUMBER: _ClassVar[int]
+    keyspace: str
+    name: str
+    node: str
+    partitions_built: int
+    problem: str
+    def __init__(self, keyspace: _Optional[str] = ..., name: _Optional[str] = ..., node: _Optional[str] = ..., partitions_built: _Optional[int] = ..., problem: _Optional[str] = ...) -> None: ...
 
 class LastBackup(_message.Message):
     __slots__ = ("keyspace", "mark_ms")
