@@ -26,13 +26,14 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::canary::{self, Canary};
 use crate::machine::Machine;
-use crate::ring::transition::replicas::Replicas;
+use crate::ring::transition::replicas::{OwnerList, Replicas};
 use crate::types::error::{Cause, Failure, Invalid, Refusal};
 use crate::types::ids::{MapVersion, NodeId, PartitionId};
 use crate::types::index::Index;
@@ -57,12 +58,13 @@ pub struct Listing {
     pub incomplete: BTreeSet<PartitionId>,
 }
 
-/// One list of owners of one partition, which still lacks answers.
+/// One list of owners of some partitions, which still lacks answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Need {
-    partition: PartitionId,
+    partitions: Arc<[PartitionId]>,
     epoch: MapVersion,
-    owners: Vec<NodeId>,
+    /// Sorted.
+    owners: Arc<[NodeId]>,
     r: u8,
     answered: u8,
     counted: u8,
@@ -73,11 +75,38 @@ impl Need {
     pub fn of(partition: PartitionId, replicas: Replicas, r: Option<Level>) -> Result<Vec<Need>, Invalid> {
         let epoch = replicas.version.epoch;
         let lists = [replicas.owners].into_iter().chain(replicas.second);
-        lists
-            .map(|list| {
-                Ok(Need { partition, epoch, r: list.r(r)?, owners: list.nodes, answered: 0, counted: 0 })
+        let need = |mut list: OwnerList| {
+            list.nodes.sort_unstable();
+            Ok(Need {
+                partitions: [partition].into(),
+                epoch,
+                r: list.r(r)?,
+                owners: list.nodes.into(),
+                answered: 0,
+                counted: 0,
             })
-            .collect()
+        };
+        lists.map(need).collect()
+    }
+
+    /// Makes one need of those that differ only in their partitions. A small cluster then has few, however many partitions it has.
+    pub fn merged(mut needs: Vec<Need>) -> Vec<Need> {
+        let kind = |need: &Need| (need.epoch, need.r, need.owners.clone());
+        needs.sort_by_key(kind);
+        let merge = |alike: &[Need]| Need {
+            partitions: alike.iter().flat_map(|need| need.partitions.iter().copied()).collect(),
+            ..alike[0].clone()
+        };
+        needs.chunk_by(|a, b| kind(a) == kind(b)).map(merge).collect()
+    }
+
+    /// Takes the `incomplete` partitions apart, because their owner still counts for the others.
+    fn split(&self, incomplete: &BTreeSet<PartitionId>) -> impl Iterator<Item = Need> {
+        let (some, others): (Vec<_>, Vec<_>) = self.partitions.iter().partition(|at| incomplete.contains(at));
+        [some, others]
+            .into_iter()
+            .filter(|part| !part.is_empty())
+            .map(|part| Need { partitions: part.into(), ..self.clone() })
     }
 
     fn is_impossible(&self) -> bool {
@@ -196,6 +225,11 @@ impl Query {
     /// Rule 7.
     fn count(&mut self, node: NodeId, answer: Result<Listing, String>) -> Option<Effect> {
         let map = self.plan.map;
+        if let Some(Listing { incomplete, .. }) =
+            answer.as_ref().ok().filter(|listing| !listing.incomplete.is_empty())
+        {
+            self.plan.needs = self.plan.needs.iter().flat_map(|need| need.split(incomplete)).collect();
+        }
         let mut why = None;
         for need in self.plan.needs.iter_mut().filter(|need| need.owners.contains(&node)) {
             need.answered += 1;
@@ -208,7 +242,7 @@ impl Query {
                     why = Some("it has another cluster map");
                 }
                 Ok(listing)
-                    if listing.incomplete.contains(&need.partition)
+                    if listing.incomplete.contains(&need.partitions[0])
                         && !canary::is_on(Canary::ListingOfIncomplete) =>
                 {
                     why = Some("it lacks records of some partitions");

@@ -97,6 +97,7 @@ impl Core {
     /// The object that runs the requests of clients.
     pub fn coordinator(&self, config: &Config) -> Coordinator {
         Coordinator {
+            known_needs: Default::default(),
             me: self.me.node,
             clock: self.clock(),
             committer: self.committer.clone(),

@@ -111,6 +111,8 @@ pub struct Coordinator {
     pub choice: Arc<Mutex<Choice>>,
     /// The writes in progress that have a request id.
     pub turns: Turns,
+    /// Saves each query a walk over all partitions.
+    pub known_needs: query::KnownNeeds,
     /// Runs the commands of `cas` keyspaces.
     pub consensus: Arc<Consensus>,
     /// Whether reads repair the replicas that lack something. Tests switch this off to check the other ways

@@ -1,6 +1,6 @@
 //! Runs queries: carries out what the machine of `src/quorum/query.rs` asks for, and lists this node's entries for any coordinator.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
 
 use super::Coordinator;
 use super::cas::majority;
@@ -23,7 +24,7 @@ use crate::ring::transition::owners_version::OwnersVersion;
 use crate::rpc::messages::owners::BasedOn;
 use crate::storage::span::successor;
 use crate::types::error::{Failure, Invalid};
-use crate::types::ids::{MapVersion, NodeId, TreeId};
+use crate::types::ids::{KeyspaceId, MapVersion, NodeId, TreeId};
 use crate::types::index::Index;
 use crate::types::key::Key;
 use crate::types::limits::{QUERY_GETS, SCAN_PAGE_ITEMS};
@@ -61,28 +62,43 @@ fn rest(
     }
 }
 
-/// What the query needs of each partition in which it looks.
-fn needs(request: &QueryRequest, route: &Route, index: &Index) -> Result<Vec<Need>, Invalid> {
-    let partitions = match (index.is_per_key, &request.partition_key) {
-        (true, Some(_)) => vec![route.partition],
-        (false, None) => route.map.partitions.all().collect(),
-        (true, None) => {
-            return Err(Invalid::new("key", format!("is missing, but {:?} is an index per key", index.name)));
+/// What the last queries of whole keyspaces have needed. To work that out for each partition takes longer than a get.
+#[derive(Debug, Default)]
+pub struct KnownNeeds(Mutex<VecDeque<(NeedsOf, Vec<Need>)>>);
+
+type NeedsOf = (MapVersion, KeyspaceId, Option<Level>);
+
+impl KnownNeeds {
+    const MOST: usize = 16;
+
+    /// What the query needs of each partition in which it looks.
+    fn of(&self, request: &QueryRequest, route: &Route, index: &Index) -> Result<Vec<Need>, Invalid> {
+        let r = match route.keyspace.conflicts {
+            Conflicts::Lww | Conflicts::Siblings => route.r(request.r).map(|_| request.r)?,
+            Conflicts::Cas => majority(route, "r", request.r, None).map(|_| Some(Level::Quorum))?,
+        };
+        let of = |at| {
+            Need::of(at, route.map.replicas(&route.keyspace, at).expect("the map has this partition"), r)
+        };
+        let bad_key = |problem| Err(Invalid::new("key", problem));
+        match (index.is_per_key, &request.partition_key) {
+            (true, Some(_)) => return of(route.partition),
+            (true, None) => return bad_key(format!("is missing, but {:?} is an index per key", index.name)),
+            (false, Some(_)) => {
+                return bad_key(format!("is given, but {:?} is no index per key", index.name));
+            }
+            (false, None) => {}
         }
-        (false, Some(_)) => {
-            return Err(Invalid::new("key", format!("is given, but {:?} is no index per key", index.name)));
+        let name = (route.map.version, route.keyspace.id, r);
+        if let Some((_, needs)) = self.0.lock().iter().find(|(known, _)| *known == name) {
+            return Ok(needs.clone());
         }
-    };
-    let r = match route.keyspace.conflicts {
-        Conflicts::Lww | Conflicts::Siblings => route.r(request.r).map(|_| request.r)?,
-        Conflicts::Cas => majority(route, "r", request.r, None).map(|_| Some(Level::Quorum))?,
-    };
-    let mut needs = Vec::with_capacity(partitions.len());
-    for partition in partitions {
-        let replicas = route.map.replicas(&route.keyspace, partition).expect("the map has this partition");
-        needs.extend(Need::of(partition, replicas, r)?);
+        let needs = Need::merged(route.map.partitions.all().map(of).collect::<Result<Vec<_>, _>>()?.concat());
+        let mut known = self.0.lock();
+        known.truncate(KnownNeeds::MOST - 1);
+        known.push_front((name, needs.clone()));
+        Ok(needs)
     }
-    Ok(needs)
 }
 
 /// A node that gets a question with this version first fetches that map, if its own is older.
@@ -107,7 +123,7 @@ impl Coordinator {
                 .modes
                 .index(keyspace, &request.index)
                 .ok_or_else(|| unknown_index(&request.index))?;
-            let needs = needs(&request, &route, index)?;
+            let needs = self.known_needs.of(&request, &route, index)?;
             let bounds = Bounds::of(index, &request.filter)?;
             let range = bounds.entries(request.partition_key.as_deref());
             let head = cursor_head(id, &range, request.reverse);

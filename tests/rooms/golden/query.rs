@@ -35,7 +35,7 @@ pub fn query(words: &[&str]) -> Box<dyn Scripted> {
         limit: given.get("limit").map_or(100, |limit| limit.parse().expect("a number")),
         row_bytes: given.get("row_bytes").map_or(0, |bytes| bytes.parse().expect("a number")),
         map: MapVersion(5),
-        needs: needs.collect(),
+        needs: Need::merged(needs.collect()),
         reply_at: Mono(1_000),
     };
     Script::boxed(event, effect, Query::new(plan))
