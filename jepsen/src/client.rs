@@ -8,6 +8,7 @@
 
 pub mod cas;
 mod feed;
+mod index;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -307,7 +308,7 @@ async fn token(session: Option<Session>) -> Bytes {
     }
 }
 
-fn words(error: &Error) -> String {
+pub(crate) fn words(error: &Error) -> String {
     format!("{:?}: {error}", error.code)
 }
 

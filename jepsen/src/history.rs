@@ -25,6 +25,7 @@
 //! - append: `:append [k v]`, `:delete [k nil]`, and `:read [k [v ...]]`, which returns the siblings. The
 //!   field `:covers [v ...]` of a write lists the values that its context covers.
 //! - `cas` keyspaces: see [`crate::checker::cas`].
+//! - indexes: see [`crate::checker::index`].
 //! - all workloads: `:final-write [k v]` after the last fault. Its value is not read.
 //!
 //! Three fields occur in all workloads. `:client n` is the number of the client, which stays the same when

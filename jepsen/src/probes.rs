@@ -100,7 +100,7 @@ pub async fn wait_for_hints(cluster: &Cluster, patience: Duration) {
     }
 }
 
-/// Reads each key through each node. Returns a text for each read that got no answer in time.
+/// Reads each key, and then the whole keyspace, through each node. Returns a text for each read that got no answer in time.
 /// Only reads that fail use up `patience`, because a long run has so many keys that reading them takes longer.
 pub async fn final_reads(
     workload: &dyn Workload,
@@ -111,14 +111,18 @@ pub async fn final_reads(
 ) -> Vec<String> {
     let mut unread = Vec::new();
     let mut waited = Duration::ZERO;
-    for key in 0..keys {
+    for key in (0..keys).map(Some).chain([None]) {
         for node in nodes.iter().copied() {
             let mut since = Instant::now();
-            while !workload.final_read(reader, key, node).await {
+            while !match key {
+                Some(key) => workload.final_read(reader, key, node).await,
+                None => workload.final_scan(reader, node).await,
+            } {
                 waited += since.elapsed();
                 since = Instant::now();
                 if waited > patience {
-                    unread.push(format!("key {key} through n{}", node + 1));
+                    let what = key.map_or("the keyspace".into(), |key| format!("key {key}"));
+                    unread.push(format!("{what} through n{}", node + 1));
                     break;
                 }
                 sleep(Duration::from_millis(100)).await;

@@ -4,8 +4,11 @@
 //!
 //! The keyspace has majorities, no sloppy writes and no times to live.
 
+#[path = "../../jepsen/src/checker/index/promises.rs"]
+mod promises;
+
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,59 +34,27 @@ use crate::cluster::mix;
 use crate::draw::one_of;
 use crate::feed::run::damage;
 use crate::history::Space;
-
 use crate::processes::run_each;
+use promises::{Query, Row, Writes};
 
 const TEST: &str = "index::seeds";
 /// The name of the keyspace and of its index.
 const NAME: &str = "indexed";
 const TIMEOUT_MS: u64 = 600;
-
-/// A term and a key.
-type Row = (String, String);
-
-/// A write. A delete has no terms, and a write that has failed never ends.
-#[derive(Debug)]
-struct Written {
-    terms: Vec<String>,
-    began_ms: u64,
-    ended_ms: u64,
-}
-
-#[derive(Debug)]
-struct Queried {
-    rows: Vec<Row>,
-    began_ms: u64,
-    ended_ms: u64,
-}
+const TERMS: std::ops::Range<u64> = 0..4;
 
 #[derive(Default)]
 struct History {
-    writes: BTreeMap<String, Vec<Written>>,
-    queries: Vec<Queried>,
+    writes: Writes,
+    queries: Vec<Query>,
+    /// The last value that was put.
+    value: u64,
 }
 
-impl History {
-    /// Returns how many rows the query had to find.
-    fn judge(&self, query: &Queried) -> Result<u64, String> {
-        if !query.rows.is_sorted_by(|a, b| a < b) {
-            return Err(format!("rows are out of order, or come twice: {query:?}"));
-        }
-        let mut required = BTreeSet::new();
-        for (key, writes) in &self.writes {
-            let begun = || writes.iter().filter(|write| write.began_ms <= query.ended_ms);
-            for write in writes.iter().filter(|write| write.ended_ms < query.began_ms) {
-                let stays = |term: &&String| {
-                    begun().all(|other| other.ended_ms < write.began_ms || other.terms.contains(term))
-                };
-                required.extend(write.terms.iter().filter(stays).map(|term| (term.clone(), key.clone())));
-            }
-        }
-        match required.iter().find(|row| !query.rows.contains(row)) {
-            Some(row) => Err(format!("{row:?} is missing in {query:?}, after {:?}", self.writes[&row.1])),
-            None => Ok(required.len() as u64),
-        }
-    }
+#[derive(serde::Deserialize)]
+struct Json {
+    f: Vec<u64>,
+    value: u64,
 }
 
 fn channel(node: usize) -> tonic::transport::Channel {
@@ -105,12 +76,13 @@ async fn answer<T>(call: impl Future<Output = Result<tonic::Response<T>, tonic::
     Some(tokio::time::timeout(Duration::from_millis(TIMEOUT_MS + 200), call).await.ok()?.ok()?.into_inner())
 }
 
-fn rows_of(entry: &proto::ScanEntry) -> Vec<Row> {
-    let terms = |sibling: &proto::Sibling| {
-        let mut value: BTreeMap<String, Vec<String>> = serde_json::from_slice(&sibling.value).expect("JSON");
-        value.remove("f").expect("the field")
-    };
-    entry.siblings.iter().flat_map(terms).map(|term| (term, entry.key.escape_ascii().to_string())).collect()
+fn parse(sibling: &proto::Sibling) -> Json {
+    serde_json::from_slice(&sibling.value).expect("JSON")
+}
+
+fn row(term: u64, entry: &proto::ScanEntry) -> Row {
+    let key = entry.key.escape_ascii().to_string().parse().expect("a number");
+    Row { term, key, values: entry.siblings.iter().map(|sibling| parse(sibling).value).collect() }
 }
 
 /// It moves on to new keys all the time, so that no later write excuses a missed one.
@@ -123,15 +95,16 @@ async fn write(
 ) {
     let channels = Vec::from_iter((0..nodes).map(channel));
     while now_ms() < until_ms {
-        let key = format!("k{:04}", now_ms() / 300 + rng.random_range(0..3));
+        let key = now_ms() / 300 + rng.random_range(0..3);
         let mut kv = KvClient::new(channels[rng.random_range(0..nodes)].clone());
         let mut put = proto::PutRequest {
             keyspace: NAME.into(),
-            key: key.clone().into(),
+            key: key.to_string().into(),
             timeout_ms: TIMEOUT_MS,
             ..Default::default()
         };
         let proto::PutRequest { keyspace, timeout_ms, .. } = put.clone();
+        let mut covers = has_siblings.then(Vec::new);
         if has_siblings && rng.random_bool(0.6) {
             let get = proto::GetRequest {
                 keyspace: keyspace.clone(),
@@ -139,14 +112,18 @@ async fn write(
                 timeout_ms,
                 ..Default::default()
             };
-            put.context = answer(kv.get(get)).await.unwrap_or_default().context;
+            let found = answer(kv.get(get)).await.unwrap_or_default();
+            covers = Some(found.siblings.iter().map(|sibling| parse(sibling).value).collect());
+            put.context = found.context;
         }
         let terms = match rng.random_bool(0.15) {
             true => Vec::new(),
-            false => vec!["all".to_owned(), one_of(&mut rng, ["x", "y", "z"]).to_owned()],
+            false => vec![0, rng.random_range(1..TERMS.end)],
         };
-        put.value = format!("{{\"f\":{terms:?}}}").into();
-        let began_ms = now_ms();
+        history.borrow_mut().value += 1;
+        let value = history.borrow().value;
+        put.value = format!(r#"{{"f":{terms:?},"value":{value}}}"#).into();
+        let began = now_ms();
         let is_done = if terms.is_empty() {
             let delete = proto::DeleteRequest {
                 keyspace,
@@ -159,14 +136,16 @@ async fn write(
         } else {
             answer(kv.put(put)).await.is_some()
         };
-        let ended_ms = if is_done { now_ms() } else { u64::MAX };
-        history.borrow_mut().writes.entry(key).or_default().push(Written { terms, began_ms, ended_ms });
+        let ended = if is_done { now_ms() } else { u64::MAX };
+        let value = (!terms.is_empty()).then_some(value);
+        let write = promises::Write { value, terms, covers, began, ended };
+        history.borrow_mut().writes.entry(key).or_default().push(write);
         tokio::time::sleep(Duration::from_millis(rng.random_range(0..250))).await;
     }
 }
 
 /// Reads all pages, each through any of the nodes. `None` if one of them fails three times.
-async fn query(rng: &mut StdRng, nodes: &[tonic::transport::Channel]) -> Option<Queried> {
+async fn query(rng: &mut StdRng, nodes: &[tonic::transport::Channel]) -> Option<Query> {
     let mut request = proto::QueryRequest {
         keyspace: NAME.into(),
         index: NAME.into(),
@@ -175,7 +154,7 @@ async fn query(rng: &mut StdRng, nodes: &[tonic::transport::Channel]) -> Option<
         timeout_ms: TIMEOUT_MS,
         ..Default::default()
     };
-    let began_ms = now_ms();
+    let began = now_ms();
     let mut rows = Vec::new();
     let mut failures = 0;
     while failures < 3 {
@@ -185,14 +164,10 @@ async fn query(rng: &mut StdRng, nodes: &[tonic::transport::Channel]) -> Option<
             continue;
         };
         for proto::QueryRow { term, entry } in page.rows {
-            let row = rows_of(&entry.expect("an entry")).into_iter().find(|row| row.0 == term);
-            rows.push(row.expect("a value of a row has its term"));
+            rows.push(row(term.parse().expect("a number"), &entry.expect("an entry")));
         }
         if page.cursor.is_empty() {
-            if request.reverse {
-                rows.reverse();
-            }
-            return Some(Queried { rows, began_ms, ended_ms: now_ms() });
+            return Some(Query { terms: TERMS, reverse: request.reverse, rows, began, ended: now_ms() });
         }
         (request.cursor, failures) = (page.cursor, 0);
     }
@@ -249,17 +224,21 @@ fn inexact(stage: &Stage, damaged: Option<usize>) -> Option<String> {
 }
 
 /// A failed write may be on one replica only. So the first scan asks all, if it may.
-async fn compare_with_scan(mut rng: StdRng, node: usize, asks_all: bool) -> Result<Queried, String> {
+async fn compare_with_scan(mut rng: StdRng, node: usize, asks_all: bool) -> Result<Query, String> {
     let mut scanned = BTreeSet::new();
     let answers = asks_all.then_some(proto::scan_request::Answers::RLevel(proto::Level::All.into()));
     let request = proto::ScanRequest { keyspace: NAME.into(), answers, ..Default::default() };
     let mut pages =
         KvClient::new(channel(node)).scan(request).await.map_err(|status| status.to_string())?.into_inner();
     while let Some(page) = pages.message().await.map_err(|status| status.to_string())? {
-        scanned.extend(page.entries.iter().flat_map(rows_of));
+        for entry in &page.entries {
+            scanned.extend(
+                entry.siblings.iter().flat_map(|sibling| parse(sibling).f).map(|term| row(term, entry)),
+            );
+        }
     }
     let queried = query(&mut rng, &[channel(node)]).await.ok_or("a query fails in the calm phase")?;
-    match queried.rows.iter().eq(&scanned) {
+    match scanned == queried.rows.iter().cloned().collect() {
         true => Ok(queried),
         false => Err(format!("a scan gives {scanned:?}, but a query {:?}", queried.rows)),
     }
@@ -293,7 +272,7 @@ fn run(scenario: &Scenario) -> Played {
         let history = history.borrow();
         for query in history.queries.iter().chain([&last]) {
             run.totals.add("queries", 1);
-            run.totals.add("required_rows", history.judge(query)?);
+            run.totals.add("required_rows", query.judge(&history.writes, ..)?);
         }
         Ok(())
     });

@@ -15,6 +15,7 @@ use crate::edn::Edn;
 use crate::history::Kind;
 
 mod cas;
+mod index;
 mod modes;
 mod pair;
 mod reports;
@@ -29,6 +30,7 @@ pub fn canaries() -> Vec<Canary> {
         .into_iter()
         .flatten()
         .chain(cas::all())
+        .chain(index::all())
         .chain(watch::all())
         .collect()
 }
@@ -300,6 +302,7 @@ mod tests {
             "lives",
             "monotonic",
             "never-from-nowhere",
+            "queries",
             "register-atomic",
             "register-regular",
             "same-answer",

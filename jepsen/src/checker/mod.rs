@@ -12,11 +12,12 @@
 //! | sessions, with any `r` and `w` | `Sessions`, `Durable` |
 //! | `cas` | `cas::Share`, `cas::SameAnswer` |
 //! | a keyspace with a feed | `watch::Watch` |
+//! | a keyspace with an index | `index::Queries` |
 //! | batches | `Batches`, and the checkers of the items' own mode |
 //! | values that expire | `Expiry`, `Stamps` |
 //! | a keyspace that is dropped and created again | `Lives` |
 //! | sets and counters that clients merge | `SetFull`, `Counter` |
-//! | all | `NeverFromNowhere` (not for counters), `Convergence`, `Availability`, `Writable` |
+//! | all | `NeverFromNowhere` (not for counters and indexes), `Convergence`, `Availability`, `Writable` |
 //! | all, if only the members of the cluster change | `Undisturbed` |
 //! | all, if the history has the observations | `TrueStatus`, `TrueReadiness`, `ChangesEnd` |
 //!
@@ -46,6 +47,7 @@ mod draft;
 mod durable;
 mod expiry;
 mod findings;
+pub mod index;
 mod lives;
 mod monotonic;
 mod nowhere;

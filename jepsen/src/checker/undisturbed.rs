@@ -35,8 +35,8 @@ impl Undisturbed {
     pub fn applies(history: &History) -> bool {
         let mut nemeses = history.events.iter().filter(|event| event.is_fault()).peekable();
         let is_change = |f: &str| f.split_once('-').is_some_and(|(_, name)| NEMESES.contains(&name));
-        // A keyspace that is dropped refuses requests too.
-        let has_drops = history.events.iter().any(|event| event.f == "drop");
+        // A keyspace that is dropped refuses requests too, and so does an index that is being built.
+        let has_drops = history.events.iter().any(|event| event.f == "drop" || event.f == "create-index");
         nemeses.peek().is_some() && nemeses.all(|event| is_change(&event.f)) && !has_drops
     }
 }

@@ -8,6 +8,7 @@ mod append;
 mod batch;
 mod cas;
 mod counter;
+mod index;
 mod keys;
 mod merge;
 mod reads;
@@ -45,6 +46,9 @@ pub fn all() -> Vec<Box<dyn Workload>> {
         Box::new(ttl::Ttl),
         Box::new(recreate::Recreate),
         Box::new(register::Register::watch()),
+        Box::new(index::Index::Lww),
+        Box::new(index::Index::Siblings),
+        Box::new(index::Index::Cas),
     ];
     for cas in cas::Cas::all() {
         all.push(Box::new(cas));

@@ -23,6 +23,10 @@ pub trait Workload: Send + Sync {
     /// Reads a key at the end of the run, through one node and from all replicas. Returns whether there was
     /// an answer.
     fn final_read<'a>(&'a self, worker: &'a mut Worker, key: u64, node: usize) -> Work<'a, bool>;
+    /// Reads the whole keyspace through one node, after the final reads of all keys. Returns whether there was an answer.
+    fn final_scan<'a>(&'a self, _: &'a mut Worker, _node: usize) -> Work<'a, bool> {
+        Box::pin(async { true })
+    }
     /// The checkers that judge the history.
     fn checkers(&self) -> Vec<Box<dyn Checker>>;
 }

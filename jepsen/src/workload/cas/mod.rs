@@ -5,7 +5,7 @@
 
 mod attempts;
 pub mod memory;
-mod reads;
+pub mod reads;
 mod steps;
 
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::checker::{Checker, Convergence};
 
 /// A purge makes a key forget its request ids. With these settings it comes 30 s or more after the delete, and 10 s or more
 /// whatever the wall clocks do. Both are longer than the time in which `attempts.rs` sends a write again.
-const PURGING: &str = "[hints]\nwindow_ms = 8000\n\n[repair]\ninterval_ms = 3000\nmessage_age_ms = 10000\n\
+pub const PURGING: &str = "[hints]\nwindow_ms = 8000\n\n[repair]\ninterval_ms = 3000\nmessage_age_ms = 10000\n\
                        tombstone_grace_ms = 20000\n";
 const TICK_MS: u64 = 100;
 /// The share of steps that use an older key, and how many keys of the same purpose they go back at most.
@@ -90,9 +90,7 @@ impl Workload for Cas {
         Box::pin(async move {
             worker.go(node);
             // This comes first, because a get may write the key again, and so hide what repair has missed.
-            if worker.cas.compared.replace(key) != Some(key) {
-                reads::read_replicas(worker, key).await;
-            }
+            reads::read_replicas(worker, key).await;
             reads::read(worker, key).await
         })
     }

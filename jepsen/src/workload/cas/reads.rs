@@ -37,8 +37,11 @@ pub async fn read(worker: &mut Worker, key: u64) -> bool {
 }
 
 /// Records the stamp and the ballot that each home replica has stored, as soon as they are equal. A get can't show that, because it
-/// only asks a majority.
+/// only asks a majority. It does nothing if the last call had the same key.
 pub async fn read_replicas(worker: &mut Worker, key: u64) {
+    if worker.cas.compared.replace(key) == Some(key) {
+        return;
+    }
     let params = worker.params(key, None);
     let homes = loop {
         let began = Instant::now();
