@@ -2,6 +2,8 @@
 
 mod model;
 mod modes;
+#[path = "../../../jepsen/src/checker/index/promises.rs"]
+mod promises;
 mod rules;
 mod terms;
 mod world;

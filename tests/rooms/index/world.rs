@@ -30,12 +30,9 @@ pub const PARTITION: PartitionId = PartitionId(3);
 pub struct World {
     pub map: ClusterMap,
     pub nodes: [MemoryStorage; 3],
-    /// The nodes in the order in which their listings arrive. Gets ask the last two.
-    pub order: [usize; 3],
     /// Changes the listing of node 0.
     pub first_says: fn(&mut Listing),
     pub filter: Filter,
-    pub reverse: bool,
     stamp: u64,
 }
 
@@ -44,7 +41,7 @@ pub fn storage_key(key: &Key) -> Vec<u8> {
 }
 
 /// The empty term stands for a delete.
-pub fn payload(term: &str) -> Payload {
+fn payload(term: &str) -> Payload {
     if term.is_empty() {
         Payload::Tombstone
     } else {
@@ -56,15 +53,7 @@ impl World {
     pub fn without_index() -> World {
         let map = ClusterMap { level: ReleaseLevel(8), ..samples::map(3) };
         let nodes = Default::default();
-        World {
-            map,
-            nodes,
-            order: [0, 1, 2],
-            first_says: |_| (),
-            filter: Filter::default(),
-            reverse: false,
-            stamp: 0,
-        }
+        World { map, nodes, first_says: |_| (), filter: Filter::default(), stamp: 0 }
     }
 
     pub fn with_index() -> World {
@@ -118,11 +107,15 @@ impl World {
     }
 
     pub fn version(&mut self, term: &str) -> Record {
+        self.version_of(payload(term))
+    }
+
+    pub fn version_of(&mut self, payload: Payload) -> Record {
         self.stamp += 1;
         Record::Lww(LwwVersion {
             stamp: Stamp(self.stamp),
             node: NodeId(1),
-            payload: payload(term),
+            payload,
             expires_at: None,
             request: None,
         })
@@ -143,12 +136,11 @@ impl World {
         keys
     }
 
-    pub fn get(&self, key: &Key) -> Found {
-        let copies = self.order[1..].iter().filter_map(|node| {
-            match stored::place(&self.nodes[*node], &storage_key(key)) {
-                Ok(Slot::Sound(stored)) => Some(stored.record),
-                _ => None,
-            }
+    /// Asks the last two nodes.
+    fn get(&self, key: &Key) -> Found {
+        let copies = self.nodes[1..].iter().filter_map(|node| match stored::place(node, &storage_key(key)) {
+            Ok(Slot::Sound(stored)) => Some(stored.record),
+            _ => None,
         });
         let merged = copies.reduce(|mut one, other| one.merge(&other).map(|_| one).expect("one policy"));
         Found {
@@ -157,47 +149,49 @@ impl World {
         }
     }
 
-    fn list(&self, node: usize, question: &ListEntries) -> Event {
-        let listing = question.read(&self.nodes[node], self.map.partitions).map(|(entries, more)| {
-            let mut listing = Listing { entries, more, map: self.map.version, incomplete: BTreeSet::new() };
-            if node == 0 {
-                (self.first_says)(&mut listing);
-            }
-            listing
-        });
-        Event::Listed(NodeId(node as u64 + 1), listing.map_err(|why| why.to_string()))
+    /// A node lists one entry for each page.
+    pub fn list(&self, node: usize, plan: &Plan) -> Result<Listing, String> {
+        let id = self.index().0;
+        let question =
+            ListEntries { keyspace: KEYSPACE, id, range: plan.range.clone(), reverse: plan.reverse, most: 1 };
+        let (entries, more) =
+            question.read(&self.nodes[node], self.map.partitions).map_err(|why| why.to_string())?;
+        let mut listing = Listing { entries, more, map: self.map.version, incomplete: BTreeSet::new() };
+        if node == 0 {
+            (self.first_says)(&mut listing);
+        }
+        Ok(listing)
     }
 
-    /// All rows as `term:key`. A node lists one entry for each page. `None` if the query fails.
-    pub fn query(&self) -> Option<Vec<String>> {
-        let (id, index) = self.index();
+    /// The plan of a first page.
+    pub fn plan(&self) -> Plan {
+        let index = self.index().1;
         let bounds = Bounds::of(index, &self.filter).expect("text");
         let replicas = self.map.replicas(&self.map.keyspaces[0], PARTITION).expect("owners");
-        let mut plan = Plan {
+        Plan {
             row_bytes: 0,
             index: index.clone(),
             range: bounds.entries(None),
             bounds,
-            reverse: self.reverse,
+            reverse: false,
             limit: 2,
             map: self.map.version,
             needs: Need::of(PARTITION, replicas, None).expect("a quorum"),
             reply_at: Mono(1),
-        };
+        }
+    }
+
+    /// All rows as `term:key`. The nodes answer in their order. `None` if the query fails.
+    pub fn query(&self) -> Option<Vec<String>> {
+        let mut plan = self.plan();
         let mut all = Vec::new();
         loop {
-            let question = ListEntries {
-                keyspace: KEYSPACE,
-                id,
-                range: plan.range.clone(),
-                reverse: self.reverse,
-                most: 1,
-            };
             let mut machine = Query::new(plan.clone());
             let mut effects = Vec::new();
-            self.order
-                .iter()
-                .for_each(|node| machine.checked_step(Mono(0), self.list(*node, &question), &mut effects));
+            for node in 0..3 {
+                let listed = Event::Listed(NodeId(node as u64 + 1), self.list(node, &plan));
+                machine.checked_step(Mono(0), listed, &mut effects);
+            }
             while let Some(Effect::Get(keys)) = effects.pop_if(|effect| matches!(effect, Effect::Get(_))) {
                 let got = keys.iter().map(|key| Ok(self.get(key))).collect();
                 machine.checked_step(Mono(0), Event::Got(got), &mut effects);
@@ -206,11 +200,8 @@ impl World {
             all.extend(
                 rows.iter().map(|row| format!("{}:{}", row.term, row.key.partition_key().escape_ascii())),
             );
-            match cursor {
-                None => return Some(all),
-                Some(last) if self.reverse => plan.range.end = last,
-                Some(last) => plan.range.start = successor(&last),
-            }
+            let Some(last) = cursor else { return Some(all) };
+            plan.range.start = successor(&last);
         }
     }
 }
