@@ -25,7 +25,7 @@ use crate::types::ids::{KeyspaceId, MapVersion, PartitionId};
 use crate::types::index::Index;
 use crate::types::key::Key;
 use crate::types::limits::{
-    INDEX_BUILD_ENTRIES, INDEX_KEY_BYTES, QUERY_LISTED_BYTES, SWEEP_RANGES, SWEEP_RECORDS,
+    INDEX_BUILD_ENTRIES, INDEX_KEY_BYTES, QUERY_LISTED_BYTES, SWEEP_BYTES, SWEEP_RANGES, SWEEP_RECORDS,
 };
 use crate::types::time::WallMs;
 use crate::version::entries::entry;
@@ -198,6 +198,7 @@ impl BuildStep {
         }
         storage.check_room(QUERY_LISTED_BYTES as u64)?;
         let mut storage_keys = Vec::new();
+        let mut bytes = 0;
         for _ in 0..SWEEP_RANGES {
             let partition = PartitionId(end.partitions as u16);
             let from = end.after.take().map_or(Bound::Unbounded, Bound::Excluded);
@@ -207,14 +208,20 @@ impl BuildStep {
                 from,
                 to: Bound::Unbounded,
                 reverse: false,
-                items: SWEEP_RECORDS,
+                items: SWEEP_RECORDS - storage_keys.len(),
             };
             let page = scan::page(storage, &request)?;
             let prefix = schema::range_prefix(partition, keyspace);
             storage_keys.extend(page.entries.iter().map(|(suffix, _)| [&prefix[..], suffix].concat()));
             end.after = page.entries.last().filter(|_| page.more).map(|(suffix, _)| suffix.clone());
             end.partitions += u32::from(!page.more);
-            if !storage_keys.is_empty() || end.is_complete(partitions) {
+            bytes += page.entries.iter().map(|(_, record)| record.len()).sum::<usize>();
+            // A step goes on through small partitions, because a sync and a rest follow it.
+            if page.more
+                || storage_keys.len() >= SWEEP_RECORDS
+                || bytes >= SWEEP_BYTES
+                || end.is_complete(partitions)
+            {
                 break;
             }
         }

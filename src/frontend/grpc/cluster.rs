@@ -11,6 +11,7 @@ use tonic::{Code, Request, Response, Status};
 use super::call::split;
 use super::{convert, identity, plan};
 use crate::api::guard::{AsAdmin, AsMonitor};
+use crate::api::index::IndexView;
 use crate::api::{
     ChangeKeyspaceError, ClusterHandler, CreateKeyspaceError, ExplainRequest, NodeView, NodeWorkersView,
 };
@@ -23,6 +24,7 @@ use crate::security::login::{Caller, Need};
 use crate::telemetry::workers::Work;
 use crate::types::error::{Cause, Failure, Invalid, quoted};
 use crate::types::ids::MapVersion;
+use crate::types::index::Build;
 use crate::types::key::Key;
 use crate::types::policy::check_name;
 use crate::wire::reports;
@@ -119,6 +121,15 @@ fn node_status(node: NodeView) -> proto::NodeStatus {
     }
 }
 
+/// The builds that `status` shows. It says elsewhere which nodes don't answer.
+fn unbuilt(view: IndexView) -> impl Iterator<Item = proto::UnbuiltIndex> {
+    view.builds.into_iter().filter_map(move |(node, build)| {
+        let Build { partitions, problem } = build.ok().filter(|build| build.partitions < view.partitions)?;
+        let (keyspace, name) = (view.keyspace.clone(), view.index.name.clone());
+        Some(proto::UnbuiltIndex { keyspace, name, node, partitions_built: partitions, problem })
+    })
+}
+
 /// Asks all nodes how they are. The page judges the same message as the command line.
 pub async fn status_of(node: &impl ClusterHandler, by: AsMonitor) -> proto::StatusResponse {
     let (view, indexes) = tokio::join!(node.status(by), node.index_builds(by));
@@ -155,7 +166,7 @@ pub async fn status_of(node: &impl ClusterHandler, by: AsMonitor) -> proto::Stat
             .map(|(keyspace, mark)| proto::LastBackup { keyspace, mark_ms: mark.0 })
             .collect(),
         restoring: view.restoring,
-        unbuilt_indexes: indexes.into_iter().flat_map(super::index::unbuilt).collect(),
+        unbuilt_indexes: indexes.into_iter().flat_map(unbuilt).collect(),
         routing_only: false,
     }
 }

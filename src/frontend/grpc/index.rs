@@ -81,15 +81,6 @@ pub fn info(IndexView { index, partitions, builds, .. }: IndexView) -> proto::In
     }
 }
 
-/// The builds that `status` shows. It says elsewhere which nodes don't answer.
-pub(super) fn unbuilt(view: IndexView) -> impl Iterator<Item = proto::UnbuiltIndex> {
-    view.builds.into_iter().filter_map(move |(node, build)| {
-        let Build { partitions, problem } = build.ok().filter(|build| build.partitions < view.partitions)?;
-        let (keyspace, name) = (view.keyspace.clone(), view.index.name.clone());
-        Some(proto::UnbuiltIndex { keyspace, name, node, partitions_built: partitions, problem })
-    })
-}
-
 impl<H: IndexHandler> IndexService<H> {
     async fn change(&self, caller: &Caller, keyspace: String, change: IndexChange) -> Result<u64, Status> {
         let keyspace = valid::keyspace(keyspace).map_err(convert::invalid)?;

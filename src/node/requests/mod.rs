@@ -39,6 +39,7 @@ pub mod feed;
 pub mod forward;
 pub mod get;
 pub mod lease_driver;
+pub mod needs;
 pub mod put_driver;
 pub mod query;
 pub mod read_driver;
@@ -112,7 +113,7 @@ pub struct Coordinator {
     /// The writes in progress that have a request id.
     pub turns: Turns,
     /// Saves each query a walk over all partitions.
-    pub known_needs: query::KnownNeeds,
+    pub known_needs: needs::KnownNeeds,
     /// Runs the commands of `cas` keyspaces.
     pub consensus: Arc<Consensus>,
     /// Whether reads repair the replicas that lack something. Tests switch this off to check the other ways

@@ -1,6 +1,6 @@
 //! Runs queries: carries out what the machine of `src/quorum/query.rs` asks for, and lists this node's entries for any coordinator.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use parking_lot::Mutex;
 
 use super::Coordinator;
 use super::cas::majority;
+use super::needs::{KnownNeeds, of_partition};
 use crate::api::GetRequest;
 use crate::api::guard::{Permit, Permitted};
 use crate::api::index::{QueryPage, QueryRequest, unknown_index};
@@ -24,7 +24,7 @@ use crate::ring::transition::owners_version::OwnersVersion;
 use crate::rpc::messages::owners::BasedOn;
 use crate::storage::span::successor;
 use crate::types::error::{Failure, Invalid};
-use crate::types::ids::{KeyspaceId, MapVersion, NodeId, TreeId};
+use crate::types::ids::{MapVersion, NodeId, TreeId};
 use crate::types::index::Index;
 use crate::types::key::Key;
 use crate::types::limits::{QUERY_GETS, SCAN_PAGE_ITEMS};
@@ -62,42 +62,23 @@ fn rest(
     }
 }
 
-/// What the last queries of whole keyspaces have needed. To work that out for each partition takes longer than a get.
-#[derive(Debug, Default)]
-pub struct KnownNeeds(Mutex<VecDeque<(NeedsOf, Vec<Need>)>>);
-
-type NeedsOf = (MapVersion, KeyspaceId, Option<Level>);
-
-impl KnownNeeds {
-    const MOST: usize = 16;
-
-    /// What the query needs of each partition in which it looks.
-    fn of(&self, request: &QueryRequest, route: &Route, index: &Index) -> Result<Vec<Need>, Invalid> {
-        let r = match route.keyspace.conflicts {
-            Conflicts::Lww | Conflicts::Siblings => route.r(request.r).map(|_| request.r)?,
-            Conflicts::Cas => majority(route, "r", request.r, None).map(|_| Some(Level::Quorum))?,
-        };
-        let of = |at| {
-            Need::of(at, route.map.replicas(&route.keyspace, at).expect("the map has this partition"), r)
-        };
-        let bad_key = |problem| Err(Invalid::new("key", problem));
-        match (index.is_per_key, &request.partition_key) {
-            (true, Some(_)) => return of(route.partition),
-            (true, None) => return bad_key(format!("is missing, but {:?} is an index per key", index.name)),
-            (false, Some(_)) => {
-                return bad_key(format!("is given, but {:?} is no index per key", index.name));
-            }
-            (false, None) => {}
-        }
-        let name = (route.map.version, route.keyspace.id, r);
-        if let Some((_, needs)) = self.0.lock().iter().find(|(known, _)| *known == name) {
-            return Ok(needs.clone());
-        }
-        let needs = Need::merged(route.map.partitions.all().map(of).collect::<Result<Vec<_>, _>>()?.concat());
-        let mut known = self.0.lock();
-        known.truncate(KnownNeeds::MOST - 1);
-        known.push_front((name, needs.clone()));
-        Ok(needs)
+/// What the query needs of each partition in which it looks.
+fn needs(
+    known: &KnownNeeds,
+    request: &QueryRequest,
+    route: &Route,
+    index: &Index,
+) -> Result<Vec<Need>, Invalid> {
+    let r = match route.keyspace.conflicts {
+        Conflicts::Lww | Conflicts::Siblings => route.r(request.r).map(|_| request.r)?,
+        Conflicts::Cas => majority(route, "r", request.r, None).map(|_| Some(Level::Quorum))?,
+    };
+    let bad_key = |problem| Err(Invalid::new("key", problem));
+    match (index.is_per_key, &request.partition_key) {
+        (true, Some(_)) => of_partition(route, route.partition, r),
+        (false, None) => known.of_keyspace(route, r),
+        (true, None) => bad_key(format!("is missing, but {:?} is an index per key", index.name)),
+        (false, Some(_)) => bad_key(format!("is given, but {:?} is no index per key", index.name)),
     }
 }
 
@@ -123,7 +104,7 @@ impl Coordinator {
                 .modes
                 .index(keyspace, &request.index)
                 .ok_or_else(|| unknown_index(&request.index))?;
-            let needs = self.known_needs.of(&request, &route, index)?;
+            let needs = needs(&self.known_needs, &request, &route, index)?;
             let bounds = Bounds::of(index, &request.filter)?;
             let range = bounds.entries(request.partition_key.as_deref());
             let head = cursor_head(id, &range, request.reverse);

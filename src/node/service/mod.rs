@@ -54,4 +54,5 @@ pub mod replica;
 pub mod standing;
 mod top;
 pub mod users;
+mod versions;
 pub mod workers;

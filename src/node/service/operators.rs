@@ -31,7 +31,6 @@ use crate::node::admission::Serving;
 use crate::node::cluster::decrees::{ChangeError, EditFailure, decided_but};
 use crate::node::host::tasks::spawn_boxed;
 use crate::node::peers::links::Contact;
-use crate::replica::fetch;
 use crate::ring::keyspaces::{Edit, KeyspaceChange};
 use crate::ring::layout::{ClusterMap, KeyspaceError, Member, NewKeyspace};
 use crate::ring::preflist::{is_home, preference_list, with_same_homes};
@@ -40,7 +39,6 @@ use crate::ring::transition::room::KnownDisks;
 use crate::ring::transition::wishes::{ClusterEdit, EditError};
 use crate::ring::upgrade::Outlook;
 use crate::rpc::messages::hello::Release;
-use crate::rpc::messages::records::{Fetch, FetchAnswer, FetchReason};
 use crate::rpc::messages::status::{AskHints, AskWorkers, RunRepair};
 use crate::security::login::Caller;
 use crate::security::posture;
@@ -50,8 +48,6 @@ use crate::types::error::{Cause, Failure};
 use crate::types::ids::{MapVersion, NodeId};
 use crate::types::policy::Keyspace;
 use crate::types::time::{Mono, WallMs};
-use crate::version::codec;
-use crate::version::record::{Payload, Record, Sibling};
 
 /// How long an operator's question waits for another node.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
@@ -214,51 +210,6 @@ impl NodeService {
             target_name: name(kept.target),
             target_state: self.state_of(kept.target).into(),
             kept,
-        }
-    }
-
-    /// The versions of a key on one node, for people. `?` means that the node does not answer.
-    async fn version_on(&self, node: NodeId, as_fallback: bool, key: &StoredKey) -> String {
-        let coordinator = &self.coordinator;
-        let record: Result<Option<Record>, ()> = if node != self.me() {
-            let question = Fetch::new(key, FetchReason::Inspect { as_fallback });
-            match coordinator.links.ask(node, question, ANSWER_WITHIN).await {
-                Ok(FetchAnswer::Record(bytes)) => codec::decode_record(&bytes).map(Some).map_err(|_| ()),
-                Ok(FetchAnswer::Damaged(_)) => Err(()),
-                Ok(FetchAnswer::Nothing | FetchAnswer::Same) => Ok(None),
-                Err(_) => return "?".into(),
-            }
-        } else {
-            let hints = coordinator.hints.clone();
-            let storage_key = key.storage_key.clone();
-            let read = coordinator.committer.read(ANSWER_WITHIN, move |_, storage| match as_fallback {
-                true => hints.kept_for_key(storage, &storage_key),
-                false => Ok(fetch::fetch(storage, &storage_key)?.map(|copy| Record::clone(&copy.record))),
-            });
-            let Ok(found) = read.await else { return "?".into() };
-            found.map_err(|_| ())
-        };
-        match record {
-            Ok(Some(record)) => describe(&record),
-            Ok(None) => "none".into(),
-            Err(()) => "damaged".into(),
-        }
-    }
-}
-
-/// The versions of a record, for people: `stamp@node`, `stamp@ballot`, or one dot for each sibling. `(deleted)` marks a
-/// tombstone.
-pub fn describe(record: &Record) -> String {
-    let mark = |payload: &Payload| if *payload == Payload::Tombstone { " (deleted)" } else { "" };
-    match record {
-        Record::Lww(v) => format!("{}@{}{}", v.stamp, v.node, mark(&v.payload)),
-        Record::Cas(v) => format!("{}@{}{}", v.register.stamp, v.ballot, mark(&v.register.payload)),
-        Record::Siblings(set) => {
-            let one = |s: &Sibling| {
-                let actor = s.dot.actor;
-                format!("{}:{}.{}{}", actor.node, actor.birth, s.dot.counter, mark(&s.payload))
-            };
-            set.iter().map(one).collect::<Vec<_>>().join(", ")
         }
     }
 }

@@ -83,6 +83,9 @@ async fn both_engines_take_the_longest_keys_and_terms_and_many_full_arrays() {
             assert_eq!(rows(keys.query("own").key(key.partition.clone()).reverse()).await[0].entry.key, *key);
         }
         assert_eq!(keys.query("all").equal(&term).count().await.expect("a count"), 2);
+        for broken in [&br#"{"f":1"#[..], b"\xff\0", "[".repeat(100_000).as_bytes()] {
+            keys.put("broken", broken.to_vec()).await.expect("stored as it is");
+        }
         let many = format!("{{\"f\":{:?}}}", Vec::from_iter(0..256));
         keys.put(longest[0].clone(), many).await.expect("a sibling");
         assert_eq!(

@@ -216,3 +216,15 @@ fn a_build_waits_for_room() {
     world.nodes[0].set_capacity(None);
     assert!(world.build_step(0).is_some());
 }
+
+#[test]
+fn a_step_of_a_build_takes_several_small_partitions() {
+    let _guard = canaries::keep_out();
+    let mut world = World::without_index();
+    let record = world.version("x");
+    world.map.partitions.all().for_each(|at| world.store_in(at, &format!("k{}", at.0), &record, ALL));
+    world.create("f");
+    assert!(world.build_step(0).expect("a step").storage_keys.len() >= 16);
+    world.build();
+    assert_eq!(world.entries(0).len(), world.map.partitions.count() as usize + 1);
+}

@@ -100,7 +100,11 @@ impl World {
     }
 
     pub fn store(&self, name: &str, record: &Record, nodes: &[usize]) {
-        let key = storage_key(&key(name));
+        self.store_in(PARTITION, name, record, nodes);
+    }
+
+    pub fn store_in(&self, partition: PartitionId, name: &str, record: &Record, nodes: &[usize]) {
+        let key = schema::record_key(partition, KEYSPACE, &key(name));
         let mut batch = Batch::new();
         batch.put(key.clone(), stored::encode(&key, None, &codec::encode_record(record)));
         nodes.iter().for_each(|node| self.write(*node, batch.clone()));
