@@ -24,9 +24,7 @@ use crate::storage::{Batch, Storage, StorageError, Write, schema};
 use crate::types::ids::{KeyspaceId, MapVersion, PartitionId};
 use crate::types::index::Index;
 use crate::types::key::Key;
-use crate::types::limits::{
-    INDEX_BUILD_ENTRIES, INDEX_KEY_BYTES, QUERY_LISTED_BYTES, SWEEP_BYTES, SWEEP_RANGES, SWEEP_RECORDS,
-};
+use crate::types::limits::{INDEX_KEY_BYTES, INDEX_STEP, QUERY_LISTED_BYTES, SWEEP_BYTES, SWEEP_RANGES};
 use crate::types::time::WallMs;
 use crate::version::entries::entry;
 use crate::version::record::Record;
@@ -41,11 +39,6 @@ fn key_of(id: MapVersion, entry: &[u8]) -> Vec<u8> {
 /// All that is stored of one index.
 pub fn span(id: MapVersion) -> Span {
     Span::of_prefix(&key_of(id, &[]))
-}
-
-/// The same for the index that has this storage key.
-pub fn span_around(storage_key: &[u8]) -> Span {
-    Span::of_prefix(storage_key.get(..PREFIX_BYTES).unwrap_or(storage_key))
 }
 
 /// Writes of entries, and how many of their values an index could not use in full.
@@ -65,15 +58,6 @@ fn values(record: Option<Record>) -> BTreeSet<Bytes> {
 }
 
 impl Changes {
-    /// Fails if the entries become more, and the disk is full. A small record can have many, so its own check for room is not enough.
-    pub fn check_room(&self, storage: &dyn Storage) -> Result<(), StorageError> {
-        let added = || self.writes.iter().filter(|write| matches!(write, Write::Put(..)));
-        match 2 * added().count() > self.writes.len() {
-            true => storage.check_room(added().map(|write| write.key().len() as u64).sum()),
-            false => Ok(()),
-        }
-    }
-
     fn entries<'a>(
         &mut self,
         index: &Index,
@@ -208,7 +192,7 @@ impl BuildStep {
                 from,
                 to: Bound::Unbounded,
                 reverse: false,
-                items: SWEEP_RECORDS - storage_keys.len(),
+                items: INDEX_STEP - storage_keys.len(),
             };
             let page = scan::page(storage, &request)?;
             let prefix = schema::range_prefix(partition, keyspace);
@@ -218,7 +202,7 @@ impl BuildStep {
             bytes += page.entries.iter().map(|(_, record)| record.len()).sum::<usize>();
             // A step goes on through small partitions, because a sync and a rest follow it.
             if page.more
-                || storage_keys.len() >= SWEEP_RECORDS
+                || storage_keys.len() >= INDEX_STEP
                 || bytes >= SWEEP_BYTES
                 || end.is_complete(partitions)
             {
@@ -236,7 +220,7 @@ impl BuildStep {
             let Some((partition, _, key)) = schema::split_record_key(storage_key) else { continue };
             let record = stored::load(storage, storage_key)?.map(|stored| stored.record);
             changes.replace(self.id, index, &key, &BTreeSet::new(), &values(record));
-            if changes.writes.len() >= INDEX_BUILD_ENTRIES {
+            if changes.writes.len() >= INDEX_STEP {
                 let after = Some(storage_key[schema::RANGE_BYTES..].to_vec());
                 end = Progress { partitions: partition.0.into(), after };
                 break;
@@ -315,7 +299,7 @@ pub fn sweep(storage: &dyn Storage, map: &ClusterMap, after: &[u8]) -> Result<Ba
         if batch.is_empty() && from < kept.from {
             lost::scan_around(storage, &Span { from: from.clone(), to: kept.from }, &mut |key, _| {
                 batch.delete(key);
-                batch.writes.len() < SWEEP_RECORDS
+                batch.writes.len() < INDEX_STEP
             })?;
         }
         from = from.max(kept.to);

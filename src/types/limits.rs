@@ -382,8 +382,9 @@ pub const INDEX_ELEMENTS: usize = 256;
 pub const INDEX_KEY_BYTES: usize = 64 << 10;
 /// How many bytes of a term its entry has, so that the longest entry fits into `sled`. This is part of a stored format.
 pub const INDEX_TERM_BYTES: usize = 256;
-/// A step of a build ends with the record that brings it to this many entries, because the writes of clients wait for it.
-pub const INDEX_BUILD_ENTRIES: usize = 512;
+/// A step of a build or of a drop ends at this many records or entries. The writes of clients wait for it, but each step costs a sync
+/// and a rest.
+pub const INDEX_STEP: usize = 512;
 /// Longest term in a query, in bytes.
 pub const QUERY_TERM_BYTES: usize = 64 << 10;
 /// When a node has listed this many bytes of entries for a query, it adds no more.

@@ -138,7 +138,6 @@ fn an_index_waits_for_room_and_says_so() {
     until("index list", "3 of 3 nodes");
     let mut filler = File::create(disk.join("filler")).expect("a file");
     while filler.write_all(&[7; 4_096]).is_ok() {}
-    ask(r#"put kept {"f":[1,2,3]}"#).expect_err("the value is smaller, but has more entries");
     ask("del deleted").expect("deletes work on a full disk");
     ask("index create late --field f").expect("declared");
     until("status", "index late of default is being built: n1 waits at 0% (");

@@ -5,9 +5,9 @@ package quoral
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"iter"
-	"math"
 
 	quoralv1 "quoral/v1"
 )
@@ -80,11 +80,9 @@ func (k *Keyspace) queryPages(index string, options []Option) (pager[QueryRow], 
 	text := func(name string, term any) *string {
 		if term == nil {
 			return nil
-		} else if number, ok := term.(float64); ok && (math.IsNaN(number) || math.IsInf(number, 0)) {
-			err = invalid("%s is %v, must be a finite number", name, number)
 		}
-		spelled := fmt.Sprint(term)
-		err = cmp.Or(err, checkUTF8(name, spelled))
+		spelled, problem := spell(name, term)
+		err = cmp.Or(err, problem)
 		return &spelled
 	}
 	var prefix *string
@@ -107,4 +105,17 @@ func (k *Keyspace) queryPages(index string, options []Option) (pager[QueryRow], 
 		return rows, page.GetCursor(), ifOlderNode(err)
 	}
 	return pager[QueryRow]{k.cluster, s.key, s.cursor, s.rowsMax(), ask}, cmp.Or(err, checkUTF8("the index", index))
+}
+
+// spell writes a float64 as encoding/json does, because an index of text compares the spelling.
+func spell(name string, term any) (string, error) {
+	if number, ok := term.(float64); ok {
+		spelled, err := json.Marshal(number)
+		if err != nil {
+			return "", invalid("%s is %v, must be a finite number", name, number)
+		}
+		return string(spelled), nil
+	}
+	spelled := fmt.Sprint(term)
+	return spelled, checkUTF8(name, spelled)
 }

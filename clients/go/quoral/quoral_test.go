@@ -256,3 +256,9 @@ func TestQueriesAreCheckedAndAnOlderNodeIsNamed(t *testing.T) {
 		}
 	}
 }
+
+func TestAFloatIsSpelledAsInJSON(t *testing.T) {
+	if spelled, err := spell("Equal", 1234567.0); spelled != "1234567" || err != nil {
+		t.Fatal(spelled, err)
+	}
+}

@@ -275,8 +275,6 @@ impl Restore<'_> {
             let is_before_a_closed_one = destinations.iter().any(|later| later.state == State::Begun);
             next.fit(found, members, is_before_a_closed_one, self.replaces_default)?;
             self.cluster.check_fillable(&next.name, &next.settings).await?;
-            let is_kept = matches!(next.state, State::Default | State::Begun);
-            self.cluster.check_declarable(&next.name, is_kept, &next.settings.indexes).await?;
             if let Some(info) = found {
                 self.cluster.check_readable(info).await?;
             }
@@ -303,6 +301,8 @@ impl Restore<'_> {
                 ));
                 continue;
             }
+            let is_kept = matches!(destination.state, State::Default | State::Begun);
+            self.cluster.check_declarable(&destination.name, is_kept, &destination.settings.indexes).await?;
             work.push((destination, source));
         }
         Ok(work)

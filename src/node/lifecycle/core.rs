@@ -241,7 +241,6 @@ impl Core {
     /// The job that builds and deletes indexes.
     pub fn indexer(&self) -> Indexer {
         Indexer {
-            mode: self.env.commit,
             metrics: self.metrics.clone(),
             map: self.maps.watch(),
             committer: self.committer.clone(),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::node::admission::Admission;
-use crate::node::host::env::{Clock, CommitMode};
+use crate::node::host::env::Clock;
 use crate::node::host::log_pace::LogPace;
 use crate::node::store::Committer;
 use crate::replica::index::{self, BuildStep, Progress};
@@ -21,7 +21,7 @@ use crate::telemetry::workers::{Work, WorkState};
 use crate::types::error::{Cause, Failure};
 use crate::types::ids::{KeyspaceId, MapVersion};
 use crate::types::index::Build;
-use crate::types::limits::{SWEEP_RECORDS, SWEEP_REST_MAX};
+use crate::types::limits::SWEEP_REST_MAX;
 
 /// The job, with what it uses of the node.
 #[allow(missing_docs)]
@@ -31,7 +31,6 @@ pub struct Indexer {
     pub admission: Arc<Admission>,
     pub clock: Arc<dyn Clock>,
     pub metrics: Arc<Metrics>,
-    pub mode: CommitMode,
 }
 
 impl Indexer {
@@ -47,7 +46,7 @@ impl Indexer {
                 swept = Some(Vec::new());
             }
             let began = self.clock.mono();
-            let mut steps = vec![self.sweep(&map, &mut swept).await];
+            let mut steps = Vec::new();
             let mut builds = BTreeMap::new();
             for (keyspace, id, _) in map.modes.all_indexes() {
                 let (partitions, step) = self.build(&map, keyspace, id).await;
@@ -56,6 +55,7 @@ impl Indexer {
                 steps.push(step);
             }
             self.publish(builds, map.partitions.count());
+            steps.push(self.sweep(&map, &mut swept).await);
             if let Some(cause) = steps.iter().find_map(|step| step.as_ref().err())
                 && pace.is_due(self.clock.mono())
             {
@@ -128,12 +128,8 @@ impl Indexer {
         let batch = self.committer.read_in_background(move |_, storage| index::sweep(storage, &map, &after));
         let batch = batch.await.map_err(|error| Cause::Storage(error.to_string()))?;
         let last = batch.writes.last().map(|write| write.key().to_vec());
-        if let Some(last) = &last {
+        if last.is_some() {
             self.metrics.workers.update(Work::Indexes, |status| status.state = WorkState::Running);
-            // A drop costs several syncs, which is more than one batch of deletes.
-            if batch.writes.len() == SWEEP_RECORDS {
-                self.committer.drop_spans(vec![index::span_around(last)], self.mode).await?;
-            }
             self.committer.write_patiently(batch).await?;
         }
         *swept = last;

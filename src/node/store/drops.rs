@@ -6,18 +6,13 @@
 use super::Committer;
 use crate::node::host::env::CommitMode;
 use crate::replica::sweep;
-use crate::storage::span::Span;
 use crate::types::error::Cause;
 use crate::types::ids::TreeId;
 
 impl Committer {
     /// Nothing may write to the trees meanwhile. Returns false if the storage can't do this now, so that each key must be deleted.
     pub async fn drop_trees(&self, trees: &[TreeId], mode: CommitMode) -> Result<bool, Cause> {
-        self.drop_spans(trees.iter().copied().map(sweep::span_of).collect(), mode).await
-    }
-
-    /// Does the same for other keys than those of records.
-    pub async fn drop_spans(&self, spans: Vec<Span>, mode: CommitMode) -> Result<bool, Cause> {
+        let spans: Vec<_> = trees.iter().copied().map(sweep::span_of).collect();
         let committer = self.clone();
         let dropped = mode.run_apart(move || {
             committer.storage().upkeep().map_or(Ok(false), |upkeep| upkeep.drop_spans(&spans))

@@ -7,7 +7,7 @@ use super::Committer;
 use super::job::Job;
 use super::writer::{Writer, load_cause};
 use crate::replica::index::{self, BuildStep, Changes};
-use crate::storage::{Batch, Write};
+use crate::storage::{Batch, Write, schema};
 use crate::types::error::Cause;
 
 impl Committer {
@@ -19,14 +19,11 @@ impl Committer {
 
 impl Writer {
     /// The batch with its entries. `None` if it needs none.
-    pub(super) fn with_entries(&self, batch: &Batch) -> Result<Option<Batch>, Cause> {
-        let modes = Some(&self.places.lock().map().modes).filter(|modes| !modes.indexes.is_empty()).cloned();
-        let Some(modes) = modes else { return Ok(None) };
-        let changes = index::changes(&*self.storage, &modes, batch);
-        changes.check_room(&*self.storage).map_err(|error| Cause::Storage(error.to_string()))?;
-        let entries = self.counted(changes);
-        Ok((!entries.is_empty())
-            .then(|| Batch { writes: batch.writes.iter().cloned().chain(entries).collect() }))
+    pub(super) fn with_entries(&self, batch: &Batch) -> Option<Batch> {
+        batch.writes.iter().find_map(|write| schema::split_range(write.key()))?;
+        let modes = Some(&self.places.lock().map().modes).filter(|modes| !modes.indexes.is_empty())?.clone();
+        let entries = self.counted(index::changes(&*self.storage, &modes, batch));
+        (!entries.is_empty()).then(|| Batch { writes: batch.writes.iter().cloned().chain(entries).collect() })
     }
 
     pub(super) fn build_index(&self, step: &BuildStep, wrote: &mut bool) -> Result<(), Cause> {

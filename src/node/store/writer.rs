@@ -514,7 +514,7 @@ impl Writer {
 
     /// Writes a batch, with the entries that indexes need for it. Its keys count as unsynced before readers can see them.
     pub(super) fn write(&self, batch: &Batch, wrote: &mut bool) -> Result<(), Cause> {
-        let indexed = self.with_entries(batch)?;
+        let indexed = self.with_entries(batch);
         if self.durability == Durability::Always {
             let mut unsynced = self.unsynced.lock();
             unsynced.keys.extend(batch.writes.iter().map(|write| fingerprint(write.key())));

@@ -89,6 +89,7 @@ async fn a_restore_brings_the_indexes_back() {
             .contains("`quoral index drop n` first")
     );
     quoral(&other, 0, "put still open");
+    assert!(quoral(&other, 4, &format!("backup restore {}", place.display())).contains("is not empty"));
 
     quoral(&cluster, 0, &format!("backup restore {} --replace-default", place.display()));
     for keys in [client.keyspace("old"), keys] {

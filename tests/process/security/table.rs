@@ -11,7 +11,7 @@ use crate::client::failure;
 
 /// The rows of the table, with the calls or pages that each stands for. Calls get an empty message, but for those in
 /// [`is_allowed`]. A call that is allowed may fail for another reason.
-const ROWS: [(&str, &[&str]); 15] = [
+const ROWS: [(&str, &[&str]); 18] = [
     ("health checks", &["/grpc.health.v1.Health/Check", "/grpc.health.v1.Health/Watch"]),
     (
         "routing",
@@ -58,8 +58,11 @@ const ROWS: [(&str, &[&str]); 15] = [
     ("the files of", &["/", "/page/main.js"]),
     ("a key's replicas", &["/page/data/key?key=k"]),
     ("`/metrics`", &["/metrics", "/page/data/cluster", "/page/data/top"]),
-    ("get and scan", &["/v1/default"]),
+    ("get, scan and query", &["/v1/default"]),
     ("put and delete", &["PUT /v1/default/h", "DELETE /v1/default/h"]),
+    ("list indexes", &["/v1/default:indexes"]),
+    ("the builds of indexes", &["/v1/default:indexes?builds=true"]),
+    ("create and drop indexes", &["PUT /v1/default:indexes/h?field=f"]),
     ("the protocol between nodes", &["Peer/Hello"]),
     ("gossip", &[]),
 ];

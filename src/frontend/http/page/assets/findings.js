@@ -147,7 +147,7 @@ function ofCluster({ status: { change, restoring, backups, unbuilt_indexes: unbu
     notes.indexes && {
       topic: "indexes", level: waiting ? "warn" : "busy",
       title: waiting ? `The build of the index ${waiting.name} waits on ${waiting.node}` : "Indexes are being built",
-      advice: waiting ? "It goes on when the disk has room and no damage." : "Queries work when enough replicas have finished.",
+      advice: waiting ? "It goes on by itself when the cause is gone." : "Queries work when enough replicas have finished.",
     },
     old.length > 0 && {
       topic: "backups", level: "warn", section: "Backups are old",
