@@ -43,9 +43,18 @@ impl Keyspace {
 
     /// The indexes of the keyspace, and how far each node has built them. It needs the right `monitor`.
     pub async fn indexes(&self) -> Result<Vec<IndexInfo>, Error> {
+        self.list_indexes(true).await
+    }
+
+    /// The indexes without their builds. Any right on the keyspace is enough.
+    pub async fn index_definitions(&self) -> Result<Vec<IndexInfo>, Error> {
+        self.list_indexes(false).await
+    }
+
+    async fn list_indexes(&self, builds: bool) -> Result<Vec<IndexInfo>, Error> {
         let send = |attempt: Attempt| {
             let request =
-                attempt.request(proto::ListIndexesRequest { keyspace: self.name().to_owned(), builds: true });
+                attempt.request(proto::ListIndexesRequest { keyspace: self.name().to_owned(), builds });
             async move { attempt.indexes().list_indexes(request).await }
         };
         Ok(self.client.call(Op::Read, send).await.map_err(Error::of_indexes)?.indexes)

@@ -43,8 +43,8 @@ pub struct IndexView {
     pub builds: Vec<(String, Result<Build, String>)>,
 }
 
-/// It has the code of an unknown keyspace.
-pub fn unknown_index(name: &str) -> Failure {
-    let text = format!("index: the keyspace has no index {name:?}");
+/// It has the code of an unknown keyspace. `keyspace` is the subject of its sentence.
+pub fn unknown_index(keyspace: &str, name: &str) -> Failure {
+    let text = format!("index: {keyspace} has no index {name:?}");
     Failure::early(Cause::Forwarded { like: Box::new(Cause::UnknownKeyspace(String::new())), text })
 }

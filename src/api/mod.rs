@@ -362,7 +362,7 @@ impl From<IndexError> for ChangeKeyspaceError {
     fn from(error: IndexError) -> ChangeKeyspaceError {
         match &error {
             IndexError::Exists(_) => ChangeKeyspaceError::Conflict(error.to_string()),
-            IndexError::Unknown(name) => ChangeKeyspaceError::Failed(unknown_index(name)),
+            IndexError::Unknown(name) => ChangeKeyspaceError::Failed(unknown_index("the keyspace", name)),
         }
     }
 }

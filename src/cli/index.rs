@@ -2,8 +2,11 @@
 //!
 //! JSON: `{"created"}`, `{"indexes"}` and `{"dropped"}`.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use clap::Subcommand;
-use quoral_client::NewIndex;
+use quoral_client::{Code, Keyspace, NewIndex};
 use serde_json::{Value, json};
 
 use super::columns;
@@ -14,6 +17,8 @@ use crate::proto::{IndexBuild, IndexInfo};
 use crate::report::indexes::{is_built, to_json};
 use crate::text::escape::escape;
 use crate::types::index::Index;
+
+const ASK_EVERY: Duration = Duration::from_millis(250);
 
 /// Create, list and drop the indexes of a keyspace.
 #[derive(Debug, Subcommand)]
@@ -39,6 +44,9 @@ pub enum IndexVerb {
         /// Each query looks into one partition key, and asks only its replicas.
         #[arg(long)]
         per_key: bool,
+        /// Return only when all nodes have built it. To stop waiting does not stop them.
+        #[arg(long)]
+        wait: bool,
     },
     /// Show the indexes, and how far each node has built them.
     #[command(after_help = "Examples:
@@ -84,10 +92,39 @@ fn to_text(indexes: &[IndexInfo]) -> String {
             escape(index.field.as_bytes()),
             if index.number { "number" } else { "text" }.into(),
             if index.per_key { "yes" } else { "no" }.into(),
-            format!("{} of {} nodes", builds.iter().filter(|build| is_built(build)).count(), builds.len()),
+            match builds.len() {
+                0 => "(needs `monitor`)".into(),
+                all => format!("{} of {all} nodes", builds.iter().filter(|build| is_built(build)).count()),
+            },
         ]);
     }
     columns::table(&["INDEX", "FIELD", "TERMS", "PER KEY", "BUILT ON"], &rows) + &notes
+}
+
+async fn list(keyspace: &Keyspace) -> Result<Vec<IndexInfo>, quoral_client::Error> {
+    match keyspace.indexes().await {
+        Err(error) if error.code == Code::PermissionDenied => keyspace.index_definitions().await,
+        listed => listed,
+    }
+}
+
+/// Says once for each node why it holds the build up.
+async fn wait_for_build(keyspace: &Keyspace, name: &str) -> Result<(), CliError> {
+    let mut named = BTreeSet::new();
+    loop {
+        let indexes = keyspace.indexes().await?;
+        let own = indexes.iter().find(|info| info.index.as_ref().is_some_and(|index| index.name == name));
+        let own = own.ok_or_else(|| CliError::error(format!("index {name:?} was dropped meanwhile")))?;
+        if own.builds.iter().all(is_built) {
+            return Ok(());
+        }
+        for IndexBuild { node, problem, .. } in &own.builds {
+            if !problem.is_empty() && named.insert(node.clone()) {
+                output::note(escape(format!("waiting for {node}: {problem}").as_bytes()));
+            }
+        }
+        tokio::time::sleep(ASK_EVERY).await;
+    }
 }
 
 impl IndexVerb {
@@ -102,15 +139,19 @@ impl IndexVerb {
             }
         };
         match self {
-            IndexVerb::Create { name, field, number, per_key } => {
+            IndexVerb::Create { name, field, number, per_key, wait } => {
                 let index = Index { name: name.clone(), field, is_number: number, is_per_key: per_key };
                 index.validate()?;
                 keyspace.create_index(new_index(&index)).await?;
-                let note =
-                    format!("index {name:?} is declared; `quoral index list` shows how far it is built");
+                if wait {
+                    wait_for_build(&keyspace, &name).await?;
+                }
+                let state =
+                    if wait { "built" } else { "declared; `quoral index list` shows how far it is built" };
+                let note = format!("index {name:?} is {state}");
                 say(json!({ "created": name }), note)?;
             }
-            IndexVerb::List => match (keyspace.indexes().await?, global.json()) {
+            IndexVerb::List => match (list(&keyspace).await?, global.json()) {
                 (indexes, true) => output::print_json(&to_json(&indexes))?,
                 (indexes, false) => output::print(to_text(&indexes))?,
             },

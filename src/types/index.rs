@@ -32,6 +32,17 @@ impl Index {
                 format!("is {:?}, must be names with dots between them, like contact.email", self.field);
             return Err(Invalid::new("field", problem));
         }
+        // Such a field would be valid, and would find nothing.
+        if self.field.starts_with("$.")
+            || self.field.starts_with('/')
+            || self.field.split('.').any(|name| name.ends_with(']'))
+        {
+            let problem = format!(
+                "is {:?}, must be like contact.email, without `$.`, a first `/` or brackets",
+                self.field
+            );
+            return Err(Invalid::new("field", problem));
+        }
         Ok(())
     }
 }

@@ -80,7 +80,9 @@ impl Terms {
     /// If an object has a name twice, the last one counts.
     pub fn of(index: &Index, value: &[u8]) -> Terms {
         let broken = Terms { is_broken: true, ..Terms::default() };
-        let Ok(mut json) = std::str::from_utf8(value) else { return broken };
+        let Ok(text) = std::str::from_utf8(value) else { return broken };
+        // Some editors begin a file with a byte order mark.
+        let mut json = text.strip_prefix('\u{feff}').unwrap_or(text);
         for name in index.field.split('.') {
             let mut parser = serde_json::Deserializer::from_str(json);
             let member = match json.trim_start().starts_with('{') {

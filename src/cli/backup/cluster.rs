@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quoral_client::{Attempt, Code};
+use quoral_client::Code;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -242,15 +242,10 @@ impl Cluster {
     }
 
     pub async fn indexes(&self, keyspace: &str) -> Result<Vec<Index>, CliError> {
-        let send = |attempt: Attempt| {
-            let request =
-                attempt.request(proto::ListIndexesRequest { keyspace: keyspace.into(), builds: false });
-            async move { attempt.indexes().list_indexes(request).await }
-        };
-        let listed = match self.routed.call(Op::Read, send).await {
+        let listed = match self.routed.keyspace(keyspace).index_definitions().await {
             // A cluster with a node of an older release has no indexes.
             Err(error) if error.code == Code::Unimplemented => Vec::new(),
-            answer => answer?.indexes,
+            answer => answer?,
         };
         let index = |of: proto::IndexDefinition| Index {
             name: of.name,

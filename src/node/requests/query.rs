@@ -78,7 +78,9 @@ fn needs(
         (true, Some(_)) => of_partition(route, route.partition, r),
         (false, None) => known.of_keyspace(route, r),
         (true, None) => bad_key(format!("is missing, but {:?} is an index per key", index.name)),
-        (false, Some(_)) => bad_key(format!("is given, but {:?} is no index per key", index.name)),
+        (false, Some(_)) => {
+            bad_key(format!("is given, but {:?} is no index per key; `eq` looks up a term", index.name))
+        }
     }
 }
 
@@ -99,11 +101,10 @@ impl Coordinator {
             let route =
                 self.route(permit, &request.keyspace, request.partition_key.as_deref().unwrap_or_default())?;
             let keyspace = route.keyspace.id;
-            let (id, index) = route
-                .map
-                .modes
-                .index(keyspace, &request.index)
-                .ok_or_else(|| unknown_index(&request.index))?;
+            let (id, index) =
+                route.map.modes.index(keyspace, &request.index).ok_or_else(|| {
+                    unknown_index(&format!("keyspace {:?}", request.keyspace), &request.index)
+                })?;
             let needs = needs(&self.known_needs, &request, &route, index)?;
             let bounds = Bounds::of(index, &request.filter)?;
             let range = bounds.entries(request.partition_key.as_deref());

@@ -113,16 +113,15 @@ async fn both_engines_take_the_longest_keys_and_terms_and_many_full_arrays() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_command_line_creates_lists_queries_and_drops() {
-    let (cluster, client) = start(1, "").await;
+    let (cluster, _) = start(1, "").await;
     let run = |exit, command: &str| quoral(&cluster, exit, command);
     for (key, sort, total) in [("c7", "a", "30"), ("c7", "b", "-4"), ("c7", "c", "100"), ("c8", "a", "5")] {
         run(0, &format!("put {key} --sort {sort} {{\"total\":{total}}}"));
     }
     for _ in 0..2 {
-        run(0, "index create by_total --field total --number --per-key");
+        run(0, "index create by_total --field total --number --per-key --wait");
     }
     assert!(run(4, "index create by_total --field sum").contains("another index of this name"));
-    super::built(&client.keyspace("default")).await;
     let listed = run(0, "index list");
     assert!(listed.contains("by_total  total  number  yes      1 of 1 nodes"), "{listed}");
     assert_eq!(run(0, "query by_total c7 --count").trim(), "3");

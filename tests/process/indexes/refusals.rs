@@ -19,7 +19,7 @@ async fn a_bad_query_is_refused_with_its_reason() {
     for (query, part) in [
         (keys.query("n").equal("one"), "eq: is \"one\", but \"n\" has numbers"),
         (keys.query("n").prefix("1"), "prefix: is for text"),
-        (keys.query("n").key("k0"), "key: is given"),
+        (keys.query("n").key("k0"), "`eq` looks up a term"),
         (keys.query("own"), "key: is missing"),
         (keys.query("own").key("k0").start("x".repeat(70_000)), "start: is 70000 bytes"),
         (keys.query("n").r(2), "r: "),
@@ -32,10 +32,12 @@ async fn a_bad_query_is_refused_with_its_reason() {
         assert_fails(query.count().await, Code::InvalidArgument, part);
     }
     assert_eq!(show(keys.query("n").start(2).end(1)).await, "");
-    assert_fails(keys.create_index(NewIndex::text("i", "a..b")).await, Code::InvalidArgument, "field: ");
+    for field in ["a..b", "$.a", "/a/b", "a[0].b"] {
+        assert_fails(keys.create_index(NewIndex::text("i", field)).await, Code::InvalidArgument, "field: ");
+    }
     assert_fails(client.keyspace("none").indexes().await, Code::NotFound, "no keyspace");
     keys.drop_index("n").await.expect("dropped");
-    assert_fails(keys.query("n").count().await, Code::NotFound, "no index \"n\"");
+    assert_fails(keys.query("n").count().await, Code::NotFound, "\"default\" has no index \"n\"");
     create(&keys, NewIndex::number("n", "n")).await;
     assert_fails(keys.query("n").cursor(cursor).count().await, Code::InvalidArgument, "another query");
     cluster.check();
@@ -57,9 +59,17 @@ async fn a_user_gets_only_the_keys_that_it_may_scan_whatever_its_cursor_says() {
     for key in ["de/1", "eu/1", "us/1"] {
         admin(&format!(r#"put {key} {{"f":["x","y"]}}"#));
     }
-    admin("index create all --field f");
-    admin("index create own --field f --per-key");
+    admin("index create all --field f --wait");
+    admin("index create own --field f --per-key --wait");
     let added = admin("user add shop --read default:eu/");
+    let token = cluster.dir.path().join("token");
+    std::fs::write(&token, added.lines().next().expect("a token")).expect("a file");
+    let listed = quoral(
+        &cluster,
+        0,
+        &format!("--ca-file {} --token-file {} index list", ca.display(), token.display()),
+    );
+    assert!(listed.contains("(needs `monitor`)"), "{listed}");
     let login = Credentials::new().ca_file(ca).token(added.lines().next().expect("a token"));
     let keys = builder(&cluster).credentials(login).connect().await.expect("a login").keyspace("default");
 

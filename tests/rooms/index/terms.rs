@@ -44,7 +44,7 @@ fn values_have_the_terms_of_level_8() {
         (br#"{"a":{"b":"x"}} x"#, "broken", "broken"),
         (br#"{"a":{"b":01}}"#, "broken", "broken"),
         (b"{\"a\":{\"b\":\"x\"},\"c\":\"\xff\"}", "broken", "broken"),
-        (b"\xef\xbb\xbf{\"a\":{\"b\":\"x\"}}", "broken", "broken"),
+        (b"\xef\xbb\xbf{\"a\":{\"b\":\"x\"}}", "x", ""),
     ];
     for (value, text, numbers) in fixtures {
         let show = |is_number| match Terms::of(&index("a.b", is_number), value) {
