@@ -158,7 +158,11 @@ async fn f18_a_lost_disk_is_refilled_while_every_read_is_right() {
     cluster.nodes[0].start();
     cluster.nodes[0].wait_ready();
     (0..3).for_each(|at| links(&cluster, at, 2));
-    repair(clients[0], &[]);
+    // After a kill a node is ready before it has rebuilt its Merkle trees, and until then a repair leaves them out.
+    eventually(Duration::from_secs(60), || {
+        let (output, _) = cli(&clients[..1], &["repair"]);
+        if output.status.success() { Ok(()) } else { Err(said(&output)) }
+    });
     let again = repair(clients[2], &[]);
     assert_eq!((number(&again, "sent"), &again["equal"]), (0, &again["trees"]), "{again}");
 
