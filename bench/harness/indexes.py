@@ -38,8 +38,9 @@ def build(cluster: Cluster, seconds: int) -> None:
     while not json.loads(output(cluster.command("index", "list", "-o", "json")))["indexes"][0]["built"]:
         building.append(p99("building"))
     print(
-        f"=> build of {cluster.keys} keys: under {time.monotonic() - began:.0f} s; p99 {statistics.median(building):.0f} µs "
-        f"(at most {max(building):.0f}), quiet {statistics.median(quiet):.0f} µs (at most {max(quiet):.0f}); "
+        f"=> build of {cluster.keys} keys: under {time.monotonic() - began:.0f} s; "
+        f"p99 {statistics.median(building):.0f} µs (at most {max(building):.0f}), "
+        f"quiet {statistics.median(quiet):.0f} µs (at most {max(quiet):.0f}); "
         f"most memory {memory} MiB before and {cluster.most_memory()} MiB after"
     )
     cluster.settle(60)
@@ -73,7 +74,8 @@ def measure(run: Run) -> None:
             read(large, indexed, rounds, seconds)
     for operation in ("put-json", "put-new-email"):
         with contextlib.ExitStack() as undo:
-            pair = {name: undo.enter_context(run.cluster("now", 3, slot=slot)) for slot, name in enumerate(("index", "none"))}
+            slots = enumerate(("index", "none"))
+            pair = {name: undo.enter_context(run.cluster("now", 3, slot=slot)) for slot, name in slots}
             for name, cluster in pair.items():
                 with cluster.turn():
                     load(cluster, run.keys // 10)
