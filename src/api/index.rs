@@ -43,7 +43,7 @@ pub struct IndexView {
     pub builds: Vec<(String, Result<Build, String>)>,
 }
 
-/// It has the code of an unknown keyspace. `keyspace` is the subject of its sentence.
+/// The error for a missing index, with the code `NOT_FOUND`. Its text begins with `keyspace`, such as "the keyspace".
 pub fn unknown_index(keyspace: &str, name: &str) -> Failure {
     let text = format!("index: {keyspace} has no index {name:?}");
     Failure::early(Cause::Forwarded { like: Box::new(Cause::UnknownKeyspace(String::new())), text })

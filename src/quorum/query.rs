@@ -58,7 +58,7 @@ pub struct Listing {
     pub incomplete: BTreeSet<PartitionId>,
 }
 
-/// One list of owners of some partitions, which still lacks answers.
+/// A quorum that the query has not reached yet: `r` of these owners must list the entries of these partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Need {
     partitions: Arc<[PartitionId]>,
@@ -100,7 +100,7 @@ impl Need {
         needs.chunk_by(|a, b| kind(a) == kind(b)).map(merge).collect()
     }
 
-    /// Takes the `incomplete` partitions apart, because their owner still counts for the others.
+    /// Makes one need for the `incomplete` partitions and one for the rest. A node that lacks some still counts for the rest.
     fn split(&self, incomplete: &BTreeSet<PartitionId>) -> impl Iterator<Item = Need> {
         let (some, others): (Vec<_>, Vec<_>) = self.partitions.iter().partition(|at| incomplete.contains(at));
         [some, others]
@@ -125,7 +125,7 @@ pub struct Plan {
     pub reverse: bool,
     /// The most rows of the page, at least 1.
     pub limit: usize,
-    /// The bytes that a row is expected to have. Greater rows raise it.
+    /// The expected size of a row, which limits how many gets run at once. It grows to the size of the largest row found.
     pub row_bytes: usize,
     /// The map that `needs` come from.
     pub map: MapVersion,

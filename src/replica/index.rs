@@ -50,7 +50,7 @@ pub struct Changes {
     pub cut_arrays: u64,
 }
 
-/// Those that have expired too.
+/// All values of a record, including expired ones (rule 2).
 fn values(record: Option<Record>) -> BTreeSet<Bytes> {
     let all = record.map(|record| record.live(WallMs(0))).unwrap_or_default();
     let most = if canary::is_on(Canary::SiblingUnindexed) { 1 } else { all.len() };
@@ -145,7 +145,7 @@ impl Progress {
         Ok(body.and_then(|body| postcard::from_bytes(body).ok()).unwrap_or_default())
     }
 
-    /// Only then may the node list entries.
+    /// A node may list entries only if its build is complete.
     pub fn is_complete(&self, partitions: Partitions) -> bool {
         self.partitions >= partitions.count()
     }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::proto::{IndexBuild, IndexInfo, StatusResponse, UnbuiltIndex};
 use crate::text::escape::printable;
 
-/// Only then does the node answer queries.
+/// A node answers queries only if it has built all partitions.
 pub fn is_built(build: &IndexBuild) -> bool {
     build.partitions_built >= build.partitions
 }

@@ -2,7 +2,7 @@
 //! while they occur. Each query is judged against the history of writes. At the end a query equals a scan, and each undamaged
 //! node has exactly the entries of its records. The environment variables are those of the swarm.
 //!
-//! The keyspace has majorities, no sloppy writes and no times to live.
+//! Reads and writes of the indexed keyspace need a majority of replicas. No write is sloppy, and no value expires.
 
 #[path = "../../jepsen/src/checker/index/promises.rs"]
 mod promises;
@@ -206,7 +206,7 @@ fn content(storage: &dyn Storage, span: &Span) -> Vec<Write> {
     all
 }
 
-/// An undamaged member that has not built the index, or whose entries are not those of its records.
+/// Describes a node whose index is unfinished, or differs from its records. The `damaged` node is not checked.
 fn inexact(stage: &Stage, damaged: Option<usize>) -> Option<String> {
     let map = stage.cluster.newest_map();
     let (_, id, _) = map.modes.all_indexes().next().expect("the index");

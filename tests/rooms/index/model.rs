@@ -174,7 +174,7 @@ impl Scene {
 struct State {
     scene: Rc<Scene>,
     nodes: [Node; 3],
-    /// The writes that two nodes had when the query began. `None` before that.
+    /// The writes that count as acknowledged, because two nodes had stored them when the query began. `None` until it begins.
     acknowledged: Option<u8>,
     page: Rc<Page>,
 }

@@ -83,7 +83,8 @@ impl Query {
         if has_term && self.terms.contains(&row.term) { Ok(()) } else { Err("has a wrong term") }
     }
 
-    /// A write without the term excuses its absence even if it was never acknowledged. That is the stated exception.
+    /// The terms under which the query must find a key. A term is not required if a concurrent or later write lacks it, even if
+    /// that write was never acknowledged: `docs/indexes.md` states this exception.
     fn required_terms(&self, writes: &[Write]) -> BTreeSet<u64> {
         let mut required = BTreeSet::new();
         for put in writes.iter().filter(|put| put.ended < self.began) {
