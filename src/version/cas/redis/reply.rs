@@ -1,0 +1,119 @@
+//! The replies of Redis commands, and their encoding in RESP2 and RESP3.
+
+use std::io::Write as _;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// The version of RESP that a client has chosen with `HELLO`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub enum Protocol {
+    #[default]
+    Resp2,
+    Resp3,
+}
+
+/// A reply before it is encoded. RESP2 has fewer types, so several variants look alike there.
+#[derive(Debug, Clone, PartialEq)]
+#[allow(missing_docs)]
+pub enum Reply {
+    Status(Bytes),
+    /// The text begins with its code, such as `ERR`.
+    Error(Bytes),
+    Integer(i64),
+    Bulk(Bytes),
+    /// Text for people, which `redis-cli` prints without quotes.
+    Verbatim(Bytes),
+    Double(f64),
+    Boolean(bool),
+    /// In RESP2, the null string.
+    Null,
+    /// In RESP2, the null array.
+    NullArray,
+    Array(Vec<Reply>),
+    Set(Vec<Reply>),
+    Map(Vec<(Reply, Reply)>),
+    /// One flat array in RESP2, and an array of pairs in RESP3.
+    Pairs(Vec<(Reply, Reply)>),
+}
+
+/// The encoded replies would be longer than their limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TooLong;
+
+impl Reply {
+    /// The status `OK`.
+    pub const OK: Reply = Reply::Status(Bytes::from_static(b"OK"));
+
+    /// An error whose text begins with its code.
+    pub fn error(text: impl Into<Bytes>) -> Reply {
+        Reply::Error(text.into())
+    }
+
+    /// Appends the reply to `out`, and stops soon after that has `limit` bytes. A short command can name one large value many times.
+    pub fn encode(&self, protocol: Protocol, out: &mut Vec<u8>, limit: usize) -> Result<(), TooLong> {
+        let is_resp3 = protocol == Protocol::Resp3;
+        match self {
+            Reply::Status(text) => line(out, b'+', text),
+            Reply::Error(text) => line(out, b'-', text),
+            Reply::Integer(number) => head(out, ':', number),
+            Reply::Verbatim(text) if is_resp3 => bulk(out, '=', &[b"txt:", &text[..]].concat()),
+            Reply::Bulk(bytes) | Reply::Verbatim(bytes) => bulk(out, '$', bytes),
+            Reply::Double(number) if is_resp3 => head(out, ',', double_text(*number)),
+            Reply::Double(number) => bulk(out, '$', double_text(*number).as_bytes()),
+            Reply::Boolean(is_true) if is_resp3 => head(out, '#', if *is_true { 't' } else { 'f' }),
+            Reply::Boolean(is_true) => head(out, ':', u8::from(*is_true)),
+            Reply::Null | Reply::NullArray if is_resp3 => head(out, '_', ""),
+            Reply::Null => head(out, '$', -1),
+            Reply::NullArray => head(out, '*', -1),
+            Reply::Array(items) | Reply::Set(items) => {
+                head(out, if is_resp3 && matches!(self, Reply::Set(_)) { '~' } else { '*' }, items.len());
+                items.iter().try_for_each(|item| item.encode(protocol, out, limit))?;
+            }
+            Reply::Map(pairs) | Reply::Pairs(pairs) => {
+                let is_nested = is_resp3 && matches!(self, Reply::Pairs(_));
+                let marker = if is_resp3 && !is_nested { '%' } else { '*' };
+                head(out, marker, if is_resp3 { pairs.len() } else { 2 * pairs.len() });
+                for (first, second) in pairs {
+                    if is_nested {
+                        head(out, '*', 2);
+                    }
+                    first.encode(protocol, out, limit)?;
+                    second.encode(protocol, out, limit)?;
+                }
+            }
+        }
+        if out.len() > limit { Err(TooLong) } else { Ok(()) }
+    }
+
+    /// The encoding of a reply whose size does not depend on stored values.
+    pub fn to_bytes(&self, protocol: Protocol) -> Bytes {
+        let mut out = Vec::new();
+        self.encode(protocol, &mut out, usize::MAX).expect("there is no limit");
+        out.into()
+    }
+}
+
+/// Appends the first line of a reply, such as the length of an array.
+pub fn head(out: &mut Vec<u8>, marker: char, text: impl std::fmt::Display) {
+    write!(out, "{marker}{text}\r\n").expect("a Vec takes any bytes");
+}
+
+/// The text may quote a client. A line break in it would begin a reply of the client's choice.
+fn line(out: &mut Vec<u8>, marker: u8, text: &[u8]) {
+    out.push(marker);
+    out.extend(text.iter().map(|byte| if b"\r\n".contains(byte) { b' ' } else { *byte }));
+    out.extend_from_slice(b"\r\n");
+}
+
+fn bulk(out: &mut Vec<u8>, marker: char, bytes: &[u8]) {
+    head(out, marker, bytes.len());
+    out.extend_from_slice(bytes);
+    out.extend_from_slice(b"\r\n");
+}
+
+/// A score as Redis 7.2 writes it.
+pub fn double_text(number: f64) -> String {
+    number.to_string()
+}
