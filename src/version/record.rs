@@ -121,6 +121,8 @@ pub struct Live {
     pub stamp: Stamp,
     /// The time at which the value expires.
     pub expires_at: Option<WallMs>,
+    /// Only a `cas` keyspace has other kinds than plain bytes.
+    pub kind: ValueKind,
 }
 
 /// The error for two records of one key that have different conflict policies. They can't be merged, and one
@@ -138,7 +140,7 @@ pub struct PolicyMismatch {
 fn live(payload: &Payload, stamp: Stamp, expires_at: Option<WallMs>, now: WallMs) -> Option<Live> {
     match payload {
         Payload::Value(value) if expires_at.is_none_or(|at| now < at) => {
-            Some(Live { value: value.clone(), stamp, expires_at })
+            Some(Live { value: value.clone(), stamp, expires_at, kind: ValueKind::Bytes })
         }
         _ => None,
     }
@@ -244,7 +246,11 @@ impl Record {
         match self {
             Record::Lww(v) => live(&v.payload, v.stamp, v.expires_at, now).into_iter().collect(),
             Record::Cas(v) => {
-                live(&v.register.payload, v.register.stamp, v.register.expires_at, now).into_iter().collect()
+                let Register { stamp, payload, kind, expires_at } = &v.register;
+                live(payload, *stamp, *expires_at, now)
+                    .map(|live| Live { kind: *kind, ..live })
+                    .into_iter()
+                    .collect()
             }
             Record::Siblings(set) => {
                 set.iter().filter_map(|s| live(&s.payload, s.stamp, s.expires_at, now)).collect()

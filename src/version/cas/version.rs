@@ -42,11 +42,29 @@ impl fmt::Display for CasBallot {
     }
 }
 
-/// How the bytes of a value are read. The format has this field so that lists and sets need no new kind of record.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+/// How the bytes of a value are read. Only Redis commands look into a collection, and all four kinds of them need level 9.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+#[allow(missing_docs)]
 pub enum ValueKind {
-    /// Only `add` looks into them.
+    #[default]
     Bytes,
+    Hash,
+    List,
+    Set,
+    SortedSet,
+}
+
+impl ValueKind {
+    /// As the Redis command `TYPE` says it.
+    pub fn name(self) -> &'static str {
+        match self {
+            ValueKind::Bytes => "string",
+            ValueKind::Hash => "hash",
+            ValueKind::List => "list",
+            ValueKind::Set => "set",
+            ValueKind::SortedSet => "zset",
+        }
+    }
 }
 
 /// The part of a version that clients see.
