@@ -2,6 +2,7 @@
 
 use crate::types::error::Invalid;
 use crate::version::cas::command::{Addition, Precondition};
+use crate::version::cas::version::ValueKind;
 use crate::version::record::Live;
 
 /// How a write depends on what is there.
@@ -14,6 +15,8 @@ pub enum Conditional {
     Add { addition: Addition, condition: Option<Precondition> },
     /// The payload is an empty value, and is not written. With `gets_value` this is a get and touch.
     Touch { condition: Option<Precondition>, gets_value: bool },
+    /// A put whose payload is an encoded collection.
+    Typed { kind: ValueKind, condition: Option<Precondition> },
 }
 
 impl Conditional {
@@ -21,7 +24,17 @@ impl Conditional {
     pub fn condition(&self) -> Option<&Precondition> {
         match self {
             Conditional::If { condition, .. } => Some(condition),
-            Conditional::Add { condition, .. } | Conditional::Touch { condition, .. } => condition.as_ref(),
+            Conditional::Add { condition, .. }
+            | Conditional::Touch { condition, .. }
+            | Conditional::Typed { condition, .. } => condition.as_ref(),
+        }
+    }
+
+    /// Whether the answer tells something about what is stored.
+    pub fn reads(&self) -> bool {
+        match self {
+            Conditional::If { .. } | Conditional::Add { .. } | Conditional::Touch { .. } => true,
+            Conditional::Typed { condition, .. } => condition.is_some(),
         }
     }
 

@@ -187,7 +187,7 @@ pub trait KeyRequest {
 impl KeyRequest for WriteRequest {
     fn touch(&self) -> Touch<'_> {
         let verb = match (self.conditional.as_deref(), &self.payload) {
-            (None, Payload::Value(_)) => "put",
+            (None, Payload::Value(_)) | (Some(Conditional::Typed { .. }), _) => "put",
             (None, Payload::Tombstone) => "delete",
             (Some(Conditional::If { .. }), Payload::Value(_)) => "put if",
             (Some(Conditional::If { .. }), Payload::Tombstone) => "delete if",
@@ -198,7 +198,7 @@ impl KeyRequest for WriteRequest {
         Touch {
             verb,
             is_write: true,
-            is_read: self.conditional.is_some(),
+            is_read: self.conditional.as_deref().is_some_and(Conditional::reads),
             keyspace: &self.keyspace,
             partition_key,
             sort_key,

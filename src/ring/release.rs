@@ -52,13 +52,15 @@ pub struct Brings {
     pub indexes: bool,
     /// Whether the coordinator of a `cas` key can be asked for the value that it touches.
     pub get_and_touch: bool,
+    /// Whether there can be Redis commands, the collections that they store, and the right `scripts`.
+    pub redis: bool,
 }
 
 impl ReleaseLevel {
     /// The level of the first releases, and of each first map. It is also the oldest that this release speaks.
     pub const FIRST: ReleaseLevel = ReleaseLevel(1);
     /// The level of this release.
-    pub const NEWEST: ReleaseLevel = ReleaseLevel(8);
+    pub const NEWEST: ReleaseLevel = ReleaseLevel(9);
 
     /// The level that a message names. Releases of the first level do not name it, which is read as 0.
     pub fn of_wire(level: u32) -> ReleaseLevel {
@@ -86,6 +88,7 @@ impl ReleaseLevel {
             compressed_tables: level >= 7,
             indexes: level >= 8,
             get_and_touch: level >= 8,
+            redis: level >= 9,
         }
     }
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::cas::version::{CasBallot, CasVersion};
+use super::cas::version::{CasBallot, CasVersion, Register, ValueKind};
 use super::dvv::{Context, Dot};
 use super::hlc::Stamp;
 pub use super::payload::Payload;

@@ -35,9 +35,10 @@ impl Sums {
 
     pub fn add(&mut self, key: &[u8], sort: &[u8], values: &[Live]) {
         self.keys += u64::from(!values.is_empty());
-        for Live { value, stamp, expires_at } in values {
+        for Live { value, stamp, expires_at, kind } in values {
             let sum = self.spans.entry(expires_at.map_or(LAST_SPAN + 1, |at| self.span(at))).or_default();
-            *sum = sum.wrapping_add(FixedState::default().hash_one((key, sort, value, stamp, expires_at)));
+            *sum =
+                sum.wrapping_add(FixedState::default().hash_one((key, sort, value, stamp, expires_at, kind)));
         }
     }
 
@@ -61,7 +62,12 @@ mod tests {
                 sums.add(
                     key.as_bytes(),
                     b"",
-                    &[Live { value: value.into(), stamp: Stamp(stamp), expires_at: expiry.map(WallMs) }],
+                    &[Live {
+                        value: value.into(),
+                        stamp: Stamp(stamp),
+                        expires_at: expiry.map(WallMs),
+                        kind: Default::default(),
+                    }],
                 );
             }
             sums

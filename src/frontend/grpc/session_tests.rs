@@ -84,7 +84,12 @@ impl KvHandler for Fake {
             let key = request.key.partition_key();
             self.run(key).await;
             let length = std::str::from_utf8(key).ok().and_then(|text| text.parse().ok()).unwrap_or(0);
-            let live = Live { value: vec![0; length].into(), stamp: Stamp(1), expires_at: None };
+            let live = Live {
+                value: vec![0; length].into(),
+                stamp: Stamp(1),
+                expires_at: None,
+                kind: Default::default(),
+            };
             Ok(GetDone {
                 siblings: vec![live],
                 tombstone_stamp: None,

@@ -48,13 +48,30 @@ pub(super) fn needs_cas(route: &Route) -> Invalid {
     Invalid::new("keyspace", problem)
 }
 
+/// A node of an older release could neither run a Redis command nor read a collection.
+pub fn check_level(route: &Route) -> Result<(), Invalid> {
+    let level = route.map.level;
+    if level.brings().redis {
+        return Ok(());
+    }
+    let problem = format!(
+        "has level {level}, but Redis commands and their types need level 9: upgrade all nodes (see docs/upgrading.md)"
+    );
+    Err(Invalid::new("cluster", problem))
+}
+
 /// Each answer is the latest here, so the token learns nothing. It may still have keys of other keyspaces.
 fn same_session(token: Option<&Bytes>) -> Result<Bytes, Invalid> {
     token.map_or(Ok(Bytes::new()), |token| Ok(Session::decode(token)?.encode().into()))
 }
 
 fn live(register: &Register) -> Option<Live> {
-    Some(Live { value: register.value()?.clone(), stamp: register.stamp, expires_at: register.expires_at })
+    Some(Live {
+        value: register.value()?.clone(),
+        stamp: register.stamp,
+        expires_at: register.expires_at,
+        kind: register.kind,
+    })
 }
 
 /// The stamp and the sum of a write that took effect, or `None` if its condition failed.
@@ -157,6 +174,10 @@ impl Coordinator {
             // A head start keeps the value. Without the copy, it would keep the whole message of a batch in memory.
             (Some(Conditional::If { keeps_ttl: true, .. }), Payload::Value(value)) => {
                 Mutation::Update(Bytes::copy_from_slice(value))
+            }
+            (Some(Conditional::Typed { kind, .. }), Payload::Value(value)) => {
+                check_level(route)?;
+                Mutation::PutTyped(*kind, Bytes::copy_from_slice(value))
             }
             (Some(Conditional::If { .. }) | None, Payload::Value(value)) => {
                 Mutation::Put(Bytes::copy_from_slice(value))

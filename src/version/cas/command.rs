@@ -5,7 +5,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::receipts::{Attempt, Obstacle, Outcome};
-use super::version::Register;
+use super::version::{Register, ValueKind};
 use crate::version::hlc::Stamp;
 
 /// What a key must hold for a command to take effect.
@@ -62,6 +62,8 @@ pub enum Mutation {
     Touch,
     /// A touch whose result has the value. It needs level 8.
     GetAndTouch,
+    /// A put of an encoded collection. It needs level 9.
+    PutTyped(ValueKind, Bytes),
 }
 
 /// One attempt of a client's write.
@@ -88,7 +90,7 @@ impl CasWrite {
     /// The bytes that need room on the disks, if the write brings any.
     pub fn value(&self) -> Option<&Bytes> {
         match &self.mutation {
-            Mutation::Put(value) | Mutation::Update(value) => Some(value),
+            Mutation::Put(value) | Mutation::Update(value) | Mutation::PutTyped(_, value) => Some(value),
             Mutation::Delete | Mutation::Add(_) | Mutation::Touch | Mutation::GetAndTouch => None,
         }
     }

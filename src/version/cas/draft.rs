@@ -97,8 +97,12 @@ impl Draft {
         let anew = write.ttl_ms.map(|ttl| WallMs(self.now.wall.0.saturating_add(ttl)));
         let kept = if old.is_some() { self.register.expires_at } else { anew };
         let stamp = match (&write.mutation, old) {
-            (Mutation::Put(value), _) | (Mutation::Touch | Mutation::GetAndTouch, Some(value)) => {
-                self.set(Payload::Value(value.clone()), anew)
+            (Mutation::Put(value), _) => self.set(Payload::Value(value.clone()), anew),
+            (Mutation::PutTyped(kind, value), _) => {
+                self.set_typed(*kind, Payload::Value(value.clone()), anew)
+            }
+            (Mutation::Touch | Mutation::GetAndTouch, Some(value)) => {
+                self.set_typed(self.register.kind, Payload::Value(value.clone()), anew)
             }
             (Mutation::Update(value), _) => self.set(Payload::Value(value.clone()), kept),
             (Mutation::Delete, _) => self.set(Payload::Tombstone, None),
@@ -118,8 +122,12 @@ impl Draft {
     }
 
     fn set(&mut self, payload: Payload, expires_at: Option<WallMs>) -> Stamp {
+        self.set_typed(ValueKind::Bytes, payload, expires_at)
+    }
+
+    fn set_typed(&mut self, kind: ValueKind, payload: Payload, expires_at: Option<WallMs>) -> Stamp {
         let stamp = self.register.stamp.next().max(self.now.stamp);
-        self.register = Register { stamp, payload, kind: ValueKind::Bytes, expires_at };
+        self.register = Register { stamp, payload, kind, expires_at };
         self.is_changed = true;
         stamp
     }

@@ -51,7 +51,7 @@ fn found(text: &str) -> Result<Found, Failure> {
     let live = |sibling: &str| {
         let (term, more) = sibling.split_once('*').unwrap_or((sibling, "0"));
         let value = format!("{{\"f\":\"{term}\"}}{}", " ".repeat(more.parse().expect("a number")));
-        Live { value: value.into(), stamp: Stamp(1), expires_at: None }
+        Live { value: value.into(), stamp: Stamp(1), expires_at: None, kind: Default::default() }
     };
     match text {
         "failed" => Err(Failure::early(Cause::TooFewAcks)),

@@ -156,6 +156,7 @@ impl Scene {
             Answer::Got(stored) => {
                 let Some(Effect::Get(keys)) = &page.effect else { panic!("there is no get") };
                 let live = |at: usize| Live {
+                    kind: Default::default(),
                     value: json(self.history[at].1),
                     stamp: Stamp(at as u64),
                     expires_at: None,

@@ -154,7 +154,7 @@ mod tests {
             rows::write(&mut row, b"k", sort, &value, expires_at.map_or(0, |at| at.0)).expect("written");
             let row = str::from_utf8(&row).expect("text").trim_end();
             let key = Key::new(b"k".to_vec(), sort.to_vec()).expect("short");
-            let live = Live { value: value.into(), stamp: Stamp(1), expires_at };
+            let live = Live { value: value.into(), stamp: Stamp(1), expires_at, kind: Default::default() };
             let mut json = Json::default();
             json.raw(&long).rows([(key, vec![live; 2])]);
             assert!(json.own_bytes() < long.len() + 1_000);
