@@ -97,6 +97,10 @@ impl Permitted<WriteRequest> {
 #[derive(Debug, Clone, Copy)]
 pub struct AsMonitor(());
 
+/// The proof that a caller has the right `scripts`.
+#[derive(Debug, Clone, Copy)]
+pub struct AsScripter(());
+
 /// The proof that a caller may say that a keyspace was backed up.
 pub struct AsBackup(KeyspaceId);
 
@@ -500,6 +504,11 @@ impl Guard {
     /// Checks a call that shows the state of the cluster. `what` names the call in the audit log.
     pub fn monitor(&self, caller: &Caller, what: &'static str) -> Result<AsMonitor, Failure> {
         self.require(caller, what, Need::Monitor, "`monitor`").map(|_| AsMonitor(()))
+    }
+
+    /// Checks a call that loads or runs a Lua script. The rights for the script's key are checked with its request.
+    pub fn scripts(&self, caller: &Caller) -> Result<AsScripter, Failure> {
+        self.require(caller, "script", Need::Scripts, "`scripts`").map(|_| AsScripter(()))
     }
 
     /// Checks the right `monitor`, and hides each key that the caller may not read. A hidden key is not logged as a refusal.

@@ -249,7 +249,9 @@ async fn find(client: &Client, name: &str) -> Result<proto::UserInfo, CliError> 
 fn rights_request(name: String, rights: RightsArgs) -> Result<proto::RightsRequest, CliError> {
     let rights = rights.parse()?;
     if rights.is_empty() {
-        return Err(CliError::usage("one of --read, --write, --monitor and --admin must be given"));
+        return Err(CliError::usage(
+            "one of --read, --write, --monitor, --scripts and --admin must be given",
+        ));
     }
     Ok(proto::RightsRequest { name, rights })
 }

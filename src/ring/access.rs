@@ -37,6 +37,8 @@ pub enum Right<K = KeyspaceId> {
     Monitor,
     /// Everything.
     Admin,
+    /// Run Lua scripts, whose interpreter has had memory faults. A script also needs `read` and `write` for its key.
+    Scripts,
 }
 
 /// The keys for which a right holds.
@@ -53,7 +55,7 @@ impl<K> Right<K> {
     pub fn scope(&self) -> Option<&Scope<K>> {
         match self {
             Right::Read(scope) | Right::Write(scope) => Some(scope),
-            Right::Monitor | Right::Admin => None,
+            Right::Monitor | Right::Admin | Right::Scripts => None,
         }
     }
 
@@ -64,6 +66,7 @@ impl<K> Right<K> {
             Right::Write(_) => "write",
             Right::Monitor => "monitor",
             Right::Admin => "admin",
+            Right::Scripts => "scripts",
         }
     }
 
@@ -80,6 +83,7 @@ impl<K> Right<K> {
             Right::Write(of) => Right::Write(scope(of)?),
             Right::Monitor => Right::Monitor,
             Right::Admin => Right::Admin,
+            Right::Scripts => Right::Scripts,
         })
     }
 }

@@ -4,7 +4,7 @@
 //! 1. Each token belongs to a user.
 //! 2. Rights and audit settings name only keyspaces that exist. They name them by id, so a new keyspace with the name of a
 //!    dropped one inherits nothing.
-//! 3. Only a cluster of level 4 or later has any of this.
+//! 3. Only a cluster of level 4 or later has any of this, and only one of level 9 or later has the right `scripts`.
 
 use std::sync::Arc;
 
@@ -26,13 +26,19 @@ impl ClusterMap {
         if *access == Access::default() {
             return Ok(());
         }
-        if !self.level.brings().access {
+        let too_low = |needs: &str| {
             let problem = format!(
-                "is {}, but users and the audit of keyspaces need level 4: all nodes must run this release and be \
-                 connected (`quoral status --wide` shows them)",
+                "is {}, but {needs}: all nodes must run this release and be connected (`quoral status --wide` shows them)",
                 self.level
             );
-            return Err(Invalid::new("the level of the cluster", problem));
+            Err(Invalid::new("the level of the cluster", problem))
+        };
+        if !self.level.brings().access {
+            return too_low("users and the audit of keyspaces need level 4");
+        }
+        if !self.level.brings().redis && access.users.values().any(|rights| rights.contains(&Right::Scripts))
+        {
+            return too_low("the right `scripts` needs level 9");
         }
         let size = postcard::serialize_with_flavor(access, postcard::ser_flavors::Size::default());
         Invalid::check_max("users", size.unwrap_or(usize::MAX), limits::ACCESS_BYTES, "bytes")?;

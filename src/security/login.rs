@@ -193,6 +193,7 @@ pub enum Need<'a> {
     /// Any right on this keyspace, to learn that it exists.
     Know(KeyspaceId),
     Monitor,
+    Scripts,
     Admin,
     /// The right `admin`, and a login.
     ManageUsers,
@@ -209,7 +210,7 @@ impl Identity<'_> {
     /// Whether the caller may do what a request needs.
     pub fn may(&self, need: Need<'_>) -> bool {
         let allows = |right: &Right| match (right, need) {
-            (Right::Admin, _) => true,
+            (Right::Admin, _) | (Right::Scripts, Need::Scripts) => true,
             (Right::Monitor, Need::Monitor | Need::Know(_)) => true,
             (Right::Read(scope), Need::Read(target)) | (Right::Write(scope), Need::Write(target)) => {
                 scope.covers(target)
@@ -217,7 +218,7 @@ impl Identity<'_> {
             (Right::Read(scope) | Right::Write(scope), Need::Know(id)) => {
                 scope.keyspace.is_none_or(|own| own == id)
             }
-            (Right::Read(_) | Right::Write(_) | Right::Monitor, _) => false,
+            (Right::Read(_) | Right::Write(_) | Right::Monitor | Right::Scripts, _) => false,
         };
         match self {
             Identity::Anonymous => !matches!(need, Need::ManageUsers),
@@ -296,18 +297,20 @@ mod tests {
             Need::Monitor,
             Need::Admin,
             Need::ManageUsers,
+            Need::Scripts,
         ];
         let row = |who: Identity<'_>| {
             needs.iter().map(|need| if who.may(*need) { 'x' } else { '.' }).collect::<String>()
         };
         let scope = |keyspace, prefix: &str| Scope { keyspace, prefix: prefix.into() };
         for (right, expected) in [
-            (Right::Read(scope(Some(CARTS), "eu/")), "x.....x...."),
-            (Right::Read(scope(Some(CARTS), "")), "xxx...x...."),
-            (Right::Read(scope(None, "eu/")), "x..xx.xx..."),
-            (Right::Write(scope(Some(CARTS), "eu/")), ".....xx...."),
-            (Right::Monitor, "......xxx.."),
-            (Right::Admin, "xxxxxxxxxxx"),
+            (Right::Read(scope(Some(CARTS), "eu/")), "x.....x....."),
+            (Right::Read(scope(Some(CARTS), "")), "xxx...x....."),
+            (Right::Read(scope(None, "eu/")), "x..xx.xx...."),
+            (Right::Write(scope(Some(CARTS), "eu/")), ".....xx....."),
+            (Right::Monitor, "......xxx..."),
+            (Right::Scripts, "...........x"),
+            (Right::Admin, "xxxxxxxxxxxx"),
         ] {
             let rights = BTreeSet::from([right]);
             assert_eq!(
@@ -316,7 +319,7 @@ mod tests {
                 "{rights:?}"
             );
         }
-        assert_eq!(row(Identity::Anonymous), "xxxxxxxxxx.");
-        assert_eq!(row(Identity::KeyHolder(KeyId(1))), "xxxxxxxxxxx");
+        assert_eq!(row(Identity::Anonymous), "xxxxxxxxxx.x");
+        assert_eq!(row(Identity::KeyHolder(KeyId(1))), "xxxxxxxxxxxx");
     }
 }

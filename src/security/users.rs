@@ -168,6 +168,16 @@ mod tests {
         UserEdit { name: "shop".into(), change, token }
     }
 
+    #[test]
+    fn the_right_to_run_scripts_needs_level_9() {
+        let add = edit(UserChange::Add(vec![Right::Scripts]), None);
+        let old = ClusterMap { level: ReleaseLevel(8), ..samples::map(3) };
+        let refused = old.with_access(add.applied(&old, false).expect("possible")).expect_err("too old");
+        assert!(refused.to_string().contains("is 8, but the right `scripts` needs level 9"), "{refused}");
+        let new = after(&ClusterMap { level: ReleaseLevel(9), ..old }, &add);
+        assert_eq!(new.access.users["shop"], BTreeSet::from([Right::Scripts]));
+    }
+
     /// Each map must also survive its encoding.
     fn after(map: &ClusterMap, edit: &UserEdit) -> ClusterMap {
         let next = map.with_access(edit.applied(map, false).expect("possible")).expect("valid");

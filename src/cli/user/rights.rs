@@ -26,6 +26,9 @@ pub struct RightsArgs {
     /// See the status and the metrics, but no keys and no values.
     #[arg(long)]
     monitor: bool,
+    /// Run Lua scripts by the Redis protocol, on keys that the user may read and write.
+    #[arg(long)]
+    scripts: bool,
     /// Do everything, also with keyspaces, nodes and users.
     #[arg(long)]
     admin: bool,
@@ -36,8 +39,9 @@ impl RightsArgs {
     pub fn parse(self) -> Result<Vec<proto::UserRight>, CliError> {
         let read = self.read.into_iter().map(|argument| on_keyspace("read", argument));
         let write = self.write.into_iter().map(|argument| on_keyspace("write", argument));
-        let others =
-            [("monitor", self.monitor), ("admin", self.admin)].into_iter().filter(|(_, given)| *given);
+        let others = [("monitor", self.monitor), ("scripts", self.scripts), ("admin", self.admin)]
+            .into_iter()
+            .filter(|(_, given)| *given);
         let others =
             others.map(|(right, _)| Ok(proto::UserRight { right: right.into(), ..Default::default() }));
         read.chain(write).chain(others).collect()

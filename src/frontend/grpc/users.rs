@@ -37,13 +37,14 @@ fn read_right(message: proto::UserRight) -> Result<Right<String>, Invalid> {
     match &*right {
         "read" => scope().map(Right::Read),
         "write" => scope().map(Right::Write),
-        "monitor" | "admin" if has_scope => Err(Invalid::new(
+        "monitor" | "scripts" | "admin" if has_scope => Err(Invalid::new(
             "right",
             format!("{right} holds for the whole cluster, and takes no keyspace or prefix"),
         )),
         "monitor" => Ok(Right::Monitor),
+        "scripts" => Ok(Right::Scripts),
         "admin" => Ok(Right::Admin),
-        _ => Err(Invalid::new("right", "must be read, write, monitor or admin")),
+        _ => Err(Invalid::new("right", "must be read, write, monitor, scripts or admin")),
     }
 }
 

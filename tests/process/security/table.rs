@@ -135,6 +135,7 @@ async fn each_cell_of_the_table_in_the_docs_is_true() {
         ("`read`", user("reader", "--read default")),
         ("`write`", user("writer", "--write default")),
         ("`monitor`", user("watcher", "--monitor")),
+        ("`scripts`", user("scripter", "--scripts")),
         ("`admin`", user("boss", "--admin")),
         ("cluster key", vec![secured.showing(key.clone())]),
     ];
