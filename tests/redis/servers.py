@@ -10,7 +10,7 @@ import socket
 import subprocess
 import tempfile
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 #: Seconds.
@@ -57,7 +57,7 @@ def running(command: list[str], ready: bytes) -> Iterator[None]:
             if line.rstrip().endswith(ready):
                 break
         else:
-            raise RuntimeError(f"{command[0]} ended before it was ready: {output.decode(errors='replace')}")
+            raise RuntimeError(f"{command} ended before it was ready: {output.decode(errors='replace')}")
         watchdog.cancel()
         # A full pipe would block the program.
         threading.Thread(target=process.stdout.read, daemon=True).start()
@@ -82,12 +82,12 @@ def redis(*options: str) -> Iterator[int]:
 
 
 @contextlib.contextmanager
-def quoral(program: str, *options: str, nodes: int = 3) -> Iterator[Cluster]:
-    """Runs `quoral dev --redis` with further options, such as `--redis-loose-transactions`."""
+def quoral(program: str, *options: str, nodes: int = 3, variables: Sequence[str] = ()) -> Iterator[Cluster]:
+    """Runs `quoral dev --redis` with further options, such as `--redis-loose-transactions`. Variables are NAME=VALUE."""
     # Each node takes ten ports, and the Redis ports follow these.
     base = free_ports(11 * nodes)
     first = base + 10 * nodes
     with tempfile.TemporaryDirectory(prefix="quoral-redis-") as folder:
-        command = [program, "dev", "--nodes", str(nodes), "--base-port", str(base), "--dir", folder]
+        command = ["env", *variables, program, "dev", "--nodes", str(nodes), "--base-port", str(base), "--dir", folder]
         with running([*command, "--redis", "--redis-port", str(first), *options], b"ready"):
             yield Cluster(list(range(first, first + nodes)), f"127.0.0.1:{base}", pathlib.Path(folder))
