@@ -83,7 +83,7 @@ def redis(*options: str) -> Iterator[int]:
 
 @contextlib.contextmanager
 def quoral(program: str, *options: str, nodes: int = 3, variables: Sequence[str] = ()) -> Iterator[Cluster]:
-    """Runs `quoral dev --redis` with further options, such as `--redis-loose-transactions`. Variables are NAME=VALUE."""
+    """Runs `quoral dev --redis` with further options, such as `--secure`, and with variables as `NAME=VALUE`."""
     # Each node takes ten ports, and the Redis ports follow these.
     base = free_ports(11 * nodes)
     first = base + 10 * nodes
