@@ -1,0 +1,64 @@
+//! The functions on which `prelude.lua` builds. A script can't reach them directly.
+
+use std::cell::Cell;
+
+use mlua::{Error, Lua, Result, Table, Value};
+
+use super::meter::{self, Stop, spend, stop};
+use super::redis::Thrown;
+use super::{pattern, values};
+
+/// The name of a script in the texts of errors.
+pub const SCRIPT_NAME: &str = "@user_script";
+
+/// `seed` is the first state of `math.random`.
+pub fn for_prelude(lua: &Lua, seed: u64) -> Result<Table> {
+    let state = Cell::new(seed);
+    // C's `rand` is shared by all threads. This is `lrand48`, so that a script that sets a seed gets the numbers of Redis.
+    let random = move |_: &Lua, seed: Option<f64>| {
+        state.set(match seed {
+            Some(seed) => u64::from(seed as i64 as u32) << 16 | 0x330E,
+            None => state.get().wrapping_mul(0x5_DEEC_E66D).wrapping_add(0xB),
+        });
+        let bits = (state.get() >> 17) as i32 & i32::MAX;
+        Ok(f64::from(bits % i32::MAX) / f64::from(i32::MAX))
+    };
+    let bitwise = |_: &Lua, (a, b): (f64, f64)| Ok(a as i64 as i32 & b as i64 as i32);
+    lua.create_table_from([
+        ("caught", lua.create_function(caught)?),
+        ("spend", lua.create_function(|lua, bytes: f64| spend(lua, bytes as usize))?),
+        ("search", lua.create_function(pattern::search)?),
+        ("random", lua.create_function(random)?),
+        ("band", lua.create_function(bitwise)?),
+    ])
+}
+
+/// What a script may see of an error that was caught. A limit is thrown again.
+fn caught(lua: &Lua, error: Value) -> Result<Value> {
+    spend(lua, 0)?;
+    match &error {
+        // Lua's `pcall` tells only by this text that an allocation was refused. A script that fakes it ends only itself.
+        Value::String(text) if text == "not enough memory" => Err(stop(lua, Stop::Memory)),
+        Value::Error(error) if meter::is_out_of_memory(error) => Err(stop(lua, Stop::Memory)),
+        Value::Error(error) => match meter::cause(error) {
+            Error::RuntimeError(text) => values::string(lua, text.as_bytes()),
+            other => match other.downcast_ref() {
+                Some(Thrown(text)) => values::tagged(lua, "err", values::string(lua, text)?),
+                None => values::string(lua, other.to_string().as_bytes()),
+            },
+        },
+        _ => Ok(error),
+    }
+}
+
+/// The line that runs at this level of the stack, if that is in the script. Level 1 is the caller of the Rust function.
+pub fn line_at(lua: &Lua, level: usize) -> Option<usize> {
+    lua.inspect_stack(level, |frame| {
+        frame.current_line().filter(|_| frame.source().source.as_deref() == Some(SCRIPT_NAME))
+    })?
+}
+
+/// An error that a script can catch. It begins with the caller's line, like those of Lua's own functions.
+pub fn failure(lua: &Lua, text: &str) -> Error {
+    Error::runtime(line_at(lua, 1).map_or(text.to_owned(), |line| format!("user_script:{line}: {text}")))
+}

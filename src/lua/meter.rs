@@ -1,0 +1,113 @@
+//! The limits of one run of a script.
+//!
+//! 1. Instructions and the bytes that functions handle are paid from one budget of work.
+//! 2. One instruction can copy or compare megabytes, so there is also a deadline.
+//! 3. After the first `Stop`, each payment fails. So a script that catches the error gets no further.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use mlua::{Error, HookTriggers, Lua, Result, VmState};
+
+use crate::clock::{Clock, SystemClock};
+use crate::types::time::Mono;
+use crate::version::cas::redis::reply::Reply;
+
+/// Other commands on the key wait for a script. Locks and rate limits need a few hundred instructions.
+const MAX_INSTRUCTIONS: usize = 1_000_000;
+/// So many bytes cost as much as one instruction. This also limits what a script can copy out of Lua's memory, to 32 MB.
+pub const INSTRUCTION_BYTES: usize = 32;
+/// All instructions take a fifth of this even in a debug build, so that a busy machine rarely stops a sound script.
+pub const MAX_TIME: Duration = Duration::from_millis(250);
+/// This has room for the largest value, split into short strings. Garbage counts until it is collected.
+pub const MAX_MEMORY_BYTES: usize = 32 << 20;
+/// Results and JSON are converted by recursion, and a table may contain itself. In a debug build a level takes several
+/// KiB of the stack.
+pub const MAX_DEPTH: usize = 64;
+/// A script can overrun its deadline by so many instructions, each of which may take many milliseconds.
+const INSTRUCTIONS_BETWEEN_CHECKS: u32 = 10;
+
+/// Why a script was ended without an effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stop {
+    Work,
+    Time,
+    Memory,
+    Depth,
+    OtherKey,
+}
+
+impl Stop {
+    pub fn reply(self) -> Reply {
+        let limit = match self {
+            Stop::Work => format!("{MAX_INSTRUCTIONS} instructions"),
+            Stop::Time => format!("{} ms", MAX_TIME.as_millis()),
+            Stop::Memory => format!("{} MiB of memory", MAX_MEMORY_BYTES >> 20),
+            Stop::Depth => format!("{MAX_DEPTH} nested tables in its result"),
+            Stop::OtherKey => {
+                return Reply::error(
+                    "CROSSSLOT A script can use only the one key in KEYS. It has changed nothing",
+                );
+            }
+        };
+        Reply::error(format!("ERR The script exceeded the limit of {limit}. It has changed nothing"))
+    }
+}
+
+struct Meter {
+    /// In bytes.
+    work_left: Cell<usize>,
+    stop: Cell<Option<Stop>>,
+    clock: SystemClock,
+    deadline: Mono,
+}
+
+/// Starts to count instructions and time.
+pub fn start(lua: &Lua, time: Duration) -> Result<()> {
+    let clock = SystemClock::default();
+    let deadline = clock.mono() + time;
+    let work_left = Cell::new(MAX_INSTRUCTIONS * INSTRUCTION_BYTES);
+    lua.set_app_data(Meter { work_left, stop: Cell::new(None), clock, deadline });
+    lua.set_global_hook(HookTriggers::new().every_nth_instruction(INSTRUCTIONS_BETWEEN_CHECKS), |lua, _| {
+        spend(lua, (INSTRUCTIONS_BETWEEN_CHECKS as usize - 1) * INSTRUCTION_BYTES).map(|()| VmState::Continue)
+    })
+}
+
+/// Pays for one instruction and for `bytes`.
+pub fn spend(lua: &Lua, bytes: usize) -> Result<()> {
+    let meter = meter(lua);
+    match meter.work_left.get().checked_sub(bytes.saturating_add(INSTRUCTION_BYTES)) {
+        None => Err(stop(lua, Stop::Work)),
+        Some(_) if meter.clock.mono() > meter.deadline => Err(stop(lua, Stop::Time)),
+        Some(left) => {
+            meter.work_left.set(left);
+            Ok(())
+        }
+    }
+}
+
+/// Ends the script. The caller returns the error.
+pub fn stop(lua: &Lua, stop: Stop) -> Error {
+    let meter = meter(lua);
+    meter.stop.set(meter.stop.get().or(Some(stop)));
+    meter.work_left.set(0);
+    Error::runtime("the script was stopped")
+}
+
+/// The first reason for which the script was ended.
+pub fn stop_of(lua: &Lua) -> Option<Stop> {
+    meter(lua).stop.get()
+}
+
+pub fn is_out_of_memory(error: &Error) -> bool {
+    matches!(cause(error), Error::MemoryError(_) | Error::StackError)
+}
+
+/// The error that a function has returned, without what `mlua` has put around it.
+pub fn cause(error: &Error) -> &Error {
+    if let Error::CallbackError { cause: inner, .. } = error { cause(inner) } else { error }
+}
+
+fn meter(lua: &Lua) -> mlua::AppDataRef<'_, Meter> {
+    lua.app_data_ref().expect("`start` comes before all else")
+}

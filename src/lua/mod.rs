@@ -1,0 +1,206 @@
+//! Runs the Lua scripts of Redis's `EVAL` on one key.
+//!
+//! Scripts come from clients and run inside the node, so they are treated as hostile:
+//!
+//! 1. Each run has a new interpreter. Nothing passes from one script to the next, so a script may change any table that it
+//!    can reach (CVE-2025-46818).
+//! 2. Work, time and memory are limited (`meter.rs`). A script can't catch an exceeded limit.
+//! 3. Lua checks limits only between instructions, never inside a function of its C library. `prelude.lua` removes or
+//!    replaces each such function that could run for long.
+//! 4. Lua 5.1.5 has three known memory faults, and a script can reach none. The parser may use a name that the collector has
+//!    freed (CVE-2025-49844), so the collector is stopped while it runs. The lexer's count of `=` overflows in gigabytes of
+//!    source (CVE-2025-46819), so the source is limited. The range of `unpack` overflows (CVE-2025-46817), so it is checked.
+//! 5. Lua does not verify bytecode, so only text is compiled, and a script can't compile anything itself.
+//!
+//! The time limit depends on the machine. A script must therefore run once, and only its effect may go to other nodes.
+//! Redis's libraries `cmsgpack` and `struct` are missing.
+
+mod json;
+mod library;
+mod meter;
+mod pattern;
+mod redis;
+#[cfg(test)]
+mod tests;
+mod values;
+
+use std::cell::{Cell, RefCell};
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use bytes::Bytes;
+use mlua::chunk::ChunkMode;
+use mlua::{Error, Function, Lua, LuaOptions, StdLib, Value};
+
+use self::library::SCRIPT_NAME;
+use self::meter::Stop;
+pub use self::redis::sha1_hex;
+use crate::version::cas::redis::reply::{Protocol, Reply};
+use crate::version::cas::redis::slot::Slot;
+
+/// No limit can interrupt the compiler, and its time grows with the square of the length of a chain of `or`.
+const MAX_SOURCE_BYTES: usize = 64 << 10;
+
+/// One run of a script.
+#[derive(Debug, Clone, Copy)]
+pub struct Call<'a> {
+    /// The script's text.
+    pub source: &'a [u8],
+    /// `KEYS`. All of them are the key of the slot.
+    pub keys: &'a [Bytes],
+    /// `ARGV`.
+    pub args: &'a [Bytes],
+    /// Whether commands that write are refused, as for `EVAL_RO`.
+    pub is_read_only: bool,
+    /// The client's protocol.
+    pub protocol: Protocol,
+}
+
+/// Runs a script. Its own errors are replies, and what it wrote before them stays, as in Redis.
+///
+/// # Errors
+/// The script exceeded a limit or named another key. The caller must throw the slot away.
+pub fn run(call: Call<'_>, slot: &mut Slot) -> Result<Reply, Reply> {
+    run_for(call, slot, meter::MAX_TIME)
+}
+
+/// Compiles a script without running it.
+///
+/// # Errors
+/// The reply says why the script can't run.
+pub fn check(source: &[u8]) -> Result<(), Reply> {
+    compile(&interpreter()?, source).map(drop)
+}
+
+fn run_for(mut call: Call<'_>, slot: &mut Slot, time: Duration) -> Result<Reply, Reply> {
+    let lua = interpreter()?;
+    let script = match compile(&lua, call.source) {
+        Ok((_, Some(Declared::Writes))) if call.is_read_only => {
+            return Ok(Reply::error("ERR Can not execute a script with write flag using *_ro command."));
+        }
+        Ok((script, declared)) => {
+            call.is_read_only |= declared == Some(Declared::NoWrites);
+            script
+        }
+        Err(refusal) => return Ok(refusal),
+    };
+    let result = meter::start(&lua, time).and_then(|()| execute(&lua, script, call, slot));
+    match (result, meter::stop_of(&lua)) {
+        (_, Some(stop)) => Err(stop.reply()),
+        (Ok(reply), None) => Ok(reply),
+        (Err(error), None) if meter::is_out_of_memory(&error) => Err(Stop::Memory.reply()),
+        (Err(error), None) => Err(broken(&error)),
+    }
+}
+
+fn interpreter() -> Result<Lua, Reply> {
+    Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())
+        .map_err(|error| broken(&error))
+}
+
+fn broken(error: &Error) -> Reply {
+    Reply::error(format!("ERR The script failed, and has changed nothing: {:.200}", error.to_string()))
+}
+
+/// What a first line that begins with `#!lua` says about a script.
+#[derive(PartialEq, Eq)]
+enum Declared {
+    Writes,
+    NoWrites,
+}
+
+/// Leaves the collector stopped.
+fn compile(lua: &Lua, source: &[u8]) -> Result<(Function, Option<Declared>), Reply> {
+    if source.len() > MAX_SOURCE_BYTES {
+        let length = source.len();
+        return Err(Reply::error(format!(
+            "ERR The script has {length} bytes, and the limit is {MAX_SOURCE_BYTES}"
+        )));
+    }
+    let (declared, body) = if source.starts_with(b"#!") {
+        let end = memchr::memchr(b'\n', source).ok_or(Reply::error("ERR Invalid script shebang"))?;
+        (Some(read_first_line(&String::from_utf8_lossy(&source[..end]))?), &source[end..])
+    } else {
+        (None, source)
+    };
+    lua.gc_stop();
+    match lua.load(body).set_name(SCRIPT_NAME).set_mode(ChunkMode::Text).into_function() {
+        Ok(script) => Ok((script, declared)),
+        Err(Error::SyntaxError { message, .. }) => {
+            Err(Reply::error(format!("ERR Error compiling script (new function): {message}")))
+        }
+        Err(error) => Err(broken(&error)),
+    }
+}
+
+fn read_first_line(line: &str) -> Result<Declared, Reply> {
+    let refuse = |what: &str, word: &str| Err(Reply::error(format!("ERR {what}: {word}")));
+    let mut words = line.split_ascii_whitespace();
+    if let Some(engine) = words.next().filter(|engine| *engine != "#!lua") {
+        return refuse("Unexpected engine in script shebang", engine);
+    }
+    let mut declared = Declared::Writes;
+    for word in words {
+        let Some(flags) = word.strip_prefix("flags=") else {
+            return refuse("Unknown lua shebang option", word);
+        };
+        for flag in flags.split_terminator(',') {
+            match flag {
+                "no-writes" => declared = Declared::NoWrites,
+                "allow-oom" | "allow-stale" | "no-cluster" | "allow-cross-slot-keys" => {}
+                _ => return refuse("Unexpected flag in script shebang", flag),
+            }
+        }
+    }
+    Ok(declared)
+}
+
+/// Each run would otherwise spend most of its time on compiling the prelude.
+fn prelude(lua: &Lua) -> mlua::Result<Function> {
+    static BYTECODE: OnceLock<Vec<u8>> = OnceLock::new();
+    let bytecode = BYTECODE.get_or_init(|| {
+        let chunk = lua.load(include_str!("prelude.lua")).set_name("=prelude");
+        chunk.into_function().expect("the prelude is valid Lua").dump(false)
+    });
+    lua.load(&bytecode[..]).set_mode(ChunkMode::Binary).into_function()
+}
+
+fn execute(lua: &Lua, script: Function, call: Call<'_>, slot: &mut Slot) -> mlua::Result<Reply> {
+    let seed = rand::random();
+    let session = RefCell::new(redis::Session {
+        key: call.keys.first(),
+        is_read_only: call.is_read_only,
+        slot,
+        protocol: Protocol::Resp2,
+    });
+    let line = Cell::new(None);
+    lua.scope(|scope| {
+        let globals = lua.globals();
+        globals.raw_set("redis", redis::library(lua, scope, &session)?)?;
+        globals.raw_set("cjson", json::library(lua)?)?;
+        let note_line = scope.create_function(|lua, ()| {
+            line.set((1..8).find_map(|level| library::line_at(lua, level)));
+            Ok(())
+        })?;
+        let launch: Function = prelude(lua)?.call((library::for_prelude(lua, seed)?, note_line))?;
+        for (name, items) in [("KEYS", call.keys), ("ARGV", call.args)] {
+            let table = lua.create_table_with_capacity(items.len(), 0)?;
+            items.iter().try_for_each(|item| table.raw_push(values::string(lua, item)?))?;
+            globals.raw_set(name, table)?;
+        }
+
+        lua.gc_restart();
+        lua.set_memory_limit(meter::MAX_MEMORY_BYTES)?;
+        let (is_ok, value): (bool, Value) = launch.call(script)?;
+        // Here nothing would catch a refused allocation, and Lua would end the process. No code of the script runs any more.
+        lua.set_memory_limit(0)?;
+        if is_ok {
+            return values::to_reply(lua, value, session.borrow().protocol, 0);
+        }
+        let mut text = values::error_text(lua, value)?;
+        if let Some(line) = line.get() {
+            text.extend(format!(" script: {}, on {SCRIPT_NAME}:{line}.", sha1_hex(call.source)).bytes());
+        }
+        Ok(Reply::error(text))
+    })
+}

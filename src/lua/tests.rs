@@ -1,0 +1,191 @@
+//! The sandbox and its limits. `tests/redis/scripts.py` compares everything else with a real Redis.
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::types::time::WallMs;
+
+/// No test depends on the speed of the machine.
+const LONG: Duration = Duration::from_secs(3_600);
+
+fn eval_for(source: &str, time: Duration) -> Result<Reply, Reply> {
+    let keys = [Bytes::from("key")];
+    let call = Call {
+        source: source.as_bytes(),
+        keys: &keys,
+        args: &[],
+        is_read_only: false,
+        protocol: Protocol::Resp2,
+    };
+    run_for(call, &mut Slot::new(None, WallMs(1_234_567), 1, 1 << 20), time)
+}
+
+fn shown(source: &str) -> String {
+    let reply = eval_for(source, LONG).unwrap_or_else(|stop| panic!("{source}: {stop:?}"));
+    String::from_utf8_lossy(&reply.to_bytes(Protocol::Resp2)).replace("\r\n", " ")
+}
+
+const BIG: &str = "local big = ('1'):rep(1000):rep(1000)";
+
+#[test]
+fn a_script_that_exceeds_a_limit_is_stopped() {
+    // Lua takes this table to have 2^29 elements.
+    let entries: Vec<String> = (0..30).map(|power| format!("[{}] = 1", 1 << power)).collect();
+    let sparse = format!("local t = {{{}}}", entries.join(", "));
+    let cases = [
+        (Stop::Work, "while true do end"),
+        (Stop::Work, "local function f() return f() end f()"),
+        (Stop::Work, "while true do pcall(function() while true do end end) end"),
+        (Stop::Work, "xpcall(function() while true do end end, function() while true do end end)"),
+        (Stop::Work, "xpcall(error, function() while true do end end)"),
+        (Stop::Work, "pcall(string.rep, 'x', 2 ^ 40)"),
+        (Stop::Work, "table.insert({}, -2 ^ 31, 1)"),
+        (Stop::Work, &format!("{sparse} table.remove(t, 1)")),
+        (Stop::Work, &format!("{sparse} table.sort(t, rawequal)")),
+        (Stop::Work, &format!("{BIG} local t = {{}} for i = 1, 7000 do t[i] = big end math.max(unpack(t))")),
+        (
+            Stop::Work,
+            &format!("{BIG} local t = {{}} for i = 1, 7000 do t[i] = big end redis.call(unpack(t))"),
+        ),
+        (
+            Stop::Work,
+            &format!("{BIG} redis.call('set', 'key', big) for i = 1, 999 do redis.call('ttl', 'key') end"),
+        ),
+        (Stop::Work, &format!("{BIG} local t = big for i = 1, 60 do t = {{t, t}} end return t")),
+        (Stop::Work, &format!("{BIG} local t = big for i = 1, 60 do t = {{t, t}} end cjson.encode(t)")),
+        (
+            Stop::Work,
+            "local set = '[' .. ('a'):rep(999) .. ']*' return ('a'):rep(99):find(set:rep(20) .. 'b')",
+        ),
+        (Stop::Work, &format!("{BIG} big:gsub('', ('%0'):rep(9999))")),
+        (Stop::Memory, "local s = 'x' while true do s = s .. s end"),
+        (Stop::Memory, "pcall(function() local s = 'x' while true do s = s .. s end end)"),
+        (Stop::Memory, "xpcall(function() local s = 'x' while true do s = s .. s end end, type)"),
+        (Stop::Memory, "xpcall(error, function() local s = 'x' while true do s = s .. s end end)"),
+        (
+            Stop::Memory,
+            &format!(
+                "{BIG} redis.call('set', 'key', big) local t = {{}} for i = 1, 20 do t[i] = big .. i end \
+            for i = 1, 20 do redis.call('setrange', 'key', 0, i) t[-i] = {{pcall(redis.call, 'get', 'key')}} end"
+            ),
+        ),
+        (Stop::Depth, "local t = {} t[1] = t return t"),
+        (Stop::Depth, "local t = {} t.map = {[t] = 1} return t"),
+        (Stop::OtherKey, "pcall(redis.pcall, 'get', 'other')"),
+        (Stop::OtherKey, "redis.call('del', 'key', 'other')"),
+    ];
+    for (stop, source) in cases {
+        assert_eq!(eval_for(source, LONG), Err(stop.reply()), "{source}");
+    }
+}
+
+#[test]
+fn few_slow_instructions_meet_the_deadline() {
+    let source = format!("{BIG} for i = 1, 1e5 do pcall(string.upper, big) end");
+    assert_eq!(eval_for(&source, Duration::from_millis(20)), Err(Stop::Time.reply()));
+}
+
+#[test]
+fn dangerous_functions_do_not_exist() {
+    let globals = "local names = {} for name in pairs(_G) do names[#names + 1] = name end table.sort(names) \
+        return {ok = table.concat(names, ' ') .. ' ' .. type(string.dump)}";
+    assert_eq!(
+        shown(globals),
+        "+ARGV KEYS _G _VERSION assert bit cjson error getmetatable ipairs math next pairs pcall rawequal rawget rawset \
+         redis select setmetatable string table tonumber tostring type unpack xpcall nil "
+    );
+}
+
+#[test]
+fn hostile_scripts_get_an_answer_on_a_small_stack() {
+    let nested = "local t = {} for i = 1, 63 do t = {t} end";
+    let at_depth = |work: &str| {
+        format!(
+            "{nested} local function f(n) if n == 0 then return {work} end return select(2, pcall(f, n - 1)) end return f(190)"
+        )
+    };
+    let cases = [
+        ("return unpack({}, -2 ^ 31, 2 ^ 31 - 1)", "too many results"),
+        ("return unpack({}, 0, 2 ^ 31 - 1)", "too many results"),
+        ("return #(''):rep(2 ^ 31 - 1)", ":0"),
+        ("return table.concat({}, '', 1, 2 ^ 31 - 1)", "invalid value"),
+        ("return string.format('%999999999d', 1)", "invalid format"),
+        ("return ('a'):rep(1e5):find(('a?'):rep(1e5))", "pattern too complex"),
+        ("local function f() f() end f()", "stack overflow"),
+        ("local function f() ('a'):gsub('a', f) end f()", "stack overflow"),
+        ("local function f() table.sort({1, 2}, f) end f()", "stack overflow"),
+        ("local function f() assert(pcall(f)) end f()", "stack overflow"),
+        ("return tostring(setmetatable({}, {__tostring = tostring}))", "stack overflow"),
+        ("local t = {} t[1] = t return cjson.encode(t)", "excessive nesting"),
+        ("return cjson.decode(('['):rep(1e5))", "too many nested"),
+        (&at_depth("#cjson.encode(cjson.decode(cjson.encode(t)))"), ":128"),
+        (&at_depth("('a'):rep(80):find(('a?'):rep(80))"), ":1"),
+        ("getmetatable('').__tostring = redis.call", "attempt to index"),
+        ("error(setmetatable({}, {__index = function() while true do end end}))", "unknown error"),
+        ("return setmetatable({}, {__index = function() while true do end end})", "*0"),
+        (&format!("return {}", "(".repeat(9_999)), "too many syntax levels"),
+        (&format!("return [{}[", "=".repeat(MAX_SOURCE_BYTES)), "the limit is 65536"),
+        ("\x1bLuaQ", "binary chunk"),
+        ("#!lua\n\x1bLuaQ", "Error compiling"),
+    ];
+    std::thread::scope(|scope| {
+        let test = || {
+            for (source, expected) in cases {
+                let reply = shown(source);
+                assert!(reply.contains(expected), "{source:.200}: {reply:.200}");
+            }
+        };
+        std::thread::Builder::new().stack_size(1 << 20).spawn_scoped(scope, test).unwrap();
+    });
+}
+
+#[test]
+fn nothing_passes_from_one_script_to_the_next() {
+    assert_eq!(shown("rawset(_G, 'x', 1) string.len = nil redis.call = nil return x"), ":1 ");
+    assert_eq!(
+        shown("return {rawget(_G, 'x') or 0, ('ab'):len(), redis.call('time')}"),
+        "*3 :0 :2 *2 $4 1234 $6 567000 "
+    );
+}
+
+#[test]
+fn usual_patterns_work_on_long_texts() {
+    assert_eq!(shown("return #(' ' .. ('a b'):rep(1e4) .. ' '):match('^%s*(.-)%s*$')"), ":30000 ");
+    assert_eq!(
+        shown("local n = 0 for _ in ('word,'):rep(1e4):gmatch('[^,]+') do n = n + 1 end return n"),
+        ":10000 "
+    );
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn patterns_match_as_in_lua(
+        text in "[ab1 ()]{0,8}",
+        pattern in r"\^?((a|b|\.|%d|%S|\[a-b\]|\[\^a%s\]|\[\]a\])[*+?-]?|\(\.[*?-]\)|\(\)|%b\(\)|%f\[%w\]|%1|[]\[()%^]){0,4}\$?",
+        position in -9..9,
+    ) {
+        let source = format!(
+            "local s, p, out = '{text}', '{pattern}', '' \
+             local function add(is_ok, ...) out = out .. '|' .. (is_ok and table.concat({{...}}, ',') or 'error') end \
+             add(pcall(string.find, s, p, {position})) add(pcall(string.match, s, p, {position})) \
+             add(pcall(function() for a, b in s:gmatch(p) do add(true, a, b) end end)) \
+             if not out:find('error') then \
+               add(pcall(string.gsub, s, p, '<%0%1%%>')) add(pcall(string.gsub, s, p, {{a = 1}}, 2)) \
+             end return out"
+        );
+        let expected: String = Lua::new().load(&source).eval().unwrap();
+        prop_assert_eq!(eval_for(&source, LONG), Ok(Reply::Bulk(expected.into())));
+    }
+
+    #[test]
+    fn any_text_is_refused_as_json_or_can_be_written_again(text in r#"([\[\]{},:" 1e.-]|null|"a"|\\u|d83d|de00|\\){0,12}"#) {
+        let source = format!(
+            "local is_ok, value = pcall(cjson.decode, [==[{text} ]==]) if not is_ok then return 1 end \
+             local is_ok, text = pcall(cjson.encode, value) \
+             return not is_ok and text:find('NaN or Inf') ~= nil or cjson.encode(cjson.decode(text)) == text"
+        );
+        prop_assert_eq!(shown(&source), ":1 ");
+    }
+}
