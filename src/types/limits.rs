@@ -14,6 +14,13 @@ pub const SORT_KEY_BYTES: usize = 1_024;
 pub const VALUE_BYTES_DEFAULT: usize = 1 << 20;
 /// The greatest value limit that can be configured, in bytes.
 pub const VALUE_BYTES_MAX: usize = 16 << 20;
+/// The most members that a negative count of `SRANDMEMBER`, `HRANDFIELD` or `ZRANDMEMBER` may ask for. They repeat, so the size of
+/// the value does not bound the reply.
+pub const RANDOM_MEMBERS_MAX: usize = 100_000;
+/// The most steps that matching a Redis pattern may take. A pattern of 2 KiB needs fewer against any key.
+pub const GLOB_STEPS_MAX: usize = 4 << 20;
+/// The further steps that `HSCAN`, `SSCAN` and `ZSCAN` may take for each byte of the value. `*word*` needs one or two.
+pub const GLOB_STEPS_PER_BYTE: usize = 16;
 /// Longest context that a client may send, in bytes. Even the context of a record with 100 siblings, each
 /// written by another node, is under 4 KiB, and its request ids add 1 KiB.
 pub const CONTEXT_BYTES: usize = 64 << 10;

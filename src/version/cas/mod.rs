@@ -10,4 +10,5 @@
 pub mod command;
 pub mod draft;
 pub mod receipts;
+pub mod redis;
 pub mod version;

@@ -113,7 +113,18 @@ fn bulk(out: &mut Vec<u8>, marker: char, bytes: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// A score as Redis 7.2 writes it.
+/// A score in the layout of Redis 7.2, with the fewest digits that read as the same number. Redis sometimes writes other digits for
+/// that number, such as `9.999999999999999e+22` for `1e+23`.
 pub fn double_text(number: f64) -> String {
-    number.to_string()
+    if number.fract() == 0.0 && number != 0.0 && number.abs() <= (1_u64 << 62) as f64 {
+        return (number as i64).to_string();
+    }
+    let scientific = format!("{number:e}");
+    let Some((mantissa, exponent)) = scientific.split_once('e') else { return scientific.to_lowercase() };
+    let exponent: i32 = exponent.parse().expect("Rust has written it");
+    let digits = mantissa.bytes().filter(u8::is_ascii_digit).count() as i32;
+    // The power of ten of the last digit.
+    let last = exponent + 1 - digits;
+    let is_plain = if last >= 0 { last < 8 } else { last > -7 || exponent.abs() < 4 };
+    if is_plain { number.to_string() } else { format!("{mantissa}e{exponent:+}") }
 }

@@ -1,0 +1,196 @@
+//! One key while Redis commands run on it.
+//!
+//! 1. A collection is decoded when a command first needs it, and encoded once, after the last command.
+//! 2. A command says how many bytes it will add before it changes anything. So the limit is checked before memory is spent, and a
+//!    refused command leaves nothing half done.
+//! 3. A change that does not make the value larger is never refused, even if the value is over the limit.
+
+use std::any::Any;
+
+use bytes::Bytes;
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
+use super::reply::Reply;
+use super::value::{self, Collection, Encode, HEAD_BYTES};
+use crate::types::time::WallMs;
+use crate::version::cas::version::ValueKind;
+
+/// A value as its record holds it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct Stored {
+    pub kind: ValueKind,
+    pub bytes: Bytes,
+    pub expires_at: Option<WallMs>,
+}
+
+/// One key while commands run on it.
+#[derive(Debug)]
+pub struct Slot {
+    /// `None` if the key has no value.
+    kind: Option<ValueKind>,
+    /// A string, or a collection as it was stored.
+    bytes: Bytes,
+    /// If there is one, it replaces `bytes`.
+    decoded: Option<Box<dyn Encode>>,
+    /// The length that the value would have if it were stored now.
+    size: usize,
+    expires_at: Option<WallMs>,
+    is_changed: bool,
+    now: WallMs,
+    seed: u64,
+    value_limit: usize,
+}
+
+impl Slot {
+    /// `stored` must not have expired. The seed decides the choices of commands such as `SPOP`. The limit is in bytes.
+    pub fn new(stored: Option<Stored>, now: WallMs, seed: u64, value_limit: usize) -> Slot {
+        let (kind, bytes, expires_at) = match stored {
+            Some(Stored { kind, bytes, expires_at }) => (Some(kind), bytes, expires_at),
+            None => (None, Bytes::new(), None),
+        };
+        let size = bytes.len();
+        Slot { kind, bytes, decoded: None, size, expires_at, is_changed: false, now, seed, value_limit }
+    }
+
+    /// The time that all commands on this slot see.
+    pub fn now(&self) -> WallMs {
+        self.now
+    }
+
+    /// The length that the value would have if it were stored now.
+    pub fn bytes(&self) -> usize {
+        self.size
+    }
+
+    /// `None` if nothing was changed, and `Some(None)` if the key was deleted.
+    pub fn into_change(self) -> Option<Option<Stored>> {
+        let Slot { kind, bytes, decoded, size, expires_at, is_changed, .. } = self;
+        is_changed.then(|| {
+            let kind = kind?;
+            let bytes = decoded.map_or(bytes, |collection| value::encode(&*collection, size));
+            Some(Stored { kind, bytes, expires_at })
+        })
+    }
+
+    pub(super) fn kind(&self) -> Option<ValueKind> {
+        self.kind
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.kind.is_some()
+    }
+
+    pub(super) fn expires_at(&self) -> Option<WallMs> {
+        self.expires_at
+    }
+
+    /// Each call gives other numbers.
+    pub(super) fn random(&mut self) -> StdRng {
+        self.seed = self.seed.wrapping_add(1);
+        StdRng::seed_from_u64(self.seed)
+    }
+
+    /// Returns whether the key had a value.
+    pub(super) fn delete(&mut self) -> bool {
+        let existed = self.exists();
+        let is_changed = self.is_changed || existed;
+        *self = Slot { is_changed, ..Slot::new(None, self.now, self.seed, self.value_limit) };
+        existed
+    }
+
+    /// The key must exist. A time that is not in the future deletes it.
+    pub(super) fn set_expiry(&mut self, expires_at: Option<WallMs>) {
+        self.is_changed |= self.expires_at != expires_at;
+        self.expires_at = expires_at;
+        if expires_at.is_some_and(|time| time <= self.now) {
+            self.delete();
+        }
+    }
+
+    pub(super) fn string(&self) -> Result<Option<&Bytes>, Reply> {
+        self.check_kind(ValueKind::Bytes)?;
+        Ok(self.kind.map(|_| &self.bytes))
+    }
+
+    /// Replaces a value of any kind, and keeps its expiry.
+    pub(super) fn set_string(&mut self, bytes: Bytes) -> Result<(), Reply> {
+        self.resize(ValueKind::Bytes, bytes.len())?;
+        self.bytes = bytes;
+        self.decoded = None;
+        Ok(())
+    }
+
+    /// Writes `part` into the string at `offset`, and fills a gap before it with zeros.
+    pub(super) fn write_string(&mut self, offset: usize, part: &[u8]) -> Result<(), Reply> {
+        self.check_kind(ValueKind::Bytes)?;
+        let end = offset.saturating_add(part.len());
+        self.resize(ValueKind::Bytes, self.size.max(end))?;
+        // This copies only bytes that are shared, so a series of appends takes linear time.
+        let mut bytes = Vec::from(std::mem::take(&mut self.bytes));
+        bytes.resize(self.size, 0);
+        bytes[offset..end].copy_from_slice(part);
+        self.set_string(bytes.into())
+    }
+
+    /// A key without a value reads as an empty collection.
+    pub(super) fn read<C: Collection>(&mut self) -> Result<&C, Reply> {
+        Ok(self.open()?)
+    }
+
+    /// Opens the collection for a change that adds and removes items of so many stored bytes, and leaves at least one item.
+    pub(super) fn write<C: Collection>(&mut self, added: usize, removed: usize) -> Result<&mut C, Reply> {
+        self.open::<C>()?;
+        self.resize(C::KIND, self.size.max(HEAD_BYTES) + added - removed)?;
+        self.open()
+    }
+
+    /// Calls `remove`, which returns the stored bytes of the items that it has removed. The key goes with its last item.
+    pub(super) fn shrink<C: Collection>(
+        &mut self,
+        remove: impl FnOnce(&mut C) -> usize,
+    ) -> Result<(), Reply> {
+        let removed = remove(self.open()?);
+        self.is_changed |= removed > 0;
+        self.size -= removed;
+        if self.size == HEAD_BYTES {
+            self.delete();
+        }
+        Ok(())
+    }
+
+    fn open<C: Collection>(&mut self) -> Result<&mut C, Reply> {
+        self.check_kind(C::KIND)?;
+        let decoded = match self.decoded.take() {
+            _ if !self.exists() => Box::new(C::default()),
+            Some(decoded) => decoded,
+            None => Box::new(value::decode::<C>(&self.bytes).ok_or_else(|| {
+                let name = C::KIND.name();
+                Reply::error(format!("ERR the stored {name} is damaged, or has an unknown format"))
+            })?),
+        };
+        let decoded: &mut dyn Any = &mut **self.decoded.insert(decoded);
+        Ok(decoded.downcast_mut().expect("each kind has one type"))
+    }
+
+    fn check_kind(&self, wanted: ValueKind) -> Result<(), Reply> {
+        if self.kind.is_some_and(|kind| kind != wanted) {
+            return Err(Reply::error("WRONGTYPE Operation against a key holding the wrong kind of value"));
+        }
+        Ok(())
+    }
+
+    fn resize(&mut self, kind: ValueKind, size: usize) -> Result<(), Reply> {
+        let limit = self.value_limit;
+        if size > limit.max(self.size) {
+            return Err(Reply::error(format!(
+                "ERR the value would have {size} bytes, and the limit is {limit}"
+            )));
+        }
+        self.kind = Some(kind);
+        self.size = size;
+        self.is_changed = true;
+        Ok(())
+    }
+}

@@ -1,0 +1,230 @@
+//! The table of the commands that run on one key: their arities, their keys, the rights that they need, and their functions.
+//!
+//! The front end, `COMMAND` and scripts all read this table. Commands about the server or the connection are not in it.
+
+use bytes::Bytes;
+
+use self::Effect::{Changes, Grows, Reads, Replaces};
+use super::args::{Outcome, bulk_or_null, count_reply, integer, is, wrong_arity};
+use super::keys::{self, Time};
+use super::lists::{self, End};
+use super::reply::Reply;
+use super::slot::Slot;
+use super::sorted_sets::Order::{Down, Up};
+use super::sorted_sets::{self, By, zcount, zpop, zrange, zrank, zremrange};
+use super::value::{Hash, Set, SortedSet};
+use super::{hashes, sets, strings};
+
+/// A command.
+#[derive(Debug)]
+pub struct Spec {
+    /// In lower case.
+    pub name: &'static str,
+    /// The number of arguments, with the name. A negative arity means at least so many.
+    pub arity: i32,
+    /// Which arguments are keys.
+    pub keys: Keys,
+    /// The group in Redis's documentation.
+    pub group: &'static str,
+    effect: Effect,
+    function: Function,
+}
+
+/// It may index `args` as far as the arity promises.
+type Function = fn(&mut Slot, &[Bytes]) -> Outcome;
+
+/// Which of the arguments after the name are keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum Keys {
+    None,
+    First,
+    All,
+    EverySecond,
+}
+
+/// The rights that a command needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    /// It changes nothing.
+    Read,
+    /// Its reply tells nothing about what was stored.
+    Write,
+    /// It may change the key, and its reply depends on what was stored.
+    ReadWrite,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Effect {
+    Reads,
+    /// It removes items, or changes the expiry.
+    Changes,
+    Grows,
+    /// It stores a value without looking at the old one.
+    Replaces,
+}
+
+/// Finds a command by its name, in any case.
+pub fn find(name: &[u8]) -> Option<&'static Spec> {
+    let compare = |spec: &Spec| spec.name.bytes().cmp(name.iter().map(u8::to_ascii_lowercase));
+    COMMANDS.binary_search_by(compare).ok().map(|at| &COMMANDS[at])
+}
+
+impl Spec {
+    /// Checks the number of arguments, with the name, as Redis does before it queues a command. Some commands check more when they
+    /// run, such as that `MSET` has a value for each key.
+    pub fn check_arity(&self, count: usize) -> Result<(), Reply> {
+        let least = self.arity.unsigned_abs() as usize;
+        let is_right = count == least || (self.arity < 0 && count > least);
+        if is_right { Ok(()) } else { Err(wrong_arity(self.name.as_bytes())) }
+    }
+
+    /// The keys among `args`, which begin with the name.
+    pub fn keys<'a>(&self, args: &'a [Bytes]) -> impl Iterator<Item = &'a Bytes> + use<'a> {
+        let (step, count) = match self.keys {
+            Keys::None => (1, 0),
+            Keys::First => (1, 1),
+            Keys::All => (1, usize::MAX),
+            Keys::EverySecond => (2, usize::MAX),
+        };
+        args.iter().skip(1).step_by(step).take(count)
+    }
+
+    /// The rights that it needs with these arguments. Without any, those of its plain form.
+    pub fn access(&self, args: &[Bytes]) -> Access {
+        let looks = |arg: &Bytes| ["nx", "xx", "get"].iter().any(|option| is(arg, option));
+        match self.effect {
+            Reads => Access::Read,
+            Changes | Grows => Access::ReadWrite,
+            Replaces if self.name == "set" && args.iter().skip(3).any(looks) => Access::ReadWrite,
+            Replaces => Access::Write,
+        }
+    }
+
+    /// Whether it can make a value larger. Redis calls this `denyoom`.
+    pub fn grows(&self) -> bool {
+        matches!(self.effect, Grows | Replaces)
+    }
+
+    /// Runs the command. `args` begin with its name, and each key in them means this slot. An error changes nothing.
+    pub fn run(&self, slot: &mut Slot, args: &[Bytes]) -> Reply {
+        self.check_arity(args.len()).and_then(|()| (self.function)(slot, args)).unwrap_or_else(|error| error)
+    }
+
+    const fn with_keys(self, keys: Keys) -> Spec {
+        Spec { keys, ..self }
+    }
+}
+
+const fn spec(
+    name: &'static str,
+    arity: i32,
+    group: &'static str,
+    effect: Effect,
+    function: Function,
+) -> Spec {
+    Spec { name, arity, keys: Keys::First, group, effect, function }
+}
+
+/// All commands, in the order of their names.
+#[rustfmt::skip]
+pub const COMMANDS: &[Spec] = &[
+    spec("append", 3, "string", Grows, strings::append),
+    spec("decr", 2, "string", Grows, |slot, _| strings::add(slot, -1)),
+    spec("decrby", 3, "string", Grows, strings::decrby),
+    spec("del", -2, "generic", Changes, keys::del).with_keys(Keys::All),
+    spec("echo", 2, "connection", Reads, keys::ping).with_keys(Keys::None),
+    spec("exists", -2, "generic", Reads, keys::exists).with_keys(Keys::All),
+    spec("expire", -3, "generic", Changes, |slot, args| keys::expire(slot, args, Time::Ex)),
+    spec("expireat", -3, "generic", Changes, |slot, args| keys::expire(slot, args, Time::ExAt)),
+    spec("expiretime", 2, "generic", Reads, |slot, _| keys::ttl(slot, Time::ExAt)),
+    spec("get", 2, "string", Reads, strings::get),
+    spec("getdel", 2, "string", Changes, strings::getdel),
+    spec("getex", -2, "string", Changes, strings::getex),
+    spec("getrange", 4, "string", Reads, strings::getrange),
+    spec("getset", 3, "string", Grows, strings::getset),
+    spec("hdel", -3, "hash", Changes, hashes::hdel),
+    spec("hexists", 3, "hash", Reads, |slot, args| Ok(count_reply(hashes::field(slot, args)?.is_some()))),
+    spec("hget", 3, "hash", Reads, |slot, args| hashes::field(slot, args).map(bulk_or_null)),
+    spec("hgetall", 2, "hash", Reads, hashes::hgetall),
+    spec("hincrby", 4, "hash", Grows, hashes::hincrby),
+    spec("hincrbyfloat", 4, "hash", Grows, hashes::hincrbyfloat),
+    spec("hkeys", 2, "hash", Reads, hashes::hkeys),
+    spec("hlen", 2, "hash", Reads, |slot, _| Ok(count_reply(slot.read::<Hash>()?.len()))),
+    spec("hmget", -3, "hash", Reads, hashes::hmget),
+    spec("hmset", -4, "hash", Grows, |slot, args| hashes::hset(slot, args).and(Ok(Reply::OK))),
+    spec("hrandfield", -2, "hash", Reads, hashes::hrandfield),
+    spec("hscan", -3, "hash", Reads, hashes::hscan),
+    spec("hset", -4, "hash", Grows, hashes::hset),
+    spec("hsetnx", 4, "hash", Grows, hashes::hsetnx),
+    spec("hstrlen", 3, "hash", Reads, hashes::hstrlen),
+    spec("hvals", 2, "hash", Reads, hashes::hvals),
+    spec("incr", 2, "string", Grows, |slot, _| strings::add(slot, 1)),
+    spec("incrby", 3, "string", Grows, |slot, args| strings::add(slot, integer(&args[2])?)),
+    spec("incrbyfloat", 3, "string", Grows, strings::incrbyfloat),
+    spec("lindex", 3, "list", Reads, lists::lindex),
+    spec("linsert", 5, "list", Grows, lists::linsert),
+    spec("llen", 2, "list", Reads, lists::llen),
+    spec("lpop", -2, "list", Changes, |slot, args| lists::pop(slot, args, End::Head)),
+    spec("lpos", -3, "list", Reads, lists::lpos),
+    spec("lpush", -3, "list", Grows, |slot, args| lists::push(slot, args, End::Head)),
+    spec("lpushx", -3, "list", Grows, |slot, args| lists::pushx(slot, args, End::Head)),
+    spec("lrange", 4, "list", Reads, lists::lrange),
+    spec("lrem", 4, "list", Changes, lists::lrem),
+    spec("lset", 4, "list", Grows, lists::lset),
+    spec("ltrim", 4, "list", Changes, lists::ltrim),
+    spec("mget", -2, "string", Reads, strings::mget).with_keys(Keys::All),
+    spec("mset", -3, "string", Replaces, strings::mset).with_keys(Keys::EverySecond),
+    spec("persist", 2, "generic", Changes, keys::persist),
+    spec("pexpire", -3, "generic", Changes, |slot, args| keys::expire(slot, args, Time::Px)),
+    spec("pexpireat", -3, "generic", Changes, |slot, args| keys::expire(slot, args, Time::PxAt)),
+    spec("pexpiretime", 2, "generic", Reads, |slot, _| keys::ttl(slot, Time::PxAt)),
+    spec("ping", -1, "connection", Reads, keys::ping).with_keys(Keys::None),
+    spec("psetex", 4, "string", Replaces, |slot, args| strings::setex(slot, args, Time::Px)),
+    spec("pttl", 2, "generic", Reads, |slot, _| keys::ttl(slot, Time::Px)),
+    spec("rpop", -2, "list", Changes, |slot, args| lists::pop(slot, args, End::Tail)),
+    spec("rpush", -3, "list", Grows, |slot, args| lists::push(slot, args, End::Tail)),
+    spec("rpushx", -3, "list", Grows, |slot, args| lists::pushx(slot, args, End::Tail)),
+    spec("sadd", -3, "set", Grows, sets::sadd),
+    spec("scard", 2, "set", Reads, |slot, _| Ok(count_reply(slot.read::<Set>()?.len()))),
+    spec("set", -3, "string", Replaces, strings::set),
+    spec("setex", 4, "string", Replaces, |slot, args| strings::setex(slot, args, Time::Ex)),
+    spec("setnx", 3, "string", Grows, strings::setnx),
+    spec("setrange", 4, "string", Grows, strings::setrange),
+    spec("sismember", 3, "set", Reads, sets::sismember),
+    spec("smembers", 2, "set", Reads, sets::smembers),
+    spec("smismember", -3, "set", Reads, sets::smismember),
+    spec("spop", -2, "set", Changes, sets::spop),
+    spec("srandmember", -2, "set", Reads, sets::srandmember),
+    spec("srem", -3, "set", Changes, sets::srem),
+    spec("sscan", -3, "set", Reads, sets::sscan),
+    spec("strlen", 2, "string", Reads, strings::strlen),
+    spec("substr", 4, "string", Reads, strings::getrange),
+    spec("touch", -2, "generic", Reads, keys::exists).with_keys(Keys::All),
+    spec("ttl", 2, "generic", Reads, |slot, _| keys::ttl(slot, Time::Ex)),
+    spec("type", 2, "generic", Reads, keys::kind),
+    spec("unlink", -2, "generic", Changes, keys::del).with_keys(Keys::All),
+    spec("zadd", -4, "sorted-set", Grows, sorted_sets::zadd),
+    spec("zcard", 2, "sorted-set", Reads, |slot, _| Ok(count_reply(slot.read::<SortedSet>()?.len()))),
+    spec("zcount", 4, "sorted-set", Reads, |slot, args| zcount(slot, args, By::Score)),
+    spec("zincrby", 4, "sorted-set", Grows, sorted_sets::zadd),
+    spec("zlexcount", 4, "sorted-set", Reads, |slot, args| zcount(slot, args, By::Lex)),
+    spec("zmscore", -3, "sorted-set", Reads, sorted_sets::zmscore),
+    spec("zpopmax", -2, "sorted-set", Changes, |slot, args| zpop(slot, args, Down)),
+    spec("zpopmin", -2, "sorted-set", Changes, |slot, args| zpop(slot, args, Up)),
+    spec("zrandmember", -2, "sorted-set", Reads, sorted_sets::zrandmember),
+    spec("zrange", -4, "sorted-set", Reads, |slot, args| zrange(slot, args, None)),
+    spec("zrangebylex", -4, "sorted-set", Reads, |slot, args| zrange(slot, args, Some((By::Lex, Up)))),
+    spec("zrangebyscore", -4, "sorted-set", Reads, |slot, args| zrange(slot, args, Some((By::Score, Up)))),
+    spec("zrank", -3, "sorted-set", Reads, |slot, args| zrank(slot, args, Up)),
+    spec("zrem", -3, "sorted-set", Changes, sorted_sets::zrem),
+    spec("zremrangebylex", 4, "sorted-set", Changes, |slot, args| zremrange(slot, args, By::Lex)),
+    spec("zremrangebyrank", 4, "sorted-set", Changes, |slot, args| zremrange(slot, args, By::Rank)),
+    spec("zremrangebyscore", 4, "sorted-set", Changes, |slot, args| zremrange(slot, args, By::Score)),
+    spec("zrevrange", -4, "sorted-set", Reads, |slot, args| zrange(slot, args, Some((By::Rank, Down)))),
+    spec("zrevrangebylex", -4, "sorted-set", Reads, |slot, args| zrange(slot, args, Some((By::Lex, Down)))),
+    spec("zrevrangebyscore", -4, "sorted-set", Reads, |slot, args| zrange(slot, args, Some((By::Score, Down)))),
+    spec("zrevrank", -3, "sorted-set", Reads, |slot, args| zrank(slot, args, Down)),
+    spec("zscan", -3, "sorted-set", Reads, sorted_sets::zscan),
+    spec("zscore", 3, "sorted-set", Reads, sorted_sets::zscore),
+];
