@@ -102,7 +102,14 @@ where
             loop {
                 let value: Option<Bytes> = change(current.as_ref().map(|old| &old.value)).map(Into::into);
                 let Some(value) = value else {
-                    return Ok(Verdict { applied: false, stamp: None, current, number: 0, attempts: 0 });
+                    return Ok(Verdict {
+                        applied: false,
+                        stamp: None,
+                        current,
+                        current_type: None,
+                        number: 0,
+                        attempts: 0,
+                    });
                 };
                 let mut put = keyspace.put(key.clone(), value).timeout(time_left());
                 if let Some(ttl) = ttl {

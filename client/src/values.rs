@@ -262,6 +262,9 @@ pub struct Verdict {
     /// What the key holds, if it has a value, and the write was not applied or was sent by [`Touch::and_get`](crate::Touch::and_get).
     /// After a retry, also one between nodes, this may be newer than the value that the write has found.
     pub current: Option<Sibling>,
+    /// `hash`, `list`, `set` or `zset`, if `current` is the encoding of a collection that Redis commands have stored. A `modify`
+    /// that writes nothing does not tell it.
+    pub current_type: Option<String>,
     /// The sum of an `add` that was applied, and otherwise the number that it found. 0 for other writes.
     pub number: i64,
     /// How many attempts the write took, including the first.
@@ -272,7 +275,9 @@ impl Verdict {
     pub(crate) fn new(answer: proto::ConditionalResponse, attempts: u32) -> Verdict {
         let proto::ConditionalResponse { applied, stamp, current, number } = answer;
         let stamp = applied.then_some(Stamp(stamp));
-        Verdict { applied, stamp, current: current.map(Sibling::from), number, attempts }
+        let current_type =
+            current.as_ref().map(|current| current.r#type.clone()).filter(|name| !name.is_empty());
+        Verdict { applied, stamp, current: current.map(Sibling::from), current_type, number, attempts }
     }
 }
 

@@ -8,6 +8,7 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use super::batch::{BatchRequest, Item};
+use super::conditional::Conditional;
 use super::feed::{ImportRequest, WatchRequest};
 use super::index::QueryRequest;
 use super::requests::{ExplainRequest, GetRequest, ScanRequest, WriteRequest};
@@ -16,6 +17,8 @@ use crate::types::error::{Failure, Invalid};
 use crate::types::key::check_partition_key;
 use crate::types::limits;
 use crate::types::policy::check_name;
+use crate::version::cas::redis::value::is_valid;
+use crate::version::record::Payload;
 
 /// A request that keeps all rules of this file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,6 +58,13 @@ impl WriteRequest {
     pub fn validate(self, value_limit: usize) -> Result<Valid<WriteRequest>, Invalid> {
         Invalid::check_max("value", self.payload.bytes(), value_limit, "bytes")?;
         self.conditional.as_ref().map_or(Ok(()), |conditional| conditional.check(value_limit))?;
+        if let (Some(Conditional::Typed { kind, .. }), Payload::Value(value)) =
+            (self.conditional.as_deref(), &self.payload)
+            && !is_valid(*kind, value)
+        {
+            let problem = format!("is not the encoding of a {}, as a dump or a scan has it", kind.name());
+            return Err(Invalid::new("value", problem));
+        }
         Invalid::check_max("context", self.context.len(), limits::CONTEXT_BYTES, "bytes")?;
         let timeout = self.timeout.min(limits::TIMEOUT_MAX);
         Ok(Valid(WriteRequest { keyspace: keyspace(self.keyspace)?, timeout, ..self }))

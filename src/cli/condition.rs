@@ -61,7 +61,8 @@ pub fn current(verdict: &Verdict) -> Option<proto::Sibling> {
     let current = verdict.current.as_ref()?;
     let expiry = current.expires_at.and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok());
     let expires_at_ms = expiry.map_or(0, millis);
-    Some(proto::Sibling { value: current.value.clone(), stamp: current.stamp.0, expires_at_ms })
+    let r#type = verdict.current_type.clone().unwrap_or_default();
+    Some(proto::Sibling { value: current.value.clone(), stamp: current.stamp.0, expires_at_ms, r#type })
 }
 
 /// The fields that all conditional writes have. Stamps are strings, as everywhere.
@@ -81,9 +82,12 @@ pub fn report(global: &Global, key: &Key, verdict: &Verdict) -> CliResult {
     if global.json() {
         output::print_json(&verdict_json(key, verdict).into())?;
     } else if !verdict.applied {
-        let there = match &verdict.current {
+        let there = match current(verdict) {
+            Some(current) if !current.r#type.is_empty() => {
+                format!("the value is a {}, with stamp {}", excerpt(current.r#type.as_bytes()), current.stamp)
+            }
             Some(current) => {
-                format!("the value is \"{}\", with stamp {}", excerpt(&current.value), current.stamp.0)
+                format!("the value is \"{}\", with stamp {}", excerpt(&current.value), current.stamp)
             }
             None => "the key has no value".to_owned(),
         };

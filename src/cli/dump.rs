@@ -48,7 +48,8 @@ const CHECKPOINT_EVERY: Duration = Duration::from_secs(1);
 Each line is {\"key\": text, \"sort\": text, \"value\": text}, as `quoral load`
 reads it. Bytes that are not text are in base64, as key_b64, sort_b64 or
 value_b64. A key with siblings has one line for each sibling. A value with a
-time to live has \"expires_at_ms\": milliseconds since 1970.")]
+time to live has \"expires_at_ms\": milliseconds since 1970. A hash, list, set or
+zset of Redis has \"type\", and its value is encoded.")]
 pub struct DumpArgs {
     /// Write to this file instead of stdout.
     ///
@@ -238,7 +239,14 @@ fn write_page(buffer: &mut Vec<u8>, page: &ScanResponse) -> u64 {
         for sibling in &entry.siblings {
             // Writing to a Vec and encoding strings and base64 never return an error, so the results can be
             // ignored.
-            let _ = rows::write(buffer, &entry.key, &entry.sort, &sibling.value, sibling.expires_at_ms);
+            let _ = rows::write(
+                buffer,
+                &entry.key,
+                &entry.sort,
+                &sibling.value,
+                &sibling.r#type,
+                sibling.expires_at_ms,
+            );
             count += 1;
         }
     }

@@ -27,11 +27,11 @@ use super::outfile;
 use super::output::{self, CliError, CliResult, Exit, Op};
 use super::request::{
     arg_bytes, client_key, client_level, conflicts, delete_level, get, key_object, keyspace, millis,
-    put_level, read_level, show_key, siblings_json,
+    put_level, read_level, show_key, siblings_json, value_text,
 };
 use super::rows::{self, RowsArgs};
 use crate::proto;
-use crate::text::escape::{escape, excerpt};
+use crate::text::escape::excerpt;
 use crate::types::error::Invalid;
 use crate::types::ids::RequestId;
 use crate::types::key::Key;
@@ -398,10 +398,18 @@ impl GetArgs {
             }
             _ if global.json() => {}
             siblings if self.all => {
-                let lines: String = siblings.iter().map(|s| escape(&s.value) + "\n").collect();
+                let lines: String = siblings.iter().map(|s| value_text(s) + "\n").collect();
                 output::print(lines)?;
             }
             [only] if self.stamp => output::print_line(only.stamp.to_string())?,
+            // A script would take the encoded bytes for a string.
+            [only] if !only.r#type.is_empty() => {
+                return Err(CliError::error(format!(
+                    "{}: is a {} and not a string: read it with a Redis client, or get its encoding with -o json",
+                    show_key(&key),
+                    excerpt(only.r#type.as_bytes())
+                )));
+            }
             [only] => match &self.file {
                 Some(path) => outfile::write(path, &only.value)?,
                 None => output::print_value(&only.value)?,

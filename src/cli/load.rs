@@ -60,7 +60,8 @@ const TICK: Duration = Duration::from_millis(100);
 Each row is {\"key\": text, \"sort\": text, \"value\": text}; sort may be left
 out. Bytes that are not text are given in base64, as key_b64, sort_b64 or
 value_b64. A value with a time to live has \"expires_at_ms\": milliseconds since
-1970. A row that has expired is left out.
+1970. A row that has expired is left out. \"type\" marks a hash, list, set or zset
+of Redis, as `quoral dump` writes it.
 
 Rows are JSON objects (one a line, indented, or in an array), or CSV or TSV with
 these names in its header. The file may be UTF-8 or UTF-16, and packed by gzip.

@@ -119,6 +119,8 @@ fn to_wire(sibling: &Sibling) -> proto::Sibling {
         value: sibling.value.clone(),
         stamp: sibling.stamp.0,
         expires_at_ms: expires.map_or(0, millis),
+        // A collection is no JSON, so no index has it.
+        r#type: String::new(),
     }
 }
 

@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 use super::client::{Client, Kv, Users};
 use super::output::{self, CliError, Exit, Op};
 use crate::proto;
-use crate::text::escape::excerpt;
+use crate::text::escape::{escape, excerpt};
 use crate::types::error::Invalid;
 use crate::types::key::Key;
 use crate::types::policy::{Conflicts, Level};
@@ -145,14 +145,25 @@ pub fn key_object(key: &[u8], sort: &[u8]) -> Map<String, Value> {
     object
 }
 
+/// A value as one field of a line. A collection is only described, as in `\(hash, 20 bytes)`, which is the escape of no string.
+pub fn value_text(sibling: &proto::Sibling) -> String {
+    match sibling.r#type.as_bytes() {
+        [] => escape(&sibling.value),
+        collection => format!("\\({}, {} bytes)", escape(collection), sibling.value.len()),
+    }
+}
+
 /// Makes the JSON list of the siblings of a key: `[{"value"|"value_b64","stamp"}]`, with `expires_at_ms` if
-/// the value has a time to live. A stamp is a string of digits, because jq, browsers and others read numbers
-/// above 2^53 as floating point and round them.
+/// the value has a time to live, and `type` if it is a collection. A stamp is a string of digits, because jq, browsers
+/// and others read numbers above 2^53 as floating point and round them.
 pub fn siblings_json(siblings: &[proto::Sibling]) -> Value {
     let one = |sibling: &proto::Sibling| {
         let mut object = Map::new();
         output::insert_bytes(&mut object, "value", &sibling.value);
         object.insert("stamp".into(), sibling.stamp.to_string().into());
+        if !sibling.r#type.is_empty() {
+            object.insert("type".into(), sibling.r#type.clone().into());
+        }
         if sibling.expires_at_ms > 0 {
             object.insert("expires_at_ms".into(), sibling.expires_at_ms.into());
         }

@@ -16,7 +16,7 @@ use serde_json::json;
 use super::global::{Global, whole};
 use super::output::{self, CliError, CliResult, Exit};
 use super::pages::{Known, Pages};
-use super::request::{arg_bytes, client_level, key_object, siblings_json, wire_level};
+use super::request::{arg_bytes, client_level, key_object, siblings_json, value_text, wire_level};
 use super::rows;
 use crate::proto;
 use crate::text::escape::{escape, write_json};
@@ -158,7 +158,7 @@ fn write_page(out: &mut impl Write, page: &proto::ScanResponse, json: bool) -> i
         let key = escape(&entry.key);
         let sort = escape(&entry.sort);
         for sibling in &entry.siblings {
-            writeln!(out, "{key}\t{sort}\t{}", escape(&sibling.value))?;
+            writeln!(out, "{key}\t{sort}\t{}", value_text(sibling))?;
         }
     }
     out.flush()

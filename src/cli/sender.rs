@@ -11,6 +11,7 @@
 //!   in a `siblings` keyspace also have a request id, which is the same for all attempts. Nodes remember a
 //!   limited number of ids, and other clients need ids, too. So only the first [`LOAD_ROWS_NAMED`] rows of a
 //!   load get one.
+//! - A collection has a call of its own, which a node of an older release refuses.
 //! - A row that expires gets the rest of its time to live. A row that has expired is left out.
 //! - The time for a row also limits its last attempt. When the time is up, the last answer of a node becomes
 //!   the error, unless that attempt ran out of time and an earlier one has an answer too.
@@ -19,14 +20,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quoral_client::retry::has_time_for_attempt;
-use quoral_client::{Keyspace, Pipeline, RequestId};
+use quoral_client::{Attempt, Client, Code, Keyspace, Op, Pipeline, RequestId};
 use tokio::time::{Instant, sleep};
 
 use super::client::{self, Worst};
 use super::global::Global;
 use super::output::{CliError, Exit};
-use super::request::{client_key, client_level};
+use super::request::{client_key, client_level, millis, put_level};
 use crate::clock::{Clock as _, SystemClock};
+use crate::proto;
 use crate::text::rows::Row;
 use crate::types::limits::LOAD_ROWS_NAMED;
 use crate::types::policy::{Conflicts, Level};
@@ -38,6 +40,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Sends rows. It is shared by all rows that are in progress.
 pub struct Sender {
+    client: Client,
     pipeline: Pipeline,
     keyspace: Keyspace,
     conflicts: Conflicts,
@@ -85,6 +88,7 @@ impl Sender {
         Ok(Sender {
             pipeline: client.pipeline(),
             keyspace: client.keyspace(global.keyspace()),
+            client,
             conflicts,
             w,
             timeout: global.timeout(),
@@ -151,6 +155,9 @@ impl Sender {
             self.left_out.fetch_add(1, Ordering::Relaxed);
             return Ok(false);
         }
+        if let Some(collection) = row.kind.collection() {
+            return self.put_typed(row, collection, ttl, end).await.map(|()| true);
+        }
         if self.conflicts == Conflicts::Siblings {
             let found = self.pipeline.get(self.keyspace.get(key.clone()).timeout(self.within(end))).await?;
             if found.values().any(|value| *value == row.value) {
@@ -177,5 +184,34 @@ impl Sender {
         };
         self.pipeline.put(put).await?;
         Ok(true)
+    }
+
+    async fn put_typed(
+        &self,
+        row: &Row,
+        collection: &str,
+        ttl: Option<Duration>,
+        end: Instant,
+    ) -> Result<(), CliError> {
+        let put = proto::PutRequest {
+            keyspace: self.keyspace.name().into(),
+            key: row.key.partition_key().clone(),
+            sort: row.key.sort_key().clone(),
+            value: row.value.clone(),
+            ttl_ms: ttl.map_or(0, millis),
+            acks: self.w.map(put_level),
+            ..Default::default()
+        };
+        let request = &proto::PutTypedRequest { put: Some(put), r#type: collection.into() };
+        let send =
+            |attempt: Attempt| async move { attempt.kv().put_typed(attempt.request(request.clone())).await };
+        match self.client.call_within(Op::Write, self.within(end), send).await {
+            Err(error) if error.code == Code::Unimplemented => {
+                let message =
+                    format!("a {collection} needs a cluster of level 9, but a node runs an older release");
+                Err(CliError { message, ..error.into() })
+            }
+            answer => Ok(answer.map(drop)?),
+        }
     }
 }

@@ -282,8 +282,8 @@ fn the_format_follows_the_level() {
 fn a_map_of_a_newer_level_is_refused_by_its_level() {
     let mut bytes = boot(&[1, 2, 3]).risen_to(ReleaseLevel(2)).expect("valid").encode();
     assert_eq!(bytes[..3], [MAP_MARKER, 3, 2]);
-    bytes[2] = 9;
-    assert_eq!(ClusterMap::decode(&bytes), Err(BadMap::Level(ReleaseLevel(9))));
+    bytes[2] = 99;
+    assert_eq!(ClusterMap::decode(&bytes), Err(BadMap::Level(ReleaseLevel(99))));
     bytes[2] = 1;
     assert_eq!(ClusterMap::decode(&bytes), Err(BadMap::Body), "the first level has older formats");
 }

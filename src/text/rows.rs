@@ -3,7 +3,9 @@
 //! `{"key": text, "sort": text, "value": text, "expires_at_ms": number}`. Bytes that are not UTF-8 are
 //! written in base64, in a field whose name ends in `_b64` (`key_b64`, `sort_b64`, `value_b64`). Without
 //! `sort` the sort key is empty. Without `expires_at_ms` the value never expires, unless the keyspace has a
-//! time to live. With a *key field*, a row may have any fields: that one is the key, and the whole row is the value.
+//! time to live. A collection of the Redis front end has the field `type` beside its encoded value. Older releases refuse
+//! that field by rule 1, so they never load it as a string. With a *key field*, a row may have any fields:
+//! that one is the key, and the whole row is the value.
 //!
 //! Invariants:
 //! 1. Parsing is strict: a field that is unknown, appears twice or has the wrong type is refused, and the
@@ -29,6 +31,7 @@ use super::escape::{excerpt, write_json};
 use crate::types::error::Invalid;
 use crate::types::key::Key;
 use crate::types::limits;
+use crate::version::cas::version::ValueKind;
 
 /// A row: one key with one of its values.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,12 +42,15 @@ pub struct Row {
     pub value: Bytes,
     /// When the value expires, in milliseconds since 1970; `None` means never.
     pub expires_at_ms: Option<u64>,
+    /// The node checks that the value is the encoding of this kind.
+    pub kind: ValueKind,
 }
 
 /// What Windows programs put before UTF-8 text.
 pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// The names of a row's fields, without a key field.
-const FIELDS: [&str; 7] = ["key", "key_b64", "sort", "sort_b64", "value", "value_b64", "expires_at_ms"];
+const FIELDS: [&str; 8] =
+    ["key", "key_b64", "sort", "sort_b64", "value", "value_b64", "expires_at_ms", "type"];
 /// As seconds, these are the times from 1973 to the year 5138. As milliseconds, they had passed by 1973.
 const LOOKS_LIKE_SECONDS: std::ops::Range<u64> = 100_000_000..100_000_000_000;
 
@@ -157,7 +163,7 @@ pub fn field_named(name: &str) -> Result<&'static str, Invalid> {
         || name.trim().bytes().map(|byte| if byte == b' ' { b'_' } else { byte.to_ascii_lowercase() });
     let found = FIELDS.into_iter().find(|field| *field == name || field.bytes().eq(spelled()));
     found.ok_or_else(|| {
-        let problem = "is no field of a row: key, sort, value (or these with _b64), expires_at_ms. With --key-field NAME, \
+        let problem = "is no field of a row: key, sort, value (or these with _b64), expires_at_ms, type. With --key-field NAME, \
                        rows may have any fields";
         Invalid::new(excerpt(name.as_bytes()), problem)
     })
@@ -325,6 +331,7 @@ fn from_fields(fields: Vec<(String, Given<'_>)>, default_value: Option<Bytes>) -
     let mut sort = None;
     let mut value = None;
     let mut expires_at_ms = None;
+    let mut kind = None;
     for (name, given) in fields {
         let field = field_named(&name)?;
         if matches!(given, Given::Json("null")) {
@@ -335,6 +342,7 @@ fn from_fields(fields: Vec<(String, Given<'_>)>, default_value: Option<Bytes>) -
             "key" => key.replace(given.bytes(field)?).is_some(),
             "sort" => sort.replace(given.bytes(field)?).is_some(),
             "value" => value.replace(given.bytes(field)?).is_some(),
+            "type" => kind.replace(ValueKind::named(&given.text(field)?)?).is_some(),
             _ => expires_at_ms.replace(given.expiry(field)?).is_some(),
         };
         if is_twice {
@@ -345,12 +353,15 @@ fn from_fields(fields: Vec<(String, Given<'_>)>, default_value: Option<Bytes>) -
     let value = value
         .or(default_value)
         .ok_or_else(|| Invalid::new("value", "is missing or null (value or value_b64)"))?;
-    checked(key, sort.unwrap_or_default(), value, expires_at_ms)
+    Ok(Row {
+        kind: kind.unwrap_or_default(),
+        ..checked(key, sort.unwrap_or_default(), value, expires_at_ms)?
+    })
 }
 
 fn checked(key: Bytes, sort: Bytes, value: Bytes, expires_at_ms: Option<u64>) -> Result<Row, Invalid> {
     Invalid::check_max("value", value.len(), limits::VALUE_BYTES_MAX, "bytes")?;
-    Ok(Row { key: Key::new(key, sort)?, value, expires_at_ms })
+    Ok(Row { key: Key::new(key, sort)?, value, expires_at_ms, kind: ValueKind::Bytes })
 }
 
 /// A row in the form in which it is written. Each part is text if it is UTF-8, else base64.
@@ -358,6 +369,7 @@ struct Line<'a> {
     key: &'a [u8],
     sort: &'a [u8],
     value: &'a [u8],
+    collection: &'a str,
     /// When the value expires, in milliseconds since 1970. 0 means never.
     expires_at_ms: u64,
 }
@@ -377,6 +389,9 @@ impl Serialize for Line<'_> {
                 Err(_) => object.serialize_entry(base64, &BASE64.encode(bytes))?,
             }
         }
+        if !self.collection.is_empty() {
+            object.serialize_entry("type", self.collection)?;
+        }
         if self.expires_at_ms > 0 {
             object.serialize_entry("expires_at_ms", &self.expires_at_ms)?;
         }
@@ -384,15 +399,16 @@ impl Serialize for Line<'_> {
     }
 }
 
-/// Writes one row with its line end. `expires_at_ms` is in milliseconds since 1970; 0 means never.
+/// Writes one row with its line end. `collection` is empty for plain bytes. `expires_at_ms` is in milliseconds since 1970; 0 means never.
 pub fn write(
     out: &mut impl io::Write,
     key: &[u8],
     sort: &[u8],
     value: &[u8],
+    collection: &str,
     expires_at_ms: u64,
 ) -> io::Result<()> {
-    write_json(out, &Line { key, sort, value, expires_at_ms })?;
+    write_json(out, &Line { key, sort, value, collection, expires_at_ms })?;
     out.write_all(b"\n")
 }
 
@@ -403,7 +419,7 @@ mod tests {
 
     fn row(key: &[u8], sort: &[u8], value: &[u8]) -> Row {
         let key = Key::new(key.to_vec(), sort.to_vec()).expect("within the limits");
-        Row { key, value: value.to_vec().into(), expires_at_ms: None }
+        Row { key, value: value.to_vec().into(), expires_at_ms: None, kind: ValueKind::Bytes }
     }
 
     fn parse(json: &[u8]) -> Result<Row, Invalid> {
@@ -453,6 +469,7 @@ mod tests {
             (r#"{"key":"a","value_b64":"*"}"#, "value_b64", "base64"),
             (r#"{"key":"a","key_b64":"YQ==","value":"b"}"#, "key_b64", "twice"),
             (r#"{"key":"a","value":"b","value":"c"}"#, "value", "twice"),
+            (r#"{"key":"a","value":"b","type":"stream"}"#, "type", "list, set or zset"),
             (r#"{"key":"a","value":"b","ttl":"1s"}"#, "ttl", "no field"),
             (r#"{"key":"a","value":"b","expires_at_ms":0}"#, "expires_at_ms", "is 0, must be"),
             (r#"{"key":"a","value":"b","expires_at_ms":"x"}"#, "expires_at_ms", "whole number"),
@@ -481,11 +498,13 @@ mod tests {
             sort in proptest::collection::vec(any::<u8>(), 0..20),
             value in proptest::collection::vec(any::<u8>(), 0..60),
             expires_at_ms in proptest::option::of(LOOKS_LIKE_SECONDS.end..u64::MAX),
+            kind in "string|hash|list|set|zset",
         ) {
+            let kind = ValueKind::named(&kind).expect("known");
             let mut line = Vec::new();
-            write(&mut line, &key, &sort, &value, expires_at_ms.unwrap_or(0)).expect("a Vec takes all");
+            write(&mut line, &key, &sort, &value, kind.collection().unwrap_or_default(), expires_at_ms.unwrap_or(0)).expect("a Vec takes all");
             prop_assert_eq!(line.iter().filter(|b| **b == b'\n').count(), 1, "one line");
-            prop_assert_eq!(parse(&line), Ok(Row { expires_at_ms, ..row(&key, &sort, &value) }));
+            prop_assert_eq!(parse(&line), Ok(Row { expires_at_ms, kind, ..row(&key, &sort, &value) }));
         }
 
         #[test]

@@ -7,6 +7,7 @@
 //!
 //! A decoder refuses a format version that it does not know, and says which version it found.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::cas::receipts::Receipts;
@@ -95,13 +96,26 @@ pub fn decode_record(bytes: &[u8]) -> Result<Record, BadBytes> {
     }
 }
 
+/// How `postcard` encodes the third variant of [`Record`].
+const CAS: u8 = 2;
+
 /// Leaves out the receipts of a `cas` version, which are most of its bytes. Such a record must never be stored.
 pub fn decode_for_get(bytes: &[u8]) -> Result<Record, BadBytes> {
-    /// How `postcard` encodes the third variant of [`Record`].
-    const CAS: u8 = 2;
     let [RECORD_MARKER, FORMAT_VERSION, CAS, version @ ..] = bytes else { return decode_record(bytes) };
     let (ballot, is_vote, register) = postcard::from_bytes(version).map_err(|_| BadBytes::Body("record"))?;
     Ok(Record::Cas(CasVersion { ballot, is_vote, register, receipts: Receipts::default() }.into()))
+}
+
+/// An encoded record as a backup gets it. A restore drops receipts anyway, and older releases can't decode those of Redis commands.
+pub fn without_receipts(bytes: Bytes) -> Result<Bytes, BadBytes> {
+    let [RECORD_MARKER, FORMAT_VERSION, CAS, ..] = bytes[..] else { return Ok(bytes) };
+    Ok(encode_record(&decode_for_get(&bytes)?).into())
+}
+
+/// [`Record::is_collection`] for an encoded record. Only a `cas` record is decoded for it.
+pub fn is_collection(bytes: &[u8]) -> bool {
+    bytes.starts_with(&[RECORD_MARKER, FORMAT_VERSION, CAS])
+        && decode_for_get(bytes).is_ok_and(|record| record.is_collection())
 }
 
 /// Reads only the stamp and the node of an encoded record. Returns `None` if it is not an `lww` record.

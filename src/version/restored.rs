@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use super::cas::receipts::Receipts;
+use super::cas::redis::value::is_valid;
 use super::cas::version::{BallotNumber, CasBallot};
 use super::codec::{self, BadBytes};
 use super::hlc::Stamp;
@@ -25,6 +26,8 @@ pub enum Unfit {
     /// All clocks would follow it, and could run out of stamps.
     #[error("has a stamp that no clock can have issued")]
     Stamp,
+    #[error("has a value that is not the encoding of a {0}")]
+    Collection(&'static str),
 }
 
 /// Equal bytes give equal records, so an import can be repeated.
@@ -41,6 +44,10 @@ pub fn restored(bytes: &[u8], conflicts: Conflicts) -> Result<Record, Unfit> {
         Record::Siblings(set) => set.iter_mut().for_each(|sibling| sibling.request = None),
         Record::Cas(version) => {
             let version = Arc::make_mut(version);
+            let kind = version.register.kind;
+            if version.register.value().is_some_and(|value| !is_valid(kind, value)) {
+                return Err(Unfit::Collection(kind.name()));
+            }
             // Different versions of a key must have different ballots.
             let process = Nonce(version.register.stamp.0);
             version.ballot = CasBallot { epoch: MapVersion(0), number: BallotNumber(0), process, sequel: 0 };

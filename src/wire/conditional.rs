@@ -9,9 +9,10 @@ use crate::api::{WriteDone, WriteRequest};
 use crate::proto::{self, precondition};
 use crate::types::error::Invalid;
 use crate::version::cas::command::{Addition, Precondition};
+use crate::version::cas::version::ValueKind;
 use crate::version::hlc::Stamp;
 
-/// The message of any of the five calls.
+/// The message of any of these calls.
 #[derive(Debug, Clone, PartialEq)]
 #[allow(missing_docs)]
 pub enum ConditionalMessage {
@@ -20,6 +21,7 @@ pub enum ConditionalMessage {
     Add(proto::AddRequest),
     Touch(proto::TouchRequest),
     GetAndTouch(proto::TouchRequest),
+    PutTyped(proto::PutTypedRequest),
 }
 
 /// A condition of a newer release has no kind here. It is refused like a missing one, and never ignored.
@@ -38,8 +40,9 @@ impl ConditionalMessage {
     /// The keyspace and the timeout, which a batch fills in. `None` if the message lacks its put or delete.
     pub fn inherited(&mut self) -> Option<(&mut String, &mut u64)> {
         match self {
-            ConditionalMessage::PutIf(message) => {
-                message.put.as_mut().map(|put| (&mut put.keyspace, &mut put.timeout_ms))
+            ConditionalMessage::PutIf(proto::PutIfRequest { put, .. })
+            | ConditionalMessage::PutTyped(proto::PutTypedRequest { put, .. }) => {
+                put.as_mut().map(|put| (&mut put.keyspace, &mut put.timeout_ms))
             }
             ConditionalMessage::DeleteIf(message) => {
                 message.delete.as_mut().map(|delete| (&mut delete.keyspace, &mut delete.timeout_ms))
@@ -64,6 +67,10 @@ impl ConditionalMessage {
             ConditionalMessage::PutIf(proto::PutIfRequest { put, condition, keep_ttl }) => {
                 let write = as_put(put.ok_or_else(|| missing("put"))?)?;
                 (write, Conditional::If { condition: precondition(condition)?, keeps_ttl: keep_ttl })
+            }
+            ConditionalMessage::PutTyped(proto::PutTypedRequest { put, r#type }) => {
+                let write = as_put(put.ok_or_else(|| missing("put"))?)?;
+                (write, Conditional::Typed { kind: ValueKind::named(&r#type)?, condition: None })
             }
             ConditionalMessage::DeleteIf(proto::DeleteIfRequest { delete, condition }) => {
                 let write = kv::delete_request(delete.ok_or_else(|| missing("delete"))?, of_call)?;

@@ -179,7 +179,8 @@ pub fn delete_response(done: WriteDone) -> proto::DeleteResponse {
 /// One value with its stamp and its time of expiry.
 pub fn sibling(live: Live) -> proto::Sibling {
     let expires_at_ms = expires_for_wire(live.expires_at);
-    proto::Sibling { value: live.value, stamp: live.stamp.0, expires_at_ms }
+    let r#type = live.kind.collection().unwrap_or_default().into();
+    proto::Sibling { value: live.value, stamp: live.stamp.0, expires_at_ms, r#type }
 }
 
 /// Encodes the result of a get as a message.

@@ -233,6 +233,14 @@ pub struct PutIfRequest {
     pub keep_ttl: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PutTypedRequest {
+    #[prost(message, optional, tag = "1")]
+    pub put: ::core::option::Option<PutRequest>,
+    /// As in Sibling, or "string". INVALID_ARGUMENT is returned unless `put.value` is the encoding of such a value.
+    #[prost(string, tag = "2")]
+    pub r#type: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteIfRequest {
     #[prost(message, optional, tag = "1")]
     pub delete: ::core::option::Option<DeleteRequest>,
@@ -349,6 +357,10 @@ pub struct Sibling {
     /// When the value expires, in milliseconds since 1970. 0 means never.
     #[prost(uint64, tag = "3")]
     pub expires_at_ms: u64,
+    /// Empty for plain bytes. Otherwise "hash", "list", "set" or "zset": `value` is then the encoding of a collection that Redis
+    /// commands have stored. Copy it with PutTyped, because Put would store a string.
+    #[prost(string, tag = "4")]
+    pub r#type: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetResponse {
@@ -957,6 +969,29 @@ pub mod kv_client {
             req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Kv", "GetAndTouch"));
             self.inner.unary(req, path, codec).await
         }
+        /// Writes a collection of the Redis front end, as a get or a scan has returned it. It needs a `cas` keyspace, level 9 and the
+        /// right `write`. It has no condition, so `applied` is true.
+        pub async fn put_typed(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PutTypedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConditionalResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Kv/PutTyped");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Kv", "PutTyped"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1060,6 +1095,15 @@ pub mod kv_server {
         async fn get_and_touch(
             &self,
             request: tonic::Request<super::TouchRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConditionalResponse>,
+            tonic::Status,
+        >;
+        /// Writes a collection of the Redis front end, as a get or a scan has returned it. It needs a `cas` keyspace, level 9 and the
+        /// right `write`. It has no condition, so `applied` is true.
+        async fn put_typed(
+            &self,
+            request: tonic::Request<super::PutTypedRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ConditionalResponse>,
             tonic::Status,
@@ -1606,6 +1650,49 @@ pub mod kv_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetAndTouchSvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quoral.v1.Kv/PutTyped" => {
+                    #[allow(non_camel_case_types)]
+                    struct PutTypedSvc<T: Kv>(pub Arc<T>);
+                    impl<T: Kv> tonic::server::UnaryService<super::PutTypedRequest>
+                    for PutTypedSvc<T> {
+                        type Response = super::ConditionalResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PutTypedRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Kv>::put_typed(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PutTypedSvc(inner);
                         let codec = crate::codec::SmallBuffers::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -3894,7 +3981,7 @@ pub mod cluster_server {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UserRight {
-    /// read, write, monitor or admin.
+    /// read, write, monitor, scripts or admin.
     #[prost(string, tag = "1")]
     pub right: ::prost::alloc::string::String,
     /// For read and write: the name of a keyspace, or `*` for all, also future ones. Empty for the other rights.

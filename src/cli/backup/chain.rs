@@ -36,6 +36,8 @@ pub struct Checked {
     pub name: SegmentName,
     pub scanned: u64,
     pub changed: u64,
+    /// The format does not tell this, because an older release may have written the file.
+    pub has_collection: bool,
 }
 
 impl Chain {
@@ -136,10 +138,12 @@ impl Chain {
 
 fn check_events(name: SegmentName, segment: &Segment, conflicts: Conflicts) -> Result<Checked, String> {
     let events = segment.events()?;
+    let mut has_collection = false;
     for event in events.iter().filter(|event| !event.record.is_empty()) {
-        restored(event.record, conflicts)
+        let record = restored(event.record, conflicts)
             .map_err(|why| format!("has a record that can't be restored: {why}"))?;
+        has_collection |= record.is_collection();
     }
     let scanned = events.iter().filter(|event| event.is_scanned).count() as u64;
-    Ok(Checked { name, scanned, changed: events.len() as u64 - scanned })
+    Ok(Checked { name, scanned, changed: events.len() as u64 - scanned, has_collection })
 }

@@ -256,6 +256,14 @@ impl Cluster {
         Ok(listed.into_iter().filter_map(|info| info.index).map(index).collect())
     }
 
+    /// Fails if the cluster is too old for what belongs to the Redis front end. `what` says why it is needed.
+    pub async fn check_redis(&self, what: &str) -> Result<(), CliError> {
+        let text = format!(
+            "{what}, which needs a cluster of level 9 (`quoral status --wide` says what it waits for)"
+        );
+        self.check(|view| (!ReleaseLevel(view.release_level).brings().redis).then(|| text.clone())).await
+    }
+
     /// Fails if the cluster is too old for indexes, or if `name` keeps indexes beside which these can't be declared.
     pub async fn check_declarable(&self, name: &str, is_kept: bool, saved: &[Index]) -> Result<(), CliError> {
         if saved.is_empty() {

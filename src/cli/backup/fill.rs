@@ -49,6 +49,10 @@ impl Source {
         Ok(Source { files: chain.check(saved).await?, chain, keyspace: saved.name.clone() })
     }
 
+    pub fn has_collection(&self) -> bool {
+        self.files.iter().any(|file| file.has_collection)
+    }
+
     /// Shows `visit` the last event of each key that has a value at the time `now`.
     pub async fn replay(
         &self,

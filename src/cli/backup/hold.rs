@@ -113,7 +113,7 @@ impl Hold {
 
     async fn read(&self) -> Result<Option<Needs>, CliError> {
         let bytes = self.store.read(&self.path(), MANIFEST_BYTES).await?;
-        let needs = (!bytes.is_empty()).then(|| from_json(&bytes));
+        let needs = (!bytes.is_empty()).then(|| from_json(&bytes, FORMAT));
         needs.transpose().map_err(|why| self.store.error(&self.path(), why))
     }
 

@@ -13,6 +13,8 @@ use crate::types::time::WallMs;
 
 /// The version of manifests and segments. A new kind of record needs a new version too.
 pub const FORMAT: u32 = 1;
+/// The version of a segment that has a collection. Other files keep the first one, so that older releases read them.
+pub const COLLECTIONS_FORMAT: u32 = 2;
 /// Users and rights are much longer in JSON than in the cluster map.
 pub const MANIFEST_BYTES: usize = 32 * ACCESS_BYTES;
 /// Changes of this size never end a chain. Otherwise each backup of a small keyspace would begin a new one.
@@ -131,22 +133,22 @@ impl Tip {
 }
 
 /// Looks only at the version, because a newer format may have changed all else.
-fn check_format(json: &[u8]) -> Result<(), String> {
+fn check_format(json: &[u8], newest: u32) -> Result<(), String> {
     #[derive(Deserialize)]
     struct Versioned {
         format: u64,
     }
     match serde_json::from_slice(json) {
-        Ok(Versioned { format }) if format != u64::from(FORMAT) => Err(format!(
-            "has format {format}, but this release reads only format {FORMAT}; it needs a newer `quoral`"
+        Ok(Versioned { format }) if !(1..=u64::from(newest)).contains(&format) => Err(format!(
+            "has format {format}, but this release reads only up to format {newest}; it needs a newer `quoral`"
         )),
         _ => Ok(()),
     }
 }
 
-/// Decodes a manifest, or the header of a segment.
-pub fn from_json<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
-    check_format(json)?;
+/// Decodes a manifest, or the header of a segment, whose format may be up to `newest`.
+pub fn from_json<T: DeserializeOwned>(json: &[u8], newest: u32) -> Result<T, String> {
+    check_format(json, newest)?;
     serde_json::from_slice(json).map_err(|error| format!("is not valid: {:.300}", error.to_string()))
 }
 
@@ -166,11 +168,11 @@ impl Manifest {
 
     /// The error continues a sentence that begins with the file.
     pub fn decode(name: ManifestName, bytes: &[u8]) -> Result<Manifest, String> {
-        check_hash(bytes, name.hash).map_err(|damage| match check_format(bytes) {
+        check_hash(bytes, name.hash).map_err(|damage| match check_format(bytes, FORMAT) {
             Ok(()) => damage,
             Err(newer) => format!("{damage}. Or it {newer}"),
         })?;
-        let manifest: Manifest = from_json(bytes)?;
+        let manifest: Manifest = from_json(bytes, FORMAT)?;
         if (manifest.number, manifest.ended_ms) != (name.number, name.ended) {
             return Err("was renamed: it has another number or time than its name".into());
         }

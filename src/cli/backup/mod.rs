@@ -30,7 +30,8 @@
 //!
 //! # The format
 //!
-//! This is format 1, and `tests/process/backup/format-1` is its fixture.
+//! This is format 1, and `tests/process/backup/format-1` is its fixture. A file of a chain that has a collection of the Redis front end
+//! says format 2, and differs in nothing else. So an older release refuses it by name, before a restore changes anything.
 //!
 //! - `manifests/NUMBER-ENDED-HASH.json` is one backup (`manifest.rs`). If it is lost, the backup looks like one that was stopped, and a
 //!   restore takes the one before. So a restore always prints its marks.

@@ -22,7 +22,6 @@ use crate::cli::global::Global;
 use crate::cli::output::{self, CliError, CliResult, Exit, note};
 use crate::cli::progress::thousands;
 use crate::cli::request::millis;
-use crate::cli::user;
 use crate::proto::KeyspaceInfo;
 use crate::ring::layout::DEFAULT_KEYSPACE;
 use crate::types::policy::check_name;
@@ -160,14 +159,13 @@ impl Restore<'_> {
         }
         let is_other_cluster = selection.cluster.as_ref() != Some(&cluster.id);
         if self.with_users {
-            selection.users.as_ref().ok_or_else(|| {
+            let saved = selection.users.as_ref().ok_or_else(|| {
                 store.error(
                     &manifest.path(),
                     "has no users, because it was made without a login with the right `admin`; --at can choose an earlier backup",
                 )
             })?;
-            // A missing right must show before anything is changed.
-            user::users(&cluster.client, "").await?;
+            users::check(cluster, saved).await?;
         }
         let saved: Vec<Saved> = selection.keyspaces.into_values().map(|(_, saved)| saved).collect();
         self.check_options(&saved)?;
@@ -288,6 +286,10 @@ impl Restore<'_> {
         let mut work = Vec::new();
         for destination in destinations {
             let source = Source::verify(self.store, &destination.saved).await.map_err(suggest_earlier)?;
+            if source.has_collection() {
+                let name = &destination.saved.name;
+                self.cluster.check_redis(&format!("the backup of {name:?} has a hash, list or set")).await?;
+            }
             if destination.state == State::Default
                 && let Err(error) = destination.check_empty(self.cluster, &source).await
             {

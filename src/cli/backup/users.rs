@@ -42,6 +42,15 @@ pub async fn save(cluster: &Cluster, tells_why: bool) -> Result<Option<Vec<Saved
     }
 }
 
+/// Fails if the users could not be restored, which must show before anything is changed.
+pub async fn check(cluster: &Cluster, saved: &[SavedUser]) -> Result<(), CliError> {
+    users(&cluster.client, "").await?;
+    match saved.iter().find(|user| user.rights.iter().any(|of| of.right == "scripts")) {
+        Some(user) => cluster.check_redis(&format!("user {:?} has the right `scripts`", user.name)).await,
+        None => Ok(()),
+    }
+}
+
 /// Names the rights that the drop of a restored keyspace has taken away.
 pub fn note_unrestored(saved: &[SavedUser], restored: &BTreeMap<&str, &str>) {
     for SavedUser { name, rights } in saved {

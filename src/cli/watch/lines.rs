@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use crate::cli::output::context_text;
-use crate::cli::request::{key_object, siblings_json};
+use crate::cli::request::{key_object, siblings_json, value_text};
 use crate::proto::{Change, WatchResponse};
 use crate::text::escape::{escape, write_json};
 use crate::types::time::WallMs;
@@ -70,7 +70,7 @@ impl Lines {
         } else {
             let kind = if change.siblings.is_empty() { "del" } else { "put" };
             write!(out, "{kind}\t{}\t{}", escape(&change.key), escape(&change.sort))?;
-            change.siblings.iter().try_for_each(|sibling| write!(out, "\t{}", escape(&sibling.value)))?;
+            change.siblings.iter().try_for_each(|sibling| write!(out, "\t{}", value_text(sibling)))?;
         }
         writeln!(out)
     }

@@ -228,6 +228,10 @@ impl<H: KvHandler> Kv for KvService<H> {
         self.conditional(request.map(ConditionalMessage::GetAndTouch)).await
     }
 
+    async fn put_typed(&self, request: Request<proto::PutTypedRequest>) -> ConditionalAnswer {
+        self.conditional(request.map(ConditionalMessage::PutTyped)).await
+    }
+
     type ScanStream = Pin<Box<dyn Stream<Item = Result<proto::ScanResponse, Status>> + Send>>;
 
     async fn scan(&self, request: Request<proto::ScanRequest>) -> Result<Response<Self::ScanStream>, Status> {

@@ -92,6 +92,13 @@ impl Version<'_> {
         }
     }
 
+    fn collection(&self) -> Option<&'static str> {
+        match self.name {
+            Name::Cas(cas) => cas.register.kind.collection(),
+            Name::Lww(_) | Name::Sibling(..) => None,
+        }
+    }
+
     fn value(&self) -> &[u8] {
         match self.payload {
             Payload::Tombstone => &[],
@@ -228,6 +235,9 @@ fn version_json(version: &Version<'_>, now: WallMs) -> Value {
     set("expires_at_ms", version.expires_at.map(|at| at.0).into());
     set("expires", version.expires_at.map(WallMs::utc).into());
     set("bytes", version.value().len().into());
+    if let Some(collection) = version.collection() {
+        set("type", collection.into());
+    }
     if let Payload::Value(value) = version.payload {
         output::insert_bytes(&mut object, "value", value);
     }
@@ -253,7 +263,10 @@ fn version_text(version: &Version<'_>, now: WallMs) -> String {
     rows.push(("expires", version.expires_at.map_or_else(|| "never".to_string(), WallMs::utc)));
     if *version.payload != Payload::Tombstone {
         rows.push(("bytes", version.value().len().to_string()));
-        rows.push(("value", excerpt(version.value())));
+        rows.push(match version.collection() {
+            Some(collection) => ("type", collection.into()),
+            None => ("value", excerpt(version.value())),
+        });
     }
     rows.iter().map(|(name, value)| format!("  {name:<8} {value}").trim_end().to_string() + "\n").collect()
 }

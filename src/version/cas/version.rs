@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::receipts::Receipts;
+use crate::types::error::Invalid;
 use crate::types::ids::{MapVersion, Nonce};
 use crate::types::time::WallMs;
 use crate::version::hlc::Stamp;
@@ -43,7 +44,7 @@ impl fmt::Display for CasBallot {
 }
 
 /// How the bytes of a value are read. Only Redis commands look into a collection, and all four kinds of them need level 9.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[allow(missing_docs)]
 pub enum ValueKind {
     #[default]
@@ -64,6 +65,18 @@ impl ValueKind {
             ValueKind::Set => "set",
             ValueKind::SortedSet => "zset",
         }
+    }
+
+    /// The name of a collection. Rows and answers have no type for plain bytes, so that older programs can read them.
+    pub fn collection(self) -> Option<&'static str> {
+        (self != ValueKind::Bytes).then(|| self.name())
+    }
+
+    /// The kind that has this [`ValueKind::name`].
+    pub fn named(name: &str) -> Result<ValueKind, Invalid> {
+        let all = [ValueKind::Bytes, ValueKind::Hash, ValueKind::List, ValueKind::Set, ValueKind::SortedSet];
+        let found = all.into_iter().find(|kind| kind.name() == name);
+        found.ok_or_else(|| Invalid::new("type", "must be string, hash, list, set or zset"))
     }
 }
 

@@ -256,3 +256,29 @@ fn a_query_gives_rows_with_their_terms_page_by_page() {
     change("DELETE /v1/default:indexes/i").is(204);
     change("DELETE /v1/default:indexes/i").refuses(404, "has no index");
 }
+
+#[test]
+fn a_collection_keeps_its_type_in_rows_and_is_checked() {
+    let cluster = started(1, "");
+    let node = &cluster.nodes[0];
+    create(node, "cas");
+    let row = r#"{"key":"k","value":"\u0001\u0001a","type":"list"}"#;
+    ask(node, "POST /v1/cas", &[], row).is(200);
+    assert_eq!(get(node, "/v1/cas").is(200).body.trim_end(), format!(r#"{{"rows":[{row}]}}"#));
+    assert_eq!(get(node, "/v1/cas/k").is(200).headers["quoral-type"], "list");
+    assert_eq!(
+        ask(node, "POST /v1/cas/k?op=get-and-touch&ttl=1h", &[], "").is(200).headers["quoral-type"],
+        "list"
+    );
+    for (keyspace, kind, why) in [
+        ("default", "list", "collections need"),
+        ("cas", "hash", "is not the encoding of a hash"),
+        ("cas", "stream", "must be string, hash"),
+    ] {
+        let answer = ask(node, &format!("POST /v1/{keyspace}"), &[], &row.replace("list", kind)).is(207);
+        assert!(answer.body.contains(why), "{answer:?}");
+    }
+    ask(node, "PUT /v1/cas/k", &["quoral-type: list"], "a").refuses(400, "row of a batch");
+    ask(node, "PUT /v1/cas/k", &[], "a").is(204);
+    assert!(!get(node, "/v1/cas/k").is(200).headers.contains_key("quoral-type"));
+}

@@ -204,6 +204,18 @@ impl Observer {
         self.exit("lock, it is taken", &lock);
     }
 
+    fn collections(&mut self, folder: &Path) {
+        let rows = folder.join("list");
+        std::fs::write(&rows, r#"{"key":"list","type":"list","value":"\u0001\u0001a"}"#).expect("written");
+        self.json("load", &format!("{rows:?} --keyspace shop"));
+        for (verb, arguments) in
+            [("get", "list"), ("scan", "list"), ("dump", ""), ("put", "list a --if-absent")]
+        {
+            self.json(verb, &format!("{arguments} --keyspace shop"));
+        }
+        self.exit("get, a collection", "get list --keyspace shop");
+    }
+
     fn indexes(&mut self) {
         self.json("keyspace create", "indexed --ttl 1h");
         self.json("index create", "by_f --field f --keyspace indexed");
@@ -369,6 +381,7 @@ fn json_fields_and_exit_codes_stay() {
     observer.keyspaces();
     observer.keys(&node.dir);
     observer.conditional_writes();
+    observer.collections(&node.dir);
     observer.indexes();
     observer.cluster_key(&node.dir);
     observer.bench();

@@ -92,6 +92,10 @@ async fn is_allowed(secured: &Secured, dialer: &Dialer, port: &str, call: &str) 
             let condition = Some(proto::Precondition { kind: Some(proto::precondition::Kind::Absent(true)) });
             dialer.call(node.client, &path, &proto::PutIfRequest { put, condition, keep_ttl: false }).await
         }
+        (_, "Kv/PutTyped") => {
+            let put = Some(proto::PutRequest { key: "k".into(), ..Default::default() });
+            dialer.call(node.client, &path, &proto::PutTypedRequest { put, r#type: "string".into() }).await
+        }
         // These have the key in the same field.
         (
             _,

@@ -859,6 +859,59 @@ func (x *PutIfRequest) GetKeepTtl() bool {
 	return false
 }
 
+type PutTypedRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Put   *PutRequest            `protobuf:"bytes,1,opt,name=put,proto3" json:"put,omitempty"`
+	// As in Sibling, or "string". INVALID_ARGUMENT is returned unless `put.value` is the encoding of such a value.
+	Type          string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PutTypedRequest) Reset() {
+	*x = PutTypedRequest{}
+	mi := &file_quoral_v1_kv_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PutTypedRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PutTypedRequest) ProtoMessage() {}
+
+func (x *PutTypedRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_kv_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PutTypedRequest.ProtoReflect.Descriptor instead.
+func (*PutTypedRequest) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *PutTypedRequest) GetPut() *PutRequest {
+	if x != nil {
+		return x.Put
+	}
+	return nil
+}
+
+func (x *PutTypedRequest) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
 type DeleteIfRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Delete *DeleteRequest         `protobuf:"bytes,1,opt,name=delete,proto3" json:"delete,omitempty"`
@@ -870,7 +923,7 @@ type DeleteIfRequest struct {
 
 func (x *DeleteIfRequest) Reset() {
 	*x = DeleteIfRequest{}
-	mi := &file_quoral_v1_kv_proto_msgTypes[7]
+	mi := &file_quoral_v1_kv_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -882,7 +935,7 @@ func (x *DeleteIfRequest) String() string {
 func (*DeleteIfRequest) ProtoMessage() {}
 
 func (x *DeleteIfRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_kv_proto_msgTypes[7]
+	mi := &file_quoral_v1_kv_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -895,7 +948,7 @@ func (x *DeleteIfRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteIfRequest.ProtoReflect.Descriptor instead.
 func (*DeleteIfRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{7}
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DeleteIfRequest) GetDelete() *DeleteRequest {
@@ -934,7 +987,7 @@ type AddRequest struct {
 
 func (x *AddRequest) Reset() {
 	*x = AddRequest{}
-	mi := &file_quoral_v1_kv_proto_msgTypes[8]
+	mi := &file_quoral_v1_kv_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -946,7 +999,7 @@ func (x *AddRequest) String() string {
 func (*AddRequest) ProtoMessage() {}
 
 func (x *AddRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_kv_proto_msgTypes[8]
+	mi := &file_quoral_v1_kv_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -959,7 +1012,7 @@ func (x *AddRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddRequest.ProtoReflect.Descriptor instead.
 func (*AddRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{8}
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *AddRequest) GetKeyspace() string {
@@ -1051,7 +1104,7 @@ type TouchRequest struct {
 
 func (x *TouchRequest) Reset() {
 	*x = TouchRequest{}
-	mi := &file_quoral_v1_kv_proto_msgTypes[9]
+	mi := &file_quoral_v1_kv_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1063,7 +1116,7 @@ func (x *TouchRequest) String() string {
 func (*TouchRequest) ProtoMessage() {}
 
 func (x *TouchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_kv_proto_msgTypes[9]
+	mi := &file_quoral_v1_kv_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1076,7 +1129,7 @@ func (x *TouchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TouchRequest.ProtoReflect.Descriptor instead.
 func (*TouchRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{9}
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TouchRequest) GetKeyspace() string {
@@ -1153,7 +1206,7 @@ type ConditionalResponse struct {
 
 func (x *ConditionalResponse) Reset() {
 	*x = ConditionalResponse{}
-	mi := &file_quoral_v1_kv_proto_msgTypes[10]
+	mi := &file_quoral_v1_kv_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1165,7 +1218,7 @@ func (x *ConditionalResponse) String() string {
 func (*ConditionalResponse) ProtoMessage() {}
 
 func (x *ConditionalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_kv_proto_msgTypes[10]
+	mi := &file_quoral_v1_kv_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1178,7 +1231,7 @@ func (x *ConditionalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConditionalResponse.ProtoReflect.Descriptor instead.
 func (*ConditionalResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{10}
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ConditionalResponse) GetApplied() bool {
@@ -1233,7 +1286,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_quoral_v1_kv_proto_msgTypes[11]
+	mi := &file_quoral_v1_kv_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1245,7 +1298,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_kv_proto_msgTypes[11]
+	mi := &file_quoral_v1_kv_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1258,7 +1311,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{11}
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *GetRequest) GetKeyspace() string {
@@ -1351,14 +1404,17 @@ type Sibling struct {
 	// As in PutResponse.
 	Stamp uint64 `protobuf:"varint,2,opt,name=stamp,proto3" json:"stamp,omitempty"`
 	// When the value expires, in milliseconds since 1970. 0 means never.
-	ExpiresAtMs   uint64 `protobuf:"varint,3,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"`
+	ExpiresAtMs uint64 `protobuf:"varint,3,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"`
+	// Empty for plain bytes. Otherwise "hash", "list", "set" or "zset": `value` is then the encoding of a collection that Redis
+	// commands have stored. Copy it with PutTyped, because Put would store a string.
+	Type          string `protobuf:"bytes,4,opt,name=type,proto3" json:"type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Sibling) Reset() {
 	*x = Sibling{}
-	mi := &file_quoral_v1_kv_proto_msgTypes[12]
+	mi := &file_quoral_v1_kv_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1370,7 +1426,7 @@ func (x *Sibling) String() string {
 func (*Sibling) ProtoMessage() {}
 
 func (x *Sibling) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_kv_proto_msgTypes[12]
+	mi := &file_quoral_v1_kv_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1383,7 +1439,7 @@ func (x *Sibling) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sibling.ProtoReflect.Descriptor instead.
 func (*Sibling) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{12}
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Sibling) GetValue() []byte {
@@ -1405,6 +1461,13 @@ func (x *Sibling) GetExpiresAtMs() uint64 {
 		return x.ExpiresAtMs
 	}
 	return 0
+}
+
+func (x *Sibling) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
 }
 
 type GetResponse struct {
@@ -1432,7 +1495,7 @@ type GetResponse struct {
 
 func (x *GetResponse) Reset() {
 	*x = GetResponse{}
-	mi := &file_quoral_v1_kv_proto_msgTypes[13]
+	mi := &file_quoral_v1_kv_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1444,7 +1507,7 @@ func (x *GetResponse) String() string {
 func (*GetResponse) ProtoMessage() {}
 
 func (x *GetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_kv_proto_msgTypes[13]
+	mi := &file_quoral_v1_kv_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1457,7 +1520,7 @@ func (x *GetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResponse.ProtoReflect.Descriptor instead.
 func (*GetResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{13}
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GetResponse) GetFound() bool {
@@ -1551,7 +1614,7 @@ type ScanRequest struct {
 
 func (x *ScanRequest) Reset() {
 	*x = ScanRequest{}
-	mi := &file_quoral_v1_kv_proto_msgTypes[14]
+	mi := &file_quoral_v1_kv_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1563,7 +1626,7 @@ func (x *ScanRequest) String() string {
 func (*ScanRequest) ProtoMessage() {}
 
 func (x *ScanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_kv_proto_msgTypes[14]
+	mi := &file_quoral_v1_kv_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1576,7 +1639,7 @@ func (x *ScanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanRequest.ProtoReflect.Descriptor instead.
 func (*ScanRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{14}
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ScanRequest) GetKeyspace() string {
@@ -1703,7 +1766,7 @@ type LeftOut struct {
 
 func (x *LeftOut) Reset() {
 	*x = LeftOut{}
-	mi := &file_quoral_v1_kv_proto_msgTypes[15]
+	mi := &file_quoral_v1_kv_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1715,7 +1778,7 @@ func (x *LeftOut) String() string {
 func (*LeftOut) ProtoMessage() {}
 
 func (x *LeftOut) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_kv_proto_msgTypes[15]
+	mi := &file_quoral_v1_kv_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1728,7 +1791,7 @@ func (x *LeftOut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeftOut.ProtoReflect.Descriptor instead.
 func (*LeftOut) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{15}
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LeftOut) GetPartition() uint32 {
@@ -1765,7 +1828,7 @@ type ScanEntry struct {
 
 func (x *ScanEntry) Reset() {
 	*x = ScanEntry{}
-	mi := &file_quoral_v1_kv_proto_msgTypes[16]
+	mi := &file_quoral_v1_kv_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1777,7 +1840,7 @@ func (x *ScanEntry) String() string {
 func (*ScanEntry) ProtoMessage() {}
 
 func (x *ScanEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_kv_proto_msgTypes[16]
+	mi := &file_quoral_v1_kv_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1790,7 +1853,7 @@ func (x *ScanEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanEntry.ProtoReflect.Descriptor instead.
 func (*ScanEntry) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{16}
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ScanEntry) GetKey() []byte {
@@ -1833,7 +1896,7 @@ type ScanResponse struct {
 
 func (x *ScanResponse) Reset() {
 	*x = ScanResponse{}
-	mi := &file_quoral_v1_kv_proto_msgTypes[17]
+	mi := &file_quoral_v1_kv_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1845,7 +1908,7 @@ func (x *ScanResponse) String() string {
 func (*ScanResponse) ProtoMessage() {}
 
 func (x *ScanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_kv_proto_msgTypes[17]
+	mi := &file_quoral_v1_kv_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1858,7 +1921,7 @@ func (x *ScanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanResponse.ProtoReflect.Descriptor instead.
 func (*ScanResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{17}
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ScanResponse) GetEntries() []*ScanEntry {
@@ -1901,7 +1964,7 @@ type BatchItem struct {
 
 func (x *BatchItem) Reset() {
 	*x = BatchItem{}
-	mi := &file_quoral_v1_kv_proto_msgTypes[18]
+	mi := &file_quoral_v1_kv_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1913,7 +1976,7 @@ func (x *BatchItem) String() string {
 func (*BatchItem) ProtoMessage() {}
 
 func (x *BatchItem) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_kv_proto_msgTypes[18]
+	mi := &file_quoral_v1_kv_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1926,7 +1989,7 @@ func (x *BatchItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchItem.ProtoReflect.Descriptor instead.
 func (*BatchItem) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{18}
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *BatchItem) GetRequest() isBatchItem_Request {
@@ -2060,7 +2123,7 @@ type BatchRequest struct {
 
 func (x *BatchRequest) Reset() {
 	*x = BatchRequest{}
-	mi := &file_quoral_v1_kv_proto_msgTypes[19]
+	mi := &file_quoral_v1_kv_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2072,7 +2135,7 @@ func (x *BatchRequest) String() string {
 func (*BatchRequest) ProtoMessage() {}
 
 func (x *BatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_kv_proto_msgTypes[19]
+	mi := &file_quoral_v1_kv_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2085,7 +2148,7 @@ func (x *BatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchRequest.ProtoReflect.Descriptor instead.
 func (*BatchRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{19}
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *BatchRequest) GetKeyspace() string {
@@ -2124,7 +2187,7 @@ type RequestError struct {
 
 func (x *RequestError) Reset() {
 	*x = RequestError{}
-	mi := &file_quoral_v1_kv_proto_msgTypes[20]
+	mi := &file_quoral_v1_kv_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2136,7 +2199,7 @@ func (x *RequestError) String() string {
 func (*RequestError) ProtoMessage() {}
 
 func (x *RequestError) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_kv_proto_msgTypes[20]
+	mi := &file_quoral_v1_kv_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2149,7 +2212,7 @@ func (x *RequestError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestError.ProtoReflect.Descriptor instead.
 func (*RequestError) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{20}
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RequestError) GetCode() uint32 {
@@ -2197,7 +2260,7 @@ type BatchStatus struct {
 
 func (x *BatchStatus) Reset() {
 	*x = BatchStatus{}
-	mi := &file_quoral_v1_kv_proto_msgTypes[21]
+	mi := &file_quoral_v1_kv_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2209,7 +2272,7 @@ func (x *BatchStatus) String() string {
 func (*BatchStatus) ProtoMessage() {}
 
 func (x *BatchStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_kv_proto_msgTypes[21]
+	mi := &file_quoral_v1_kv_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2222,7 +2285,7 @@ func (x *BatchStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchStatus.ProtoReflect.Descriptor instead.
 func (*BatchStatus) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{21}
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *BatchStatus) GetOutcome() isBatchStatus_Outcome {
@@ -2321,7 +2384,7 @@ type BatchResponse struct {
 
 func (x *BatchResponse) Reset() {
 	*x = BatchResponse{}
-	mi := &file_quoral_v1_kv_proto_msgTypes[22]
+	mi := &file_quoral_v1_kv_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2333,7 +2396,7 @@ func (x *BatchResponse) String() string {
 func (*BatchResponse) ProtoMessage() {}
 
 func (x *BatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_kv_proto_msgTypes[22]
+	mi := &file_quoral_v1_kv_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2346,7 +2409,7 @@ func (x *BatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchResponse.ProtoReflect.Descriptor instead.
 func (*BatchResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{22}
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *BatchResponse) GetStatuses() []*BatchStatus {
@@ -2376,7 +2439,7 @@ type SessionRequest struct {
 
 func (x *SessionRequest) Reset() {
 	*x = SessionRequest{}
-	mi := &file_quoral_v1_kv_proto_msgTypes[23]
+	mi := &file_quoral_v1_kv_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2388,7 +2451,7 @@ func (x *SessionRequest) String() string {
 func (*SessionRequest) ProtoMessage() {}
 
 func (x *SessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_kv_proto_msgTypes[23]
+	mi := &file_quoral_v1_kv_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2401,7 +2464,7 @@ func (x *SessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionRequest.ProtoReflect.Descriptor instead.
 func (*SessionRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{23}
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SessionRequest) GetId() uint64 {
@@ -2545,7 +2608,7 @@ type SessionResponse struct {
 
 func (x *SessionResponse) Reset() {
 	*x = SessionResponse{}
-	mi := &file_quoral_v1_kv_proto_msgTypes[24]
+	mi := &file_quoral_v1_kv_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2557,7 +2620,7 @@ func (x *SessionResponse) String() string {
 func (*SessionResponse) ProtoMessage() {}
 
 func (x *SessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_kv_proto_msgTypes[24]
+	mi := &file_quoral_v1_kv_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2570,7 +2633,7 @@ func (x *SessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionResponse.ProtoReflect.Descriptor instead.
 func (*SessionResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{24}
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SessionResponse) GetId() uint64 {
@@ -2747,7 +2810,10 @@ const file_quoral_v1_kv_proto_rawDesc = "" +
 	"\fPutIfRequest\x12'\n" +
 	"\x03put\x18\x01 \x01(\v2\x15.quoral.v1.PutRequestR\x03put\x125\n" +
 	"\tcondition\x18\x02 \x01(\v2\x17.quoral.v1.PreconditionR\tcondition\x12\x19\n" +
-	"\bkeep_ttl\x18\x03 \x01(\bR\akeepTtl\"z\n" +
+	"\bkeep_ttl\x18\x03 \x01(\bR\akeepTtl\"N\n" +
+	"\x0fPutTypedRequest\x12'\n" +
+	"\x03put\x18\x01 \x01(\v2\x15.quoral.v1.PutRequestR\x03put\x12\x12\n" +
+	"\x04type\x18\x02 \x01(\tR\x04type\"z\n" +
 	"\x0fDeleteIfRequest\x120\n" +
 	"\x06delete\x18\x01 \x01(\v2\x18.quoral.v1.DeleteRequestR\x06delete\x125\n" +
 	"\tcondition\x18\x02 \x01(\v2\x17.quoral.v1.PreconditionR\tcondition\"\x9e\x02\n" +
@@ -2798,11 +2864,12 @@ const file_quoral_v1_kv_proto_rawDesc = "" +
 	"\aanswersB\t\n" +
 	"\a_sloppyB\n" +
 	"\n" +
-	"\b_session\"Y\n" +
+	"\b_session\"m\n" +
 	"\aSibling\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\fR\x05value\x12\x14\n" +
 	"\x05stamp\x18\x02 \x01(\x04R\x05stamp\x12\"\n" +
-	"\rexpires_at_ms\x18\x03 \x01(\x04R\vexpiresAtMs\"\xf0\x01\n" +
+	"\rexpires_at_ms\x18\x03 \x01(\x04R\vexpiresAtMs\x12\x12\n" +
+	"\x04type\x18\x04 \x01(\tR\x04type\"\xf0\x01\n" +
 	"\vGetResponse\x12\x14\n" +
 	"\x05found\x18\x01 \x01(\bR\x05found\x12.\n" +
 	"\bsiblings\x18\x02 \x03(\v2\x12.quoral.v1.SiblingR\bsiblings\x12\x18\n" +
@@ -2892,7 +2959,7 @@ const file_quoral_v1_kv_proto_rawDesc = "" +
 	"\x03ONE\x10\x01\x12\n" +
 	"\n" +
 	"\x06QUORUM\x10\x02\x12\a\n" +
-	"\x03ALL\x10\x032\xbe\x05\n" +
+	"\x03ALL\x10\x032\x86\x06\n" +
 	"\x02Kv\x124\n" +
 	"\x03Put\x12\x15.quoral.v1.PutRequest\x1a\x16.quoral.v1.PutResponse\x124\n" +
 	"\x03Get\x12\x15.quoral.v1.GetRequest\x1a\x16.quoral.v1.GetResponse\x12=\n" +
@@ -2904,7 +2971,8 @@ const file_quoral_v1_kv_proto_rawDesc = "" +
 	"\bDeleteIf\x12\x1a.quoral.v1.DeleteIfRequest\x1a\x1e.quoral.v1.ConditionalResponse\x12<\n" +
 	"\x03Add\x12\x15.quoral.v1.AddRequest\x1a\x1e.quoral.v1.ConditionalResponse\x12@\n" +
 	"\x05Touch\x12\x17.quoral.v1.TouchRequest\x1a\x1e.quoral.v1.ConditionalResponse\x12F\n" +
-	"\vGetAndTouch\x12\x17.quoral.v1.TouchRequest\x1a\x1e.quoral.v1.ConditionalResponseB!\n" +
+	"\vGetAndTouch\x12\x17.quoral.v1.TouchRequest\x1a\x1e.quoral.v1.ConditionalResponse\x12F\n" +
+	"\bPutTyped\x12\x1a.quoral.v1.PutTypedRequest\x1a\x1e.quoral.v1.ConditionalResponseB!\n" +
 	"\tquoral.v1P\x01Z\x12quoral/v1;quoralv1b\x06proto3"
 
 var (
@@ -2920,7 +2988,7 @@ func file_quoral_v1_kv_proto_rawDescGZIP() []byte {
 }
 
 var file_quoral_v1_kv_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_quoral_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_quoral_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_quoral_v1_kv_proto_goTypes = []any{
 	(Level)(0),                  // 0: quoral.v1.Level
 	(*PutRequest)(nil),          // 1: quoral.v1.PutRequest
@@ -2930,25 +2998,26 @@ var file_quoral_v1_kv_proto_goTypes = []any{
 	(*DeleteResponse)(nil),      // 5: quoral.v1.DeleteResponse
 	(*Precondition)(nil),        // 6: quoral.v1.Precondition
 	(*PutIfRequest)(nil),        // 7: quoral.v1.PutIfRequest
-	(*DeleteIfRequest)(nil),     // 8: quoral.v1.DeleteIfRequest
-	(*AddRequest)(nil),          // 9: quoral.v1.AddRequest
-	(*TouchRequest)(nil),        // 10: quoral.v1.TouchRequest
-	(*ConditionalResponse)(nil), // 11: quoral.v1.ConditionalResponse
-	(*GetRequest)(nil),          // 12: quoral.v1.GetRequest
-	(*Sibling)(nil),             // 13: quoral.v1.Sibling
-	(*GetResponse)(nil),         // 14: quoral.v1.GetResponse
-	(*ScanRequest)(nil),         // 15: quoral.v1.ScanRequest
-	(*LeftOut)(nil),             // 16: quoral.v1.LeftOut
-	(*ScanEntry)(nil),           // 17: quoral.v1.ScanEntry
-	(*ScanResponse)(nil),        // 18: quoral.v1.ScanResponse
-	(*BatchItem)(nil),           // 19: quoral.v1.BatchItem
-	(*BatchRequest)(nil),        // 20: quoral.v1.BatchRequest
-	(*RequestError)(nil),        // 21: quoral.v1.RequestError
-	(*BatchStatus)(nil),         // 22: quoral.v1.BatchStatus
-	(*BatchResponse)(nil),       // 23: quoral.v1.BatchResponse
-	(*SessionRequest)(nil),      // 24: quoral.v1.SessionRequest
-	(*SessionResponse)(nil),     // 25: quoral.v1.SessionResponse
-	(*Failure)(nil),             // 26: quoral.v1.Failure
+	(*PutTypedRequest)(nil),     // 8: quoral.v1.PutTypedRequest
+	(*DeleteIfRequest)(nil),     // 9: quoral.v1.DeleteIfRequest
+	(*AddRequest)(nil),          // 10: quoral.v1.AddRequest
+	(*TouchRequest)(nil),        // 11: quoral.v1.TouchRequest
+	(*ConditionalResponse)(nil), // 12: quoral.v1.ConditionalResponse
+	(*GetRequest)(nil),          // 13: quoral.v1.GetRequest
+	(*Sibling)(nil),             // 14: quoral.v1.Sibling
+	(*GetResponse)(nil),         // 15: quoral.v1.GetResponse
+	(*ScanRequest)(nil),         // 16: quoral.v1.ScanRequest
+	(*LeftOut)(nil),             // 17: quoral.v1.LeftOut
+	(*ScanEntry)(nil),           // 18: quoral.v1.ScanEntry
+	(*ScanResponse)(nil),        // 19: quoral.v1.ScanResponse
+	(*BatchItem)(nil),           // 20: quoral.v1.BatchItem
+	(*BatchRequest)(nil),        // 21: quoral.v1.BatchRequest
+	(*RequestError)(nil),        // 22: quoral.v1.RequestError
+	(*BatchStatus)(nil),         // 23: quoral.v1.BatchStatus
+	(*BatchResponse)(nil),       // 24: quoral.v1.BatchResponse
+	(*SessionRequest)(nil),      // 25: quoral.v1.SessionRequest
+	(*SessionResponse)(nil),     // 26: quoral.v1.SessionResponse
+	(*Failure)(nil),             // 27: quoral.v1.Failure
 }
 var file_quoral_v1_kv_proto_depIdxs = []int32{
 	0,  // 0: quoral.v1.PutRequest.w_level:type_name -> quoral.v1.Level
@@ -2959,70 +3028,73 @@ var file_quoral_v1_kv_proto_depIdxs = []int32{
 	2,  // 5: quoral.v1.DeleteResponse.clock:type_name -> quoral.v1.ClockReading
 	1,  // 6: quoral.v1.PutIfRequest.put:type_name -> quoral.v1.PutRequest
 	6,  // 7: quoral.v1.PutIfRequest.condition:type_name -> quoral.v1.Precondition
-	4,  // 8: quoral.v1.DeleteIfRequest.delete:type_name -> quoral.v1.DeleteRequest
-	6,  // 9: quoral.v1.DeleteIfRequest.condition:type_name -> quoral.v1.Precondition
-	6,  // 10: quoral.v1.TouchRequest.condition:type_name -> quoral.v1.Precondition
-	13, // 11: quoral.v1.ConditionalResponse.current:type_name -> quoral.v1.Sibling
-	0,  // 12: quoral.v1.GetRequest.r_level:type_name -> quoral.v1.Level
-	13, // 13: quoral.v1.GetResponse.siblings:type_name -> quoral.v1.Sibling
-	0,  // 14: quoral.v1.ScanRequest.r_level:type_name -> quoral.v1.Level
-	13, // 15: quoral.v1.ScanEntry.siblings:type_name -> quoral.v1.Sibling
-	17, // 16: quoral.v1.ScanResponse.entries:type_name -> quoral.v1.ScanEntry
-	16, // 17: quoral.v1.ScanResponse.left_out:type_name -> quoral.v1.LeftOut
-	1,  // 18: quoral.v1.BatchItem.put:type_name -> quoral.v1.PutRequest
-	12, // 19: quoral.v1.BatchItem.get:type_name -> quoral.v1.GetRequest
-	4,  // 20: quoral.v1.BatchItem.delete:type_name -> quoral.v1.DeleteRequest
-	7,  // 21: quoral.v1.BatchItem.put_if:type_name -> quoral.v1.PutIfRequest
-	8,  // 22: quoral.v1.BatchItem.delete_if:type_name -> quoral.v1.DeleteIfRequest
-	9,  // 23: quoral.v1.BatchItem.add:type_name -> quoral.v1.AddRequest
-	10, // 24: quoral.v1.BatchItem.touch:type_name -> quoral.v1.TouchRequest
-	19, // 25: quoral.v1.BatchRequest.items:type_name -> quoral.v1.BatchItem
-	26, // 26: quoral.v1.RequestError.failure:type_name -> quoral.v1.Failure
-	3,  // 27: quoral.v1.BatchStatus.put:type_name -> quoral.v1.PutResponse
-	14, // 28: quoral.v1.BatchStatus.get:type_name -> quoral.v1.GetResponse
-	5,  // 29: quoral.v1.BatchStatus.delete:type_name -> quoral.v1.DeleteResponse
-	21, // 30: quoral.v1.BatchStatus.error:type_name -> quoral.v1.RequestError
-	11, // 31: quoral.v1.BatchStatus.conditional:type_name -> quoral.v1.ConditionalResponse
-	22, // 32: quoral.v1.BatchResponse.statuses:type_name -> quoral.v1.BatchStatus
-	1,  // 33: quoral.v1.SessionRequest.put:type_name -> quoral.v1.PutRequest
-	12, // 34: quoral.v1.SessionRequest.get:type_name -> quoral.v1.GetRequest
-	4,  // 35: quoral.v1.SessionRequest.delete:type_name -> quoral.v1.DeleteRequest
-	7,  // 36: quoral.v1.SessionRequest.put_if:type_name -> quoral.v1.PutIfRequest
-	8,  // 37: quoral.v1.SessionRequest.delete_if:type_name -> quoral.v1.DeleteIfRequest
-	9,  // 38: quoral.v1.SessionRequest.add:type_name -> quoral.v1.AddRequest
-	10, // 39: quoral.v1.SessionRequest.touch:type_name -> quoral.v1.TouchRequest
-	3,  // 40: quoral.v1.SessionResponse.put:type_name -> quoral.v1.PutResponse
-	14, // 41: quoral.v1.SessionResponse.get:type_name -> quoral.v1.GetResponse
-	5,  // 42: quoral.v1.SessionResponse.delete:type_name -> quoral.v1.DeleteResponse
-	21, // 43: quoral.v1.SessionResponse.error:type_name -> quoral.v1.RequestError
-	11, // 44: quoral.v1.SessionResponse.conditional:type_name -> quoral.v1.ConditionalResponse
-	1,  // 45: quoral.v1.Kv.Put:input_type -> quoral.v1.PutRequest
-	12, // 46: quoral.v1.Kv.Get:input_type -> quoral.v1.GetRequest
-	4,  // 47: quoral.v1.Kv.Delete:input_type -> quoral.v1.DeleteRequest
-	15, // 48: quoral.v1.Kv.Scan:input_type -> quoral.v1.ScanRequest
-	20, // 49: quoral.v1.Kv.Batch:input_type -> quoral.v1.BatchRequest
-	24, // 50: quoral.v1.Kv.Session:input_type -> quoral.v1.SessionRequest
-	7,  // 51: quoral.v1.Kv.PutIf:input_type -> quoral.v1.PutIfRequest
-	8,  // 52: quoral.v1.Kv.DeleteIf:input_type -> quoral.v1.DeleteIfRequest
-	9,  // 53: quoral.v1.Kv.Add:input_type -> quoral.v1.AddRequest
-	10, // 54: quoral.v1.Kv.Touch:input_type -> quoral.v1.TouchRequest
-	10, // 55: quoral.v1.Kv.GetAndTouch:input_type -> quoral.v1.TouchRequest
-	3,  // 56: quoral.v1.Kv.Put:output_type -> quoral.v1.PutResponse
-	14, // 57: quoral.v1.Kv.Get:output_type -> quoral.v1.GetResponse
-	5,  // 58: quoral.v1.Kv.Delete:output_type -> quoral.v1.DeleteResponse
-	18, // 59: quoral.v1.Kv.Scan:output_type -> quoral.v1.ScanResponse
-	23, // 60: quoral.v1.Kv.Batch:output_type -> quoral.v1.BatchResponse
-	25, // 61: quoral.v1.Kv.Session:output_type -> quoral.v1.SessionResponse
-	11, // 62: quoral.v1.Kv.PutIf:output_type -> quoral.v1.ConditionalResponse
-	11, // 63: quoral.v1.Kv.DeleteIf:output_type -> quoral.v1.ConditionalResponse
-	11, // 64: quoral.v1.Kv.Add:output_type -> quoral.v1.ConditionalResponse
-	11, // 65: quoral.v1.Kv.Touch:output_type -> quoral.v1.ConditionalResponse
-	11, // 66: quoral.v1.Kv.GetAndTouch:output_type -> quoral.v1.ConditionalResponse
-	56, // [56:67] is the sub-list for method output_type
-	45, // [45:56] is the sub-list for method input_type
-	45, // [45:45] is the sub-list for extension type_name
-	45, // [45:45] is the sub-list for extension extendee
-	0,  // [0:45] is the sub-list for field type_name
+	1,  // 8: quoral.v1.PutTypedRequest.put:type_name -> quoral.v1.PutRequest
+	4,  // 9: quoral.v1.DeleteIfRequest.delete:type_name -> quoral.v1.DeleteRequest
+	6,  // 10: quoral.v1.DeleteIfRequest.condition:type_name -> quoral.v1.Precondition
+	6,  // 11: quoral.v1.TouchRequest.condition:type_name -> quoral.v1.Precondition
+	14, // 12: quoral.v1.ConditionalResponse.current:type_name -> quoral.v1.Sibling
+	0,  // 13: quoral.v1.GetRequest.r_level:type_name -> quoral.v1.Level
+	14, // 14: quoral.v1.GetResponse.siblings:type_name -> quoral.v1.Sibling
+	0,  // 15: quoral.v1.ScanRequest.r_level:type_name -> quoral.v1.Level
+	14, // 16: quoral.v1.ScanEntry.siblings:type_name -> quoral.v1.Sibling
+	18, // 17: quoral.v1.ScanResponse.entries:type_name -> quoral.v1.ScanEntry
+	17, // 18: quoral.v1.ScanResponse.left_out:type_name -> quoral.v1.LeftOut
+	1,  // 19: quoral.v1.BatchItem.put:type_name -> quoral.v1.PutRequest
+	13, // 20: quoral.v1.BatchItem.get:type_name -> quoral.v1.GetRequest
+	4,  // 21: quoral.v1.BatchItem.delete:type_name -> quoral.v1.DeleteRequest
+	7,  // 22: quoral.v1.BatchItem.put_if:type_name -> quoral.v1.PutIfRequest
+	9,  // 23: quoral.v1.BatchItem.delete_if:type_name -> quoral.v1.DeleteIfRequest
+	10, // 24: quoral.v1.BatchItem.add:type_name -> quoral.v1.AddRequest
+	11, // 25: quoral.v1.BatchItem.touch:type_name -> quoral.v1.TouchRequest
+	20, // 26: quoral.v1.BatchRequest.items:type_name -> quoral.v1.BatchItem
+	27, // 27: quoral.v1.RequestError.failure:type_name -> quoral.v1.Failure
+	3,  // 28: quoral.v1.BatchStatus.put:type_name -> quoral.v1.PutResponse
+	15, // 29: quoral.v1.BatchStatus.get:type_name -> quoral.v1.GetResponse
+	5,  // 30: quoral.v1.BatchStatus.delete:type_name -> quoral.v1.DeleteResponse
+	22, // 31: quoral.v1.BatchStatus.error:type_name -> quoral.v1.RequestError
+	12, // 32: quoral.v1.BatchStatus.conditional:type_name -> quoral.v1.ConditionalResponse
+	23, // 33: quoral.v1.BatchResponse.statuses:type_name -> quoral.v1.BatchStatus
+	1,  // 34: quoral.v1.SessionRequest.put:type_name -> quoral.v1.PutRequest
+	13, // 35: quoral.v1.SessionRequest.get:type_name -> quoral.v1.GetRequest
+	4,  // 36: quoral.v1.SessionRequest.delete:type_name -> quoral.v1.DeleteRequest
+	7,  // 37: quoral.v1.SessionRequest.put_if:type_name -> quoral.v1.PutIfRequest
+	9,  // 38: quoral.v1.SessionRequest.delete_if:type_name -> quoral.v1.DeleteIfRequest
+	10, // 39: quoral.v1.SessionRequest.add:type_name -> quoral.v1.AddRequest
+	11, // 40: quoral.v1.SessionRequest.touch:type_name -> quoral.v1.TouchRequest
+	3,  // 41: quoral.v1.SessionResponse.put:type_name -> quoral.v1.PutResponse
+	15, // 42: quoral.v1.SessionResponse.get:type_name -> quoral.v1.GetResponse
+	5,  // 43: quoral.v1.SessionResponse.delete:type_name -> quoral.v1.DeleteResponse
+	22, // 44: quoral.v1.SessionResponse.error:type_name -> quoral.v1.RequestError
+	12, // 45: quoral.v1.SessionResponse.conditional:type_name -> quoral.v1.ConditionalResponse
+	1,  // 46: quoral.v1.Kv.Put:input_type -> quoral.v1.PutRequest
+	13, // 47: quoral.v1.Kv.Get:input_type -> quoral.v1.GetRequest
+	4,  // 48: quoral.v1.Kv.Delete:input_type -> quoral.v1.DeleteRequest
+	16, // 49: quoral.v1.Kv.Scan:input_type -> quoral.v1.ScanRequest
+	21, // 50: quoral.v1.Kv.Batch:input_type -> quoral.v1.BatchRequest
+	25, // 51: quoral.v1.Kv.Session:input_type -> quoral.v1.SessionRequest
+	7,  // 52: quoral.v1.Kv.PutIf:input_type -> quoral.v1.PutIfRequest
+	9,  // 53: quoral.v1.Kv.DeleteIf:input_type -> quoral.v1.DeleteIfRequest
+	10, // 54: quoral.v1.Kv.Add:input_type -> quoral.v1.AddRequest
+	11, // 55: quoral.v1.Kv.Touch:input_type -> quoral.v1.TouchRequest
+	11, // 56: quoral.v1.Kv.GetAndTouch:input_type -> quoral.v1.TouchRequest
+	8,  // 57: quoral.v1.Kv.PutTyped:input_type -> quoral.v1.PutTypedRequest
+	3,  // 58: quoral.v1.Kv.Put:output_type -> quoral.v1.PutResponse
+	15, // 59: quoral.v1.Kv.Get:output_type -> quoral.v1.GetResponse
+	5,  // 60: quoral.v1.Kv.Delete:output_type -> quoral.v1.DeleteResponse
+	19, // 61: quoral.v1.Kv.Scan:output_type -> quoral.v1.ScanResponse
+	24, // 62: quoral.v1.Kv.Batch:output_type -> quoral.v1.BatchResponse
+	26, // 63: quoral.v1.Kv.Session:output_type -> quoral.v1.SessionResponse
+	12, // 64: quoral.v1.Kv.PutIf:output_type -> quoral.v1.ConditionalResponse
+	12, // 65: quoral.v1.Kv.DeleteIf:output_type -> quoral.v1.ConditionalResponse
+	12, // 66: quoral.v1.Kv.Add:output_type -> quoral.v1.ConditionalResponse
+	12, // 67: quoral.v1.Kv.Touch:output_type -> quoral.v1.ConditionalResponse
+	12, // 68: quoral.v1.Kv.GetAndTouch:output_type -> quoral.v1.ConditionalResponse
+	12, // 69: quoral.v1.Kv.PutTyped:output_type -> quoral.v1.ConditionalResponse
+	58, // [58:70] is the sub-list for method output_type
+	46, // [46:58] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_quoral_v1_kv_proto_init() }
@@ -3044,16 +3116,16 @@ func file_quoral_v1_kv_proto_init() {
 		(*Precondition_Stamp)(nil),
 		(*Precondition_Value)(nil),
 	}
-	file_quoral_v1_kv_proto_msgTypes[8].OneofWrappers = []any{}
-	file_quoral_v1_kv_proto_msgTypes[11].OneofWrappers = []any{
+	file_quoral_v1_kv_proto_msgTypes[9].OneofWrappers = []any{}
+	file_quoral_v1_kv_proto_msgTypes[12].OneofWrappers = []any{
 		(*GetRequest_R)(nil),
 		(*GetRequest_RLevel)(nil),
 	}
-	file_quoral_v1_kv_proto_msgTypes[14].OneofWrappers = []any{
+	file_quoral_v1_kv_proto_msgTypes[15].OneofWrappers = []any{
 		(*ScanRequest_R)(nil),
 		(*ScanRequest_RLevel)(nil),
 	}
-	file_quoral_v1_kv_proto_msgTypes[18].OneofWrappers = []any{
+	file_quoral_v1_kv_proto_msgTypes[19].OneofWrappers = []any{
 		(*BatchItem_Put)(nil),
 		(*BatchItem_Get)(nil),
 		(*BatchItem_Delete)(nil),
@@ -3062,14 +3134,14 @@ func file_quoral_v1_kv_proto_init() {
 		(*BatchItem_Add)(nil),
 		(*BatchItem_Touch)(nil),
 	}
-	file_quoral_v1_kv_proto_msgTypes[21].OneofWrappers = []any{
+	file_quoral_v1_kv_proto_msgTypes[22].OneofWrappers = []any{
 		(*BatchStatus_Put)(nil),
 		(*BatchStatus_Get)(nil),
 		(*BatchStatus_Delete)(nil),
 		(*BatchStatus_Error)(nil),
 		(*BatchStatus_Conditional)(nil),
 	}
-	file_quoral_v1_kv_proto_msgTypes[23].OneofWrappers = []any{
+	file_quoral_v1_kv_proto_msgTypes[24].OneofWrappers = []any{
 		(*SessionRequest_Put)(nil),
 		(*SessionRequest_Get)(nil),
 		(*SessionRequest_Delete)(nil),
@@ -3078,7 +3150,7 @@ func file_quoral_v1_kv_proto_init() {
 		(*SessionRequest_Add)(nil),
 		(*SessionRequest_Touch)(nil),
 	}
-	file_quoral_v1_kv_proto_msgTypes[24].OneofWrappers = []any{
+	file_quoral_v1_kv_proto_msgTypes[25].OneofWrappers = []any{
 		(*SessionResponse_Put)(nil),
 		(*SessionResponse_Get)(nil),
 		(*SessionResponse_Delete)(nil),
@@ -3091,7 +3163,7 @@ func file_quoral_v1_kv_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quoral_v1_kv_proto_rawDesc), len(file_quoral_v1_kv_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   25,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

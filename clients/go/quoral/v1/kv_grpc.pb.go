@@ -29,6 +29,7 @@ const (
 	Kv_Add_FullMethodName         = "/quoral.v1.Kv/Add"
 	Kv_Touch_FullMethodName       = "/quoral.v1.Kv/Touch"
 	Kv_GetAndTouch_FullMethodName = "/quoral.v1.Kv/GetAndTouch"
+	Kv_PutTyped_FullMethodName    = "/quoral.v1.Kv/PutTyped"
 )
 
 // KvClient is the client API for Kv service.
@@ -70,6 +71,9 @@ type KvClient interface {
 	// after a delete. If it found the key absent and had no condition, `current` is not set. So a client that sets no
 	// condition only needs to look at `current`.
 	GetAndTouch(ctx context.Context, in *TouchRequest, opts ...grpc.CallOption) (*ConditionalResponse, error)
+	// Writes a collection of the Redis front end, as a get or a scan has returned it. It needs a `cas` keyspace, level 9 and the
+	// right `write`. It has no condition, so `applied` is true.
+	PutTyped(ctx context.Context, in *PutTypedRequest, opts ...grpc.CallOption) (*ConditionalResponse, error)
 }
 
 type kvClient struct {
@@ -202,6 +206,16 @@ func (c *kvClient) GetAndTouch(ctx context.Context, in *TouchRequest, opts ...gr
 	return out, nil
 }
 
+func (c *kvClient) PutTyped(ctx context.Context, in *PutTypedRequest, opts ...grpc.CallOption) (*ConditionalResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ConditionalResponse)
+	err := c.cc.Invoke(ctx, Kv_PutTyped_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // KvServer is the server API for Kv service.
 // All implementations must embed UnimplementedKvServer
 // for forward compatibility.
@@ -241,6 +255,9 @@ type KvServer interface {
 	// after a delete. If it found the key absent and had no condition, `current` is not set. So a client that sets no
 	// condition only needs to look at `current`.
 	GetAndTouch(context.Context, *TouchRequest) (*ConditionalResponse, error)
+	// Writes a collection of the Redis front end, as a get or a scan has returned it. It needs a `cas` keyspace, level 9 and the
+	// right `write`. It has no condition, so `applied` is true.
+	PutTyped(context.Context, *PutTypedRequest) (*ConditionalResponse, error)
 	mustEmbedUnimplementedKvServer()
 }
 
@@ -283,6 +300,9 @@ func (UnimplementedKvServer) Touch(context.Context, *TouchRequest) (*Conditional
 }
 func (UnimplementedKvServer) GetAndTouch(context.Context, *TouchRequest) (*ConditionalResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetAndTouch not implemented")
+}
+func (UnimplementedKvServer) PutTyped(context.Context, *PutTypedRequest) (*ConditionalResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PutTyped not implemented")
 }
 func (UnimplementedKvServer) mustEmbedUnimplementedKvServer() {}
 func (UnimplementedKvServer) testEmbeddedByValue()            {}
@@ -485,6 +505,24 @@ func _Kv_GetAndTouch_Handler(srv interface{}, ctx context.Context, dec func(inte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Kv_PutTyped_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PutTypedRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(KvServer).PutTyped(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Kv_PutTyped_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(KvServer).PutTyped(ctx, req.(*PutTypedRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Kv_ServiceDesc is the grpc.ServiceDesc for Kv service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -527,6 +565,10 @@ var Kv_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetAndTouch",
 			Handler:    _Kv_GetAndTouch_Handler,
+		},
+		{
+			MethodName: "PutTyped",
+			Handler:    _Kv_PutTyped_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

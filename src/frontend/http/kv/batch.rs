@@ -18,6 +18,7 @@ use super::headers::{self, CONTEXT, context_text};
 use super::json::Json;
 use crate::api::WriteRequest;
 use crate::api::batch::{BatchRequest, Item, ItemDone, ItemOutcome};
+use crate::api::conditional::Conditional;
 use crate::api::valid::{Valid, ValidItem};
 use crate::frontend::admission::{Reads, hold_batch};
 use crate::frontend::http::problem::Problem;
@@ -102,7 +103,8 @@ fn item(call: &HttpCall, json: &str, request_id: Option<RequestId>) -> Result<Va
             if left == Some(0) {
                 return Err(Invalid::new("expires_at_ms", "has passed").into());
             }
-            WriteRequest { ttl_ms: left.or(put.ttl_ms), ..put }
+            let typed = row.kind.collection().map(|_| Conditional::Typed { kind: row.kind, condition: None });
+            WriteRequest { ttl_ms: left.or(put.ttl_ms), conditional: typed.map(Box::new), ..put }
         }
         other => {
             return Err(Invalid::new(

@@ -11,6 +11,7 @@ use crate::types::ids::RequestId;
 
 pub const CONTEXT: HeaderName = HeaderName::from_static("quoral-context");
 pub const EXPIRES_AT: HeaderName = HeaderName::from_static("quoral-expires-at-ms");
+pub const TYPE: HeaderName = HeaderName::from_static("quoral-type");
 pub const SLOPPY: HeaderName = HeaderName::from_static("quoral-sloppy");
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 

@@ -75,6 +75,9 @@ impl Json {
             self.raw(",").field("sort", key.sort_key().clone());
         }
         self.raw(",").field("value", live.value);
+        if let Some(collection) = live.kind.collection() {
+            self.raw(r#","type":"#).value(&collection);
+        }
         if let Some(at) = live.expires_at {
             self.raw(r#","expires_at_ms":"#).value(&at.0);
         }
@@ -139,6 +142,7 @@ mod tests {
     use super::*;
     use crate::text::rows;
     use crate::types::time::WallMs;
+    use crate::version::cas::version::ValueKind;
     use crate::version::hlc::Stamp;
 
     #[test]
@@ -151,10 +155,19 @@ mod tests {
             (b"s", format!("a{}", "日\u{9b}😀".repeat(SLICE_BYTES)).into_bytes(), None),
         ] {
             let mut row = Vec::new();
-            rows::write(&mut row, b"k", sort, &value, expires_at.map_or(0, |at| at.0)).expect("written");
+            let kind = if expires_at.is_some() { ValueKind::Hash } else { ValueKind::Bytes };
+            rows::write(
+                &mut row,
+                b"k",
+                sort,
+                &value,
+                kind.collection().unwrap_or_default(),
+                expires_at.map_or(0, |at| at.0),
+            )
+            .expect("written");
             let row = str::from_utf8(&row).expect("text").trim_end();
             let key = Key::new(b"k".to_vec(), sort.to_vec()).expect("short");
-            let live = Live { value: value.into(), stamp: Stamp(1), expires_at, kind: Default::default() };
+            let live = Live { value: value.into(), stamp: Stamp(1), expires_at, kind };
             let mut json = Json::default();
             json.raw(&long).rows([(key, vec![live; 2])]);
             assert!(json.own_bytes() < long.len() + 1_000);

@@ -7,13 +7,13 @@ use tokio::time::Instant;
 use super::answer;
 use super::call::HttpCall;
 use super::etag;
-use super::headers::{self, CONTEXT, EXPIRES_AT, SLOPPY, context_text};
+use super::headers::{self, CONTEXT, EXPIRES_AT, SLOPPY, TYPE, context_text};
 use crate::api::WriteRequest;
 use crate::api::conditional::Conditional;
 use crate::api::valid::Valid;
 use crate::frontend::admission::{Reads, hold};
 use crate::frontend::http::problem::Problem;
-use crate::types::error::{Cause, Failure};
+use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::key::Key;
 use crate::types::policy::Conflicts;
 use crate::version::cas::receipts::time_of;
@@ -49,11 +49,19 @@ pub async fn get(call: HttpCall, in_path: &str) -> Result<Response, Problem> {
         true => StatusCode::NOT_MODIFIED.into_response(),
         false => answer::unread(answer::VALUE_TYPE, live.value.clone(), held),
     };
-    Ok(([(header::ETAG, tag)], about, live.expires_at.map(|at| [(EXPIRES_AT, at.0)]), response)
+    let collection = live.kind.collection().map(|name| [(TYPE, name)]);
+    Ok(([(header::ETAG, tag)], about, live.expires_at.map(|at| [(EXPIRES_AT, at.0)]), collection, response)
         .into_response())
 }
 
 pub async fn write(call: HttpCall, key: Key, payload: Payload) -> Result<Response, Problem> {
+    if call.headers.contains_key(TYPE) {
+        return Err(Invalid::new(
+            TYPE.as_str(),
+            "is only for answers: write a collection as a row of a batch",
+        )
+        .into());
+    }
     let context = headers::single(&call.headers, &CONTEXT)?.map(headers::parse_context).transpose()?;
     let condition = etag::precondition(&call.headers)?;
     let request_id = headers::request_id(&call.headers)?;

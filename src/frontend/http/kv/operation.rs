@@ -6,7 +6,7 @@ use axum::response::{IntoResponse as _, Response};
 use super::answer;
 use super::call::HttpCall;
 use super::etag;
-use super::headers::{self, CONTEXT, EXPIRES_AT, context_text};
+use super::headers::{self, CONTEXT, EXPIRES_AT, TYPE, context_text};
 use super::key::{failed_condition, no_value, not_a_condition};
 use crate::api::WriteRequest;
 use crate::api::conditional::{Conditional, ConditionalDone};
@@ -81,8 +81,9 @@ pub async fn run(call: HttpCall, key: Key, has_body: bool) -> Result<Response, P
         }
         (_, true, Some(live)) => {
             let expiry = live.expires_at.map(|at| [(EXPIRES_AT, at.0)]);
+            let collection = live.kind.collection().map(|name| [(TYPE, name)]);
             let value = answer::unread(answer::VALUE_TYPE, live.value, held);
-            ([(header::ETAG, tag(live.stamp))], expiry, value).into_response()
+            ([(header::ETAG, tag(live.stamp))], expiry, collection, value).into_response()
         }
         // The header tells this 404 from that of an unknown keyspace.
         _ => ([(CONTEXT, context_text(&[]))], no_value()).into_response(),

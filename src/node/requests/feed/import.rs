@@ -14,6 +14,7 @@ use crate::feed::topology::owners_for_get;
 use crate::node::peers::ask::AskError;
 use crate::node::peers::refusals::Refusals;
 use crate::node::requests::Coordinator;
+use crate::node::requests::cas::check_level;
 use crate::node::store::job::{Incoming, Job, Origin};
 use crate::replica::places::Condition;
 use crate::ring::route::Route;
@@ -53,6 +54,9 @@ impl Coordinator {
         for (at, (key, bytes)) in records.into_iter().enumerate() {
             let record = restored(&bytes, route.keyspace.conflicts)
                 .map_err(|bad| Invalid::new(format!("records[{at}]"), bad.to_string()))?;
+            if record.is_collection() {
+                check_level(&route)?;
+            }
             let partition = route.map.partitions.of(Position::of(&keyspace, key.partition_key()));
             checked.push((StoredKey::new(partition, route.keyspace.id, key), Arc::new(record)));
         }

@@ -349,7 +349,7 @@ impl Watch {
             || Failure::early(Cause::Storage("a replica has sent a record that can't be decoded".into()));
         let key = schema::split_suffix(suffix).ok_or_else(damaged)?;
         if self.request.whole {
-            return Ok(KeyChange::Whole(key, record));
+            return Ok(KeyChange::Whole(key, codec::without_receipts(record).map_err(|_| damaged())?));
         }
         if record.is_empty() {
             return Ok(KeyChange::Values(ScanEntry { key, siblings: Vec::new(), context: Bytes::new() }));

@@ -192,7 +192,7 @@ impl State {
         let siblings = place.0 == "carts";
         let versions = self.rows.entry(place).or_default();
         versions.retain(|s| siblings && !seen.chunks(8).any(|c| c == s.stamp.to_be_bytes()));
-        versions.extend(value.map(|value| Sibling { value, stamp, expires_at_ms: 0 }));
+        versions.extend(value.map(|value| Sibling { value, stamp, ..Default::default() }));
         context(versions)
     }
 }
@@ -282,6 +282,13 @@ impl Kv for Fake {
         repeats.send_modify(|count| *count += u32::from(applied));
         repeats.subscribe().wait_for(|count| *count > u32::from(applied)).await.expect("the sender lives");
         Ok(Response::new(quoral_proto::ConditionalResponse { applied, ..Default::default() }))
+    }
+
+    async fn put_typed(
+        &self,
+        _: Request<quoral_proto::PutTypedRequest>,
+    ) -> Result<Response<quoral_proto::ConditionalResponse>, Status> {
+        Err(Status::unimplemented(""))
     }
 
     async fn get_and_touch(

@@ -18,7 +18,7 @@ fn some_rows(count: u32) -> (String, BTreeSet<Vec<u8>>) {
             if i % 10 == 0 { vec![0xff, (i >> 8) as u8, i as u8] } else { format!("key {i}").into_bytes() };
         let sort = if i % 3 == 0 { format!("s{i}") } else { String::new() };
         let value = if i % 7 == 0 { vec![0x80, i as u8] } else { format!("värde\n{i}").into_bytes() };
-        rows::write(&mut file, &key, sort.as_bytes(), &value, 0).expect("a Vec takes all");
+        rows::write(&mut file, &key, sort.as_bytes(), &value, "", 0).expect("a Vec takes all");
     }
     let text = String::from_utf8(file).expect("JSON is text");
     let set = lines(text.as_bytes());
@@ -119,7 +119,7 @@ async fn of_two_rows_of_one_key_the_last_wins() {
     });
     let mut text = Vec::new();
     for i in 0..60_u32 {
-        rows::write(&mut text, format!("k{}", i % 20).as_bytes(), b"", format!("{i}").as_bytes(), 0)
+        rows::write(&mut text, format!("k{}", i % 20).as_bytes(), b"", format!("{i}").as_bytes(), "", 0)
             .expect("written");
     }
     world.run_with(&["load", "-"], &text).await.exits(0);

@@ -146,6 +146,14 @@ class PutIfRequest(_message.Message):
     keep_ttl: bool
     def __init__(self, put: _Optional[_Union[PutRequest, _Mapping]] = ..., condition: _Optional[_Union[Precondition, _Mapping]] = ..., keep_ttl: bool = ...) -> None: ...
 
+class PutTypedRequest(_message.Message):
+    __slots__ = ("put", "type")
+    PUT_FIELD_NUMBER: _ClassVar[int]
+    TYPE_FIELD_NUMBER: _ClassVar[int]
+    put: PutRequest
+    type: str
+    def __init__(self, put: _Optional[_Union[PutRequest, _Mapping]] = ..., type: _Optional[str] = ...) -> None: ...
+
 class DeleteIfRequest(_message.Message):
     __slots__ = ("delete", "condition")
     DELETE_FIELD_NUMBER: _ClassVar[int]
@@ -231,14 +239,16 @@ class GetRequest(_message.Message):
     def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., sort: _Optional[bytes] = ..., r: _Optional[int] = ..., r_level: _Optional[_Union[Level, str]] = ..., timeout_ms: _Optional[int] = ..., sloppy: bool = ..., session: _Optional[bytes] = ...) -> None: ...
 
 class Sibling(_message.Message):
-    __slots__ = ("value", "stamp", "expires_at_ms")
+    __slots__ = ("value", "stamp", "expires_at_ms", "type")
     VALUE_FIELD_NUMBER: _ClassVar[int]
     STAMP_FIELD_NUMBER: _ClassVar[int]
     EXPIRES_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    TYPE_FIELD_NUMBER: _ClassVar[int]
     value: bytes
     stamp: int
     expires_at_ms: int
-    def __init__(self, value: _Optional[bytes] = ..., stamp: _Optional[int] = ..., expires_at_ms: _Optional[int] = ...) -> None: ...
+    type: str
+    def __init__(self, value: _Optional[bytes] = ..., stamp: _Optional[int] = ..., expires_at_ms: _Optional[int] = ..., type: _Optional[str] = ...) -> None: ...
 
 class GetResponse(_message.Message):
     __slots__ = ("found", "siblings", "context", "r", "replies", "sloppy", "session", "tombstone_stamp")

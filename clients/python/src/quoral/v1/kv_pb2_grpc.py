@@ -72,6 +72,11 @@ class KvStub(object):
                 request_serializer=quoral_dot_v1_dot_kv__pb2.TouchRequest.SerializeToString,
                 response_deserializer=quoral_dot_v1_dot_kv__pb2.ConditionalResponse.FromString,
                 )
+        self.PutTyped = channel.unary_unary(
+                '/quoral.v1.Kv/PutTyped',
+                request_serializer=quoral_dot_v1_dot_kv__pb2.PutTypedRequest.SerializeToString,
+                response_deserializer=quoral_dot_v1_dot_kv__pb2.ConditionalResponse.FromString,
+                )
 
 
 class KvServicer(object):
@@ -169,6 +174,14 @@ class KvServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def PutTyped(self, request, context):
+        """Writes a collection of the Redis front end, as a get or a scan has returned it. It needs a `cas` keyspace, level 9 and the
+        right `write`. It has no condition, so `applied` is true.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_KvServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -225,6 +238,11 @@ def add_KvServicer_to_server(servicer, server):
             'GetAndTouch': grpc.unary_unary_rpc_method_handler(
                     servicer.GetAndTouch,
                     request_deserializer=quoral_dot_v1_dot_kv__pb2.TouchRequest.FromString,
+                    response_serializer=quoral_dot_v1_dot_kv__pb2.ConditionalResponse.SerializeToString,
+            ),
+            'PutTyped': grpc.unary_unary_rpc_method_handler(
+                    servicer.PutTyped,
+                    request_deserializer=quoral_dot_v1_dot_kv__pb2.PutTypedRequest.FromString,
                     response_serializer=quoral_dot_v1_dot_kv__pb2.ConditionalResponse.SerializeToString,
             ),
     }
@@ -423,6 +441,23 @@ class Kv(object):
             metadata=None):
         return grpc.experimental.unary_unary(request, target, '/quoral.v1.Kv/GetAndTouch',
             quoral_dot_v1_dot_kv__pb2.TouchRequest.SerializeToString,
+            quoral_dot_v1_dot_kv__pb2.ConditionalResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def PutTyped(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/quoral.v1.Kv/PutTyped',
+            quoral_dot_v1_dot_kv__pb2.PutTypedRequest.SerializeToString,
             quoral_dot_v1_dot_kv__pb2.ConditionalResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
