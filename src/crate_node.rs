@@ -8,5 +8,6 @@
 pub use quoral_api::*;
 
 pub mod frontend;
+pub mod lua;
 pub mod node;
 pub mod rpc;

@@ -20,7 +20,7 @@ mod manual;
 mod reader;
 
 /// Rooms and their layers. A room imports itself and rooms of a lower number.
-const LAYERS: [(&str, u8); 29] = [
+const LAYERS: [(&str, u8); 30] = [
     ("effort", 0),
     ("canary", 0),
     ("machine", 0),
@@ -43,6 +43,7 @@ const LAYERS: [(&str, u8); 29] = [
     ("net", 4),
     ("text", 4),
     ("api", 5),
+    ("lua", 5),
     ("wire", 6),
     ("report", 6),
     ("frontend", 7),

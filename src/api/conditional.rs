@@ -1,7 +1,11 @@
 //! What a write has in addition if it depends on what is there. Only `cas` keyspaces take such writes.
 
+use std::sync::Arc;
+
 use crate::types::error::Invalid;
+use crate::types::limits::BATCH_BYTES;
 use crate::version::cas::command::{Addition, Precondition};
+use crate::version::cas::redis::program::Program;
 use crate::version::cas::version::ValueKind;
 use crate::version::record::Live;
 
@@ -17,6 +21,8 @@ pub enum Conditional {
     Touch { condition: Option<Precondition>, gets_value: bool },
     /// A put whose payload is an encoded collection.
     Typed { kind: ValueKind, condition: Option<Precondition> },
+    /// The payload is not written. It only decides whether the metrics count a put or a delete.
+    Redis(Arc<Program>),
 }
 
 impl Conditional {
@@ -24,9 +30,18 @@ impl Conditional {
     pub fn condition(&self) -> Option<&Precondition> {
         match self {
             Conditional::If { condition, .. } => Some(condition),
+            Conditional::Redis(_) => None,
             Conditional::Add { condition, .. }
             | Conditional::Touch { condition, .. }
             | Conditional::Typed { condition, .. } => condition.as_ref(),
+        }
+    }
+
+    /// The length of what it has besides the payload.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Conditional::Redis(program) => program.bytes(),
+            _ => self.condition().map_or(0, Precondition::bytes),
         }
     }
 
@@ -35,6 +50,7 @@ impl Conditional {
         match self {
             Conditional::If { .. } | Conditional::Add { .. } | Conditional::Touch { .. } => true,
             Conditional::Typed { condition, .. } => condition.is_some(),
+            Conditional::Redis(program) => program.reads(),
         }
     }
 
@@ -50,6 +66,9 @@ impl Conditional {
                 "condition",
                 "must be a stamp or a value, because an absent key can't be touched",
             )),
+            Conditional::Redis(program) => {
+                Invalid::check_max("request", program.bytes(), BATCH_BYTES, "bytes")
+            }
             _ => Invalid::check_max(
                 "condition",
                 self.condition().map_or(0, Precondition::bytes),
@@ -65,7 +84,7 @@ impl Conditional {
 pub struct ConditionalDone {
     /// If false, the write has changed nothing, and never will.
     pub applied: bool,
-    /// What is there, if the write was not applied or was a get and touch.
+    /// What is there, if the write was not applied or was a get and touch. For a Redis program, the value is its reply.
     pub current: Option<Live>,
     /// The sum of an `add`, or the number that is there.
     pub number: i64,

@@ -97,10 +97,6 @@ impl Permitted<WriteRequest> {
 #[derive(Debug, Clone, Copy)]
 pub struct AsMonitor(());
 
-/// The proof that a caller has the right `scripts`.
-#[derive(Debug, Clone, Copy)]
-pub struct AsScripter(());
-
 /// The proof that a caller may say that a keyspace was backed up.
 pub struct AsBackup(KeyspaceId);
 
@@ -186,9 +182,25 @@ pub trait KeyRequest {
     fn request_id(&mut self) -> Option<&mut RequestId> {
         None
     }
+    /// Whether it needs the right `scripts`.
+    fn needs_scripts(&self) -> bool {
+        false
+    }
+}
+
+impl WriteRequest {
+    /// Whether this stores or finds a loaded script (`src/frontend/redis/scripts.rs`), which needs no right for its key.
+    fn is_on_scripts(&self) -> bool {
+        matches!(self.conditional.as_deref(), Some(Conditional::Redis(_))) && !self.key.sort_key().is_empty()
+    }
 }
 
 impl KeyRequest for WriteRequest {
+    fn needs_scripts(&self) -> bool {
+        matches!(self.conditional.as_deref(), Some(Conditional::Redis(program)) if program.has_script())
+            || self.is_on_scripts()
+    }
+
     fn touch(&self) -> Touch<'_> {
         let verb = match (self.conditional.as_deref(), &self.payload) {
             (None, Payload::Value(_)) | (Some(Conditional::Typed { .. }), _) => "put",
@@ -197,12 +209,13 @@ impl KeyRequest for WriteRequest {
             (Some(Conditional::If { .. }), Payload::Tombstone) => "delete if",
             (Some(Conditional::Add { .. }), _) => "add",
             (Some(Conditional::Touch { .. }), _) => "touch",
+            (Some(Conditional::Redis(program)), _) => program.verb(),
         };
         let (partition_key, sort_key) = (self.key.partition_key(), self.key.sort_key());
         Touch {
             verb,
-            is_write: true,
-            is_read: self.conditional.as_deref().is_some_and(Conditional::reads),
+            is_write: !self.is_on_scripts(),
+            is_read: !self.is_on_scripts() && self.conditional.as_deref().is_some_and(Conditional::reads),
             keyspace: &self.keyspace,
             partition_key,
             sort_key,
@@ -363,6 +376,9 @@ impl Guard {
         if who == Identity::Anonymous && map.access.audited.is_empty() {
             return Ok(Entry::default());
         }
+        if request.needs_scripts() {
+            self.scripts(caller)?;
+        }
         let Touch { verb, is_write, is_read, keyspace, partition_key, sort_key } = request.touch();
         let target = Target { keyspace: map.keyspace(keyspace).map(|known| known.id), partition_key };
         let event = || Event { keyspace: Some(keyspace.to_owned()), ..event(who, caller, verb) };
@@ -507,8 +523,21 @@ impl Guard {
     }
 
     /// Checks a call that loads or runs a Lua script. The rights for the script's key are checked with its request.
-    pub fn scripts(&self, caller: &Caller) -> Result<AsScripter, Failure> {
-        self.require(caller, "script", Need::Scripts, "`scripts`").map(|_| AsScripter(()))
+    pub fn scripts(&self, caller: &Caller) -> Result<(), Failure> {
+        self.require(caller, "script", Need::Scripts, "`scripts`").map(drop)
+    }
+
+    /// Checks a call that deletes all keys of a keyspace, before it has deleted the first.
+    pub fn flush(&self, caller: &Caller, keyspace: &str) -> Result<(), Failure> {
+        let all =
+            Target { keyspace: self.map().keyspace(keyspace).map(|known| known.id), partition_key: &[] };
+        self.require(
+            caller,
+            "flushdb",
+            Need::Write(all),
+            &format!("`write` for all keys of keyspace {keyspace:?}"),
+        )
+        .map(drop)
     }
 
     /// Checks the right `monitor`, and hides each key that the caller may not read. A hidden key is not logged as a refusal.

@@ -151,6 +151,12 @@ pub trait IndexHandler: KvHandler {
     ) -> BoxFuture<'a, Result<Vec<IndexView>, Failure>>;
 }
 
+/// Serves Redis clients.
+pub trait RedisHandler: KvHandler {
+    /// This node first, then the other members that answer and serve Redis clients, each with the `host:port` for them.
+    fn redis_nodes(&self) -> Vec<(NodeId, String)>;
+}
+
 /// What the command `status` shows about one node.
 #[derive(Debug, Clone, PartialEq)]
 #[allow(missing_docs)]

@@ -55,8 +55,7 @@ pub struct WriteRequest {
 impl WriteRequest {
     /// The length of the new value and of the one in the condition.
     pub fn bytes(&self) -> usize {
-        let condition = self.conditional.as_deref().and_then(Conditional::condition);
-        self.payload.bytes() + condition.map_or(0, |condition| condition.bytes())
+        self.payload.bytes() + self.conditional.as_deref().map_or(0, Conditional::bytes)
     }
 }
 
@@ -168,6 +167,9 @@ pub struct ScanRequest {
     /// The time within which each page must be read.
     pub timeout: Duration,
 }
+
+/// The first byte of a cursor that names a partition and a slot in it, each in two bytes. The scan of a whole keyspace begins there.
+pub const POSITION_CURSOR: u8 = b'P';
 
 /// One entry in the result of a scan: a key with its values.
 #[derive(Debug, Clone, PartialEq, Eq)]

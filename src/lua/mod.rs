@@ -22,6 +22,7 @@ mod pattern;
 mod redis;
 #[cfg(test)]
 mod tests;
+pub mod threads;
 mod values;
 
 use std::cell::{Cell, RefCell};
@@ -35,11 +36,19 @@ use mlua::{Error, Function, Lua, LuaOptions, StdLib, Value};
 use self::library::SCRIPT_NAME;
 use self::meter::Stop;
 pub use self::redis::sha1_hex;
+use crate::version::cas::redis::program::{Interpreter, Script, Source};
 use crate::version::cas::redis::reply::{Protocol, Reply};
 use crate::version::cas::redis::slot::Slot;
 
 /// No limit can interrupt the compiler, and its time grows with the square of the length of a chain of `or`.
 const MAX_SOURCE_BYTES: usize = 64 << 10;
+
+/// For the programs of Redis clients.
+pub const INTERPRETER: Interpreter =
+    Interpreter(|Script { source, keys, args, is_read_only }, protocol, slot| match source {
+        Source::Text(source) => run(Call { source, keys, args, is_read_only: *is_read_only, protocol }, slot),
+        Source::Hash(_) => Ok(Reply::error("NOSCRIPT No matching script. Please use EVAL.")),
+    });
 
 /// One run of a script.
 #[derive(Debug, Clone, Copy)]

@@ -134,6 +134,9 @@ impl Listener for tokio::net::TcpListener {
         Box::pin(async move {
             let (stream, peer) = tokio::net::TcpListener::accept(self).await?;
             stream.set_nodelay(true)?;
+            // The Redis protocol has no ping from the server, so the connection of a machine that has died would stay for ever.
+            let keepalive = socket2::TcpKeepalive::new().with_time(Duration::from_secs(300));
+            socket2::SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
             Ok(Connection::new(stream, peer))
         })
     }

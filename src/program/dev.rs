@@ -14,6 +14,7 @@
 //! 3. No configuration is written and no node is started before this process has locked the directory and
 //!    found all ports free.
 
+mod redis;
 mod secrets;
 mod site;
 
@@ -30,6 +31,7 @@ use tokio::process::{ChildStdin, Command};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use self::redis::RedisArgs;
 use self::secrets::Secrets;
 use self::site::{Site, SiteNode};
 use crate::cli::columns;
@@ -46,6 +48,7 @@ use crate::node::peers::hello::{HAS_LEFT, IS_NO_MEMBER, WAS_REMOVED};
   quoral dev
   quoral dev --nodes 5 --dir /tmp/q --base-port 8400
   quoral dev --secure
+  quoral dev --redis
 
 Node k has DIR/nK/quoral.toml, DIR/nK/data and DIR/nK/log, and the ports 7400
 (clients), 7401 (peers) and 7402 (HTTP) plus 10 (k - 1). While it runs, its
@@ -73,6 +76,8 @@ pub struct DevArgs {
     /// DIR/secrets gets cluster.key, ca.pem, and the token of the administrator `dev`.
     #[arg(long)]
     secure: bool,
+    #[command(flatten)]
+    redis: RedisArgs,
 }
 
 /// The largest number of nodes in a dev cluster. More processes would test the machine and not Quoral.
@@ -93,6 +98,7 @@ impl DevArgs {
             base_port: self.base_port,
             partitions: self.partitions,
             secure: self.secure,
+            redis: self.redis,
         };
         let site = Site::open(&self.dir, &wanted)?;
         site.check_ports().await?;
@@ -107,10 +113,11 @@ impl DevArgs {
         }
         let start = async {
             cluster.wait_ready(&site).await?;
-            match &secrets {
-                Some(secrets) => secrets.ensure_token(&clients(&site, &cluster.left_out)).await,
-                None => Ok(()),
+            let clients = clients(&site, &cluster.left_out);
+            if let Some(secrets) = &secrets {
+                secrets.ensure_token(&clients).await?;
             }
+            redis::create_keyspaces(&clients, secrets.as_ref(), &site.nodes[0].redis).await
         };
         let started = tokio::select! {
             started = start => started.map(|()| true),
@@ -172,6 +179,7 @@ impl Running {
             // The node ids of a new cluster are random, so no member of an older one can greet its nodes.
             .envs(site.is_new().then_some(("QUORAL_BOOTSTRAP_FOUNDING_WAIT_MS", "0")))
             .envs(site.share_of_cores(node))
+            .envs(&node.variables)
             .stdin(Stdio::piped())
             .stdout(log.try_clone().map_err(failed)?)
             .stderr(log)
@@ -371,6 +379,15 @@ fn announce(site: &Site, left_out: &BTreeSet<usize>, secrets: Option<&Secrets>) 
     let first = site.nodes.iter().find(|node| !left_out.contains(&node.number));
     let page =
         first.map_or(String::new(), |node| format!("See it in a browser: {scheme}://{}/\n", node.http));
+    let redis = first.and_then(|node| node.redis.listen).map_or(String::new(), |at| {
+        let login =
+            secrets.map(|_| " --tls --cacert \"$QUORAL_CA_FILE\" -a \"$(cat \"$QUORAL_TOKEN_FILE\")\"");
+        format!(
+            "For Redis clients:\n  redis-cli -p {}{} set greeting hello\n",
+            at.port(),
+            login.unwrap_or_default()
+        )
+    });
     let text = format!(
         "ready\n\n\
          {} in {}; Ctrl-C stops {}. In another shell:\n\
@@ -378,7 +395,7 @@ fn announce(site: &Site, left_out: &BTreeSet<usize>, secrets: Option<&Secrets>) 
          \x20 {me}{flag} put greeting hello\n\
          \x20 {me}{flag} get greeting\n\
          \x20 {me}{flag} status\n\
-         {others}{page}",
+         {others}{redis}{page}",
         columns::count(clients.len() as u64, "node", "nodes"),
         site.dir.display(),
         if clients.len() == 1 { "it" } else { "them" },

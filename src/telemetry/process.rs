@@ -20,6 +20,7 @@ pub enum Port {
     Client,
     Peer,
     Http,
+    Redis,
 }
 
 /// Labels of the metrics about connections.

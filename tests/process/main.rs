@@ -57,6 +57,7 @@ mod ownership;
 mod peer_limits;
 mod python;
 mod readiness;
+mod redis;
 mod refill;
 mod rejoin;
 mod releases;

@@ -17,6 +17,7 @@ pub mod hints;
 pub mod parts;
 pub mod peer_messages;
 pub mod records;
+pub mod redis;
 pub mod secure;
 
 use quoral::types::ids::{Incarnation, NodeId};
@@ -25,7 +26,7 @@ use quoral::types::ids::{Incarnation, NodeId};
 pub type Run = fn(&[u8]);
 
 /// The targets by name.
-pub const TARGETS: [(&str, Run); 9] = [
+pub const TARGETS: [(&str, Run); 10] = [
     ("records", records::run),
     ("peer_messages", peer_messages::run),
     ("client_requests", client_requests::run),
@@ -35,6 +36,7 @@ pub const TARGETS: [(&str, Run); 9] = [
     ("connections", connections::run),
     ("datagrams", datagrams::run),
     ("credentials", credentials::run),
+    ("redis", redis::run),
 ];
 
 /// The contexts in the corpora are for this key.

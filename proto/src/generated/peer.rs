@@ -103,6 +103,9 @@ pub struct HelloResponse {
     /// Whether the caller is refused because its data directory is an older copy. Releases before 0.2.0 leave it out.
     #[prost(bool, optional, tag = "16")]
     pub older_copy: ::core::option::Option<bool>,
+    /// The host:port at which Redis clients reach the answering node; empty if it does not serve them.
+    #[prost(string, tag = "17")]
+    pub redis_address: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Operations {

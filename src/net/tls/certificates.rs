@@ -71,6 +71,7 @@ pub(super) struct Material {
     peer_port: Arc<ServerConfig>,
     client_port: Arc<ServerConfig>,
     http_port: Arc<ServerConfig>,
+    redis_port: Arc<ServerConfig>,
     nodes: Arc<Verifier>,
     issued: WallMs,
 }
@@ -161,6 +162,7 @@ impl Material {
             operator,
             peer_port: server(&[&TLS13], nodes.clone(), own, &["h2"])?,
             client_port: server(&[&TLS13, &TLS12], clients.clone(), shown.clone(), &["h2"])?,
+            redis_port: server(&[&TLS13, &TLS12], clients.clone(), shown.clone(), &[])?,
             http_port: server(&[&TLS13, &TLS12], clients, shown, &["http/1.1", "http/1.0"])?,
             keys,
             nodes,
@@ -183,6 +185,7 @@ impl Material {
             Port::Peer => self.peer_port.clone(),
             Port::Client => self.client_port.clone(),
             Port::Http => self.http_port.clone(),
+            Port::Redis => self.redis_port.clone(),
         }
     }
 
@@ -198,8 +201,8 @@ impl Material {
             (Port::Peer, Some(certificate)) => {
                 self.nodes.key_of_node(certificate).map(Credential::ClusterKey).map_err(refused)
             }
-            (Port::Client | Port::Http, None) => Ok(Credential::None),
-            (Port::Client | Port::Http, Some(certificate)) => {
+            (Port::Client | Port::Http | Port::Redis, None) => Ok(Credential::None),
+            (Port::Client | Port::Http | Port::Redis, Some(certificate)) => {
                 Ok(match self.nodes.key_of_holder(certificate) {
                     Some(key) => Credential::ClusterKey(key),
                     None => {

@@ -237,6 +237,7 @@ impl Tls {
                 Port::Client => "connect to the client port",
                 Port::Peer => "connect to the peer port",
                 Port::Http => "connect to the HTTP port",
+                Port::Redis => "connect to the Redis port",
             };
             self.refuse(from, what, certificates::explain(&error));
         }
@@ -256,7 +257,7 @@ impl Tls {
                         "plain text, but the port requires TLS",
                     ));
                 }
-                (Mode::Required, Port::Client | Port::Http) => Transport::Forbidden,
+                (Mode::Required, Port::Client | Port::Http | Port::Redis) => Transport::Forbidden,
                 (Mode::Optional | Mode::Off, _) => Transport::Plain,
             };
             if port == Port::Peer {

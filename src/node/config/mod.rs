@@ -39,8 +39,8 @@ use std::path::{Path, PathBuf};
 
 pub use self::parts::{
     BootstrapConfig, BootstrapNode, ClockConfig, Config, HintsConfig, HttpConfig, LimitsConfig, ListenConfig,
-    LogConfig, LogFormat, NodeConfig, RepairConfig, RuntimeConfig, SecurityConfig, StorageConfig,
-    UpgradeConfig,
+    LogConfig, LogFormat, NodeConfig, RedisConfig, RepairConfig, RuntimeConfig, SecurityConfig,
+    StorageConfig, UpgradeConfig,
 };
 use self::values::Values;
 pub use self::values::{Problem, Source};
@@ -56,7 +56,7 @@ struct Key {
 }
 
 /// All keys, in the order in which `config show` prints them.
-const KEYS: [Key; 51] = {
+const KEYS: [Key; 55] = {
     const fn key(
         section: &'static str,
         name: &'static str,
@@ -95,6 +95,21 @@ const KEYS: [Key; 51] = {
             "hosts",
             "further host names by which callers without a login may reach the page and /v1",
             |c| toml::Value::from(c.http.hosts.clone()).to_string(),
+        ),
+        key("redis", "listen", "address for Redis clients, such as 127.0.0.1:6379; off if empty", |c| {
+            quote(c.redis.listen.map_or_else(String::new, |at| at.to_string()))
+        }),
+        key("redis", "advertise", "host:port at which Redis Cluster clients reach this node", |c| {
+            quote(&c.redis.advertise)
+        }),
+        key("redis", "databases", "the cas keyspace of each database number", |c| {
+            toml::Value::from(c.redis.databases.clone()).to_string()
+        }),
+        key(
+            "redis",
+            "loose_transactions",
+            "whether MULTI and RENAME may name several keys, and are then not atomic",
+            |c| c.redis.loose_transactions.to_string(),
         ),
         key("bootstrap", "cluster", "name of the cluster", |c| quote(&c.bootstrap.cluster)),
         key("bootstrap", "partitions", "number of partitions, a power of two; can't be changed later", |c| {
@@ -239,9 +254,12 @@ const KEYS: [Key; 51] = {
         key("security", "names", "further host names or IP addresses for the node's certificate", |c| {
             toml::Value::from(c.security.names.clone()).to_string()
         }),
-        key("security", "cert_file", "your own certificate for the client and HTTP ports, in PEM", |c| {
-            quote_path(&c.security.cert_file)
-        }),
+        key(
+            "security",
+            "cert_file",
+            "your own certificate for the client, HTTP and Redis ports, in PEM",
+            |c| quote_path(&c.security.cert_file),
+        ),
         key("security", "cert_key_file", "the private key of cert_file", |c| {
             quote_path(&c.security.cert_key_file)
         }),

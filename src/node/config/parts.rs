@@ -19,6 +19,8 @@ pub struct Config {
     pub listen: ListenConfig,
     /// `[http]`
     pub http: HttpConfig,
+    /// `[redis]`
+    pub redis: RedisConfig,
     /// `[bootstrap]`
     pub bootstrap: BootstrapConfig,
     /// `[limits]`
@@ -48,6 +50,19 @@ pub struct HttpConfig {
     pub api: bool,
     /// Names that the header `Host` may have, besides those that the node knows for itself.
     pub hosts: Vec<String>,
+}
+
+/// The front end for Redis clients.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct RedisConfig {
+    /// `None` switches it off. That is the default, so that an upgrade opens nothing.
+    pub listen: Option<SocketAddr>,
+    /// The `host:port` that cluster clients are told. Empty if the front end is off.
+    pub advertise: String,
+    /// The keyspace of each database number.
+    pub databases: Vec<String>,
+    /// Whether transactions and `RENAME` may name several keys, and are then not atomic.
+    pub loose_transactions: bool,
 }
 
 /// TLS, logins and the audit log.
@@ -102,12 +117,21 @@ pub struct ListenConfig {
     pub advertise_peer: Option<String>,
 }
 
-impl ListenConfig {
-    /// Whether other machines may be able to reach one of the ports.
-    pub fn is_beyond_loopback(&self) -> bool {
-        [self.client, self.peer, self.http].iter().any(|at| !at.ip().to_canonical().is_loopback())
+impl Config {
+    /// The addresses on which the node listens, each with its key.
+    pub fn ports(&self) -> Vec<(&'static str, SocketAddr)> {
+        let ListenConfig { client, peer, http, .. } = self.listen;
+        let always = [("listen.client", client), ("listen.peer", peer), ("listen.http", http)];
+        always.into_iter().chain(self.redis.listen.map(|at| ("redis.listen", at))).collect()
     }
 
+    /// Whether other machines may be able to reach one of the ports.
+    pub fn is_beyond_loopback(&self) -> bool {
+        self.ports().iter().any(|(_, at)| !at.ip().to_canonical().is_loopback())
+    }
+}
+
+impl ListenConfig {
     /// The address at which clients reach this node.
     pub fn advertised_client(&self) -> String {
         self.advertise_client.clone().unwrap_or_else(|| self.client.to_string())

@@ -14,7 +14,7 @@ use std::str::FromStr;
 
 use super::parts::{
     BootstrapConfig, BootstrapNode, ClockConfig, Config, HintsConfig, HttpConfig, LimitsConfig, ListenConfig,
-    LogConfig, LogFormat, NodeConfig, RepairConfig, RuntimeConfig, StorageConfig, UpgradeConfig,
+    LogConfig, LogFormat, NodeConfig, RedisConfig, RepairConfig, RuntimeConfig, StorageConfig, UpgradeConfig,
 };
 use super::values::{Source, Values};
 use super::{memory, security};
@@ -28,6 +28,7 @@ use crate::types::time::millis;
 const LISTEN_CLIENT: &str = "127.0.0.1:7400";
 const LISTEN_PEER: &str = "127.0.0.1:7401";
 const LISTEN_HTTP: &str = "127.0.0.1:7402";
+const REDIS_KEYSPACE: &str = "redis";
 const NODE_KEYS: [&str; 5] = ["id", "name", "address", "zone", "weight"];
 
 /// Takes and checks all keys. Returns `None` if something required is missing.
@@ -114,10 +115,12 @@ pub(crate) fn read(values: &mut Values, file: &Path) -> Option<Config> {
         api: values.flag("http.api").unwrap_or(false),
         hosts: values.texts("http.hosts", security::host_name),
     };
+    let redis = read_redis(values, listen.as_ref());
     let config = Config {
         node: node?,
         listen: listen?,
         http,
+        redis,
         bootstrap: bootstrap?,
         limits,
         clock,
@@ -130,7 +133,7 @@ pub(crate) fn read(values: &mut Values, file: &Path) -> Option<Config> {
         security,
     };
     check_grace(values, &config);
-    check_ports(values, &config.listen);
+    check_ports(values, &config.ports());
     if config.bootstrap.join.is_empty() {
         check_bootstrap(values, &config.bootstrap);
         check_own_place(values, &config);
@@ -177,6 +180,33 @@ fn read_listen(values: &mut Values) -> Option<ListenConfig> {
         }
     }
     Some(listen)
+}
+
+fn read_redis(values: &mut Values, ports: Option<&ListenConfig>) -> RedisConfig {
+    let listen =
+        values.parsed("redis.listen", |text| (!text.is_empty()).then(|| listen_address(text)).transpose());
+    let given =
+        values.parsed("redis.advertise", |text| (!text.is_empty()).then(|| host_port(text)).transpose());
+    let advertise = listen.flatten().zip(ports).map(|(at, ports)| {
+        let client = ports.advertised_client();
+        let host = client.rsplit_once(':').filter(|_| at.ip().is_unspecified()).map(|(host, _)| host);
+        given
+            .flatten()
+            .unwrap_or_else(|| host.map_or_else(|| at.to_string(), |host| format!("{host}:{}", at.port())))
+    });
+    let mut databases = values.texts("redis.databases", |text| named("keyspace", text));
+    if databases.is_empty() {
+        databases.push(REDIS_KEYSPACE.into());
+    }
+    if BTreeSet::from_iter(&databases).len() < databases.len() {
+        values.refuse("redis.databases", "names a keyspace twice, so FLUSHDB would empty two databases");
+    }
+    RedisConfig {
+        listen: listen.flatten(),
+        advertise: advertise.unwrap_or_default(),
+        databases,
+        loose_transactions: values.flag("redis.loose_transactions").unwrap_or(false),
+    }
 }
 
 fn read_bootstrap(values: &mut Values) -> Option<BootstrapConfig> {
@@ -276,8 +306,7 @@ fn check_grace(values: &mut Values, config: &Config) {
 }
 
 /// Checks that no two listeners share a port.
-fn check_ports(values: &mut Values, listen: &ListenConfig) {
-    let all = [("listen.client", listen.client), ("listen.peer", listen.peer), ("listen.http", listen.http)];
+fn check_ports(values: &mut Values, all: &[(&str, SocketAddr)]) {
     for (index, (key, at)) in all.iter().enumerate() {
         for (other_key, other) in &all[..index] {
             let same_host = at.ip() == other.ip() || at.ip().is_unspecified() || other.ip().is_unspecified();

@@ -73,10 +73,14 @@ impl Config {
     pub fn own_names(&self) -> Vec<String> {
         let (security, listen) = (&self.security, &self.listen);
         let listed = self.bootstrap.nodes.iter().filter(|node| node.id == self.node.id);
-        let addresses = [listen.advertised_client(), listen.advertised_peer()]
+        let addresses = [listen.advertised_client(), listen.advertised_peer(), self.redis.advertise.clone()]
             .into_iter()
             .chain(listed.map(|node| node.address.clone()));
-        let ips = [listen.client.ip(), listen.http.ip()].into_iter().filter(|ip| !ip.is_unspecified());
+        let ips = [listen.client, listen.http]
+            .into_iter()
+            .chain(self.redis.listen)
+            .map(|at| at.ip())
+            .filter(|ip| !ip.is_unspecified());
         let mut names: BTreeSet<String> = ["localhost", "127.0.0.1", "::1"].map(str::to_owned).into();
         names.extend(
             addresses
@@ -105,7 +109,7 @@ impl Config {
     /// What an operator must be told about a node that strangers can use.
     pub fn security_warning(&self) -> Option<String> {
         match self.security.mode {
-            Mode::Off if self.listen.is_beyond_loopback() => Some(format!(
+            Mode::Off if self.is_beyond_loopback() => Some(format!(
                 "this node listens beyond loopback without TLS and logins, so anyone who reaches it can read, change and \
                  drop everything. {MENDS_OPEN}"
             )),

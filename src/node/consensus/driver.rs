@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 
 use super::Consensus;
 use super::queues::{Message, Opened, Waiter};
+use crate::lua;
 use crate::machine::Machine as _;
 use crate::node::hinted::Hints;
 use crate::node::host::inbox::{Inbox, InboxSender};
@@ -48,9 +49,9 @@ impl Consensus {
         deadline: Mono,
     ) -> Result<Decision, Failure> {
         if let Command::Write(write) = &command
-            && let Some(value) = write.value()
+            && let Some(bytes) = write.room()
         {
-            self.acceptor.committer.check_room(value.len()).map_err(Failure::early)?;
+            self.acceptor.committer.check_room(bytes).map_err(Failure::early)?;
         }
         let (reply, answer) = oneshot::channel();
         let waiter = Waiter { reply, trace: Trace::current() };
@@ -62,7 +63,7 @@ impl Consensus {
                 consensus: self.clone(),
                 route: route.clone(),
                 key,
-                machine: Proposer::new(head_start),
+                machine: Proposer::new(head_start).with_interpreter(lua::INTERPRETER),
                 sender,
                 waiters: BTreeMap::new(),
                 commands: 0,
@@ -138,7 +139,18 @@ impl KeyTask {
             };
             // The runtime's timer may ring a little early by this clock, and would then ring again and again.
             let rung = if event == Event::Alarm { self.machine.alarm() } else { None };
-            self.machine.checked_step(clock.mono().max(rung.unwrap_or_default()), event, &mut effects);
+            let now = clock.mono().max(rung.unwrap_or_default());
+            if self.machine.is_slow(&event) {
+                let mut machine = std::mem::take(&mut self.machine);
+                let step = lua::threads::run(move || {
+                    let mut effects = Vec::new();
+                    machine.checked_step(now, event, &mut effects);
+                    (machine, effects)
+                });
+                (self.machine, effects) = Box::pin(step).await;
+            } else {
+                self.machine.checked_step(now, event, &mut effects);
+            }
             effects.drain(..).for_each(|effect| self.carry_out(effect));
         }
     }

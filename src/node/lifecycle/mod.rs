@@ -194,9 +194,7 @@ async fn prepare(file: Config, first_env: &Env) -> Result<Prepared, StartError> 
 async fn check_ports(config: &Config, env: &Env) -> Result<(), StartError> {
     let listen = &config.listen;
     let mut held = Vec::new();
-    for (field, at) in
-        [("listen.client", listen.client), ("listen.peer", listen.peer), ("listen.http", listen.http)]
-    {
+    for (field, at) in config.ports() {
         let bound = env.network.listen(at).await;
         held.push(bound.map_err(|error| StartError::Port { field, at, error: error.to_string() })?);
     }

@@ -221,7 +221,7 @@ impl Node {
             disk: disk.clone(),
             due_tombstones,
             links: core.links.clone(),
-            is_beyond_loopback: config.listen.is_beyond_loopback(),
+            is_beyond_loopback: config.is_beyond_loopback(),
             backups: LastBackups::load(&core.maps, &core.links, &core.metrics)?,
             history: Default::default(),
         });
@@ -240,6 +240,7 @@ impl Node {
             gossip: gossip.clone(),
             durability: config.node.durability,
             client_address: config.listen.advertised_client(),
+            redis_address: config.redis.advertise.clone(),
             unreached: unreached.subscribe(),
             upgrade: upgrade.subscribe(),
             env: core.env.clone(),
@@ -258,6 +259,7 @@ impl Node {
         let peers = Peers {
             ahead,
             handshakes,
+            redis_address: config.redis.advertise.clone(),
             ownership: Ownership::new(me.node, core.maps.clone()),
             replica: core.replica(repairs.parts.trees.clone()),
             source: core.source(),

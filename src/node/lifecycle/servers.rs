@@ -1,4 +1,4 @@
-//! The servers of a node: gRPC for clients and operators, gRPC for other nodes, and HTTP.
+//! The servers of a node: gRPC for clients and operators, gRPC for other nodes, HTTP, and the Redis protocol.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,12 +18,12 @@ use crate::frontend::grpc::http2::{self, KeepAlive, Services};
 use crate::frontend::grpc::identity;
 use crate::frontend::grpc::kv::KvService;
 use crate::frontend::grpc::{malformed, server};
-use crate::frontend::http;
 use crate::frontend::http::kv::KvApi;
 use crate::frontend::http::origin::OwnHosts;
+use crate::frontend::{http, redis};
 use crate::net::connections::BoundedListener;
 use crate::net::tls::Tls;
-use crate::node::config::Config;
+use crate::node::config::{Config, RedisConfig};
 use crate::node::host::env::Env;
 use crate::node::host::files::Shares;
 use crate::node::host::tasks::Tasks;
@@ -37,6 +37,8 @@ use crate::types::limits::TIMEOUT_MAX;
 
 /// With `http.api`, one of this many connections for clients belongs to the HTTP port.
 const HTTP_API_PART: usize = 5;
+/// The same for `redis.listen`. Most Redis clients open a connection for each request in flight.
+const REDIS_PART: usize = 2;
 
 /// The ports of a node. They are bound before anything else is done.
 pub struct Ports {
@@ -47,6 +49,7 @@ pub struct Ports {
     hosts: OwnHosts,
     /// How many connections of the HTTP port may read and write keys. It is 0 without `http.api`.
     api_places: usize,
+    redis: Option<(BoundedListener, RedisConfig)>,
 }
 
 /// Binds the ports.
@@ -62,10 +65,20 @@ pub async fn bind(
         Ok::<_, StartError>(BoundedListener::new(bound, port, places, &metrics.process))
     };
     let api_places = if config.http.api { shares.client / HTTP_API_PART } else { 0 };
-    let client =
-        listen("listen.client", config.listen.client, Port::Client, shares.client - api_places).await?;
+    let redis_places = config.redis.listen.map_or(0, |_| shares.client / REDIS_PART);
+    let for_clients = |port: BoundedListener| {
+        if config.security.mode == Mode::Required { port.requiring_logins() } else { port }
+    };
+    let client_places = shares.client - api_places - redis_places;
+    let redis = match config.redis.listen {
+        Some(at) => Some(for_clients(listen("redis.listen", at, Port::Redis, redis_places).await?)),
+        None => None,
+    };
     Ok(Ports {
-        client: if config.security.mode == Mode::Required { client.requiring_logins() } else { client },
+        client: for_clients(
+            listen("listen.client", config.listen.client, Port::Client, client_places).await?,
+        ),
+        redis: redis.map(|port| (port, config.redis.clone())),
         tls: env.tls.clone(),
         peer: listen("listen.peer", config.listen.peer, Port::Peer, shares.peer).await?,
         http: listen("listen.http", config.listen.http, Port::Http, shares.http + api_places).await?,
@@ -113,6 +126,19 @@ pub async fn serve(
     let api = (ports.api_places > 0).then(|| {
         KvApi::new(handlers.clients.clone(), handlers.call_admission.clone(), ports.hosts, ports.api_places)
     });
+    if let Some((port, RedisConfig { databases, loose_transactions, .. })) = ports.redis {
+        let (node, admission) = (handlers.clients.clone(), handlers.call_admission.clone());
+        let server = redis::scope::Server {
+            node,
+            admission,
+            databases,
+            loose_transactions,
+            scripts: Default::default(),
+        };
+        let (connections, accept) = port.into_channel(ports.tls.clone());
+        tasks.spawn("redis connections", accept);
+        tasks.spawn("redis server", redis::serve(connections, server, handlers.go_away.clone()));
+    }
     let (connections, accept) = ports.client.into_channel(ports.tls.clone());
     tasks.spawn("client connections", accept);
     let services = Services {

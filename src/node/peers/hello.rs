@@ -226,6 +226,7 @@ impl Handshakes {
             clock: self.committer.with_minter(|minter| minter.clock().last()),
             clocks: Some(self.links.clocks()),
             release: Release::own(),
+            redis_address: String::new(),
         }
     }
 

@@ -147,6 +147,8 @@ pub struct Links {
     contacts: watch::Sender<BTreeMap<NodeId, Contact>>,
     /// The release that each other node ran when it was last connected.
     releases: Mutex<BTreeMap<NodeId, Release>>,
+    /// As the nodes told them in their last greetings.
+    redis_addresses: Mutex<BTreeMap<NodeId, String>>,
     /// The nodes that have a link to this one.
     callers: watch::Sender<BTreeSet<NodeId>>,
     refill: Arc<Refill>,
@@ -182,6 +184,7 @@ impl Introduction for Links {
 
     fn welcomed(&self, peer: NodeId, welcome: &Welcome) {
         self.note_release(peer, welcome.release.clone());
+        self.redis_addresses.lock().insert(peer, welcome.redis_address.clone());
         self.observe_clock(welcome.clock);
         // This way the node knows the clocks of the others before it serves clients. Its own clock
         // may not be set yet.
@@ -211,6 +214,7 @@ impl Links {
             peers: Mutex::default(),
             contacts: watch::Sender::default(),
             releases: Mutex::default(),
+            redis_addresses: Mutex::default(),
             callers: watch::Sender::default(),
             refill,
             refill_due: watch::Sender::default(),
@@ -388,6 +392,12 @@ impl Links {
     /// The release that another node ran when it was last connected to this one.
     pub fn release(&self, node: NodeId) -> Option<Release> {
         self.releases.lock().get(&node).cloned()
+    }
+
+    /// Where Redis clients reach another node. `None` if it does not serve them, or does not answer now.
+    pub fn redis_address(&self, node: NodeId) -> Option<String> {
+        self.up(node).filter(|link| !link.is_silent())?;
+        self.redis_addresses.lock().get(&node).cloned().filter(|address| !address.is_empty())
     }
 
     fn note_release(&self, node: NodeId, release: Release) {

@@ -80,6 +80,7 @@ fn effect_of(outcome: Result<Outcome, Obstacle>) -> Result<Option<(Stamp, i64)>,
     let range = || format!("from {} to {}", i64::MIN, i64::MAX);
     Err(match outcome {
         Ok(Outcome::Applied { stamp, sum }) => return Ok(Some((stamp, sum))),
+        Ok(Outcome::Replied(_)) => return Ok(Some(Default::default())),
         Ok(Outcome::Unchanged) => return Ok(None),
         Ok(Outcome::NotANumber) => {
             Invalid::new("key", format!("its value is not a whole decimal number {}", range())).into()
@@ -130,6 +131,13 @@ impl Coordinator {
             Some(Conditional::Touch { gets_value: true, condition }) => {
                 effect.is_some() || condition.is_some()
             }
+            Some(Conditional::Redis(_)) if found == Register::ABSENT => {
+                let text = "an earlier attempt was carried out, but its reply is lost".into();
+                return Err(
+                    Failure::early(Cause::Forwarded { like: Box::new(Cause::TooFewAcks), text }).in_doubt()
+                );
+            }
+            Some(Conditional::Redis(_)) => true,
             _ => effect.is_none(),
         };
         // Below level 8 a coordinator does not return the value that it has touched, so this node reads the key.
@@ -170,6 +178,10 @@ impl Coordinator {
                 Mutation::GetAndTouch
             }
             (Some(Conditional::Touch { .. }), _) => Mutation::Touch,
+            (Some(Conditional::Redis(program)), _) => {
+                check_level(route)?;
+                Mutation::Redis(program.clone())
+            }
             (_, Payload::Tombstone) => Mutation::Delete,
             // A head start keeps the value. Without the copy, it would keep the whole message of a batch in memory.
             (Some(Conditional::If { keeps_ttl: true, .. }), Payload::Value(value)) => {

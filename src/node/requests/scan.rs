@@ -23,6 +23,7 @@ use super::context::context_of;
 use super::read_driver::Repairs;
 use super::readings::PageReading;
 use crate::api::guard::Permitted;
+use crate::api::requests::POSITION_CURSOR;
 use crate::api::{LeftOut, ScanEntry, ScanPage, ScanRequest};
 use crate::quorum::page::RecordPage;
 use crate::replica::salvage::Skipped;
@@ -63,6 +64,16 @@ impl Cursor {
 
     fn decode(bytes: &[u8], question: u32) -> Result<Cursor, Invalid> {
         let bad = |problem: &str| Invalid::new("cursor", format!("{problem} ({} bytes)", bytes.len()));
+        if let [POSITION_CURSOR, high, low, slot @ ..] = bytes
+            && slot.len() == 2
+        {
+            // All keys of a slot come after its two bytes.
+            return Ok(Cursor {
+                question,
+                partition: u16::from_be_bytes([*high, *low]),
+                after: Some(slot.to_vec()),
+            });
+        }
         let [CURSOR_MARKER, CURSOR_VERSION, body @ ..] = bytes else { return Err(bad("is not a cursor")) };
         let cursor: Cursor = match postcard::take_from_bytes(body) {
             Ok((cursor, [])) => cursor,

@@ -11,7 +11,8 @@ use crate::api::batch::{BatchRequest, ItemOutcome};
 use crate::api::guard::Guard;
 use crate::api::valid::Valid;
 use crate::api::{
-    GetDone, GetRequest, Guarded, HeldBytes, KvHandler, ScanPage, ScanRequest, WriteDone, WriteRequest,
+    GetDone, GetRequest, Guarded, HeldBytes, KvHandler, RedisHandler, ScanPage, ScanRequest, WriteDone,
+    WriteRequest,
 };
 use crate::net::transport::BoxFuture;
 use crate::node::antientropy::runs::Runs;
@@ -23,6 +24,7 @@ use crate::ring::upgrade::Outlook;
 use crate::security::login::Caller;
 use crate::telemetry::metrics::Metrics;
 use crate::types::error::Failure;
+use crate::types::ids::NodeId;
 use crate::types::policy::Durability;
 use crate::types::time::ClockReading;
 
@@ -48,6 +50,8 @@ pub struct NodeService {
     pub durability: Durability,
     /// The address at which clients reach this node.
     pub client_address: String,
+    /// The same for Redis clients; empty if they are not served.
+    pub redis_address: String,
     /// Why this node is not ready although it takes requests.
     pub unreached: watch::Receiver<Option<String>>,
     /// What the cluster waits for before it uses the formats of a newer release.
@@ -160,5 +164,17 @@ impl KvHandler for NodeService {
 
     fn metrics(&self) -> &Metrics {
         &self.coordinator.metrics
+    }
+}
+
+impl RedisHandler for NodeService {
+    fn redis_nodes(&self) -> Vec<(NodeId, String)> {
+        let map = self.maps.current();
+        let others = map
+            .layout
+            .members
+            .iter()
+            .filter_map(|member| Some((member.id, self.coordinator.links.redis_address(member.id)?)));
+        [(self.coordinator.me, self.redis_address.clone())].into_iter().chain(others).collect()
     }
 }

@@ -56,6 +56,8 @@ const NOT_ADMITTED: &str = "this node is not yet admitted by its peers";
 pub struct Peers {
     /// Which nodes may ask.
     pub handshakes: Handshakes,
+    /// Where Redis clients reach this node; empty if they can't.
+    pub redis_address: String,
     /// What this node owns.
     pub ownership: Ownership,
     /// The records of this node.
@@ -270,7 +272,9 @@ impl Peers {
 
 impl PeerHandler for Peers {
     fn hello(&self, hello: Result<Hello, HelloRefusal>) -> BoxFuture<'_, Welcome> {
-        Box::pin(self.handshakes.welcome(hello))
+        Box::pin(async {
+            Welcome { redis_address: self.redis_address.clone(), ..self.handshakes.welcome(hello).await }
+        })
     }
 
     fn accepts(&self, node: NodeId, nonce: Nonce) -> Option<ReleaseLevel> {

@@ -59,6 +59,14 @@ impl Secrets {
         }
     }
 
+    /// What a client of the cluster needs to log in as its administrator.
+    pub fn access(&self) -> Result<Access, CliError> {
+        Ok(Access {
+            credentials: Credentials::new().key_file(self.0.join(KEY_FILE)).read()?,
+            ..Access::default()
+        })
+    }
+
     async fn try_token(&self, endpoints: &[String]) -> Result<(), CliError> {
         let file = self.0.join(TOKEN_FILE);
         let with_key = Credentials::new().key_file(self.0.join(KEY_FILE));
@@ -66,7 +74,7 @@ impl Secrets {
             let access = Access { credentials: credentials.read()?, ..Access::default() };
             Client::connect(endpoints, TIMEOUT_DEFAULT, &access)
         };
-        if let Ok(client) = client(with_key.clone().token_file(&file)) {
+        if let Ok(client) = client(with_key.token_file(&file)) {
             match who_am_i(&client).await {
                 Err(error) if error.exit == Exit::Denied && error.reached == output::Reached::Node => {}
                 // The user has given the nodes a certificate of another authority, so the token can't be checked here.
@@ -74,7 +82,7 @@ impl Secrets {
                 other => return other.map(drop),
             }
         }
-        let token = new_token(&client(with_key)?).await?;
+        let token = new_token(&Client::connect(endpoints, TIMEOUT_DEFAULT, &self.access()?)?).await?;
         if file.exists() {
             output::note(format!(
                 "{}: the cluster does not take this token, so it is replaced",

@@ -7,17 +7,19 @@
 //!
 //! A configuration that exists is never changed, because the user may have edited it.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use super::redis::RedisArgs;
 use super::secrets::KEY_FROM_NODE;
 use crate::cli::outfile;
 use crate::cli::output::CliError;
 use crate::net::transport::{Network, TcpNetwork};
-use crate::node::config::{BootstrapNode, Config, RuntimeConfig, environment};
+use crate::node::config::{BootstrapNode, Config, RedisConfig, RuntimeConfig, environment};
 use crate::types::ids::NodeId;
 
 /// The options of the command line. `None` means the value of the existing cluster, or the default for a new
@@ -28,6 +30,7 @@ pub(super) struct Wanted {
     pub partitions: Option<u32>,
     /// `false` leaves a secure cluster as it is.
     pub secure: bool,
+    pub redis: RedisArgs,
 }
 
 /// The locked directory of a dev cluster, and the nodes that it has.
@@ -54,6 +57,9 @@ pub(super) struct SiteNode {
     pub client: SocketAddr,
     peer: SocketAddr,
     pub http: SocketAddr,
+    pub redis: RedisConfig,
+    /// The settings that hold only for this start.
+    pub variables: BTreeMap<String, String>,
 }
 
 const NODES: u16 = 3;
@@ -115,7 +121,9 @@ impl Site {
                     .map_err(|error| CliError::error(error.to_string()))?;
                 (config, Some(text))
             };
-            site.nodes.push(SiteNode::new(number, &config, file, missing));
+            let mut node = SiteNode::new(number, &config, file, missing);
+            node.variables = wanted.redis.apply(number, &mut node.redis)?;
+            site.nodes.push(node);
         }
         Ok(site)
     }
@@ -141,7 +149,10 @@ impl Site {
     pub async fn check_ports(&self) -> Result<(), CliError> {
         let mut taken = Vec::new();
         for node in &self.nodes {
-            for (what, at) in [("clients", node.client), ("peers", node.peer), ("HTTP", node.http)] {
+            let always = [("clients", node.client), ("peers", node.peer), ("HTTP", node.http)];
+            for (what, at) in
+                always.into_iter().chain(node.redis.listen.map(|at| ("Redis, see --redis-port", at)))
+            {
                 let mut result = TcpNetwork.listen(at).await.map(|_| ());
                 if result.is_ok() && what == "peers" {
                     result = TcpNetwork.bind(at).await.map(|_| ());
@@ -172,6 +183,8 @@ impl SiteNode {
             client: config.listen.client,
             peer: config.listen.peer,
             http: config.listen.http,
+            redis: config.redis.clone(),
+            variables: BTreeMap::new(),
         }
     }
 
@@ -313,7 +326,7 @@ mod tests {
     use super::*;
 
     fn wanted(nodes: Option<u16>, base_port: Option<u16>, partitions: Option<u32>) -> Wanted {
-        Wanted { nodes, base_port, partitions, secure: false }
+        Wanted { nodes, base_port, partitions, secure: false, redis: RedisArgs::default() }
     }
 
     fn made(dir: &Path, wanted: &Wanted) -> Site {

@@ -19,6 +19,7 @@ use crate::types::time::Mono;
 use crate::version::cas::command::{Command, CommandResult};
 use crate::version::cas::draft::Draft;
 use crate::version::cas::receipts::{Outcome, Serial};
+use crate::version::cas::redis::program::{Interpreter, Program};
 use crate::version::cas::version::{CasBallot, CasVersion};
 
 /// The longest pause after the first lost ballot, in microseconds. A rival needs about this long for a round on a fast disk.
@@ -74,12 +75,25 @@ pub struct Proposer {
     /// Ballots that were outbid since the last answer.
     losses: u32,
     paused_until: Option<Mono>,
+    interpreter: Interpreter,
 }
 
 impl Proposer {
     /// `head_start` is what the last machine for this key has left.
     pub fn new(head_start: Option<HeadStart>) -> Proposer {
         Proposer { head_start, ..Proposer::default() }
+    }
+
+    /// Without this, each script fails.
+    pub fn with_interpreter(self, interpreter: Interpreter) -> Proposer {
+        Proposer { interpreter, ..self }
+    }
+
+    /// Whether the step for this event may run a slow Redis program.
+    pub fn is_slow(&self, event: &Event) -> bool {
+        let mut next = self.batch.iter().chain(&self.queue).take(CAS_BATCH);
+        matches!(event, Event::Begin(_) | Event::Heard(_, _, Some(Response::Promised(_))))
+            && next.any(|pending| pending.command.program().is_some_and(Program::is_slow))
     }
 
     /// For the next machine of this key.
@@ -131,14 +145,20 @@ impl Proposer {
     }
 
     fn draft(&mut self, base: Option<&CasVersion>, plan: &Plan) -> Draft {
-        let mut draft = Draft::new(base, plan.moment);
+        let mut draft = Draft::new(base, plan.moment).with_interpreter(self.interpreter);
         // Reads run last, so that they find what the ballot of their decision names. A feed relies on that. Any order is
         // linearizable, because all commands of a batch are concurrent.
         for are_reads in [false, true] {
             for pending in
                 self.batch.iter_mut().filter(|pending| (pending.command == Command::Read) == are_reads)
             {
-                pending.result = Some(draft.run(&pending.command, pending.sent_in));
+                let result = draft.run(&pending.command, pending.sent_in);
+                // A receipt has only the digest of a long reply. If it is that of the last draft, the whole reply is still here.
+                let is_known = matches!(result.outcome, Ok(Outcome::Replied(_)))
+                    && pending.result.as_ref().is_some_and(|earlier| earlier.outcome == result.outcome);
+                if !is_known {
+                    pending.result = Some(result);
+                }
             }
         }
         draft
@@ -147,7 +167,7 @@ impl Proposer {
     fn propose(&mut self, version: CasVersion, plan: Plan, until: Mono, effects: &mut Vec<Effect>) {
         let serial = version.receipts.serial();
         for pending in &mut self.batch {
-            if let Some(CommandResult { outcome: Ok(Outcome::Applied { .. }), .. }) = pending.result {
+            if pending.result.as_ref().is_some_and(|result| result.outcome.is_ok_and(Outcome::has_effect)) {
                 pending.sent_in = Some(pending.sent_in.map_or(serial, |earlier| earlier.min(serial)));
             }
         }

@@ -93,6 +93,8 @@ pub struct Welcome {
     pub clocks: Option<Clocks>,
     /// The release that the answering node runs.
     pub release: Release,
+    /// The `host:port` at which Redis clients reach it; empty if they can't.
+    pub redis_address: String,
 }
 
 /// The release that a node runs.
@@ -192,6 +194,7 @@ impl Welcome {
             renew_above: refusal.renew_above.map_or(0, |above| above.0),
             release_level: self.release.level.0,
             release: self.release.name,
+            redis_address: self.redis_address,
         }
     }
 
@@ -205,6 +208,7 @@ impl Welcome {
         });
         Some(Welcome {
             release: Release::read(welcome.release_level, &welcome.release),
+            redis_address: welcome.redis_address,
             refusal,
             node: welcome.node_id.parse().ok()?,
             nonce: welcome.nonce.parse().ok()?,

@@ -386,6 +386,7 @@ fn a_greeting_arrives_and_one_that_makes_no_sense_is_refused() {
             clock: Stamp(4),
             clocks: Some(clocks),
             release: Release::own(),
+            redis_address: "db1:6379".into(),
         };
         let of_older_node = proto::HelloResponse { older_copy: None, ..welcome.clone().to_wire() };
         assert_eq!(Welcome::read(of_older_node).as_ref(), Some(&welcome));

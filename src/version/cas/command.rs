@@ -1,10 +1,13 @@
 //! What a client asks of one key in a `cas` keyspace, and what it is told. Nodes send these types to each other, so new variants go
 //! to the end, and need a new level.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::receipts::{Attempt, Obstacle, Outcome};
+use super::redis::program::Program;
 use super::version::{Register, ValueKind};
 use crate::version::hlc::Stamp;
 
@@ -64,6 +67,8 @@ pub enum Mutation {
     GetAndTouch,
     /// A put of an encoded collection. It needs level 9.
     PutTyped(ValueKind, Bytes),
+    /// The time to live is for a value that the program leaves without one. It needs level 9.
+    Redis(Arc<Program>),
 }
 
 /// One attempt of a client's write.
@@ -88,9 +93,12 @@ impl CasWrite {
     }
 
     /// The bytes that need room on the disks, if the write brings any.
-    pub fn value(&self) -> Option<&Bytes> {
+    pub fn room(&self) -> Option<usize> {
         match &self.mutation {
-            Mutation::Put(value) | Mutation::Update(value) | Mutation::PutTyped(_, value) => Some(value),
+            Mutation::Put(value) | Mutation::Update(value) | Mutation::PutTyped(_, value) => {
+                Some(value.len())
+            }
+            Mutation::Redis(program) => program.grows().then(|| program.bytes()),
             Mutation::Delete | Mutation::Add(_) | Mutation::Touch | Mutation::GetAndTouch => None,
         }
     }
@@ -110,10 +118,17 @@ impl Command {
     pub fn bytes(&self) -> usize {
         match self {
             Command::Read => 0,
+            Command::Write(CasWrite { mutation: Mutation::Redis(program), .. }) => program.bytes(),
             Command::Write(write) => {
-                write.value().map_or(0, Bytes::len) + write.condition.as_ref().map_or(0, Precondition::bytes)
+                write.room().unwrap_or(0) + write.condition.as_ref().map_or(0, Precondition::bytes)
             }
         }
+    }
+
+    /// What a Redis client has asked for, if this is such a command.
+    pub fn program(&self) -> Option<&Program> {
+        let Command::Write(CasWrite { mutation: Mutation::Redis(program), .. }) = self else { return None };
+        Some(program)
     }
 }
 
@@ -123,6 +138,7 @@ pub struct CommandResult {
     /// A read has [`Outcome::Unchanged`].
     pub outcome: Result<Outcome, Obstacle>,
     /// What the key holds after the command, if that is a get and touch, or its outcome is [`Outcome::Unchanged`].
+    /// For a Redis program, the value here is its encoded reply. There is none if a repeat has found only the digest of that.
     pub found: Register,
 }
 

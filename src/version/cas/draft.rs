@@ -4,8 +4,11 @@
 //! 1. Each write that takes effect gets a greater stamp than the one before.
 //! 2. No command sees a value that has expired.
 
+use bytes::Bytes;
+
 use super::command::{Addition, CasWrite, Command, CommandResult, Mutation, number_in};
-use super::receipts::{Obstacle, Outcome, Receipts, Serial};
+use super::receipts::{Attempt, Obstacle, Outcome, Receipts, ReplyNote, Serial};
+use super::redis::program::{Interpreter, Program};
 use super::version::{CasBallot, CasVersion, Register, ValueKind};
 use crate::types::time::{ClockReading, WallMs};
 use crate::version::hlc::Stamp;
@@ -30,6 +33,9 @@ pub struct Draft {
     now: Moment,
     is_aging: bool,
     is_changed: bool,
+    interpreter: Interpreter,
+    /// That of the Redis program that has just run.
+    reply: Option<Bytes>,
 }
 
 impl Draft {
@@ -43,11 +49,18 @@ impl Draft {
             now,
             is_aging: receipts.is_made_by(now.mono.process),
             is_changed: false,
+            interpreter: Interpreter::default(),
+            reply: None,
         };
         if draft.register.has_expired(now.wall) {
             draft.set(Payload::Tombstone, None);
         }
         draft
+    }
+
+    /// Without this, each script fails.
+    pub fn with_interpreter(self, interpreter: Interpreter) -> Draft {
+        Draft { interpreter, ..self }
     }
 
     /// Carries out one command. See [`Receipts::find`] for `sent_in`.
@@ -58,6 +71,14 @@ impl Draft {
         };
         // Without a version of this process, the pinned receipts would never grow old.
         self.is_changed |= outcome == Err(Obstacle::TooManyPinned) && !self.is_aging;
+        if command.program().is_some() {
+            let noted = || match outcome {
+                Ok(Outcome::Replied(note)) => note.reply().map(Bytes::copy_from_slice),
+                _ => None,
+            };
+            let payload = self.reply.take().or_else(noted).map_or(Payload::Tombstone, Payload::Value);
+            return CommandResult { outcome, found: Register { payload, ..Register::ABSENT } };
+        }
         let gets = matches!(command, Command::Write(CasWrite { mutation: Mutation::GetAndTouch, .. }));
         let found =
             if gets || outcome == Ok(Outcome::Unchanged) { self.register.clone() } else { Register::ABSENT };
@@ -107,9 +128,27 @@ impl Draft {
             (Mutation::Update(value), _) => self.set(Payload::Value(value.clone()), kept),
             (Mutation::Delete, _) => self.set(Payload::Tombstone, None),
             (Mutation::Add(addition), _) => return self.add(*addition, kept),
+            (Mutation::Redis(program), _) => return self.run_program(program, write.attempt, anew),
             (Mutation::Touch | Mutation::GetAndTouch, None) => return Outcome::Unchanged,
         };
         Outcome::Applied { stamp, sum: 0 }
+    }
+
+    fn run_program(&mut self, program: &Program, attempt: Attempt, expiry: Option<WallMs>) -> Outcome {
+        let seed = self.now.stamp.0.rotate_left(32) ^ attempt.id.0 as u64;
+        let ran = program.run(&self.register, self.now.wall, seed, self.interpreter);
+        // A repeat leaves a receipt even if it changes nothing, and whoever finds that receipt needs the reply.
+        let is_noted = ran.change.is_some() || attempt.droppable().is_none();
+        let outcome = if is_noted { Outcome::Replied(ReplyNote::of(&ran.reply)) } else { Outcome::Unchanged };
+        self.reply = Some(ran.reply);
+        match ran.change {
+            Some(Some(new)) => {
+                _ = self.set_typed(new.kind, Payload::Value(new.bytes), new.expires_at.or(expiry))
+            }
+            Some(None) => _ = self.set(Payload::Tombstone, None),
+            None => {}
+        }
+        outcome
     }
 
     fn add(&mut self, Addition { amount, min, max }: Addition, expires_at: Option<WallMs>) -> Outcome {

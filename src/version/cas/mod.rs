@@ -6,6 +6,7 @@
 //! - [`draft`] is the pure function from a version and some commands to the next version and their answers. A new kind of command
 //!   needs a variant in the one file, and an arm in the other.
 //! - [`receipts`] lets a command that is sent again take effect once.
+//! - [`redis`] has the commands of Redis clients.
 
 pub mod command;
 pub mod draft;

@@ -13,7 +13,8 @@
 //! Caveat: after an id from a clock that is far ahead, rule 1 refuses all repeats without a receipt, until the key has dropped
 //! nothing for ten minutes. First attempts are not affected.
 
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::types::ids::{Nonce, RequestId};
 use crate::types::limits::{CAS_PINNED_RECEIPTS, CAS_RECEIPT_VERSIONS, CAS_RECEIPTS, REQUEST_MEMORY};
@@ -44,7 +45,7 @@ pub struct Attempt {
 
 impl Attempt {
     /// The time under which the receipt may be dropped. `None` if it must be pinned.
-    fn droppable(self) -> Option<WallMs> {
+    pub(super) fn droppable(self) -> Option<WallMs> {
         self.id_time.filter(|_| self.is_first)
     }
 }
@@ -65,6 +66,57 @@ pub enum Outcome {
     NotANumber,
     /// The sum of an `add` needs more than 64 bits.
     Overflow,
+    /// A Redis program took effect, or must never do so.
+    Replied(ReplyNote),
+}
+
+/// With this many bytes, a [`ReplyNote`] takes no more memory than the other outcomes. That is enough for any number.
+const NOTE_BYTES: usize = 22;
+
+/// A short reply of a Redis program, or a zero byte and the digest of a longer one. No reply begins with that byte.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct ReplyNote {
+    length: u8,
+    bytes: [u8; NOTE_BYTES],
+}
+
+impl ReplyNote {
+    /// Two notes are equal only if their replies are.
+    pub fn of(reply: &[u8]) -> ReplyNote {
+        let mut bytes = [0; NOTE_BYTES];
+        match bytes.get_mut(..reply.len()) {
+            Some(room) => room.copy_from_slice(reply),
+            None => bytes[1..].copy_from_slice(&blake3::hash(reply).as_bytes()[1..NOTE_BYTES]),
+        }
+        ReplyNote { length: reply.len().min(NOTE_BYTES) as u8, bytes }
+    }
+
+    /// `None` if the reply was too long.
+    pub fn reply(&self) -> Option<&[u8]> {
+        Some(&self.bytes[..self.length.into()]).filter(|reply| reply.first() != Some(&0))
+    }
+}
+
+impl Serialize for ReplyNote {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(&self.bytes[..self.length.into()])
+    }
+}
+
+impl<'de> Deserialize<'de> for ReplyNote {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ReplyNote, D::Error> {
+        let bytes = <&[u8]>::deserialize(deserializer)?;
+        (bytes.len() <= NOTE_BYTES)
+            .then(|| ReplyNote::of(bytes))
+            .ok_or_else(|| D::Error::custom("is too long"))
+    }
+}
+
+impl Outcome {
+    /// Whether a version with this outcome may have changed its key.
+    pub fn has_effect(self) -> bool {
+        matches!(self, Outcome::Applied { .. } | Outcome::Replied(_))
+    }
 }
 
 /// Why an attempt is not judged.
@@ -178,7 +230,7 @@ impl Receipts {
     /// Returns false if the outcome needs no receipt.
     pub fn add(&mut self, attempt: Attempt, print: [u8; 4], outcome: Outcome) -> bool {
         let id_time = attempt.droppable();
-        let is_needed = id_time.is_none() || matches!(outcome, Outcome::Applied { .. });
+        let is_needed = id_time.is_none() || outcome.has_effect();
         if is_needed {
             let origin = Origin { id_time, serial: self.serial, age_ms: self.age_ms };
             self.kept.push(Receipt { id: attempt.id.0, print, outcome, origin });

@@ -5,6 +5,7 @@
 mod certificates;
 mod damage;
 mod http;
+mod redis;
 mod renewal;
 mod rights;
 mod rolling;

@@ -40,6 +40,7 @@ use quoral::types::policy::Conflicts;
 use quoral::types::time::WallMs;
 use quoral::version::cas::command::{Addition, CasWrite, Command, Mutation};
 use quoral::version::cas::receipts::Attempt;
+use quoral::version::cas::redis::table::COMMANDS;
 use quoral::version::codec::{ClientContext, encode_context, encode_record, sealed_context};
 use quoral::version::dvv::{Actor, Context, Dot};
 use quoral::version::hlc::Stamp;
@@ -66,8 +67,30 @@ pub fn of(target: &str) -> Seeds {
         "connections" => strangers::connections(),
         "datagrams" => strangers::datagrams(),
         "credentials" => strangers::credentials(),
+        "redis" => redis(),
         other => panic!("there are no seeds for {other}"),
     }
+}
+
+/// Each command of the table as a client sends it, after one that makes a value of its type.
+fn redis() -> Seeds {
+    let types = [
+        ("string", "set k 1.5"),
+        ("generic", "set k 1 ex 9"),
+        ("hash", "hset k 1 2 a b"),
+        ("list", "rpush k 1 2 a"),
+        ("set", "sadd k 1 2 a"),
+        ("sorted-set", "zadd k 1 1 2.5 a"),
+    ];
+    let seed = |(group, first): (&'static str, &str)| {
+        let commands = COMMANDS.iter().filter(|spec| spec.group == group).map(|spec| {
+            let words = [spec.name, "k", "1", "2", "3"].into_iter().take(spec.arity.unsigned_abs() as usize);
+            let bulks: Vec<_> = words.map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
+            format!("{first}\r\n*{}\r\n{}", bulks.len(), bulks.concat())
+        });
+        (group, commands.collect::<String>().into_bytes())
+    };
+    types.map(seed).into()
 }
 
 fn dot(node: u64, birth: u64, counter: u64) -> Dot {

@@ -2,7 +2,8 @@
 //!
 //! A ballot `1.5.0` is an epoch, a number and a sequel. A version `1.5.0:7` is a vote for the value 7, whose stamp is the ballot's
 //! number. `:copy` or `:expires=100` may follow. `none` is a missing record, and `sent` the last version that the coordinator sent.
-//! A write is `add 1 id=3` or `set 7 id=3`, perhaps with `if=absent`, `if=5`, `repeat` or `untimed`. The id is also its time.
+//! A write is `add 1 id=3`, `set 7 id=3` or `redis incr,k id=3`, perhaps with `if=absent`, `if=5`, `repeat` or `untimed`.
+//! The id is also its time.
 
 use quoral::quorum::cas::messages::{CommandId, Effect, Event, Plan, Poll, Response};
 use quoral::quorum::cas::proposer::Proposer;
@@ -13,6 +14,7 @@ use quoral::types::time::ClockReading;
 use quoral::version::cas::command::{Addition, CasWrite, Command, CommandResult, Mutation, Precondition};
 use quoral::version::cas::draft::{Draft, Moment};
 use quoral::version::cas::receipts::{Attempt, Outcome, Receipts};
+use quoral::version::cas::redis::program::{Framing, Program, Step};
 use quoral::version::cas::version::{BallotNumber, CasBallot, CasVersion, Register};
 
 use super::*;
@@ -57,6 +59,12 @@ fn command(words: &[&str]) -> Command {
         ["add", amount, ..] => {
             Mutation::Add(Addition { amount: amount.parse().expect("a number"), min: None, max: None })
         }
+        ["redis", args, ..] => Mutation::Redis(Arc::new(Program {
+            steps: vec![Step::Command(args.split(',').map(|arg| arg.to_owned().into()).collect())],
+            framing: Framing::Pipeline,
+            protocol: Default::default(),
+            value_limit: 100,
+        })),
         _ => panic!("not a command: {words:?}"),
     };
     let condition = options(words)
@@ -90,6 +98,8 @@ fn show_result(result: &CommandResult) -> String {
     match result.outcome {
         Ok(Outcome::Applied { stamp, sum }) => format!("applied stamp={} sum={sum}", stamp.0),
         Ok(Outcome::Unchanged) => format!("unchanged found={}", show_value(&result.found)),
+        Ok(Outcome::Replied(_)) if result.found.value().is_none() => "applied, reply lost".into(),
+        Ok(Outcome::Replied(_)) => format!("replied {}", show_value(&result.found)),
         Ok(other) => format!("{other:?}"),
         Err(obstacle) => format!("refused {obstacle:?}"),
     }

@@ -113,6 +113,7 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
             data_dir: PathBuf::new(),
             durability: setup.durability,
         },
+        redis: Default::default(),
         listen: ListenConfig {
             client: any(7400),
             peer: any(7401),

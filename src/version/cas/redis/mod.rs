@@ -1,4 +1,13 @@
-//! Redis commands as pure functions.
+//! The commands of Redis 7.2 on one key, as pure functions from a value to a new value and a reply.
+//!
+//! A [`program`] has the commands of one request. The coordinator of the key runs it like any other write (`src/version/cas/draft.rs`),
+//! so programs that wait for a busy key share one version. Each command is found in [`table`], works on a [`slot`], and gives a
+//! [`reply`]. [`value`] has the stored format of collections.
+//!
+//! Caveats:
+//! - A collection is one record, so each change of it stores and sends all of it.
+//! - A receipt has room only for a short reply (`src/version/cas/receipts.rs`). If a write with a long one reaches a second
+//!   coordinator, it is not applied again, but its client is told that the outcome is unknown.
 
 pub mod args;
 mod floats;
@@ -7,6 +16,7 @@ mod hashes;
 mod keys;
 mod lists;
 mod members;
+pub mod program;
 pub mod reply;
 mod sets;
 pub mod slot;

@@ -1,0 +1,240 @@
+//! Reads the commands of one connection, and writes their replies.
+//!
+//! Rules:
+//! 1. Reading goes on while replies wait, because many clients send a whole pipeline before they read. It stops when the client has
+//!    too many unread bytes, so such a client blocks only itself.
+//! 2. The connection is closed if a command takes [`TIMEOUT_MAX`] to arrive, if the client reads nothing for [`TAKEN_WITHIN`], or if
+//!    a required login takes [`LOGIN_WITHIN`]. An idle connection stays open.
+//! 3. Commands that have arrived run to their end, also if their client has gone.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::parser::{Parser, ProtocolError};
+use super::pipeline::{Done, Pipeline};
+use super::scope::{Scope, Server, error_of};
+use super::session::{Session, Work};
+use super::task::Task;
+use crate::api::HeldBytes;
+use crate::frontend::admission::{AdmittedCall, ClientBytes, hold, overloaded};
+use crate::frontend::grpc::goaway::GoAway;
+use crate::net::place::ConnectionPlace;
+use crate::net::transport::Connection;
+use crate::types::limits::{LOGIN_WITHIN, TAKEN_WITHIN, TIMEOUT_MAX};
+use crate::version::cas::redis::program::weight;
+use crate::version::cas::redis::reply::Reply;
+
+/// The least room for one read, in bytes.
+const READ_BYTES: usize = 4 << 10;
+/// A connection may have this many bytes in each direction without asking admission.
+const FREE_BYTES: usize = 64 << 10;
+/// For this long after the last reply, what still arrives is thrown away. Closing with unread bytes resets the connection, and the
+/// client would not learn the reason.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// The replies that wait for the client.
+#[derive(Default)]
+struct Output {
+    bytes: BytesMut,
+    /// The bytes that were added since the buffer was empty, and that `held` does not count.
+    uncounted: usize,
+    held: Vec<HeldBytes>,
+    /// When the client must have read something. `None` if all is sent.
+    deadline: Option<Instant>,
+}
+
+impl Output {
+    fn add(&mut self, Done { replies, held }: Done) {
+        self.bytes.extend_from_slice(&replies);
+        self.uncounted += if held.is_some() { 0 } else { replies.len() };
+        self.held.extend(held);
+        self.deadline.get_or_insert_with(|| Instant::now() + TAKEN_WITHIN);
+    }
+
+    /// Sends some bytes. Replies for a client that has gone are thrown away.
+    async fn send(&mut self, writer: &mut (impl AsyncWrite + Unpin)) {
+        if !self.bytes.is_empty() && matches!(writer.write_buf(&mut self.bytes).await, Ok(0) | Err(_)) {
+            self.bytes.clear();
+        }
+        self.deadline = Some(Instant::now() + TAKEN_WITHIN);
+        if self.bytes.is_empty() {
+            let _ = writer.flush().await;
+            *self = Output::default();
+        }
+    }
+}
+
+struct Client {
+    session: Session,
+    place: Option<ConnectionPlace>,
+    call: Arc<AdmittedCall>,
+    /// Arriving bytes count for the IP address, or a program would get a share for each of its connections.
+    sender: Arc<AdmittedCall>,
+    arriving: Option<ClientBytes>,
+    input: BytesMut,
+    parser: Parser,
+    /// When the command that has begun must be complete.
+    frame_deadline: Option<Instant>,
+    /// A task that has not begun, with its bytes. Later commands may still be merged into it.
+    next: Option<(Arc<Scope>, Task, usize)>,
+    pipeline: Pipeline,
+    output: Output,
+    /// Whether no more commands are taken.
+    is_ending: bool,
+}
+
+impl Client {
+    /// Begins the commands that have arrived. Returns whether it has stopped for lack of input.
+    fn take_commands(&mut self) -> bool {
+        let mut wants_input = false;
+        while !self.is_ending && !wants_input && self.has_room() {
+            match self.parser.next(&mut self.input, self.session.limits()) {
+                Ok(Some(frame)) => {
+                    self.frame_deadline = None;
+                    let bytes = frame.as_deref().map_or(0, weight) + self.session.queued_bytes();
+                    let work = self.session.handle(frame);
+                    self.begin(work, bytes);
+                }
+                Ok(None) => wants_input = true,
+                Err(ProtocolError(why)) => {
+                    self.begin(Work::Last(Reply::error(format!("ERR Protocol error: {why}"))), 0)
+                }
+            }
+        }
+        self.arriving = None;
+        let arriving = self.parser.announced() + self.session.queued_bytes();
+        if arriving > FREE_BYTES && !self.is_ending {
+            self.arriving = self.sender.arrive(arriving);
+            if self.arriving.is_none() {
+                self.begin(Work::Last(error_of(&overloaded())), 0);
+            }
+        }
+        if self.pipeline.is_empty() || !self.is_next_alone() {
+            self.begin_next();
+        }
+        wants_input && !self.is_ending
+    }
+
+    fn is_next_alone(&self) -> bool {
+        matches!(self.next, Some((_, Task::Alone(..), _)))
+    }
+
+    fn has_room(&mut self) -> bool {
+        let node = &*self.session.scope.server.node;
+        if self.output.uncounted > FREE_BYTES
+            && !self.session.is_stranger
+            && let Ok(held) = hold(node, Some(&self.call), self.output.uncounted)
+        {
+            self.output.held.push(held);
+            self.output.uncounted = 0;
+        }
+        self.output.uncounted <= FREE_BYTES && self.pipeline.has_room() && !self.is_next_alone()
+    }
+
+    fn begin(&mut self, work: Work, bytes: usize) {
+        if !self.session.is_stranger {
+            self.place.take().inspect(ConnectionPlace::keep);
+        }
+        self.is_ending |= matches!(work, Work::Last(_));
+        match work {
+            Work::Reply(reply) | Work::Last(reply) => {
+                self.begin_next();
+                self.pipeline.push_reply(reply.to_bytes(self.session.scope.protocol));
+            }
+            Work::Task(task) => {
+                // A command that changes the scope has a reply, so both tasks have the same scope.
+                let unmerged = match &mut self.next {
+                    Some((_, earlier, sum)) => earlier.merge(task).or_else(|| {
+                        *sum += bytes;
+                        None
+                    }),
+                    None => Some(task),
+                };
+                if let Some(task) = unmerged {
+                    self.begin_next();
+                    self.next = Some((self.session.scope.clone(), task, bytes));
+                }
+            }
+        }
+    }
+
+    fn begin_next(&mut self) {
+        if let Some((scope, task, bytes)) = self.next.take() {
+            self.pipeline.push_task(scope, task, bytes);
+        }
+    }
+
+    /// The earliest time at which the connection is closed, besides the one for a login.
+    fn deadline(&mut self, wants_input: bool) -> Option<Instant> {
+        let is_arriving = wants_input && (self.parser.is_inside() || !self.input.is_empty());
+        self.frame_deadline =
+            is_arriving.then(|| self.frame_deadline.unwrap_or_else(|| Instant::now() + TIMEOUT_MAX));
+        self.frame_deadline.into_iter().chain(self.output.deadline).min()
+    }
+}
+
+/// Serves a connection until it ends. `id` is its number.
+pub async fn serve(connection: Connection, server: Arc<Server>, id: i64, go_away: GoAway) {
+    let Connection { stream, caller, place } = connection;
+    let call = server.admission.enter_stream(caller.address);
+    let mut client = Client {
+        sender: server.admission.enter_stream(SocketAddr::new(caller.address.ip(), 0)),
+        session: Session::new(Scope { server, caller, database: 0, protocol: Default::default() }, id),
+        place,
+        pipeline: Pipeline::new(call.clone()),
+        call,
+        arriving: None,
+        input: BytesMut::new(),
+        parser: Parser::default(),
+        frame_deadline: None,
+        next: None,
+        output: Output::default(),
+        is_ending: false,
+    };
+    let (mut reader, mut writer) = tokio::io::split(stream);
+    let mut open = go_away.open();
+    let mut must_go_away = Box::pin(open.must_go_away());
+    let login_deadline = Instant::now() + LOGIN_WITHIN;
+    loop {
+        let wants_input = client.take_commands();
+        let is_sent = client.output.deadline.is_none();
+        if is_sent {
+            client.pipeline.note_sent();
+        }
+        if client.is_ending && is_sent && client.pipeline.is_empty() {
+            break;
+        }
+        let deadline =
+            if client.session.is_stranger { Some(login_deadline) } else { client.deadline(wants_input) };
+        if client.session.is_stranger && Instant::now() >= login_deadline {
+            return;
+        }
+        if wants_input {
+            // The buffer that a large command has left is given back.
+            if client.input.is_empty() && client.input.try_reclaim(FREE_BYTES) {
+                client.input = BytesMut::new();
+            }
+            client.input.reserve(READ_BYTES);
+        }
+        tokio::select! {
+            biased;
+            Some(done) = client.pipeline.next() => client.output.add(done),
+            () = client.output.send(&mut writer), if !is_sent => {}
+            () = &mut must_go_away, if !client.is_ending => client.is_ending = true,
+            read = reader.read_buf(&mut client.input), if wants_input => client.is_ending = matches!(read, Ok(0) | Err(_)),
+            () = async { sleep_until(deadline.unwrap_or(login_deadline)).await }, if deadline.is_some() => return,
+        }
+    }
+    drop(must_go_away);
+    drop((open, client));
+    let linger = async {
+        writer.shutdown().await?;
+        tokio::io::copy(&mut reader, &mut tokio::io::sink()).await
+    };
+    let _ = timeout(LINGER, linger).await;
+}

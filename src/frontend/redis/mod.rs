@@ -1,0 +1,46 @@
+//! Serves programs that were written for Redis. A database is a `cas` keyspace, and a Redis key is one record in it.
+//!
+//! # The way of a command
+//!
+//! 1. [`connection`] reads bytes, and [`parser`] finds the command in them.
+//! 2. [`session`] checks the login. It answers commands about the connection and the server itself ([`about`], [`catalog`]), and
+//!    collects those of a transaction. All others become a [`task`].
+//! 3. [`pipeline`] lets the task wait for earlier ones with the same key.
+//! 4. [`scope`] makes a request of `api` from it, so rights, admission, metrics, `top` and the audit log are those of gRPC. A command
+//!    that only reads is a get, and runs here. Any other runs at the coordinator of its key (`src/version/cas/redis/mod.rs`), which
+//!    also encodes its reply.
+//!
+//! [`several`] and [`scan`] split the commands on many keys, and [`scripts`] lets all nodes know a loaded script.
+//!
+//! Caveat: the Redis protocol has no request ids. A node repeats a command safely within the cluster, but a client that sends it
+//! again after a closed connection may apply it twice. So errors never close the connection.
+
+pub mod about;
+pub mod catalog;
+pub mod connection;
+pub mod parser;
+pub mod pipeline;
+pub mod scan;
+pub mod scope;
+pub mod script_cache;
+pub mod scripts;
+pub mod session;
+pub mod several;
+pub mod task;
+
+use std::sync::Arc;
+
+use tokio::sync::mpsc;
+
+use self::scope::Server;
+use super::grpc::goaway::GoAway;
+use crate::net::transport::Connection;
+
+/// Serves the connections of the Redis port until it is closed.
+pub async fn serve(mut connections: mpsc::Receiver<Connection>, server: Server, go_away: GoAway) {
+    let server = Arc::new(server);
+    for id in 1.. {
+        let Some(connection) = connections.recv().await else { return };
+        tokio::spawn(connection::serve(connection, server.clone(), id, go_away.clone()));
+    }
+}

@@ -1,0 +1,193 @@
+//! Turns Redis programs into the gets and writes of `api`, for one caller and one database.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep};
+
+use super::script_cache::ScriptCache;
+use crate::api::conditional::{Conditional, ConditionalDone};
+use crate::api::valid::Valid;
+use crate::api::{GetRequest, RedisHandler, WriteRequest};
+use crate::frontend::admission::CallAdmission;
+use crate::lua;
+use crate::security::login::Caller;
+use crate::types::error::{Applied, Cause, Failure, Invalid};
+use crate::types::key::Key;
+use crate::types::limits::TIMEOUT_DEFAULT;
+use crate::types::policy::Conflicts;
+use crate::version::cas::redis::program::{Framing, Program, Ran, Step};
+use crate::version::cas::redis::reply::{Protocol, Reply};
+use crate::version::cas::version::Register;
+use crate::version::record::{Live, Payload};
+
+/// What all connections of the port share.
+#[allow(missing_docs)]
+pub struct Server {
+    pub node: Arc<dyn RedisHandler>,
+    pub admission: Arc<CallAdmission>,
+    /// The keyspace of each database number. There is at least one.
+    pub databases: Vec<String>,
+    pub loose_transactions: bool,
+    pub scripts: ScriptCache,
+}
+
+/// The settings of a connection when a command arrived. Later commands may change them while it runs.
+#[derive(Clone)]
+#[allow(missing_docs)]
+pub struct Scope {
+    pub server: Arc<Server>,
+    pub caller: Caller,
+    pub database: usize,
+    pub protocol: Protocol,
+}
+
+/// The error that a client gets for a failure. Its code says whether the command may be sent again.
+pub fn error_of(failure: &Failure) -> Reply {
+    Reply::error(match (failure.applied, failure.cause.kind()) {
+        (Applied::Maybe, _) => format!("UNKNOWN {failure}"),
+        (_, Cause::UnknownKeyspace(name)) => {
+            format!(
+                "ERR there is no keyspace {name:?}: `quoral keyspace create {name} --conflicts cas` makes it"
+            )
+        }
+        (_, Cause::Invalid(_) | Cause::AnswerFull(_)) => format!("ERR {failure}"),
+        (_, Cause::NoLogin(_)) => format!("NOAUTH {failure}"),
+        (_, Cause::Denied(_)) => format!("NOPERM {failure}"),
+        _ => format!("NOREPLICAS {failure}"),
+    })
+}
+
+/// Repeats a request that an overloaded node has refused. Quoral's own clients do so, but those of Redis would fail.
+pub async fn patiently<T, F: Future<Output = Result<T, Failure>>>(
+    request: impl Fn(Duration) -> Result<F, Invalid>,
+) -> Result<T, Failure> {
+    let deadline = Instant::now() + TIMEOUT_DEFAULT;
+    let mut left = TIMEOUT_DEFAULT;
+    loop {
+        let failure = match request(left)?.await {
+            Err(failure) if failure.applied == Applied::No => failure,
+            result => return result,
+        };
+        let Cause::Overloaded(delay) = *failure.cause.kind() else { return Err(failure) };
+        sleep(delay).await;
+        left = deadline.saturating_duration_since(Instant::now());
+        // A write with very little time would end as "may have been applied".
+        if left < TIMEOUT_DEFAULT / 2 {
+            return Err(failure);
+        }
+    }
+}
+
+impl Scope {
+    /// That of the selected database.
+    pub fn keyspace(&self) -> &str {
+        &self.server.databases[self.database]
+    }
+
+    /// A program of one step.
+    pub fn program(&self, step: Step) -> Program {
+        let value_limit = self.server.node.value_limit();
+        Program { steps: vec![step], framing: Framing::Pipeline, protocol: self.protocol, value_limit }
+    }
+
+    /// Gets and scans also work in other keyspaces, where their results are not linearizable. This must be called after one of
+    /// them, because a caller without rights must not learn that the keyspace exists.
+    pub fn check_policy(&self) -> Result<(), Invalid> {
+        match self.server.node.guard().map().keyspace(self.keyspace()).map(|keyspace| keyspace.conflicts) {
+            Some(Conflicts::Cas) | None => Ok(()),
+            Some(Conflicts::Lww | Conflicts::Siblings) => {
+                Err(Invalid::new("redis.databases", format!("{:?} is not a `cas` keyspace", self.keyspace())))
+            }
+        }
+    }
+
+    /// The stamp of the result is also that of a tombstone, so `WATCH` notices a key that was set and deleted.
+    pub async fn get(&self, key: Key) -> Result<Register, Failure> {
+        let done = patiently(|timeout| {
+            let keyspace = self.keyspace().to_owned();
+            let request =
+                GetRequest { keyspace, key: key.clone(), r: None, sloppy: None, session: None, timeout };
+            Ok(self.server.node.get(&self.caller, request.validate()?))
+        })
+        .await?;
+        self.check_policy()?;
+        Ok(match done.siblings.into_iter().next() {
+            Some(Live { value, stamp, expires_at, kind }) => {
+                Register { stamp, payload: Payload::Value(value), kind, expires_at }
+            }
+            None => Register { stamp: done.tombstone_stamp.unwrap_or_default(), ..Register::ABSENT },
+        })
+    }
+
+    /// A write that the node gives a request id of its own.
+    pub fn request(&self, key: Key, payload: Payload, conditional: Option<Conditional>) -> WriteRequest {
+        WriteRequest {
+            keyspace: self.keyspace().to_owned(),
+            key,
+            payload,
+            context: Bytes::new(),
+            w: None,
+            ttl_ms: None,
+            request_id: None,
+            sloppy: None,
+            session: None,
+            timeout: TIMEOUT_DEFAULT,
+            first_sent: None,
+            id_span: None,
+            id_time: None,
+            is_first_attempt: false,
+            conditional: conditional.map(Box::new),
+        }
+    }
+
+    /// The write that runs a program at the coordinator of its key.
+    pub fn request_of(&self, key: Key, program: Arc<Program>) -> WriteRequest {
+        let is_delete = matches!(program.verb(), "del" | "unlink");
+        let payload = if is_delete { Payload::Tombstone } else { Payload::Value(Bytes::new()) };
+        self.request(key, payload, Some(Conditional::Redis(program)))
+    }
+
+    fn validate(&self, request: WriteRequest) -> Result<Valid<WriteRequest>, Invalid> {
+        request.validate(self.server.node.value_limit())
+    }
+
+    /// Finds the refusal of a write early, so that a command on several keys is not half done.
+    pub fn check(&self, request: WriteRequest) -> Result<(), Failure> {
+        self.server.node.guard().permit_again(&self.caller, self.validate(request)?)
+    }
+
+    /// A write without a condition counts as applied.
+    pub async fn write(&self, request: WriteRequest) -> Result<ConditionalDone, Failure> {
+        let request = self.validate(request)?;
+        let done =
+            patiently(|left| Ok(self.server.node.write(&self.caller, request.clone().within(left)))).await?;
+        Ok(done
+            .conditional
+            .map_or(ConditionalDone { applied: true, ..ConditionalDone::default() }, |done| *done))
+    }
+
+    /// Runs a program, and returns its encoded reply. One that only reads is a get, and runs on this node.
+    pub async fn run(&self, key: Option<&Bytes>, program: Arc<Program>) -> Result<Bytes, Failure> {
+        let (register, refusal) = match key.map(|key| Key::new(key.clone(), Bytes::new())).transpose() {
+            Ok(Some(key)) if program.writes() => {
+                let done = self.write(self.request_of(key, program)).await?;
+                return Ok(done.current.map(|reply| reply.value).unwrap_or_default());
+            }
+            Ok(Some(key)) => (self.get(key).await?, None),
+            Ok(None) => (Register::ABSENT, None),
+            // A key that can't exist is only refused when it would be made, because keys often come from a user's request.
+            Err(invalid) => (Register::ABSENT, Some(invalid)),
+        };
+        // The get has found the value alive, but a little earlier.
+        let last_moment = register.expires_at.map(|at| at.0.saturating_sub(1));
+        let mut now = (self.server.node.guard().now)();
+        now.0 = now.0.min(last_moment.unwrap_or(u64::MAX));
+        let is_slow = program.is_slow();
+        let run = move || program.run(&register, now, RandomState::new().hash_one(0), lua::INTERPRETER);
+        let Ran { reply, change } = if is_slow { Box::pin(lua::threads::run(run)).await } else { run() };
+        refusal.filter(|_| change.is_some()).map_or(Ok(reply), |invalid| Err(invalid.into()))
+    }
+}

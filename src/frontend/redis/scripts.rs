@@ -1,0 +1,96 @@
+//! The command `SCRIPT`, and the search for the text of a script.
+//!
+//! `SCRIPT LOAD` stores a script in one Redis hash in the keyspace of database 0, where each node finds it. That record has a sort
+//! key, so no Redis client can name it. Each node also caches what it has found, and what `EVAL` has sent.
+
+use bytes::Bytes;
+
+use super::catalog::{text, unsupported};
+use super::scope::Scope;
+use crate::lua;
+use crate::types::error::Failure;
+use crate::types::key::Key;
+use crate::version::cas::redis::args::wrong_arity;
+use crate::version::cas::redis::program::{Program, Source, Step};
+use crate::version::cas::redis::reply::{Protocol, Reply};
+
+/// The partition key and the sort key of the record.
+const RECORD: [&str; 2] = ["quoral", "scripts"];
+/// The length of a SHA-1 in hexadecimal digits.
+const HASH_BYTES: usize = 40;
+
+/// Runs a command on the record, and returns its reply in RESP2.
+async fn on_record(scope: &Scope, name: &'static str, args: &[Bytes]) -> Result<Bytes, Failure> {
+    let scope = Scope { database: 0, protocol: Protocol::Resp2, ..scope.clone() };
+    let program = scope.program(Step::Command([&[name.into(), Bytes::new()], args].concat()));
+    let done = scope.write(scope.request_of(Key::new(RECORD[0], RECORD[1])?, program.into())).await?;
+    Ok(done.current.map(|reply| reply.value).unwrap_or_default())
+}
+
+async fn find(scope: &Scope, hash: &[u8]) -> Result<Option<Bytes>, Failure> {
+    let hash = hash.to_ascii_lowercase();
+    let cache = &scope.server.scripts;
+    if hash.len() == HASH_BYTES && cache.get(&hash).is_none() {
+        let reply = Box::pin(on_record(scope, "hget", &[hash.clone().into()])).await?;
+        // The cache computes the hash itself. So a user who may write the record by gRPC can't change what others run.
+        if let Some(start) = reply.iter().position(|byte| *byte == b'\n').filter(|end| end + 3 <= reply.len())
+        {
+            cache.add(&Bytes::copy_from_slice(&reply[start + 1..reply.len() - 2]));
+        }
+    }
+    Ok(cache.get(&hash))
+}
+
+/// Replaces each hash in a program by its script, if that is known.
+pub async fn resolve(scope: &Scope, program: &mut Program) -> Result<(), Failure> {
+    scope.server.node.guard().scripts(&scope.caller)?;
+    for step in &mut program.steps {
+        let Step::Script(script) = step else { continue };
+        match &script.source {
+            Source::Text(source) => drop(scope.server.scripts.add(source)),
+            Source::Hash(hash) => {
+                if let Some(source) = find(scope, hash).await? {
+                    script.source = Source::Text(source);
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The reply to `SCRIPT`.
+pub async fn script(scope: &Scope, args: &[Bytes]) -> Result<Reply, Failure> {
+    scope.server.node.guard().scripts(&scope.caller)?;
+    Ok(match (&args[1].to_ascii_lowercase()[..], &args[2..]) {
+        (b"load", [source]) => {
+            let checked = source.clone();
+            if let Err(error) = lua::threads::run(move || lua::check(&checked)).await {
+                return Ok(error);
+            }
+            let hash = scope.server.scripts.add(source);
+            if on_record(scope, "hsetnx", &[hash.clone(), source.clone()]).await?.starts_with(b":") {
+                text(hash)
+            } else {
+                Reply::error(
+                    "ERR the loaded scripts together are over the limit of a value: SCRIPT FLUSH makes room",
+                )
+            }
+        }
+        (b"exists", hashes @ [_, ..]) => {
+            let mut found = Vec::new();
+            for hash in hashes {
+                found.push(Reply::Integer(find(scope, hash).await?.is_some().into()));
+            }
+            Reply::Array(found)
+        }
+        (b"flush", [] | [_]) => {
+            on_record(scope, "del", &[]).await?;
+            scope.server.scripts.clear();
+            Reply::OK
+        }
+        (name @ (b"load" | b"exists" | b"flush"), _) => wrong_arity(&[b"script|", name].concat()),
+        _ => {
+            unsupported(&args[..2], "only SCRIPT LOAD, EXISTS and FLUSH are, and each script ends by itself")
+        }
+    })
+}

@@ -1,0 +1,326 @@
+//! The state of one connection: its login, protocol, database and open transaction. It turns each command into a reply or a task,
+//! and never waits, so the next command of a pipeline already sees the new state.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::about;
+use super::catalog::{self, text, unsupported};
+use super::parser::{Frame, Limits};
+use super::scope::{Scope, error_of};
+use super::task::{Task, Watched, cross_slot};
+use crate::security::login::{Caller, Mode, NoLogin};
+use crate::types::error::Cause;
+use crate::types::limits::{BATCH_BYTES, NAME_BYTES};
+use crate::version::cas::redis::args::integer;
+use crate::version::cas::redis::program::{Framing, Program, weight};
+use crate::version::cas::redis::reply::{Protocol, Reply};
+use crate::version::cas::redis::table;
+
+/// Before a login, a command needs no more than this many bytes.
+const STRANGER_BYTES: usize = 4 << 10;
+/// Keys, scripts and options need this much room, even if values have a lower limit.
+const ARGUMENT_BYTES_MIN: usize = 64 << 10;
+
+/// What the connection must do for a command.
+#[allow(missing_docs)]
+pub enum Work {
+    Reply(Reply),
+    /// The connection is closed after this reply.
+    Last(Reply),
+    Task(Task),
+}
+
+#[derive(Default)]
+struct Transaction {
+    tasks: Vec<Task>,
+    bytes: usize,
+    /// Whether a command was refused, so that `EXEC` must fail.
+    is_spoilt: bool,
+}
+
+#[derive(Default)]
+enum Watch {
+    #[default]
+    Nothing,
+    Key {
+        database: usize,
+        key: Bytes,
+        watched: Watched,
+    },
+    /// `WATCH` was refused. A client that ignores that must not get a transaction without it.
+    Several,
+}
+
+/// See the head of this file.
+pub struct Session {
+    /// Tasks keep the one that they began with.
+    pub scope: Arc<Scope>,
+    /// Whether the node requires a login, and the connection has never had one.
+    pub is_stranger: bool,
+    id: i64,
+    name: Bytes,
+    transaction: Option<Transaction>,
+    watch: Watch,
+}
+
+impl Session {
+    /// `id` is the number of the connection.
+    pub fn new(scope: Scope, id: i64) -> Session {
+        let guard = scope.server.node.guard();
+        let is_stranger =
+            guard.mode == Mode::Required && guard.identify(&guard.map(), &scope.caller).is_err();
+        Session {
+            scope: scope.into(),
+            is_stranger,
+            id,
+            name: Bytes::new(),
+            transaction: None,
+            watch: Watch::Nothing,
+        }
+    }
+
+    /// Those for the next command.
+    pub fn limits(&self) -> Limits {
+        match self.is_stranger {
+            true => Limits { argument: STRANGER_BYTES, command: STRANGER_BYTES },
+            false => Limits {
+                argument: self.scope.server.node.value_limit().max(ARGUMENT_BYTES_MIN),
+                command: BATCH_BYTES,
+            },
+        }
+    }
+
+    /// The memory of the open transaction, in bytes.
+    pub fn queued_bytes(&self) -> usize {
+        self.transaction.as_ref().map_or(0, |open| open.bytes)
+    }
+
+    /// Handles the next command.
+    pub fn handle(&mut self, frame: Frame) -> Work {
+        let frame = frame.map_err(|why| match self.is_stranger {
+            true => Reply::error("NOAUTH Authentication required."),
+            false => Reply::error(format!("ERR {why}")),
+        });
+        frame.and_then(|args| self.work_for(args)).unwrap_or_else(|error| {
+            self.transaction.iter_mut().for_each(|open| open.is_spoilt = true);
+            Work::Reply(error)
+        })
+    }
+
+    fn work_for(&mut self, args: Vec<Bytes>) -> Result<Work, Reply> {
+        // A web page can make a browser send an HTTP request here. The lines of its body must not run as commands.
+        if args[0].eq_ignore_ascii_case(b"post") || args[0].eq_ignore_ascii_case(b"host:") {
+            return Ok(Work::Last(Reply::error("ERR this port speaks the Redis protocol, not HTTP")));
+        }
+        let bytes = weight(&args);
+        if let Some(spec) = table::find(&args[0]) {
+            self.check_login()?;
+            return self.run_or_queue(Task::of_command(&self.scope, spec, args)?, bytes);
+        }
+        let name = catalog::own_name(&args)?;
+        if !matches!(name, "auth" | "hello" | "quit") {
+            self.check_login()?;
+        }
+        Ok(Work::Reply(match (name, &mut self.transaction) {
+            ("quit", _) => return Ok(Work::Last(Reply::OK)),
+            ("eval" | "evalsha" | "eval_ro" | "evalsha_ro", _) => {
+                return self.run_or_queue(Task::of_script(&self.scope, name, args)?, bytes);
+            }
+            ("rename" | "renamenx", _) if !self.scope.server.loose_transactions && args[1] != args[2] => {
+                return Err(cross_slot());
+            }
+            ("rename" | "renamenx", _) => {
+                let task = Task::Rename {
+                    from: args[1].clone(),
+                    to: args[2].clone(),
+                    if_absent: name == "renamenx",
+                };
+                return self.run_or_queue(task, bytes);
+            }
+            ("multi", open @ None) => {
+                *open = Some(Transaction::default());
+                Reply::OK
+            }
+            ("exec", Some(_)) => return self.exec(),
+            ("discard", Some(_)) | ("unwatch", None) => {
+                (self.transaction, self.watch) = Default::default();
+                Reply::OK
+            }
+            ("exec" | "discard", None) => Reply::error(format!("ERR {} without MULTI", name.to_uppercase())),
+            ("multi", Some(_)) => Reply::error("ERR MULTI calls can not be nested"),
+            ("watch", Some(_)) => Reply::error("ERR WATCH inside MULTI is not allowed"),
+            (_, Some(_)) => return Err(unsupported(&args[..1], "inside MULTI, only commands on keys are")),
+            ("watch", None) => return self.watch(&args[1..]),
+            ("hello", None) => self.hello(&args[1..])?,
+            ("auth", None) if args.len() > 3 => Reply::error("ERR syntax error"),
+            ("auth", None) => self.log_in(&args[args.len() - 1])?,
+            ("select", None) => self.select(&args[1])?,
+            ("client", None) => self.client(&args)?,
+            ("info", None) => about::info(&args),
+            ("config", None) => about::config(&self.scope, &args),
+            ("cluster", None) => about::cluster(&self.scope, &args),
+            ("command", None) => catalog::command(&args),
+            ("readonly" | "readwrite", None) => Reply::OK,
+            ("time", None) => {
+                let now = (self.scope.server.node.guard().now)().0;
+                Reply::Array(vec![text((now / 1_000).to_string()), text((now % 1_000 * 1_000).to_string())])
+            }
+            (_, None) => return Ok(Work::Task(Task::Alone(name, args))),
+        }))
+    }
+
+    /// Each command is judged by the current cluster map, so a revoked token also ends on an open connection.
+    fn check_login(&self) -> Result<(), Reply> {
+        let (guard, caller) = (self.scope.server.node.guard(), &self.scope.caller);
+        if guard.mode == Mode::Off {
+            return Ok(());
+        }
+        let Err(why) = guard.identify(&guard.map(), caller).map(drop) else { return Ok(()) };
+        let failure = guard.refuse_login(caller, &why);
+        Err(if why == NoLogin::Missing {
+            Reply::error("NOAUTH Authentication required.")
+        } else {
+            error_of(&failure)
+        })
+    }
+
+    /// The token alone says who the user is. A node without a key takes any password, as it ignores tokens in gRPC.
+    fn log_in(&mut self, token: &[u8]) -> Result<Reply, Reply> {
+        let caller: Caller = self.scope.caller.with_header(Some(&[b"Bearer ", token].concat()));
+        let guard = self.scope.server.node.guard();
+        if let Err(why) = guard.identify(&guard.map(), &caller) {
+            let failure = guard.refuse_login(&caller, &why);
+            return Err(match (&why, &failure.cause) {
+                (NoLogin::Malformed, _) => {
+                    Reply::error("WRONGPASS the password must be a token of Quoral, which begins with qrl_")
+                }
+                (NoLogin::UnknownToken | NoLogin::Expired { .. }, Cause::NoLogin(_)) => {
+                    Reply::error(format!("WRONGPASS {why}"))
+                }
+                _ => error_of(&failure),
+            });
+        }
+        Arc::make_mut(&mut self.scope).caller = caller;
+        self.is_stranger = false;
+        Ok(Reply::OK)
+    }
+
+    fn hello(&mut self, args: &[Bytes]) -> Result<Reply, Reply> {
+        let protocol = match args.first().map(|version| &version[..]) {
+            None => self.scope.protocol,
+            Some(b"2") => Protocol::Resp2,
+            Some(b"3") => Protocol::Resp3,
+            Some(_) => return Err(Reply::error("NOPROTO unsupported protocol version")),
+        };
+        let mut options = args.get(1..).unwrap_or_default();
+        loop {
+            options = match options {
+                [] => break,
+                [option, _, token, rest @ ..] if option.eq_ignore_ascii_case(b"auth") => {
+                    self.log_in(token).map(|_| rest)?
+                }
+                [option, name, rest @ ..] if option.eq_ignore_ascii_case(b"setname") => {
+                    self.set_name(name).map(|_| rest)?
+                }
+                _ => return Err(Reply::error("ERR Syntax error in HELLO option")),
+            };
+        }
+        self.check_login()?;
+        Arc::make_mut(&mut self.scope).protocol = protocol;
+        Ok(about::hello(protocol, self.id))
+    }
+
+    fn select(&mut self, number: &[u8]) -> Result<Reply, Reply> {
+        let number = integer(number)?;
+        let database =
+            usize::try_from(number).ok().filter(|number| *number < self.scope.server.databases.len());
+        let unknown = "ERR DB index is out of range: redis.databases names a keyspace for each number";
+        Arc::make_mut(&mut self.scope).database = database.ok_or(Reply::error(unknown))?;
+        Ok(Reply::OK)
+    }
+
+    fn set_name(&mut self, name: &Bytes) -> Result<Reply, Reply> {
+        if name.len() > 16 * NAME_BYTES || !name.iter().all(u8::is_ascii_graphic) {
+            return Err(Reply::error(
+                "ERR Client names cannot contain spaces, newlines or special characters.",
+            ));
+        }
+        self.name = name.clone();
+        Ok(Reply::OK)
+    }
+
+    fn client(&mut self, args: &[Bytes]) -> Result<Reply, Reply> {
+        match (&args[1].to_ascii_lowercase()[..], &args[2..]) {
+            (b"setname", [name]) => self.set_name(name),
+            (b"getname", []) => Ok(if self.name.is_empty() { Reply::Null } else { text(self.name.clone()) }),
+            (b"id", []) => Ok(Reply::Integer(self.id)),
+            (b"setinfo", [_, _]) => Ok(Reply::OK),
+            _ => Err(unsupported(&args[..2], "only CLIENT SETNAME, GETNAME, ID and SETINFO are")),
+        }
+    }
+
+    fn watch(&mut self, keys: &[Bytes]) -> Result<Work, Reply> {
+        let selected = self.scope.database;
+        if let Watch::Nothing = self.watch {
+            self.watch = Watch::Key { database: selected, key: keys[0].clone(), watched: Watched::default() };
+        }
+        if let Watch::Key { database, key, watched } = &self.watch
+            && *database == selected
+            && keys.iter().all(|other| other == key)
+        {
+            return Ok(Work::Task(Task::Watch(key.clone(), watched.clone())));
+        }
+        self.watch = Watch::Several;
+        Err(cross_slot())
+    }
+
+    fn run_or_queue(&mut self, task: Task, bytes: usize) -> Result<Work, Reply> {
+        let Some(open) = &mut self.transaction else { return Ok(Work::Task(task)) };
+        let bytes = open.bytes + bytes + size_of::<Task>();
+        if bytes > BATCH_BYTES {
+            return Err(Reply::error(format!(
+                "ERR the transaction is over the limit of {BATCH_BYTES} bytes"
+            )));
+        }
+        open.bytes = bytes;
+        open.tasks.push(task);
+        Ok(Work::Reply(Reply::Status("QUEUED".into())))
+    }
+
+    fn exec(&mut self) -> Result<Work, Reply> {
+        let Transaction { tasks, is_spoilt, .. } = self.transaction.take().unwrap_or_default();
+        let (mut key, watched) = match std::mem::take(&mut self.watch) {
+            _ if is_spoilt => {
+                return Err(Reply::error("EXECABORT Transaction discarded because of previous errors."));
+            }
+            Watch::Nothing => (None, None),
+            Watch::Key { database, key, watched } if database == self.scope.database => {
+                (Some(key), Some(watched))
+            }
+            Watch::Key { .. } | Watch::Several => return Err(cross_slot()),
+        };
+        let is_on_the_key = |task: &Task| match task {
+            Task::Program { key: own, .. } => {
+                own.as_ref().is_none_or(|own| key.get_or_insert_with(|| own.clone()) == own)
+            }
+            _ => false,
+        };
+        if !tasks.iter().all(is_on_the_key) {
+            let is_allowed = self.scope.server.loose_transactions && watched.is_none();
+            return if is_allowed { Ok(Work::Task(Task::Loose(tasks))) } else { Err(cross_slot()) };
+        }
+        let steps = tasks.into_iter().flat_map(|task| match task {
+            Task::Program { program, .. } => program.steps,
+            _ => Vec::new(),
+        });
+        let program = Program {
+            steps: steps.collect(),
+            framing: Framing::Transaction(None),
+            protocol: self.scope.protocol,
+            value_limit: self.scope.server.node.value_limit(),
+        };
+        Ok(Work::Task(Task::Program { key, program, watched }))
+    }
+}

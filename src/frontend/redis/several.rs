@@ -1,0 +1,104 @@
+//! The commands that name several keys. They are atomic only for each key.
+//!
+//! Rights and limits are checked for all keys before the first one is changed. A failure after that says "may have been applied".
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+
+use super::scope::Scope;
+use crate::api::WriteRequest;
+use crate::api::conditional::Conditional;
+use crate::types::error::{Applied, Failure, Invalid};
+use crate::types::key::Key;
+use crate::types::limits::BATCH_ANSWER_BYTES;
+use crate::version::cas::command::Precondition;
+use crate::version::cas::redis::program::Step;
+use crate::version::cas::redis::reply::{Reply, head};
+use crate::version::cas::redis::table::{Access, Keys, Spec};
+use crate::version::cas::version::ValueKind;
+use crate::version::record::Payload;
+
+/// How many keys of one command are in progress at a time.
+pub const WIDTH: usize = 32;
+
+/// Runs `MGET`, `MSET`, `DEL`, `UNLINK`, `EXISTS` or `TOUCH` once for each key, and joins the replies.
+pub async fn each_key(scope: &Scope, spec: &Spec, args: &[Bytes]) -> Result<Bytes, Failure> {
+    let parts: Vec<&[Bytes]> = match spec.keys {
+        // Of two values for one key, the later one counts.
+        Keys::EverySecond => {
+            BTreeMap::from_iter(args[1..].chunks(2).map(|pair| (&pair[0], pair))).into_values().collect()
+        }
+        Keys::None | Keys::First | Keys::All => args[1..].chunks(1).collect(),
+    };
+    let program = |part: &[Bytes]| Arc::new(scope.program(Step::Command([&args[..1], part].concat())));
+    let writes = spec.access(args) != Access::Read;
+    for part in parts.iter().filter(|_| writes) {
+        Invalid::check_max(
+            "value",
+            part.get(1).map_or(0, Bytes::len),
+            scope.server.node.value_limit(),
+            "bytes",
+        )?;
+        match Key::new(part[0].clone(), Bytes::new()) {
+            Ok(key) => scope.check(scope.request_of(key, program(part)))?,
+            Err(invalid) if spec.grows() => return Err(invalid.into()),
+            Err(_) => {}
+        }
+    }
+    let mut values = Vec::new();
+    head(&mut values, '*', parts.len());
+    let mut count = 0;
+    for (round, parts) in parts.chunks(WIDTH).enumerate() {
+        let results = join_all(parts.iter().map(|part| scope.run(Some(&part[0]), program(part)))).await;
+        let has_changed = round > 0
+            || results
+                .iter()
+                .any(|result| !result.as_ref().is_err_and(|failure| failure.applied == Applied::No));
+        for result in results {
+            let reply =
+                result.map_err(|failure| if writes && has_changed { failure.in_doubt() } else { failure })?;
+            count += i64::from(reply == ":1\r\n");
+            values.extend_from_slice(reply.strip_prefix(b"*1\r\n").unwrap_or_default());
+            Invalid::check_max("reply", values.len(), BATCH_ANSWER_BYTES, "bytes")?;
+        }
+    }
+    Ok(match spec.name {
+        "mget" => values.into(),
+        "mset" => Reply::OK.to_bytes(scope.protocol),
+        _ => Reply::Integer(count).to_bytes(scope.protocol),
+    })
+}
+
+/// Copies a key, and then deletes it unless it was written meanwhile. So a failure in between leaves both keys, and never none.
+pub async fn rename(scope: &Scope, from: &Bytes, to: &Bytes, if_absent: bool) -> Result<Reply, Failure> {
+    let source = Key::new(from.clone(), Bytes::new())?;
+    let register = scope.get(source.clone()).await?;
+    let reply = |is_renamed: bool| if if_absent { Reply::Integer(is_renamed.into()) } else { Reply::OK };
+    if register.value().is_none() {
+        return Ok(Reply::error("ERR no such key"));
+    }
+    if from == to {
+        return Ok(reply(false));
+    }
+    let unchanged = Conditional::If { condition: Precondition::Stamp(register.stamp), keeps_ttl: false };
+    let delete = scope.request(source, Payload::Tombstone, Some(unchanged));
+    scope.check(delete.clone())?;
+    let condition = if_absent.then_some(Precondition::Absent);
+    let conditional = match register.kind {
+        ValueKind::Bytes => condition.map(|condition| Conditional::If { condition, keeps_ttl: false }),
+        kind => Some(Conditional::Typed { kind, condition }),
+    };
+    let now = (scope.server.node.guard().now)();
+    let copy = WriteRequest {
+        ttl_ms: register.expires_at.map(|at| at.0.saturating_sub(now.0).max(1)),
+        ..scope.request(Key::new(to.clone(), Bytes::new())?, register.payload, conditional)
+    };
+    let is_copied = scope.write(copy).await?.applied;
+    if is_copied {
+        scope.write(delete).await.map_err(Failure::in_doubt)?;
+    }
+    Ok(reply(is_copied))
+}

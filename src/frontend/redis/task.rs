@@ -1,0 +1,242 @@
+//! The work for a command that needs the database, from its arguments to its encoded reply.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+
+use super::scope::{Scope, error_of};
+use super::{scan, scripts, several};
+use crate::net::transport::BoxFuture;
+use crate::types::error::Failure;
+use crate::types::key::Key;
+use crate::types::limits::BATCH_ANSWER_BYTES;
+use crate::version::cas::redis::args::{integer, wrong_arity};
+use crate::version::cas::redis::program::{Framing, MERGED_STEPS, Program, Script, Source, Step};
+use crate::version::cas::redis::reply::{Reply, head};
+use crate::version::cas::redis::table::{Access, Keys, Spec};
+use crate::version::hlc::Stamp;
+
+/// Commands of a pipeline are merged up to this many bytes. Larger ones gain nothing by it.
+const MERGED_BYTES: usize = 64 << 10;
+
+/// The stamp that a `WATCH` has read, once it has. `EXEC` names the same key, so it runs later.
+pub type Watched = Arc<OnceLock<Stamp>>;
+
+/// One command, or one transaction.
+#[derive(Clone)]
+#[allow(missing_docs)]
+pub enum Task {
+    Program {
+        key: Option<Bytes>,
+        program: Program,
+        watched: Option<Watched>,
+    },
+    /// A command of the table that names different keys.
+    EachKey(&'static Spec, Vec<Bytes>),
+    Rename {
+        from: Bytes,
+        to: Bytes,
+        if_absent: bool,
+    },
+    Watch(Bytes, Watched),
+    /// A transaction on several keys, which is not atomic.
+    Loose(Vec<Task>),
+    /// A command, by its name, that runs when all earlier ones of its connection have ended, and before all later ones.
+    Alone(&'static str, Vec<Bytes>),
+}
+
+/// The error for keys that would have to change together. Its beginning is that of Redis Cluster.
+pub fn cross_slot() -> Reply {
+    Reply::error(
+        "CROSSSLOT Keys in request don't hash to the same slot: in Quoral only one key changes atomically \
+         (see redis.loose_transactions in docs/redis.md)",
+    )
+}
+
+impl Task {
+    /// The task for a command of the table.
+    pub fn of_command(scope: &Scope, spec: &'static Spec, args: Vec<Bytes>) -> Result<Task, Reply> {
+        spec.check_arity(args.len())?;
+        let key = spec.keys(&args).next().cloned();
+        if spec.keys(&args).all(|other| Some(other) == key.as_ref()) {
+            return Ok(Task::Program { key, program: scope.program(Step::Command(args)), watched: None });
+        }
+        match spec.keys {
+            Keys::EverySecond if args.len().is_multiple_of(2) => Err(wrong_arity(spec.name.as_bytes())),
+            _ => Ok(Task::EachKey(spec, args)),
+        }
+    }
+
+    /// The task for one of the four forms of `EVAL`.
+    pub fn of_script(scope: &Scope, name: &str, mut args: Vec<Bytes>) -> Result<Task, Reply> {
+        let count = integer(&args[2])?;
+        let count =
+            usize::try_from(count).map_err(|_| Reply::error("ERR Number of keys can't be negative"))?;
+        let mut keys = args.split_off(3);
+        if count > keys.len() {
+            return Err(Reply::error("ERR Number of keys can't be greater than number of args"));
+        }
+        let rest = keys.split_off(count);
+        let key = keys.first().cloned();
+        if keys.iter().any(|other| Some(other) != key.as_ref()) {
+            return Err(cross_slot());
+        }
+        let source = args.swap_remove(1);
+        let source = if name.starts_with("evalsha") { Source::Hash(source) } else { Source::Text(source) };
+        let script = Script { source, keys, args: rest, is_read_only: name.ends_with("_ro") };
+        Ok(Task::Program { key, program: scope.program(Step::Script(script)), watched: None })
+    }
+
+    /// The keys on which it must wait for earlier commands of its connection.
+    pub fn keys(&self) -> BTreeSet<&Bytes> {
+        match self {
+            Task::Program { key, .. } => key.iter().collect(),
+            Task::EachKey(spec, args) => spec.keys(args).collect(),
+            Task::Rename { from, to, .. } => [from, to].into(),
+            Task::Watch(key, _) => [key].into(),
+            Task::Loose(tasks) => tasks.iter().flat_map(Task::keys).collect(),
+            Task::Alone(..) => BTreeSet::new(),
+        }
+    }
+
+    /// Whether running it twice does no harm.
+    pub fn only_reads(&self) -> bool {
+        match self {
+            Task::Program { program, .. } => !program.writes(),
+            Task::EachKey(spec, args) => spec.access(args) == Access::Read,
+            Task::Loose(tasks) => tasks.iter().all(Task::only_reads),
+            Task::Alone(name, _) => matches!(*name, "scan" | "keys"),
+            Task::Rename { .. } | Task::Watch(..) => false,
+        }
+    }
+
+    /// Takes over the next task of a pipeline if that is the same command for the same key, so that both share one write.
+    /// Otherwise it returns the next task.
+    pub fn merge(&mut self, next: Task) -> Option<Task> {
+        let Task::Program { key: key @ Some(_), program, .. } = self else { return Some(next) };
+        match next {
+            Task::Program { key: next_key, program: more, .. }
+                if next_key == *key
+                    && [program.framing, more.framing] == [Framing::Pipeline; 2]
+                    && program.steps.len() < MERGED_STEPS
+                    && program.steps[0].kind() == more.steps[0].kind()
+                    && program.bytes() + more.bytes() <= MERGED_BYTES =>
+            {
+                program.steps.extend(more.steps);
+                None
+            }
+            next => Some(next),
+        }
+    }
+
+    /// How many replies the client waits for.
+    pub fn replies(&self) -> usize {
+        match self {
+            Task::Program { program: Program { framing: Framing::Pipeline, steps, .. }, .. } => steps.len(),
+            _ => 1,
+        }
+    }
+
+    /// Returns the encoded replies, also for a failure.
+    pub fn run(self, scope: &Scope) -> BoxFuture<'_, Bytes> {
+        Box::pin(async move {
+            let replies = self.replies();
+            let result = match self {
+                Task::Program { key, program, watched } => run_program(scope, key, program, watched).await,
+                // The futures of these rare commands are large.
+                other => Box::pin(other.run_other(scope)).await,
+            };
+            result
+                .unwrap_or_else(|failure| error_of(&failure).to_bytes(scope.protocol).repeat(replies).into())
+        })
+    }
+
+    async fn run_other(self, scope: &Scope) -> Result<Bytes, Failure> {
+        let reply = match self {
+            Task::Program { .. } => return Ok(self.run(scope).await),
+            Task::EachKey(spec, args) => return several::each_key(scope, spec, &args).await,
+            Task::Loose(tasks) => return Ok(run_loose(scope, tasks).await),
+            Task::Rename { from, to, if_absent } => several::rename(scope, &from, &to, if_absent).await?,
+            Task::Watch(key, watched) => {
+                let stamp = scope.get(Key::new(key, Bytes::new())?).await?.stamp;
+                watched.get_or_init(|| stamp);
+                Reply::OK
+            }
+            Task::Alone("scan", args) => scan::scan(scope, &args).await?,
+            Task::Alone("keys" | "dbsize", args) => scan::keys(scope, args.get(1)).await?,
+            Task::Alone(name @ ("flushdb" | "flushall"), args) => {
+                scan::flush(scope, &args, name == "flushall").await?
+            }
+            Task::Alone("script", args) => scripts::script(scope, &args).await?,
+            // `WAIT` and `WAITAOF`. Each write that was acknowledged is on the disks of a majority already.
+            Task::Alone(name, _) => {
+                let map = scope.server.node.guard().map();
+                let copies = map.keyspace(scope.keyspace()).map_or(0, |keyspace| usize::from(keyspace.n));
+                let others = Reply::Integer((copies.min(map.layout.members.len()) / 2) as i64);
+                if name == "wait" { others } else { Reply::Array(vec![Reply::Integer(1), others]) }
+            }
+        };
+        Ok(reply.to_bytes(scope.protocol))
+    }
+}
+
+async fn run_program(
+    scope: &Scope,
+    key: Option<Bytes>,
+    mut program: Program,
+    watched: Option<Watched>,
+) -> Result<Bytes, Failure> {
+    if let Some(watched) = watched {
+        let Some(stamp) = watched.get() else {
+            return Ok(Reply::error("EXECABORT Transaction discarded because WATCH has failed.")
+                .to_bytes(scope.protocol));
+        };
+        program.framing = Framing::Transaction(Some(*stamp));
+    }
+    if program.has_script() {
+        scripts::resolve(scope, &mut program).await?;
+    }
+    let program = Arc::new(program);
+    let reply = scope.run(key.as_ref(), program.clone()).await?;
+    if !reply.is_empty() || program.steps.len() == 1 {
+        return Ok(reply);
+    }
+    // One of several merged commands has exceeded a limit, and nothing was changed.
+    let single =
+        |step: &Step| Task::Program { key: key.clone(), program: scope.program(step.clone()), watched: None };
+    let mut replies = Vec::new();
+    for step in &program.steps {
+        append(scope, &mut replies, &single(step).run(scope).await);
+    }
+    Ok(replies.into())
+}
+
+/// Tasks that follow each other and have different keys run at the same time.
+async fn run_loose(scope: &Scope, mut tasks: Vec<Task>) -> Bytes {
+    let mut replies = Vec::new();
+    head(&mut replies, '*', tasks.len());
+    tasks.reverse();
+    while !tasks.is_empty() {
+        let mut busy = BTreeSet::new();
+        let is_free = |task: &&Task| task.keys().into_iter().all(|key| busy.insert(key.clone()));
+        let count = tasks.iter().rev().take(several::WIDTH).take_while(is_free).count();
+        let wave = tasks.split_off(tasks.len() - count);
+        for reply in join_all(wave.into_iter().rev().map(|task| task.run(scope))).await {
+            append(scope, &mut replies, &reply);
+        }
+    }
+    replies.into()
+}
+
+fn append(scope: &Scope, replies: &mut Vec<u8>, reply: &[u8]) {
+    let too_long = || {
+        Reply::error("UNKNOWN the command has run, but the replies together are too large")
+            .to_bytes(scope.protocol)
+    };
+    match replies.len() + reply.len() > BATCH_ANSWER_BYTES && reply.len() > too_long().len() {
+        true => replies.extend_from_slice(&too_long()),
+        false => replies.extend_from_slice(reply),
+    }
+}

@@ -1,0 +1,26 @@
+//! Keeps scripts and long transactions away from the threads that serve requests.
+
+use std::num::NonZero;
+use std::sync::LazyLock;
+
+use tokio::sync::Semaphore;
+
+/// Half of the cores stay free for other requests. There are at least two places, so that one endless script stops no other.
+static PLACES: LazyLock<Semaphore> = LazyLock::new(|| {
+    Semaphore::new((std::thread::available_parallelism().map_or(1, NonZero::get) / 2).max(2))
+});
+
+/// Runs `work` on another thread, when one of the few places is free.
+pub async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    let place = PLACES.acquire().await;
+    let work = move || {
+        let _place = place;
+        work()
+    };
+    match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
+        Ok(result) => result,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is shutting down, and drops the caller too.
+        Err(Err(_)) => std::future::pending().await,
+    }
+}

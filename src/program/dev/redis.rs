@@ -1,0 +1,87 @@
+//! The options of `dev` for Redis clients, and the keyspaces that these need.
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use clap::Args;
+use quoral_client::NewKeyspace;
+use tokio::time::{Instant, sleep};
+
+use super::secrets::Secrets;
+use crate::cli::client::{Access, Client};
+use crate::cli::global::whole;
+use crate::cli::output::CliError;
+use crate::node::config::RedisConfig;
+use crate::types::limits::TIMEOUT_DEFAULT;
+
+const FIRST_PORT: u16 = 6_379;
+/// A cluster takes `cas` keyspaces only when it has reached the level of its release, which may come a little after it is ready.
+const CREATED_WITHIN: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Default, Args)]
+pub(super) struct RedisArgs {
+    /// Serve Redis clients during this run, in the keyspace `redis`.
+    #[arg(long)]
+    redis: bool,
+    /// Redis port of the first node; the others follow. [default: 6379]
+    #[arg(long, requires = "redis", value_name = "PORT", value_parser = whole::<u16>(1..=u16::MAX.into()))]
+    redis_port: Option<u16>,
+    /// Let MULTI and RENAME name several keys. They are then not atomic.
+    #[arg(long, requires = "redis")]
+    redis_loose_transactions: bool,
+}
+
+impl RedisArgs {
+    /// Changes the settings of node `number`, and returns the variables that tell it so.
+    pub fn apply(
+        &self,
+        number: usize,
+        config: &mut RedisConfig,
+    ) -> Result<BTreeMap<String, String>, CliError> {
+        let mut variables = BTreeMap::new();
+        if self.redis {
+            let port = u16::try_from(usize::from(self.redis_port.unwrap_or(FIRST_PORT)) + number - 1)
+                .map_err(|_| {
+                    CliError::usage(format!("--redis-port: node {number} would need a port over 65535"))
+                })?;
+            let at = config.listen.insert(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port));
+            variables.insert("QUORAL_REDIS_LISTEN".into(), at.to_string());
+        }
+        if self.redis_loose_transactions {
+            variables.insert("QUORAL_REDIS_LOOSE_TRANSACTIONS".into(), "true".into());
+        }
+        Ok(variables)
+    }
+}
+
+/// Returns when each node knows the keyspace of each database.
+pub(super) async fn create_keyspaces(
+    endpoints: &[String],
+    secrets: Option<&Secrets>,
+    config: &RedisConfig,
+) -> Result<(), CliError> {
+    let deadline = Instant::now() + CREATED_WITHIN;
+    for name in config.databases.iter().filter(|_| config.listen.is_some()) {
+        let access = secrets.map_or(Ok(Access::default()), Secrets::access)?;
+        for endpoint in endpoints.chunks(1) {
+            let client = Client::connect(endpoint, TIMEOUT_DEFAULT, &access)?.routed()?;
+            let create = async || {
+                if !client.keyspaces().await?.iter().any(|known| known.name == *name) {
+                    client.create_keyspace(NewKeyspace::cas(name)).await?;
+                }
+                Ok::<_, CliError>(())
+            };
+            while let Err(error) = create().await {
+                if Instant::now() >= deadline {
+                    return Err(CliError {
+                        message: format!("keyspace {name} can't be created: {error}"),
+                        ..error
+                    });
+                }
+                sleep(Duration::from_millis(50)).await;
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,226 @@
+//! What one request of a Redis client does to one key: a command, a script, or several of them.
+//!
+//! Nodes send these types to each other, so new variants go to the end, and need a new level.
+
+use std::hash::{Hash, Hasher};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::reply::{Protocol, Reply, head};
+use super::slot::{Slot, Stored};
+use super::table::{self, Access};
+use crate::types::limits::BATCH_ANSWER_BYTES;
+use crate::types::time::WallMs;
+use crate::version::cas::version::Register;
+use crate::version::hlc::Stamp;
+
+/// The memory of an argument besides its bytes. It counts for all limits, or a million empty arguments would be free.
+pub const ARGUMENT_BYTES: usize = 32;
+/// The most commands of a pipeline that share one request.
+pub const MERGED_STEPS: usize = 128;
+/// Each step may read the whole value. So the steps of a request, each counted with the size of the value, have this limit.
+const WORK_BYTES: u64 = 2 << 30;
+
+/// The text of a script, or only its SHA-1 while the text was not found.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub enum Source {
+    Text(Bytes),
+    Hash(Bytes),
+}
+
+/// One `EVAL`. All of its keys are the same one.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub struct Script {
+    pub source: Source,
+    pub keys: Vec<Bytes>,
+    pub args: Vec<Bytes>,
+    pub is_read_only: bool,
+}
+
+/// The part of a program that gives one reply.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub enum Step {
+    /// The name of a command in the table, and its arguments.
+    Command(Vec<Bytes>),
+    Script(Script),
+}
+
+/// What the steps of a program are to its client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Framing {
+    /// Commands that follow each other. If one of several exceeds a limit, nothing is changed and the reply is empty. Then they must
+    /// be sent one by one.
+    Pipeline,
+    /// `MULTI` to `EXEC`, with the stamp that `WATCH` has seen.
+    Transaction(Option<Stamp>),
+}
+
+/// Runs scripts. It reads a clock for its time limit, so it can't be part of this room. After an error, the slot is thrown away.
+#[derive(Debug, Clone, Copy)]
+pub struct Interpreter(pub fn(&Script, Protocol, &mut Slot) -> Result<Reply, Reply>);
+
+impl Default for Interpreter {
+    fn default() -> Interpreter {
+        Interpreter(|_, _, _| Err(Reply::error("ERR scripts can't run here")))
+    }
+}
+
+/// The models compare and hash the states of machines, and the interpreter is no part of such a state.
+impl PartialEq for Interpreter {
+    fn eq(&self, _: &Interpreter) -> bool {
+        true
+    }
+}
+
+impl Eq for Interpreter {}
+
+impl Hash for Interpreter {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
+
+/// Steps that run on one key with nothing between them.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub struct Program {
+    pub steps: Vec<Step>,
+    pub framing: Framing,
+    pub protocol: Protocol,
+    /// That of the node which the client has asked, in bytes.
+    pub value_limit: usize,
+}
+
+/// The result of a program.
+#[derive(Debug)]
+pub struct Ran {
+    /// Encoded, as the client gets it.
+    pub reply: Bytes,
+    /// `None` if nothing has changed, and `Some(None)` if the key was deleted.
+    pub change: Option<Option<Stored>>,
+}
+
+/// The memory of some arguments, in bytes.
+pub fn weight(args: &[Bytes]) -> usize {
+    args.iter().map(|arg| arg.len() + ARGUMENT_BYTES).sum()
+}
+
+impl Step {
+    /// The name of the step in the audit log and in `top`, and the rights that it needs.
+    pub fn kind(&self) -> (&'static str, Access) {
+        match self {
+            Step::Command(args) => {
+                spec_of(args).map_or(("unknown", Access::ReadWrite), |spec| (spec.name, spec.access(args)))
+            }
+            Step::Script(Script { is_read_only: true, .. }) => ("eval", Access::Read),
+            Step::Script(_) => ("eval", Access::ReadWrite),
+        }
+    }
+
+    fn run(&self, slot: &mut Slot, protocol: Protocol, interpreter: Interpreter) -> Result<Reply, Reply> {
+        match self {
+            Step::Command(args) => {
+                Ok(spec_of(args).ok_or(Reply::error("ERR unknown command"))?.run(slot, args))
+            }
+            Step::Script(script) => interpreter.0(script, protocol, slot),
+        }
+    }
+}
+
+fn spec_of(args: &[Bytes]) -> Option<&'static table::Spec> {
+    table::find(args.first()?)
+}
+
+impl Program {
+    /// Its name in the audit log and in `top`.
+    pub fn verb(&self) -> &'static str {
+        match (self.framing, self.steps.first()) {
+            (Framing::Pipeline, Some(first)) => first.kind().0,
+            (Framing::Pipeline, None) | (Framing::Transaction(_), _) => "exec",
+        }
+    }
+
+    /// Whether it may change its key.
+    pub fn writes(&self) -> bool {
+        self.steps.iter().any(|step| step.kind().1 != Access::Read)
+    }
+
+    /// Whether its reply tells something about what is stored.
+    pub fn reads(&self) -> bool {
+        matches!(self.framing, Framing::Transaction(Some(_)))
+            || self.steps.iter().any(|step| step.kind().1 != Access::Write)
+    }
+
+    /// Whether it is refused at once when the disk is full. A script is not, because it may only release a lock.
+    pub fn grows(&self) -> bool {
+        self.steps
+            .iter()
+            .any(|step| matches!(step, Step::Command(args) if spec_of(args).is_some_and(table::Spec::grows)))
+    }
+
+    /// Whether it needs the right `scripts`.
+    pub fn has_script(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step, Step::Script(_)))
+    }
+
+    /// Whether it may take so long that it must not run on a thread that serves other requests.
+    pub fn is_slow(&self) -> bool {
+        self.steps.len() > MERGED_STEPS || self.has_script()
+    }
+
+    /// For the limits on memory.
+    pub fn bytes(&self) -> usize {
+        let of_step = |step: &Step| match step {
+            Step::Command(args) => weight(args),
+            Step::Script(Script {
+                source: Source::Text(source) | Source::Hash(source), keys, args, ..
+            }) => source.len() + weight(keys) + weight(args),
+        };
+        self.steps.iter().map(of_step).sum()
+    }
+
+    /// `register` must not have expired. `seed` decides the choices of commands such as `SPOP`.
+    pub fn run(&self, register: &Register, now: WallMs, seed: u64, interpreter: Interpreter) -> Ran {
+        let unchanged = |reply: Reply| Ran { reply: reply.to_bytes(self.protocol), change: None };
+        if matches!(self.framing, Framing::Transaction(Some(watched)) if watched != register.stamp) {
+            return unchanged(Reply::NullArray);
+        }
+        let Register { kind, expires_at, .. } = *register;
+        let stored = register.value().map(|bytes| Stored { kind, bytes: bytes.clone(), expires_at });
+        let mut slot = Slot::new(stored, now, seed, self.value_limit);
+        match self.replies(&mut slot, interpreter) {
+            Ok(reply) => Ran { reply: reply.into(), change: slot.into_change() },
+            Err(_) if self.framing == Framing::Pipeline && self.steps.len() > 1 => {
+                Ran { reply: Bytes::new(), change: None }
+            }
+            Err(error) => unchanged(error),
+        }
+    }
+
+    fn replies(&self, slot: &mut Slot, interpreter: Interpreter) -> Result<Vec<u8>, Reply> {
+        // A list of empty strings takes six times as many bytes in a reply as in its record.
+        let limit = self.value_limit.saturating_mul(8).clamp(1 << 20, BATCH_ANSWER_BYTES);
+        let mut out = Vec::new();
+        if self.framing != Framing::Pipeline {
+            head(&mut out, '*', self.steps.len());
+        }
+        let mut work = 0;
+        for step in &self.steps {
+            work += slot.bytes() as u64;
+            if work > WORK_BYTES {
+                let problem = "has too many commands for a value of this size";
+                return Err(Reply::error(format!("ERR the transaction {problem}; nothing was changed")));
+            }
+            step.run(slot, self.protocol, interpreter)?.encode(self.protocol, &mut out, limit).map_err(
+                |_| {
+                    Reply::error(format!(
+                        "ERR the reply is over the limit of {limit} bytes; nothing was changed"
+                    ))
+                },
+            )?;
+        }
+        Ok(out)
+    }
+}

@@ -1,0 +1,61 @@
+//! What is too large or never ends is refused, and harms no other client.
+
+use quoral::types::limits::VALUE_BYTES_DEFAULT;
+
+use super::{Resp, encode, start};
+
+#[test]
+fn a_frame_that_is_too_large_or_no_command_is_refused_before_it_has_arrived() {
+    let cluster = start(1, "");
+    let connect = || Resp::to(&cluster.nodes[0]);
+    let mut client = connect();
+    let large = encode(&[b"SET", b"a", &vec![b'x'; VALUE_BYTES_DEFAULT + 1]]);
+    client.expect("MULTI", "+OK");
+    client.send(&large[..40]);
+    assert!(client.reply().ends_with("an argument has 1048577 bytes, over the limit of 1048576 bytes"));
+    client.send(&large[40..]);
+    client.expect("EXEC; GET a; SETRANGE a 2000000 x", "-EXECABORT; $-1; -ERR");
+
+    for (bytes, error, is_closed) in [
+        ("*2000000000\r\n", "-ERR the command has", false),
+        ("*1\r\n*1\r\n*1\r\n", "-ERR Protocol error: expected '$', got '*'", true),
+        ("*1\r\n$99999999999\r\n", "-ERR Protocol error: invalid bulk length", true),
+        ("POST / HTTP/1.1\r\nHost: x\r\n\r\nSET a 1\r\n", "-ERR this port speaks the Redis protocol", true),
+    ] {
+        let mut client = connect();
+        client.send(bytes.as_bytes());
+        let reply = client.reply();
+        assert!(reply.starts_with(error), "{reply}");
+        assert!(!is_closed || client.reply().is_empty());
+    }
+    client.expect("GET a", "$-1");
+}
+
+#[test]
+fn a_client_that_does_not_read_blocks_only_itself_and_loses_no_reply() {
+    let cluster = start(1, "");
+    let [mut deaf, mut other] = [(); 2].map(|()| Resp::to(&cluster.nodes[0]));
+    other.expect(
+        &format!("SETRANGE a {0} x; SETRANGE b {0} x", VALUE_BYTES_DEFAULT - 1),
+        ":1048576; :1048576",
+    );
+    // That is more than the node holds for all clients together. The first ones are merged, and too large for one reply.
+    deaf.send(("GET a\r\n".repeat(10) + &"GET b\r\nGET a\r\n".repeat(70) + "INCR n\r\n").as_bytes());
+    for _ in 0..20 {
+        assert_eq!(other.ask("GET a").len(), VALUE_BYTES_DEFAULT);
+    }
+    for _ in 0..150 {
+        assert_eq!(deaf.reply().len(), VALUE_BYTES_DEFAULT);
+    }
+    assert_eq!(deaf.reply(), ":1");
+}
+
+#[test]
+fn a_script_that_never_ends_changes_nothing_and_fails_alone() {
+    let cluster = start(1, "");
+    let mut client = Resp::to(&cluster.nodes[0]);
+    let script =
+        |loops| format!("EVAL \"local n = redis.call('incr', KEYS[1]) while {loops} do end return n\" 1 n");
+    client.expect(&[script(false), script(true), script(false)].join("; "), ":1; -ERR; :2");
+    client.expect(&format!("MULTI; INCR n; {}; EXEC; GET n", script(true)), "+OK; +QUEUED; +QUEUED; -ERR; 2");
+}
