@@ -13,6 +13,10 @@ spec:
     - name: grpc
       port: 7400
       targetPort: grpc
+    {{- if and (kindIs "map" .Values.config) ((.Values.config).redis).listen }}
+    - name: redis
+      port: 6379
+    {{- end }}
 ---
 # For the nodes: gives each pod a name of its own, also before it is ready.
 apiVersion: v1
