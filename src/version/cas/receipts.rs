@@ -9,6 +9,8 @@
 //!    It does so even if its condition fails. When too many are pinned, such attempts are refused.
 //! 3. The ten minutes are measured by the *age* of the key. That grows only by the monotonic clock of one process, between two
 //!    versions that this process has made. So it can be slow, but no step of a wall clock shortens it.
+//! 4. The receipt of a Redis command has its reply, or only a digest of a long one. So receipts stay small, and a coordinator still
+//!    recognizes the reply that it has computed itself.
 //!
 //! Caveat: after an id from a clock that is far ahead, rule 1 refuses all repeats without a receipt, until the key has dropped
 //! nothing for ten minutes. First attempts are not affected.

@@ -9,7 +9,7 @@ fn redis_clients_have_the_rights_of_their_tokens() {
     let redis = section(secured.node());
     let mut secured = secured.start_with(&format!("mode = \"optional\"\n{redis}"));
     secured.admin("keyspace create redis --conflicts cas");
-    secured.admin("keyspace set redis --audit writes");
+    secured.admin("keyspace update redis --audit writes");
     let user = |name: &str, rights: &str| {
         let mut client = Resp::to(secured.node());
         client.expect(
