@@ -119,7 +119,7 @@ pub(super) fn ltrim(slot: &mut Slot, args: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn lrem(slot: &mut Slot, args: &[Bytes]) -> Outcome {
-    let count = signed_count(&args[2])?;
+    let count = integer(&args[2])?;
     let found = search(slot.read()?, &args[3], count, usize::MAX);
     let mut found: Vec<usize> = found.take(or_all(count.unsigned_abs() as usize)).collect();
     found.sort_unstable();

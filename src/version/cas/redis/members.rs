@@ -12,12 +12,15 @@ use super::slot::Slot;
 use super::value::Collection;
 use crate::types::limits::{GLOB_STEPS_MAX, GLOB_STEPS_PER_BYTE, RANDOM_MEMBERS_MAX};
 
+/// Lists the members of a collection, each with its value or score.
+type Entries<C, V> = fn(&C) -> Vec<(&Bytes, V)>;
+
 /// `HSCAN`, `SSCAN` and `ZSCAN`. The whole value has been read, so the first reply has all members, as it has in Redis for small
 /// values. `entries` gives each member with what follows it in the reply.
 pub(super) fn scan<C: Collection>(
     slot: &mut Slot,
     args: &[Bytes],
-    entries: fn(&C) -> Vec<(&Bytes, Option<Bytes>)>,
+    entries: Entries<C, Option<Bytes>>,
 ) -> Outcome {
     cursor(&args[2])?;
     let mut budget = GLOB_STEPS_MAX + GLOB_STEPS_PER_BYTE * slot.bytes();
@@ -47,7 +50,7 @@ pub(super) fn random<C: Collection>(
     slot: &mut Slot,
     args: &[Bytes],
     with_values: Option<&str>,
-    entries: fn(&C) -> Vec<(&Bytes, Reply)>,
+    entries: Entries<C, Reply>,
 ) -> Outcome {
     if with_values.is_none() && args.len() > 3 {
         return Err(SYNTAX_ERROR);

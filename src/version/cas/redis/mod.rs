@@ -24,3 +24,6 @@ mod sorted_sets;
 mod strings;
 pub mod table;
 pub mod value;
+
+#[cfg(test)]
+mod tests;
