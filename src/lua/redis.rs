@@ -47,7 +47,7 @@ impl Session<'_> {
         for word in words {
             args.push(match word {
                 Value::String(text) => values::bytes(lua, &text)?,
-                Value::Integer(whole) if whole.unsigned_abs() <= 1 << 62 => whole.to_string().into(),
+                // The sum turns -0 into 0.
                 _ if let Some(number) = values::number(&word) => double_text(number + 0.0).into(),
                 _ => return refuse("ERR Lua redis lib command arguments must be strings or integers"),
             });
@@ -66,8 +66,7 @@ impl Session<'_> {
         if spec.check_arity(args.len()).is_err() {
             return refuse("ERR Wrong number of args calling Redis command from script");
         }
-        if self.is_read_only && [&args[..], &[]].iter().any(|args| !matches!(spec.access(args), Access::Read))
-        {
+        if self.is_read_only && spec.access(&args) != Access::Read {
             return refuse("ERR Write commands are not allowed from read-only scripts.");
         }
         if spec.keys(&args).any(|key| Some(key) != self.key) {

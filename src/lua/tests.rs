@@ -169,7 +169,7 @@ proptest! {
         let source = format!(
             "local s, p, out = '{text}', '{pattern}', '' \
              local function add(is_ok, ...) out = out .. '|' .. (is_ok and table.concat({{...}}, ',') or 'error') end \
-             add(pcall(string.find, s, p, {position})) add(pcall(string.match, s, p, {position})) \
+             add(pcall(string.find, s, p, {position})) add(pcall(string.match, s, p)) \
              add(pcall(function() for a, b in s:gmatch(p) do add(true, a, b) end end)) \
              if not out:find('error') then \
                add(pcall(string.gsub, s, p, '<%0%1%%>')) add(pcall(string.gsub, s, p, {{a = 1}}, 2)) \

@@ -1,0 +1,161 @@
+#!/usr/bin/env python3
+"""Sends the same Lua scripts to Quoral and to the `redis-server` of the PATH, and compares the replies.
+
+Each script has one key, which is empty at first. The unit tests in src/lua cover the sandbox and the limits.
+"""
+
+from __future__ import annotations
+
+import argparse
+import hashlib
+import sys
+
+import servers
+from compare import Connection, Reply
+
+#: One script on each line. `K` stands for `KEYS[1]`, and `call` for `redis.call`. `error({})` would crash Redis 7.2.
+SCRIPTS = r"""
+return {KEYS, ARGV, #ARGV[2]}
+return {1, -2.9, 'a\0\255', true, false, {}, {{2 ^ 53}}, cjson.null, type, nil, 'after nil'}
+local nothing
+return {{ok = 'a\r\nb'}, {err = 'MY error'}, {err = 'word'}, {ok = 1}, {double = 1.5}, {double = 1 / 0}}
+return {{map = {a = {set = {b = 1}}}}, {verbatim_string = {format = 'txt', string = 'text'}}}
+redis.setresp(3) return {true, false}
+redis.setresp(4)
+return {redis.status_reply('FINE'), redis.error_reply('MY error'), redis.error_reply('-MY error')}
+return {redis.error_reply('word'), redis.error_reply(1), redis.status_reply()}
+return {redis.sha1hex(''), redis.sha1hex(12), redis.replicate_commands(), redis.LOG_WARNING}
+redis.log(redis.LOG_DEBUG, 'text') return {redis.REDIS_VERSION:sub(1, 4), math.floor(redis.REDIS_VERSION_NUM / 256)}
+return {call('get', K), call('set', K, 1), call('set', K, 1).ok, call('incr', K), call('get', K), call('ping')}
+call('rpush', K, 1, 0.1, -0.0, 1e15, 1e17, 1e21, 1 / 3, 1e-7, 1 / 0) return call('lrange', K, 0, -1)
+call('hset', K, 'a', 1) return {call('hgetall', K), call('hmget', K, 'b', 'a')}
+call('hset', K, 'a', 1) redis.setresp(3) return {call('hgetall', K), type(call('hget', K, 'b'))}
+call('sadd', K, 'a') local before = call('smembers', K) redis.setresp(3) return {before, call('smembers', K).set.a}
+call('zadd', K, 1.5, 'a') return {call('zscore', K, 'a'), call('zrange', K, 0, -1, 'withscores')}
+call('zadd', K, 1.5, 'a') redis.setresp(3) return {call('zscore', K, 'a'), call('zrange', K, 0, -1, 'withscores')}
+local time = call('time') return {#time, type(time[1]), tonumber(time[2]) < 1e6}
+call('set', K, 'kept') return call('incr', K)
+call('set', K, 'a') return {redis.pcall('lpop', K), redis.pcall('lpop', K).err, pcall(call, 'lpop', K)}
+return {redis.pcall(), redis.pcall('nothing'), redis.pcall('get'), redis.pcall('get', {}), redis.pcall('get', nil)}
+call('nothing')
+error('text')
+error('text', 0)
+error({err = 'MY error'})
+error(redis.error_reply('MY error'))
+error()
+error(12)
+return 1 + {}
+return missing
+created = 1
+return (
+return {pcall(error, {err = 'MY error'})}, 2
+return {select(2, pcall(error, {1})), pcall(math.max, 1, 2)}
+return {xpcall(function() error('text') end, function(text) return text .. '!' end)}
+return {xpcall(function() call('nothing') end, function(thrown) return thrown.err end)}
+return {select('#', unpack({}, 1, 3)), unpack({1, 2, 3}, 2)}
+local t = {3, 1} table.insert(t, 2) table.insert(t, 1, 9) return {table.remove(t, 2), table.remove(t), t}
+local t, u = {3, 1, 2}, {1, 3, 2} table.sort(t) table.sort(u, function(a, b) return a > b end) return {t, u}
+return {('%5.2f %s %d'):format(1, 'a', '3'), ('ab'):rep(2), ('ab'):rep(-1), string.char(65), math.min('2', 3)}
+return {{('a.b'):find('.', 1, true)}, {('k=12'):match('(%a)=(%d+)')}, {('a b'):gsub('%a', string.upper)}}
+local t = {} for word in string.gmatch(1234, '..') do t[#t + 1] = word end return t
+math.randomseed(7) return {math.random(1000), math.random(-5, 5), tostring(math.random())}
+return {bit.band(-1, 255, 15), bit.bor(2 ^ 31, 1), bit.bxor(5, -2), bit.bnot(0), bit.tobit(2 ^ 32 + 1)}
+return {bit.lshift(3, 31), bit.rshift(-1, 28), bit.rshift(-1, 0), bit.arshift(-256, 4)}
+return cjson.encode({1, 0.1, 1e14, 2 ^ 53, -1 / 3, 'a/"\\\n\1\127\255', true, cjson.null})
+return cjson.encode({{}, {a = {[3] = 1}}, {[0] = 1}})
+return cjson.encode({[20] = 1})
+return cjson.encode(0 / 0)
+return cjson.encode({type})
+return cjson.encode({[true] = 1})
+return cjson.decode(' [1, -2.5e1, "\\u00e9\\ud83d\\ude00\\n\\/\255", true, null, [], {"ok": "yes"}] ')
+return {cjson.decode('{"a": null}').a == cjson.null, cjson.decode(12)}
+local t = {'', '[1,]', '{"a" 1}', '{1: 1}', '1 1'} for i, s in ipairs(t) do t[i] = pcall(cjson.decode, s) end return t
+return {(pcall(cjson.decode, '"a')), (pcall(cjson.decode, '"\\ud83d"')), (pcall(cjson.decode, '"\\x"'))}
+return cjson.decode('text')
+"""
+WRITE = b"return redis.call('incr', KEYS[1])"
+READ = b"return redis.call('get', KEYS[1])"
+FIRST_LINES = [b"#!lua", b"#!lua flags=", b"#!lua flags=no-writes,allow-stale", b"#!lua flags=a", b"#!lua a", b"#!js"]
+KEY = [b"1", b"key"]
+
+
+def sha(script: bytes) -> bytes:
+    return hashlib.sha1(script, usedforsecurity=False).hexdigest().encode()
+
+
+def cases() -> list[list[list[bytes]]]:
+    """The commands of each case. Those of a case without `MULTI` go to the nodes in turn."""
+    prefix = b"local K, call = KEYS[1], redis.call\n"
+    found = [[[b"EVAL", prefix + line, *KEY, b"a", b"\0\xff"]] for line in SCRIPTS.encode().strip().splitlines()]
+    for name in (b"EVAL", b"EVAL_RO"):
+        for first in (b"", *FIRST_LINES):
+            found.append([[name, first + b"\n" + script, *KEY] for script in (WRITE, READ)])
+    found += [
+        [[b"EVAL", b"return #KEYS", count] for count in (b"0", b"1", b"-1", b"x")],
+        [[b"EVAL", b"return redis.call('incr', KEYS[2])", b"2", b"key", b"key"], [b"EVAL", b"#!lua", b"0"]],
+        [[b"SCRIPT", b"LOAD", b"return ("], [b"SCRIPT", b"EXISTS", sha(b"return (")]],
+        [
+            [b"SCRIPT", b"FLUSH"],
+            [b"EVALSHA", sha(WRITE), *KEY],
+            [b"SCRIPT", b"LOAD", WRITE],
+            [b"EVALSHA", sha(WRITE), *KEY],
+            [b"EVALSHA", sha(WRITE).upper(), *KEY],
+            [b"EVALSHA_RO", sha(WRITE), *KEY],
+            [b"SCRIPT", b"EXISTS", sha(WRITE), sha(READ)],
+            [b"SCRIPT", b"FLUSH"],
+            [b"SCRIPT", b"EXISTS", sha(WRITE)],
+            [b"EVALSHA", sha(WRITE), *KEY],
+        ],
+        [
+            [b"MULTI"],
+            [b"EVAL", WRITE, *KEY],
+            [b"EVAL", b"redis.call('incr', KEYS[1]) error('text')", *KEY],
+            [b"INCR", b"key"],
+            [b"EVAL", b"return 1", b"0"],
+            [b"EVAL_RO", READ, *KEY],
+            [b"EXEC"],
+        ],
+    ]
+    return found
+
+
+def replies(connections: list[Connection], case: list[list[bytes]]) -> list[Reply]:
+    """The reply to each command, and then what the key holds."""
+    connections[0].call([b"DEL", b"key"])
+    step = 0 if [b"MULTI"] in case else 1
+    commands = [*case, [b"TYPE", b"key"], [b"GET", b"key"]]
+    return [connections[step * index % len(connections)].call(command) for index, command in enumerate(commands)]
+
+
+def check_stopped_scripts(nodes: list[Connection]) -> None:
+    """Redis has none of these limits. In Quoral a script that exceeds one loses its earlier writes."""
+    for ending, expected in [
+        (b"while true do pcall(type, 1) end", b"ERR The script exceeded"),
+        (b"local s = 'x' while true do s = s .. s end", b"ERR The script exceeded"),
+        (b"pcall(redis.call, 'get', 'other')", b"CROSSSLOT"),
+    ]:
+        answer, kind, _ = replies(nodes, [[b"EVAL", b"redis.call('incr', KEYS[1]) " + ending, *KEY]])
+        assert answer.text.startswith(expected) and kind == Reply("+", b"none"), (ending, answer, kind)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("quoral", help="the program to test")
+    failures = 0
+    with servers.quoral(parser.parse_args().quoral) as cluster, servers.redis() as port:
+        for protocol in (2, 3):
+            redis = [Connection(port, protocol)]
+            nodes = [Connection(node, protocol) for node in cluster.ports]
+            check_stopped_scripts(nodes)
+            for case in cases():
+                expected, actual = replies(redis, case), replies(nodes, case)
+                if expected != actual:
+                    failures += 1
+                    print(f"RESP{protocol}: {case}\n  Redis:  {expected}\n  Quoral: {actual}")
+    if failures:
+        sys.exit(f"FAILED: {failures} cases were not answered as by Redis")
+    print(f"{len(cases())} cases of scripts were answered as by Redis, in RESP2 and RESP3")
+
+
+if __name__ == "__main__":
+    main()
