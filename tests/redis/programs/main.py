@@ -9,7 +9,7 @@ import os
 import pathlib
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import move
 import redis
@@ -57,27 +57,31 @@ def secure(quoral: str) -> None:
                     raise AssertionError(f"the password {password} was accepted")
 
 
+def moving_in(quoral: str, check: Callable[[int, int], None]) -> None:
+    with servers.redis() as source, servers.redis() as target:
+        check(source, target)
+    print("and against Quoral", flush=True)
+    databases = 'QUORAL_REDIS_DATABASES=["redis", "second"]'
+    with servers.redis() as source, servers.quoral(quoral, variables=[databases]) as cluster:
+        check(source, cluster.ports[0])
+
+
+def programs(quoral: str, name: str) -> None:
+    with servers.redis() as port, redis_cluster() as cluster_port:
+        run(name, PORT=port, CLUSTER_PORT=cluster_port, LOOSE_PORT=port)
+    print("and against Quoral", flush=True)
+    with servers.quoral(quoral) as cluster, servers.quoral(quoral, "--redis-loose-transactions") as loose:
+        pid = int((cluster.folder / "n2/pid").read_text())
+        run(name, PORT=cluster.ports[0], CLUSTER_PORT=cluster.ports[1], LOOSE_PORT=loose.ports[0], NODE_PID=pid)
+
+
 def main(quoral: str, name: str) -> None:
-    if name != "secure":
-        print(f"{name}: against Redis", flush=True)
-        with servers.redis() as port:
-            if name == "move":
-                move.check(port)
-            else:
-                with redis_cluster() as cluster_port:
-                    run(name, PORT=port, CLUSTER_PORT=cluster_port, LOOSE_PORT=port)
-    print(f"{name}: against Quoral", flush=True)
-    if name == "secure":
+    if name in PROGRAMS:
+        programs(quoral, name)
+    elif name == "secure":
         secure(quoral)
-    elif name == "move":
-        with servers.quoral(quoral, variables=['QUORAL_REDIS_DATABASES=["redis", "second"]']) as cluster:
-            create = ["keyspace", "create", "second", "--conflicts", "cas", "--endpoints", cluster.endpoint]
-            subprocess.run([quoral, *create], check=True)
-            move.check(cluster.ports[0])
     else:
-        with servers.quoral(quoral) as cluster, servers.quoral(quoral, "--redis-loose-transactions") as loose:
-            pid = int((cluster.folder / "n2/pid").read_text())
-            run(name, PORT=cluster.ports[0], CLUSTER_PORT=cluster.ports[1], LOOSE_PORT=loose.ports[0], NODE_PID=pid)
+        moving_in(quoral, {"copy": move.with_script, "shake": move.with_redis_shake}[name])
 
 
 if __name__ == "__main__":
