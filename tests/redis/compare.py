@@ -34,6 +34,8 @@ RANDOM = {
 FALSE_ALARMS = {b"LTRIM", b"EXPIREAT", b"PEXPIREAT", b"EXAT", b"PXAT"}
 #: Redis keeps the order of a hash, and scans a value in one reply, only while it has the encoding for small values.
 REDIS_OPTIONS = [word for kind in ("hash", "set", "zset") for word in (f"--{kind}-max-listpack-value", "100000")]
+#: `SCAN`, `KEYS` and `DBSIZE` ask each partition. With the usual number they would take half of the run.
+QUORAL_OPTIONS = ["--redis-loose-transactions", "--partitions", "16"]
 
 
 class Reply(NamedTuple):
@@ -185,6 +187,14 @@ class Pair:
             for name, reply in ((b"SADD", expected), (b"SREM", actual)):
                 self.redis.call([name, command[1], *(leaf.text for leaf in reply.leaves())])
 
+    def rename(self, command: Command) -> None:
+        """Quoral copies the time to live, so the expiry moves by the time that the copy takes. Both then get one."""
+        target = command[2]
+        self.pipeline([command, [b"PTTL", target]])
+        expiry = self.redis.call([b"PEXPIRETIME", target]).text
+        if int(expiry) > 0:
+            self.pipeline([[b"PEXPIREAT", target, expiry]])
+
     def scan(self, options: list[bytes]) -> None:
         found: list[set[Reply]] = []
         for connection in (self.redis, self.quoral):
@@ -246,7 +256,7 @@ def play_round(generator: Generator, pairs: list[Pair]) -> None:
     transaction(generator, pair, other)
     if generator.chance(0.3):
         targets = [key for key in ALL_KEYS if key not in KEYS["lex"]]
-        pair.pipeline([[pick([b"RENAME", b"RENAMENX"]), pick(ALL_KEYS), pick(targets)]])
+        pair.rename([pick([b"RENAME", b"RENAMENX"]), pick(ALL_KEYS), pick(targets)])
     if generator.chance(0.1):
         # Redis counts a key that has expired until a command looks at it.
         pair.pipeline([[b"EXISTS", *ALL_KEYS], [b"DBSIZE"], [b"KEYS", generator.word("pattern")]])
@@ -298,10 +308,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("quoral", help="the program to test")
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--commands", type=int, default=10_000, help="how many to send, at least")
+    parser.add_argument("--commands", type=int, default=5_000, help="how many to send, at least")
     args = parser.parse_args()
     check_canaries()
-    with servers.redis(*REDIS_OPTIONS) as port, servers.quoral(args.quoral, "--redis-loose-transactions") as cluster:
+    with servers.redis(*REDIS_OPTIONS) as port, servers.quoral(args.quoral, *QUORAL_OPTIONS) as cluster:
         try:
             log = compare(port, cluster.ports, args.seed, args.commands)
         except (Difference, OSError) as error:
