@@ -1,5 +1,9 @@
 //! Only this file reads the clocks of the operating system, so that the simulator can replace them.
 
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
+
 use crate::types::time::{Mono, WallMs};
 
 /// Tells the time.
@@ -33,4 +37,9 @@ impl Clock for SystemClock {
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         WallMs(since.map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX)))
     }
+}
+
+/// The processor time that this thread has used. Reading it takes a system call.
+pub fn thread_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }

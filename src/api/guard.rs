@@ -186,16 +186,17 @@ pub trait KeyRequest {
     fn needs_scripts(&self) -> bool {
         false
     }
-}
-
-impl WriteRequest {
     /// Whether this stores or finds a loaded script (`src/frontend/redis/scripts.rs`), which needs no right for its key.
     fn is_on_scripts(&self) -> bool {
-        matches!(self.conditional.as_deref(), Some(Conditional::Redis(_))) && !self.key.sort_key().is_empty()
+        false
     }
 }
 
 impl KeyRequest for WriteRequest {
+    fn is_on_scripts(&self) -> bool {
+        matches!(self.conditional.as_deref(), Some(Conditional::Redis(_))) && !self.key.sort_key().is_empty()
+    }
+
     fn needs_scripts(&self) -> bool {
         matches!(self.conditional.as_deref(), Some(Conditional::Redis(program)) if program.has_script())
             || self.is_on_scripts()
@@ -214,8 +215,8 @@ impl KeyRequest for WriteRequest {
         let (partition_key, sort_key) = (self.key.partition_key(), self.key.sort_key());
         Touch {
             verb,
-            is_write: !self.is_on_scripts(),
-            is_read: !self.is_on_scripts() && self.conditional.as_deref().is_some_and(Conditional::reads),
+            is_write: true,
+            is_read: self.conditional.as_deref().is_some_and(Conditional::reads),
             keyspace: &self.keyspace,
             partition_key,
             sort_key,
@@ -386,7 +387,9 @@ impl Guard {
             is_write.then_some((Need::Write(target), "write")),
             is_read.then_some((Need::Read(target), "read")),
         ];
-        if let Some((_, right)) = needs.into_iter().flatten().find(|(need, _)| !who.may(*need)) {
+        if let Some((_, right)) =
+            needs.into_iter().flatten().find(|(need, _)| !who.may(*need) && !request.is_on_scripts())
+        {
             let keys = if partition_key.is_empty() { "all keys" } else { "this key" };
             return Err(self.deny(
                 caller,

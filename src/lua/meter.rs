@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use mlua::{Error, HookTriggers, Lua, Result, VmState};
 
-use crate::clock::{Clock, SystemClock};
+use crate::clock::{Clock, SystemClock, thread_time};
 use crate::types::time::Mono;
 use crate::version::cas::redis::reply::Reply;
 
@@ -17,7 +17,7 @@ use crate::version::cas::redis::reply::Reply;
 const MAX_INSTRUCTIONS: usize = 1_000_000;
 /// So many bytes cost as much as one instruction. This also limits what a script can copy out of Lua's memory, to 32 MB.
 pub const INSTRUCTION_BYTES: usize = 32;
-/// All instructions take a fifth of this even in a debug build, so that a busy machine rarely stops a sound script.
+/// Processor time, for all scripts of a transaction together. All instructions take a fifth of this even in a debug build.
 pub const MAX_TIME: Duration = Duration::from_millis(250);
 /// This has room for the largest value, split into short strings. Garbage counts until it is collected.
 pub const MAX_MEMORY_BYTES: usize = 32 << 20;
@@ -59,15 +59,27 @@ struct Meter {
     work_left: Cell<usize>,
     stop: Cell<Option<Stop>>,
     clock: SystemClock,
-    deadline: Mono,
+    /// The thread's processor time at which the script is ended. So a busy or paused machine stops no sound script.
+    deadline: Duration,
+    /// Before this time, the deadline can't have passed. This clock is cheaper to read.
+    next_look: Cell<Mono>,
+}
+
+impl Meter {
+    fn is_late(&self) -> bool {
+        let now = self.clock.mono();
+        now > self.next_look.get()
+            && self.deadline.checked_sub(thread_time()).map(|left| self.next_look.set(now + left)).is_none()
+    }
 }
 
 /// Starts to count instructions and time.
 pub fn start(lua: &Lua, time: Duration) -> Result<()> {
     let clock = SystemClock::default();
-    let deadline = clock.mono() + time;
+    let deadline = thread_time() + time;
+    let next_look = Cell::new(clock.mono() + time);
     let work_left = Cell::new(MAX_INSTRUCTIONS * INSTRUCTION_BYTES);
-    lua.set_app_data(Meter { work_left, stop: Cell::new(None), clock, deadline });
+    lua.set_app_data(Meter { work_left, stop: Cell::new(None), clock, deadline, next_look });
     lua.set_global_hook(HookTriggers::new().every_nth_instruction(INSTRUCTIONS_BETWEEN_CHECKS), |lua, _| {
         spend(lua, (INSTRUCTIONS_BETWEEN_CHECKS as usize - 1) * INSTRUCTION_BYTES).map(|()| VmState::Continue)
     })
@@ -78,7 +90,7 @@ pub fn spend(lua: &Lua, bytes: usize) -> Result<()> {
     let meter = meter(lua);
     match meter.work_left.get().checked_sub(bytes.saturating_add(INSTRUCTION_BYTES)) {
         None => Err(stop(lua, Stop::Work)),
-        Some(_) if meter.clock.mono() > meter.deadline => Err(stop(lua, Stop::Time)),
+        Some(_) if meter.is_late() => Err(stop(lua, Stop::Time)),
         Some(left) => {
             meter.work_left.set(left);
             Ok(())

@@ -32,10 +32,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use mlua::chunk::ChunkMode;
 use mlua::{Error, Function, Lua, LuaOptions, StdLib, Value};
+use rand::RngExt as _;
 
 use self::library::SCRIPT_NAME;
 use self::meter::Stop;
 pub use self::redis::sha1_hex;
+use crate::clock::thread_time;
 use crate::version::cas::redis::program::{Interpreter, Script, Source};
 use crate::version::cas::redis::reply::{Protocol, Reply};
 use crate::version::cas::redis::slot::Slot;
@@ -44,33 +46,34 @@ use crate::version::cas::redis::slot::Slot;
 const MAX_SOURCE_BYTES: usize = 64 << 10;
 
 /// For the programs of Redis clients.
-pub const INTERPRETER: Interpreter =
-    Interpreter(|Script { source, keys, args, is_read_only }, protocol, slot| match source {
-        Source::Text(source) => run(Call { source, keys, args, is_read_only: *is_read_only, protocol }, slot),
-        Source::Hash(_) => Ok(Reply::error("NOSCRIPT No matching script. Please use EVAL.")),
-    });
+pub const INTERPRETER: Interpreter = Interpreter(run);
 
 /// One run of a script.
 #[derive(Debug, Clone, Copy)]
-pub struct Call<'a> {
+struct Call<'a> {
     /// The script's text.
-    pub source: &'a [u8],
+    source: &'a [u8],
     /// `KEYS`. All of them are the key of the slot.
-    pub keys: &'a [Bytes],
+    keys: &'a [Bytes],
     /// `ARGV`.
-    pub args: &'a [Bytes],
+    args: &'a [Bytes],
     /// Whether commands that write are refused, as for `EVAL_RO`.
-    pub is_read_only: bool,
-    /// The client's protocol.
-    pub protocol: Protocol,
+    is_read_only: bool,
 }
 
 /// Runs a script. Its own errors are replies, and what it wrote before them stays, as in Redis.
 ///
 /// # Errors
 /// The script exceeded a limit or named another key. The caller must throw the slot away.
-pub fn run(call: Call<'_>, slot: &mut Slot) -> Result<Reply, Reply> {
-    run_for(call, slot, meter::MAX_TIME)
+fn run(script: &Script, slot: &mut Slot, spent: &mut Duration) -> Result<Reply, Reply> {
+    let Script { source: Source::Text(source), keys, args, is_read_only } = script else {
+        return Ok(Reply::error("NOSCRIPT No matching script. Please use EVAL."));
+    };
+    let left = meter::MAX_TIME.checked_sub(*spent).ok_or_else(|| Stop::Time.reply())?;
+    let began = thread_time();
+    let result = run_for(Call { source, keys, args, is_read_only: *is_read_only }, slot, left);
+    *spent += thread_time().saturating_sub(began);
+    result
 }
 
 /// Compiles a script without running it.
@@ -83,6 +86,7 @@ pub fn check(source: &[u8]) -> Result<(), Reply> {
 
 fn run_for(mut call: Call<'_>, slot: &mut Slot, time: Duration) -> Result<Reply, Reply> {
     let lua = interpreter()?;
+    meter::start(&lua, time).map_err(|error| broken(&error))?;
     let script = match compile(&lua, call.source) {
         Ok((_, Some(Declared::Writes))) if call.is_read_only => {
             return Ok(Reply::error("ERR Can not execute a script with write flag using *_ro command."));
@@ -93,7 +97,7 @@ fn run_for(mut call: Call<'_>, slot: &mut Slot, time: Duration) -> Result<Reply,
         }
         Err(refusal) => return Ok(refusal),
     };
-    let result = meter::start(&lua, time).and_then(|()| execute(&lua, script, call, slot));
+    let result = execute(&lua, script, call, slot);
     match (result, meter::stop_of(&lua)) {
         (_, Some(stop)) => Err(stop.reply()),
         (Ok(reply), None) => Ok(reply),
@@ -175,7 +179,7 @@ fn prelude(lua: &Lua) -> mlua::Result<Function> {
 }
 
 fn execute(lua: &Lua, script: Function, call: Call<'_>, slot: &mut Slot) -> mlua::Result<Reply> {
-    let seed = rand::random();
+    let seed = slot.random().random();
     let session = RefCell::new(redis::Session {
         key: call.keys.first(),
         is_read_only: call.is_read_only,

@@ -44,7 +44,7 @@ function xpcall(body, handler) return after_xpcall(handler, c.pcall(body)) end
 function unpack(list, first, last)
   if type(list) ~= "table" then return c.unpack(list) end
   first, last = integer(first, 1), integer(last, #list)
-  if last - first >= 8000 then error("too many results to unpack", 2) end
+  if last - first >= 7900 then error("too many results to unpack", 2) end
   return c.unpack(list, first, last)
 end
 

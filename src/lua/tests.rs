@@ -10,13 +10,7 @@ const LONG: Duration = Duration::from_secs(3_600);
 
 fn eval_for(source: &str, time: Duration) -> Result<Reply, Reply> {
     let keys = [Bytes::from("key")];
-    let call = Call {
-        source: source.as_bytes(),
-        keys: &keys,
-        args: &[],
-        is_read_only: false,
-        protocol: Protocol::Resp2,
-    };
+    let call = Call { source: source.as_bytes(), keys: &keys, args: &[], is_read_only: false };
     run_for(call, &mut Slot::new(None, WallMs(1_234_567), 1, 1 << 20), time)
 }
 

@@ -104,10 +104,12 @@ fn all_nodes_serve_the_same_keys_and_scripts_and_say_when_they_cannot() {
     let [mut one, mut two, mut three] = [0, 1, 2].map(|at| Resp::to(&cluster.nodes[at]));
     one.expect("SET s text EX 1000; INCR n; INCR n; RPUSH l a b", "+OK; :1; :2; :2");
     assert_eq!(two.ask("GET s; INCR n; LRANGE l 0 -1; WAIT 5 0"), "text; :3; *2 a b; :1");
+    two.expect("WAIT x 0", "-ERR value is not an integer");
     assert_eq!(cli(&cluster.all_clients(), &["--keyspace", "redis", "add", "n"]).0.stdout, b"4\n");
 
     let hash = one.ask("SCRIPT LOAD \"return redis.call('incr', KEYS[1])\"");
     assert_eq!(three.ask(&format!("EVALSHA {hash} 1 n; DBSIZE")), ":5; :3");
+    three.expect(&format!("SCRIPT FLUSH; EVALSHA {hash} 1 n"), "+OK; -NOSCRIPT");
 
     one.expect("WATCH gone", "+OK");
     two.expect("SET gone 1; DEL gone", "+OK; :1");

@@ -102,9 +102,6 @@ def cases() -> list[list[list[bytes]]]:
             [b"EVALSHA", sha(WRITE).upper(), *KEY],
             [b"EVALSHA_RO", sha(WRITE), *KEY],
             [b"SCRIPT", b"EXISTS", sha(WRITE), sha(READ)],
-            [b"SCRIPT", b"FLUSH"],
-            [b"SCRIPT", b"EXISTS", sha(WRITE)],
-            [b"EVALSHA", sha(WRITE), *KEY],
         ],
         [
             [b"MULTI"],

@@ -23,7 +23,7 @@ fn frames(data: &[u8], piece: usize) -> Vec<Frame> {
                 Err(_) => return frames,
             }
         }
-        assert!(parser.announced() <= LIMITS.command);
+        assert!(parser.kept() <= LIMITS.command);
     }
     frames
 }

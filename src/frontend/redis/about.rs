@@ -11,6 +11,7 @@ use super::catalog::{text, unsupported};
 use super::scope::Scope;
 use crate::ring::release::RELEASE;
 use crate::version::cas::redis::glob::matches;
+use crate::version::cas::redis::program::weight;
 use crate::version::cas::redis::reply::{Protocol, Reply};
 
 /// The version of Redis whose commands these are. Clients choose their commands by it.
@@ -65,6 +66,9 @@ pub fn config(scope: &Scope, args: &[Bytes]) -> Reply {
             &args[..2],
             "only CONFIG GET is, because a node reads its configuration from a file",
         );
+    }
+    if weight(args) > 1 << 10 {
+        return Reply::error("ERR the patterns of CONFIG GET are over the limit of 1024 bytes");
     }
     let settings = [
         ("appendfsync", "always".to_owned()),

@@ -29,7 +29,7 @@ const READ: Option<Access> = Some(Access::Read);
 const BOTH: Option<Access> = Some(Access::ReadWrite);
 
 /// The commands that are no function of one value.
-const OWN: [Entry; 31] = [
+const OWN: [Entry; 30] = [
     entry("dbsize", "generic", 1, READ),
     entry("flushall", "generic", -1, BOTH),
     entry("flushdb", "generic", -1, BOTH),
@@ -40,7 +40,6 @@ const OWN: [Entry; 31] = [
     entry("discard", "transactions", 1, None),
     entry("exec", "transactions", 1, None),
     entry("multi", "transactions", 1, None),
-    entry("unwatch", "transactions", 1, None),
     Entry { keys: [1, -1, 1], ..entry("watch", "transactions", -2, READ) },
     entry("eval", "scripting", -3, BOTH),
     entry("eval_ro", "scripting", -3, READ),

@@ -3,9 +3,9 @@
 //! Rules:
 //! 1. Reading goes on while replies wait, because many clients send a whole pipeline before they read. It stops when the client has
 //!    too many unread bytes, so such a client blocks only itself.
-//! 2. The connection is closed if a command takes [`TIMEOUT_MAX`] to arrive, if the client reads nothing for [`TAKEN_WITHIN`], or if
+//! 2. The connection is closed if the rest of a command or of a large transaction is [`TIMEOUT_MAX`] late, if the client reads nothing for [`TAKEN_WITHIN`], or if
 //!    a required login takes [`LOGIN_WITHIN`]. An idle connection stays open.
-//! 3. Commands that have arrived run to their end, also if their client has gone.
+//! 3. Commands that have begun run to their end, also if their client has gone or is closed.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -107,11 +107,14 @@ impl Client {
             }
         }
         self.arriving = None;
-        let arriving = self.parser.announced() + self.session.queued_bytes();
+        let arriving = self.parser.kept() + self.session.queued_bytes();
         if arriving > FREE_BYTES && !self.is_ending {
             self.arriving = self.sender.arrive(arriving);
             if self.arriving.is_none() {
-                self.begin(Work::Last(error_of(&overloaded())), 0);
+                self.session.spoil();
+                if self.parser.skip() {
+                    self.begin(Work::Reply(error_of(&overloaded())), 0);
+                }
             }
         }
         if self.pipeline.is_empty() || !self.is_next_alone() {
@@ -171,7 +174,8 @@ impl Client {
 
     /// The earliest time at which the connection is closed, besides the one for a login.
     fn deadline(&mut self, wants_input: bool) -> Option<Instant> {
-        let is_arriving = wants_input && (self.parser.is_inside() || !self.input.is_empty());
+        let is_arriving =
+            wants_input && (self.parser.is_inside() || !self.input.is_empty() || self.arriving.is_some());
         self.frame_deadline =
             is_arriving.then(|| self.frame_deadline.unwrap_or_else(|| Instant::now() + TIMEOUT_MAX));
         self.frame_deadline.into_iter().chain(self.output.deadline).min()
@@ -212,7 +216,7 @@ pub async fn serve(connection: Connection, server: Arc<Server>, id: i64, go_away
         let deadline =
             if client.session.is_stranger { Some(login_deadline) } else { client.deadline(wants_input) };
         if client.session.is_stranger && Instant::now() >= login_deadline {
-            return;
+            break;
         }
         if wants_input {
             // The buffer that a large command has left is given back.
@@ -227,8 +231,13 @@ pub async fn serve(connection: Connection, server: Arc<Server>, id: i64, go_away
             () = client.output.send(&mut writer), if !is_sent => {}
             () = &mut must_go_away, if !client.is_ending => client.is_ending = true,
             read = reader.read_buf(&mut client.input), if wants_input => client.is_ending = matches!(read, Ok(0) | Err(_)),
-            () = async { sleep_until(deadline.unwrap_or(login_deadline)).await }, if deadline.is_some() => return,
+            () = async { sleep_until(deadline.unwrap_or(login_deadline)).await }, if deadline.is_some() => break,
         }
+    }
+    client.output = Output::default();
+    loop {
+        client.pipeline.note_sent();
+        let Some(_unsent) = client.pipeline.next().await else { break };
     }
     drop(must_go_away);
     drop((open, client));

@@ -50,9 +50,15 @@ impl Parser {
         self.missing > 0
     }
 
-    /// The memory that the arriving command is known to need, in bytes.
-    pub fn announced(&self) -> usize {
-        if self.is_inside() && !self.is_skipping { self.announced } else { 0 }
+    /// The memory of the arriving command up to the end of its current argument, in bytes.
+    pub fn kept(&self) -> usize {
+        if self.is_inside() && !self.is_skipping { self.announced - self.missing * ARGUMENT_BYTES } else { 0 }
+    }
+
+    /// Skips the rest of the arriving command. Returns whether there is one that has no reply yet.
+    pub fn skip(&mut self) -> bool {
+        self.args = Vec::new();
+        self.is_inside() && !std::mem::replace(&mut self.is_skipping, true)
     }
 
     /// Takes the next command from `input`. Returns `None` if that needs more bytes.
@@ -91,14 +97,11 @@ impl Parser {
                     args => return Ok(args.map(Ok)),
                 }
             }
-            let sizes = [
-                ("an argument", argument, limits.argument),
-                ("the command", self.announced(), limits.command),
-            ];
+            let sizes =
+                [("an argument", argument, limits.argument), ("the command", self.announced, limits.command)];
             if let Some((what, size, limit)) = sizes.into_iter().find(|(_, size, limit)| size > limit)
-                && !std::mem::replace(&mut self.is_skipping, true)
+                && self.skip()
             {
-                self.args = Vec::new();
                 return Ok(Some(Err(format!("{what} has {size} bytes, over the limit of {limit} bytes"))));
             }
         }

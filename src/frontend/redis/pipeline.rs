@@ -89,8 +89,15 @@ impl Pipeline {
             earlier.extend(self.ends.insert(key.clone(), end));
             own.push(sender);
         }
-        let is_alone = matches!(task, Task::Alone(..));
-        let share = Share { keys: if is_alone { WINDOW } else { own.len().clamp(1, WIDTH) }, bytes };
+        let keys = match &task {
+            Task::Alone(..) => WINDOW,
+            // These collect many replies before any of them is counted.
+            Task::Loose(_) => WIDTH,
+            Task::Program { program, .. } if program.is_slow() => task.replies().min(WIDTH),
+            Task::EachKey(_, args) => args.len().min(WIDTH),
+            Task::Program { .. } | Task::Rename { .. } | Task::Watch(..) => 1,
+        };
+        let share = Share { keys, bytes };
         let (call, number, sent) = (self.call.clone(), self.begun, self.sent.subscribe());
         let run = async move {
             for end in earlier {

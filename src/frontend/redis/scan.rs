@@ -13,8 +13,9 @@ use crate::api::requests::POSITION_CURSOR;
 use crate::storage::schema::slot;
 use crate::types::error::{Failure, Invalid};
 use crate::types::key::Position;
+use crate::types::limits::GLOB_STEPS_MAX;
 use crate::version::cas::redis::args::parse_integer;
-use crate::version::cas::redis::glob::matches;
+use crate::version::cas::redis::glob::matches_within;
 use crate::version::cas::redis::reply::Reply;
 use crate::version::cas::redis::table;
 use crate::version::cas::version::ValueKind;
@@ -28,6 +29,17 @@ struct Page {
     keys: Vec<(Bytes, ValueKind)>,
     /// 0 after the last page.
     next: u32,
+}
+
+/// The keys that match. A page has one budget, because it is matched on a thread that serves other requests.
+fn matching(keys: impl Iterator<Item = Bytes>, pattern: &[u8]) -> Result<Vec<Reply>, Invalid> {
+    let mut budget = GLOB_STEPS_MAX;
+    let found: Option<Vec<_>> =
+        keys.map(|key| Some(matches_within(pattern, &key, &mut budget)?.then(|| text(key)))).collect();
+    let found = found.ok_or_else(|| {
+        Invalid::new("pattern", format!("needs over {GLOB_STEPS_MAX} steps for one page of keys"))
+    })?;
+    Ok(found.into_iter().flatten().collect())
 }
 
 /// Reads about `count` keys, from a position on.
@@ -95,11 +107,11 @@ pub async fn scan(scope: &Scope, args: &[Bytes]) -> Result<Reply, Failure> {
         }
     }
     let Page { keys, next } = page(scope, cursor, count.clamp(PAGE_KEYS[0], PAGE_KEYS[1])).await?;
-    let keys = keys.into_iter().filter(|(key, found)| {
-        pattern.is_none_or(|pattern| matches(pattern, key))
-            && kind.is_none_or(|kind| kind.eq_ignore_ascii_case(found.name().as_bytes()))
-    });
-    Ok(Reply::Array(vec![text(next.to_string()), Reply::Array(keys.map(|(key, _)| text(key)).collect())]))
+    let keys = keys
+        .into_iter()
+        .filter(|(_, found)| kind.is_none_or(|kind| kind.eq_ignore_ascii_case(found.name().as_bytes())));
+    let keys = matching(keys.map(|(key, _)| key), pattern.map_or(b"*", |pattern| pattern))?;
+    Ok(Reply::Array(vec![text(next.to_string()), Reply::Array(keys)]))
 }
 
 /// The reply to `KEYS`, or without a pattern to `DBSIZE`.
@@ -113,8 +125,9 @@ pub async fn keys(scope: &Scope, pattern: Option<&Bytes>) -> Result<Reply, Failu
                 format!("has over {COUNTED_KEYS} keys, which is the limit of KEYS and DBSIZE: use SCAN");
             return Err(Invalid::new("database", problem).into());
         }
-        let wanted = keys.into_iter().filter(|(key, _)| pattern.is_some_and(|pattern| matches(pattern, key)));
-        found.extend(wanted.map(|(key, _)| text(key)));
+        if let Some(pattern) = pattern {
+            found.extend(matching(keys.into_iter().map(|(key, _)| key), pattern)?);
+        }
         if next == 0 {
             return Ok(if pattern.is_some() { Reply::Array(found) } else { Reply::Integer(count as i64) });
         }

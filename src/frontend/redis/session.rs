@@ -104,9 +104,16 @@ impl Session {
             false => Reply::error(format!("ERR {why}")),
         });
         frame.and_then(|args| self.work_for(args)).unwrap_or_else(|error| {
-            self.transaction.iter_mut().for_each(|open| open.is_spoilt = true);
+            self.spoil();
             Work::Reply(error)
         })
+    }
+
+    /// Lets an open transaction fail at its `EXEC`, and frees its memory.
+    pub fn spoil(&mut self) {
+        self.transaction
+            .iter_mut()
+            .for_each(|open| *open = Transaction { is_spoilt: true, ..Transaction::default() });
     }
 
     fn work_for(&mut self, args: Vec<Bytes>) -> Result<Work, Reply> {
@@ -117,7 +124,11 @@ impl Session {
         let bytes = weight(&args);
         if let Some(spec) = table::find(&args[0]) {
             self.check_login()?;
-            return self.run_or_queue(Task::of_command(&self.scope, spec, args)?, bytes);
+            let task = Task::of_command(&self.scope, spec, args)?;
+            if spec.name == "unwatch" && self.transaction.is_none() {
+                self.watch = Watch::Nothing;
+            }
+            return self.run_or_queue(task, bytes);
         }
         let name = catalog::own_name(&args)?;
         if !matches!(name, "auth" | "hello" | "quit") {
@@ -144,7 +155,7 @@ impl Session {
                 Reply::OK
             }
             ("exec", Some(_)) => return self.exec(),
-            ("discard", Some(_)) | ("unwatch", None) => {
+            ("discard", Some(_)) => {
                 (self.transaction, self.watch) = Default::default();
                 Reply::OK
             }

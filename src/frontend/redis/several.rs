@@ -60,6 +60,9 @@ pub async fn each_key(scope: &Scope, spec: &Spec, args: &[Bytes]) -> Result<Byte
         for result in results {
             let reply =
                 result.map_err(|failure| if writes && has_changed { failure.in_doubt() } else { failure })?;
+            if reply.starts_with(b"-") {
+                return Ok(reply);
+            }
             count += i64::from(reply == ":1\r\n");
             values.extend_from_slice(reply.strip_prefix(b"*1\r\n").unwrap_or_default());
             Invalid::check_max("reply", values.len(), BATCH_ANSWER_BYTES, "bytes")?;

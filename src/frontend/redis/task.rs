@@ -13,13 +13,20 @@ use crate::types::error::Failure;
 use crate::types::key::Key;
 use crate::types::limits::BATCH_ANSWER_BYTES;
 use crate::version::cas::redis::args::{integer, wrong_arity};
-use crate::version::cas::redis::program::{Framing, MERGED_STEPS, Program, Script, Source, Step};
+use crate::version::cas::redis::program::{Framing, Program, Script, Source, Step};
 use crate::version::cas::redis::reply::{Reply, head};
 use crate::version::cas::redis::table::{Access, Keys, Spec};
 use crate::version::hlc::Stamp;
 
-/// Commands of a pipeline are merged up to this many bytes. Larger ones gain nothing by it.
+/// So many commands of a pipeline, with so many bytes, share one request at most.
+const MERGED_STEPS: usize = 128;
 const MERGED_BYTES: usize = 64 << 10;
+
+/// The commands that are merged. The replies of all but a script are short, so a merged request needs little memory.
+const MERGED: [&str; 13] = [
+    "decr", "decrby", "eval", "hincrby", "hset", "incr", "incrby", "lpush", "rpush", "sadd", "set", "setex",
+    "zadd",
+];
 
 /// The stamp that a `WATCH` has read, once it has. `EXEC` names the same key, so it runs later.
 pub type Watched = Arc<OnceLock<Stamp>>;
@@ -116,12 +123,17 @@ impl Task {
     /// Otherwise it returns the next task.
     pub fn merge(&mut self, next: Task) -> Option<Task> {
         let Task::Program { key: key @ Some(_), program, .. } = self else { return Some(next) };
+        let kind = program.steps.first().map(Step::kind);
+        // `SET` with options may return the old value.
+        let is_short =
+            kind.is_some_and(|kind| MERGED.contains(&kind.0) && kind != ("set", Access::ReadWrite));
         match next {
             Task::Program { key: next_key, program: more, .. }
-                if next_key == *key
+                if is_short
+                    && next_key == *key
                     && [program.framing, more.framing] == [Framing::Pipeline; 2]
                     && program.steps.len() < MERGED_STEPS
-                    && program.steps[0].kind() == more.steps[0].kind()
+                    && kind == more.steps.first().map(Step::kind)
                     && program.bytes() + more.bytes() <= MERGED_BYTES =>
             {
                 program.steps.extend(more.steps);
@@ -171,7 +183,10 @@ impl Task {
             }
             Task::Alone("script", args) => scripts::script(scope, &args).await?,
             // `WAIT` and `WAITAOF`. Each write that was acknowledged is on the disks of a majority already.
-            Task::Alone(name, _) => {
+            Task::Alone(name, args) => {
+                if let Some(error) = args[1..].iter().find_map(|number| integer(number).err()) {
+                    return Ok(error.to_bytes(scope.protocol));
+                }
                 let map = scope.server.node.guard().map();
                 let copies = map.keyspace(scope.keyspace()).map_or(0, |keyspace| usize::from(keyspace.n));
                 let others = Reply::Integer((copies.min(map.layout.members.len()) / 2) as i64);

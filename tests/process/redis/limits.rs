@@ -28,7 +28,27 @@ fn a_frame_that_is_too_large_or_no_command_is_refused_before_it_has_arrived() {
         assert!(reply.starts_with(error), "{reply}");
         assert!(!is_closed || client.reply().is_empty());
     }
-    client.expect("GET a", "$-1");
+    client.expect(
+        &format!("SET {} 1; KEYS *[{}a]c; GET a", "a".repeat(1_000), "b".repeat(9_000)),
+        "+OK; -ERR pattern; $-1",
+    );
+}
+
+#[test]
+fn a_node_without_room_for_a_command_refuses_it_and_keeps_the_connection() {
+    let cluster = start(1, "[limits]\nbytes_in_flight = \"16MiB\"");
+    let [mut hoarder, mut other] = [(); 2].map(|()| Resp::to(&cluster.nodes[0]));
+    let large = encode(&[b"SET", b"a", &vec![b'x'; VALUE_BYTES_DEFAULT]]);
+    hoarder.expect("MULTI", "+OK");
+    for _ in 0..16 {
+        hoarder.send(&large);
+        assert_eq!(hoarder.reply(), "+QUEUED");
+    }
+    other.send(&large);
+    assert!(other.reply().starts_with("-NOREPLICAS"));
+    hoarder.expect("DISCARD", "+OK");
+    other.send(&large);
+    assert_eq!(other.reply(), "+OK");
 }
 
 #[test]
@@ -39,8 +59,8 @@ fn a_client_that_does_not_read_blocks_only_itself_and_loses_no_reply() {
         &format!("SETRANGE a {0} x; SETRANGE b {0} x", VALUE_BYTES_DEFAULT - 1),
         ":1048576; :1048576",
     );
-    // That is more than the node holds for all clients together. The first ones are merged, and too large for one reply.
-    deaf.send(("GET a\r\n".repeat(10) + &"GET b\r\nGET a\r\n".repeat(70) + "INCR n\r\n").as_bytes());
+    // That is more than the node holds for all clients together.
+    deaf.send(("GET a\r\n".repeat(40) + &"GET b\r\nGET a\r\n".repeat(55) + "INCR n\r\n").as_bytes());
     for _ in 0..20 {
         assert_eq!(other.ask("GET a").len(), VALUE_BYTES_DEFAULT);
     }
@@ -58,4 +78,9 @@ fn a_script_that_never_ends_changes_nothing_and_fails_alone() {
         |loops| format!("EVAL \"local n = redis.call('incr', KEYS[1]) while {loops} do end return n\" 1 n");
     client.expect(&[script(false), script(true), script(false)].join("; "), ":1; -ERR; :2");
     client.expect(&format!("MULTI; INCR n; {}; EXEC; GET n", script(true)), "+OK; +QUEUED; +QUEUED; -ERR; 2");
+    // Each of these is within the limits.
+    let long = ["EVAL 'for i = 1, 900000 do end' 1 n"; 400].join("; ");
+    assert!(
+        client.ask(&format!("MULTI; {long}; EXEC")).ends_with("the limit of 250 ms. It has changed nothing")
+    );
 }

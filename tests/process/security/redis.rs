@@ -31,6 +31,7 @@ fn redis_clients_have_the_rights_of_their_tokens() {
     part.expect("EVAL 'return 1' 0; EVAL_RO 'return 1' 1 a1; SCAN 0", "-NOPERM; -NOPERM; -NOPERM");
     secured.admin("user grant part --scripts");
     part.expect(&format!("{script} a1; {script} b; SCRIPT LOAD 'return 1'"), ":3; -NOPERM; e0e1f9fa");
+    secured.audited(&["\"part\"", "\"hsetnx\"", "\"scripts\""]);
     secured.audited(&["\"part\"", "\"incr\"", "\"a1\""]);
 
     part.expect("AUTH secret; GET a1", "-WRONGPASS; 3");

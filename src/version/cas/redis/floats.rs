@@ -46,13 +46,15 @@ fn parse<F: Float>(text: &[u8]) -> Option<(F, bool)> {
 }
 
 fn parse_double(text: &[u8]) -> Option<(f64, bool)> {
-    // Rust's parser is much faster, but does not tell when a number is out of range.
-    match str::from_utf8(text).ok()?.parse::<f64>() {
-        Ok(number) if number.is_normal() => Some((number, false)),
-        _ => {
-            parse::<Double>(text).map(|(number, is_lost)| (f64::from_bits(number.to_bits() as u64), is_lost))
-        }
-    }
+    // One command can have thousands of scores, so only hexadecimal ones take the slow parser.
+    let Ok(number) = str::from_utf8(text).ok()?.parse::<f64>() else {
+        return parse::<Double>(text)
+            .map(|(number, is_lost)| (f64::from_bits(number.to_bits() as u64), is_lost));
+    };
+    let mut mantissa = text.iter().take_while(|byte| !byte.eq_ignore_ascii_case(&b'e'));
+    let is_lost =
+        (number == 0.0 || number.is_infinite()) && mantissa.any(|byte| (b'1'..=b'9').contains(byte));
+    (!number.is_nan()).then_some((number, is_lost))
 }
 
 pub(super) fn score(arg: &[u8]) -> Result<f64, Reply> {

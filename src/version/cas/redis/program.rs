@@ -3,6 +3,7 @@
 //! Nodes send these types to each other, so new variants go to the end, and need a new level.
 
 use std::hash::{Hash, Hasher};
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -17,8 +18,8 @@ use crate::version::hlc::Stamp;
 
 /// The memory of an argument besides its bytes. It counts for all limits, or a million empty arguments would be free.
 pub const ARGUMENT_BYTES: usize = 32;
-/// The most commands of a pipeline that share one request.
-pub const MERGED_STEPS: usize = 128;
+/// A longer transaction counts as slow. One step can take milliseconds on a large collection.
+const QUICK_STEPS: usize = 16;
 /// Each step may read the whole value. So the steps of a request, each counted with the size of the value, have this limit.
 const WORK_BYTES: u64 = 2 << 30;
 
@@ -59,9 +60,10 @@ pub enum Framing {
     Transaction(Option<Stamp>),
 }
 
-/// Runs scripts. It reads a clock for its time limit, so it can't be part of this room. After an error, the slot is thrown away.
+/// Runs scripts. It reads a clock for its time limit, so it can't be part of this room. It adds its time to that
+/// of the earlier scripts of the program, which share one limit. After an error, the slot is thrown away.
 #[derive(Debug, Clone, Copy)]
-pub struct Interpreter(pub fn(&Script, Protocol, &mut Slot) -> Result<Reply, Reply>);
+pub struct Interpreter(pub fn(&Script, &mut Slot, &mut Duration) -> Result<Reply, Reply>);
 
 impl Default for Interpreter {
     fn default() -> Interpreter {
@@ -119,12 +121,12 @@ impl Step {
         }
     }
 
-    fn run(&self, slot: &mut Slot, protocol: Protocol, interpreter: Interpreter) -> Result<Reply, Reply> {
+    fn run(&self, slot: &mut Slot, interpreter: Interpreter, spent: &mut Duration) -> Result<Reply, Reply> {
         match self {
             Step::Command(args) => {
                 Ok(spec_of(args).ok_or(Reply::error("ERR unknown command"))?.run(slot, args))
             }
-            Step::Script(script) => interpreter.0(script, protocol, slot),
+            Step::Script(script) => interpreter.0(script, slot, spent),
         }
     }
 }
@@ -167,7 +169,7 @@ impl Program {
 
     /// Whether it may take so long that it must not run on a thread that serves other requests.
     pub fn is_slow(&self) -> bool {
-        self.steps.len() > MERGED_STEPS || self.has_script()
+        self.has_script() || (self.framing != Framing::Pipeline && self.steps.len() > QUICK_STEPS)
     }
 
     /// For the limits on memory.
@@ -207,13 +209,14 @@ impl Program {
             head(&mut out, '*', self.steps.len());
         }
         let mut work = 0;
+        let mut spent = Duration::ZERO;
         for step in &self.steps {
             work += slot.bytes() as u64;
             if work > WORK_BYTES {
                 let problem = "has too many commands for a value of this size";
                 return Err(Reply::error(format!("ERR the transaction {problem}; nothing was changed")));
             }
-            step.run(slot, self.protocol, interpreter)?.encode(self.protocol, &mut out, limit).map_err(
+            step.run(slot, interpreter, &mut spent)?.encode(self.protocol, &mut out, limit).map_err(
                 |_| {
                     Reply::error(format!(
                         "ERR the reply is over the limit of {limit} bytes; nothing was changed"

@@ -87,7 +87,7 @@ impl Slot {
     }
 
     /// Each call gives other numbers.
-    pub(super) fn random(&mut self) -> StdRng {
+    pub fn random(&mut self) -> StdRng {
         self.seed = self.seed.wrapping_add(1);
         StdRng::seed_from_u64(self.seed)
     }

@@ -204,6 +204,8 @@ pub const COMMANDS: &[Spec] = &[
     spec("ttl", 2, "generic", Reads, |slot, _| keys::ttl(slot, Time::Ex)),
     spec("type", 2, "generic", Reads, keys::kind),
     spec("unlink", -2, "generic", Changes, keys::del).with_keys(Keys::All),
+    // The front end ends the watch. Inside a transaction the command has no effect.
+    spec("unwatch", 1, "transactions", Reads, |_, _| Ok(Reply::OK)).with_keys(Keys::None),
     spec("zadd", -4, "sorted-set", Grows, sorted_sets::zadd),
     spec("zcard", 2, "sorted-set", Reads, |slot, _| Ok(count_reply(slot.read::<SortedSet>()?.len()))),
     spec("zcount", 4, "sorted-set", Reads, |slot, args| zcount(slot, args, By::Score)),
