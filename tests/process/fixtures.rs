@@ -86,6 +86,11 @@ impl Fixture {
         Fixture { name, cluster }
     }
 
+    fn has_redis(&self) -> bool {
+        let level = self.name.split('-').nth(1).and_then(|level| level.parse().ok());
+        ReleaseLevel(level.expect("a name has its level")).brings().redis
+    }
+
     fn text(&self, file: &str) -> String {
         std::fs::read_to_string(self.cluster.dir.path().join("fixture").join(file)).expect(file)
     }

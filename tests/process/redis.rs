@@ -1,6 +1,7 @@
 //! The Redis front end on real nodes: what differs from Redis. The programs in `tests/redis` compare all else with a real one.
 
 mod limits;
+mod types;
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};

@@ -5,7 +5,7 @@ mod deleting;
 mod disaster;
 mod format;
 mod histories;
-mod place;
+pub mod place;
 mod refusals;
 mod stops;
 

@@ -1,28 +1,24 @@
 //! Who can do what: each cell of the table in docs/security.md, and each call of the protobuf files.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
 use prost::Message as _;
 use quoral::proto;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::Code;
 
 use super::{Dialer, PEER_NAME, Secured, foreign_key, issue};
 use crate::client::failure;
+use crate::redis::{port_of, section};
 
 /// The rows of the table, with the calls or pages that each stands for. Calls get an empty message, but for those in
 /// [`is_allowed`]. A call that is allowed may fail for another reason.
-const ROWS: [(&str, &[&str]); 18] = [
+const ROWS: [(&str, &[&str]); 21] = [
     ("health checks", &["/grpc.health.v1.Health/Check", "/grpc.health.v1.Health/Watch"]),
     (
         "routing",
-        &[
-            "Cluster/Status",
-            "Cluster/Layout",
-            "Cluster/ListKeyspaces",
-            "Cluster/Identify",
-            "Indexes/ListIndexes",
-            "Users/WhoAmI",
-        ],
+        &["Cluster/Status", "Cluster/Layout", "Cluster/ListKeyspaces", "Cluster/Identify", "Users/WhoAmI"],
     ),
     ("get, scan", &["Kv/Get", "Kv/Scan", "Feed/Watch", "Indexes/Query", "Cluster/Explain"]),
     ("put, delete", &["Kv/Put", "Kv/Delete"]),
@@ -60,21 +56,41 @@ const ROWS: [(&str, &[&str]); 18] = [
     ("`/metrics`", &["/metrics", "/page/data/cluster", "/page/data/top"]),
     ("get, scan and query", &["/v1/default"]),
     ("put and delete", &["PUT /v1/default/h", "DELETE /v1/default/h"]),
-    ("list indexes", &["/v1/default:indexes"]),
+    ("list indexes", &["/v1/default:indexes", "Indexes/ListIndexes"]),
     ("the builds of indexes", &["/v1/default:indexes?builds=true"]),
     ("create and drop indexes", &["PUT /v1/default:indexes/h?field=f"]),
+    ("commands that only read", &["GET k", "SCAN 0"]),
+    ("a plain `SET`", &["SET k v"]),
+    ("load scripts", &["SCRIPT LOAD return"]),
     ("the protocol between nodes", &["Peer/Hello"]),
     ("gossip", &[]),
 ];
+
+async fn is_answered(dialer: &Dialer, to: SocketAddr, command: &str) -> bool {
+    let Ok(mut stream) = dialer.connect(to).await else { return false };
+    let login = dialer.token.iter().map(|token| format!("AUTH {token}\r\n")).collect::<String>();
+    let mut replies = String::new();
+    if stream.write_all(format!("{login}{command}\r\nQUIT\r\n").as_bytes()).await.is_ok() {
+        let _ = stream.read_to_string(&mut replies).await;
+    }
+    let errors: Vec<_> = replies.lines().filter(|line| line.starts_with('-')).collect();
+    assert!(
+        errors.iter().all(|error| error.starts_with("-NOAUTH") || error.starts_with("-NOPERM")),
+        "{replies}"
+    );
+    errors.is_empty() && !replies.is_empty()
+}
 
 async fn is_allowed(secured: &Secured, dialer: &Dialer, port: &str, call: &str) -> bool {
     let node = secured.node();
     let path = if call.starts_with('/') { call.to_owned() } else { format!("/quoral.v1.{call}") };
     let status = match (port, call) {
+        (_, "Indexes/ListIndexes") => dialer.call(node.client, &path, &()).await,
         ("HTTP", _) if call.contains(' ') => {
             return dialer.ask(node.http, call, "").await.starts_with("HTTP/1.1 204");
         }
         ("HTTP", _) => return dialer.page(node.http, call).await.starts_with("HTTP/1.1 200"),
+        ("Redis", _) => return is_answered(dialer, port_of(node), call).await,
         ("peer", _) => Dialer { name: PEER_NAME, ..dialer.clone() }.call(node.peer, &path, &()).await,
         (_, "Kv/Scan") => {
             dialer
@@ -126,7 +142,10 @@ async fn each_cell_of_the_table_in_the_docs_is_true() {
     let secured = Secured::made(1);
     let company = foreign_key();
     secured.write("company.pem", &company);
-    let secured = secured.start_with("client_ca_file = \"../company.pem\"\n[http]\napi = true");
+    let redis = section(secured.node());
+    let secured =
+        secured.start_with(&format!("client_ca_file = \"../company.pem\"\n{redis}[http]\napi = true"));
+    secured.admin("keyspace create redis --conflicts cas");
     let key = secured.read("cluster.key");
     // A user's column holds for a token and for a certificate.
     let user = |name: &str, right: &str| {
@@ -136,8 +155,8 @@ async fn each_cell_of_the_table_in_the_docs_is_true() {
     let columns = [
         ("plain text", vec![Dialer { trusts: None, ..secured.user(&secured.token("add careless --admin")) }]),
         ("no login", vec![secured.stranger(), secured.showing(issue(&company, "nobody", |_| ()))]),
-        ("`read`", user("reader", "--read default")),
-        ("`write`", user("writer", "--write default")),
+        ("`read`", user("reader", "--read default --read redis")),
+        ("`write`", user("writer", "--write default --write redis")),
         ("`monitor`", user("watcher", "--monitor")),
         ("`scripts`", user("scripter", "--scripts")),
         ("`admin`", user("boss", "--admin")),
