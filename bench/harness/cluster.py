@@ -49,6 +49,8 @@ class Cluster:
     is_secure: bool = False
     # A secure cluster has a user, who may only read and write the keyspace `default`.
     token: str | None = None
+    # The keyspace that the nodes serve to Redis clients, on the port with the offset 3.
+    redis_keyspace: str | None = None
     # Variables for the next start of a node. Those of the caller win.
     variables: dict[str, str] = field(default_factory=dict)
     # A command that executes the node under its own process id.
@@ -79,9 +81,11 @@ class Cluster:
         )
         bootstrap = f"nodes = [{members}]" if node in self.first else f'join = ["{self.address(1, 1)}"]'
         security = '[security]\nkey_file = "cluster.key"' if self.is_secure else ""
+        redis = f'[redis]\nlisten = "{self.address(node, 3)}"\ndatabases = ["{self.redis_keyspace}"]'
         config = self.folder / f"n{node}.toml"
         config.write_text(f"""
             {security}
+            {redis if self.redis_keyspace else ""}
             [node]
             id = "{node:016x}"
             name = "n{node}"
@@ -138,6 +142,14 @@ class Cluster:
             time.sleep(1)
         yield
         self.signal_all(signal.SIGSTOP)
+
+    @contextlib.contextmanager
+    def paused(self) -> Iterator[None]:
+        """The reverse of `turn`, for the turn of another system."""
+        self.signal_all(signal.SIGSTOP)
+        yield
+        self.signal_all(signal.SIGCONT)
+        time.sleep(1)
 
     def settle(self, seconds: int) -> None:
         """Waits at most this long for two seconds in which the nodes do next to nothing."""
