@@ -9,6 +9,7 @@
 pub mod cas;
 mod feed;
 mod index;
+pub mod redis;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -98,6 +99,8 @@ pub struct Client {
     admins: Vec<quoral_client::Client>,
     /// The nodes that may be used now.
     pub targets: Targets,
+    /// The nodes' Redis ports, if they have any.
+    pub redis: redis::Servers,
 }
 
 /// The nodes that clients use. Clones share the setting.
@@ -160,7 +163,7 @@ impl Client {
         let admins = for_each_node(endpoints, admin)?;
         let targets = Targets::default();
         targets.set((0..endpoints.len()).collect());
-        Ok(Client { nodes, admins, targets })
+        Ok(Client { nodes, admins, targets, redis: redis::Servers::default() })
     }
 
     fn keys(&self, node: usize, params: &Params) -> (Keyspace, Option<Session>) {

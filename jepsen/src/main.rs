@@ -120,7 +120,7 @@ struct AllArgs {
                          wipe,kill;damage,kill;flip;replicas,kill;kill-when-ready;key;key,members,partition,kill"
     )]
     nemeses: Vec<String>,
-    /// Make six runs of 30 seconds or less that work on any machine, as `./check` does. A nemesis that this machine
+    /// Make seven runs of 30 seconds or less that work on any machine, as `./check` does. A nemesis that this machine
     /// does not allow is left out, and no run fails because the machine is slow.
     #[arg(long, conflicts_with_all = ["workloads", "nemeses", "time", "timeout_ms", "rate", "secure"])]
     short: bool,
@@ -138,7 +138,7 @@ struct Short {
 
 /// The runs of `--short`. They contain each kind of model, and each kind of fault that takes little time. At
 /// least one nemesis of each run works on any machine.
-const SHORT: [Short; 6] = [
+const SHORT: [Short; 7] = [
     Short {
         workload: "register",
         nemeses: &["kill", "pause", "partition", "key"],
@@ -155,6 +155,7 @@ const SHORT: [Short; 6] = [
     Short { workload: "lww-skewed", nemeses: &["clock", "clock-day", "kill"], seconds: 25, secure: true },
     Short { workload: "register", nemeses: &["members"], seconds: 12, secure: true },
     Short { workload: "cas", nemeses: &["kill", "partition", "damage"], seconds: 10, secure: false },
+    Short { workload: "redis", nemeses: &["kill", "pause", "partition"], seconds: 10, secure: true },
 ];
 
 fn main() -> ExitCode {

@@ -232,6 +232,7 @@ fn options(settings: &Settings, nemeses: &[Nemesis], plan: &Plan, dir: PathBuf) 
         clocks: needs.clocks || settings.wants_clocks,
         taps: needs.taps,
         secure: plan.secure || needs.key,
+        redis: settings.redis.then_some(KEYSPACE),
         seed: plan.seed,
         config: if needs.scrub {
             nemesis::flip::configured(settings.config)
@@ -258,7 +259,7 @@ struct Troubles {
     /// Starts and stops of nemeses that failed, with the reasons.
     failed: Vec<String>,
     /// Nodes that did not answer reads although the fault allowed it, nodes that others did not see as
-    /// alive at the end, and why the cluster could not be repaired or stopped.
+    /// alive at the end, replies that no fault explains, and why the cluster could not be repaired or stopped.
     unusable: Vec<String>,
 }
 
@@ -319,7 +320,8 @@ async fn observe(
     let count = keys.lock().unwrap_or_else(PoisonError::into_inner).count();
     let rng = StdRng::seed_from_u64(plan.seed);
     // This worker has process numbers that no other thread has used.
-    let mut reader = Worker::new(client, recorder.clone(), KEYSPACE.into(), plan.timeout, 1 << 40, 1, rng);
+    let mut reader =
+        Worker::new(client.clone(), recorder.clone(), KEYSPACE.into(), plan.timeout, 1 << 40, 1, rng);
     if settings.waits_for_hints {
         probes::wait_for_hints(cluster, plan.required.patience).await;
     }
@@ -329,6 +331,7 @@ async fn observe(
         watchers.finish().await?;
     }
     probes::final_writes(&mut reader, count, &members, plan.required.patience).await;
+    troubles.unusable.extend(client.redis.surprises());
     Ok(Observed { recorder, acted, troubles, unread })
 }
 
@@ -371,6 +374,7 @@ async fn prepare(cluster: &Cluster, settings: &Settings) -> Result<Client, Strin
     let mut client = Client::new(&cluster.endpoints(), &user, &cluster.operator_credentials())
         .map_err(|e| format!("making the clients: {e}"))?;
     client.targets = cluster.targets().clone();
+    client.redis = cluster.redis_servers();
     let params = Params { keyspace: KEYSPACE.into(), timeout: Duration::from_secs(5), ..Params::default() };
     for node in cluster.members() {
         loop {

@@ -17,6 +17,8 @@ use crate::history::{History, Kind, Operation};
 const NEMESES: [&str; 2] = ["members", "key"];
 /// Parts of the errors that no slow machine explains.
 const NEVER: [&str; 4] = ["cluster map", "Unauthenticated", "PermissionDenied", "certificate"];
+/// What gRPC and the Redis protocol call a request without enough replicas.
+const UNAVAILABLE: [&str; 2] = ["Unavailable", "NOREPLICAS"];
 /// A request that fails sooner than this, in nanoseconds, was refused at once.
 const AT_ONCE: u64 = 300_000_000;
 
@@ -59,7 +61,7 @@ impl Checker for Undisturbed {
         for (op, why) in &failed {
             let was_stopped = stopped.iter().any(|at| op.ended.abs_diff(*at) < BACK_WITHIN);
             let is_at_once = op.ended.saturating_sub(op.began) < AT_ONCE;
-            let is_refused = why.contains("Unavailable") && is_at_once && !was_stopped;
+            let is_refused = UNAVAILABLE.iter().any(|part| why.contains(part)) && is_at_once && !was_stopped;
             if is_refused || NEVER.iter().any(|part| why.contains(part)) {
                 findings
                     .wrong(Some(op.key), vec![op.begin, op.end], || format!("{} was refused: {why}", op.f));

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::Cluster;
 use super::rotation::{POLL, Rotation, Steps};
 use super::secrets::{Secrets, TOKEN_SECRET_CHARS, of_operator, search};
+use crate::client::redis::Servers;
 use crate::system::Error;
 use crate::system::command::blocking;
 
@@ -26,7 +27,8 @@ impl Cluster {
         of_operator(self.secrets.as_deref())
     }
 
-    /// Adds a user who may only read and write one keyspace, or all with `*`. A cluster without a key needs no user.
+    /// Adds a user who may only read and write one keyspace, or all with `*`, and run scripts if the nodes serve Redis. A cluster
+    /// without a key needs no user.
     ///
     /// # Errors
     ///
@@ -34,18 +36,28 @@ impl Cluster {
     pub async fn add_worker(&self, keyspace: &'static str) -> Result<Credentials, Error> {
         let Some(secrets) = self.secrets.clone() else { return Ok(Credentials::new()) };
         let endpoint = self.nodes[0].client.to_string();
+        let scripts = self.options.redis.map(|_| "--scripts");
         blocking(move || {
             let key_file = secrets.key_file();
             let login =
                 ["--endpoints", &endpoint, "--timeout", "15s", "--key-file", &key_file.to_string_lossy()];
             let verb = ["user", "add", "worker", "--read", keyspace, "--write", keyspace];
-            let added = secrets.quoral(&[&login[..], &verb].concat())?;
+            let added = secrets.quoral(&[&login[..], &verb, scripts.as_slice()].concat())?;
             let token =
                 added["token"].as_str().ok_or_else(|| Error::Unable("`user add` gave no token".into()))?;
             secrets.pieces().insert(token[token.len().saturating_sub(TOKEN_SECRET_CHARS)..].to_owned());
+            secrets.token.get_or_init(|| token.to_owned());
             Ok(Credentials::new().ca_file(secrets.ca_file()).token(token))
         })
         .await
+    }
+
+    /// The nodes' Redis ports, with the login of the user of [`Cluster::add_worker`].
+    #[must_use]
+    pub fn redis_servers(&self) -> Servers {
+        let login =
+            self.secrets().and_then(|secrets| Some((secrets.ca_file(), secrets.token.get()?.clone())));
+        Servers::new(self.nodes.iter().map(|node| node.redis).collect(), login)
     }
 
     /// The logs and data files that contain the token or the text of a private key. Nodes may lose their own disks when the

@@ -186,7 +186,10 @@ impl Cluster {
         let security = self.secrets.as_ref().map_or_else(String::new, |secrets| {
             format!("[security]\nkey_file = {:?}\nmode = \"required\"\n\n", secrets.copy_of(node))
         });
-        own.configure(&bootstrap, &(security + &self.options.config))
+        let redis = self.options.redis.map_or_else(String::new, |keyspace| {
+            format!("[redis]\nlisten = \"{}\"\ndatabases = [{keyspace:?}]\n\n", own.redis)
+        });
+        own.configure(&bootstrap, &(security + &redis + &self.options.config))
     }
 
     /// The list of the cluster's first nodes, with the present addresses of those that are still there.

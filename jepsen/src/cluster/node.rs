@@ -57,6 +57,8 @@ pub struct Node {
     pub peer: SocketAddr,
     /// The address for HTTP, which serves `/readyz`.
     pub http: SocketAddr,
+    /// The address for Redis clients. The node listens there only if the cluster's options say so.
+    pub redis: SocketAddr,
     /// The node's namespaces, if it has any.
     pub machine: Option<Machine>,
     /// The node's own disk, if it has one.
@@ -77,10 +79,10 @@ pub struct Node {
 }
 
 impl Node {
-    /// A node that has not been started. `addresses` are those for clients, for other nodes, and for HTTP.
+    /// A node that has not been started. `addresses` are those for clients, for other nodes, for HTTP and for Redis.
     #[must_use]
-    pub fn new(name: String, id: String, dir: PathBuf, addresses: [SocketAddr; 3]) -> Node {
-        let [client, peer, http] = addresses;
+    pub fn new(name: String, id: String, dir: PathBuf, addresses: [SocketAddr; 4]) -> Node {
+        let [client, peer, http, redis] = addresses;
         Node {
             name,
             id,
@@ -90,6 +92,7 @@ impl Node {
             client,
             peer,
             http,
+            redis,
             machine: None,
             disk: None,
             clock: None,

@@ -37,6 +37,8 @@ pub struct Options {
     pub taps: bool,
     /// Whether the nodes have a cluster key, and require TLS and logins.
     pub secure: bool,
+    /// The keyspace that the nodes serve to Redis clients, if any.
+    pub redis: Option<&'static str>,
     /// The number of partitions of the ring.
     pub partitions: u32,
     /// The seed for the random delays of packets.
@@ -63,6 +65,7 @@ impl Options {
             clocks: false,
             taps: false,
             secure: false,
+            redis: None,
             partitions: 32,
             seed: 0,
             config: String::new(),

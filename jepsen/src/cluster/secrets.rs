@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use quoral_client::Credentials;
 use serde_json::Value;
@@ -25,13 +25,16 @@ pub struct Secrets {
     dir: tempfile::TempDir,
     /// Pieces of the token and of all private keys so far, also of those that have been replaced.
     pieces: Mutex<BTreeSet<String>>,
+    /// The token of the clients' user, once it is added.
+    pub(super) token: OnceLock<String>,
 }
 
 impl Secrets {
     /// Makes a key, and copies it to so many machines. Blocks.
     pub(super) fn make(binary: &Path, machines: usize) -> Result<Secrets, Error> {
         let dir = tempfile::tempdir().map_err(|error| Error::io("the directory for keys", error))?;
-        let secrets = Secrets { binary: binary.to_owned(), dir, pieces: Mutex::default() };
+        let secrets =
+            Secrets { binary: binary.to_owned(), dir, pieces: Mutex::default(), token: OnceLock::new() };
         secrets.quoral(&["key", "init", &secrets.dir().to_string_lossy()])?;
         (0..machines).try_for_each(|machine| secrets.copy_to(machine))?;
         Ok(secrets)

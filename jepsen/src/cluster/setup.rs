@@ -155,7 +155,7 @@ fn node(options: &Options, at: usize, net: u8) -> Result<Node, Error> {
     let dir = options.dir.join(&name);
     std::fs::create_dir_all(&dir).map_err(|error| Error::io("a node's directory", error))?;
     let ip = network::address(net, k);
-    let ports = [7400, 7401, 7402].map(|port| SocketAddr::new(IpAddr::V4(ip), port));
+    let ports = [7400, 7401, 7402, 7403].map(|port| SocketAddr::new(IpAddr::V4(ip), port));
     Ok(Node::new(name, format!("{:016x}", 0xa0 + u64::from(k)), dir, ports))
 }
 
@@ -196,13 +196,14 @@ fn add_clocks(options: &mut Options, nodes: &mut [Node], left_out: &mut Vec<Stri
 }
 
 fn give_ports(nodes: &mut [Node]) -> Result<(), Error> {
-    let count = u16::try_from(nodes.len() * 3).unwrap_or(u16::MAX);
+    let count = u16::try_from(nodes.len() * 4).unwrap_or(u16::MAX);
     let ports = ports::free(count)?..;
-    for (node, base) in nodes.iter_mut().zip(ports.step_by(3)) {
+    for (node, base) in nodes.iter_mut().zip(ports.step_by(4)) {
         let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
         node.client = at(base);
         node.peer = at(base + 1);
         node.http = at(base + 2);
+        node.redis = at(base + 3);
     }
     Ok(())
 }

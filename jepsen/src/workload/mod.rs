@@ -13,6 +13,7 @@ mod keys;
 mod merge;
 mod reads;
 mod recreate;
+mod redis;
 mod register;
 mod sessions;
 mod set;
@@ -52,6 +53,9 @@ pub fn all() -> Vec<Box<dyn Workload>> {
     ];
     for cas in cas::Cas::all() {
         all.push(Box::new(cas));
+    }
+    for redis in redis::Redis::ALL {
+        all.push(Box::new(redis));
     }
     all
 }

@@ -52,6 +52,8 @@ pub struct Settings {
     pub drops_keyspace: bool,
     /// Whether `config` lets tombstones be purged within a run.
     pub purges: bool,
+    /// Whether the clients speak the Redis protocol.
+    pub redis: bool,
 }
 
 impl Settings {
@@ -89,6 +91,7 @@ impl Settings {
             wants_clocks: false,
             drops_keyspace: false,
             purges: false,
+            redis: false,
         }
     }
 

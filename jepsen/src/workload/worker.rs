@@ -12,6 +12,7 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::cas::memory::CasMemory;
+use crate::client::redis::{Connections, Reply};
 use crate::client::{Answer, Client, Found, Item, Params, Status, Wrote};
 use crate::edn::Edn;
 use crate::history::{Kind, Process};
@@ -53,6 +54,7 @@ pub struct Worker {
     pub ttl: Option<Duration>,
     pub(super) cas: CasMemory,
     pub(super) client: Client,
+    connections: Connections,
     recorder: Recorder,
     keyspace: String,
     timeout: Duration,
@@ -101,6 +103,7 @@ impl Worker {
             ttl: None,
             cas: CasMemory::default(),
             client,
+            connections: Connections::default(),
             recorder,
             keyspace,
             timeout,
@@ -265,6 +268,11 @@ impl Worker {
         let items: Vec<Item> = items.iter().map(|(key, value)| (name_of(*key), value.clone())).collect();
         let params = self.params(0, None);
         self.client.batch(self.node, &params, &items).await
+    }
+
+    /// Sends a pipeline of commands to the Redis port of the current node.
+    pub async fn redis(&mut self, commands: &[Vec<&[u8]>]) -> Vec<Answer<Reply>> {
+        self.client.redis.send(&mut self.connections, self.node, commands, self.timeout).await
     }
 
     /// Drops the keyspace through the current node.

@@ -49,7 +49,10 @@ pub(super) fn all() -> Vec<Canary> {
         let answers = [5, if bad { 6 } else { 5 }].map(|stamp| Edn::map([int("stamp", stamp)]));
         draft.done(1, "repeat", 0, 1, &[("answers", Edn::vector(answers))]);
     });
-    [registers(), counters(), names(), locks(), vec![repeat]].into_iter().flatten().collect()
+    [registers(), counters(), names(), locks(), without_stamps(), vec![repeat]]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 fn registers() -> Vec<Canary> {
@@ -94,6 +97,34 @@ fn counters() -> Vec<Canary> {
         }),
         canary(of, "an addition within its bound was declined", |draft, bad| {
             draft.declined("add", 2, 1, 5, &[int("max", if bad { 3 } else { 2 })])
+        }),
+    ]
+}
+
+/// Redis commands are told no stamps, and leave many equal additions without an answer.
+fn without_stamps() -> Vec<Canary> {
+    const APPLIED: (&str, Edn) = ("applied", Edn::Bool(true));
+    let counter = |why, sums: fn(bool) -> [i64; 2]| {
+        Canary::new(
+            Share { purpose: Purpose::Counter, among: &[Purpose::Counter] },
+            why,
+            move |draft, bad| {
+                draft.done(1, "add", 0, 1, &[APPLIED, int("sum", 1)]).done(1, "read", 0, 1, &[]);
+                (2..62).for_each(|process| _ = draft.lost(process, "add", 0, 1, &[]));
+                sums(bad)
+                    .into_iter()
+                    .for_each(|sum| _ = draft.done(1, "add", 0, 1, &[APPLIED, int("sum", sum)]));
+            },
+        )
+    };
+    let register = Share { purpose: Purpose::Register, among: &[Purpose::Register] };
+    vec![
+        counter("an INCR was lost among 60 without an answer", |bad| [30, if bad { 30 } else { 31 }]),
+        counter("an INCR counted twice beside 60 without an answer", |bad| [62, if bad { 64 } else { 63 }]),
+        Canary::new(register, "two transactions replaced the same value", |draft, bad| {
+            draft.done(1, "write", 0, 1, &[APPLIED]).done(1, "write", 0, 2, &[APPLIED, int("if-value", 1)]);
+            draft.done(1, "write", 0, 3, &[APPLIED, int("if-value", if bad { 1 } else { 2 })]);
+            draft.done(1, "read", 0, 3, &[]);
         }),
     ]
 }

@@ -6,6 +6,7 @@
 //! - Steps with stamps are placed in the order of their stamps, and a step that changes nothing as soon as it fits.
 //! - An expiry, or a write without an answer, is tried only where another step does not fit.
 //! - Orders with fewer such writes are tried first. One that reaches the same position with additional ones is dropped.
+//! - Of equal additions without an answer only the earliest unused one is tried, because it can stand wherever a later one can.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -66,6 +67,12 @@ fn shows_purge(ops: &[&Operation]) -> bool {
     write.is_some_and(|write| ops.iter().any(|op| op.begin > write.end && op.number("stamp") == Some(0)))
 }
 
+/// The amount of an addition that has no bound and no time to live.
+fn plain_amount(op: &Operation) -> Option<i64> {
+    let is_plain = op.f == "add" && ["min", "max", "ttl-ms"].iter().all(|field| op.number(field).is_none());
+    op.input.as_int().filter(|_| is_plain)
+}
+
 enum Answer {
     Yes,
     /// The longest order ends here.
@@ -84,7 +91,7 @@ struct Position {
 struct Search<'a> {
     /// The steps with an answer, in the order of their invocations.
     sure: Vec<Step<'a>>,
-    /// Each of these is placed once or never.
+    /// Each of these is placed once or never. They are in the order of their invocations too.
     unsure: Vec<Step<'a>>,
     moved: &'a [Period],
 }
@@ -111,10 +118,12 @@ impl Search<'_> {
             if next.contains(&None) {
                 let with = |state| Position { state, ..position.clone() };
                 next.push(position.state.expired(due.ended, self.moved).map(with));
+                let mut amounts = BTreeSet::new();
                 for (at, step) in self.unsure.iter().enumerate() {
                     if step.op.begin < due.end
                         && !used.contains(&at)
                         && let Some(state) = position.state.after(step, self.moved)
+                        && plain_amount(step.op).is_none_or(|amount| amounts.insert(amount))
                     {
                         waiting.push_back((with(state), used.iter().copied().chain([at]).collect()));
                     }

@@ -22,6 +22,7 @@ impl Key {
     /// Returns the fields of the request, and those of its answer.
     fn write(&mut self, f: &str, input: i64, rng: &mut StdRng) -> (Fields, Fields) {
         let (mut asked, holds) = match rng.random_range(0..3) {
+            0 if f == "add" => (Vec::new(), true),
             _ if f == "add" => (vec![("max", Edn::Int(4))], self.value.unwrap_or(0) + input <= 4),
             0 => (vec![("if-absent", Edn::Bool(true))], self.value.is_none()),
             1 => (vec![("if-value", Edn::Int(1))], self.value == Some(1)),

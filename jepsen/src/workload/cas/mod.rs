@@ -27,6 +27,11 @@ const TICK_MS: u64 = 100;
 const REVISITS: f64 = 0.04;
 const REVISITED_KEYS: u64 = 40;
 
+/// Waits for the next moment at which clients begin their steps.
+pub async fn next_tick() {
+    tokio::time::sleep(Duration::from_millis(TICK_MS - attempts::wall_ms() % TICK_MS)).await;
+}
+
 /// One of the four workloads, or all of them.
 pub struct Cas {
     name: &'static str,
@@ -70,7 +75,7 @@ impl Workload for Cas {
 
     fn step<'a>(&'a self, worker: &'a mut Worker, mut key: u64) -> Work<'a, ()> {
         Box::pin(async move {
-            tokio::time::sleep(Duration::from_millis(TICK_MS - attempts::wall_ms() % TICK_MS)).await;
+            next_tick().await;
             if worker.rng.random_bool(REVISITS) {
                 let back = self.purposes.len() as u64 * worker.rng.random_range(1..=REVISITED_KEYS);
                 key = key.checked_sub(back).unwrap_or(key);
