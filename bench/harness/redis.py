@@ -30,14 +30,14 @@ WARMUP_SECONDS = 1
 
 class Row(NamedTuple):
     command: str
-    pipeline: int
+    pipeline: int = 1
     is_hot: bool = False
 
     def __str__(self) -> str:
         return self.command + ", one key" * self.is_hot + f", pipeline of {self.pipeline}" * (self.pipeline > 1)
 
 
-ROWS = [Row(command, pipeline) for pipeline in (1, 16) for command in ("GET", "SET", "INCR")] + [Row("INCR", 1, True)]
+ROWS = [Row("GET"), Row("SET"), Row("INCR"), Row("INCR", is_hot=True), Row("GET", 16), Row("SET", 16), Row("INCR", 16)]
 # A row has the ratios whose two sides it has. "script" is the client in resp.py.
 RATIOS = [
     ("Quoral", "gRPC streams"),
@@ -147,7 +147,6 @@ class Load:
         return float(figures["per_second" if row.command == "INCR" else "ops_per_second"])
 
     def sides(self, row: Row) -> dict[str, Callable[[], float]]:
-        """The side of Redis is the last one."""
         sides = {"gRPC streams": lambda: self.grpc(row, "--stream"), "Quoral": lambda: self.benchmark(row, self.ports)}
         if row.pipeline == 1 and row.command != "INCR":
             sides["gRPC calls"] = lambda: self.grpc(row)
@@ -159,19 +158,19 @@ class Load:
         }
 
 
-def compare(load: Load, row: Row, rounds: int) -> list[str]:
+def compare(load: Load, row: Row, rounds: int) -> None:
     sides = load.sides(row)
     rates: dict[str, list[float]] = {name: [] for name in sides}
     for name in in_turns(list(sides), rounds):
         with load.cluster.paused() if name.startswith("Redis") else contextlib.nullcontext():
             rates[name].append(sides[name]())
         print(f"{row!s:22} {name:17} {rates[name][-1]:8.0f}/s")
-    lines = [f"=> {row}, {name}, per second: {spread(values, 0)}" for name, values in rates.items()]
+    for name, values in rates.items():
+        print(f"=> {row}, {name}, per second: {spread(values, 0)}")
     for own, other in RATIOS:
         if own in rates and other in rates:
             ratios = [a / b for a, b in zip(rates[own], rates[other])]
-            lines.append(f"=> {row}, {own} ÷ {other}: {spread(ratios, 2)}")
-    return lines
+            print(f"=> {row}, {own} ÷ {other}: {spread(ratios, 2)}")
 
 
 def spread(values: Sequence[float], digits: int) -> str:
@@ -192,4 +191,5 @@ def measure(run: Run) -> None:
             load = Load(cluster, run.port + 40, run.seconds or 2, run.value_bytes or 100)
             load.fill()
             cluster.settle(30)
-            print(*(line for row in ROWS for line in compare(load, row, run.rounds or 3)), sep="\n")
+            for row in ROWS:
+                compare(load, row, run.rounds or 3)
