@@ -6,6 +6,7 @@
 //! There are three kinds of answers: the operation took effect, it certainly did not, or its outcome is
 //! unknown. A read changes nothing, so a read without an answer counts as one that did not take effect.
 
+mod answer;
 pub mod cas;
 mod feed;
 mod index;
@@ -20,19 +21,8 @@ use quoral_client::{
     Written, proto,
 };
 
-/// How much longer than the request's own deadline the client waits for an answer.
-const PATIENCE: Duration = Duration::from_millis(500);
-
-/// The outcome of an operation.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer<T> {
-    /// The operation took effect.
-    Ok(T),
-    /// The operation did not take effect, and never will. The text says why.
-    Fail(String),
-    /// The outcome is unknown: the operation may have taken effect, or may still do so. The text says why.
-    Info(String),
-}
+pub use answer::Answer;
+use answer::PATIENCE;
 
 /// An acknowledged write.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -21,7 +21,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 
-use super::{Answer, PATIENCE};
+use super::answer::{Answer, PATIENCE};
 
 /// A mistake of a node repeats itself, and the first few tell enough.
 const MOST_SURPRISES: usize = 10;
