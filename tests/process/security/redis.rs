@@ -35,7 +35,7 @@ fn redis_clients_have_the_rights_of_their_tokens() {
     secured.audited(&["\"part\"", "\"incr\"", "\"a1\""]);
 
     part.expect("AUTH secret; GET a1", "-WRONGPASS; 3");
-    secured.admin("user remove part --yes");
+    secured.admin("user remove part");
     part.expect("GET a1; PING", "-NOAUTH; -NOAUTH");
 
     let token = secured.token("add boss --admin");
