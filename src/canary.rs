@@ -130,6 +130,18 @@ pub enum Canary {
     EmptyPageEnds,
     /// Rule 11 of indexes: the entries of a cut end are not read.
     CutEndExcluded,
+    /// Rule 15 of sites: a mirror sends back what it has brought.
+    EchoSent,
+    /// Rule 16 of sites: a mark is confirmed before its imports are stored.
+    MarkBeforeImport,
+    /// Rule 17 of sites: a tombstone waits for no site.
+    SiteNotAwaited,
+    /// Rule 18 of sites: an import of any age is stored.
+    LateImportStored,
+    /// Rule 19 of sites: two sites may share a node id.
+    NodeIdShared,
+    /// Rule 20 of sites: two sites with records are linked.
+    FilledSiteLinked,
 }
 
 impl Canary {

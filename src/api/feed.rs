@@ -1,10 +1,13 @@
-//! The requests of watchers and backups. `proto/quoral/v1/feed.proto` explains their fields.
+//! The requests of watchers, backups and mirrors. `proto/quoral/v1/feed.proto` explains their fields.
 
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use super::requests::ScanEntry;
+use crate::ring::sites::Site;
+use crate::types::ids::LinkId;
 use crate::types::key::Key;
 use crate::types::time::WallMs;
 
@@ -18,6 +21,7 @@ pub struct WatchRequest {
     pub cursor: Bytes,
     pub whole: bool,
     pub scan_only: bool,
+    pub hashed: bool,
 }
 
 /// What a get of one key has returned.
@@ -48,6 +52,7 @@ pub struct WatchPage {
     pub mark: Option<WallMs>,
     pub is_scanned: bool,
     pub partitions_left: usize,
+    pub read_at: WallMs,
 }
 
 /// Stores encoded records in a keyspace that is closed for a restore.
@@ -58,4 +63,33 @@ pub struct ImportRequest {
     pub restoring: String,
     pub records: Vec<(Key, Bytes)>,
     pub timeout: Duration,
+}
+
+/// Stores the encoded records of another site.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct SiteImport {
+    pub link: LinkId,
+    pub records: Vec<(Key, Bytes)>,
+    pub read_at: WallMs,
+    pub timeout: Duration,
+}
+
+/// How far the mirror of one link is. Nodes send this type to each other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Marks {
+    /// The other site has each write that was acknowledged here before this time.
+    pub sent: Option<WallMs>,
+    /// The same for the other direction, by the clock of that site.
+    pub received: Option<WallMs>,
+}
+
+/// One other site of one keyspace.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct SiteStatus {
+    pub keyspace: String,
+    pub link: LinkId,
+    pub site: Site,
+    pub marks: Marks,
 }

@@ -11,11 +11,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::batch::{BatchRequest, Item};
-use super::conditional::Conditional;
-use super::feed::WatchRequest;
-use super::index::QueryRequest;
-use super::requests::{ExplainRequest, GetRequest, ScanRequest, WriteRequest};
+use super::requests::WriteRequest;
 use super::top::{ClusterTop, TopView};
+use super::touch::{KeyRequest, Touch};
 use super::valid::Valid;
 use crate::ring::access::Audited;
 use crate::ring::layout::ClusterMap;
@@ -25,7 +23,6 @@ use crate::telemetry::security::Unprotected;
 use crate::types::error::{Cause, Failure};
 use crate::types::ids::{KeyspaceId, RequestId};
 use crate::types::time::WallMs;
-use crate::version::record::Payload;
 
 /// How often the token of an open stream is compared with the clock. One long timer would miss a step of the clock.
 const EXPIRY_TICK: Duration = Duration::from_millis(250);
@@ -107,6 +104,21 @@ impl AsBackup {
     }
 }
 
+/// The proof that a caller may mirror the keyspace with this name.
+pub struct AsMirror(String, Permit);
+
+impl AsMirror {
+    /// Its name.
+    pub fn keyspace(&self) -> &str {
+        &self.0
+    }
+
+    /// See [`Permit::holds_for`].
+    pub fn holds_for(&self, keyspace: KeyspaceId) -> bool {
+        self.1.holds_for(keyspace)
+    }
+}
+
 /// The proof that a caller may make one change.
 pub struct AsAdmin {
     event: Event,
@@ -157,143 +169,6 @@ impl Drop for Entry {
     fn drop(&mut self) {
         if let Some((event, audit)) = self.0.as_deref() {
             audit.record(event, &Outcome::Unknown);
-        }
-    }
-}
-
-/// What a request does, as far as rights and the audit log care.
-pub struct Touch<'a> {
-    /// Its name for operators.
-    pub verb: &'static str,
-    is_write: bool,
-    /// Whether the answer tells something about what is stored.
-    is_read: bool,
-    keyspace: &'a str,
-    /// Empty for a scan of the whole keyspace.
-    partition_key: &'a [u8],
-    sort_key: &'a [u8],
-}
-
-/// A request for keys.
-pub trait KeyRequest {
-    /// What it does.
-    fn touch(&self) -> Touch<'_>;
-    /// Its request id, if it has one.
-    fn request_id(&mut self) -> Option<&mut RequestId> {
-        None
-    }
-    /// Whether it needs the right `scripts`.
-    fn needs_scripts(&self) -> bool {
-        false
-    }
-    /// Whether this stores or finds a loaded script (`src/frontend/redis/scripts.rs`), which needs no right for its key.
-    fn is_on_scripts(&self) -> bool {
-        false
-    }
-}
-
-impl KeyRequest for WriteRequest {
-    fn is_on_scripts(&self) -> bool {
-        matches!(self.conditional.as_deref(), Some(Conditional::Redis(_))) && !self.key.sort_key().is_empty()
-    }
-
-    fn needs_scripts(&self) -> bool {
-        matches!(self.conditional.as_deref(), Some(Conditional::Redis(program)) if program.has_script())
-            || self.is_on_scripts()
-    }
-
-    fn touch(&self) -> Touch<'_> {
-        let verb = match (self.conditional.as_deref(), &self.payload) {
-            (None, Payload::Value(_)) | (Some(Conditional::Typed { .. }), _) => "put",
-            (None, Payload::Tombstone) => "delete",
-            (Some(Conditional::If { .. }), Payload::Value(_)) => "put if",
-            (Some(Conditional::If { .. }), Payload::Tombstone) => "delete if",
-            (Some(Conditional::Add { .. }), _) => "add",
-            (Some(Conditional::Touch { .. }), _) => "touch",
-            (Some(Conditional::Redis(program)), _) => program.verb(),
-        };
-        let (partition_key, sort_key) = (self.key.partition_key(), self.key.sort_key());
-        Touch {
-            verb,
-            is_write: true,
-            is_read: self.conditional.as_deref().is_some_and(Conditional::reads),
-            keyspace: &self.keyspace,
-            partition_key,
-            sort_key,
-        }
-    }
-
-    fn request_id(&mut self) -> Option<&mut RequestId> {
-        self.request_id.as_mut()
-    }
-}
-
-impl KeyRequest for GetRequest {
-    fn touch(&self) -> Touch<'_> {
-        let (partition_key, sort_key) = (self.key.partition_key(), self.key.sort_key());
-        Touch {
-            verb: "get",
-            is_write: false,
-            is_read: true,
-            keyspace: &self.keyspace,
-            partition_key,
-            sort_key,
-        }
-    }
-}
-
-impl KeyRequest for ExplainRequest {
-    fn touch(&self) -> Touch<'_> {
-        let (partition_key, sort_key) = (self.key.partition_key(), self.key.sort_key());
-        Touch {
-            verb: "explain",
-            is_write: false,
-            is_read: true,
-            keyspace: &self.keyspace,
-            partition_key,
-            sort_key,
-        }
-    }
-}
-
-impl KeyRequest for ScanRequest {
-    fn touch(&self) -> Touch<'_> {
-        let partition_key = self.partition_key.as_deref().unwrap_or_default();
-        Touch {
-            verb: "scan",
-            is_write: false,
-            is_read: true,
-            keyspace: &self.keyspace,
-            partition_key,
-            sort_key: &[],
-        }
-    }
-}
-
-impl KeyRequest for QueryRequest {
-    fn touch(&self) -> Touch<'_> {
-        let partition_key = self.partition_key.as_deref().unwrap_or_default();
-        Touch {
-            verb: "query",
-            is_write: false,
-            is_read: true,
-            keyspace: &self.keyspace,
-            partition_key,
-            sort_key: &[],
-        }
-    }
-}
-
-impl KeyRequest for WatchRequest {
-    fn touch(&self) -> Touch<'_> {
-        let partition_key = self.partition_key.as_deref().unwrap_or_default();
-        Touch {
-            verb: "watch",
-            is_write: false,
-            is_read: true,
-            keyspace: &self.keyspace,
-            partition_key,
-            sort_key: &[],
         }
     }
 }
@@ -447,6 +322,22 @@ impl Guard {
             .filter(|known| *known == id)
             .map(AsBackup)
             .ok_or_else(|| Failure::early(Cause::UnknownKeyspace(keyspace.into())))
+    }
+
+    /// A mirror lets tombstones go and silences an alarm, so the rights of an application are not enough.
+    pub fn mirror(&self, caller: &Caller, keyspace: String) -> Result<AsMirror, Failure> {
+        self.monitor(caller, "mirror")?;
+        let map = self.map();
+        let all = Target { keyspace: map.keyspace(&keyspace).map(|known| known.id), partition_key: &[] };
+        for (need, right) in [(Need::Read(all), "read"), (Need::Write(all), "write")] {
+            self.require(
+                caller,
+                "mirror",
+                need,
+                &format!("`{right}` for all keys of keyspace {keyspace:?}"),
+            )?;
+        }
+        Ok(AsMirror(keyspace, Permit { next_keyspace: map.next_keyspace }))
     }
 
     /// Checks a call that shows the settings of a keyspace in `map`, and returns its id.

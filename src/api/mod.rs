@@ -12,6 +12,7 @@ pub mod index;
 pub mod page;
 pub mod requests;
 pub mod top;
+pub mod touch;
 pub mod valid;
 
 use std::collections::BTreeSet;
@@ -21,8 +22,8 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 use self::batch::{BatchRequest, ItemOutcome};
-use self::feed::{ImportRequest, WatchPage, WatchRequest};
-use self::guard::{AsAdmin, AsBackup, AsMonitor, AsUserAdmin, Guard};
+use self::feed::{ImportRequest, Marks, SiteImport, SiteStatus, WatchPage, WatchRequest};
+use self::guard::{AsAdmin, AsBackup, AsMirror, AsMonitor, AsUserAdmin, Guard};
 use self::index::{IndexView, QueryPage, QueryRequest, unknown_index};
 pub use self::requests::{
     ExplainRequest, GetDone, GetRequest, LeftOut, ScanEntry, ScanPage, ScanRequest, WriteDone, WriteRequest,
@@ -38,6 +39,7 @@ use crate::ring::keyspaces::KeyspaceChange;
 use crate::ring::layout::ClusterMap;
 use crate::ring::modes::{IndexChange, IndexError, ModesUpdate};
 use crate::ring::served::{Served, Working};
+use crate::ring::sites::SiteChange;
 use crate::ring::transition::room::KnownDisks;
 use crate::ring::transition::wishes::{ClusterEdit, EditError};
 use crate::security::login::Caller;
@@ -49,7 +51,7 @@ use crate::telemetry::metrics::Metrics;
 use crate::telemetry::workers::{Work, WorkReport};
 use crate::tombstone::due::DueTombstones;
 use crate::types::error::{Failure, Invalid};
-use crate::types::ids::{MapVersion, NodeId};
+use crate::types::ids::{LinkId, MapVersion, NodeId};
 use crate::types::policy::{Conflicts, Keyspace};
 use crate::types::time::WallMs;
 
@@ -151,6 +153,32 @@ pub trait IndexHandler: KvHandler {
     ) -> BoxFuture<'a, Result<Vec<IndexView>, Failure>>;
 }
 
+/// Serves mirrors, and manages the sites of keyspaces.
+pub trait SiteHandler: Guarded {
+    /// Returns the version of the map that has the change.
+    fn change_sites(
+        &self,
+        by: AsAdmin,
+        keyspace: String,
+        change: SiteChange,
+    ) -> BoxFuture<'_, Result<u64, ChangeKeyspaceError>>;
+
+    /// After a failure some of the records may be stored, and the request can be repeated.
+    fn import_from_site(
+        &self,
+        by: AsMirror,
+        request: Valid<SiteImport>,
+    ) -> BoxFuture<'_, Result<(), Failure>>;
+
+    /// Passes the marks on to the other nodes, and returns the time.
+    fn confirm_site(
+        &self,
+        by: AsMirror,
+        link: LinkId,
+        marks: Marks,
+    ) -> BoxFuture<'_, Result<WallMs, Failure>>;
+}
+
 /// Serves Redis clients.
 pub trait RedisHandler: KvHandler {
     /// This node first, then the other members that answer and serve Redis clients, each with the `host:port` for them.
@@ -233,6 +261,8 @@ pub struct StatusView {
     pub backups: Vec<(String, WallMs)>,
     /// The keyspaces that are closed for a restore.
     pub restoring: Vec<String>,
+    /// The other sites of each keyspace.
+    pub sites: Vec<SiteStatus>,
 }
 
 /// What a node knows about the others when an operator asks about a change of the cluster's nodes.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::batch::{BatchRequest, Item};
 use super::conditional::Conditional;
-use super::feed::{ImportRequest, WatchRequest};
+use super::feed::{ImportRequest, SiteImport, WatchRequest};
 use super::index::QueryRequest;
 use super::requests::{ExplainRequest, GetRequest, ScanRequest, WriteRequest};
 use crate::ring::layout::DEFAULT_KEYSPACE;
@@ -171,6 +171,14 @@ impl ImportRequest {
         check_name("restoring", &self.restoring)?;
         Invalid::check_max("records", self.records.len(), limits::BATCH_ITEMS, "records")?;
         Ok(Valid(ImportRequest { keyspace: keyspace(self.keyspace)?, ..self }))
+    }
+}
+
+impl SiteImport {
+    /// The records are decoded by the coordinator, which knows the policy of the keyspace.
+    pub fn validate(self) -> Result<Valid<SiteImport>, Invalid> {
+        Invalid::check_max("records", self.records.len(), limits::BATCH_ITEMS, "records")
+            .map(|()| Valid(self))
     }
 }
 

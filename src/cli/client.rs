@@ -169,6 +169,21 @@ impl Client {
         routed(&self.endpoints, self.timeout, &self.access)
     }
 
+    /// A copy of this client that also uses the nodes which the cluster names.
+    pub fn with_all_nodes(&self) -> Result<Client, CliError> {
+        Ok(Client { inner: self.routed()?, ..self.clone() })
+    }
+
+    /// As they were given.
+    pub fn endpoints(&self) -> &[String] {
+        &self.endpoints
+    }
+
+    /// See [`quoral_client::Client::watch_raw`].
+    pub fn watch_raw(&self, request: crate::proto::WatchRequest) -> quoral_client::RawWatch {
+        self.inner.watch_raw(request)
+    }
+
     /// A copy of this client whose calls take no longer than `longest`.
     pub fn within(&self, longest: Duration) -> Client {
         Client { timeout: self.timeout.min(longest), ..self.clone() }

@@ -44,6 +44,7 @@ mod script;
 pub mod sender;
 pub mod shell;
 pub mod signals;
+pub mod site;
 pub mod status;
 pub mod top;
 pub mod touch;

@@ -1,4 +1,5 @@
-//! The *feed* tells a reader what has changed in a keyspace, and when it has everything. Watchers and backups are readers.
+//! The *feed* tells a reader what has changed in a keyspace, and when it has everything. Watchers, backups and
+//! mirrors ([`mirror`]) are readers.
 //!
 //! Each node keeps a *journal* for the keyspace (`src/replica/journal.rs`), whose entries name keys but have no values. The node
 //! that serves a reader works in rounds: it lists the new entries of all journals, reads their keys, and sends the results. The
@@ -45,5 +46,7 @@ pub mod cursor;
 pub mod entry;
 pub mod lookup;
 pub mod marks;
+pub mod mirror;
 pub mod reader;
+pub mod sites;
 pub mod topology;

@@ -17,7 +17,7 @@ use crate::cli::global::{Caller, Global, block_on};
 use crate::cli::output::{CliError, CliResult, Exit, Output};
 use crate::cli::{
     add, backup, bench, cluster, completion, dump, explain, health, hints, index, key, keyspace, kv, load,
-    lock, manual, output, query, repair, scan, shell, status, top, touch, user, watch, workers,
+    lock, manual, output, query, repair, scan, shell, site, status, top, touch, user, watch, workers,
 };
 
 /// What `quoral` prints when it is called without arguments.
@@ -71,6 +71,9 @@ enum Verb {
     Dump(dump::DumpArgs),
     #[command(subcommand)]
     Backup(backup::BackupVerb),
+    #[command(subcommand)]
+    Site(site::SiteVerb),
+    Mirror(site::mirror::MirrorArgs),
     Bench(bench::BenchArgs),
     // These verbs show the state of a cluster, or change it.
     #[command(subcommand)]
@@ -201,6 +204,8 @@ impl Verb {
             Verb::Load(args) => global.run(args.run(global)),
             Verb::Dump(args) => global.run(args.run(global)),
             Verb::Backup(verb) => block_on(verb.run(global)),
+            Verb::Site(verb) => global.run(verb.run(global)),
+            Verb::Mirror(args) => block_on(args.run(global)),
             Verb::Bench(args) => block_on(args.run(global)),
             Verb::Keyspace(verb) => global.run(verb.run(global)),
             Verb::Index(verb) => global.run(verb.run(global)),

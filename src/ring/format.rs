@@ -4,7 +4,8 @@
 //! Format 1 is that of the first releases. It has no plans, and one list of owners for each partition. Format 2 has
 //! everything but the level of the cluster (`src/ring/release.rs`). Format 3 has that too, and at its end the weights and
 //! zones that an abort restores, if there are any. Format 4 always has these, and then users and rights (`src/ring/access.rs`).
-//! Format 5 adds the modes of keyspaces (`src/ring/modes.rs`), and is used only while one has a mode. Format 6 adds indexes in the same way.
+//! Format 5 adds the modes of keyspaces (`src/ring/modes.rs`), and is used only while one has a mode. Format 6 adds indexes in the same way, and
+//! format 7 sites.
 //!
 //! A map is written in the oldest format that has room for it. So format 2 begins when an operator first wants to
 //! change the nodes of the cluster, and format 3 when the cluster reaches level 2, which means that all members can
@@ -37,6 +38,8 @@ const THIRD_FORMAT: u8 = 3;
 const FOURTH_FORMAT: u8 = 4;
 /// The newest format of a map without indexes.
 const FIFTH_FORMAT: u8 = 5;
+/// The newest format of a map without sites.
+const SIXTH_FORMAT: u8 = 6;
 
 /// A layout in format 1.
 #[derive(Serialize, Deserialize)]
@@ -112,12 +115,16 @@ impl ClusterMap {
                 let fourth = (self.level, self, former, &self.access);
                 match *self.modes == Modes::default() {
                     true => postcard::to_extend(&fourth, vec![MAP_MARKER, FOURTH_FORMAT]),
+                    false if !self.modes.sites.is_empty() => postcard::to_extend(
+                        &(fourth, &self.modes, &self.modes.indexes, &self.modes.sites),
+                        vec![MAP_MARKER, MAP_FORMAT],
+                    ),
                     false if self.modes.indexes.is_empty() => {
                         postcard::to_extend(&(fourth, &self.modes), vec![MAP_MARKER, FIFTH_FORMAT])
                     }
                     false => postcard::to_extend(
                         &(fourth, &self.modes, &self.modes.indexes),
-                        vec![MAP_MARKER, MAP_FORMAT],
+                        vec![MAP_MARKER, SIXTH_FORMAT],
                     ),
                 }
             }
@@ -167,6 +174,9 @@ impl ClusterMap {
                     }
                     if *format > FIFTH_FORMAT {
                         (Arc::make_mut(&mut map.modes).indexes, rest) = postcard::take_from_bytes(rest)?;
+                    }
+                    if *format > SIXTH_FORMAT {
+                        (Arc::make_mut(&mut map.modes).sites, rest) = postcard::take_from_bytes(rest)?;
                     }
                     Ok((map, rest))
                 })

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use super::access::Audited;
 use super::layout::{ClusterMap, DEFAULT_KEYSPACE, KeyspaceError, NewKeyspace};
 use super::modes::{IndexChange, ModesUpdate};
+use super::sites::SiteChange;
 use super::transition::plans::Wish;
 use crate::types::error::Invalid;
 use crate::types::ids::{KeyspaceId, MapVersion};
@@ -45,6 +46,8 @@ pub struct KeyspaceUpdate {
     pub modes: ModesUpdate,
     /// An index to create or to drop.
     pub index: Option<IndexChange>,
+    /// A site to add or to remove.
+    pub site: Option<SiteChange>,
 }
 
 /// A change that a user wants.
@@ -174,6 +177,9 @@ impl Edit {
             changed
                 .map_err(|error| if self.may_be_made() { KeyspaceError::InDoubt } else { error.into() })?;
         }
+        if let Some(change) = &update.site {
+            Arc::make_mut(&mut modes).change_site(old.id, change);
+        }
         if new == old && audit.is_none() && modes == map.modes {
             return Ok(Next::Done(old, map.version));
         }
@@ -210,6 +216,7 @@ impl Edit {
             next.version,
         );
         Arc::make_mut(&mut next.modes).indexes.remove(&old.id);
+        Arc::make_mut(&mut next.modes).sites.remove(&old.id);
         Arc::make_mut(&mut next.access).forget(old.id);
         if let Some(change) = &mut next.plans.change {
             change.quorums.remove(&old.id);

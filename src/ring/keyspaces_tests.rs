@@ -39,6 +39,7 @@ fn an_update_changes_only_the_given_settings() {
     let map = after(&boot(), &mut create("carts"));
     let before = map.keyspace("carts").expect("made").clone();
     let everything = KeyspaceUpdate {
+        site: None,
         index: None,
         modes: Default::default(),
         r: Some(1),

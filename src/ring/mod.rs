@@ -61,6 +61,7 @@ pub mod route;
 pub mod samples;
 pub mod served;
 mod share;
+pub mod sites;
 pub mod transition;
 pub mod upgrade;
 mod votes;

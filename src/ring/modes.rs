@@ -1,5 +1,5 @@
 //! Which keyspaces have a feed, and which are closed for a restore. The cluster map has this from level 6 on, and their
-//! indexes from level 8 on.
+//! indexes from level 8 on, and their sites from level 10 on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::release::ReleaseLevel;
+use super::sites::{self, SiteChange, Sites};
 use crate::canary::{self, Canary};
 use crate::types::error::Invalid;
 use crate::types::ids::{KeyspaceId, MapVersion};
@@ -24,6 +25,9 @@ pub struct Modes {
     /// The indexes by the versions that created them. The encoded map has them behind the other modes.
     #[serde(skip)]
     pub indexes: BTreeMap<KeyspaceId, BTreeMap<MapVersion, Index>>,
+    /// The encoded map has them behind the indexes.
+    #[serde(skip)]
+    pub sites: BTreeMap<KeyspaceId, Sites>,
 }
 
 /// A change of one keyspace's indexes.
@@ -93,6 +97,12 @@ impl Modes {
         Ok(())
     }
 
+    /// The result must be checked.
+    pub fn change_site(&mut self, keyspace: KeyspaceId, change: &SiteChange) {
+        change.apply(self.sites.entry(keyspace).or_default());
+        self.sites.retain(|_, sites| !sites.is_empty());
+    }
+
     /// The indexes of a keyspace with their ids, the oldest first.
     pub fn indexes_of(&self, keyspace: KeyspaceId) -> impl Iterator<Item = (MapVersion, &Index)> {
         self.indexes.get(&keyspace).into_iter().flatten().map(|(id, index)| (*id, index))
@@ -137,9 +147,23 @@ impl Modes {
         let is_known = |id: &KeyspaceId| keyspaces.binary_search_by_key(id, |keyspace| keyspace.id).is_ok();
         let names: BTreeSet<&MapVersion> = self.feeds.values().filter(|since| **since <= version).collect();
         if names.len() < self.feeds.len()
-            || !self.feeds.keys().chain(self.restoring.keys()).chain(self.indexes.keys()).all(is_known)
+            || !self
+                .feeds
+                .keys()
+                .chain(self.restoring.keys())
+                .chain(self.indexes.keys())
+                .chain(self.sites.keys())
+                .all(is_known)
         {
             return Err(Invalid::new("modes", "name an unknown keyspace, or an impossible version"));
+        }
+        for (keyspace, of) in
+            keyspaces.iter().filter_map(|keyspace| Some((keyspace, self.sites.get(&keyspace.id)?)))
+        {
+            if !level.brings().sites {
+                return Err(too_low(level, "sites need level 10"));
+            }
+            sites::check(keyspace, self.feeds.contains_key(&keyspace.id), of)?;
         }
         self.restoring.values().try_for_each(|name| check_name("restoring", name))
     }

@@ -54,13 +54,15 @@ pub struct Brings {
     pub get_and_touch: bool,
     /// Whether there can be Redis commands, the collections that they store, and the right `scripts`.
     pub redis: bool,
+    /// Whether a keyspace can have sites (`src/feed/mirror.rs`).
+    pub sites: bool,
 }
 
 impl ReleaseLevel {
     /// The level of the first releases, and of each first map. It is also the oldest that this release speaks.
     pub const FIRST: ReleaseLevel = ReleaseLevel(1);
     /// The level of this release.
-    pub const NEWEST: ReleaseLevel = ReleaseLevel(9);
+    pub const NEWEST: ReleaseLevel = ReleaseLevel(10);
 
     /// The level that a message names. Releases of the first level do not name it, which is read as 0.
     pub fn of_wire(level: u32) -> ReleaseLevel {
@@ -77,7 +79,8 @@ impl ReleaseLevel {
                 2 | 3 => 3,
                 4 | 5 => 4,
                 6 | 7 => 5,
-                _ => 6,
+                8 | 9 => 6,
+                _ => 7,
             },
             identity_format: if level >= 2 { 3 } else { 2 },
             request_packs: level >= 3,
@@ -89,6 +92,7 @@ impl ReleaseLevel {
             indexes: level >= 8,
             get_and_touch: level >= 8,
             redis: level >= 9,
+            sites: level >= 10,
         }
     }
 }

@@ -53,6 +53,7 @@ pub fn of_questions(questions: &[proto::Operation]) -> u32 {
                 | operation::Kind::ListJournal(body)
                 | operation::Kind::FetchListed(body)
                 | operation::Kind::BackupMarks(body)
+                | operation::Kind::SiteMarks(body)
                 | operation::Kind::ListEntries(body)
                 | operation::Kind::ListBuilds(body),
             ) => add(&mut sum, body),

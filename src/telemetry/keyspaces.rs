@@ -45,6 +45,7 @@ struct Series {
     named: BTreeMap<String, Counts>,
     other: Counts,
     backup_ages: Vec<(String, Duration)>,
+    site_lags: Vec<(String, String, Duration)>,
 }
 
 impl Series {
@@ -78,6 +79,11 @@ impl KeyspaceMetrics {
         let entry =
             |name: &str| before.remove_entry(name).unwrap_or_else(|| (name.into(), Counts::default()));
         series.named = names.into_iter().take(KEYSPACES_IN_METRICS).map(entry).collect();
+    }
+
+    /// Replaces all lags, each of which comes after the names of its keyspace and its site.
+    pub fn set_site_lags(&self, lags: Vec<(String, String, Duration)>) {
+        self.0.write().site_lags = lags;
     }
 
     /// Replaces all ages. Each keyspace with a backup has its own series, so that an alert can name it.
@@ -137,6 +143,14 @@ impl Collector for KeyspaceMetrics {
         let mut metric = encoder.encode_descriptor("backup_age_seconds", help, None, MetricType::Gauge)?;
         for (name, age) in &series.backup_ages {
             metric.encode_family(&[("keyspace", name.as_str())])?.encode_gauge(&age.as_secs())?;
+        }
+
+        let help = "Seconds of writes that another site may lack. A node that has heard no mark since its start counts from the \
+                    time when the site was added, so use the minimum of all nodes.";
+        let mut metric = encoder.encode_descriptor("site_lag_seconds", help, None, MetricType::Gauge)?;
+        for (keyspace, site, lag) in &series.site_lags {
+            let labels = [("keyspace", keyspace.as_str()), ("site", site.as_str())];
+            metric.encode_family(&labels)?.encode_gauge(&lag.as_secs_f64())?;
         }
         Ok(())
     }

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::canary::{self, Canary};
 use crate::types::ids::NodeId;
 use crate::types::limits::REAP_CONFIRMED;
-use crate::types::time::Mono;
+use crate::types::time::{Mono, WallMs, millis};
 use crate::version::record::Digest;
 
 /// A pass is one search for tombstones to purge. One of this many passes reads all lines of the index of dead
@@ -50,13 +51,35 @@ impl DueTombstones {
     }
 }
 
+/// How far the other sites of a keyspace have its writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum Mirrored {
+    NoSites,
+    /// The oldest mark of any site, or 0 if one has none. It comes from another node, whose clock may differ by `skew`.
+    Until {
+        mark: WallMs,
+        skew: Duration,
+    },
+}
+
+/// What is known of a record that all home replicas have confirmed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct Confirmation {
+    at: WallMs,
+    /// Since when no site has lacked the record.
+    rests_since: Option<Mono>,
+    /// The last pass that saw it.
+    pass: u64,
+}
+
 /// Remembers which dead records all home replicas have confirmed, and since when.
 ///
 /// A confirmed record is purged by a later pass, when no older message can be on its way any more.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Confirmed {
-    /// For each confirmed record (by its fingerprint): when it was confirmed, and the last pass that saw it.
-    all: BTreeMap<[u8; 16], (Mono, u64)>,
+    /// By the fingerprints of the records.
+    all: BTreeMap<[u8; 16], Confirmation>,
     pass: u64,
     skipped: usize,
     skipped_last: usize,
@@ -72,18 +95,28 @@ fn fingerprint(doomed: &DeadRecord) -> [u8; 16] {
 }
 
 impl Confirmed {
-    /// Returns which of these records were confirmed more than `rest` ago, by their positions in the list.
+    /// Returns which of these records have rested for more than `rest`, by their positions in the list. The rest begins when a
+    /// record is confirmed, and all sites have it (rule 17 of `src/feed/mirror.rs`).
     pub fn ripe<'a>(
         &mut self,
         records: impl IntoIterator<Item = &'a DeadRecord>,
         now: Mono,
         rest: Duration,
+        mirrored: Mirrored,
     ) -> BTreeSet<usize> {
         let mut ripe = BTreeSet::new();
         for (at, doomed) in records.into_iter().enumerate() {
-            let Some((since, pass)) = self.all.get_mut(&fingerprint(doomed)) else { continue };
-            *pass = self.pass;
-            if Duration::from_micros(now.micros_since(*since)) > rest {
+            let Some(known) = self.all.get_mut(&fingerprint(doomed)) else { continue };
+            known.pass = self.pass;
+            let (is_everywhere, rest) = match mirrored {
+                // The age of an import is measured by the clocks of four nodes.
+                Mirrored::Until { mark, skew } if !canary::is_on(Canary::SiteNotAwaited) => {
+                    (mark.0 > known.at.0.saturating_add(millis(skew)), rest + 3 * skew)
+                }
+                Mirrored::Until { .. } | Mirrored::NoSites => (true, rest),
+            };
+            known.rests_since = is_everywhere.then(|| known.rests_since.unwrap_or(now));
+            if known.rests_since.is_some_and(|since| Duration::from_micros(now.micros_since(since)) > rest) {
                 ripe.insert(at);
             }
         }
@@ -92,9 +125,10 @@ impl Confirmed {
 
     /// Notes that all home replicas have confirmed a record. If the record was confirmed before, the earlier
     /// time stays.
-    pub fn note(&mut self, doomed: &DeadRecord, now: Mono) {
+    pub fn note(&mut self, doomed: &DeadRecord, now: Mono, at: WallMs, mirrored: Mirrored) {
         if self.all.len() < REAP_CONFIRMED {
-            self.all.entry(fingerprint(doomed)).or_insert((now, self.pass));
+            let rests_since = (mirrored == Mirrored::NoSites).then_some(now);
+            self.all.entry(fingerprint(doomed)).or_insert(Confirmation { at, rests_since, pass: self.pass });
         }
     }
 
@@ -118,7 +152,7 @@ impl Confirmed {
     /// its confirmation is forgotten.
     pub fn end_pass(&mut self) {
         let over = self.pass;
-        self.all.retain(|_, (_, pass)| *pass == over);
+        self.all.retain(|_, known| known.pass == over);
         self.pass += 1;
         self.skipped_last = std::mem::take(&mut self.skipped);
     }
@@ -138,12 +172,12 @@ mod tests {
         let rest = Duration::from_secs(10);
         let mut confirmed = Confirmed::default();
         let ripe = |confirmed: &mut Confirmed, seconds: u64| -> Vec<usize> {
-            confirmed.ripe(&records, Mono(seconds * 1_000_000), rest).into_iter().collect()
+            confirmed.ripe(&records, Mono(seconds * 1_000_000), rest, Mirrored::NoSites).into_iter().collect()
         };
         assert_eq!(ripe(&mut confirmed, 100), [0; 0]);
-        confirmed.note(&records[0], Mono(0));
-        confirmed.note(&records[1], Mono(5_000_000));
-        confirmed.note(&records[0], Mono(9_000_000));
+        confirmed.note(&records[0], Mono(0), WallMs(0), Mirrored::NoSites);
+        confirmed.note(&records[1], Mono(5_000_000), WallMs(0), Mirrored::NoSites);
+        confirmed.note(&records[0], Mono(9_000_000), WallMs(0), Mirrored::NoSites);
         assert_eq!(ripe(&mut confirmed, 10), [0; 0]);
         assert_eq!(ripe(&mut confirmed, 11), [0]);
         assert_eq!(ripe(&mut confirmed, 16), [0, 1]);

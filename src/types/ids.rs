@@ -55,6 +55,10 @@ macro_rules! hex_id {
 }
 
 hex_id!(
+    /// The link between two sites of one keyspace. It is random.
+    LinkId, u64, 16, "a link id"
+);
+hex_id!(
     /// A node: one `quoral serve` process with its own data directory. 64 bits, written as 16 hex digits.
     NodeId, u64, 16, "a node id"
 );

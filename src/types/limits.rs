@@ -127,7 +127,7 @@ pub const REAP_GATHERED: usize = 16_384;
 /// The most bytes of dead records (keys and values) that a node collects in memory before it purges them.
 pub const REAP_GATHERED_BYTES: usize = 16 << 20;
 /// How many tombstones a node remembers as confirmed by all home replicas, until it may purge them. This list
-/// takes about 15 MB. Further tombstones wait.
+/// takes about 20 MB. Further tombstones wait.
 pub const REAP_CONFIRMED: usize = 1 << 18;
 /// A tombstone that all home replicas have is still stored for the greatest age of a message, plus this time.
 /// One reason is that a receiver may underestimate the age of a message, by the time that it takes to notice

@@ -9,7 +9,7 @@ use super::ids::Nonce;
 
 /// Wall-clock time in milliseconds since the Unix epoch. This time may jump forward and back, so it is only
 /// used for stamps and expiry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct WallMs(pub u64);
 
 /// Monotonic time in microseconds since some moment around the start of the process. Every timer uses it.

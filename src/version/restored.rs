@@ -1,4 +1,4 @@
-//! Turns a record of a backup into one of a new keyspace, which may be in another cluster.
+//! Turns a record of a backup or of another site into one of a keyspace here.
 //!
 //! Stamps, dots and times of expiry stay. Request ids go, because a repeated write would meet its id under another key. A `cas` version
 //! becomes a copy with the lowest epoch, because the epoch of another cluster could beat all new ballots. Its first read decides it.
@@ -10,7 +10,7 @@ use super::cas::redis::value::is_valid;
 use super::cas::version::{BallotNumber, CasBallot};
 use super::codec::{self, BadBytes};
 use super::hlc::Stamp;
-use super::record::{PolicyMismatch, Record};
+use super::record::{Payload, PolicyMismatch, Record};
 use crate::types::ids::{MapVersion, Nonce};
 use crate::types::policy::Conflicts;
 use crate::types::time::WallMs;
@@ -30,8 +30,8 @@ pub enum Unfit {
     Collection(&'static str),
 }
 
-/// Equal bytes give equal records, so an import can be repeated.
-pub fn restored(bytes: &[u8], conflicts: Conflicts) -> Result<Record, Unfit> {
+/// The record of another site. Siblings keep their request ids, because the digest and the merge of two copies of one write depend on them.
+pub fn mirrored(bytes: &[u8], conflicts: Conflicts) -> Result<Record, Unfit> {
     let mut record = codec::decode_record(bytes)?;
     if record.conflicts() != conflicts {
         return Err(Unfit::Policy(PolicyMismatch { have: conflicts, got: record.conflicts() }));
@@ -39,8 +39,17 @@ pub fn restored(bytes: &[u8], conflicts: Conflicts) -> Result<Record, Unfit> {
     if record.stamp() > Stamp::at(WallMs(u64::MAX)) {
         return Err(Unfit::Stamp);
     }
+    if let Record::Lww(version) = &mut record {
+        version.request = None;
+    }
+    Ok(record)
+}
+
+/// Equal bytes give equal records, so an import can be repeated.
+pub fn restored(bytes: &[u8], conflicts: Conflicts) -> Result<Record, Unfit> {
+    let mut record = mirrored(bytes, conflicts)?;
     match &mut record {
-        Record::Lww(version) => version.request = None,
+        Record::Lww(_) => {}
         Record::Siblings(set) => set.iter_mut().for_each(|sibling| sibling.request = None),
         Record::Cas(version) => {
             let version = Arc::make_mut(version);
@@ -56,4 +65,20 @@ pub fn restored(bytes: &[u8], conflicts: Conflicts) -> Result<Record, Unfit> {
         }
     }
     Ok(record)
+}
+
+/// The same record with a hash in place of each value. It must never be stored.
+pub fn hashed(bytes: &[u8]) -> Result<Vec<u8>, BadBytes> {
+    let hash = |payload: &mut Payload| {
+        if let Payload::Value(value) = payload {
+            *value = blake3::hash(value).as_bytes()[..16].to_vec().into();
+        }
+    };
+    let mut record = codec::decode_record(bytes)?;
+    match &mut record {
+        Record::Lww(version) => hash(&mut version.payload),
+        Record::Siblings(set) => set.iter_mut().for_each(|sibling| hash(&mut sibling.payload)),
+        Record::Cas(version) => hash(&mut Arc::make_mut(version).register.payload),
+    }
+    Ok(codec::encode_record(&record))
 }

@@ -2232,6 +2232,32 @@ pub struct StatusResponse {
     /// One for each index and each node that answers and has not built it. Those of one index follow each other.
     #[prost(message, repeated, tag = "19")]
     pub unbuilt_indexes: ::prost::alloc::vec::Vec<UnbuiltIndex>,
+    /// The other sites of each keyspace.
+    #[prost(message, repeated, tag = "20")]
+    pub sites: ::prost::alloc::vec::Vec<SiteStatus>,
+}
+/// Times are milliseconds since 1970.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SiteStatus {
+    #[prost(string, tag = "1")]
+    pub keyspace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// What that site calls this one.
+    #[prost(string, tag = "3")]
+    pub own_name: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "4")]
+    pub link: u64,
+    #[prost(string, repeated, tag = "5")]
+    pub endpoints: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "6")]
+    pub added_ms: u64,
+    /// That site has each write that was acknowledged here before this time. 0 if no node has heard of one since its start.
+    #[prost(uint64, tag = "7")]
+    pub sent_ms: u64,
+    /// The same for the other direction, by the clock of that site.
+    #[prost(uint64, tag = "8")]
+    pub received_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UnbuiltIndex {
@@ -4891,6 +4917,9 @@ pub struct WatchRequest {
     /// `whole` it also reads a keyspace that is closed for a restore.
     #[prost(bool, tag = "6")]
     pub scan_only: bool,
+    /// With `whole`: each value is replaced by its hash, which is enough to compare two sites. From level 10 on.
+    #[prost(bool, tag = "7")]
+    pub hashed: bool,
 }
 /// What a get of the key has returned. The changes of a key never go backwards, but they may repeat, and a quick overwrite may
 /// hide a value.
@@ -4927,6 +4956,9 @@ pub struct WatchResponse {
     /// How many partitions the scan has not finished. No mark comes before this is 0.
     #[prost(uint32, tag = "5")]
     pub partitions_left: u32,
+    /// No change was read before this time, by the clock of the node. From level 10 on.
+    #[prost(uint64, tag = "6")]
+    pub read_at_ms: u64,
 }
 /// These fields of a `Change`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4964,6 +4996,73 @@ pub struct ConfirmBackupRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfirmBackupResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeSitesRequest {
+    #[prost(string, tag = "1")]
+    pub keyspace: ::prost::alloc::string::String,
+    /// A random number under which both sites list each other.
+    #[prost(fixed64, tag = "2")]
+    pub link: u64,
+    #[prost(oneof = "change_sites_request::Change", tags = "3, 4")]
+    pub change: ::core::option::Option<change_sites_request::Change>,
+}
+/// Nested message and enum types in `ChangeSitesRequest`.
+pub mod change_sites_request {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Change {
+        /// If the link exists, only its endpoints change.
+        #[prost(message, tag = "3")]
+        Add(super::NewSite),
+        #[prost(bool, tag = "4")]
+        Remove(bool),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NewSite {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// What that site calls this one.
+    #[prost(string, tag = "2")]
+    pub own_name: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "3")]
+    pub endpoints: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeSitesResponse {
+    #[prost(uint64, tag = "1")]
+    pub map_version: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ImportFromSiteRequest {
+    #[prost(string, tag = "1")]
+    pub keyspace: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "2")]
+    pub link: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub records: ::prost::alloc::vec::Vec<WholeRecord>,
+    /// No record was read before this time, by the clock of the cluster that gets this call.
+    #[prost(uint64, tag = "4")]
+    pub read_at_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmSiteRequest {
+    #[prost(string, tag = "1")]
+    pub keyspace: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "2")]
+    pub link: u64,
+    /// A mark of this cluster's feed, up to which the other site has stored everything. 0 if there is none.
+    #[prost(uint64, tag = "3")]
+    pub sent_ms: u64,
+    /// The same for the other direction.
+    #[prost(uint64, tag = "4")]
+    pub received_ms: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmSiteResponse {
+    /// The time by this cluster's clock.
+    #[prost(uint64, tag = "1")]
+    pub now_ms: u64,
+}
 /// Where a stream without a cursor begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -5456,6 +5555,460 @@ pub mod feed_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "quoral.v1.Feed";
     impl<T> tonic::server::NamedService for FeedServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod sites_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Links a keyspace with its copy in another cluster, and serves the mirror between them. `Cluster.Status` lists the sites. Use
+    /// `quoral site` and `quoral mirror`, which check what no single cluster can. Any node answers.
+    #[derive(Debug, Clone)]
+    pub struct SitesClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl SitesClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> SitesClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> SitesClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            SitesClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Adding a site also switches the feed on. It needs the right `admin`, and can be repeated.
+        pub async fn change_sites(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ChangeSitesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeSitesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Sites/ChangeSites",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Sites", "ChangeSites"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Like `Feed.Import`, for an open keyspace. It returns INVALID_ARGUMENT unless the link is listed, and UNAVAILABLE if the
+        /// records are too old. This call and the next need the rights `monitor`, and `read` and `write` for the whole keyspace.
+        pub async fn import_from_site(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ImportFromSiteRequest>,
+        ) -> std::result::Result<tonic::Response<super::ImportResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Sites/ImportFromSite",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Sites", "ImportFromSite"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Tells all nodes how far a mirror is. A wrong `sent_ms` lets deleted keys come back.
+        pub async fn confirm_site(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ConfirmSiteRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmSiteResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Sites/ConfirmSite",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Sites", "ConfirmSite"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+#[cfg(feature = "server")]
+pub mod sites_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with SitesServer.
+    #[async_trait]
+    pub trait Sites: std::marker::Send + std::marker::Sync + 'static {
+        /// Adding a site also switches the feed on. It needs the right `admin`, and can be repeated.
+        async fn change_sites(
+            &self,
+            request: tonic::Request<super::ChangeSitesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeSitesResponse>,
+            tonic::Status,
+        >;
+        /// Like `Feed.Import`, for an open keyspace. It returns INVALID_ARGUMENT unless the link is listed, and UNAVAILABLE if the
+        /// records are too old. This call and the next need the rights `monitor`, and `read` and `write` for the whole keyspace.
+        async fn import_from_site(
+            &self,
+            request: tonic::Request<super::ImportFromSiteRequest>,
+        ) -> std::result::Result<tonic::Response<super::ImportResponse>, tonic::Status>;
+        /// Tells all nodes how far a mirror is. A wrong `sent_ms` lets deleted keys come back.
+        async fn confirm_site(
+            &self,
+            request: tonic::Request<super::ConfirmSiteRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmSiteResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Links a keyspace with its copy in another cluster, and serves the mirror between them. `Cluster.Status` lists the sites. Use
+    /// `quoral site` and `quoral mirror`, which check what no single cluster can. Any node answers.
+    #[derive(Debug)]
+    pub struct SitesServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> SitesServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for SitesServer<T>
+    where
+        T: Sites,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/quoral.v1.Sites/ChangeSites" => {
+                    #[allow(non_camel_case_types)]
+                    struct ChangeSitesSvc<T: Sites>(pub Arc<T>);
+                    impl<T: Sites> tonic::server::UnaryService<super::ChangeSitesRequest>
+                    for ChangeSitesSvc<T> {
+                        type Response = super::ChangeSitesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ChangeSitesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Sites>::change_sites(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ChangeSitesSvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quoral.v1.Sites/ImportFromSite" => {
+                    #[allow(non_camel_case_types)]
+                    struct ImportFromSiteSvc<T: Sites>(pub Arc<T>);
+                    impl<
+                        T: Sites,
+                    > tonic::server::UnaryService<super::ImportFromSiteRequest>
+                    for ImportFromSiteSvc<T> {
+                        type Response = super::ImportResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ImportFromSiteRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Sites>::import_from_site(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ImportFromSiteSvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quoral.v1.Sites/ConfirmSite" => {
+                    #[allow(non_camel_case_types)]
+                    struct ConfirmSiteSvc<T: Sites>(pub Arc<T>);
+                    impl<T: Sites> tonic::server::UnaryService<super::ConfirmSiteRequest>
+                    for ConfirmSiteSvc<T> {
+                        type Response = super::ConfirmSiteResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ConfirmSiteRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Sites>::confirm_site(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ConfirmSiteSvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for SitesServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "quoral.v1.Sites";
+    impl<T> tonic::server::NamedService for SitesServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -166,7 +166,7 @@ pub struct Operation {
     pub until_us: u64,
     #[prost(
         oneof = "operation::Kind",
-        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 40, 41, 42, 43, 50, 51, 52, 53, 54, 60, 70"
+        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 40, 41, 42, 43, 50, 51, 52, 53, 54, 55, 60, 70"
     )]
     pub kind: ::core::option::Option<operation::Kind>,
 }
@@ -239,6 +239,9 @@ pub mod operation {
         ListEntries(::prost::bytes::Bytes),
         #[prost(bytes, tag = "54")]
         ListBuilds(::prost::bytes::Bytes),
+        /// From level 10 on. src/rpc/messages/feed.rs encodes the body.
+        #[prost(bytes, tag = "55")]
+        SiteMarks(::prost::bytes::Bytes),
         /// Asks for the answering node's busiest keys and slowest requests.
         #[prost(bool, tag = "60")]
         Top(bool),
@@ -576,7 +579,7 @@ pub mod answer {
         /// To `prepare`, `accept`, `propose` and `fence`.
         #[prost(bytes, tag = "40")]
         Cas(::prost::bytes::Bytes),
-        /// The answer to `list_journal`, `fetch_listed`, `backup_marks`, `list_entries` or `list_builds`.
+        /// The answer to `list_journal`, `fetch_listed`, `backup_marks`, `site_marks`, `list_entries` or `list_builds`.
         #[prost(bytes, tag = "50")]
         Feed(::prost::bytes::Bytes),
         /// src/rpc/messages/top.rs encodes it.

@@ -10,6 +10,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::call::split;
 use super::{convert, identity, plan};
+use crate::api::feed::SiteStatus;
 use crate::api::guard::{AsAdmin, AsMonitor};
 use crate::api::index::IndexView;
 use crate::api::{
@@ -20,6 +21,7 @@ use crate::report::top;
 use crate::ring::keyspaces::KeyspaceChange;
 use crate::ring::layout::ClusterMap;
 use crate::ring::served::Served;
+use crate::ring::sites::Site;
 use crate::security::login::{Caller, Need};
 use crate::telemetry::workers::Work;
 use crate::types::error::{Cause, Failure, Invalid, quoted};
@@ -166,6 +168,7 @@ pub async fn status_of(node: &impl ClusterHandler, by: AsMonitor) -> proto::Stat
             .map(|(keyspace, mark)| proto::LastBackup { keyspace, mark_ms: mark.0 })
             .collect(),
         restoring: view.restoring,
+        sites: view.sites.into_iter().map(site_status).collect(),
         unbuilt_indexes: indexes.into_iter().flat_map(unbuilt).collect(),
         routing_only: false,
     }
@@ -390,5 +393,20 @@ impl<H: ClusterHandler> Cluster for ClusterService<H> {
             layout_version: view.layout_version,
             replicas: view.replicas.into_iter().map(replica).collect(),
         }))
+    }
+}
+
+fn site_status(SiteStatus { keyspace, link, site, marks }: SiteStatus) -> proto::SiteStatus {
+    let Site { name, own_name, endpoints, added } = site;
+    let [sent_ms, received_ms] = [marks.sent, marks.received].map(|mark| mark.map_or(0, |mark| mark.0));
+    proto::SiteStatus {
+        keyspace,
+        name,
+        own_name,
+        link: link.0,
+        endpoints,
+        added_ms: added.0,
+        sent_ms,
+        received_ms,
     }
 }

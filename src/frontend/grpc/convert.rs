@@ -94,6 +94,7 @@ pub fn keyspace_update(message: proto::UpdateKeyspaceRequest) -> Result<Keyspace
     };
     check_name("name", &message.name)?;
     let update = KeyspaceUpdate {
+        site: None,
         r: message.r.map(|r| small("r", r)).transpose()?,
         w: message.w.map(|w| small("w", w)).transpose()?,
         sloppy: message.sloppy,

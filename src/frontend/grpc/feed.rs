@@ -5,6 +5,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures_core::Stream;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
@@ -47,7 +48,13 @@ fn response(page: WatchPage) -> proto::WatchResponse {
         mark_ms: page.mark.map_or(0, |mark| mark.0),
         scanned: page.is_scanned,
         partitions_left: u32::try_from(page.partitions_left).unwrap_or(u32::MAX),
+        read_at_ms: page.read_at.0,
     }
+}
+
+pub(super) fn keyed(records: Vec<proto::WholeRecord>) -> Result<Vec<(Key, Bytes)>, Status> {
+    let records = records.into_iter().map(|one| Ok((Key::new(one.key, one.sort)?, one.record)));
+    records.collect::<Result<_, Invalid>>().map_err(convert::invalid)
 }
 
 async fn send_pages<H: FeedHandler>(
@@ -79,13 +86,14 @@ impl<H: FeedHandler> Feed for FeedService<H> {
         &self,
         request: Request<proto::WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let (call, proto::WatchRequest { keyspace, key, begin, cursor, whole, scan_only }) = split(request)?;
+        let (call, proto::WatchRequest { keyspace, key, begin, cursor, whole, scan_only, hashed }) =
+            split(request)?;
         let unknown = |_| {
             convert::invalid(Invalid::new("begin", format!("is {begin}, which this release does not know")))
         };
         let from_start = proto::WatchFrom::try_from(begin).map_err(unknown)? == proto::WatchFrom::Start;
         let partition_key = Some(key).filter(|key| !key.is_empty());
-        let request = WatchRequest { keyspace, partition_key, from_start, cursor, whole, scan_only };
+        let request = WatchRequest { keyspace, partition_key, from_start, cursor, whole, scan_only, hashed };
         let watching = self.0.watch(&call.caller, request.validate().map_err(convert::invalid)?).await;
         let (send, receive) = mpsc::channel(1);
         tokio::spawn(send_pages(self.0.clone(), call, watching.map_err(|f| convert::status(&f))?, send));
@@ -103,8 +111,7 @@ impl<H: FeedHandler> Feed for FeedService<H> {
     ) -> Result<Response<proto::ImportResponse>, Status> {
         let (call, proto::ImportRequest { keyspace, records, restoring }) = split(request)?;
         let by = self.0.guard().admin(&call.caller, "import").map_err(|f| convert::status(&f))?;
-        let records = records.into_iter().map(|one| Ok((Key::new(one.key, one.sort)?, one.record)));
-        let records = records.collect::<Result<_, Invalid>>().map_err(convert::invalid)?;
+        let records = keyed(records)?;
         let request = ImportRequest { keyspace, restoring, records, timeout: valid::timeout(0, call.time) };
         self.0
             .import(by, request.validate().map_err(convert::invalid)?)

@@ -23,4 +23,5 @@ pub mod malformed;
 pub mod plan;
 pub mod server;
 pub mod session;
+pub mod sites;
 pub mod users;

@@ -16,11 +16,12 @@ use super::cluster::ClusterService;
 use super::feed::FeedService;
 use super::index::IndexService;
 use super::kv::KvService;
+use super::sites::SiteService;
 use super::users::UsersService;
-use crate::api::{ClusterHandler, FeedHandler, IndexHandler, KvHandler};
+use crate::api::{ClusterHandler, FeedHandler, IndexHandler, KvHandler, SiteHandler};
 use crate::proto::{
     self, cluster_server::ClusterServer, feed_server::FeedServer, indexes_server::IndexesServer,
-    kv_server::KvServer, users_server::UsersServer,
+    kv_server::KvServer, sites_server::SitesServer, users_server::UsersServer,
 };
 use crate::types::limits::{IMPORT_BYTES, MESSAGE_BYTES_MAX, VALUE_BYTES_MAX};
 
@@ -39,7 +40,7 @@ pub fn health(reporter: &HealthReporter) -> HealthServer<HealthService> {
 }
 
 /// Makes all services of the client port, which pass requests to `node`.
-pub fn routes<H: FeedHandler + IndexHandler + ClusterHandler>(
+pub fn routes<H: FeedHandler + IndexHandler + SiteHandler + ClusterHandler>(
     node: &Arc<H>,
     reporter: &HealthReporter,
 ) -> Result<ClientRoutes<H>, tonic_reflection::server::Error> {
@@ -54,6 +55,7 @@ pub fn routes<H: FeedHandler + IndexHandler + ClusterHandler>(
     let others = Routes::new(ClusterServer::new(ClusterService::new(node.clone())))
         .add_service(UsersServer::new(UsersService(node.clone())))
         .add_service(FeedServer::new(FeedService(node.clone())).max_decoding_message_size(IMPORT_BYTES))
+        .add_service(SitesServer::new(SiteService(node.clone())).max_decoding_message_size(IMPORT_BYTES))
         .add_service(IndexesServer::new(IndexService(node.clone())))
         .add_service(health(reporter))
         .add_service(reflection().build_v1()?.max_decoding_message_size(NAMES_MESSAGE_MAX))

@@ -13,6 +13,7 @@ use crate::node::antientropy::exchange::{self, ExchangeParts};
 use crate::node::antientropy::own::OwnTrees;
 use crate::node::antientropy::schedule::Repairs;
 use crate::node::cluster::maps::Maps;
+use crate::node::cluster::sites::KnownMarks;
 use crate::node::cluster::upgrades::Upgrades;
 use crate::node::config::Config;
 use crate::node::consensus::Consensus;
@@ -192,8 +193,13 @@ impl Core {
     }
 
     /// The job that purges tombstones, and a view of the tombstones that are due.
-    pub fn reaper(&self, grace: Duration) -> (Reaper, watch::Receiver<DueTombstones>) {
+    pub fn reaper(
+        &self,
+        grace: Duration,
+        sites: Arc<KnownMarks>,
+    ) -> (Reaper, watch::Receiver<DueTombstones>) {
         let parts = tombstones::ReaperParts {
+            sites,
             consensus: self.consensus.clone(),
             me: self.me.node,
             map: self.maps.watch(),

@@ -38,6 +38,7 @@ use crate::node::cluster::founding::catch_up;
 use crate::node::cluster::gossip::{GossipHandle, Standing};
 use crate::node::cluster::maps::{Maps, stored_name};
 use crate::node::cluster::ownership::Ownership;
+use crate::node::cluster::sites::KnownMarks;
 use crate::node::config::Config;
 use crate::node::consensus::Consensus;
 use crate::node::hinted::Hints;
@@ -212,7 +213,12 @@ impl Node {
         let repairs = core.repairs(config, proofs.clone());
         let runs = Runs::new(repairs.clone());
         let grace = Duration::from_millis(config.repair.tombstone_grace_ms);
-        let (reaper, due_tombstones) = core.reaper(grace);
+        let sites = Arc::new(KnownMarks::new(
+            &core.maps,
+            &core.links,
+            Duration::from_millis(config.clock.max_skew_ms),
+        ));
+        let (reaper, due_tombstones) = core.reaper(grace, sites.clone());
         let disk = Arc::new(OwnDisk::new(core.committer.clone(), config.repair.transfer_rate_bytes));
         let standing = Arc::new(OwnStanding {
             repairs: repairs.clone(),
@@ -223,6 +229,7 @@ impl Node {
             links: core.links.clone(),
             is_beyond_loopback: config.is_beyond_loopback(),
             backups: LastBackups::load(&core.maps, &core.links, &core.metrics)?,
+            sites,
             history: Default::default(),
         });
         let scrubber = core.scrubber(config);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::api::feed::SiteStatus;
 use crate::gossip::digest::NodeReport;
 use crate::node::host::env::{Clock as _, ClusterClock};
 use crate::node::service::clients::NodeService;
@@ -34,6 +35,11 @@ pub async fn run(service: Arc<NodeService>, clock: Arc<ClusterClock>, metrics: A
         metrics.members.set(map.layout.members.len() as u64);
         metrics.keyspaces.set_names(map.keyspaces.iter().map(|keyspace| keyspace.name.as_str()));
         service.standing.backups.show(&metrics);
+        let lag = |of: SiteStatus| {
+            let lag_ms = clock.wall().0.saturating_sub(of.marks.sent.unwrap_or(of.site.added).0);
+            (of.keyspace, of.site.name, Duration::from_millis(lag_ms))
+        };
+        metrics.keyspaces.set_site_lags(service.standing.sites.all().into_iter().map(lag).collect());
         service.record_history(&map);
         let clock_error = clock.error_ms();
         metrics.clock_error_seconds.set(clock_error as f64 / 1e3);

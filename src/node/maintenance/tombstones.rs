@@ -20,6 +20,7 @@ use super::cas_purge::{Candidate, clear_for_purge};
 use crate::canary::{self, Canary};
 use crate::machine::Machine as _;
 use crate::node::admission::Admission;
+use crate::node::cluster::sites::KnownMarks;
 use crate::node::consensus::Consensus;
 use crate::node::host::env::{Clock, CommitMode};
 use crate::node::host::tasks::spawn_boxed;
@@ -151,6 +152,8 @@ pub struct ReaperParts {
     pub links: Arc<Links>,
     /// Decides the tombstones of `cas` keyspaces.
     pub consensus: Arc<Consensus>,
+    /// How far the other sites have the tombstones.
+    pub sites: Arc<KnownMarks>,
     /// Which trees of a lost disk are not refilled yet.
     pub refill: Arc<Refill>,
     /// Whether clients are served.
@@ -205,7 +208,11 @@ impl Reaper {
         workers.idle(Work::Tombstones, Some(self.parts.clock.wall()));
         if due.waiting > 0 {
             // When all replicas have confirmed a tombstone, it is purged by a later pass.
-            let reason = if due.waits_for.is_empty() { "confirmed; they are purged soon" } else { "" };
+            let reason = match (due.waits_for.is_empty(), self.parts.map.borrow().modes.sites.is_empty()) {
+                (true, true) => "confirmed; they are purged soon",
+                (true, false) => "confirmed; they are purged when all sites have them",
+                (false, _) => "",
+            };
             let waits_for = due.waits_for.keys().copied().collect();
             workers.waiting(Work::Tombstones, due.waiting, reason, waits_for);
         }
@@ -330,7 +337,8 @@ impl Reaper {
     async fn ripe(&mut self, batch: &mut DeadBatch, voters: &[NodeId]) -> BTreeSet<usize> {
         let now = self.parts.clock.mono();
         let doomed = || batch.records.iter().map(|dead| &dead.doomed);
-        let mut ripe = self.confirmed.ripe(doomed(), now, self.parts.message_age + REAP_MARGIN);
+        let mirrored = self.parts.sites.mirrored(batch.tree.keyspace);
+        let mut ripe = self.confirmed.ripe(doomed(), now, self.parts.message_age + REAP_MARGIN, mirrored);
         if batch.records.iter().all(|dead| dead.record.cas().is_err()) {
             return ripe;
         }
@@ -338,7 +346,7 @@ impl Reaper {
         if voters.iter().any(|voter| *voter != self.parts.me && self.parts.links.up(*voter).is_none()) {
             return BTreeSet::new();
         }
-        let unpinned = self.confirmed.ripe(doomed(), now, REQUEST_MEMORY);
+        let unpinned = self.confirmed.ripe(doomed(), now, REQUEST_MEMORY, mirrored);
         let mut candidates = Vec::new();
         for (at, dead) in batch.records.iter().enumerate() {
             let Ok(version) = dead.record.cas() else { continue };
@@ -397,8 +405,15 @@ impl Reaper {
                     Effect::Finish { purged, confirmed, waits_for } => {
                         let all = batch.records.len();
                         assert!(purged + confirmed.len() <= all, "a record is purged, or only confirmed");
-                        let now = clock.mono();
-                        confirmed.iter().for_each(|at| self.confirmed.note(&batch.records[*at].doomed, now));
+                        let mirrored = self.parts.sites.mirrored(batch.tree.keyspace);
+                        for at in &confirmed {
+                            self.confirmed.note(
+                                &batch.records[*at].doomed,
+                                clock.mono(),
+                                clock.wall(),
+                                mirrored,
+                            );
+                        }
                         waiting.add(all - purged, confirmed.len(), waits_for);
                         let purged = u64::try_from(purged).unwrap_or(0);
                         self.parts.metrics.repair.tombstones_purged.inc_by(purged);

@@ -6,8 +6,9 @@
 use bytes::Bytes;
 
 use super::Coordinator;
-use crate::api::guard::{KeyRequest as _, Permit};
+use crate::api::guard::Permit;
 use crate::api::index::QueryRequest;
+use crate::api::touch::KeyRequest as _;
 use crate::api::{GetRequest, ScanRequest, WriteRequest};
 use crate::node::host::trace::Trace;
 use crate::telemetry::finished::{RequestOutcome, Verb};

@@ -4,7 +4,9 @@ use crate::ring::history::staged;
 use crate::ring::keyspaces::KeyspaceChange;
 use crate::ring::layout::ClusterMap;
 use crate::ring::modes::IndexChange;
+use crate::ring::sites::SiteChange;
 use crate::ring::transition::wishes::ClusterEdit;
+use crate::types::error::quoted;
 
 fn setting(name: &str, value: Option<impl ToString>) -> Option<String> {
     value.map(|value| format!("{name}={}", value.to_string()))
@@ -39,6 +41,10 @@ pub fn describe_keyspace_change(change: &KeyspaceChange) -> (&str, Option<String
                 update.index.as_ref().map(|change| match change {
                     IndexChange::Create(index) => format!("index={index}"),
                     IndexChange::Drop(name) => format!("drop_index={name}"),
+                }),
+                update.site.as_ref().map(|change| match change {
+                    SiteChange::Add(link, site) => format!("add_site={link} name={}", quoted(&site.name)),
+                    SiteChange::Remove(link) => format!("remove_site={link}"),
                 }),
             ],
         ),

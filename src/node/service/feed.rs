@@ -105,8 +105,9 @@ impl FeedHandler for NodeService {
             entry.finish(&watch);
             let guard = self.guard.clone();
             let map = guard.map();
-            // A restore reads whole records too, but of a closed keyspace.
+            // A restore reads whole records too, but of a closed keyspace. A mirror can't be told from a backup, and is shown as one.
             let is_backup = request.whole
+                && !request.hashed
                 && map
                     .keyspace(&request.keyspace)
                     .is_some_and(|keyspace| map.modes.check_open(keyspace).is_ok());

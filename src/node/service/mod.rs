@@ -51,6 +51,7 @@ mod page;
 pub mod peers;
 pub mod repair;
 pub mod replica;
+pub mod sites;
 pub mod standing;
 mod top;
 pub mod users;

@@ -254,10 +254,11 @@ impl ClusterHandler for NodeService {
     fn status(&self, by: AsMonitor) -> BoxFuture<'_, StatusView> {
         Box::pin(async move {
             let map = self.maps.current();
-            let (hints, mut standing, ()) = tokio::join!(
+            let (hints, mut standing, (), ()) = tokio::join!(
                 self.hints(by),
                 self.standing.of_cluster(&map),
-                self.standing.backups.exchange()
+                self.standing.backups.exchange(),
+                self.standing.sites.exchange()
             );
             let working = self.working(&map, &standing);
             let served = standing.served(&map, &working, self.me());
@@ -293,6 +294,7 @@ impl ClusterHandler for NodeService {
             let nodes: Vec<NodeView> = map.layout.members.iter().map(&mut view).collect();
             StatusView {
                 backups: self.standing.backups.by_name(),
+                sites: self.standing.sites.all(),
                 restoring: map
                     .modes
                     .restoring

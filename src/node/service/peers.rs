@@ -22,7 +22,8 @@ use super::replica::{Replica, role_of_fetch, role_of_store};
 use super::standing::OwnStanding;
 use super::workers::OwnWorkers;
 use crate::antientropy::exchange::ItemsCompared;
-use crate::api::guard::{KeyRequest as _, Permitted};
+use crate::api::guard::Permitted;
+use crate::api::touch::KeyRequest as _;
 use crate::net::transport::BoxFuture;
 use crate::node::antientropy::own::OwnTrees;
 use crate::node::antientropy::runs::Runs;
@@ -241,6 +242,7 @@ impl Peers {
             Asked::ListJournal(question, reply) => self.list_journal(question, reply),
             Asked::FetchListed(question, reply) => self.fetch_listed(from, question, reply),
             Asked::BackupMarks(marks, reply) => self.merge_backups(marks, reply),
+            Asked::SiteMarks(marks, reply) => reply.send(self.standing.sites.merge(marks)),
             Asked::ListEntries(question, reply) => self.list_entries(from, question, reply),
             Asked::ListBuilds(_, reply) => self.list_builds(reply),
             Asked::Top(reply) => reply.send(self.coordinator.top.report(self.coordinator.clock.mono())),

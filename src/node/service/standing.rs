@@ -10,6 +10,7 @@ use crate::antientropy::proofs::{ALONE, UNPROVED, add};
 use crate::node::antientropy::schedule::Repairs;
 use crate::node::cluster::backups::LastBackups;
 use crate::node::cluster::maps::Maps;
+use crate::node::cluster::sites::KnownMarks;
 use crate::node::maintenance::scrub::damage;
 use crate::node::peers::links::Links;
 use crate::node::rebalance::own_disk::OwnDisk;
@@ -46,6 +47,8 @@ pub struct OwnStanding {
     pub is_beyond_loopback: bool,
     /// How old the backups are.
     pub backups: LastBackups,
+    /// How far the mirrors are.
+    pub sites: Arc<KnownMarks>,
     /// The requests of the last hour.
     pub history: NodeHistory,
 }

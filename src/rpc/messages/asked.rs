@@ -2,7 +2,7 @@
 
 use super::cas::{AskAcceptor, Fence, Motion, Propose};
 use super::disk::AskDisk;
-use super::feed::{self, BackupMarks, FetchListed, ListJournal};
+use super::feed::{self, BackupMarks, FetchListed, ListJournal, SiteMarks};
 use super::forward::{self, Forward};
 use super::history::AskHistory;
 use super::index::ListBuilds;
@@ -53,6 +53,7 @@ pub enum Asked {
     ListJournal(ListJournal, Reply<ListJournal>),
     FetchListed(FetchListed, Reply<FetchListed>),
     BackupMarks(BackupMarks, Reply<BackupMarks>),
+    SiteMarks(SiteMarks, Reply<SiteMarks>),
     ListEntries(ListEntries, Reply<ListEntries>),
     ListBuilds(ListBuilds, Reply<ListBuilds>),
 }
@@ -152,6 +153,7 @@ impl Asked {
             operation::Kind::ListJournal(body) => accept(feed::read(&body), slot, Asked::ListJournal),
             operation::Kind::FetchListed(body) => accept(feed::read(&body), slot, Asked::FetchListed),
             operation::Kind::BackupMarks(body) => accept(feed::read(&body), slot, Asked::BackupMarks),
+            operation::Kind::SiteMarks(body) => accept(feed::read(&body), slot, Asked::SiteMarks),
             operation::Kind::ListEntries(body) => accept(feed::read(&body), slot, Asked::ListEntries),
             operation::Kind::ListBuilds(body) => accept(feed::read(&body), slot, Asked::ListBuilds),
             operation::Kind::Hints(_) => accept(Ok(AskHints), slot, |_, reply| Asked::Hints(reply)),

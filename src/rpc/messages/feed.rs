@@ -8,9 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use super::cas::encode;
 use super::question::{PeerRefusal, Question, on_keyspace};
+use crate::api::feed::Marks;
 use crate::feed::entry::{After, FeedKey, JournalId, Listing};
 use crate::proto::{self, answer, operation};
-use crate::types::ids::{KeyspaceId, MapVersion};
+use crate::types::ids::{KeyspaceId, LinkId, MapVersion};
 use crate::types::limits::{FEED_CURSOR_BYTES, FEED_LISTED_BYTES, MESSAGE_BYTES_MAX};
 use crate::types::time::WallMs;
 
@@ -49,6 +50,10 @@ pub struct FetchListed {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct BackupMarks(pub BTreeMap<KeyspaceId, WallMs>);
 
+/// The same for the marks of mirrors.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct SiteMarks(pub BTreeMap<LinkId, Marks>);
+
 macro_rules! question {
     ($question:ident, $answer:ty, $answer_bytes:expr) => {
         impl Question for $question {
@@ -78,3 +83,4 @@ pub(super) use question;
 question!(ListJournal, Listing, 4 * FEED_LISTED_BYTES);
 question!(FetchListed, (JournalId, Option<Bytes>), MESSAGE_BYTES_MAX);
 question!(BackupMarks, BackupMarks, FEED_CURSOR_BYTES);
+question!(SiteMarks, SiteMarks, FEED_CURSOR_BYTES);

@@ -1,4 +1,4 @@
-//! Stores whole records on their owners, for a restore and for the lookups of a reader.
+//! Stores whole records on their owners, for a restore, for a mirror and for the lookups of a reader.
 //!
 //! No hints are kept. An owner that is away gets the records by anti-entropy.
 
@@ -24,12 +24,13 @@ use crate::rpc::messages::records::{Store, StoreReason};
 use crate::storage::schema::{self, StoredKey};
 use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::ids::{NodeId, Nodes};
-use crate::types::key::Position;
+use crate::types::key::{Key, Position};
 use crate::types::limits::DOUBT_AFTER;
+use crate::types::policy::Conflicts;
 use crate::types::time::Mono;
 use crate::version::codec;
 use crate::version::record::Record;
-use crate::version::restored::restored;
+use crate::version::restored::{Unfit, restored};
 
 impl Coordinator {
     /// All records are checked before the first is stored.
@@ -50,19 +51,30 @@ impl Coordinator {
             )
             .into());
         }
+        self.import_records(&route, records, restored, until).await
+    }
+
+    /// Stores encoded records in the keyspace of `route`, after `convert` has checked them all.
+    pub async fn import_records(
+        &self,
+        route: &Route,
+        records: Vec<(Key, Bytes)>,
+        convert: fn(&[u8], Conflicts) -> Result<Record, Unfit>,
+        until: Mono,
+    ) -> Result<(), Failure> {
         let mut checked = Vec::with_capacity(records.len());
         for (at, (key, bytes)) in records.into_iter().enumerate() {
-            let record = restored(&bytes, route.keyspace.conflicts)
+            let record = convert(&bytes, route.keyspace.conflicts)
                 .map_err(|bad| Invalid::new(format!("records[{at}]"), bad.to_string()))?;
             if record.is_collection() {
-                check_level(&route)?;
+                check_level(route)?;
             }
-            let partition = route.map.partitions.of(Position::of(&keyspace, key.partition_key()));
+            let partition = route.map.partitions.of(Position::of(&route.keyspace.name, key.partition_key()));
             checked.push((StoredKey::new(partition, route.keyspace.id, key), Arc::new(record)));
         }
         // A node with a full disk refuses a hint, but not a repair.
         let reason = StoreReason::Hint(self.clock.wall());
-        self.store_all(&route, checked, reason, |quorum| owners_for_get(quorum).max(quorum.w), until).await
+        self.store_all(route, checked, reason, |quorum| owners_for_get(quorum).max(quorum.w), until).await
     }
 
     /// Succeeds if `needed` owners of each list have each record. It waits for all that are not silent, so that none falls behind.

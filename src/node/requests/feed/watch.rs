@@ -32,6 +32,7 @@ use crate::types::policy::Conflicts;
 use crate::types::time::{Mono, WallMs};
 use crate::version::codec;
 use crate::version::hlc::Stamp;
+use crate::version::restored::hashed;
 
 /// The time between two rounds of a reader that has caught up. A change waits for half of it on average.
 const POLL: Duration = Duration::from_millis(100);
@@ -183,8 +184,10 @@ impl Watch {
             return Ok(None);
         }
         let send_at = self.now() + HEARTBEAT;
+        let mut read_at = self.node.clock.wall();
         let mut page = WatchPage::default();
         while self.has_begun && page.changes.is_empty() && page.mark.is_none() && self.now() < send_at {
+            read_at = self.node.clock.wall();
             page = self.turn().await?;
         }
         self.has_begun = true;
@@ -192,7 +195,7 @@ impl Watch {
             Scan::After(at) => self.reader.topology().partitions.range(at.partition..).count(),
             Scan::Ended(_) => 0,
         };
-        Ok(Some(WatchPage { cursor: self.reader.cursor().encode(), partitions_left, ..page }))
+        Ok(Some(WatchPage { cursor: self.reader.cursor().encode(), partitions_left, read_at, ..page }))
     }
 
     fn now(&self) -> Mono {
@@ -348,6 +351,9 @@ impl Watch {
         let damaged =
             || Failure::early(Cause::Storage("a replica has sent a record that can't be decoded".into()));
         let key = schema::split_suffix(suffix).ok_or_else(damaged)?;
+        if self.request.whole && self.request.hashed && !record.is_empty() {
+            return Ok(KeyChange::Whole(key, hashed(&record).map_err(|_| damaged())?.into()));
+        }
         if self.request.whole {
             return Ok(KeyChange::Whole(key, codec::without_receipts(record).map_err(|_| damaged())?));
         }

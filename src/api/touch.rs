@@ -1,0 +1,145 @@
+//! Says for each kind of request which keys it reads or writes. `src/api/guard.rs` checks the rights by that.
+
+use super::conditional::Conditional;
+use super::feed::WatchRequest;
+use super::index::QueryRequest;
+use super::requests::{ExplainRequest, GetRequest, ScanRequest, WriteRequest};
+use crate::types::ids::RequestId;
+use crate::version::record::Payload;
+
+/// What a request does, as far as rights and the audit log care.
+pub struct Touch<'a> {
+    /// Its name for operators.
+    pub verb: &'static str,
+    pub(super) is_write: bool,
+    /// Whether the answer tells something about what is stored.
+    pub(super) is_read: bool,
+    pub(super) keyspace: &'a str,
+    /// Empty for a scan of the whole keyspace.
+    pub(super) partition_key: &'a [u8],
+    pub(super) sort_key: &'a [u8],
+}
+
+/// A request for keys.
+pub trait KeyRequest {
+    /// What it does.
+    fn touch(&self) -> Touch<'_>;
+    /// Its request id, if it has one.
+    fn request_id(&mut self) -> Option<&mut RequestId> {
+        None
+    }
+    /// Whether it needs the right `scripts`.
+    fn needs_scripts(&self) -> bool {
+        false
+    }
+    /// Whether this stores or finds a loaded script (`src/frontend/redis/scripts.rs`), which needs no right for its key.
+    fn is_on_scripts(&self) -> bool {
+        false
+    }
+}
+
+impl KeyRequest for WriteRequest {
+    fn is_on_scripts(&self) -> bool {
+        matches!(self.conditional.as_deref(), Some(Conditional::Redis(_))) && !self.key.sort_key().is_empty()
+    }
+
+    fn needs_scripts(&self) -> bool {
+        matches!(self.conditional.as_deref(), Some(Conditional::Redis(program)) if program.has_script())
+            || self.is_on_scripts()
+    }
+
+    fn touch(&self) -> Touch<'_> {
+        let verb = match (self.conditional.as_deref(), &self.payload) {
+            (None, Payload::Value(_)) | (Some(Conditional::Typed { .. }), _) => "put",
+            (None, Payload::Tombstone) => "delete",
+            (Some(Conditional::If { .. }), Payload::Value(_)) => "put if",
+            (Some(Conditional::If { .. }), Payload::Tombstone) => "delete if",
+            (Some(Conditional::Add { .. }), _) => "add",
+            (Some(Conditional::Touch { .. }), _) => "touch",
+            (Some(Conditional::Redis(program)), _) => program.verb(),
+        };
+        let (partition_key, sort_key) = (self.key.partition_key(), self.key.sort_key());
+        Touch {
+            verb,
+            is_write: true,
+            is_read: self.conditional.as_deref().is_some_and(Conditional::reads),
+            keyspace: &self.keyspace,
+            partition_key,
+            sort_key,
+        }
+    }
+
+    fn request_id(&mut self) -> Option<&mut RequestId> {
+        self.request_id.as_mut()
+    }
+}
+
+impl KeyRequest for GetRequest {
+    fn touch(&self) -> Touch<'_> {
+        let (partition_key, sort_key) = (self.key.partition_key(), self.key.sort_key());
+        Touch {
+            verb: "get",
+            is_write: false,
+            is_read: true,
+            keyspace: &self.keyspace,
+            partition_key,
+            sort_key,
+        }
+    }
+}
+
+impl KeyRequest for ExplainRequest {
+    fn touch(&self) -> Touch<'_> {
+        let (partition_key, sort_key) = (self.key.partition_key(), self.key.sort_key());
+        Touch {
+            verb: "explain",
+            is_write: false,
+            is_read: true,
+            keyspace: &self.keyspace,
+            partition_key,
+            sort_key,
+        }
+    }
+}
+
+impl KeyRequest for ScanRequest {
+    fn touch(&self) -> Touch<'_> {
+        let partition_key = self.partition_key.as_deref().unwrap_or_default();
+        Touch {
+            verb: "scan",
+            is_write: false,
+            is_read: true,
+            keyspace: &self.keyspace,
+            partition_key,
+            sort_key: &[],
+        }
+    }
+}
+
+impl KeyRequest for QueryRequest {
+    fn touch(&self) -> Touch<'_> {
+        let partition_key = self.partition_key.as_deref().unwrap_or_default();
+        Touch {
+            verb: "query",
+            is_write: false,
+            is_read: true,
+            keyspace: &self.keyspace,
+            partition_key,
+            sort_key: &[],
+        }
+    }
+}
+
+impl KeyRequest for WatchRequest {
+    fn touch(&self) -> Touch<'_> {
+        let partition_key = self.partition_key.as_deref().unwrap_or_default();
+        Touch {
+            verb: "watch",
+            is_write: false,
+            is_read: true,
+            keyspace: &self.keyspace,
+            partition_key,
+            sort_key: &[],
+        }
+    }
+}

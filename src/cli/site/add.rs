@@ -1,0 +1,184 @@
+//! `site add`: links a keyspace with its copy in another cluster, and creates that copy if it is missing.
+//!
+//! All checks come before the first change. The empty site lists the link first, so the command can be run again if it is stopped.
+
+use clap::Args;
+
+use super::end::{End, SiteArgs, Survey};
+use crate::cli::global::Global;
+use crate::cli::output::{CliError, Exit, Op};
+use crate::feed::sites::{SiteView, check_link, check_new_link, check_pair};
+use crate::proto::{self, change_sites_request::Change};
+use crate::ring::layout::DEFAULT_KEYSPACE;
+use crate::ring::sites::{SITE_ENDPOINTS_MAX, check_policy};
+use crate::types::error::Invalid;
+use crate::types::policy::check_name;
+
+/// What this site is called if nobody has named it.
+const FIRST_NAME: &str = "origin";
+
+/// Link the keyspace with another cluster. One of the two copies must be empty.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  quoral site add us --at us1:7400,us2:7400 --as eu --keyspace carts
+  quoral mirror us
+
+Run it again to change the stored addresses. It needs the right admin at both sites.")]
+pub struct AddArgs {
+    #[command(flatten)]
+    pub site: SiteArgs,
+    /// Name of this site. [default: as its other sites call it, or origin]
+    #[arg(long = "as", value_name = "NAME")]
+    own_name: Option<String>,
+    /// First delete all keys of the keyspace at the other site, for good.
+    #[arg(long, requires = "yes")]
+    erase: bool,
+    /// Confirm --erase.
+    #[arg(long, requires = "erase")]
+    yes: bool,
+}
+
+/// Adds or removes one link at one site.
+pub async fn change(end: &End, keyspace: &str, link: u64, change: Change) -> Result<(), CliError> {
+    let request = proto::ChangeSitesRequest { keyspace: keyspace.into(), link, change: Some(change) };
+    end.call(request, |mut sites, request| async move { sites.change_sites(request).await }).await.map(drop)
+}
+
+/// Tombstones count, because they would delete the keys of the other site.
+async fn is_empty(end: &End, keyspace: &str) -> Result<bool, CliError> {
+    let mut scan =
+        end.watch(proto::WatchRequest { keyspace: keyspace.into(), scan_only: true, ..Default::default() });
+    while let Some(page) = scan.next().await.map_err(|error| end.blame(error))? {
+        if !page.changes.is_empty() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+async fn erase(end: &End, keyspace: &str) -> Result<(), CliError> {
+    let close = async |restoring: &str| {
+        let request = &proto::UpdateKeyspaceRequest {
+            name: keyspace.into(),
+            restoring: Some(restoring.into()),
+            ..Default::default()
+        };
+        end.client
+            .call_cluster(
+                Op::NamedWrite,
+                |mut node| async move { node.update_keyspace(request.clone()).await },
+            )
+            .await
+    };
+    // The keyspace `default` can be dropped only while it is closed, and an empty one takes its place.
+    close("site").await?;
+    let request = &proto::DropKeyspaceRequest { name: keyspace.into(), if_version: None };
+    end.client
+        .call_cluster(Op::Write, |mut node| async move { node.drop_keyspace(request.clone()).await })
+        .await?;
+    if keyspace == DEFAULT_KEYSPACE {
+        close("").await?;
+    }
+    Ok(())
+}
+
+/// A smaller cluster gets its own defaults for the numbers of replicas.
+async fn create(end: &End, like: &proto::KeyspaceInfo, nodes: usize) -> Result<(), CliError> {
+    let proto::KeyspaceInfo { name, conflicts, n, r, w, sloppy, ttl_ms, .. } = like.clone();
+    let [n, r, w] = if n as usize <= nodes { [n, r, w] } else { [0; 3] };
+    let request = &proto::CreateKeyspaceRequest {
+        name,
+        conflicts,
+        n,
+        r,
+        w,
+        sloppy,
+        ttl_ms,
+        feed: true,
+        ..Default::default()
+    };
+    end.client
+        .call_cluster(Op::Write, |mut node| async move { node.create_keyspace(request.clone()).await })
+        .await
+        .map(drop)
+}
+
+fn addresses(survey: &Survey) -> Vec<String> {
+    let known =
+        survey.status.nodes.iter().map(|node| node.client_address.clone()).filter(|at| !at.is_empty());
+    known.take(SITE_ENDPOINTS_MAX).collect()
+}
+
+impl AddArgs {
+    /// Returns the other sites of this one that the new site is not linked with.
+    pub async fn run(&self, global: &Global) -> Result<Vec<String>, CliError> {
+        let (keyspace, name) = (global.keyspace(), &self.site.name);
+        Invalid::check_max("--at", self.site.at.len(), SITE_ENDPOINTS_MAX, "addresses")?;
+        let here = End::here(global)?;
+        let ours = here.survey().await?;
+        let info = ours.keyspace(keyspace);
+        let info = info.ok_or_else(|| {
+            CliError::new(Exit::NotFound, format!("keyspace: there is no keyspace {keyspace:?}"))
+        })?;
+        let known = ours
+            .status
+            .sites
+            .iter()
+            .find(|site| site.keyspace == keyspace)
+            .map(|site| site.own_name.as_str());
+        let own_name = self.own_name.as_deref().or(known).unwrap_or(FIRST_NAME);
+        [name, own_name].into_iter().try_for_each(|name| check_name("site", name))?;
+        if name == own_name {
+            return Err(CliError::usage(format!("{name:?} is the name of this site; --as gives it another")));
+        }
+        let local = ours.view(keyspace, own_name);
+        local.conflicts.map_or(Ok(()), |conflicts| check_policy(keyspace, conflicts))?;
+        let there = self.site.connect(global, ours.site(keyspace, name))?;
+        let theirs = there.survey().await?;
+        let found = theirs.view(keyspace, name);
+        let new = |name: &str, own_name: &str, endpoints| {
+            Change::Add(proto::NewSite { name: name.into(), own_name: own_name.into(), endpoints })
+        };
+        let to_there = new(name, own_name, there.client.endpoints().to_vec());
+        if let (Ok(link), false) = (check_link(&local, &found), self.erase) {
+            return change(&here, keyspace, link.0, to_there).await.map(|()| Vec::new());
+        }
+
+        let is_new = self.erase || found.conflicts.is_none();
+        let remote = if self.erase {
+            SiteView { conflicts: None, sites: Default::default(), ..found.clone() }
+        } else {
+            found.clone()
+        };
+        check_pair(&local, &remote)?;
+        let mut ends = [(&there, &remote, new(own_name, name, addresses(&ours))), (&here, &local, to_there)];
+        let is_there_empty = is_new || is_empty(&there, keyspace).await?;
+        let is_here_empty = is_empty(&here, keyspace).await?;
+        // Of two empty sites, the one with fewer links joins the other.
+        if is_here_empty && (!is_there_empty || local.sites.len() < remote.sites.len()) {
+            ends.reverse();
+        }
+        let [(empty_end, empty, _), (_, filled, _)] = &ends;
+        check_new_link(filled, empty, is_there_empty || is_here_empty)?;
+        // No link has the id 0, so this only shows whether the caller is an administrator.
+        change(&here, keyspace, 0, Change::Remove(true)).await?;
+
+        if self.erase && found.conflicts.is_some() {
+            erase(&there, keyspace).await.map_err(|error| there.blame(error))?;
+        }
+        if is_new && keyspace != DEFAULT_KEYSPACE {
+            create(&there, info, found.nodes.len()).await.map_err(|error| there.blame(error))?;
+        }
+        for (link, _) in empty.sites.iter().filter(|(_, site)| site.name == filled.name) {
+            change(empty_end, keyspace, link.0, Change::Remove(true)).await?;
+        }
+        let is_missing =
+            |other: &String| *other != empty.name && !empty.sites.values().any(|site| site.name == *other);
+        let missing = filled.sites.values().map(|site| site.name.clone()).filter(is_missing).collect();
+        let link = rand::random::<u64>().max(1);
+        for (end, _, add) in ends {
+            change(end, keyspace, link, add).await?;
+        }
+        Ok(missing)
+    }
+}

@@ -1,0 +1,214 @@
+//! `site compare`: scans the hashes of both sites side by side, while they serve.
+//!
+//! A key may differ only because its write is on its way. So such keys are read again when both marks have passed the scan.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use quoral_client::RawWatch;
+use tokio::time::{Instant, sleep};
+
+use super::end::{End, SiteArgs, keyed};
+use crate::cli::global::Global;
+use crate::cli::output::CliError;
+use crate::cli::progress::Progress;
+use crate::feed::sites::{Copies, are_equal, check_link, have_met};
+use crate::proto;
+use crate::ring::partition::Partitions;
+use crate::storage::schema::record_suffix;
+use crate::types::ids::PartitionId;
+use crate::types::key::{Key, Position};
+use crate::types::time::WallMs;
+use crate::version::codec::decode_record;
+use crate::version::record::Record;
+
+/// So many keys that differ are collected before they are read again. Each takes some hundred bytes.
+const SUSPECTS_MAX: usize = 100_000;
+/// So many differences are enough to act on, and the comparison stops.
+pub const DIFFERENCES_MAX: usize = 1_000;
+/// A key that is deleted and made again at the wrong moments can seem to differ more than once.
+const ROUNDS: usize = 3;
+const MARKS_WITHIN: Duration = Duration::from_secs(30);
+const ASK_EVERY: Duration = Duration::from_millis(200);
+const READS_AT_ONCE: usize = 32;
+
+/// What a comparison has found.
+#[derive(Default)]
+pub struct Comparison {
+    /// The keys with a value at either site.
+    pub keys: u64,
+    /// The keys that differ.
+    pub different: Vec<Key>,
+    /// Whether the marks have not passed the scan, so that the keys may only be on their way.
+    pub is_mirror_behind: bool,
+}
+
+/// The records of one site in the order of storage, which is the same at both.
+struct Scan<'a> {
+    end: &'a End,
+    stream: RawWatch,
+    waiting: VecDeque<(Key, Bytes)>,
+}
+
+impl<'a> Scan<'a> {
+    fn new(end: &'a End, keyspace: &str, key: Bytes) -> Scan<'a> {
+        let stream = end.watch(proto::WatchRequest {
+            keyspace: keyspace.into(),
+            key,
+            scan_only: true,
+            ..Default::default()
+        });
+        Scan { end, stream, waiting: VecDeque::new() }
+    }
+
+    async fn peek(&mut self) -> Result<Option<&Key>, CliError> {
+        while self.waiting.is_empty()
+            && let Some(page) = self.stream.next().await.map_err(|error| self.end.blame(error))?
+        {
+            self.waiting = page.changes.into_iter().map(keyed).collect::<Result<_, _>>()?;
+        }
+        Ok(self.waiting.front().map(|(key, _)| key))
+    }
+
+    /// The record of `key`, if that is the next one.
+    fn take(&mut self, key: &Key) -> Result<Option<Record>, CliError> {
+        let record =
+            self.waiting.pop_front_if(|(next, _)| next == key).filter(|(_, record)| !record.is_empty());
+        record
+            .map(|(_, record)| decode_record(&record))
+            .transpose()
+            .map_err(|bad| self.end.blame(CliError::error(bad.to_string())))
+    }
+}
+
+struct Comparer<'a> {
+    ends: [End; 2],
+    keyspace: &'a str,
+    link: u64,
+    partitions: Partitions,
+    /// The later clock of the two sites. Values that have expired by it don't count.
+    now: WallMs,
+    found: Comparison,
+}
+
+impl Comparer<'_> {
+    fn place(&self, key: &Key) -> (PartitionId, Vec<u8>) {
+        (self.partitions.of(Position::of(self.keyspace, key.partition_key())), record_suffix(key))
+    }
+
+    /// The next key of either scan, with both copies.
+    async fn next(&self, [ours, theirs]: &mut [Scan<'_>; 2]) -> Result<Option<(Key, Copies)>, CliError> {
+        let order = |one: &&Key, other: &&Key| {
+            if one == other { Ordering::Equal } else { self.place(one).cmp(&self.place(other)) }
+        };
+        let (one, other) = tokio::try_join!(ours.peek(), theirs.peek())?;
+        let Some(key) = one.into_iter().chain(other).min_by(order).cloned() else { return Ok(None) };
+        let copies = [ours.take(&key)?, theirs.take(&key)?];
+        Ok(Some((key, copies)))
+    }
+
+    /// Waits until each site has what the other one has now.
+    async fn await_marks(&mut self) -> Result<(), CliError> {
+        let until = Instant::now() + MARKS_WITHIN;
+        let (ours, theirs) = tokio::try_join!(self.ends[0].survey(), self.ends[1].survey())?;
+        for (end, now_ms) in self.ends.iter().zip([ours.status.now_ms, theirs.status.now_ms]) {
+            while !self.found.is_mirror_behind {
+                let status = end.survey().await?.status;
+                self.now = self.now.max(WallMs(status.now_ms));
+                if status.sites.iter().any(|site| site.link == self.link && site.sent_ms > now_ms) {
+                    break;
+                }
+                self.found.is_mirror_behind = Instant::now() >= until;
+                sleep(ASK_EVERY).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the rows of one partition key again, and returns those suspects that still differ.
+    async fn read_again(
+        &self,
+        key: Bytes,
+        before: BTreeMap<Key, Copies>,
+    ) -> Result<Vec<(Key, Copies)>, CliError> {
+        let mut scans = self.ends.each_ref().map(|end| Scan::new(end, self.keyspace, key.clone()));
+        let mut open = Vec::new();
+        while let Some((key, after)) = self.next(&mut scans).await? {
+            if before.get(&key).is_some_and(|before| !have_met(before, &after, self.now)) {
+                open.push((key, after));
+            }
+        }
+        Ok(open)
+    }
+
+    async fn settle(&mut self, mut suspects: Vec<(Key, Copies)>) -> Result<(), CliError> {
+        for _ in 0..ROUNDS {
+            if suspects.is_empty() {
+                break;
+            }
+            self.await_marks().await?;
+            let mut by_key: BTreeMap<Bytes, BTreeMap<Key, Copies>> = BTreeMap::new();
+            for (key, copies) in suspects.drain(..) {
+                by_key.entry(key.partition_key().clone()).or_default().insert(key, copies);
+            }
+            let mut reads =
+                stream::iter(by_key).map(|(key, rows)| self.read_again(key, rows)).buffered(READS_AT_ONCE);
+            while suspects.len() < 2 * DIFFERENCES_MAX
+                && let Some(open) = reads.try_next().await?
+            {
+                suspects.extend(open);
+            }
+            // The others were not read again, so none of them may be forgotten.
+            if suspects.len() >= 2 * DIFFERENCES_MAX {
+                break;
+            }
+        }
+        self.found.different.extend(suspects.into_iter().map(|(key, _)| key));
+        self.found.different.truncate(DIFFERENCES_MAX);
+        Ok(())
+    }
+}
+
+/// Compares the keyspace of `global` with its copy at a site.
+pub async fn run(global: &Global, site: &SiteArgs) -> Result<Comparison, CliError> {
+    let (keyspace, here) = (global.keyspace(), End::here(global)?);
+    let ours = here.survey().await?;
+    let listed = ours.listed(keyspace, &site.name)?;
+    let there = site.connect(global, Some(listed))?;
+    let theirs = there.survey().await?;
+    let link = check_link(&ours.view(keyspace, &listed.own_name), &theirs.view(keyspace, &site.name))?.0;
+    let ends = [here, there];
+    let mut comparer = Comparer {
+        ends: ends.clone(),
+        keyspace,
+        link,
+        partitions: Partitions::new(ours.status.partitions)?,
+        now: WallMs(ours.status.now_ms.max(theirs.status.now_ms)),
+        found: Comparison::default(),
+    };
+    let mut scans = ends.each_ref().map(|end| Scan::new(end, keyspace, Bytes::new()));
+    let mut progress = Progress::new("compare", 0.0);
+    let mut suspects = Vec::new();
+    while comparer.found.different.len() < DIFFERENCES_MAX
+        && let Some((key, copies)) = comparer.next(&mut scans).await?
+    {
+        comparer.found.keys +=
+            u64::from(copies.iter().flatten().any(|record| !record.live(comparer.now).is_empty()));
+        progress.update(comparer.found.keys, None);
+        if !are_equal(&copies, comparer.now) {
+            // The bytes of a key are part of its whole page.
+            let [partition_key, sort_key] =
+                [key.partition_key(), key.sort_key()].map(|part| Bytes::copy_from_slice(part));
+            suspects.push((Key::new(partition_key, sort_key)?, copies));
+        }
+        if suspects.len() == SUSPECTS_MAX {
+            comparer.settle(std::mem::take(&mut suspects)).await?;
+        }
+    }
+    comparer.settle(suspects).await?;
+    progress.clear();
+    Ok(comparer.found)
+}

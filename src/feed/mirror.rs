@@ -1,0 +1,217 @@
+//! A *mirror* keeps two clusters, the *sites* of a keyspace, equal. It reads the feed of each, and imports whole records into the other,
+//! where they are merged like any copy. It runs beside the nodes, and nothing is lost if it dies or runs twice.
+//!
+//! A mirror tells each site up to which mark the other one has everything. Tombstones wait for that.
+//!
+//! # Rules
+//!
+//! They follow those of the feed and of backups.
+//!
+//! 15. An import that changes nothing makes no entry in a journal, so each echo ends. To save traffic, the mirror does not send back
+//!     what it has just brought.
+//! 16. A cursor or a mark counts only when the other site has stored everything before it. Scans bring tombstones too. Otherwise a
+//!     delete never arrives.
+//! 17. The rest before a purge begins when each listed site has a mark that is later, by more than the skew, than the first
+//!     confirmation of all home replicas (`src/tombstone/due.rs`). The tombstone's stamp does not count, because a tombstone can arrive
+//!     long after it. Otherwise the other site brings the value back.
+//! 18. Imports come only from listed sites. Like messages, they are refused when their records were read over `repair.message_age_ms`
+//!     ago ([`time_for_import`]). Otherwise a mirror that was paused revives a key.
+//! 19. Sites share no node id (`src/feed/sites.rs`). Otherwise two values have one name, and the sites differ for ever.
+//! 20. Two sites are linked only while one of them is empty (`src/feed/sites.rs`). Otherwise a site that was removed brings back the
+//!     keys that were deleted meanwhile.
+//!
+//! Caveat: the clocks of two sites need not agree for these rules. But in `lww` they decide which of two concurrent writes wins.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::canary::{self, Canary};
+use crate::machine::Machine;
+use crate::types::key::Key;
+use crate::types::limits::BATCH_ITEMS;
+use crate::types::time::{Mono, WallMs};
+use crate::version::codec::decode_record;
+
+/// So many pages of one direction are on their way at a time, which hides the delay of the link. A page has about 1 MiB.
+const OPEN_PAGES: usize = 8;
+/// Large values make larger pages. No further one is taken beyond this many bytes.
+const OPEN_BYTES: usize = 16 << 20;
+/// The echo of a record comes within a second. Two generations of this size cover several seconds of a full load, in about 10 MiB.
+const BROUGHT: usize = 1 << 18;
+
+/// One of the two sites of a mirror. As an index, `Here` is 0.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[allow(missing_docs)]
+pub enum Side {
+    Here,
+    There,
+}
+
+impl Side {
+    /// The site to which the changes of this one go.
+    pub fn other(self) -> Side {
+        if self == Side::Here { Side::There } else { Side::Here }
+    }
+}
+
+/// One message of a site's feed.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[allow(missing_docs)]
+pub struct Page {
+    /// A key whose tombstone was purged has no bytes.
+    pub records: Vec<(Key, Bytes)>,
+    /// By the clock of that site, no record was read before this time.
+    pub read_at: WallMs,
+    pub cursor: Bytes,
+    pub mark: Option<WallMs>,
+}
+
+/// What can happen to a mirror. The side is the site whose feed is read.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum Event {
+    /// This site has told its time, in a call that began after the last such answer.
+    Time(Side, WallMs),
+    /// Allowed only while [`Mirror::has_room`].
+    Page(Side, Page),
+    /// The other site has stored one import of the page with this number.
+    Stored(Side, u64),
+    /// The feed or an import has failed. The feed is read again from the last cursor that was reached.
+    Broken(Side),
+}
+
+/// What the mirror asks its driver to do.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[allow(missing_docs)]
+pub enum Effect {
+    /// `read_at` is by the clock of the other site, which gets the records.
+    Import { from: Side, page: u64, records: Vec<(Key, Bytes)>, read_at: WallMs },
+    /// The other site has everything up to this cursor, and up to the mark.
+    Reached { from: Side, cursor: Bytes, mark: Option<WallMs> },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct OpenPage {
+    number: u64,
+    imports: usize,
+    bytes: usize,
+    cursor: Bytes,
+    mark: Option<WallMs>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+struct Direction {
+    open: VecDeque<OpenPage>,
+    pages: u64,
+    /// The other site's clock is at least so many milliseconds ahead of this one's.
+    lead: Option<i64>,
+    /// Hashes of versions that this site is known to have, the younger ones first.
+    has: [BTreeSet<u128>; 2],
+}
+
+/// The state machine for both directions of one keyspace.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+pub struct Mirror {
+    directions: [Direction; 2],
+    last_time: Option<(Side, WallMs)>,
+}
+
+fn hash_of(key: &Key, record: &[u8]) -> Option<u128> {
+    let digest = decode_record(record).ok()?.digest();
+    let hash = postcard::to_io(&(digest.0, key), blake3::Hasher::new()).ok()?.finalize();
+    hash.as_bytes().first_chunk().copied().map(u128::from_be_bytes)
+}
+
+impl Mirror {
+    /// Whether the next page of this site's feed may be passed in.
+    pub fn has_room(&self, from: Side) -> bool {
+        let Direction { open, lead, .. } = &self.directions[from as usize];
+        lead.is_some()
+            && open.len() < OPEN_PAGES
+            && open.iter().map(|page| page.bytes).sum::<usize>() < OPEN_BYTES
+    }
+
+    fn take_page(&mut self, from: Side, page: Page, effects: &mut Vec<Effect>) {
+        assert!(self.has_room(from), "a page would wait without a limit, or go without its time");
+        let Page { mut records, read_at, cursor, mark } = page;
+        let [own, other] =
+            self.directions.get_disjoint_mut([from as usize, from.other() as usize]).expect("two sides");
+        records.retain(|(key, record)| {
+            // The other site refuses a record that can't be decoded, so the mirror does not pass it in silence.
+            let Some(hash) = hash_of(key, record) else { return !record.is_empty() };
+            if own.has[0].len() >= BROUGHT {
+                own.has = [BTreeSet::new(), std::mem::take(&mut own.has[0])];
+            }
+            own.has[0].insert(hash);
+            canary::is_on(Canary::EchoSent) || !other.has.iter().any(|has| has.contains(&hash))
+        });
+        own.pages += 1;
+        let read_at = WallMs(read_at.0.saturating_add_signed(own.lead.unwrap_or(0)));
+        let imports = records.chunks(BATCH_ITEMS);
+        let bytes = records.iter().map(|(_, record)| record.len()).sum();
+        own.open.push_back(OpenPage { number: own.pages, imports: imports.len(), bytes, cursor, mark });
+        effects.extend(imports.map(|records| Effect::Import {
+            from,
+            page: own.pages,
+            records: records.to_vec(),
+            read_at,
+        }));
+    }
+}
+
+impl Machine for Mirror {
+    type Event = Event;
+    type Effect = Effect;
+
+    fn step(&mut self, _: Mono, event: Event, effects: &mut Vec<Effect>) {
+        let from = match event {
+            Event::Time(side, now) => {
+                // The other site told its time earlier, so the difference errs towards older imports.
+                if let Some((_, theirs)) =
+                    self.last_time.replace((side, now)).filter(|(last, _)| *last != side)
+                {
+                    self.directions[side as usize].lead = Some(theirs.0.wrapping_sub(now.0) as i64);
+                }
+                return;
+            }
+            Event::Broken(from) => return self.directions[from as usize].open.clear(),
+            Event::Page(from, page) => {
+                self.take_page(from, page, effects);
+                from
+            }
+            Event::Stored(from, number) => {
+                let open = self.directions[from as usize].open.iter_mut();
+                open.filter(|page| page.number == number).for_each(|page| page.imports -= 1);
+                from
+            }
+        };
+        let open = &mut self.directions[from as usize].open;
+        while let Some(OpenPage { cursor, mark, .. }) =
+            open.pop_front_if(|page| page.imports == 0 || canary::is_on(Canary::MarkBeforeImport))
+        {
+            effects.push(Effect::Reached { from, cursor, mark });
+        }
+    }
+
+    fn check_invariants(&self) {
+        for Direction { open, .. } in &self.directions {
+            assert!(open.len() <= OPEN_PAGES && open.front().is_none_or(|page| page.imports > 0));
+        }
+    }
+}
+
+/// For how long a node may still store records that were read at `read_at`, or `None` if they are too old (rule 18). A time in the
+/// future shows that a clock has jumped, so the age is not known.
+pub fn time_for_import(
+    now: WallMs,
+    read_at: WallMs,
+    message_age: Duration,
+    skew: Duration,
+) -> Option<Duration> {
+    if canary::is_on(Canary::LateImportStored) {
+        return Some(message_age);
+    }
+    let is_future = Duration::from_millis(read_at.0.saturating_sub(now.0)) > 2 * skew;
+    message_age.checked_sub(Duration::from_millis(now.0.saturating_sub(read_at.0))).filter(|_| !is_future)
+}

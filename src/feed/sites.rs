@@ -1,0 +1,139 @@
+//! Decides whether two clusters may be linked or mirrored (rules 19 and 20 of `src/feed/mirror.rs`), and whether their copies of a key agree.
+
+use std::collections::BTreeSet;
+
+use crate::canary::{self, Canary};
+use crate::ring::release::ReleaseLevel;
+use crate::ring::sites::Sites;
+use crate::types::ids::{LinkId, NodeId};
+use crate::types::policy::Conflicts;
+use crate::types::time::WallMs;
+use crate::version::record::Record;
+
+/// What one cluster says about itself and about one keyspace.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct SiteView {
+    /// What the operator calls it.
+    pub name: String,
+    /// It differs after the loss of all disks, even if the configuration is the same.
+    pub cluster: String,
+    pub level: ReleaseLevel,
+    pub partitions: u32,
+    pub nodes: BTreeSet<NodeId>,
+    /// `None` if the keyspace does not exist.
+    pub conflicts: Option<Conflicts>,
+    pub sites: Sites,
+}
+
+/// Why two clusters can't be sites of a keyspace.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs)]
+pub enum Mismatch {
+    #[error("both addresses lead to the same cluster")]
+    SameCluster,
+    #[error("site {0} has level {1}, but sites need level 10: upgrade all its nodes (see docs/upgrading.md)")]
+    Level(String, ReleaseLevel),
+    #[error("the clusters have {0} and {1} partitions, but sites need the same number")]
+    Partitions(u32, u32),
+    #[error(
+        "both clusters have a node with the id {0}, so their versions could get the same name: see docs/sites.md"
+    )]
+    SharedNode(NodeId),
+    #[error("the keyspace has the policy {0} here, but {1} there")]
+    Policy(Conflicts, Conflicts),
+    #[error(
+        "the cluster at the address of site {0} does not list this one: it is another cluster, or has removed this site"
+    )]
+    NotLinked(String),
+    #[error(
+        "the keyspace has records at both sites, but one must be empty, or keys that were deleted could come back. \
+         `--erase` drops those of the other site"
+    )]
+    BothFilled,
+    #[error("site {0} has another site with the name {1}: run `quoral site remove {1}` there first")]
+    NameTaken(String, String),
+    #[error("site {0} is linked with {1}, but site {2} is not")]
+    Stranger(String, String, String),
+    #[error("the other sites know site {0} as {1}")]
+    Renamed(String, String),
+}
+
+/// What must hold for any two sites, before they are linked and for as long as they are.
+pub fn check_pair(here: &SiteView, there: &SiteView) -> Result<(), Mismatch> {
+    if here.cluster == there.cluster {
+        return Err(Mismatch::SameCluster);
+    }
+    if let Some(old) = [here, there].into_iter().find(|view| !view.level.brings().sites) {
+        return Err(Mismatch::Level(old.name.clone(), old.level));
+    }
+    if let Some(shared) = here.nodes.intersection(&there.nodes).find(|_| !canary::is_on(Canary::NodeIdShared))
+    {
+        return Err(Mismatch::SharedNode(*shared));
+    }
+    match here.conflicts.zip(there.conflicts) {
+        Some((ours, theirs)) if ours != theirs => Err(Mismatch::Policy(ours, theirs)),
+        _ if here.partitions != there.partitions => {
+            Err(Mismatch::Partitions(here.partitions, there.partitions))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The id under which `here` lists a site of that name.
+pub fn link_to(here: &SiteView, there: &SiteView) -> Option<LinkId> {
+    here.sites.iter().find(|(_, site)| site.name == there.name).map(|(id, _)| *id)
+}
+
+/// The id of the link between two sites, if they may be mirrored.
+pub fn check_link(here: &SiteView, there: &SiteView) -> Result<LinkId, Mismatch> {
+    check_pair(here, there)?;
+    link_to(here, there)
+        .filter(|id| link_to(there, here) == Some(*id))
+        .ok_or_else(|| Mismatch::NotLinked(there.name.clone()))
+}
+
+/// Whether a new link may be made. If both are empty, either may be `empty`. A link that only `empty` still lists is replaced.
+pub fn check_new_link(filled: &SiteView, empty: &SiteView, is_empty: bool) -> Result<(), Mismatch> {
+    check_pair(filled, empty)?;
+    if link_to(filled, empty).is_some() {
+        return Err(Mismatch::NameTaken(filled.name.clone(), empty.name.clone()));
+    }
+    if !is_empty && !canary::is_on(Canary::FilledSiteLinked) {
+        return Err(Mismatch::BothFilled);
+    }
+    for view in [filled, empty] {
+        if let Some(site) = view.sites.values().find(|site| site.own_name != view.name) {
+            return Err(Mismatch::Renamed(view.name.clone(), site.own_name.clone()));
+        }
+    }
+    // The empty site would pass records between two sites that are not linked.
+    let is_known =
+        |name: &String| *name == filled.name || filled.sites.values().any(|site| site.name == *name);
+    match empty.sites.values().find(|site| !is_known(&site.name)) {
+        Some(site) => Err(Mismatch::Stranger(empty.name.clone(), site.name.clone(), filled.name.clone())),
+        None => Ok(()),
+    }
+}
+
+/// The records of one key at both sites.
+pub type Copies = [Option<Record>; 2];
+
+/// Whether a reader gets the same at both sites.
+pub fn are_equal(copies: &Copies, now: WallMs) -> bool {
+    let [here, there] =
+        copies.each_ref().map(|copy| copy.as_ref().map(|record| record.live(now)).unwrap_or_default());
+    here == there
+}
+
+/// Whether copies that differed `before` agree, now that both marks have passed that time. A busy key may never be equal. It agrees if
+/// it has changed, and each site has got what the other one had.
+pub fn have_met(before: &Copies, after: &Copies, now: WallMs) -> bool {
+    let covers = |newer: &Option<Record>, older: &Option<Record>| match (newer, older) {
+        (Some(newer), Some(older)) => newer.clone().merge(older) == Ok(false),
+        (_, None) => true,
+        (None, Some(older)) => older.live(now).is_empty(),
+    };
+    are_equal(after, now)
+        || (after != before && covers(&after[0], &before[1]) && covers(&after[1], &before[0]))
+}

@@ -1,0 +1,93 @@
+//! Remembers the marks that mirrors have confirmed, for the purge of tombstones, `status` and the metrics.
+//!
+//! They are only in memory, because they change every second. A node that has just started purges nothing until it hears them again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::maps::Maps;
+use crate::api::feed::SiteStatus;
+use crate::node::peers::links::Links;
+use crate::rpc::messages::feed::SiteMarks;
+use crate::tombstone::due::Mirrored;
+use crate::types::ids::KeyspaceId;
+use crate::types::time::{WallMs, millis};
+
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+
+/// The marks that one node knows.
+pub struct KnownMarks {
+    maps: Arc<Maps>,
+    links: Arc<Links>,
+    skew: Duration,
+    marks: Mutex<SiteMarks>,
+}
+
+impl KnownMarks {
+    /// `skew` is the allowed difference between the clocks of this cluster's nodes.
+    pub fn new(maps: &Arc<Maps>, links: &Arc<Links>, skew: Duration) -> KnownMarks {
+        KnownMarks { maps: maps.clone(), links: links.clone(), skew, marks: Mutex::default() }
+    }
+
+    /// Keeps the newer marks of each link, and returns all.
+    pub fn merge(&self, heard: SiteMarks) -> SiteMarks {
+        let map = self.maps.current();
+        // A mark in the future comes from a clock that has jumped. It would cover tombstones that the other site never got.
+        let latest = WallMs(self.maps.env.clock.wall().0.saturating_add(millis(self.skew)));
+        let mut marks = self.marks.lock();
+        for (link, new) in heard.0 {
+            let known = marks.0.entry(link).or_default();
+            known.sent = known.sent.max(new.sent.filter(|mark| *mark <= latest));
+            known.received = known.received.max(new.received);
+        }
+        marks.0.retain(|link, _| map.modes.sites.values().any(|sites| sites.contains_key(link)));
+        marks.0.values_mut().for_each(|known| _ = known.sent.take_if(|mark| *mark > latest));
+        marks.clone()
+    }
+
+    /// Makes the marks of all nodes that answer at least as new as those here, and takes theirs.
+    pub async fn exchange(&self) {
+        let map = self.maps.current();
+        let own = self.merge(SiteMarks::default());
+        let others = map
+            .layout
+            .members
+            .iter()
+            .filter(|member| member.id != self.maps.me && !map.modes.sites.is_empty());
+        let asked: Vec<_> =
+            others.map(|member| self.links.ask(member.id, own.clone(), ANSWER_WITHIN)).collect();
+        for answer in asked {
+            self.merge(answer.await.unwrap_or_default());
+        }
+    }
+
+    /// How far all sites of a keyspace have its writes.
+    pub fn mirrored(&self, keyspace: KeyspaceId) -> Mirrored {
+        let map = self.maps.current();
+        let Some(sites) = map.modes.sites.get(&keyspace) else { return Mirrored::NoSites };
+        let marks = self.merge(SiteMarks::default());
+        let least = sites.keys().map(|link| marks.0.get(link).and_then(|marks| marks.sent)).min().flatten();
+        Mirrored::Until { mark: least.unwrap_or_default(), skew: self.skew }
+    }
+
+    /// All sites of all keyspaces.
+    pub fn all(&self) -> Vec<SiteStatus> {
+        let map = self.maps.current();
+        let marks = self.merge(SiteMarks::default());
+        let mut all = Vec::new();
+        for keyspace in &map.keyspaces {
+            for (link, site) in map.modes.sites.get(&keyspace.id).into_iter().flatten() {
+                let marks = marks.0.get(link).copied().unwrap_or_default();
+                all.push(SiteStatus {
+                    keyspace: keyspace.name.clone(),
+                    link: *link,
+                    site: site.clone(),
+                    marks,
+                });
+            }
+        }
+        all
+    }
+}
