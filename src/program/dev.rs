@@ -292,8 +292,9 @@ impl Running {
                         continue;
                     }
                     let node = &site.nodes[number - 1];
+                    let variables: String = node.variables.iter().map(|(name, value)| format!("{name}={value} ")).collect();
                     output::note(format!(
-                        "{} has died ({how}), see {}; this command brings it back:\n  {} serve --config {}",
+                        "{} has died ({how}), see {}; this command brings it back:\n  {variables}{} serve --config {}",
                         node.name, node.log.display(), own_name(), node.config_file.display()
                     ));
                 }

@@ -24,10 +24,15 @@ pub struct Dev {
 impl Dev {
     /// Starts it, and waits until it has printed `ready`.
     pub fn start(dir: &Path, base: u16) -> Dev {
+        Dev::start_with(dir, base, &[])
+    }
+
+    fn start_with(dir: &Path, base: u16, options: &[&str]) -> Dev {
         let log = dir.with_extension("stderr");
         let mut child = Command::new(BINARY)
             .args(["dev", "--partitions", "32", "--base-port", &base.to_string(), "--dir"])
             .arg(dir)
+            .args(options)
             .env_clear()
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -266,4 +271,18 @@ fn dev_leaves_out_the_nodes_that_are_no_members_any_more() {
     dev.signal(Signal::TERM);
     assert_eq!(dev.ended(), Some(0), "{}", dev.errors());
     assert!(!dev.errors().contains("has died"), "{}", dev.errors());
+}
+
+#[test]
+fn a_cluster_that_was_made_for_redis_clients_keeps_serving_them() {
+    let (dir, base) = (tempfile::tempdir().expect("a directory"), free_ports(10));
+    let dir = dir.path().join("dev");
+    for (options, count) in
+        [(&["--nodes", "1", "--redis", "--redis-port", &(base + 3).to_string()][..], ":1"), (&[], ":2")]
+    {
+        let dev = Dev::start_with(&dir, base, options);
+        let stream = std::net::TcpStream::connect(("127.0.0.1", base + 3)).expect("the Redis port is open");
+        crate::redis::Resp(BufReader::new(stream)).expect("INCR n", count);
+        dev.stop();
+    }
 }

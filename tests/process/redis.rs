@@ -151,6 +151,10 @@ fn several_keys_change_together_only_for_those_who_ask_for_it() {
         "-ERR DB index; +OK; -ERR redis.databases; -ERR keyspace",
     );
 
+    assert!(
+        strict.nodes[0].log_text().contains("redis.databases names \"default\", which is no `cas` keyspace")
+    );
+
     let loose = start(1, "loose_transactions = true");
     let mut client = Resp::to(&loose.nodes[0]);
     let queued = "+OK; +QUEUED; +QUEUED; +QUEUED; +QUEUED";

@@ -63,7 +63,7 @@ const OWN: [Entry; 30] = [
 ];
 
 /// The other commands of Redis 7.2, each after the reason why it is refused.
-const REFUSED: [(&str, &str); 7] = [
+const REFUSED: [(&str, &str); 9] = [
     (
         "it needs several keys at once, and Quoral orders the commands of each key alone",
         "copy lcs lmove lmpop move msetnx rpoplpush sdiff sdiffstore sinter sintercard sinterstore smove sort sort_ro sunion \
@@ -83,12 +83,16 @@ const REFUSED: [(&str, &str); 7] = [
     ("there are no functions, but EVAL runs scripts", "fcall fcall_ro function"),
     (
         "it depends on how Redis stores values; use `quoral dump` and `quoral load`",
-        "dump memory migrate object psync randomkey restore sync",
+        "dump migrate psync restore sync",
     ),
     (
+        "`quoral top`, `quoral status` and the metrics show what the nodes do",
+        "latency memory monitor object slowlog",
+    ),
+    ("no program that Quoral is made for needs it", "lolwut randomkey reset"),
+    (
         "the command line `quoral` and the configuration manage the cluster and its users",
-        "acl asking bgrewriteaof bgsave debug failover lastsave latency lolwut module monitor replconf replicaof reset role save \
-         shutdown slaveof slowlog",
+        "acl asking bgrewriteaof bgsave debug failover lastsave module replconf replicaof role save shutdown slaveof",
     ),
 ];
 

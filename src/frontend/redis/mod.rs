@@ -35,12 +35,41 @@ use tokio::sync::mpsc;
 use self::scope::Server;
 use super::grpc::goaway::GoAway;
 use crate::net::transport::Connection;
+use crate::types::policy::Conflicts;
 
 /// Serves the connections of the Redis port until it is closed.
 pub async fn serve(mut connections: mpsc::Receiver<Connection>, server: Server, go_away: GoAway) {
     let server = Arc::new(server);
-    for id in 1.. {
-        let Some(connection) = connections.recv().await else { return };
-        tokio::spawn(connection::serve(connection, server.clone(), id, go_away.clone()));
+    let accept = async {
+        for id in 1.. {
+            let Some(connection) = connections.recv().await else { return };
+            tokio::spawn(connection::serve(connection, server.clone(), id, go_away.clone()));
+        }
+    };
+    tokio::select! {
+        biased;
+        () = accept => {}
+        () = warn_of_keyspaces(&server) => {}
+    }
+}
+
+/// Otherwise only the clients would learn that a database has no keyspace.
+async fn warn_of_keyspaces(server: &Server) {
+    let mut maps = server.node.guard().map.clone();
+    let mut told = Vec::new();
+    loop {
+        let map = maps.borrow_and_update().clone();
+        let is_unfit =
+            |name: &&String| map.keyspace(name).is_none_or(|keyspace| keyspace.conflicts != Conflicts::Cas);
+        let unfit: Vec<_> = server.databases.iter().filter(is_unfit).collect();
+        for name in unfit.iter().filter(|name| !told.contains(*name)) {
+            tracing::warn!(
+                "redis.databases names {name:?}, which is no `cas` keyspace: `quoral keyspace create {name} --conflicts cas` makes one"
+            );
+        }
+        told = unfit;
+        if maps.changed().await.is_err() {
+            return;
+        }
     }
 }

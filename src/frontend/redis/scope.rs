@@ -15,6 +15,7 @@ use crate::frontend::admission::CallAdmission;
 use crate::lua;
 use crate::security::login::Caller;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
+use crate::types::ids::RequestId;
 use crate::types::key::Key;
 use crate::types::limits::TIMEOUT_DEFAULT;
 use crate::types::policy::Conflicts;
@@ -44,6 +45,11 @@ pub struct Scope {
     pub protocol: Protocol,
 }
 
+/// Each call has other keys for its hash.
+fn random() -> u64 {
+    RandomState::new().hash_one(0)
+}
+
 /// The error that a client gets for a failure. Its code says whether the command may be sent again.
 pub fn error_of(failure: &Failure) -> Reply {
     Reply::error(match (failure.applied, failure.cause.kind()) {
@@ -60,22 +66,26 @@ pub fn error_of(failure: &Failure) -> Reply {
     })
 }
 
-/// Repeats a request that an overloaded node has refused. Quoral's own clients do so, but those of Redis would fail.
+/// Repeats a request that an overloaded node has refused. Quoral's own clients do so, but those of Redis would fail. `request` gets
+/// the time that is left, and whether an earlier attempt may have taken effect.
 pub async fn patiently<T, F: Future<Output = Result<T, Failure>>>(
-    request: impl Fn(Duration) -> Result<F, Invalid>,
+    request: impl Fn(Duration, bool) -> Result<F, Invalid>,
 ) -> Result<T, Failure> {
     let deadline = Instant::now() + TIMEOUT_DEFAULT;
     let mut left = TIMEOUT_DEFAULT;
+    let mut is_in_doubt = false;
     loop {
-        let failure = match request(left)?.await {
-            Err(failure) if failure.applied == Applied::No => failure,
-            result => return result,
+        let failure = match request(left, is_in_doubt)?.await {
+            Ok(done) => return Ok(done),
+            Err(failure) if is_in_doubt => failure.in_doubt(),
+            Err(failure) => failure,
         };
+        is_in_doubt = failure.applied == Applied::Maybe;
         let Cause::Overloaded(delay) = *failure.cause.kind() else { return Err(failure) };
         sleep(delay).await;
         left = deadline.saturating_duration_since(Instant::now());
         // A write with very little time would end as "may have been applied".
-        if left < TIMEOUT_DEFAULT / 2 {
+        if left < TIMEOUT_DEFAULT / 5 {
             return Err(failure);
         }
     }
@@ -106,7 +116,7 @@ impl Scope {
 
     /// The stamp of the result is also that of a tombstone, so `WATCH` notices a key that was set and deleted.
     pub async fn get(&self, key: Key) -> Result<Register, Failure> {
-        let done = patiently(|timeout| {
+        let done = patiently(|timeout, _| {
             let keyspace = self.keyspace().to_owned();
             let request =
                 GetRequest { keyspace, key: key.clone(), r: None, sloppy: None, session: None, timeout };
@@ -122,7 +132,7 @@ impl Scope {
         })
     }
 
-    /// A write that the node gives a request id of its own.
+    /// [`Scope::write`] gives it a request id.
     pub fn request(&self, key: Key, payload: Payload, conditional: Option<Conditional>) -> WriteRequest {
         WriteRequest {
             keyspace: self.keyspace().to_owned(),
@@ -161,9 +171,19 @@ impl Scope {
 
     /// A write without a condition counts as applied.
     pub async fn write(&self, request: WriteRequest) -> Result<ConditionalDone, Failure> {
-        let request = self.validate(request)?;
-        let done =
-            patiently(|left| Ok(self.server.node.write(&self.caller, request.clone().within(left)))).await?;
+        let request_id = Some(RequestId(u128::from(random()) << 64 | u128::from(random())));
+        let id_time = Some((self.server.node.guard().now)());
+        let done = patiently(|timeout, is_in_doubt| {
+            let attempt = WriteRequest {
+                request_id,
+                id_time,
+                is_first_attempt: !is_in_doubt,
+                timeout,
+                ..request.clone()
+            };
+            Ok(self.server.node.write(&self.caller, self.validate(attempt)?))
+        })
+        .await?;
         Ok(done
             .conditional
             .map_or(ConditionalDone { applied: true, ..ConditionalDone::default() }, |done| *done))
@@ -186,8 +206,29 @@ impl Scope {
         let mut now = (self.server.node.guard().now)();
         now.0 = now.0.min(last_moment.unwrap_or(u64::MAX));
         let is_slow = program.is_slow();
-        let run = move || program.run(&register, now, RandomState::new().hash_one(0), lua::INTERPRETER);
+        let run = move || program.run(&register, now, random(), lua::INTERPRETER);
         let Ran { reply, change } = if is_slow { Box::pin(lua::threads::run(run)).await } else { run() };
         refusal.filter(|_| change.is_some()).map_or(Ok(reply), |invalid| Err(invalid.into()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_write_in_doubt_is_repeated_as_such_and_never_ends_as_not_applied() {
+        let overloaded = Failure::early(Cause::Overloaded(Duration::ZERO));
+        let failures =
+            RefCell::new(vec![Failure::early(Cause::Unavailable), overloaded.clone().in_doubt(), overloaded]);
+        let told = RefCell::new(Vec::new());
+        let result = patiently(|_, is_in_doubt| {
+            told.borrow_mut().push(is_in_doubt);
+            Ok(std::future::ready(Err::<(), _>(failures.borrow_mut().pop().expect("three attempts"))))
+        });
+        assert_eq!(result.await.map_err(|failure| failure.applied), Err(Applied::Maybe));
+        assert_eq!(told.into_inner(), [false, false, true]);
     }
 }

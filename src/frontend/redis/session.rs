@@ -23,6 +23,8 @@ const STRANGER_BYTES: usize = 4 << 10;
 /// Keys, scripts and options need this much room, even if values have a lower limit.
 const ARGUMENT_BYTES_MIN: usize = 64 << 10;
 
+const NEEDS_TLS: &str = "NOAUTH this node requires TLS: use rediss:// or redis-cli --tls, trust its ca.pem, and give a token as the password";
+
 /// What the connection must do for a command.
 #[allow(missing_docs)]
 pub enum Work {
@@ -190,10 +192,10 @@ impl Session {
         }
         let Err(why) = guard.identify(&guard.map(), caller).map(drop) else { return Ok(()) };
         let failure = guard.refuse_login(caller, &why);
-        Err(if why == NoLogin::Missing {
-            Reply::error("NOAUTH Authentication required.")
-        } else {
-            error_of(&failure)
+        Err(match why {
+            NoLogin::Missing => Reply::error("NOAUTH Authentication required."),
+            NoLogin::PlainText => Reply::error(NEEDS_TLS),
+            _ => error_of(&failure),
         })
     }
 
@@ -204,6 +206,7 @@ impl Session {
         if let Err(why) = guard.identify(&guard.map(), &caller) {
             let failure = guard.refuse_login(&caller, &why);
             return Err(match (&why, &failure.cause) {
+                (NoLogin::PlainText, _) => Reply::error(NEEDS_TLS),
                 (NoLogin::Malformed, _) => {
                     Reply::error("WRONGPASS the password must be a token of Quoral, which begins with qrl_")
                 }

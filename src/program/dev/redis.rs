@@ -1,6 +1,5 @@
 //! The options of `dev` for Redis clients, and the keyspaces that these need.
 
-use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
@@ -21,7 +20,7 @@ const CREATED_WITHIN: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default, Args)]
 pub(super) struct RedisArgs {
-    /// Serve Redis clients during this run, in the keyspace `redis`.
+    /// Serve Redis clients, in the keyspace `redis`. A new DIR keeps these three settings.
     #[arg(long)]
     redis: bool,
     /// Redis port of the first node; the others follow. [default: 6379]
@@ -33,25 +32,21 @@ pub(super) struct RedisArgs {
 }
 
 impl RedisArgs {
-    /// Changes the settings of node `number`, and returns the variables that tell it so.
-    pub fn apply(
-        &self,
-        number: usize,
-        config: &mut RedisConfig,
-    ) -> Result<BTreeMap<String, String>, CliError> {
-        let mut variables = BTreeMap::new();
-        if self.redis {
+    /// Changes the settings of node `number`, and returns the keys of `[redis]` that have changed.
+    pub fn apply(&self, number: usize, config: &mut RedisConfig) -> Result<toml::Table, CliError> {
+        let mut changed = toml::Table::new();
+        if self.redis && (config.listen.is_none() || self.redis_port.is_some()) {
             let port = u16::try_from(usize::from(self.redis_port.unwrap_or(FIRST_PORT)) + number - 1)
                 .map_err(|_| {
                     CliError::usage(format!("--redis-port: node {number} would need a port over 65535"))
                 })?;
             let at = config.listen.insert(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port));
-            variables.insert("QUORAL_REDIS_LISTEN".into(), at.to_string());
+            changed.insert("listen".into(), at.to_string().into());
         }
         if self.redis_loose_transactions {
-            variables.insert("QUORAL_REDIS_LOOSE_TRANSACTIONS".into(), "true".into());
+            changed.insert("loose_transactions".into(), true.into());
         }
-        Ok(variables)
+        Ok(changed)
     }
 }
 

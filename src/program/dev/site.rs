@@ -122,7 +122,15 @@ impl Site {
                 (config, Some(text))
             };
             let mut node = SiteNode::new(number, &config, file, missing);
-            node.variables = wanted.redis.apply(number, &mut node.redis)?;
+            let redis = wanted.redis.apply(number, &mut node.redis)?;
+            if let Some(text) = node.missing.as_mut().filter(|_| !redis.is_empty()) {
+                *text += &format!("\n[redis]\n{redis}");
+            } else {
+                let variable = |(key, value): (String, toml::Value)| {
+                    (format!("QUORAL_REDIS_{}", key.to_uppercase()), value.to_string())
+                };
+                node.variables = redis.into_iter().map(variable).collect();
+            }
             site.nodes.push(node);
         }
         Ok(site)

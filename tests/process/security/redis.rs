@@ -42,10 +42,7 @@ fn redis_clients_have_the_rights_of_their_tokens() {
     secured.cluster.kill_all();
     let secured = secured.start_with(&redis);
     let mut plain = Resp::to(secured.node());
-    plain.expect(
-        &format!("AUTH {token}; GET b; INFO"),
-        "-NOAUTH not logged in: this node requires TLS; -NOAUTH; -NOAUTH",
-    );
+    plain.expect(&format!("AUTH {token}; GET b; INFO"), "-NOAUTH this node requires TLS; -NOAUTH; -NOAUTH");
     plain.send(b"*2\r\n$4\r\nAUTH\r\n$5000\r\n");
     assert_eq!(plain.reply(), "-NOAUTH Authentication required.");
 }
