@@ -15,6 +15,7 @@ use super::client::{Client, Cluster};
 use super::global::{Global, parse_duration};
 use super::output::{self, CliError, CliResult, Exit, Op};
 use crate::proto;
+use crate::report::sites;
 
 /// The service that says whether a node takes requests.
 const TAKES_REQUESTS: &str = "quoral.v1.Kv";
@@ -96,7 +97,15 @@ impl HealthArgs {
                 Err(why) => problems.push(format!("{}: {why}", node.name)),
             }
         }
-        if problems.is_empty() { Ok(()) } else { Err(CliError::error(problems.join("; "))) }
+        if !problems.is_empty() {
+            return Err(CliError::error(problems.join("; ")));
+        }
+        // A lost site must not fail the check, or the nodes that are left could not be restarted.
+        let warnings = sites::warnings(&status);
+        if !warnings.is_empty() {
+            output::note(format!("health: warning:{warnings}"));
+        }
+        Ok(())
     }
 }
 

@@ -18,9 +18,10 @@ use super::global::Global;
 use super::output::{self, CliError, CliResult, Exit, Op};
 use super::request::who_am_i;
 use crate::proto;
+use crate::report::sites;
 use crate::report::status::json::{proved, to_json};
 use crate::report::status::notes;
-pub(super) use crate::report::status::verdict;
+use crate::report::status::verdict;
 use crate::text::escape::printable;
 use crate::types::time::WallMs;
 
@@ -209,7 +210,8 @@ fn to_text(status: &proto::StatusResponse, is_wide: bool, rates: &str) -> String
         false => columns::table_within(WIDTH, &head[..8], &rows),
     };
     let mut text = columns::wrap(WIDTH, &verdict::text(status)) + &table + rates;
-    for line in notes::text(status).lines().chain(backups_line(status, is_wide).as_deref()) {
+    let facts = [sites::summary(status), backups_line(status, is_wide)];
+    for line in notes::text(status).lines().chain(facts.iter().flatten().map(String::as_str)) {
         text += &columns::wrap(WIDTH, line);
     }
     if is_wide {

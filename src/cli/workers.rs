@@ -7,8 +7,8 @@ use super::client::Cluster;
 use super::columns::{self, WIDTH};
 use super::global::Global;
 use super::output::{self, CliError, CliResult, Exit, Op};
-use super::status::verdict::how_long;
 use crate::proto;
+use crate::report::status::words::how_long;
 use crate::telemetry::workers::{Work, WorkState};
 
 /// The widths of the first two columns, with the space before the next one.

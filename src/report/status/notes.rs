@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use super::verdict::way_out;
 use super::words::{self, full_disk, refused_line};
 use crate::proto;
-use crate::report::indexes;
+use crate::report::{indexes, sites};
 use crate::text::escape::printable;
 use crate::types::limits::QUARANTINE_WAITING;
 
@@ -32,6 +32,7 @@ pub fn by_topic(status: &proto::StatusResponse) -> Vec<(&'static str, String)> {
         ("refills", nodes().filter_map(|node| refill_line(status, node)).collect()),
         ("catching_up", nodes().filter_map(catch_up_line).collect()),
         ("damage", nodes().map(damage_lines).collect()),
+        ("sites", sites::status_lines(status)),
         ("indexes", indexes::status_lines(status)),
         ("tombstones", nodes().filter_map(|node| tombstone_line(status, node)).collect()),
         ("hints", nodes().map(progress).collect()),

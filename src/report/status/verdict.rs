@@ -1,8 +1,9 @@
-//! The first line of `status`: whether clients can read and write, whether the cluster map can be changed, and which nodes are
-//! damaged or missing.
+//! The first line of `status`: whether clients can read and write, whether the cluster map can be changed, which nodes are
+//! damaged or missing, and which sites are far behind.
 
-use super::words;
+use super::words::{self, how_long, some_of};
 use crate::proto;
+use crate::report::sites;
 
 /// Whether some keys can't be read or written now.
 pub fn is_refusing(status: &proto::StatusResponse) -> bool {
@@ -51,6 +52,7 @@ pub fn text(status: &proto::StatusResponse) -> String {
         text +=
             &format!(" Damaged data on {} is not healed yet, so requests for it may fail.", some_of(damaged));
     }
+    text += &sites::warnings(status);
     let away: Vec<&proto::NodeStatus> = status.nodes.iter().filter(|node| !is_up(node)).collect();
     if let [node] = away[..] {
         let verb = if node.state == "left" { "was" } else { "is" };
@@ -103,30 +105,12 @@ fn is_damaged(node: &proto::NodeStatus) -> bool {
     node.damage.is_some_and(|damage| damage.waiting > 0 || damage.lost_ranges > 0 || damage.unreadable)
 }
 
-/// The first three of these names, and the number of the others.
-fn some_of(mut names: Vec<String>) -> String {
-    let others = names.len().saturating_sub(3);
-    names.truncate(3);
-    let more = if others > 0 { format!(" and {others} more") } else { String::new() };
-    names.join(", ") + &more
-}
-
 /// The state of a node that is not up, and since when. A node that has *left* was stopped properly.
 fn since_when(node: &proto::NodeStatus) -> String {
     let time = how_long(node.state_for_ms / 1_000);
     match &*node.state {
         "left" => format!("stopped {time} ago"),
         state => format!("{state} for {time}"),
-    }
-}
-
-/// Writes a time for people, such as `3 min`.
-pub fn how_long(seconds: u64) -> String {
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} min", seconds / 60),
-        7_200..172_800 => format!("{} h", seconds / 3_600),
-        _ => format!("{} days", seconds / 86_400),
     }
 }
 

@@ -23,3 +23,21 @@ pub fn refused_line(target: &str, refused: u64, refusal: &str) -> String {
         "hints for {target}: {refused} writes were not kept ({refusal}); anti-entropy will deliver them\n"
     )
 }
+
+/// The first three of these names, and the number of the others.
+pub fn some_of(mut names: Vec<String>) -> String {
+    let others = names.len().saturating_sub(3);
+    names.truncate(3);
+    let more = if others > 0 { format!(" and {others} more") } else { String::new() };
+    names.join(", ") + &more
+}
+
+/// Writes a time for people, such as `3 min`.
+pub fn how_long(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min", seconds / 60),
+        7_200..172_800 => format!("{} h", seconds / 3_600),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}

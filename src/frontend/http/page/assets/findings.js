@@ -21,6 +21,8 @@ const HEADLINES = { good: "Healthy", note: "Healthy", busy: "Work in progress", 
 const REASONS_SHOWN = 12;
 /** The same age as in the alert QuoralBackupOld. */
 const OLD_BACKUP_MS = 26 * 3_600_000;
+/** The same lag as in the verdict, and in the alert QuoralSiteBehind. */
+const FAR_BEHIND_MS = 60_000;
 
 /** @param {{name: string}[]} nodes */
 const are = (nodes) => `${names(nodes)} ${nodes.length === 1 ? "is" : "are"}`;
@@ -164,6 +166,17 @@ function ofCluster({ status: { change, restoring, backups, unbuilt_indexes: unbu
   ];
 }
 
+/** @param {Snapshot} data @returns {Candidates} */
+function ofSites({ status: { sites }, notes }) {
+  return [
+    notes.sites && {
+      topic: "sites", level: sites.some((site) => site.lag_ms > FAR_BEHIND_MS) ? "warn" : "note", section: "A site is behind",
+      title: notes.sites.length === 1 ? "Another site is behind" : `${notes.sites.length} other sites are behind`,
+      advice: "Check the link, and the log of `quoral mirror`.",
+    },
+  ];
+}
+
 /** @param {Snapshot} data @param {Finding} finding */
 function row(data, { topic, level, title, advice, section, why = data.notes[topic] ?? [] }) {
   const lines = why.length > REASONS_SHOWN ? [...why.slice(0, REASONS_SHOWN), `and ${number(why.length - REASONS_SHOWN)} more`] : why;
@@ -175,7 +188,7 @@ function row(data, { topic, level, title, advice, section, why = data.notes[topi
 
 /** @param {Snapshot} data */
 export function verdict(data) {
-  const findings = [ofRequests, ofNodes, ofDisks, ofCluster].flatMap((find) => find(data)).filter((finding) => !!finding);
+  const findings = [ofRequests, ofNodes, ofDisks, ofCluster, ofSites].flatMap((find) => find(data)).filter((finding) => !!finding);
   findings.sort((a, b) => LEVELS.indexOf(a.level) - LEVELS.indexOf(b.level));
   const level = findings.find((finding) => finding.level !== "note")?.level ?? "good";
   const [first, ...rest] = data.verdict.split(/(?<=\.) /);

@@ -22,13 +22,19 @@ export function keyspaceTable({ status, policies }, filter, showsAll) {
     .map((keyspace) => ({ name: keyspace.name, policy: policies[keyspace.name], state: stateOf(status, keyspace) }))
     .filter(({ name, policy }) => `${name} ${policy?.conflicts}`.toLowerCase().includes(filter))
     .sort((a, b) => LEVELS.indexOf(a.state[0]) - LEVELS.indexOf(b.state[0]) || compareNames(a.name, b.name));
+  /** @param {string} keyspace */
+  const lags = (keyspace) => status.sites.filter((site) => site.keyspace === keyspace).map((site) => `${site.name} ${duration(site.lag_ms)}`);
+  const hasSites = status.sites.length > 0;
   const rows = found.slice(0, showsAll ? Infinity : SHOWN).map(({ name, policy, state }) => [
     name, badge(...state), policy?.conflicts, policy && `${policy.n} / ${policy.r} / ${policy.w}`,
     [policy?.sloppy && "sloppy", policy?.feed && "feed", policy?.ttl_ms && `ttl ${duration(policy.ttl_ms)}`].filter(Boolean).join(", ") || "–",
     backups.get(name) ?? "never",
+    ...hasSites ? [lags(name).join(", ") || "–"] : [],
   ]);
   return [
-    table("Keyspaces", ["Keyspace", "State", "Conflicts", ["n / r / w", "number"], "Options", ["Last backup", "number"]], rows),
+    table("Keyspaces", [
+      "Keyspace", "State", "Conflicts", ["n / r / w", "number"], "Options", ["Last backup", "number"], ...hasSites ? ["Lag of sites"] : [],
+    ], rows),
     more("keyspaces", rows.length, found.length),
   ];
 }
