@@ -4,10 +4,12 @@
 //! its configuration again. A verb that a person runs ends at each SIGHUP ([`Signals`]). A node ends only if its terminal is gone
 //! ([`closed_terminal`]). Under `nohup` neither of them ends.
 
+use std::io::Read as _;
 use std::time::Duration;
 
 use rustix::process;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::output::CliError;
@@ -84,6 +86,26 @@ pub fn closed_terminal() -> std::io::Result<impl Future<Output = ()> + Send + 's
         }
         std::future::pending().await
     })
+}
+
+/// Returns a receiver that gets a message when stdin ends. Stdin is read by a thread of its own, because a
+/// read of stdin can't be cancelled, and the runtime would wait for it.
+pub fn parent_gone() -> oneshot::Receiver<()> {
+    let (send, receive) = oneshot::channel();
+    std::thread::spawn(move || {
+        let mut buffer = [0; 256];
+        let mut stdin = std::io::stdin().lock();
+        loop {
+            match stdin.read(&mut buffer) {
+                Ok(0) => break,
+                Ok(_) => {}
+                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+                Err(_) => break,
+            }
+        }
+        let _ = send.send(());
+    });
+    receive
 }
 
 /// Whether the process has a controlling terminal. It loses it when the terminal is closed.

@@ -7,7 +7,6 @@ mod logger;
 mod repeats;
 
 use std::future::Future;
-use std::io::Read;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::Command;
@@ -21,7 +20,7 @@ use tracing_subscriber::filter::Targets;
 use self::logger::Logger;
 use crate::cli::global::Global;
 use crate::cli::output::{CliError, CliResult, Exit};
-use crate::cli::signals::closed_terminal;
+use crate::cli::signals::{closed_terminal, parent_gone};
 use crate::node::config::Checked;
 use crate::node::host::owner::{act_as_caller, act_as_owner_of};
 use crate::node::lifecycle;
@@ -154,24 +153,4 @@ fn stop_signal(
             std::process::exit(1);
         });
     })
-}
-
-/// Returns a receiver that gets a message when stdin ends. Stdin is read by a thread of its own, because a
-/// read of stdin can't be cancelled, and the runtime would wait for it.
-fn parent_gone() -> oneshot::Receiver<()> {
-    let (send, receive) = oneshot::channel();
-    std::thread::spawn(move || {
-        let mut buffer = [0; 256];
-        let mut stdin = std::io::stdin().lock();
-        loop {
-            match stdin.read(&mut buffer) {
-                Ok(0) => break,
-                Ok(_) => {}
-                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-                Err(_) => break,
-            }
-        }
-        let _ = send.send(());
-    });
-    receive
 }

@@ -24,10 +24,15 @@ pub struct Dev {
 impl Dev {
     /// Starts it, and waits until it has printed `ready`.
     pub fn start(dir: &Path, base: u16) -> Dev {
+        Dev::start_with(dir, base, &[])
+    }
+
+    fn start_with(dir: &Path, base: u16, options: &[&str]) -> Dev {
         let log = dir.with_extension("stderr");
         let mut child = Command::new(BINARY)
             .args(["dev", "--partitions", "32", "--base-port", &base.to_string(), "--dir"])
             .arg(dir)
+            .args(options)
             .env_clear()
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -158,6 +163,40 @@ fn dev_goes_on_with_its_data_and_stops_cleanly() {
         let log = std::fs::read_to_string(dir.join(format!("n{k}/log"))).expect("a log");
         assert!(!log.contains("panicked"), "{log}");
     }
+}
+
+#[test]
+fn dev_mirrors_three_secure_sites_and_no_child_outlives_it() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path().join("sites");
+    let base = free_ports(30);
+    let at = |dev: &Dev, site: usize, arguments: &[&str]| {
+        let key = dir.join(["eu", "us", "asia"][site]).join("secrets/cluster.key");
+        let key = key.to_str().expect("the path is text");
+        said(&cli(&dev.endpoints()[site..=site], &[&["--key-file", key], arguments].concat()).0)
+    };
+    let first = ["--sites", "3", "--nodes", "1", "--secure"];
+    for (writer, options, signal) in [(0, &first[..], Signal::INT), (2, &first[..0], Signal::KILL)] {
+        let mut dev = Dev::start_with(&dir, base, options);
+        let children = dev.nodes();
+        assert_eq!(children.len(), 6, "three nodes and three mirrors: {}", dev.errors());
+        let value = format!("from site {writer}");
+        at(&dev, writer, &["put", "k", &value]);
+        for site in 0..3 {
+            eventually(READY_WITHIN, || match at(&dev, site, &["get", "k"]) {
+                got if got.trim_end() == value => Ok(()),
+                got => Err(got),
+            });
+        }
+        let status = at(&dev, 1, &["status"]);
+        assert!(status.contains("lag of sites: asia "), "{status}");
+        dev.signal(signal);
+        assert_eq!(dev.ended(), (signal == Signal::INT).then_some(0), "{}", dev.errors());
+        wait_gone(&children);
+    }
+    let fewer = ["dev", "--sites", "2", "--dir", dir.to_str().expect("the path is text")];
+    let refused = said(&crate::cluster::run(&fewer, STOPPED_WITHIN).0);
+    assert!(refused.contains("holds more sites"), "{refused}");
 }
 
 #[test]

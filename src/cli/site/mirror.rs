@@ -17,7 +17,7 @@ use super::cursors::Cursors;
 use super::end::{End, SiteArgs, keyed};
 use crate::cli::global::Global;
 use crate::cli::output::{CliError, CliResult, Exit, note};
-use crate::cli::signals::Signals;
+use crate::cli::signals::{Signals, parent_gone};
 use crate::feed::mirror::{Effect, Event, Mirror, Page, Side};
 use crate::feed::sites::check_link;
 use crate::machine::Machine as _;
@@ -45,6 +45,9 @@ pub struct MirrorArgs {
     /// File that keeps the mirror's place. [default: quoral-mirror-SITE.json]
     #[arg(long, value_name = "FILE")]
     state: Option<PathBuf>,
+    /// Stop when stdin ends. `quoral dev` holds the other end of that pipe.
+    #[arg(long, hide = true)]
+    stop_with_parent: bool,
 }
 
 /// Repeats `attempt` while it fails for a reason that passes. A failure is told once, until it changes.
@@ -244,6 +247,7 @@ impl MirrorArgs {
         tokio::select! {
             ended = self.mirror(global) => ended.map(|()| Exit::Done),
             () = signals.next() => Ok(Exit::Done),
+            _ = async { parent_gone().await }, if self.stop_with_parent => Ok(Exit::Done),
         }
     }
 

@@ -33,6 +33,10 @@ pub(super) struct RedisArgs {
 }
 
 impl RedisArgs {
+    pub fn is_on(&self) -> bool {
+        self.redis
+    }
+
     /// Changes the settings of node `number`, and returns the variables that tell it so.
     pub fn apply(
         &self,

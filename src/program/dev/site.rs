@@ -64,7 +64,7 @@ pub(super) struct SiteNode {
 
 const NODES: u16 = 3;
 const BASE_PORT: u16 = 7_400;
-const PORTS_APART: u16 = 10;
+pub(super) const PORTS_APART: u16 = 10;
 
 impl Site {
     /// The variable that gives a node its share of the cores. `None` if the user has set its threads.
