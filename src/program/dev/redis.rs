@@ -32,6 +32,10 @@ pub(super) struct RedisArgs {
 }
 
 impl RedisArgs {
+    pub fn is_on(&self) -> bool {
+        self.redis
+    }
+
     /// Changes the settings of node `number`, and returns the keys of `[redis]` that have changed.
     pub fn apply(&self, number: usize, config: &mut RedisConfig) -> Result<toml::Table, CliError> {
         let mut changed = toml::Table::new();
