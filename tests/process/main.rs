@@ -70,6 +70,7 @@ mod security;
 mod semantics;
 mod session_stream;
 mod sessions;
+mod sites;
 mod sloppy;
 mod slow_disk;
 mod slow_network;

@@ -9,6 +9,7 @@ mod redis;
 mod renewal;
 mod rights;
 mod rolling;
+mod sites;
 mod strangers;
 mod table;
 

@@ -34,8 +34,11 @@ const ROWS: [(&str, &[&str]); 21] = [
             "Feed/Import",
             "Indexes/CreateIndex",
             "Indexes/DropIndex",
-            // It needs two rights, and each user of the table has one.
+            "Sites/ChangeSites",
+            // These need several rights, and each user of the table has one.
             "Feed/ConfirmBackup",
+            "Sites/ImportFromSite",
+            "Sites/ConfirmSite",
         ],
     ),
     (

@@ -1,0 +1,55 @@
+//! Two sites with a key file each, and a mirror that has only the rights that it needs.
+
+use super::{Secured, WITHIN};
+use crate::backup::place::Place;
+use crate::cluster::eventually;
+use crate::sites::Mirror;
+
+const RIGHTS: [(&str, &str); 3] =
+    [("monitor", "--monitor"), ("read", "--read default"), ("write", "--write default")];
+
+/// The file `all` has the token of a mirror. The user of the file `no-RIGHT` lacks that right.
+fn start(node_id: &str) -> Secured {
+    let mut site = Secured::made(1);
+    site.cluster.nodes[0].id = node_id.into();
+    let site = site.start_with("");
+    for name in ["all", "no-monitor", "no-read", "no-write"] {
+        let rights = RIGHTS.iter().filter(|(right, _)| !name.ends_with(right)).map(|(_, flag)| *flag);
+        site.write(name, &site.token(&format!("add {name} {}", Vec::from_iter(rights).join(" "))));
+    }
+    site
+}
+
+#[test]
+fn a_mirror_needs_three_rights_at_each_site() {
+    let (eu, us) = (start("00000000000000a1"), start("00000000000000b1"));
+    let file = |site: &Secured, name: &str| site.path(name).display().to_string();
+    let login = |here: &str, there: &str| {
+        let ours = format!("--ca-file {} --token-file {}", file(&eu, "ca.pem"), file(&eu, here));
+        let theirs = format!("--site-ca-file {} --site-token-file {}", file(&us, "ca.pem"), file(&us, there));
+        format!("us --endpoints {} {ours} {theirs}", eu.node().client)
+    };
+    let (shell, at) = (Place::folder(), format!("--at {}", us.node().client));
+    shell.says(7, &format!("site add {} {at}", login("all", "all")), "`admin`");
+    let add = |key_of: &Secured| format!("site add us {at} --site-key-file {}", file(key_of, "cluster.key"));
+    assert_eq!(eu.try_admin(&add(&eu)).status.code(), Some(7), "the key of one site opens the other");
+    eu.admin(&add(&us));
+
+    for (right, _) in RIGHTS {
+        let lacking = format!("no-{right}");
+        for (words, blamed) in [(login(&lacking, "all"), "this site"), (login("all", &lacking), "site us")] {
+            let said = shell.exits(7, &format!("mirror {words}")).said;
+            assert!(said.contains(&format!("`{right}`")) && said.contains(blamed), "{said}");
+        }
+    }
+
+    let _mirror = Mirror::start(&shell, &login("all", "all"));
+    for (from, to, key) in [(&eu, &us, "a"), (&us, &eu, "b")] {
+        from.admin(&format!("put {key} 1"));
+        eventually(WITHIN, || match to.try_admin(&format!("get {key}")) {
+            found if found.status.success() => Ok(()),
+            missing => Err(format!("{missing:?}")),
+        });
+    }
+    shell.says(0, &format!("site compare {}", login("all", "all")), "equal: 2 keys");
+}
