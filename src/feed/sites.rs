@@ -47,13 +47,15 @@ pub enum Mismatch {
     )]
     NotLinked(String),
     #[error(
-        "the keyspace has records at both sites, but one must be empty, or keys that were deleted could come back. \
-         `--erase` drops those of the other site"
+        "the keyspace has records at the other site, but must be empty there, or keys that were deleted could come back. \
+         Run this at the site whose keys count; `--erase` drops those of the other one"
     )]
     BothFilled,
     #[error("site {0} has another site with the name {1}: run `quoral site remove {1}` there first")]
     NameTaken(String, String),
-    #[error("site {0} is linked with {1}, but site {2} is not")]
+    #[error(
+        "site {0} is linked with {1}, but site {2} is not: each site needs all others, so add or remove {1}"
+    )]
     Stranger(String, String, String),
     #[error("the other sites know site {0} as {1}")]
     Renamed(String, String),
@@ -93,7 +95,7 @@ pub fn check_link(here: &SiteView, there: &SiteView) -> Result<LinkId, Mismatch>
         .ok_or_else(|| Mismatch::NotLinked(there.name.clone()))
 }
 
-/// Whether a new link may be made. If both are empty, either may be `empty`. A link that only `empty` still lists is replaced.
+/// Whether a new link may be made. A link that only `empty` still lists is replaced.
 pub fn check_new_link(filled: &SiteView, empty: &SiteView, is_empty: bool) -> Result<(), Mismatch> {
     check_pair(filled, empty)?;
     if link_to(filled, empty).is_some() {
@@ -107,13 +109,20 @@ pub fn check_new_link(filled: &SiteView, empty: &SiteView, is_empty: bool) -> Re
             return Err(Mismatch::Renamed(view.name.clone(), site.own_name.clone()));
         }
     }
-    // The empty site would pass records between two sites that are not linked.
-    let is_known =
-        |name: &String| *name == filled.name || filled.sites.values().any(|site| site.name == *name);
-    match empty.sites.values().find(|site| !is_known(&site.name)) {
-        Some(site) => Err(Mismatch::Stranger(empty.name.clone(), site.name.clone(), filled.name.clone())),
-        None => Ok(()),
-    }
+    check_shared(empty, filled)
+}
+
+/// The third sites that `one` lists and `other` does not.
+pub fn unshared<'a>(one: &'a SiteView, other: &'a SiteView) -> impl Iterator<Item = &'a String> {
+    let is_known = |name: &String| *name == other.name || other.sites.values().any(|site| site.name == *name);
+    one.sites.values().map(|site| &site.name).filter(move |name| !is_known(name))
+}
+
+/// Must hold both ways before a mirror begins. Otherwise `one` would pass records between two sites that are not linked, and one of
+/// these may have removed the other.
+pub fn check_shared(one: &SiteView, other: &SiteView) -> Result<(), Mismatch> {
+    let stranger = |third: &String| Mismatch::Stranger(one.name.clone(), third.clone(), other.name.clone());
+    unshared(one, other).next().map(stranger).map_or(Ok(()), Err)
 }
 
 /// The records of one key at both sites.

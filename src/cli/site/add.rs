@@ -1,13 +1,13 @@
 //! `site add`: links a keyspace with its copy in another cluster, and creates that copy if it is missing.
 //!
-//! All checks come before the first change. The empty site lists the link first, so the command can be run again if it is stopped.
+//! All checks come before the first change. The other site lists the link first, so the command can be run again if it is stopped.
 
 use clap::Args;
 
 use super::end::{End, SiteArgs, Survey};
 use crate::cli::global::Global;
 use crate::cli::output::{CliError, Exit, Op};
-use crate::feed::sites::{SiteView, check_link, check_new_link, check_pair};
+use crate::feed::sites::{SiteView, check_link, check_new_link, check_pair, link_to, unshared};
 use crate::proto::{self, change_sites_request::Change};
 use crate::ring::layout::DEFAULT_KEYSPACE;
 use crate::ring::sites::{SITE_ENDPOINTS_MAX, check_policy};
@@ -17,7 +17,7 @@ use crate::types::policy::check_name;
 /// What this site is called if nobody has named it.
 const FIRST_NAME: &str = "origin";
 
-/// Link the keyspace with another cluster. One of the two copies must be empty.
+/// Link the keyspace with another cluster. The copy there must be empty, or is created.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   quoral site add us --at us1:7400,us2:7400 --as eu --keyspace carts
@@ -151,15 +151,7 @@ impl AddArgs {
             found.clone()
         };
         check_pair(&local, &remote)?;
-        let mut ends = [(&there, &remote, new(own_name, name, addresses(&ours))), (&here, &local, to_there)];
-        let is_there_empty = is_new || is_empty(&there, keyspace).await?;
-        let is_here_empty = is_empty(&here, keyspace).await?;
-        // Of two empty sites, the one with fewer links joins the other.
-        if is_here_empty && (!is_there_empty || local.sites.len() < remote.sites.len()) {
-            ends.reverse();
-        }
-        let [(empty_end, empty, _), (_, filled, _)] = &ends;
-        check_new_link(filled, empty, is_there_empty || is_here_empty)?;
+        check_new_link(&local, &remote, is_new || is_empty(&there, keyspace).await?)?;
         // No link has the id 0, so this only shows whether the caller is an administrator.
         change(&here, keyspace, 0, Change::Remove(true)).await?;
 
@@ -169,16 +161,12 @@ impl AddArgs {
         if is_new && keyspace != DEFAULT_KEYSPACE {
             create(&there, info, found.nodes.len()).await.map_err(|error| there.blame(error))?;
         }
-        for (link, _) in empty.sites.iter().filter(|(_, site)| site.name == filled.name) {
-            change(empty_end, keyspace, link.0, Change::Remove(true)).await?;
+        if let Some(stale) = link_to(&remote, &local) {
+            change(&there, keyspace, stale.0, Change::Remove(true)).await?;
         }
-        let is_missing =
-            |other: &String| *other != empty.name && !empty.sites.values().any(|site| site.name == *other);
-        let missing = filled.sites.values().map(|site| site.name.clone()).filter(is_missing).collect();
         let link = rand::random::<u64>().max(1);
-        for (end, _, add) in ends {
-            change(end, keyspace, link, add).await?;
-        }
-        Ok(missing)
+        change(&there, keyspace, link, new(own_name, name, addresses(&ours))).await?;
+        change(&here, keyspace, link, to_there).await?;
+        Ok(unshared(&local, &remote).cloned().collect())
     }
 }

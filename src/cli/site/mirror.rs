@@ -19,7 +19,7 @@ use crate::cli::global::Global;
 use crate::cli::output::{CliError, CliResult, Exit, note};
 use crate::cli::signals::{Signals, parent_gone};
 use crate::feed::mirror::{Effect, Event, Mirror, Page, Side};
-use crate::feed::sites::check_link;
+use crate::feed::sites::{check_link, check_shared};
 use crate::machine::Machine as _;
 use crate::proto;
 use crate::types::key::Key;
@@ -219,12 +219,21 @@ impl Link<'_> {
     }
 }
 
-/// Fails unless both clusters list each other for each keyspace, and fit together.
-async fn check(ends: &[End; 2], listed: &[proto::SiteStatus]) -> Result<(), CliError> {
+/// Fails unless both clusters list each other for each keyspace, and fit together. A link without a cursor must also have all
+/// others beside it. Later that is not demanded, because a third site can't be removed everywhere at once.
+async fn check(ends: &[End; 2], links: &[Link<'_>]) -> Result<(), CliError> {
     let (ours, theirs) = tokio::try_join!(ends[0].survey(), ends[1].survey())?;
-    for proto::SiteStatus { keyspace, name, own_name, .. } in listed {
+    for link in links {
+        let proto::SiteStatus { keyspace, name, own_name, .. } = link.listed;
         ours.listed(keyspace, name)?;
-        let checked = check_link(&ours.view(keyspace, own_name), &theirs.view(keyspace, name));
+        let (here, there) = (ours.view(keyspace, own_name), theirs.view(keyspace, name));
+        let has_begun = [Side::Here, Side::There]
+            .iter()
+            .any(|side| link.cursors.borrow().0.contains_key(&link.cursor_name(*side)));
+        let checked = check_link(&here, &there).and_then(|_| match has_begun {
+            true => Ok(()),
+            false => check_shared(&here, &there).and(check_shared(&there, &here)),
+        });
         checked.map_err(|mismatch| CliError::error(format!("keyspace {keyspace:?}: {mismatch}")))?;
     }
     Ok(())
@@ -263,7 +272,6 @@ impl MirrorArgs {
         let path = self.state.clone().unwrap_or_else(|| format!("quoral-mirror-{name}.json").into());
         let cursors = RefCell::new(Cursors::read(&path)?);
         let ends = [here, self.site.connect(global, listed.first())?];
-        persist("starting", async || check(&ends, &listed).await).await?;
         let link = |listed| Link {
             ends: &ends,
             cursors: &cursors,
@@ -272,10 +280,11 @@ impl MirrorArgs {
             marks: RefCell::default(),
         };
         let links: Vec<_> = listed.iter().map(link).collect();
+        persist("starting", async || check(&ends, &links).await).await?;
         let checks = async {
             loop {
                 sleep(CHECK_EVERY).await;
-                persist("checking the sites", async || check(&ends, &listed).await).await?;
+                persist("checking the sites", async || check(&ends, &links).await).await?;
             }
         };
         tokio::select! {

@@ -41,7 +41,7 @@ use crate::telemetry::workers::Work;
 use crate::tombstone::due::{Confirmed, DeadRecord, DueTombstones};
 use crate::tombstone::reap::{Effect, Event, Reap};
 use crate::types::error::Cause;
-use crate::types::ids::{NodeId, TreeId};
+use crate::types::ids::{LinkId, NodeId, TreeId};
 use crate::types::limits::{
     REAP_GATHERED, REAP_GATHERED_BYTES, REAP_INTERVAL_MAX, REAP_MARGIN, REAP_RECORDS, REQUEST_MEMORY,
 };
@@ -173,6 +173,8 @@ pub struct Reaper {
     parts: ReaperParts,
     grace: Duration,
     confirmed: Confirmed,
+    /// The links for which `confirmed` holds. A tombstone that rests must also wait for a new site.
+    links: Vec<LinkId>,
     /// The nodes of the fence for `cas` keyspaces, once this pass has needed one.
     fence: OnceCell<BTreeSet<NodeId>>,
     due: watch::Sender<DueTombstones>,
@@ -183,7 +185,17 @@ impl Reaper {
     /// is purged.
     pub fn new(parts: ReaperParts, grace: Duration) -> (Reaper, watch::Receiver<DueTombstones>) {
         let (due, seen) = watch::channel(DueTombstones::default());
-        (Reaper { parts, grace, confirmed: Confirmed::default(), fence: OnceCell::new(), due }, seen)
+        (
+            Reaper {
+                parts,
+                grace,
+                confirmed: Confirmed::default(),
+                links: Vec::new(),
+                fence: OnceCell::new(),
+                due,
+            },
+            seen,
+        )
     }
 
     /// Repeats passes for as long as the node runs.
@@ -376,6 +388,10 @@ impl Reaper {
         let clock = self.parts.clock.clone();
         let map = self.parts.map.borrow().clone();
         let Some(voters) = map.purge_voters(batch.tree) else { return };
+        let links = map.modes.sites.values().flat_map(|sites| sites.keys().copied());
+        if !links.clone().eq(self.links.iter().copied()) {
+            (self.confirmed, self.links) = (Confirmed::default(), links.collect());
+        }
         let owners = voters.version;
         let due = batch.records.len();
         let mut ripe = self.ripe(&mut batch, &voters.nodes).await;
