@@ -88,6 +88,7 @@ fn operation(operation: proto::Operation) {
         Some(Asked::ListJournal(question, _)) => again!(ListJournal, question),
         Some(Asked::FetchListed(question, _)) => again!(FetchListed, question),
         Some(Asked::BackupMarks(question, _)) => again!(BackupMarks, question),
+        Some(Asked::SiteMarks(question, _)) => again!(SiteMarks, question),
         Some(Asked::ListEntries(question, _)) => again!(ListEntries, question),
         Some(Asked::ListBuilds(question, _)) => again!(ListBuilds, question),
         Some(Asked::History(question, _)) => again!(History, question),
