@@ -27,7 +27,8 @@ impl Dev {
         Dev::start_with(dir, base, &[])
     }
 
-    fn start_with(dir: &Path, base: u16, options: &[&str]) -> Dev {
+    /// The same, with more options.
+    pub fn start_with(dir: &Path, base: u16, options: &[&str]) -> Dev {
         let log = dir.with_extension("stderr");
         let mut child = Command::new(BINARY)
             .args(["dev", "--partitions", "32", "--base-port", &base.to_string(), "--dir"])

@@ -9,9 +9,10 @@
 //! The tests of the crate `quoral-client` compile the examples in Rust.
 //!
 //! What differs from a reader's terminal:
-//! - The ports 7400 to 7439 are others here, in the examples too. So the tests disturb no cluster of this machine.
+//! - The ports 7400 to 7459 are others here, in the examples too. So the tests disturb no cluster of this machine.
 //! - The examples `quoral dev` and `cargo run --release -- dev` restart the nodes and wait until they are ready.
-//! - Nodes that examples start in the background stop when the test ends, however it ends.
+//! - `docs/sites.md` has a folder and ports of its own, because it starts other clusters.
+//! - Nodes and mirrors that examples start in the background stop when the test ends, however it ends.
 //! - `quoral bench` measures for one second.
 
 mod configuration;
@@ -34,13 +35,13 @@ use crate::python::python;
 /// The longest time that one example may take.
 const ENDS_WITHIN: Duration = Duration::from_secs(120);
 /// The ports that examples use, from 7400 on.
-const PORTS: u16 = 40;
+const PORTS: u16 = 60;
 const FIRST_PORT: u16 = 7_400;
 
-/// The program `quoral` of the examples. A node stops when its stdin ends, which is a named pipe that the test holds open.
+/// The program `quoral` of the examples. A node or a mirror stops when its stdin ends, which is a named pipe that the test holds open.
 const PROGRAM: &str = r#"#!/bin/sh
 case $1 in
-  serve) shift; exec BINARY serve --stop-with-parent "$@" < LIFELINE;;
+  serve|mirror) exec BINARY "$@" --stop-with-parent < LIFELINE;;
   bench) shift; exec BINARY bench --seconds 1 --warmup 0 --keys 1000 "$@";;
   *) exec BINARY "$@";;
 esac
@@ -103,6 +104,10 @@ impl Reader {
     fn run(&mut self, example: &Example) -> Result<(), String> {
         if example.language == Language::Toml {
             return self.check_config(&example.code);
+        }
+        if example.code.trim() == "quoral dev --sites 2 --dir two-sites" {
+            self.dev = Some(Dev::start_with(&self.folder.join("two-sites"), self.base, &["--sites", "2"]));
+            return Ok(());
         }
         let is_start = ["quoral dev", "cargo run --release -- dev"].contains(&example.code.trim());
         if is_start || self.dev.is_none() && example.code.contains("quoral") {
@@ -219,6 +224,8 @@ fn the_examples_of_the_documentation_work() {
     let only = std::env::var("QUORAL_DOCS_PAGE").ok();
     let mut reader = Reader::new(python);
     for page in pages(only.as_deref()) {
+        let mut own_reader = (page == "docs/sites.md").then(|| Reader::new(None));
+        let reader = own_reader.as_mut().unwrap_or(&mut reader);
         reader.config.clear();
         let text = text_of(&page);
         let examples = examples(&text).unwrap_or_else(|error| panic!("{page}: {error}"));
@@ -259,5 +266,5 @@ fn a_broken_example_is_noticed() {
 
 #[test]
 fn ports_of_examples_are_replaced() {
-    assert_eq!(with_ports("127.0.0.1:7400,h:7439 7400 :7440", 10_000), "127.0.0.1:10000,h:10039 7400 :7440");
+    assert_eq!(with_ports("127.0.0.1:7400,h:7459 7400 :7460", 10_000), "127.0.0.1:10000,h:10059 7400 :7460");
 }
