@@ -38,8 +38,12 @@ use crate::version::codec::decode_record;
 const OPEN_PAGES: usize = 8;
 /// Large values make larger pages. No further one is taken beyond this many bytes.
 const OPEN_BYTES: usize = 16 << 20;
-/// The echo of a record comes within a second. Two generations of this size cover several seconds of a full load, in about 10 MiB.
+/// An import is cut after so many bytes, because a node takes no message of any size.
+const IMPORT_BYTES: usize = 1 << 20;
+/// The echo of a record comes within a second. What was brought is remembered in two generations, each of which has this size and
+/// this age at most. So idle keyspaces take no memory, and a busy one about 20 MiB.
 const BROUGHT: usize = 1 << 18;
+const BROUGHT_FOR: Duration = Duration::from_secs(20);
 
 /// One of the two sites of a mirror. As an index, `Here` is 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -108,6 +112,7 @@ struct Direction {
     lead: Option<i64>,
     /// Hashes of versions that this site is known to have, the younger ones first.
     has: [BTreeSet<u128>; 2],
+    has_since: Mono,
 }
 
 /// The state machine for both directions of one keyspace.
@@ -132,31 +137,40 @@ impl Mirror {
             && open.iter().map(|page| page.bytes).sum::<usize>() < OPEN_BYTES
     }
 
-    fn take_page(&mut self, from: Side, page: Page, effects: &mut Vec<Effect>) {
+    fn take_page(&mut self, now: Mono, from: Side, page: Page, effects: &mut Vec<Effect>) {
         assert!(self.has_room(from), "a page would wait without a limit, or go without its time");
         let Page { mut records, read_at, cursor, mark } = page;
         let [own, other] =
             self.directions.get_disjoint_mut([from as usize, from.other() as usize]).expect("two sides");
+        if own.has[0].len() >= BROUGHT || now >= own.has_since + BROUGHT_FOR {
+            (own.has, own.has_since) = ([BTreeSet::new(), std::mem::take(&mut own.has[0])], now);
+        }
         records.retain(|(key, record)| {
             // The other site refuses a record that can't be decoded, so the mirror does not pass it in silence.
             let Some(hash) = hash_of(key, record) else { return !record.is_empty() };
-            if own.has[0].len() >= BROUGHT {
-                own.has = [BTreeSet::new(), std::mem::take(&mut own.has[0])];
-            }
             own.has[0].insert(hash);
             canary::is_on(Canary::EchoSent) || !other.has.iter().any(|has| has.contains(&hash))
         });
         own.pages += 1;
         let read_at = WallMs(read_at.0.saturating_add_signed(own.lead.unwrap_or(0)));
-        let imports = records.chunks(BATCH_ITEMS);
         let bytes = records.iter().map(|(_, record)| record.len()).sum();
-        own.open.push_back(OpenPage { number: own.pages, imports: imports.len(), bytes, cursor, mark });
-        effects.extend(imports.map(|records| Effect::Import {
-            from,
-            page: own.pages,
-            records: records.to_vec(),
-            read_at,
-        }));
+        let mut imports = 0;
+        while !records.is_empty() {
+            let mut size = 0;
+            let fits = |(_, record): &&(Key, Bytes)| {
+                size += record.len();
+                size <= IMPORT_BYTES
+            };
+            let rest = records.split_off(records.iter().take(BATCH_ITEMS).take_while(fits).count().max(1));
+            effects.push(Effect::Import {
+                from,
+                page: own.pages,
+                records: std::mem::replace(&mut records, rest),
+                read_at,
+            });
+            imports += 1;
+        }
+        own.open.push_back(OpenPage { number: own.pages, imports, bytes, cursor, mark });
     }
 }
 
@@ -164,7 +178,7 @@ impl Machine for Mirror {
     type Event = Event;
     type Effect = Effect;
 
-    fn step(&mut self, _: Mono, event: Event, effects: &mut Vec<Effect>) {
+    fn step(&mut self, now: Mono, event: Event, effects: &mut Vec<Effect>) {
         let from = match event {
             Event::Time(side, now) => {
                 // The other site told its time earlier, so the difference errs towards older imports.
@@ -177,7 +191,7 @@ impl Machine for Mirror {
             }
             Event::Broken(from) => return self.directions[from as usize].open.clear(),
             Event::Page(from, page) => {
-                self.take_page(from, page, effects);
+                self.take_page(now, from, page, effects);
                 from
             }
             Event::Stored(from, number) => {
@@ -214,4 +228,36 @@ pub fn time_for_import(
     }
     let is_future = Duration::from_millis(read_at.0.saturating_sub(now.0)) > 2 * skew;
     message_age.checked_sub(Duration::from_millis(now.0.saturating_sub(read_at.0))).filter(|_| !is_future)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_of_large_or_many_records_becomes_several_imports() {
+        for (sizes, expected) in [
+            (vec![1; 2_001], vec![1_000, 1_000, 1]),
+            (vec![1, 9, 3 << 20, 600_000, 600_000], vec![2, 1, 1, 1]),
+        ] {
+            let record = |size| (Key::new("k", "").expect("a key"), vec![1; size].into());
+            let page = Page {
+                records: sizes.into_iter().map(record).collect(),
+                read_at: WallMs(1),
+                cursor: Bytes::new(),
+                mark: None,
+            };
+            let (mut mirror, mut effects) = (Mirror::default(), Vec::new());
+            for event in [
+                Event::Time(Side::There, WallMs(1)),
+                Event::Time(Side::Here, WallMs(1)),
+                Event::Page(Side::Here, page),
+            ] {
+                mirror.checked_step(Mono(0), event, &mut effects);
+            }
+            let count =
+                |effect: &Effect| if let Effect::Import { records, .. } = effect { records.len() } else { 0 };
+            assert_eq!(effects.iter().map(count).collect::<Vec<_>>(), expected);
+        }
+    }
 }

@@ -11,7 +11,7 @@ use crate::types::policy::{Conflicts, Keyspace, check_name};
 use crate::types::time::WallMs;
 
 /// Each site needs a mirror with each other one, so more would be hard to run.
-const OTHER_SITES_MAX: usize = 4;
+pub const OTHER_SITES_MAX: usize = 4;
 /// A mirror needs only enough addresses to find one node that works.
 pub const SITE_ENDPOINTS_MAX: usize = 8;
 

@@ -10,7 +10,7 @@ use crate::cli::output::{CliError, Exit, Op};
 use crate::feed::sites::{SiteView, check_link, check_new_link, check_pair, link_to, unshared};
 use crate::proto::{self, change_sites_request::Change};
 use crate::ring::layout::DEFAULT_KEYSPACE;
-use crate::ring::sites::{SITE_ENDPOINTS_MAX, check_policy};
+use crate::ring::sites::{OTHER_SITES_MAX, SITE_ENDPOINTS_MAX, check_policy};
 use crate::types::error::Invalid;
 use crate::types::policy::check_name;
 
@@ -144,6 +144,23 @@ impl AddArgs {
             return change(&here, keyspace, link.0, to_there).await.map(|()| Vec::new());
         }
 
+        if let Some((_, linked)) = local.sites.iter().find(|(link, _)| found.sites.contains_key(link)) {
+            let problem = format!(
+                "that cluster is the site {0:?}, which is still linked: `quoral site remove {0}` comes first",
+                linked.name
+            );
+            return Err(CliError::error(problem));
+        }
+        for (end, survey) in
+            [(&here, &ours), (&there, &theirs)].into_iter().take(if self.erase { 1 } else { 2 })
+        {
+            if survey.keyspace(keyspace).is_some_and(|info| !info.restoring.is_empty()) {
+                return Err(end.blame(CliError::error(
+                    "the keyspace is closed by a restore or an --erase that was stopped: run that again",
+                )));
+            }
+        }
+        Invalid::check_max("keyspace", local.sites.len() + 1, OTHER_SITES_MAX, "other sites")?;
         let is_new = self.erase || found.conflicts.is_none();
         let remote = if self.erase {
             SiteView { conflicts: None, sites: Default::default(), ..found.clone() }

@@ -20,6 +20,10 @@ impl Cursors {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Cursors::default()),
             read => read.map_err(|error| CliError::file(path, &error))?,
         };
+        // The file is not synced, so a power cut can leave it empty.
+        if bytes.iter().all(|byte| *byte == 0) {
+            return Ok(Cursors::default());
+        }
         let texts: Option<BTreeMap<String, String>> = serde_json::from_slice(&bytes).ok();
         let decoded = texts.and_then(|texts| {
             texts

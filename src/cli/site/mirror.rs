@@ -1,35 +1,29 @@
-//! `mirror`: runs the machine of `src/feed/mirror.rs` for each keyspace that lists a site.
+//! `mirror`: runs a link for each keyspace that lists a site, and keeps their places in a file.
 //!
-//! It waits for a site that does not answer, however long that takes. It ends only when an operator must act.
+//! A link that needs an operator ends alone, and is looked at again later. The mirror ends when it has no link left.
 
-use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bytes::Bytes;
 use clap::Args;
 use futures_util::StreamExt as _;
-use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::sleep;
 
 use super::cursors::Cursors;
-use super::end::{End, SiteArgs, keyed};
+use super::end::{End, SiteArgs, Survey};
+use super::link::{Link, Shared, persist};
 use crate::cli::global::Global;
 use crate::cli::output::{CliError, CliResult, Exit, note};
 use crate::cli::signals::{Signals, parent_gone};
-use crate::feed::mirror::{Effect, Event, Mirror, Page, Side};
-use crate::feed::sites::{check_link, check_shared};
-use crate::machine::Machine as _;
+use crate::feed::sites::{check_link, check_pair, check_shared};
 use crate::proto;
-use crate::types::key::Key;
-use crate::types::time::{Mono, WallMs};
 
-/// So often marks are confirmed and cursors are stored.
-const TICK: Duration = Duration::from_millis(500);
-/// So often the mirror looks whether a node with an id of the other site has joined.
+/// So often the mirror looks for new links, and whether a node with an id of the other site has joined.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// So often the cursors are stored.
+const STORE_EVERY: Duration = Duration::from_secs(1);
 
 /// Copy the changes between this cluster and another site, in both directions.
 #[derive(Debug, Args)]
@@ -37,8 +31,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
   quoral mirror us
   quoral mirror us --keyspace carts --state /var/lib/quoral-mirror/us.json
 
-It serves each keyspace that lists the site at its start, or only that of --keyspace. At both
-sites it needs the rights monitor, read and write. Running two is harmless.")]
+It serves each keyspace that lists the site, or only that of --keyspace. At both sites it
+needs the rights monitor, read and write. Running two is harmless.")]
 pub struct MirrorArgs {
     #[command(flatten)]
     site: SiteArgs,
@@ -50,202 +44,50 @@ pub struct MirrorArgs {
     stop_with_parent: bool,
 }
 
-/// Repeats `attempt` while it fails for a reason that passes. A failure is told once, until it changes.
-async fn persist<T>(
-    what: &str,
-    mut attempt: impl AsyncFnMut() -> Result<T, CliError>,
-) -> Result<T, CliError> {
-    let mut told = None;
+fn in_keyspace(keyspace: &str, error: impl Into<CliError>) -> CliError {
+    let error = error.into();
+    CliError { message: format!("keyspace {keyspace:?}: {}", error.message), ..error }
+}
+
+/// A link without a cursor needs all others beside it. Later that is not demanded, because a third site can't be removed everywhere at once.
+fn open<'a>(
+    shared: &'a Shared,
+    listed: &proto::SiteStatus,
+    [ours, theirs]: &[Survey; 2],
+) -> Result<Link<'a>, CliError> {
+    let (here, there) =
+        (ours.view(&listed.keyspace, &listed.own_name), theirs.view(&listed.keyspace, &listed.name));
+    let link = Link::new(shared, listed.clone());
+    check_link(&here, &there)?;
+    if !link.has_begun() {
+        check_shared(&here, &there).and(check_shared(&there, &here))?;
+    }
+    Ok(link)
+}
+
+async fn survey(shared: &Shared, after: Duration) -> Result<[Survey; 2], CliError> {
+    sleep(after).await;
+    let both = async || tokio::try_join!(shared.ends[0].survey(), shared.ends[1].survey());
+    persist("asking the sites", both).await.map(Into::into)
+}
+
+/// Only the first write must work, so that a wrong path is noticed. Later, copying matters more than the file.
+async fn keep_place(shared: &Shared, path: &Path) -> Result<(), CliError> {
+    let (mut stored, mut has_failed) = (None, false);
     loop {
-        match attempt().await {
-            Err(error) if matches!(error.exit, Exit::Unavailable | Exit::Unknown | Exit::Gap) => {
-                if told.replace(error.exit) != Some(error.exit) {
-                    note(format!("mirror: {what}: {error}; trying again"));
-                }
-                sleep(RETRY_PAUSE).await;
-            }
-            result => return result,
+        sleep(STORE_EVERY).await;
+        let now = shared.cursors.borrow().clone();
+        let is_first = stored.is_none();
+        if stored.replace(now.clone()).is_some_and(|stored| stored == now) {
+            continue;
         }
-    }
-}
-
-/// The mirror of one keyspace.
-struct Link<'a> {
-    ends: &'a [End; 2],
-    cursors: &'a RefCell<Cursors>,
-    listed: &'a proto::SiteStatus,
-    machine: RefCell<Mirror>,
-    /// By the side whose feed they come from.
-    marks: RefCell<[WallMs; 2]>,
-}
-
-impl Link<'_> {
-    fn name(&self, side: Side) -> &str {
-        if side == Side::Here { &self.listed.own_name } else { &self.listed.name }
-    }
-
-    fn cursor_name(&self, from: Side) -> String {
-        format!("{:016x} {}", self.listed.link, self.name(from))
-    }
-
-    fn step(&self, event: Event) -> Vec<Effect> {
-        let mut effects = Vec::new();
-        self.machine.borrow_mut().checked_step(Mono(0), event, &mut effects);
-        effects
-    }
-
-    async fn run(&self) -> Result<(), CliError> {
-        let copy = async |from: Side| {
-            let what =
-                format!("{} from {} to {}", self.listed.keyspace, self.name(from), self.name(from.other()));
-            loop {
-                persist(&what, async || self.copy(from, &what).await).await?;
-            }
-        };
-        tokio::select! {
-            ended = copy(Side::Here) => ended,
-            ended = copy(Side::There) => ended,
-            ended = self.confirm() => ended,
-        }
-    }
-
-    /// Asks the sites in turns, so that each answer also compares their clocks.
-    async fn confirm(&self) -> Result<(), CliError> {
-        loop {
-            for side in [Side::Here, Side::There, Side::Here] {
-                let call = async || {
-                    let [sent_ms, received_ms] =
-                        [side, side.other()].map(|side| self.marks.borrow()[side as usize].0);
-                    let proto::SiteStatus { keyspace, link, .. } = self.listed.clone();
-                    let request = proto::ConfirmSiteRequest { keyspace, link, sent_ms, received_ms };
-                    self.ends[side as usize]
-                        .call(request, |mut sites, request| async move { sites.confirm_site(request).await })
-                        .await
-                };
-                self.step(Event::Time(side, WallMs(persist(&self.listed.keyspace, call).await?.now_ms)));
-            }
-            sleep(TICK).await;
-        }
-    }
-
-    async fn import(&self, from: Side, records: Vec<(Key, Bytes)>, read_at: WallMs) -> Result<(), CliError> {
-        let whole = |(key, record): (Key, Bytes)| proto::WholeRecord {
-            key: key.partition_key().clone(),
-            sort: key.sort_key().clone(),
-            record,
-        };
-        let request = proto::ImportFromSiteRequest {
-            keyspace: self.listed.keyspace.clone(),
-            link: self.listed.link,
-            records: records.into_iter().map(whole).collect(),
-            read_at_ms: read_at.0,
-        };
-        let target = &self.ends[from.other() as usize];
-        target
-            .call(request, |mut sites, request| async move { sites.import_from_site(request).await })
-            .await
-            .map(drop)
-    }
-
-    /// Copies from the last cursor on, until something fails. That is an error unless the mirror had caught up in this attempt. Then
-    /// it is told at once, and the next error is new.
-    async fn copy(&self, from: Side, what: &str) -> Result<(), CliError> {
-        let mut has_caught_up = false;
-        let error = self.follow(from, || {
-            if !std::mem::replace(&mut has_caught_up, true) {
-                note(format!("mirror: {what}: has caught up"));
-            }
-        });
-        let Err(error) = error.await;
-        self.step(Event::Broken(from));
-        if error.exit == Exit::Gap {
-            self.cursors.borrow_mut().0.remove(&self.cursor_name(from));
-        }
-        if has_caught_up {
-            sleep(RETRY_PAUSE).await
-        } else {
-            return Err(error);
-        }
-        Ok(())
-    }
-
-    async fn follow(
-        &self,
-        from: Side,
-        mut on_mark: impl FnMut(),
-    ) -> Result<std::convert::Infallible, CliError> {
-        let source = &self.ends[from as usize];
-        let cursor = self.cursors.borrow().0.get(&self.cursor_name(from)).cloned().unwrap_or_default();
-        let begin = proto::WatchFrom::Start.into();
-        let mut feed = source.watch(proto::WatchRequest {
-            keyspace: self.listed.keyspace.clone(),
-            begin,
-            cursor,
-            ..Default::default()
-        });
-        let mut imports = FuturesUnordered::new();
-        loop {
-            let has_room = self.machine.borrow().has_room(from);
-            let event = tokio::select! {
-                biased;
-                Some(stored) = imports.next() => Event::Stored(from, stored?),
-                message = feed.next(), if has_room => {
-                    let message = message.map_err(|error| source.blame(error))?.expect("only a watch with `scan_only` ends");
-                    Event::Page(from, Page {
-                        records: message.changes.into_iter().map(keyed).collect::<Result<_, _>>()?,
-                        read_at: WallMs(message.read_at_ms),
-                        cursor: message.cursor,
-                        mark: (message.mark_ms > 0).then_some(WallMs(message.mark_ms)),
-                    })
-                }
-                // The clocks have not been compared yet.
-                () = sleep(TICK / 10), if !has_room && imports.is_empty() => continue,
-            };
-            for effect in self.step(event) {
-                match effect {
-                    Effect::Import { from, page, records, read_at } => {
-                        imports.push(async move { self.import(from, records, read_at).await.map(|()| page) });
-                    }
-                    Effect::Reached { from, cursor, mark } => {
-                        self.cursors.borrow_mut().0.insert(self.cursor_name(from), cursor);
-                        if let Some(mark) = mark {
-                            self.marks.borrow_mut()[from as usize] = mark;
-                            on_mark();
-                        }
-                    }
-                }
-            }
-        }
-    }
-}
-
-/// Fails unless both clusters list each other for each keyspace, and fit together. A link without a cursor must also have all
-/// others beside it. Later that is not demanded, because a third site can't be removed everywhere at once.
-async fn check(ends: &[End; 2], links: &[Link<'_>]) -> Result<(), CliError> {
-    let (ours, theirs) = tokio::try_join!(ends[0].survey(), ends[1].survey())?;
-    for link in links {
-        let proto::SiteStatus { keyspace, name, own_name, .. } = link.listed;
-        ours.listed(keyspace, name)?;
-        let (here, there) = (ours.view(keyspace, own_name), theirs.view(keyspace, name));
-        let has_begun = [Side::Here, Side::There]
-            .iter()
-            .any(|side| link.cursors.borrow().0.contains_key(&link.cursor_name(*side)));
-        let checked = check_link(&here, &there).and_then(|_| match has_begun {
-            true => Ok(()),
-            false => check_shared(&here, &there).and(check_shared(&there, &here)),
-        });
-        checked.map_err(|mismatch| CliError::error(format!("keyspace {keyspace:?}: {mismatch}")))?;
-    }
-    Ok(())
-}
-
-async fn keep_place(cursors: &RefCell<Cursors>, path: &Path) -> Result<(), CliError> {
-    loop {
-        let (now, path) = (cursors.borrow().clone(), path.to_owned());
-        // A slow disk must not hold up the copying.
+        let path = path.to_owned();
         let written = tokio::task::spawn_blocking(move || now.write(&path)).await;
-        written.map_err(|error| CliError::error(error.to_string()))??;
-        sleep(2 * TICK).await;
+        match written.map_err(|error| CliError::error(error.to_string()))? {
+            Err(error) if is_first => return Err(error),
+            Err(error) if !std::mem::replace(&mut has_failed, true) => note(format!("mirror: {error}")),
+            result => has_failed = result.is_err(),
+        }
     }
 }
 
@@ -260,37 +102,68 @@ impl MirrorArgs {
         }
     }
 
+    /// The links that this mirror is for. There is at least one.
+    fn wanted<'a>(&self, global: &Global, ours: &'a Survey) -> Result<Vec<&'a proto::SiteStatus>, CliError> {
+        let all: Vec<_> = ours.status.sites.iter().filter(|site| site.name == self.site.name).collect();
+        match global.keyspace.is_some() || all.is_empty() {
+            true => Ok(vec![ours.listed(global.keyspace(), &self.site.name)?]),
+            false => Ok(all),
+        }
+    }
+
     async fn mirror(&self, global: &Global) -> Result<(), CliError> {
-        let name = &self.site.name;
         let here = End::here(global)?;
         let ours = persist("starting", async || here.survey().await).await?;
-        let mut listed: Vec<_> =
-            ours.status.sites.iter().filter(|site| site.name == *name).cloned().collect();
-        if global.keyspace.is_some() || listed.is_empty() {
-            listed = vec![ours.listed(global.keyspace(), name)?.clone()];
-        }
-        let path = self.state.clone().unwrap_or_else(|| format!("quoral-mirror-{name}.json").into());
-        let cursors = RefCell::new(Cursors::read(&path)?);
-        let ends = [here, self.site.connect(global, listed.first())?];
-        let link = |listed| Link {
-            ends: &ends,
-            cursors: &cursors,
-            listed,
-            machine: RefCell::default(),
-            marks: RefCell::default(),
-        };
-        let links: Vec<_> = listed.iter().map(link).collect();
-        persist("starting", async || check(&ends, &links).await).await?;
-        let checks = async {
-            loop {
-                sleep(CHECK_EVERY).await;
-                persist("checking the sites", async || check(&ends, &links).await).await?;
-            }
-        };
+        let there = self.site.connect(global, self.wanted(global, &ours)?.first().copied())?;
+        let path =
+            self.state.clone().unwrap_or_else(|| format!("quoral-mirror-{}.json", self.site.name).into());
+        let shared = Shared::new([here, there], Cursors::read(&path)?);
         tokio::select! {
-            ended = try_join_all(links.iter().map(Link::run)) => ended.map(drop),
-            ended = keep_place(&cursors, &path) => ended,
-            ended = checks => ended,
+            biased;
+            ended = self.run_links(global, &shared) => ended,
+            ended = keep_place(&shared, &path) => ended,
+        }
+    }
+
+    async fn run_links(&self, global: &Global, shared: &Shared) -> Result<(), CliError> {
+        let mut links = FuturesUnordered::new();
+        let mut running = BTreeMap::new();
+        let mut told = BTreeSet::new();
+        let mut next = Box::pin(survey(shared, Duration::ZERO));
+        loop {
+            let mut failures = Vec::new();
+            tokio::select! {
+                Some((link, ended)) = links.next() => {
+                    let keyspace: String = running.remove(&link).unwrap_or_default();
+                    failures.extend(Result::<(), CliError>::err(ended).map(|error| in_keyspace(&keyspace, error)));
+                }
+                both = &mut next => {
+                    let both = both?;
+                    next = Box::pin(survey(shared, CHECK_EVERY));
+                    // A node with an old map may not list a link that runs. Its next call finds out whether it was removed.
+                    let wanted = self.wanted(global, &both[0]).or_else(|error| if running.is_empty() { Err(error) } else { Ok(Vec::new()) })?;
+                    for listed in wanted {
+                        let (id, keyspace) = (listed.link, &listed.keyspace);
+                        if running.contains_key(&id) {
+                            check_pair(&both[0].view("", &listed.own_name), &both[1].view("", &listed.name))?;
+                            continue;
+                        }
+                        match open(shared, listed, &both) {
+                            Ok(link) => {
+                                running.insert(id, keyspace.clone());
+                                links.push(async move { (id, link.run().await) });
+                            }
+                            Err(error) => failures.push(in_keyspace(keyspace, error)),
+                        }
+                    }
+                }
+            }
+            let last = failures.pop_if(|_| running.is_empty());
+            failures
+                .iter()
+                .filter(|error| told.insert(error.message.clone()))
+                .for_each(|error| note(format!("mirror: {error}")));
+            last.map_or(Ok(()), Err)?;
         }
     }
 }

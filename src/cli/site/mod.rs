@@ -6,6 +6,7 @@ mod add;
 mod compare;
 mod cursors;
 mod end;
+mod link;
 pub mod mirror;
 
 use clap::Subcommand;

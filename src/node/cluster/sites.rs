@@ -23,12 +23,20 @@ pub struct KnownMarks {
     links: Arc<Links>,
     skew: Duration,
     marks: Mutex<SiteMarks>,
+    /// Held while confirmed marks are passed on.
+    telling: tokio::sync::Mutex<()>,
 }
 
 impl KnownMarks {
     /// `skew` is the allowed difference between the clocks of this cluster's nodes.
     pub fn new(maps: &Arc<Maps>, links: &Arc<Links>, skew: Duration) -> KnownMarks {
-        KnownMarks { maps: maps.clone(), links: links.clone(), skew, marks: Mutex::default() }
+        KnownMarks {
+            maps: maps.clone(),
+            links: links.clone(),
+            skew,
+            marks: Mutex::default(),
+            telling: Default::default(),
+        }
     }
 
     /// Keeps the newer marks of each link, and returns all.
@@ -60,6 +68,13 @@ impl KnownMarks {
             others.map(|member| self.links.ask(member.id, own.clone(), ANSWER_WITHIN)).collect();
         for answer in asked {
             self.merge(answer.await.unwrap_or_default());
+        }
+    }
+
+    /// Like [`KnownMarks::exchange`], unless that is going on. Each keyspace confirms twice a second, and an exchange has the marks of all.
+    pub async fn pass_on(&self) {
+        if let Ok(_turn) = self.telling.try_lock() {
+            self.exchange().await;
         }
     }
 

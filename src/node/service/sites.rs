@@ -104,7 +104,7 @@ impl SiteHandler for NodeService {
             if marks != Marks::default() {
                 let known = self.standing.sites.clone();
                 known.merge(SiteMarks([(link, marks)].into()));
-                spawn_boxed(async move { known.exchange().await });
+                spawn_boxed(async move { known.pass_on().await });
             }
             Ok(self.coordinator.clock.wall())
         })

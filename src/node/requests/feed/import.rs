@@ -163,6 +163,7 @@ impl Coordinator {
             return done(Err(Cause::TooFewAcks));
         }
         if reason != StoreReason::Witnessed
+            && record.has_value()
             && let Err(cause) = self.committer.check_room(bytes.len())
         {
             return done(Err(cause));

@@ -1,0 +1,232 @@
+//! Runs the machine of `src/feed/mirror.rs` for one keyspace. It waits for a site that does not answer, however long that takes.
+
+use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
+
+use super::cursors::Cursors;
+use super::end::{End, keyed};
+use crate::cli::output::{CliError, Exit, note};
+use crate::clock::{Clock as _, SystemClock};
+use crate::feed::mirror::{Effect, Event, Mirror, Page, Side};
+use crate::machine::Machine as _;
+use crate::proto;
+use crate::types::key::Key;
+use crate::types::time::WallMs;
+
+/// So often marks are confirmed.
+const TICK: Duration = Duration::from_millis(500);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// A failure that lasts is told this often, because its cause may change.
+const TOLD_EVERY: Duration = Duration::from_secs(60);
+/// So many records are on their way to one site, for all keyspaces. A node sends all records of an import to their replicas at once,
+/// so more would fill the queues that its own clients need.
+const OPEN_RECORDS: usize = 3_000;
+
+/// What the links of one mirror share. Arrays are indexed by the side.
+pub struct Shared {
+    pub ends: [End; 2],
+    pub cursors: RefCell<Cursors>,
+    room: [Semaphore; 2],
+    clock: SystemClock,
+}
+
+impl Shared {
+    pub fn new(ends: [End; 2], cursors: Cursors) -> Shared {
+        Shared {
+            ends,
+            cursors: cursors.into(),
+            room: [OPEN_RECORDS; 2].map(Semaphore::new),
+            clock: SystemClock::default(),
+        }
+    }
+}
+
+/// Repeats `attempt` while it fails for a reason that passes.
+pub async fn persist<T>(
+    what: &str,
+    mut attempt: impl AsyncFnMut() -> Result<T, CliError>,
+) -> Result<T, CliError> {
+    let mut told: Option<Instant> = None;
+    loop {
+        match attempt().await {
+            Err(error) if passes(&error) => {
+                if told.is_none_or(|told| told.elapsed() >= TOLD_EVERY) || error.exit == Exit::Gap {
+                    told = Some(Instant::now());
+                    note(format!("mirror: {what}: {error}; trying again"));
+                }
+                sleep(RETRY_PAUSE).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+fn passes(error: &CliError) -> bool {
+    matches!(error.exit, Exit::Unavailable | Exit::Unknown | Exit::Gap)
+}
+
+/// The mirror of one keyspace.
+pub struct Link<'a> {
+    shared: &'a Shared,
+    listed: proto::SiteStatus,
+    machine: RefCell<Mirror>,
+    /// By the side that is to be told, then by the side whose feed has the mark. A site refuses a mark from the future. Each is sent
+    /// only once, or such a mark would be accepted later.
+    marks: [[Cell<u64>; 2]; 2],
+}
+
+impl Link<'_> {
+    pub fn new(shared: &Shared, listed: proto::SiteStatus) -> Link<'_> {
+        Link { shared, listed, machine: RefCell::default(), marks: Default::default() }
+    }
+
+    /// Whether an earlier run has copied anything.
+    pub fn has_begun(&self) -> bool {
+        [Side::Here, Side::There]
+            .iter()
+            .any(|side| self.shared.cursors.borrow().0.contains_key(&self.cursor_name(*side)))
+    }
+
+    fn name(&self, side: Side) -> &str {
+        if side == Side::Here { &self.listed.own_name } else { &self.listed.name }
+    }
+
+    fn cursor_name(&self, from: Side) -> String {
+        format!("{:016x} {}", self.listed.link, self.name(from))
+    }
+
+    fn step(&self, event: Event) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        self.machine.borrow_mut().checked_step(self.shared.clock.mono(), event, &mut effects);
+        effects
+    }
+
+    /// Returns only if an operator must act.
+    pub async fn run(&self) -> Result<(), CliError> {
+        let copy = async |from: Side| {
+            let what =
+                format!("{} from {} to {}", self.listed.keyspace, self.name(from), self.name(from.other()));
+            loop {
+                persist(&what, async || self.copy(from, &what).await).await?;
+            }
+        };
+        tokio::select! {
+            ended = copy(Side::Here) => ended,
+            ended = copy(Side::There) => ended,
+            ended = self.confirm() => ended,
+        }
+    }
+
+    /// Asks the sites in turns, so that each answer also compares their clocks.
+    async fn confirm(&self) -> Result<(), CliError> {
+        loop {
+            for side in [Side::Here, Side::There, Side::Here] {
+                let call = async || {
+                    let [sent_ms, received_ms] =
+                        [side, side.other()].map(|from| self.marks[side as usize][from as usize].take());
+                    let proto::SiteStatus { keyspace, link, .. } = self.listed.clone();
+                    let request = proto::ConfirmSiteRequest { keyspace, link, sent_ms, received_ms };
+                    self.shared.ends[side as usize]
+                        .call(request, |mut sites, request| async move { sites.confirm_site(request).await })
+                        .await
+                };
+                self.step(Event::Time(side, WallMs(persist(&self.listed.keyspace, call).await?.now_ms)));
+            }
+            sleep(TICK).await;
+        }
+    }
+
+    async fn import(&self, from: Side, records: Vec<(Key, Bytes)>, read_at: WallMs) -> Result<(), CliError> {
+        let _room = self.shared.room[from.other() as usize].acquire_many(records.len() as u32).await;
+        let whole = |(key, record): (Key, Bytes)| proto::WholeRecord {
+            key: key.partition_key().clone(),
+            sort: key.sort_key().clone(),
+            record,
+        };
+        let request = proto::ImportFromSiteRequest {
+            keyspace: self.listed.keyspace.clone(),
+            link: self.listed.link,
+            records: records.into_iter().map(whole).collect(),
+            read_at_ms: read_at.0,
+        };
+        let target = &self.shared.ends[from.other() as usize];
+        target
+            .call(request, |mut sites, request| async move { sites.import_from_site(request).await })
+            .await
+            .map(drop)
+    }
+
+    /// Copies from the last cursor on, until something fails. If the mirror had caught up before that, the failure is a new one. It is
+    /// then told here, and the result is `Ok`.
+    async fn copy(&self, from: Side, what: &str) -> Result<(), CliError> {
+        let mut has_caught_up = false;
+        let error = self.follow(from, || {
+            if !std::mem::replace(&mut has_caught_up, true) {
+                note(format!("mirror: {what}: has caught up"));
+            }
+        });
+        let Err(error) = error.await;
+        self.step(Event::Broken(from));
+        if error.exit == Exit::Gap {
+            self.shared.cursors.borrow_mut().0.remove(&self.cursor_name(from));
+        }
+        if !has_caught_up || !passes(&error) {
+            return Err(error);
+        }
+        note(format!("mirror: {what}: {error}; trying again"));
+        sleep(RETRY_PAUSE).await;
+        Ok(())
+    }
+
+    async fn follow(&self, from: Side, mut on_mark: impl FnMut()) -> Result<Infallible, CliError> {
+        let source = &self.shared.ends[from as usize];
+        let cursor = self.shared.cursors.borrow().0.get(&self.cursor_name(from)).cloned().unwrap_or_default();
+        let begin = proto::WatchFrom::Start.into();
+        let mut feed = source.watch(proto::WatchRequest {
+            keyspace: self.listed.keyspace.clone(),
+            begin,
+            cursor,
+            ..Default::default()
+        });
+        let mut imports = FuturesUnordered::new();
+        loop {
+            let has_room = self.machine.borrow().has_room(from);
+            let event = tokio::select! {
+                biased;
+                Some(stored) = imports.next() => Event::Stored(from, stored?),
+                message = feed.next(), if has_room => {
+                    let message = message.map_err(|error| source.blame(error))?.expect("only a watch with `scan_only` ends");
+                    Event::Page(from, Page {
+                        records: message.changes.into_iter().map(keyed).collect::<Result<_, _>>()?,
+                        read_at: WallMs(message.read_at_ms),
+                        cursor: message.cursor,
+                        mark: (message.mark_ms > 0).then_some(WallMs(message.mark_ms)),
+                    })
+                }
+                // The clocks have not been compared yet.
+                () = sleep(TICK / 10), if !has_room && imports.is_empty() => continue,
+            };
+            for effect in self.step(event) {
+                match effect {
+                    Effect::Import { from, page, records, read_at } => {
+                        imports.push(async move { self.import(from, records, read_at).await.map(|()| page) });
+                    }
+                    Effect::Reached { from, cursor, mark } => {
+                        self.shared.cursors.borrow_mut().0.insert(self.cursor_name(from), cursor);
+                        if let Some(mark) = mark {
+                            self.marks.iter().for_each(|told| told[from as usize].set(mark.0));
+                            on_mark();
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
