@@ -64,7 +64,12 @@ async fn clusters_that_do_not_fit_are_neither_linked_nor_mirrored() {
         "partitions",
     );
     shell.says(1, &format!("mirror us {at} --keyspace lww"), "it is another cluster");
-    shell.says(1, &format!("site add asia {at} --keyspace lww"), "records at both sites");
+    shell.says(1, &format!("site add asia {at} --keyspace lww"), "records at the other site");
+    shell.says(
+        1,
+        &format!("site add asia --at {} --keyspace lww --erase --yes", us.address()),
+        "still linked",
+    );
     shell.says(2, &format!("site add asia {at} --keyspace locks"), "standby");
     shell.says(3, "mirror asia --keyspace lww", "has no site \"asia\"");
     shell.says(2, "keyspace update lww --no-feed", "quoral site remove");
@@ -158,4 +163,27 @@ async fn compare_says_that_the_mirror_is_stopped() {
     assert_eq!(compare_unequal(&eu, &us)["mirror_behind"], true);
     let _mirror = eu.mirror("us");
     eu.assert_equal(&us).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mirror_outlives_an_empty_file_and_the_end_of_one_link_and_finds_a_new_one() {
+    let (eu, us) = linked().await;
+    std::fs::write(eu.shell.dir.path().join("empty.json"), "").expect("a file");
+    let mirror = super::Mirror::start(&eu.shell, "us --state empty.json");
+    eu.await_marks().await;
+    us.shell.exits(0, "site remove eu --keyspace siblings --yes");
+    eu.shell.all(&[
+        "put b 1 --keyspace lww",
+        "put c 1",
+        &format!("site add us --as eu --at {}", us.address()),
+    ]);
+    super::until(async || {
+        let is_copied = us.keys("lww").await.contains("b") && us.keys("default").await.contains("c");
+        if is_copied && mirror.notes().contains("keyspace \"siblings\"") {
+            Ok(())
+        } else {
+            Err(mirror.notes())
+        }
+    })
+    .await;
 }
