@@ -144,7 +144,11 @@ impl AddArgs {
             return change(&here, keyspace, link.0, to_there).await.map(|()| Vec::new());
         }
 
-        if let Some((_, linked)) = local.sites.iter().find(|(link, _)| found.sites.contains_key(link)) {
+        if let Some((_, linked)) = local
+            .sites
+            .iter()
+            .find(|(link, _)| found.sites.contains_key(link) && found.cluster != local.cluster)
+        {
             let problem = format!(
                 "that cluster is the site {0:?}, which is still linked: `quoral site remove {0}` comes first",
                 linked.name
