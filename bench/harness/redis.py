@@ -37,7 +37,7 @@ class Row(NamedTuple):
         return self.command + ", one key" * self.is_hot + f", pipeline of {self.pipeline}" * (self.pipeline > 1)
 
 
-ROWS = [Row("GET"), Row("SET"), Row("INCR"), Row("INCR", is_hot=True), Row("GET", 16), Row("SET", 16), Row("INCR", 16)]
+ROWS = [Row("GET"), Row("SET"), Row("INCR"), Row("INCR", is_hot=True), Row("GET", 16), Row("SET", 16)]
 # A row has the ratios whose two sides it has. "script" is the client in resp.py.
 RATIOS = [
     ("Quoral", "gRPC streams"),

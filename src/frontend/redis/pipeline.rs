@@ -129,7 +129,9 @@ impl Pipeline {
 
     /// Says that the client has all replies that [`Pipeline::next`] has returned.
     pub fn note_sent(&self) {
-        self.sent.send_replace(self.begun - self.running.len() as u64);
+        if !self.running.is_empty() {
+            self.sent.send_replace(self.begun - self.running.len() as u64);
+        }
     }
 }
 

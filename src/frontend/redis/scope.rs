@@ -193,7 +193,7 @@ impl Scope {
     pub async fn run(&self, key: Option<&Bytes>, program: Arc<Program>) -> Result<Bytes, Failure> {
         let (register, refusal) = match key.map(|key| Key::new(key.clone(), Bytes::new())).transpose() {
             Ok(Some(key)) if program.writes() => {
-                let done = self.write(self.request_of(key, program)).await?;
+                let done = Box::pin(self.write(self.request_of(key, program))).await?;
                 return Ok(done.current.map(|reply| reply.value).unwrap_or_default());
             }
             Ok(Some(key)) => (self.get(key).await?, None),

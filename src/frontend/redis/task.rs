@@ -211,7 +211,7 @@ async fn run_program(
         program.framing = Framing::Transaction(Some(*stamp));
     }
     if program.has_script() {
-        scripts::resolve(scope, &mut program).await?;
+        Box::pin(scripts::resolve(scope, &mut program)).await?;
     }
     let program = Arc::new(program);
     let reply = scope.run(key.as_ref(), program.clone()).await?;
