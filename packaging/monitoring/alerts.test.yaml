@@ -213,6 +213,24 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'quoral_site_lag_seconds{keyspace="carts", site="us", job="quoral"}', values: 1+60x5 }
+      - { series: 'quoral_site_lag_seconds{keyspace="carts", site="asia", job="quoral"}', values: 1x5 }
+      - { series: 'quoral_site_lag_seconds{keyspace="carts", site="us", job="quoral-well"}', values: 1x5 }
+      - { series: 'quoral_site_lag_seconds{keyspace="carts", site="us", instance="restarted", job="quoral-well"}', values: 900000x5 }
+    promql_expr_test:
+      - { eval_time: 2m, expr: *firing, exp_samples: [] }
+      - { eval_time: 4m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralSiteBehind", job="quoral"}', value: 1 }] }
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: QuoralSiteBehind
+        exp_alerts:
+          - exp_labels: { job: quoral, keyspace: carts, site: us, severity: warning }
+            exp_annotations:
+              summary: The site us may lack the last 4m 1s of writes to carts.
+              runbook: docs/trouble.md#a-site-is-behind
+
+  - interval: 1m
+    input_series:
       - { series: 'quoral_certificate_expiry_timestamp_seconds{job="quoral"}', values: 1209720x5 }
       - { series: 'quoral_certificate_expiry_timestamp_seconds{job="quoral-well"}', values: 0x5 }
     promql_expr_test:

@@ -178,6 +178,15 @@ groups:
           summary: "The last backup of {{ $labels.keyspace }} is {{ $value | humanizeDuration }} old."
           runbook: docs/trouble.md#backups-are-old
 
+      # A node that has just started knows no mark yet, so the lowest lag counts.
+      - alert: QuoralSiteBehind
+        expr: min by (namespace, job, keyspace, site) (quoral_site_lag_seconds) > 60
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The site {{ $labels.site }} may lack the last {{ $value | humanizeDuration }} of writes to {{ $labels.keyspace }}."
+          runbook: docs/trouble.md#a-site-is-behind
+
       - alert: QuoralCertificateExpires
         # A short-lived certificate counts only in the last quarter of its life.
         expr: >-

@@ -6,6 +6,9 @@ firstNodes: 3
 # volumes.
 replicas: 3
 
+# The first half of each node's id, a number. Clusters that are sites of one keyspace need different ones. It can't be changed later.
+nodeIdPrefix: 0
+
 image:
   repository: quoral
   # The default is the chart's appVersion.
@@ -92,6 +95,23 @@ backup:
     caConfigMap: ""
   # The default requests 250m and 256Mi, with a limit of 512Mi.
   resources: {}
+
+# A Deployment that runs `quoral mirror` for each other site, by its name. Switch it on after `quoral site add`, at one of the two sites.
+# mirrors:
+#   us:
+#     enabled: true
+#     # For each cluster that is secure: a Secret with the entries `ca.pem` and `token`, of a user with the rights monitor, read and write.
+#     ownSecret: mirror-eu
+#     siteSecret: mirror-us
+#     # A PersistentVolumeClaim for the mirror's place. Without one, each new pod scans both sites.
+#     existingClaim: mirror-us
+#     # The default is all keyspaces that list the site when the pod starts.
+#     keyspace: carts
+#     # The default is the addresses that `site add` has stored.
+#     at: ["us.example.com:7400"]
+#     # The default requests 250m and 256Mi, with a limit of 512Mi.
+#     resources: {}
+mirrors: {}
 
 # Lets the Prometheus Operator scrape all nodes.
 serviceMonitor:

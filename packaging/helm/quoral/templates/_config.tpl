@@ -45,6 +45,15 @@
 {{- end }}
 {{- end }}
 
+{{/* The first 8 hex digits of the ids of all nodes. */}}
+{{- define "quoral.idPrefix" -}}
+{{- $prefix := .Values.nodeIdPrefix | default 0 | toJson }}
+{{- if not (regexMatch "^[0-9]{1,9}$" $prefix) }}
+  {{- fail (printf "nodeIdPrefix is %s, must be a whole number from 0 to 999999999" $prefix) }}
+{{- end }}
+{{- printf "%08x" (atoi $prefix) }}
+{{- end }}
+
 {{/* The configuration file of one pod. Takes a list of the chart's context and the pod's number. */}}
 {{- define "quoral.file" -}}
 {{- $root := index . 0 }}
@@ -53,10 +62,11 @@
 {{- $name := include "quoral.name" $root }}
 {{- $pod := printf "%s-%d" $name $number }}
 {{- $domain := printf "%s-nodes.%s.svc" $name $root.Release.Namespace }}
+{{- $prefix := include "quoral.idPrefix" $root }}
 {{- $first := int $root.Values.firstNodes }}
 {{- $config := $root.Values.config | default dict }}
 {{- $sections := dict
-  "node" (dict "id" (add1 $number | printf "%016x") "name" $pod "data_dir" "/var/lib/quoral/data")
+  "node" (dict "id" (add1 $number | printf "%s%08x" $prefix) "name" $pod "data_dir" "/var/lib/quoral/data")
   "listen" (dict "client" "0.0.0.0:7400" "peer" "0.0.0.0:7401" "http" "0.0.0.0:7402"
     "advertise_client" (printf "%s.%s:7400" $pod $domain) "advertise_peer" (printf "%s.%s:7401" $pod $domain))
   "bootstrap" (dict "cluster" $name) }}
@@ -106,7 +116,7 @@
 {{- if lt $number $first }}
 nodes = [
   {{- range $other := until $first }}
-  { id = "{{ add1 $other | printf "%016x" }}", name = "{{ $name }}-{{ $other }}", address = "{{ $name }}-{{ $other }}.{{ $domain }}:7401"
+  { id = "{{ add1 $other | printf "%s%08x" $prefix }}", name = "{{ $name }}-{{ $other }}", address = "{{ $name }}-{{ $other }}.{{ $domain }}:7401"
     {{- with $sections.node.zone }}, zone = {{ toJson . }}{{ end }} },
   {{- end }}
 ]

@@ -1,4 +1,4 @@
-{{/* What the pods of all hooks and of backups have in their `spec`. */}}
+{{/* What the pods of all hooks, of backups and of mirrors have in their `spec`. */}}
 {{- define "quoral.hookPod" -}}
 restartPolicy: Never
 enableServiceLinks: false

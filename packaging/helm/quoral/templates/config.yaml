@@ -10,6 +10,12 @@
 {{- if and $running (ne $running $mode) (not (has "optional" (list $running $mode))) }}
 {{- fail (printf "security.mode can't go from %q to %q in one upgrade, because old and new pods could not talk. Set security.mode=optional first. If you did not want a change, add --reuse-values" $running $mode) }}
 {{- end }}
+{{- $prefix := include "quoral.idPrefix" . }}
+{{- with lookup "v1" "ConfigMap" .Release.Namespace $name }}
+{{- if ne $prefix (dig "metadata" "annotations" "quoral/id-prefix" "00000000" .) }}
+{{- fail "nodeIdPrefix can't be changed, because the nodes keep their ids. If you did not want a change, add --reuse-values" }}
+{{- end }}
+{{- end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -18,6 +24,7 @@ metadata:
     {{- include "quoral.labels" . | nindent 4 }}
   annotations:
     quoral/security: {{ quote $mode }}
+    quoral/id-prefix: {{ quote $prefix }}
 data:
   {{- range $number := until (max $first $replicas | int) }}
   {{ $name }}-{{ $number }}.toml: |
