@@ -164,7 +164,7 @@ impl Canary {
         Canary::LookBackOff,
     ];
 
-    /// All canaries but those of [`Canary::FEED`], and those of indexes, which `tests/rooms/index/rules.rs` plants.
+    /// All canaries but those of [`Canary::FEED`], and those of indexes and sites, which `tests/rooms` plants.
     pub const ALL: [Canary; 26] = [
         Canary::AckBeforeSync,
         Canary::UnsyncedRead,

@@ -4,6 +4,7 @@ mod cursor;
 mod journal;
 mod modes;
 mod records;
+pub mod sites;
 
 use std::sync::Arc;
 

@@ -21,6 +21,7 @@ mod quorum;
 mod range;
 mod rebalance;
 mod replay;
+mod sites;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -133,7 +134,7 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 27] = [
+const MACHINES: [(&str, Begin); 29] = [
     ("put", quorum::put),
     ("read", quorum::read),
     ("forward", quorum::forward),
@@ -161,6 +162,8 @@ const MACHINES: [(&str, Begin); 27] = [
     ("receipts", cas::receipts),
     ("feed", feed::feed),
     ("lookup", feed::lookup),
+    ("mirror", sites::mirror),
+    ("sites", sites::sites),
 ];
 
 /// Runs a script. Returns it with the effects that the machines really asked for.
@@ -205,7 +208,7 @@ fn every_machine_does_what_its_scripts_say() {
     let entries = entries.chain(folder("src/feed/scripts"));
     let mut scripts: Vec<PathBuf> = entries.map(|e| e.expect("an entry").path()).collect();
     scripts.sort();
-    assert!(scripts.len() >= 118, "some scripts are missing");
+    assert!(scripts.len() >= 124, "some scripts are missing");
     for path in scripts {
         let text = std::fs::read_to_string(&path).expect("a script");
         assert!(text.starts_with("# Rule "), "{}: the first line states the rule", path.display());

@@ -19,6 +19,7 @@ mod register;
 mod replay;
 mod shared;
 mod siblings;
+mod sites;
 
 use std::collections::HashSet;
 use std::fmt::Debug;
