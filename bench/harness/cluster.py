@@ -46,6 +46,8 @@ class Cluster:
     founders: int = 3
     # Nodes that will join, and already count when the cores are shared.
     joiners: int = 0
+    # It is added to the number of a node to make its id. Sites must not share ids.
+    id_offset: int = 0
     is_secure: bool = False
     # A secure cluster has a user, who may only read and write the keyspace `default`.
     token: str | None = None
@@ -77,7 +79,8 @@ class Cluster:
 
     def start(self, node: int) -> None:
         members = ", ".join(
-            f'{{ id = "{k:016x}", name = "n{k}", address = "{self.address(k, 1)}" }}' for k in self.first
+            f'{{ id = "{self.id_offset + k:016x}", name = "n{k}", address = "{self.address(k, 1)}" }}'
+            for k in self.first
         )
         bootstrap = f"nodes = [{members}]" if node in self.first else f'join = ["{self.address(1, 1)}"]'
         security = '[security]\nkey_file = "cluster.key"' if self.is_secure else ""
@@ -87,7 +90,7 @@ class Cluster:
             {security}
             {redis if self.redis_keyspace else ""}
             [node]
-            id = "{node:016x}"
+            id = "{self.id_offset + node:016x}"
             name = "n{node}"
             data_dir = "n{node}"
             [listen]
