@@ -21,7 +21,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use quoral::effort::effort;
-use quoral::ring::release::ReleaseLevel;
+use quoral::ring::release::{Brings, ReleaseLevel};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -46,15 +46,19 @@ struct Fixture {
     cluster: Cluster,
 }
 
+fn level_of(name: &str) -> ReleaseLevel {
+    ReleaseLevel(name.split('-').nth(1).and_then(|level| level.parse().ok()).expect("a name has its level"))
+}
+
 /// The fixtures of a kind, the newest first. A release that brings a new level must add its own, or this panics.
 fn fixtures(kind: &str) -> impl Iterator<Item = Fixture> {
     let files =
         std::fs::read_dir(FOLDER).expect("a folder").map(|entry| entry.expect("an entry").file_name());
     let names = files.filter_map(|file| Some(file.to_str()?.strip_suffix(".tar.gz")?.to_owned()));
     let mut names: Vec<String> = names.filter(|name| name.ends_with(kind)).collect();
-    names.sort();
+    names.sort_by_key(|name| (level_of(name), name.clone()));
     // `cargo test` opens one fixture of each level.
-    names.dedup_by(|a, b| effort(a.split('-').nth(1) == b.split('-').nth(1), false));
+    names.dedup_by(|a, b| effort(level_of(a) == level_of(b), false));
     // Levels 4 to 6 change no bytes of the engines.
     let older: &[_] = match kind {
         "users" => &[4, 5, 6],
@@ -86,9 +90,8 @@ impl Fixture {
         Fixture { name, cluster }
     }
 
-    fn has_redis(&self) -> bool {
-        let level = self.name.split('-').nth(1).and_then(|level| level.parse().ok());
-        ReleaseLevel(level.expect("a name has its level")).brings().redis
+    fn brings(&self) -> Brings {
+        level_of(&self.name).brings()
     }
 
     fn text(&self, file: &str) -> String {
