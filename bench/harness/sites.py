@@ -32,7 +32,7 @@ PROXY = 3
 
 
 async def carry(source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:
-    """One direction of a connection. Reading goes on during the delay, so that the delay does not limit the throughput."""
+    """One direction of a connection. Reading goes on during the delay, so the throughput is not limited."""
     on_the_way: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(1024)
 
     async def deliver() -> None:
@@ -175,7 +175,7 @@ def latency(sites: Sites, rounds: int, seconds: int) -> None:
 
 def keeping_up(sites: Sites, seconds: int) -> None:
     full = sites.put("full load, no mirror", 2 * seconds, None)["ops_per_second"]
-    lags = []
+    lags: list[float] = []
     with sites.mirrored(), sites.putting(9 * seconds, max(round(full / 2), 1)) as load:
         while len(lags) < 3 or load.poll() is None:
             time.sleep(1)
