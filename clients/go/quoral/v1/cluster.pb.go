@@ -2083,8 +2083,10 @@ type StatusResponse struct {
 	Restoring []string `protobuf:"bytes,18,rep,name=restoring,proto3" json:"restoring,omitempty"`
 	// One for each index and each node that answers and has not built it. Those of one index follow each other.
 	UnbuiltIndexes []*UnbuiltIndex `protobuf:"bytes,19,rep,name=unbuilt_indexes,json=unbuiltIndexes,proto3" json:"unbuilt_indexes,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The other sites of each keyspace.
+	Sites         []*SiteStatus `protobuf:"bytes,20,rep,name=sites,proto3" json:"sites,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
@@ -2250,6 +2252,117 @@ func (x *StatusResponse) GetUnbuiltIndexes() []*UnbuiltIndex {
 	return nil
 }
 
+func (x *StatusResponse) GetSites() []*SiteStatus {
+	if x != nil {
+		return x.Sites
+	}
+	return nil
+}
+
+// Times are milliseconds since 1970.
+type SiteStatus struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Keyspace string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
+	Name     string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// What that site calls this one.
+	OwnName   string   `protobuf:"bytes,3,opt,name=own_name,json=ownName,proto3" json:"own_name,omitempty"`
+	Link      uint64   `protobuf:"fixed64,4,opt,name=link,proto3" json:"link,omitempty"`
+	Endpoints []string `protobuf:"bytes,5,rep,name=endpoints,proto3" json:"endpoints,omitempty"`
+	AddedMs   uint64   `protobuf:"varint,6,opt,name=added_ms,json=addedMs,proto3" json:"added_ms,omitempty"`
+	// That site has each write that was acknowledged here before this time. 0 if no node has heard of one since its start.
+	SentMs uint64 `protobuf:"varint,7,opt,name=sent_ms,json=sentMs,proto3" json:"sent_ms,omitempty"`
+	// The same for the other direction, by the clock of that site.
+	ReceivedMs    uint64 `protobuf:"varint,8,opt,name=received_ms,json=receivedMs,proto3" json:"received_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SiteStatus) Reset() {
+	*x = SiteStatus{}
+	mi := &file_quoral_v1_cluster_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SiteStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SiteStatus) ProtoMessage() {}
+
+func (x *SiteStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_cluster_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SiteStatus.ProtoReflect.Descriptor instead.
+func (*SiteStatus) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *SiteStatus) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
+	}
+	return ""
+}
+
+func (x *SiteStatus) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SiteStatus) GetOwnName() string {
+	if x != nil {
+		return x.OwnName
+	}
+	return ""
+}
+
+func (x *SiteStatus) GetLink() uint64 {
+	if x != nil {
+		return x.Link
+	}
+	return 0
+}
+
+func (x *SiteStatus) GetEndpoints() []string {
+	if x != nil {
+		return x.Endpoints
+	}
+	return nil
+}
+
+func (x *SiteStatus) GetAddedMs() uint64 {
+	if x != nil {
+		return x.AddedMs
+	}
+	return 0
+}
+
+func (x *SiteStatus) GetSentMs() uint64 {
+	if x != nil {
+		return x.SentMs
+	}
+	return 0
+}
+
+func (x *SiteStatus) GetReceivedMs() uint64 {
+	if x != nil {
+		return x.ReceivedMs
+	}
+	return 0
+}
+
 type UnbuiltIndex struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Keyspace string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
@@ -2266,7 +2379,7 @@ type UnbuiltIndex struct {
 
 func (x *UnbuiltIndex) Reset() {
 	*x = UnbuiltIndex{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[26]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2278,7 +2391,7 @@ func (x *UnbuiltIndex) String() string {
 func (*UnbuiltIndex) ProtoMessage() {}
 
 func (x *UnbuiltIndex) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[26]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2291,7 +2404,7 @@ func (x *UnbuiltIndex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnbuiltIndex.ProtoReflect.Descriptor instead.
 func (*UnbuiltIndex) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{26}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *UnbuiltIndex) GetKeyspace() string {
@@ -2340,7 +2453,7 @@ type LastBackup struct {
 
 func (x *LastBackup) Reset() {
 	*x = LastBackup{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[27]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2352,7 +2465,7 @@ func (x *LastBackup) String() string {
 func (*LastBackup) ProtoMessage() {}
 
 func (x *LastBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[27]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2365,7 +2478,7 @@ func (x *LastBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastBackup.ProtoReflect.Descriptor instead.
 func (*LastBackup) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{27}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *LastBackup) GetKeyspace() string {
@@ -2390,7 +2503,7 @@ type LayoutRequest struct {
 
 func (x *LayoutRequest) Reset() {
 	*x = LayoutRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[28]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2402,7 +2515,7 @@ func (x *LayoutRequest) String() string {
 func (*LayoutRequest) ProtoMessage() {}
 
 func (x *LayoutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[28]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2415,7 +2528,7 @@ func (x *LayoutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LayoutRequest.ProtoReflect.Descriptor instead.
 func (*LayoutRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{28}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 type LayoutMember struct {
@@ -2431,7 +2544,7 @@ type LayoutMember struct {
 
 func (x *LayoutMember) Reset() {
 	*x = LayoutMember{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[29]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2443,7 +2556,7 @@ func (x *LayoutMember) String() string {
 func (*LayoutMember) ProtoMessage() {}
 
 func (x *LayoutMember) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[29]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2456,7 +2569,7 @@ func (x *LayoutMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LayoutMember.ProtoReflect.Descriptor instead.
 func (*LayoutMember) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{29}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *LayoutMember) GetNodeId() string {
@@ -2504,7 +2617,7 @@ type PartitionOwners struct {
 
 func (x *PartitionOwners) Reset() {
 	*x = PartitionOwners{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[30]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2516,7 +2629,7 @@ func (x *PartitionOwners) String() string {
 func (*PartitionOwners) ProtoMessage() {}
 
 func (x *PartitionOwners) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[30]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2529,7 +2642,7 @@ func (x *PartitionOwners) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionOwners.ProtoReflect.Descriptor instead.
 func (*PartitionOwners) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{30}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PartitionOwners) GetOwners() []string {
@@ -2553,7 +2666,7 @@ type LayoutResponse struct {
 
 func (x *LayoutResponse) Reset() {
 	*x = LayoutResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[31]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2565,7 +2678,7 @@ func (x *LayoutResponse) String() string {
 func (*LayoutResponse) ProtoMessage() {}
 
 func (x *LayoutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[31]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2578,7 +2691,7 @@ func (x *LayoutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LayoutResponse.ProtoReflect.Descriptor instead.
 func (*LayoutResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{31}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *LayoutResponse) GetClusterId() string {
@@ -2641,7 +2754,7 @@ type KeyspaceInfo struct {
 
 func (x *KeyspaceInfo) Reset() {
 	*x = KeyspaceInfo{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[32]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2653,7 +2766,7 @@ func (x *KeyspaceInfo) String() string {
 func (*KeyspaceInfo) ProtoMessage() {}
 
 func (x *KeyspaceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[32]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2666,7 +2779,7 @@ func (x *KeyspaceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyspaceInfo.ProtoReflect.Descriptor instead.
 func (*KeyspaceInfo) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{32}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *KeyspaceInfo) GetId() uint32 {
@@ -2768,7 +2881,7 @@ type CreateKeyspaceRequest struct {
 
 func (x *CreateKeyspaceRequest) Reset() {
 	*x = CreateKeyspaceRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2780,7 +2893,7 @@ func (x *CreateKeyspaceRequest) String() string {
 func (*CreateKeyspaceRequest) ProtoMessage() {}
 
 func (x *CreateKeyspaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2793,7 +2906,7 @@ func (x *CreateKeyspaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateKeyspaceRequest.ProtoReflect.Descriptor instead.
 func (*CreateKeyspaceRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{33}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CreateKeyspaceRequest) GetName() string {
@@ -2869,7 +2982,7 @@ type CreateKeyspaceResponse struct {
 
 func (x *CreateKeyspaceResponse) Reset() {
 	*x = CreateKeyspaceResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2881,7 +2994,7 @@ func (x *CreateKeyspaceResponse) String() string {
 func (*CreateKeyspaceResponse) ProtoMessage() {}
 
 func (x *CreateKeyspaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2894,7 +3007,7 @@ func (x *CreateKeyspaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateKeyspaceResponse.ProtoReflect.Descriptor instead.
 func (*CreateKeyspaceResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{34}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CreateKeyspaceResponse) GetKeyspace() *KeyspaceInfo {
@@ -2933,7 +3046,7 @@ type UpdateKeyspaceRequest struct {
 
 func (x *UpdateKeyspaceRequest) Reset() {
 	*x = UpdateKeyspaceRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2945,7 +3058,7 @@ func (x *UpdateKeyspaceRequest) String() string {
 func (*UpdateKeyspaceRequest) ProtoMessage() {}
 
 func (x *UpdateKeyspaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2958,7 +3071,7 @@ func (x *UpdateKeyspaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateKeyspaceRequest.ProtoReflect.Descriptor instead.
 func (*UpdateKeyspaceRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{35}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *UpdateKeyspaceRequest) GetName() string {
@@ -3034,7 +3147,7 @@ type UpdateKeyspaceResponse struct {
 
 func (x *UpdateKeyspaceResponse) Reset() {
 	*x = UpdateKeyspaceResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3046,7 +3159,7 @@ func (x *UpdateKeyspaceResponse) String() string {
 func (*UpdateKeyspaceResponse) ProtoMessage() {}
 
 func (x *UpdateKeyspaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3059,7 +3172,7 @@ func (x *UpdateKeyspaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateKeyspaceResponse.ProtoReflect.Descriptor instead.
 func (*UpdateKeyspaceResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{36}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *UpdateKeyspaceResponse) GetKeyspace() *KeyspaceInfo {
@@ -3087,7 +3200,7 @@ type DropKeyspaceRequest struct {
 
 func (x *DropKeyspaceRequest) Reset() {
 	*x = DropKeyspaceRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3099,7 +3212,7 @@ func (x *DropKeyspaceRequest) String() string {
 func (*DropKeyspaceRequest) ProtoMessage() {}
 
 func (x *DropKeyspaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3112,7 +3225,7 @@ func (x *DropKeyspaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropKeyspaceRequest.ProtoReflect.Descriptor instead.
 func (*DropKeyspaceRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *DropKeyspaceRequest) GetName() string {
@@ -3140,7 +3253,7 @@ type DropKeyspaceResponse struct {
 
 func (x *DropKeyspaceResponse) Reset() {
 	*x = DropKeyspaceResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3152,7 +3265,7 @@ func (x *DropKeyspaceResponse) String() string {
 func (*DropKeyspaceResponse) ProtoMessage() {}
 
 func (x *DropKeyspaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3165,7 +3278,7 @@ func (x *DropKeyspaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropKeyspaceResponse.ProtoReflect.Descriptor instead.
 func (*DropKeyspaceResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DropKeyspaceResponse) GetKeyspace() *KeyspaceInfo {
@@ -3190,7 +3303,7 @@ type ListKeyspacesRequest struct {
 
 func (x *ListKeyspacesRequest) Reset() {
 	*x = ListKeyspacesRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3202,7 +3315,7 @@ func (x *ListKeyspacesRequest) String() string {
 func (*ListKeyspacesRequest) ProtoMessage() {}
 
 func (x *ListKeyspacesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3215,7 +3328,7 @@ func (x *ListKeyspacesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeyspacesRequest.ProtoReflect.Descriptor instead.
 func (*ListKeyspacesRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 type ListKeyspacesResponse struct {
@@ -3228,7 +3341,7 @@ type ListKeyspacesResponse struct {
 
 func (x *ListKeyspacesResponse) Reset() {
 	*x = ListKeyspacesResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3240,7 +3353,7 @@ func (x *ListKeyspacesResponse) String() string {
 func (*ListKeyspacesResponse) ProtoMessage() {}
 
 func (x *ListKeyspacesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3253,7 +3366,7 @@ func (x *ListKeyspacesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeyspacesResponse.ProtoReflect.Descriptor instead.
 func (*ListKeyspacesResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ListKeyspacesResponse) GetKeyspaces() []*KeyspaceInfo {
@@ -3281,7 +3394,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3293,7 +3406,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3306,7 +3419,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ExplainRequest) GetKeyspace() string {
@@ -3347,7 +3460,7 @@ type ReplicaView struct {
 
 func (x *ReplicaView) Reset() {
 	*x = ReplicaView{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3359,7 +3472,7 @@ func (x *ReplicaView) String() string {
 func (*ReplicaView) ProtoMessage() {}
 
 func (x *ReplicaView) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3372,7 +3485,7 @@ func (x *ReplicaView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaView.ProtoReflect.Descriptor instead.
 func (*ReplicaView) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{42}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ReplicaView) GetNodeId() string {
@@ -3431,7 +3544,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3443,7 +3556,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3456,7 +3569,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{43}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ExplainResponse) GetKeyspace() string {
@@ -3502,7 +3615,7 @@ type HintsRequest struct {
 
 func (x *HintsRequest) Reset() {
 	*x = HintsRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3514,7 +3627,7 @@ func (x *HintsRequest) String() string {
 func (*HintsRequest) ProtoMessage() {}
 
 func (x *HintsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3527,7 +3640,7 @@ func (x *HintsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsRequest.ProtoReflect.Descriptor instead.
 func (*HintsRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{44}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 // The hints that one node (the holder) keeps for another one (the target).
@@ -3559,7 +3672,7 @@ type HintLog struct {
 
 func (x *HintLog) Reset() {
 	*x = HintLog{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3571,7 +3684,7 @@ func (x *HintLog) String() string {
 func (*HintLog) ProtoMessage() {}
 
 func (x *HintLog) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3584,7 +3697,7 @@ func (x *HintLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintLog.ProtoReflect.Descriptor instead.
 func (*HintLog) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{45}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *HintLog) GetHolder() string {
@@ -3697,7 +3810,7 @@ type HintsResponse struct {
 
 func (x *HintsResponse) Reset() {
 	*x = HintsResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3709,7 +3822,7 @@ func (x *HintsResponse) String() string {
 func (*HintsResponse) ProtoMessage() {}
 
 func (x *HintsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3722,7 +3835,7 @@ func (x *HintsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsResponse.ProtoReflect.Descriptor instead.
 func (*HintsResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{46}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *HintsResponse) GetLogs() []*HintLog {
@@ -3758,7 +3871,7 @@ type WorkersRequest struct {
 
 func (x *WorkersRequest) Reset() {
 	*x = WorkersRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3770,7 +3883,7 @@ func (x *WorkersRequest) String() string {
 func (*WorkersRequest) ProtoMessage() {}
 
 func (x *WorkersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3783,7 +3896,7 @@ func (x *WorkersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkersRequest.ProtoReflect.Descriptor instead.
 func (*WorkersRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{47}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *WorkersRequest) GetNode() string {
@@ -3825,7 +3938,7 @@ type Worker struct {
 
 func (x *Worker) Reset() {
 	*x = Worker{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3837,7 +3950,7 @@ func (x *Worker) String() string {
 func (*Worker) ProtoMessage() {}
 
 func (x *Worker) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3850,7 +3963,7 @@ func (x *Worker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Worker.ProtoReflect.Descriptor instead.
 func (*Worker) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{48}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Worker) GetWork() string {
@@ -3922,7 +4035,7 @@ type NodeWorkers struct {
 
 func (x *NodeWorkers) Reset() {
 	*x = NodeWorkers{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3934,7 +4047,7 @@ func (x *NodeWorkers) String() string {
 func (*NodeWorkers) ProtoMessage() {}
 
 func (x *NodeWorkers) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3947,7 +4060,7 @@ func (x *NodeWorkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeWorkers.ProtoReflect.Descriptor instead.
 func (*NodeWorkers) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{49}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *NodeWorkers) GetNodeId() string {
@@ -3987,7 +4100,7 @@ type WorkersResponse struct {
 
 func (x *WorkersResponse) Reset() {
 	*x = WorkersResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3999,7 +4112,7 @@ func (x *WorkersResponse) String() string {
 func (*WorkersResponse) ProtoMessage() {}
 
 func (x *WorkersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4012,7 +4125,7 @@ func (x *WorkersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkersResponse.ProtoReflect.Descriptor instead.
 func (*WorkersResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{50}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *WorkersResponse) GetNodes() []*NodeWorkers {
@@ -4034,7 +4147,7 @@ type RepairRequest struct {
 
 func (x *RepairRequest) Reset() {
 	*x = RepairRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4046,7 +4159,7 @@ func (x *RepairRequest) String() string {
 func (*RepairRequest) ProtoMessage() {}
 
 func (x *RepairRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4059,7 +4172,7 @@ func (x *RepairRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairRequest.ProtoReflect.Descriptor instead.
 func (*RepairRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{51}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RepairRequest) GetKeyspace() string {
@@ -4088,7 +4201,7 @@ type RepairProblem struct {
 
 func (x *RepairProblem) Reset() {
 	*x = RepairProblem{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4100,7 +4213,7 @@ func (x *RepairProblem) String() string {
 func (*RepairProblem) ProtoMessage() {}
 
 func (x *RepairProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4113,7 +4226,7 @@ func (x *RepairProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairProblem.ProtoReflect.Descriptor instead.
 func (*RepairProblem) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{52}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RepairProblem) GetPeer() string {
@@ -4160,7 +4273,7 @@ type NodeRepair struct {
 
 func (x *NodeRepair) Reset() {
 	*x = NodeRepair{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4172,7 +4285,7 @@ func (x *NodeRepair) String() string {
 func (*NodeRepair) ProtoMessage() {}
 
 func (x *NodeRepair) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4185,7 +4298,7 @@ func (x *NodeRepair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRepair.ProtoReflect.Descriptor instead.
 func (*NodeRepair) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{53}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *NodeRepair) GetNodeId() string {
@@ -4283,7 +4396,7 @@ type RepairResponse struct {
 
 func (x *RepairResponse) Reset() {
 	*x = RepairResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4295,7 +4408,7 @@ func (x *RepairResponse) String() string {
 func (*RepairResponse) ProtoMessage() {}
 
 func (x *RepairResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4308,7 +4421,7 @@ func (x *RepairResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairResponse.ProtoReflect.Descriptor instead.
 func (*RepairResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{54}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RepairResponse) GetNodes() []*NodeRepair {
@@ -4333,7 +4446,7 @@ type TopRequest struct {
 
 func (x *TopRequest) Reset() {
 	*x = TopRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4345,7 +4458,7 @@ func (x *TopRequest) String() string {
 func (*TopRequest) ProtoMessage() {}
 
 func (x *TopRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4358,7 +4471,7 @@ func (x *TopRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopRequest.ProtoReflect.Descriptor instead.
 func (*TopRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{55}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{56}
 }
 
 // Each of the first three lists has at most 20 rows, the greatest first. Nodes are given by their names.
@@ -4377,7 +4490,7 @@ type TopResponse struct {
 
 func (x *TopResponse) Reset() {
 	*x = TopResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4389,7 +4502,7 @@ func (x *TopResponse) String() string {
 func (*TopResponse) ProtoMessage() {}
 
 func (x *TopResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4402,7 +4515,7 @@ func (x *TopResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopResponse.ProtoReflect.Descriptor instead.
 func (*TopResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{56}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *TopResponse) GetKeyspaces() []*RequestRate {
@@ -4448,7 +4561,7 @@ type RequestRate struct {
 
 func (x *RequestRate) Reset() {
 	*x = RequestRate{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4460,7 +4573,7 @@ func (x *RequestRate) String() string {
 func (*RequestRate) ProtoMessage() {}
 
 func (x *RequestRate) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4473,7 +4586,7 @@ func (x *RequestRate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestRate.ProtoReflect.Descriptor instead.
 func (*RequestRate) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{57}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RequestRate) GetKeyspace() string {
@@ -4546,7 +4659,7 @@ type SlowRequest struct {
 
 func (x *SlowRequest) Reset() {
 	*x = SlowRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4558,7 +4671,7 @@ func (x *SlowRequest) String() string {
 func (*SlowRequest) ProtoMessage() {}
 
 func (x *SlowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4571,7 +4684,7 @@ func (x *SlowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowRequest.ProtoReflect.Descriptor instead.
 func (*SlowRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{58}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *SlowRequest) GetVerb() string {
@@ -4692,7 +4805,7 @@ type NodeWait struct {
 
 func (x *NodeWait) Reset() {
 	*x = NodeWait{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4704,7 +4817,7 @@ func (x *NodeWait) String() string {
 func (*NodeWait) ProtoMessage() {}
 
 func (x *NodeWait) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4717,7 +4830,7 @@ func (x *NodeWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeWait.ProtoReflect.Descriptor instead.
 func (*NodeWait) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{59}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *NodeWait) GetNode() string {
@@ -4751,7 +4864,7 @@ type MissingNode struct {
 
 func (x *MissingNode) Reset() {
 	*x = MissingNode{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[60]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4763,7 +4876,7 @@ func (x *MissingNode) String() string {
 func (*MissingNode) ProtoMessage() {}
 
 func (x *MissingNode) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[60]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4776,7 +4889,7 @@ func (x *MissingNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingNode.ProtoReflect.Descriptor instead.
 func (*MissingNode) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{60}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *MissingNode) GetNode() string {
@@ -4967,7 +5080,7 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"unwritable\x18\x03 \x01(\rR\n" +
 	"unwritable\x12\x18\n" +
-	"\adamaged\x18\x04 \x01(\rR\adamaged\"\xd6\x05\n" +
+	"\adamaged\x18\x04 \x01(\rR\adamaged\"\x83\x06\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12%\n" +
@@ -4994,7 +5107,19 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\frouting_only\x18\x10 \x01(\bR\vroutingOnly\x12/\n" +
 	"\abackups\x18\x11 \x03(\v2\x15.quoral.v1.LastBackupR\abackups\x12\x1c\n" +
 	"\trestoring\x18\x12 \x03(\tR\trestoring\x12@\n" +
-	"\x0funbuilt_indexes\x18\x13 \x03(\v2\x17.quoral.v1.UnbuiltIndexR\x0eunbuiltIndexes\"\x97\x01\n" +
+	"\x0funbuilt_indexes\x18\x13 \x03(\v2\x17.quoral.v1.UnbuiltIndexR\x0eunbuiltIndexes\x12+\n" +
+	"\x05sites\x18\x14 \x03(\v2\x15.quoral.v1.SiteStatusR\x05sites\"\xde\x01\n" +
+	"\n" +
+	"SiteStatus\x12\x1a\n" +
+	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x19\n" +
+	"\bown_name\x18\x03 \x01(\tR\aownName\x12\x12\n" +
+	"\x04link\x18\x04 \x01(\x06R\x04link\x12\x1c\n" +
+	"\tendpoints\x18\x05 \x03(\tR\tendpoints\x12\x19\n" +
+	"\badded_ms\x18\x06 \x01(\x04R\aaddedMs\x12\x17\n" +
+	"\asent_ms\x18\a \x01(\x04R\x06sentMs\x12\x1f\n" +
+	"\vreceived_ms\x18\b \x01(\x04R\n" +
+	"receivedMs\"\x97\x01\n" +
 	"\fUnbuiltIndex\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -5247,7 +5372,7 @@ func file_quoral_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_quoral_v1_cluster_proto_rawDescData
 }
 
-var file_quoral_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
+var file_quoral_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 62)
 var file_quoral_v1_cluster_proto_goTypes = []any{
 	(*IdentifyRequest)(nil),        // 0: quoral.v1.IdentifyRequest
 	(*IdentifyResponse)(nil),       // 1: quoral.v1.IdentifyResponse
@@ -5275,41 +5400,42 @@ var file_quoral_v1_cluster_proto_goTypes = []any{
 	(*NodeSecurity)(nil),           // 23: quoral.v1.NodeSecurity
 	(*KeyspaceService)(nil),        // 24: quoral.v1.KeyspaceService
 	(*StatusResponse)(nil),         // 25: quoral.v1.StatusResponse
-	(*UnbuiltIndex)(nil),           // 26: quoral.v1.UnbuiltIndex
-	(*LastBackup)(nil),             // 27: quoral.v1.LastBackup
-	(*LayoutRequest)(nil),          // 28: quoral.v1.LayoutRequest
-	(*LayoutMember)(nil),           // 29: quoral.v1.LayoutMember
-	(*PartitionOwners)(nil),        // 30: quoral.v1.PartitionOwners
-	(*LayoutResponse)(nil),         // 31: quoral.v1.LayoutResponse
-	(*KeyspaceInfo)(nil),           // 32: quoral.v1.KeyspaceInfo
-	(*CreateKeyspaceRequest)(nil),  // 33: quoral.v1.CreateKeyspaceRequest
-	(*CreateKeyspaceResponse)(nil), // 34: quoral.v1.CreateKeyspaceResponse
-	(*UpdateKeyspaceRequest)(nil),  // 35: quoral.v1.UpdateKeyspaceRequest
-	(*UpdateKeyspaceResponse)(nil), // 36: quoral.v1.UpdateKeyspaceResponse
-	(*DropKeyspaceRequest)(nil),    // 37: quoral.v1.DropKeyspaceRequest
-	(*DropKeyspaceResponse)(nil),   // 38: quoral.v1.DropKeyspaceResponse
-	(*ListKeyspacesRequest)(nil),   // 39: quoral.v1.ListKeyspacesRequest
-	(*ListKeyspacesResponse)(nil),  // 40: quoral.v1.ListKeyspacesResponse
-	(*ExplainRequest)(nil),         // 41: quoral.v1.ExplainRequest
-	(*ReplicaView)(nil),            // 42: quoral.v1.ReplicaView
-	(*ExplainResponse)(nil),        // 43: quoral.v1.ExplainResponse
-	(*HintsRequest)(nil),           // 44: quoral.v1.HintsRequest
-	(*HintLog)(nil),                // 45: quoral.v1.HintLog
-	(*HintsResponse)(nil),          // 46: quoral.v1.HintsResponse
-	(*WorkersRequest)(nil),         // 47: quoral.v1.WorkersRequest
-	(*Worker)(nil),                 // 48: quoral.v1.Worker
-	(*NodeWorkers)(nil),            // 49: quoral.v1.NodeWorkers
-	(*WorkersResponse)(nil),        // 50: quoral.v1.WorkersResponse
-	(*RepairRequest)(nil),          // 51: quoral.v1.RepairRequest
-	(*RepairProblem)(nil),          // 52: quoral.v1.RepairProblem
-	(*NodeRepair)(nil),             // 53: quoral.v1.NodeRepair
-	(*RepairResponse)(nil),         // 54: quoral.v1.RepairResponse
-	(*TopRequest)(nil),             // 55: quoral.v1.TopRequest
-	(*TopResponse)(nil),            // 56: quoral.v1.TopResponse
-	(*RequestRate)(nil),            // 57: quoral.v1.RequestRate
-	(*SlowRequest)(nil),            // 58: quoral.v1.SlowRequest
-	(*NodeWait)(nil),               // 59: quoral.v1.NodeWait
-	(*MissingNode)(nil),            // 60: quoral.v1.MissingNode
+	(*SiteStatus)(nil),             // 26: quoral.v1.SiteStatus
+	(*UnbuiltIndex)(nil),           // 27: quoral.v1.UnbuiltIndex
+	(*LastBackup)(nil),             // 28: quoral.v1.LastBackup
+	(*LayoutRequest)(nil),          // 29: quoral.v1.LayoutRequest
+	(*LayoutMember)(nil),           // 30: quoral.v1.LayoutMember
+	(*PartitionOwners)(nil),        // 31: quoral.v1.PartitionOwners
+	(*LayoutResponse)(nil),         // 32: quoral.v1.LayoutResponse
+	(*KeyspaceInfo)(nil),           // 33: quoral.v1.KeyspaceInfo
+	(*CreateKeyspaceRequest)(nil),  // 34: quoral.v1.CreateKeyspaceRequest
+	(*CreateKeyspaceResponse)(nil), // 35: quoral.v1.CreateKeyspaceResponse
+	(*UpdateKeyspaceRequest)(nil),  // 36: quoral.v1.UpdateKeyspaceRequest
+	(*UpdateKeyspaceResponse)(nil), // 37: quoral.v1.UpdateKeyspaceResponse
+	(*DropKeyspaceRequest)(nil),    // 38: quoral.v1.DropKeyspaceRequest
+	(*DropKeyspaceResponse)(nil),   // 39: quoral.v1.DropKeyspaceResponse
+	(*ListKeyspacesRequest)(nil),   // 40: quoral.v1.ListKeyspacesRequest
+	(*ListKeyspacesResponse)(nil),  // 41: quoral.v1.ListKeyspacesResponse
+	(*ExplainRequest)(nil),         // 42: quoral.v1.ExplainRequest
+	(*ReplicaView)(nil),            // 43: quoral.v1.ReplicaView
+	(*ExplainResponse)(nil),        // 44: quoral.v1.ExplainResponse
+	(*HintsRequest)(nil),           // 45: quoral.v1.HintsRequest
+	(*HintLog)(nil),                // 46: quoral.v1.HintLog
+	(*HintsResponse)(nil),          // 47: quoral.v1.HintsResponse
+	(*WorkersRequest)(nil),         // 48: quoral.v1.WorkersRequest
+	(*Worker)(nil),                 // 49: quoral.v1.Worker
+	(*NodeWorkers)(nil),            // 50: quoral.v1.NodeWorkers
+	(*WorkersResponse)(nil),        // 51: quoral.v1.WorkersResponse
+	(*RepairRequest)(nil),          // 52: quoral.v1.RepairRequest
+	(*RepairProblem)(nil),          // 53: quoral.v1.RepairProblem
+	(*NodeRepair)(nil),             // 54: quoral.v1.NodeRepair
+	(*RepairResponse)(nil),         // 55: quoral.v1.RepairResponse
+	(*TopRequest)(nil),             // 56: quoral.v1.TopRequest
+	(*TopResponse)(nil),            // 57: quoral.v1.TopResponse
+	(*RequestRate)(nil),            // 58: quoral.v1.RequestRate
+	(*SlowRequest)(nil),            // 59: quoral.v1.SlowRequest
+	(*NodeWait)(nil),               // 60: quoral.v1.NodeWait
+	(*MissingNode)(nil),            // 61: quoral.v1.MissingNode
 }
 var file_quoral_v1_cluster_proto_depIdxs = []int32{
 	3,  // 0: quoral.v1.ChangeNodesRequest.replace:type_name -> quoral.v1.ReplaceNode
@@ -5318,7 +5444,7 @@ var file_quoral_v1_cluster_proto_depIdxs = []int32{
 	6,  // 3: quoral.v1.ChangeNodesRequest.replicas:type_name -> quoral.v1.KeyspaceReplicas
 	7,  // 4: quoral.v1.ChangeNodesRequest.clear:type_name -> quoral.v1.Clear
 	8,  // 5: quoral.v1.ChangeNodesRequest.abort:type_name -> quoral.v1.Abort
-	32, // 6: quoral.v1.Obstacle.keyspaces:type_name -> quoral.v1.KeyspaceInfo
+	33, // 6: quoral.v1.Obstacle.keyspaces:type_name -> quoral.v1.KeyspaceInfo
 	11, // 7: quoral.v1.NodesChange.moves:type_name -> quoral.v1.NodeMoves
 	12, // 8: quoral.v1.NodesChange.waits_for:type_name -> quoral.v1.Obstacle
 	10, // 9: quoral.v1.PlanResponse.staged:type_name -> quoral.v1.StagedChange
@@ -5335,59 +5461,60 @@ var file_quoral_v1_cluster_proto_depIdxs = []int32{
 	22, // 20: quoral.v1.StatusResponse.nodes:type_name -> quoral.v1.NodeStatus
 	24, // 21: quoral.v1.StatusResponse.keyspaces:type_name -> quoral.v1.KeyspaceService
 	13, // 22: quoral.v1.StatusResponse.change:type_name -> quoral.v1.NodesChange
-	27, // 23: quoral.v1.StatusResponse.backups:type_name -> quoral.v1.LastBackup
-	26, // 24: quoral.v1.StatusResponse.unbuilt_indexes:type_name -> quoral.v1.UnbuiltIndex
-	29, // 25: quoral.v1.LayoutResponse.members:type_name -> quoral.v1.LayoutMember
-	30, // 26: quoral.v1.LayoutResponse.partitions:type_name -> quoral.v1.PartitionOwners
-	32, // 27: quoral.v1.CreateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
-	32, // 28: quoral.v1.UpdateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
-	32, // 29: quoral.v1.DropKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
-	32, // 30: quoral.v1.ListKeyspacesResponse.keyspaces:type_name -> quoral.v1.KeyspaceInfo
-	42, // 31: quoral.v1.ExplainResponse.replicas:type_name -> quoral.v1.ReplicaView
-	45, // 32: quoral.v1.HintsResponse.logs:type_name -> quoral.v1.HintLog
-	48, // 33: quoral.v1.NodeWorkers.workers:type_name -> quoral.v1.Worker
-	49, // 34: quoral.v1.WorkersResponse.nodes:type_name -> quoral.v1.NodeWorkers
-	52, // 35: quoral.v1.NodeRepair.problems:type_name -> quoral.v1.RepairProblem
-	53, // 36: quoral.v1.RepairResponse.nodes:type_name -> quoral.v1.NodeRepair
-	57, // 37: quoral.v1.TopResponse.keyspaces:type_name -> quoral.v1.RequestRate
-	57, // 38: quoral.v1.TopResponse.keys:type_name -> quoral.v1.RequestRate
-	58, // 39: quoral.v1.TopResponse.slowest:type_name -> quoral.v1.SlowRequest
-	60, // 40: quoral.v1.TopResponse.missing:type_name -> quoral.v1.MissingNode
-	59, // 41: quoral.v1.SlowRequest.replicas:type_name -> quoral.v1.NodeWait
-	59, // 42: quoral.v1.SlowRequest.forwarded_to:type_name -> quoral.v1.NodeWait
-	16, // 43: quoral.v1.Cluster.Status:input_type -> quoral.v1.StatusRequest
-	28, // 44: quoral.v1.Cluster.Layout:input_type -> quoral.v1.LayoutRequest
-	33, // 45: quoral.v1.Cluster.CreateKeyspace:input_type -> quoral.v1.CreateKeyspaceRequest
-	35, // 46: quoral.v1.Cluster.UpdateKeyspace:input_type -> quoral.v1.UpdateKeyspaceRequest
-	37, // 47: quoral.v1.Cluster.DropKeyspace:input_type -> quoral.v1.DropKeyspaceRequest
-	39, // 48: quoral.v1.Cluster.ListKeyspaces:input_type -> quoral.v1.ListKeyspacesRequest
-	41, // 49: quoral.v1.Cluster.Explain:input_type -> quoral.v1.ExplainRequest
-	44, // 50: quoral.v1.Cluster.Hints:input_type -> quoral.v1.HintsRequest
-	51, // 51: quoral.v1.Cluster.Repair:input_type -> quoral.v1.RepairRequest
-	47, // 52: quoral.v1.Cluster.Workers:input_type -> quoral.v1.WorkersRequest
-	55, // 53: quoral.v1.Cluster.Top:input_type -> quoral.v1.TopRequest
-	2,  // 54: quoral.v1.Cluster.ChangeNodes:input_type -> quoral.v1.ChangeNodesRequest
-	9,  // 55: quoral.v1.Cluster.Plan:input_type -> quoral.v1.PlanRequest
-	0,  // 56: quoral.v1.Cluster.Identify:input_type -> quoral.v1.IdentifyRequest
-	25, // 57: quoral.v1.Cluster.Status:output_type -> quoral.v1.StatusResponse
-	31, // 58: quoral.v1.Cluster.Layout:output_type -> quoral.v1.LayoutResponse
-	34, // 59: quoral.v1.Cluster.CreateKeyspace:output_type -> quoral.v1.CreateKeyspaceResponse
-	36, // 60: quoral.v1.Cluster.UpdateKeyspace:output_type -> quoral.v1.UpdateKeyspaceResponse
-	38, // 61: quoral.v1.Cluster.DropKeyspace:output_type -> quoral.v1.DropKeyspaceResponse
-	40, // 62: quoral.v1.Cluster.ListKeyspaces:output_type -> quoral.v1.ListKeyspacesResponse
-	43, // 63: quoral.v1.Cluster.Explain:output_type -> quoral.v1.ExplainResponse
-	46, // 64: quoral.v1.Cluster.Hints:output_type -> quoral.v1.HintsResponse
-	54, // 65: quoral.v1.Cluster.Repair:output_type -> quoral.v1.RepairResponse
-	50, // 66: quoral.v1.Cluster.Workers:output_type -> quoral.v1.WorkersResponse
-	56, // 67: quoral.v1.Cluster.Top:output_type -> quoral.v1.TopResponse
-	15, // 68: quoral.v1.Cluster.ChangeNodes:output_type -> quoral.v1.PlanResponse
-	15, // 69: quoral.v1.Cluster.Plan:output_type -> quoral.v1.PlanResponse
-	1,  // 70: quoral.v1.Cluster.Identify:output_type -> quoral.v1.IdentifyResponse
-	57, // [57:71] is the sub-list for method output_type
-	43, // [43:57] is the sub-list for method input_type
-	43, // [43:43] is the sub-list for extension type_name
-	43, // [43:43] is the sub-list for extension extendee
-	0,  // [0:43] is the sub-list for field type_name
+	28, // 23: quoral.v1.StatusResponse.backups:type_name -> quoral.v1.LastBackup
+	27, // 24: quoral.v1.StatusResponse.unbuilt_indexes:type_name -> quoral.v1.UnbuiltIndex
+	26, // 25: quoral.v1.StatusResponse.sites:type_name -> quoral.v1.SiteStatus
+	30, // 26: quoral.v1.LayoutResponse.members:type_name -> quoral.v1.LayoutMember
+	31, // 27: quoral.v1.LayoutResponse.partitions:type_name -> quoral.v1.PartitionOwners
+	33, // 28: quoral.v1.CreateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
+	33, // 29: quoral.v1.UpdateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
+	33, // 30: quoral.v1.DropKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
+	33, // 31: quoral.v1.ListKeyspacesResponse.keyspaces:type_name -> quoral.v1.KeyspaceInfo
+	43, // 32: quoral.v1.ExplainResponse.replicas:type_name -> quoral.v1.ReplicaView
+	46, // 33: quoral.v1.HintsResponse.logs:type_name -> quoral.v1.HintLog
+	49, // 34: quoral.v1.NodeWorkers.workers:type_name -> quoral.v1.Worker
+	50, // 35: quoral.v1.WorkersResponse.nodes:type_name -> quoral.v1.NodeWorkers
+	53, // 36: quoral.v1.NodeRepair.problems:type_name -> quoral.v1.RepairProblem
+	54, // 37: quoral.v1.RepairResponse.nodes:type_name -> quoral.v1.NodeRepair
+	58, // 38: quoral.v1.TopResponse.keyspaces:type_name -> quoral.v1.RequestRate
+	58, // 39: quoral.v1.TopResponse.keys:type_name -> quoral.v1.RequestRate
+	59, // 40: quoral.v1.TopResponse.slowest:type_name -> quoral.v1.SlowRequest
+	61, // 41: quoral.v1.TopResponse.missing:type_name -> quoral.v1.MissingNode
+	60, // 42: quoral.v1.SlowRequest.replicas:type_name -> quoral.v1.NodeWait
+	60, // 43: quoral.v1.SlowRequest.forwarded_to:type_name -> quoral.v1.NodeWait
+	16, // 44: quoral.v1.Cluster.Status:input_type -> quoral.v1.StatusRequest
+	29, // 45: quoral.v1.Cluster.Layout:input_type -> quoral.v1.LayoutRequest
+	34, // 46: quoral.v1.Cluster.CreateKeyspace:input_type -> quoral.v1.CreateKeyspaceRequest
+	36, // 47: quoral.v1.Cluster.UpdateKeyspace:input_type -> quoral.v1.UpdateKeyspaceRequest
+	38, // 48: quoral.v1.Cluster.DropKeyspace:input_type -> quoral.v1.DropKeyspaceRequest
+	40, // 49: quoral.v1.Cluster.ListKeyspaces:input_type -> quoral.v1.ListKeyspacesRequest
+	42, // 50: quoral.v1.Cluster.Explain:input_type -> quoral.v1.ExplainRequest
+	45, // 51: quoral.v1.Cluster.Hints:input_type -> quoral.v1.HintsRequest
+	52, // 52: quoral.v1.Cluster.Repair:input_type -> quoral.v1.RepairRequest
+	48, // 53: quoral.v1.Cluster.Workers:input_type -> quoral.v1.WorkersRequest
+	56, // 54: quoral.v1.Cluster.Top:input_type -> quoral.v1.TopRequest
+	2,  // 55: quoral.v1.Cluster.ChangeNodes:input_type -> quoral.v1.ChangeNodesRequest
+	9,  // 56: quoral.v1.Cluster.Plan:input_type -> quoral.v1.PlanRequest
+	0,  // 57: quoral.v1.Cluster.Identify:input_type -> quoral.v1.IdentifyRequest
+	25, // 58: quoral.v1.Cluster.Status:output_type -> quoral.v1.StatusResponse
+	32, // 59: quoral.v1.Cluster.Layout:output_type -> quoral.v1.LayoutResponse
+	35, // 60: quoral.v1.Cluster.CreateKeyspace:output_type -> quoral.v1.CreateKeyspaceResponse
+	37, // 61: quoral.v1.Cluster.UpdateKeyspace:output_type -> quoral.v1.UpdateKeyspaceResponse
+	39, // 62: quoral.v1.Cluster.DropKeyspace:output_type -> quoral.v1.DropKeyspaceResponse
+	41, // 63: quoral.v1.Cluster.ListKeyspaces:output_type -> quoral.v1.ListKeyspacesResponse
+	44, // 64: quoral.v1.Cluster.Explain:output_type -> quoral.v1.ExplainResponse
+	47, // 65: quoral.v1.Cluster.Hints:output_type -> quoral.v1.HintsResponse
+	55, // 66: quoral.v1.Cluster.Repair:output_type -> quoral.v1.RepairResponse
+	51, // 67: quoral.v1.Cluster.Workers:output_type -> quoral.v1.WorkersResponse
+	57, // 68: quoral.v1.Cluster.Top:output_type -> quoral.v1.TopResponse
+	15, // 69: quoral.v1.Cluster.ChangeNodes:output_type -> quoral.v1.PlanResponse
+	15, // 70: quoral.v1.Cluster.Plan:output_type -> quoral.v1.PlanResponse
+	1,  // 71: quoral.v1.Cluster.Identify:output_type -> quoral.v1.IdentifyResponse
+	58, // [58:72] is the sub-list for method output_type
+	44, // [44:58] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_quoral_v1_cluster_proto_init() }
@@ -5406,18 +5533,18 @@ func file_quoral_v1_cluster_proto_init() {
 		(*ChangeNodesRequest_Clear)(nil),
 		(*ChangeNodesRequest_Abort)(nil),
 	}
-	file_quoral_v1_cluster_proto_msgTypes[35].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[37].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[48].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[51].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[58].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[36].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[38].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[49].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[52].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[59].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quoral_v1_cluster_proto_rawDesc), len(file_quoral_v1_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   61,
+			NumMessages:   62,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -82,7 +82,9 @@ type WatchRequest struct {
 	Whole bool `protobuf:"varint,5,opt,name=whole,proto3" json:"whole,omitempty"`
 	// Only scans. The last message has a mark, which is the time at which the scan began. This needs no feed, and with
 	// `whole` it also reads a keyspace that is closed for a restore.
-	ScanOnly      bool `protobuf:"varint,6,opt,name=scan_only,json=scanOnly,proto3" json:"scan_only,omitempty"`
+	ScanOnly bool `protobuf:"varint,6,opt,name=scan_only,json=scanOnly,proto3" json:"scan_only,omitempty"`
+	// With `whole`: each value is replaced by its hash, which is enough to compare two sites. From level 10 on.
+	Hashed        bool `protobuf:"varint,7,opt,name=hashed,proto3" json:"hashed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -155,6 +157,13 @@ func (x *WatchRequest) GetWhole() bool {
 func (x *WatchRequest) GetScanOnly() bool {
 	if x != nil {
 		return x.ScanOnly
+	}
+	return false
+}
+
+func (x *WatchRequest) GetHashed() bool {
+	if x != nil {
+		return x.Hashed
 	}
 	return false
 }
@@ -252,8 +261,10 @@ type WatchResponse struct {
 	Scanned bool `protobuf:"varint,4,opt,name=scanned,proto3" json:"scanned,omitempty"`
 	// How many partitions the scan has not finished. No mark comes before this is 0.
 	PartitionsLeft uint32 `protobuf:"varint,5,opt,name=partitions_left,json=partitionsLeft,proto3" json:"partitions_left,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// No change was read before this time, by the clock of the node. From level 10 on.
+	ReadAtMs      uint64 `protobuf:"varint,6,opt,name=read_at_ms,json=readAtMs,proto3" json:"read_at_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WatchResponse) Reset() {
@@ -317,6 +328,13 @@ func (x *WatchResponse) GetScanned() bool {
 func (x *WatchResponse) GetPartitionsLeft() uint32 {
 	if x != nil {
 		return x.PartitionsLeft
+	}
+	return 0
+}
+
+func (x *WatchResponse) GetReadAtMs() uint64 {
+	if x != nil {
+		return x.ReadAtMs
 	}
 	return 0
 }
@@ -578,30 +596,422 @@ func (*ConfirmBackupResponse) Descriptor() ([]byte, []int) {
 	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{7}
 }
 
+type ChangeSitesRequest struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Keyspace string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
+	// A random number under which both sites list each other.
+	Link uint64 `protobuf:"fixed64,2,opt,name=link,proto3" json:"link,omitempty"`
+	// Types that are valid to be assigned to Change:
+	//
+	//	*ChangeSitesRequest_Add
+	//	*ChangeSitesRequest_Remove
+	Change        isChangeSitesRequest_Change `protobuf_oneof:"change"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeSitesRequest) Reset() {
+	*x = ChangeSitesRequest{}
+	mi := &file_quoral_v1_feed_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeSitesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeSitesRequest) ProtoMessage() {}
+
+func (x *ChangeSitesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_feed_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeSitesRequest.ProtoReflect.Descriptor instead.
+func (*ChangeSitesRequest) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *ChangeSitesRequest) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
+	}
+	return ""
+}
+
+func (x *ChangeSitesRequest) GetLink() uint64 {
+	if x != nil {
+		return x.Link
+	}
+	return 0
+}
+
+func (x *ChangeSitesRequest) GetChange() isChangeSitesRequest_Change {
+	if x != nil {
+		return x.Change
+	}
+	return nil
+}
+
+func (x *ChangeSitesRequest) GetAdd() *NewSite {
+	if x != nil {
+		if x, ok := x.Change.(*ChangeSitesRequest_Add); ok {
+			return x.Add
+		}
+	}
+	return nil
+}
+
+func (x *ChangeSitesRequest) GetRemove() bool {
+	if x != nil {
+		if x, ok := x.Change.(*ChangeSitesRequest_Remove); ok {
+			return x.Remove
+		}
+	}
+	return false
+}
+
+type isChangeSitesRequest_Change interface {
+	isChangeSitesRequest_Change()
+}
+
+type ChangeSitesRequest_Add struct {
+	// If the link exists, only its endpoints change.
+	Add *NewSite `protobuf:"bytes,3,opt,name=add,proto3,oneof"`
+}
+
+type ChangeSitesRequest_Remove struct {
+	Remove bool `protobuf:"varint,4,opt,name=remove,proto3,oneof"`
+}
+
+func (*ChangeSitesRequest_Add) isChangeSitesRequest_Change() {}
+
+func (*ChangeSitesRequest_Remove) isChangeSitesRequest_Change() {}
+
+type NewSite struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// What that site calls this one.
+	OwnName       string   `protobuf:"bytes,2,opt,name=own_name,json=ownName,proto3" json:"own_name,omitempty"`
+	Endpoints     []string `protobuf:"bytes,3,rep,name=endpoints,proto3" json:"endpoints,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NewSite) Reset() {
+	*x = NewSite{}
+	mi := &file_quoral_v1_feed_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NewSite) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NewSite) ProtoMessage() {}
+
+func (x *NewSite) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_feed_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NewSite.ProtoReflect.Descriptor instead.
+func (*NewSite) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *NewSite) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *NewSite) GetOwnName() string {
+	if x != nil {
+		return x.OwnName
+	}
+	return ""
+}
+
+func (x *NewSite) GetEndpoints() []string {
+	if x != nil {
+		return x.Endpoints
+	}
+	return nil
+}
+
+type ChangeSitesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	MapVersion    uint64                 `protobuf:"varint,1,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeSitesResponse) Reset() {
+	*x = ChangeSitesResponse{}
+	mi := &file_quoral_v1_feed_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeSitesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeSitesResponse) ProtoMessage() {}
+
+func (x *ChangeSitesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_feed_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeSitesResponse.ProtoReflect.Descriptor instead.
+func (*ChangeSitesResponse) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ChangeSitesResponse) GetMapVersion() uint64 {
+	if x != nil {
+		return x.MapVersion
+	}
+	return 0
+}
+
+type ImportFromSiteRequest struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Keyspace string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
+	Link     uint64                 `protobuf:"fixed64,2,opt,name=link,proto3" json:"link,omitempty"`
+	Records  []*WholeRecord         `protobuf:"bytes,3,rep,name=records,proto3" json:"records,omitempty"`
+	// No record was read before this time, by the clock of the cluster that gets this call.
+	ReadAtMs      uint64 `protobuf:"varint,4,opt,name=read_at_ms,json=readAtMs,proto3" json:"read_at_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImportFromSiteRequest) Reset() {
+	*x = ImportFromSiteRequest{}
+	mi := &file_quoral_v1_feed_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImportFromSiteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImportFromSiteRequest) ProtoMessage() {}
+
+func (x *ImportFromSiteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_feed_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImportFromSiteRequest.ProtoReflect.Descriptor instead.
+func (*ImportFromSiteRequest) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ImportFromSiteRequest) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
+	}
+	return ""
+}
+
+func (x *ImportFromSiteRequest) GetLink() uint64 {
+	if x != nil {
+		return x.Link
+	}
+	return 0
+}
+
+func (x *ImportFromSiteRequest) GetRecords() []*WholeRecord {
+	if x != nil {
+		return x.Records
+	}
+	return nil
+}
+
+func (x *ImportFromSiteRequest) GetReadAtMs() uint64 {
+	if x != nil {
+		return x.ReadAtMs
+	}
+	return 0
+}
+
+type ConfirmSiteRequest struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Keyspace string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
+	Link     uint64                 `protobuf:"fixed64,2,opt,name=link,proto3" json:"link,omitempty"`
+	// A mark of this cluster's feed, up to which the other site has stored everything. 0 if there is none.
+	SentMs uint64 `protobuf:"varint,3,opt,name=sent_ms,json=sentMs,proto3" json:"sent_ms,omitempty"`
+	// The same for the other direction.
+	ReceivedMs    uint64 `protobuf:"varint,4,opt,name=received_ms,json=receivedMs,proto3" json:"received_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmSiteRequest) Reset() {
+	*x = ConfirmSiteRequest{}
+	mi := &file_quoral_v1_feed_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmSiteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmSiteRequest) ProtoMessage() {}
+
+func (x *ConfirmSiteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_feed_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmSiteRequest.ProtoReflect.Descriptor instead.
+func (*ConfirmSiteRequest) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ConfirmSiteRequest) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
+	}
+	return ""
+}
+
+func (x *ConfirmSiteRequest) GetLink() uint64 {
+	if x != nil {
+		return x.Link
+	}
+	return 0
+}
+
+func (x *ConfirmSiteRequest) GetSentMs() uint64 {
+	if x != nil {
+		return x.SentMs
+	}
+	return 0
+}
+
+func (x *ConfirmSiteRequest) GetReceivedMs() uint64 {
+	if x != nil {
+		return x.ReceivedMs
+	}
+	return 0
+}
+
+type ConfirmSiteResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The time by this cluster's clock.
+	NowMs         uint64 `protobuf:"varint,1,opt,name=now_ms,json=nowMs,proto3" json:"now_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmSiteResponse) Reset() {
+	*x = ConfirmSiteResponse{}
+	mi := &file_quoral_v1_feed_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmSiteResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmSiteResponse) ProtoMessage() {}
+
+func (x *ConfirmSiteResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_feed_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmSiteResponse.ProtoReflect.Descriptor instead.
+func (*ConfirmSiteResponse) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ConfirmSiteResponse) GetNowMs() uint64 {
+	if x != nil {
+		return x.NowMs
+	}
+	return 0
+}
+
 var File_quoral_v1_feed_proto protoreflect.FileDescriptor
 
 const file_quoral_v1_feed_proto_rawDesc = "" +
 	"\n" +
-	"\x14quoral/v1/feed.proto\x12\tquoral.v1\x1a\x12quoral/v1/kv.proto\"\xb3\x01\n" +
+	"\x14quoral/v1/feed.proto\x12\tquoral.v1\x1a\x12quoral/v1/kv.proto\"\xcb\x01\n" +
 	"\fWatchRequest\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12*\n" +
 	"\x05begin\x18\x03 \x01(\x0e2\x14.quoral.v1.WatchFromR\x05begin\x12\x16\n" +
 	"\x06cursor\x18\x04 \x01(\fR\x06cursor\x12\x14\n" +
 	"\x05whole\x18\x05 \x01(\bR\x05whole\x12\x1b\n" +
-	"\tscan_only\x18\x06 \x01(\bR\bscanOnly\"\x90\x01\n" +
+	"\tscan_only\x18\x06 \x01(\bR\bscanOnly\x12\x16\n" +
+	"\x06hashed\x18\a \x01(\bR\x06hashed\"\x90\x01\n" +
 	"\x06Change\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x12\n" +
 	"\x04sort\x18\x02 \x01(\fR\x04sort\x12.\n" +
 	"\bsiblings\x18\x03 \x03(\v2\x12.quoral.v1.SiblingR\bsiblings\x12\x18\n" +
 	"\acontext\x18\x04 \x01(\fR\acontext\x12\x16\n" +
-	"\x06record\x18\x05 \x01(\fR\x06record\"\xb0\x01\n" +
+	"\x06record\x18\x05 \x01(\fR\x06record\"\xce\x01\n" +
 	"\rWatchResponse\x12+\n" +
 	"\achanges\x18\x01 \x03(\v2\x11.quoral.v1.ChangeR\achanges\x12\x16\n" +
 	"\x06cursor\x18\x02 \x01(\fR\x06cursor\x12\x17\n" +
 	"\amark_ms\x18\x03 \x01(\x04R\x06markMs\x12\x18\n" +
 	"\ascanned\x18\x04 \x01(\bR\ascanned\x12'\n" +
-	"\x0fpartitions_left\x18\x05 \x01(\rR\x0epartitionsLeft\"K\n" +
+	"\x0fpartitions_left\x18\x05 \x01(\rR\x0epartitionsLeft\x12\x1c\n" +
+	"\n" +
+	"read_at_ms\x18\x06 \x01(\x04R\breadAtMs\"K\n" +
 	"\vWholeRecord\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x12\n" +
 	"\x04sort\x18\x02 \x01(\fR\x04sort\x12\x16\n" +
@@ -616,14 +1026,45 @@ const file_quoral_v1_feed_proto_rawDesc = "" +
 	"\vkeyspace_id\x18\x02 \x01(\rR\n" +
 	"keyspaceId\x12\x17\n" +
 	"\amark_ms\x18\x03 \x01(\x04R\x06markMs\"\x17\n" +
-	"\x15ConfirmBackupResponse*5\n" +
+	"\x15ConfirmBackupResponse\"\x90\x01\n" +
+	"\x12ChangeSitesRequest\x12\x1a\n" +
+	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x12\n" +
+	"\x04link\x18\x02 \x01(\x06R\x04link\x12&\n" +
+	"\x03add\x18\x03 \x01(\v2\x12.quoral.v1.NewSiteH\x00R\x03add\x12\x18\n" +
+	"\x06remove\x18\x04 \x01(\bH\x00R\x06removeB\b\n" +
+	"\x06change\"V\n" +
+	"\aNewSite\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
+	"\bown_name\x18\x02 \x01(\tR\aownName\x12\x1c\n" +
+	"\tendpoints\x18\x03 \x03(\tR\tendpoints\"6\n" +
+	"\x13ChangeSitesResponse\x12\x1f\n" +
+	"\vmap_version\x18\x01 \x01(\x04R\n" +
+	"mapVersion\"\x97\x01\n" +
+	"\x15ImportFromSiteRequest\x12\x1a\n" +
+	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x12\n" +
+	"\x04link\x18\x02 \x01(\x06R\x04link\x120\n" +
+	"\arecords\x18\x03 \x03(\v2\x16.quoral.v1.WholeRecordR\arecords\x12\x1c\n" +
+	"\n" +
+	"read_at_ms\x18\x04 \x01(\x04R\breadAtMs\"~\n" +
+	"\x12ConfirmSiteRequest\x12\x1a\n" +
+	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x12\n" +
+	"\x04link\x18\x02 \x01(\x06R\x04link\x12\x17\n" +
+	"\asent_ms\x18\x03 \x01(\x04R\x06sentMs\x12\x1f\n" +
+	"\vreceived_ms\x18\x04 \x01(\x04R\n" +
+	"receivedMs\",\n" +
+	"\x13ConfirmSiteResponse\x12\x15\n" +
+	"\x06now_ms\x18\x01 \x01(\x04R\x05nowMs*5\n" +
 	"\tWatchFrom\x12\x12\n" +
 	"\x0eWATCH_FROM_NOW\x10\x00\x12\x14\n" +
 	"\x10WATCH_FROM_START\x10\x012\xd7\x01\n" +
 	"\x04Feed\x12<\n" +
 	"\x05Watch\x12\x17.quoral.v1.WatchRequest\x1a\x18.quoral.v1.WatchResponse0\x01\x12=\n" +
 	"\x06Import\x12\x18.quoral.v1.ImportRequest\x1a\x19.quoral.v1.ImportResponse\x12R\n" +
-	"\rConfirmBackup\x12\x1f.quoral.v1.ConfirmBackupRequest\x1a .quoral.v1.ConfirmBackupResponseB!\n" +
+	"\rConfirmBackup\x12\x1f.quoral.v1.ConfirmBackupRequest\x1a .quoral.v1.ConfirmBackupResponse2\xf2\x01\n" +
+	"\x05Sites\x12L\n" +
+	"\vChangeSites\x12\x1d.quoral.v1.ChangeSitesRequest\x1a\x1e.quoral.v1.ChangeSitesResponse\x12M\n" +
+	"\x0eImportFromSite\x12 .quoral.v1.ImportFromSiteRequest\x1a\x19.quoral.v1.ImportResponse\x12L\n" +
+	"\vConfirmSite\x12\x1d.quoral.v1.ConfirmSiteRequest\x1a\x1e.quoral.v1.ConfirmSiteResponseB!\n" +
 	"\tquoral.v1P\x01Z\x12quoral/v1;quoralv1b\x06proto3"
 
 var (
@@ -639,7 +1080,7 @@ func file_quoral_v1_feed_proto_rawDescGZIP() []byte {
 }
 
 var file_quoral_v1_feed_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_quoral_v1_feed_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_quoral_v1_feed_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_quoral_v1_feed_proto_goTypes = []any{
 	(WatchFrom)(0),                // 0: quoral.v1.WatchFrom
 	(*WatchRequest)(nil),          // 1: quoral.v1.WatchRequest
@@ -650,24 +1091,38 @@ var file_quoral_v1_feed_proto_goTypes = []any{
 	(*ImportResponse)(nil),        // 6: quoral.v1.ImportResponse
 	(*ConfirmBackupRequest)(nil),  // 7: quoral.v1.ConfirmBackupRequest
 	(*ConfirmBackupResponse)(nil), // 8: quoral.v1.ConfirmBackupResponse
-	(*Sibling)(nil),               // 9: quoral.v1.Sibling
+	(*ChangeSitesRequest)(nil),    // 9: quoral.v1.ChangeSitesRequest
+	(*NewSite)(nil),               // 10: quoral.v1.NewSite
+	(*ChangeSitesResponse)(nil),   // 11: quoral.v1.ChangeSitesResponse
+	(*ImportFromSiteRequest)(nil), // 12: quoral.v1.ImportFromSiteRequest
+	(*ConfirmSiteRequest)(nil),    // 13: quoral.v1.ConfirmSiteRequest
+	(*ConfirmSiteResponse)(nil),   // 14: quoral.v1.ConfirmSiteResponse
+	(*Sibling)(nil),               // 15: quoral.v1.Sibling
 }
 var file_quoral_v1_feed_proto_depIdxs = []int32{
-	0, // 0: quoral.v1.WatchRequest.begin:type_name -> quoral.v1.WatchFrom
-	9, // 1: quoral.v1.Change.siblings:type_name -> quoral.v1.Sibling
-	2, // 2: quoral.v1.WatchResponse.changes:type_name -> quoral.v1.Change
-	4, // 3: quoral.v1.ImportRequest.records:type_name -> quoral.v1.WholeRecord
-	1, // 4: quoral.v1.Feed.Watch:input_type -> quoral.v1.WatchRequest
-	5, // 5: quoral.v1.Feed.Import:input_type -> quoral.v1.ImportRequest
-	7, // 6: quoral.v1.Feed.ConfirmBackup:input_type -> quoral.v1.ConfirmBackupRequest
-	3, // 7: quoral.v1.Feed.Watch:output_type -> quoral.v1.WatchResponse
-	6, // 8: quoral.v1.Feed.Import:output_type -> quoral.v1.ImportResponse
-	8, // 9: quoral.v1.Feed.ConfirmBackup:output_type -> quoral.v1.ConfirmBackupResponse
-	7, // [7:10] is the sub-list for method output_type
-	4, // [4:7] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	0,  // 0: quoral.v1.WatchRequest.begin:type_name -> quoral.v1.WatchFrom
+	15, // 1: quoral.v1.Change.siblings:type_name -> quoral.v1.Sibling
+	2,  // 2: quoral.v1.WatchResponse.changes:type_name -> quoral.v1.Change
+	4,  // 3: quoral.v1.ImportRequest.records:type_name -> quoral.v1.WholeRecord
+	10, // 4: quoral.v1.ChangeSitesRequest.add:type_name -> quoral.v1.NewSite
+	4,  // 5: quoral.v1.ImportFromSiteRequest.records:type_name -> quoral.v1.WholeRecord
+	1,  // 6: quoral.v1.Feed.Watch:input_type -> quoral.v1.WatchRequest
+	5,  // 7: quoral.v1.Feed.Import:input_type -> quoral.v1.ImportRequest
+	7,  // 8: quoral.v1.Feed.ConfirmBackup:input_type -> quoral.v1.ConfirmBackupRequest
+	9,  // 9: quoral.v1.Sites.ChangeSites:input_type -> quoral.v1.ChangeSitesRequest
+	12, // 10: quoral.v1.Sites.ImportFromSite:input_type -> quoral.v1.ImportFromSiteRequest
+	13, // 11: quoral.v1.Sites.ConfirmSite:input_type -> quoral.v1.ConfirmSiteRequest
+	3,  // 12: quoral.v1.Feed.Watch:output_type -> quoral.v1.WatchResponse
+	6,  // 13: quoral.v1.Feed.Import:output_type -> quoral.v1.ImportResponse
+	8,  // 14: quoral.v1.Feed.ConfirmBackup:output_type -> quoral.v1.ConfirmBackupResponse
+	11, // 15: quoral.v1.Sites.ChangeSites:output_type -> quoral.v1.ChangeSitesResponse
+	6,  // 16: quoral.v1.Sites.ImportFromSite:output_type -> quoral.v1.ImportResponse
+	14, // 17: quoral.v1.Sites.ConfirmSite:output_type -> quoral.v1.ConfirmSiteResponse
+	12, // [12:18] is the sub-list for method output_type
+	6,  // [6:12] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_quoral_v1_feed_proto_init() }
@@ -676,15 +1131,19 @@ func file_quoral_v1_feed_proto_init() {
 		return
 	}
 	file_quoral_v1_kv_proto_init()
+	file_quoral_v1_feed_proto_msgTypes[8].OneofWrappers = []any{
+		(*ChangeSitesRequest_Add)(nil),
+		(*ChangeSitesRequest_Remove)(nil),
+	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quoral_v1_feed_proto_rawDesc), len(file_quoral_v1_feed_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   8,
+			NumMessages:   14,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_quoral_v1_feed_proto_goTypes,
 		DependencyIndexes: file_quoral_v1_feed_proto_depIdxs,

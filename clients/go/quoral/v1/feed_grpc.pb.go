@@ -222,3 +222,195 @@ var Feed_ServiceDesc = grpc.ServiceDesc{
 	},
 	Metadata: "quoral/v1/feed.proto",
 }
+
+const (
+	Sites_ChangeSites_FullMethodName    = "/quoral.v1.Sites/ChangeSites"
+	Sites_ImportFromSite_FullMethodName = "/quoral.v1.Sites/ImportFromSite"
+	Sites_ConfirmSite_FullMethodName    = "/quoral.v1.Sites/ConfirmSite"
+)
+
+// SitesClient is the client API for Sites service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Links a keyspace with its copy in another cluster, and serves the mirror between them. `Cluster.Status` lists the sites. Use
+// `quoral site` and `quoral mirror`, which check what no single cluster can. Any node answers.
+type SitesClient interface {
+	// Adding a site also switches the feed on. It needs the right `admin`, and can be repeated.
+	ChangeSites(ctx context.Context, in *ChangeSitesRequest, opts ...grpc.CallOption) (*ChangeSitesResponse, error)
+	// Like `Feed.Import`, for an open keyspace. It returns INVALID_ARGUMENT unless the link is listed, and UNAVAILABLE if the
+	// records are too old. This call and the next need the rights `monitor`, and `read` and `write` for the whole keyspace.
+	ImportFromSite(ctx context.Context, in *ImportFromSiteRequest, opts ...grpc.CallOption) (*ImportResponse, error)
+	// Tells all nodes how far a mirror is. A wrong `sent_ms` lets deleted keys come back.
+	ConfirmSite(ctx context.Context, in *ConfirmSiteRequest, opts ...grpc.CallOption) (*ConfirmSiteResponse, error)
+}
+
+type sitesClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewSitesClient(cc grpc.ClientConnInterface) SitesClient {
+	return &sitesClient{cc}
+}
+
+func (c *sitesClient) ChangeSites(ctx context.Context, in *ChangeSitesRequest, opts ...grpc.CallOption) (*ChangeSitesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ChangeSitesResponse)
+	err := c.cc.Invoke(ctx, Sites_ChangeSites_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *sitesClient) ImportFromSite(ctx context.Context, in *ImportFromSiteRequest, opts ...grpc.CallOption) (*ImportResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ImportResponse)
+	err := c.cc.Invoke(ctx, Sites_ImportFromSite_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *sitesClient) ConfirmSite(ctx context.Context, in *ConfirmSiteRequest, opts ...grpc.CallOption) (*ConfirmSiteResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ConfirmSiteResponse)
+	err := c.cc.Invoke(ctx, Sites_ConfirmSite_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// SitesServer is the server API for Sites service.
+// All implementations must embed UnimplementedSitesServer
+// for forward compatibility.
+//
+// Links a keyspace with its copy in another cluster, and serves the mirror between them. `Cluster.Status` lists the sites. Use
+// `quoral site` and `quoral mirror`, which check what no single cluster can. Any node answers.
+type SitesServer interface {
+	// Adding a site also switches the feed on. It needs the right `admin`, and can be repeated.
+	ChangeSites(context.Context, *ChangeSitesRequest) (*ChangeSitesResponse, error)
+	// Like `Feed.Import`, for an open keyspace. It returns INVALID_ARGUMENT unless the link is listed, and UNAVAILABLE if the
+	// records are too old. This call and the next need the rights `monitor`, and `read` and `write` for the whole keyspace.
+	ImportFromSite(context.Context, *ImportFromSiteRequest) (*ImportResponse, error)
+	// Tells all nodes how far a mirror is. A wrong `sent_ms` lets deleted keys come back.
+	ConfirmSite(context.Context, *ConfirmSiteRequest) (*ConfirmSiteResponse, error)
+	mustEmbedUnimplementedSitesServer()
+}
+
+// UnimplementedSitesServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedSitesServer struct{}
+
+func (UnimplementedSitesServer) ChangeSites(context.Context, *ChangeSitesRequest) (*ChangeSitesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ChangeSites not implemented")
+}
+func (UnimplementedSitesServer) ImportFromSite(context.Context, *ImportFromSiteRequest) (*ImportResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ImportFromSite not implemented")
+}
+func (UnimplementedSitesServer) ConfirmSite(context.Context, *ConfirmSiteRequest) (*ConfirmSiteResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ConfirmSite not implemented")
+}
+func (UnimplementedSitesServer) mustEmbedUnimplementedSitesServer() {}
+func (UnimplementedSitesServer) testEmbeddedByValue()               {}
+
+// UnsafeSitesServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to SitesServer will
+// result in compilation errors.
+type UnsafeSitesServer interface {
+	mustEmbedUnimplementedSitesServer()
+}
+
+func RegisterSitesServer(s grpc.ServiceRegistrar, srv SitesServer) {
+	// If the following call panics, it indicates UnimplementedSitesServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Sites_ServiceDesc, srv)
+}
+
+func _Sites_ChangeSites_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ChangeSitesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SitesServer).ChangeSites(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Sites_ChangeSites_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SitesServer).ChangeSites(ctx, req.(*ChangeSitesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Sites_ImportFromSite_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ImportFromSiteRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SitesServer).ImportFromSite(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Sites_ImportFromSite_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SitesServer).ImportFromSite(ctx, req.(*ImportFromSiteRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Sites_ConfirmSite_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ConfirmSiteRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SitesServer).ConfirmSite(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Sites_ConfirmSite_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SitesServer).ConfirmSite(ctx, req.(*ConfirmSiteRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Sites_ServiceDesc is the grpc.ServiceDesc for Sites service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Sites_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "quoral.v1.Sites",
+	HandlerType: (*SitesServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "ChangeSites",
+			Handler:    _Sites_ChangeSites_Handler,
+		},
+		{
+			MethodName: "ImportFromSite",
+			Handler:    _Sites_ImportFromSite_Handler,
+		},
+		{
+			MethodName: "ConfirmSite",
+			Handler:    _Sites_ConfirmSite_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "quoral/v1/feed.proto",
+}

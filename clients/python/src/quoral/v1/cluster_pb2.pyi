@@ -336,7 +336,7 @@ class KeyspaceService(_message.Message):
     def __init__(self, keyspace: _Optional[str] = ..., unreadable: _Optional[int] = ..., unwritable: _Optional[int] = ..., damaged: _Optional[int] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("cluster_id", "layout_version", "map_version", "partitions", "nodes", "answered_by", "proved_ms", "now_ms", "release_level", "upgrade", "keyspaces", "change", "staged", "map_problem", "security_notes", "routing_only", "backups", "restoring", "unbuilt_indexes")
+    __slots__ = ("cluster_id", "layout_version", "map_version", "partitions", "nodes", "answered_by", "proved_ms", "now_ms", "release_level", "upgrade", "keyspaces", "change", "staged", "map_problem", "security_notes", "routing_only", "backups", "restoring", "unbuilt_indexes", "sites")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_VERSION_FIELD_NUMBER: _ClassVar[int]
     MAP_VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -356,6 +356,7 @@ class StatusResponse(_message.Message):
     BACKUPS_FIELD_NUMBER: _ClassVar[int]
     RESTORING_FIELD_NUMBER: _ClassVar[int]
     UNBUILT_INDEXES_FIELD_NUMBER: _ClassVar[int]
+    SITES_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     layout_version: int
     map_version: int
@@ -375,7 +376,28 @@ class StatusResponse(_message.Message):
     backups: _containers.RepeatedCompositeFieldContainer[LastBackup]
     restoring: _containers.RepeatedScalarFieldContainer[str]
     unbuilt_indexes: _containers.RepeatedCompositeFieldContainer[UnbuiltIndex]
-    def __init__(self, cluster_id: _Optional[str] = ..., layout_version: _Optional[int] = ..., map_version: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., answered_by: _Optional[str] = ..., proved_ms: _Optional[_Iterable[int]] = ..., now_ms: _Optional[int] = ..., release_level: _Optional[int] = ..., upgrade: _Optional[str] = ..., keyspaces: _Optional[_Iterable[_Union[KeyspaceService, _Mapping]]] = ..., change: _Optional[_Union[NodesChange, _Mapping]] = ..., staged: _Optional[int] = ..., map_problem: _Optional[str] = ..., security_notes: _Optional[_Iterable[str]] = ..., routing_only: bool = ..., backups: _Optional[_Iterable[_Union[LastBackup, _Mapping]]] = ..., restoring: _Optional[_Iterable[str]] = ..., unbuilt_indexes: _Optional[_Iterable[_Union[UnbuiltIndex, _Mapping]]] = ...) -> None: ...
+    sites: _containers.RepeatedCompositeFieldContainer[SiteStatus]
+    def __init__(self, cluster_id: _Optional[str] = ..., layout_version: _Optional[int] = ..., map_version: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., answered_by: _Optional[str] = ..., proved_ms: _Optional[_Iterable[int]] = ..., now_ms: _Optional[int] = ..., release_level: _Optional[int] = ..., upgrade: _Optional[str] = ..., keyspaces: _Optional[_Iterable[_Union[KeyspaceService, _Mapping]]] = ..., change: _Optional[_Union[NodesChange, _Mapping]] = ..., staged: _Optional[int] = ..., map_problem: _Optional[str] = ..., security_notes: _Optional[_Iterable[str]] = ..., routing_only: bool = ..., backups: _Optional[_Iterable[_Union[LastBackup, _Mapping]]] = ..., restoring: _Optional[_Iterable[str]] = ..., unbuilt_indexes: _Optional[_Iterable[_Union[UnbuiltIndex, _Mapping]]] = ..., sites: _Optional[_Iterable[_Union[SiteStatus, _Mapping]]] = ...) -> None: ...
+
+class SiteStatus(_message.Message):
+    __slots__ = ("keyspace", "name", "own_name", "link", "endpoints", "added_ms", "sent_ms", "received_ms")
+    KEYSPACE_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    OWN_NAME_FIELD_NUMBER: _ClassVar[int]
+    LINK_FIELD_NUMBER: _ClassVar[int]
+    ENDPOINTS_FIELD_NUMBER: _ClassVar[int]
+    ADDED_MS_FIELD_NUMBER: _ClassVar[int]
+    SENT_MS_FIELD_NUMBER: _ClassVar[int]
+    RECEIVED_MS_FIELD_NUMBER: _ClassVar[int]
+    keyspace: str
+    name: str
+    own_name: str
+    link: int
+    endpoints: _containers.RepeatedScalarFieldContainer[str]
+    added_ms: int
+    sent_ms: int
+    received_ms: int
+    def __init__(self, keyspace: _Optional[str] = ..., name: _Optional[str] = ..., own_name: _Optional[str] = ..., link: _Optional[int] = ..., endpoints: _Optional[_Iterable[str]] = ..., added_ms: _Optional[int] = ..., sent_ms: _Optional[int] = ..., received_ms: _Optional[int] = ...) -> None: ...
 
 class UnbuiltIndex(_message.Message):
     __slots__ = ("keyspace", "name", "node", "partitions_built", "problem")

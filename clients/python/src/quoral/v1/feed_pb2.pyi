@@ -15,20 +15,22 @@ WATCH_FROM_NOW: WatchFrom
 WATCH_FROM_START: WatchFrom
 
 class WatchRequest(_message.Message):
-    __slots__ = ("keyspace", "key", "begin", "cursor", "whole", "scan_only")
+    __slots__ = ("keyspace", "key", "begin", "cursor", "whole", "scan_only", "hashed")
     KEYSPACE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     BEGIN_FIELD_NUMBER: _ClassVar[int]
     CURSOR_FIELD_NUMBER: _ClassVar[int]
     WHOLE_FIELD_NUMBER: _ClassVar[int]
     SCAN_ONLY_FIELD_NUMBER: _ClassVar[int]
+    HASHED_FIELD_NUMBER: _ClassVar[int]
     keyspace: str
     key: bytes
     begin: WatchFrom
     cursor: bytes
     whole: bool
     scan_only: bool
-    def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., begin: _Optional[_Union[WatchFrom, str]] = ..., cursor: _Optional[bytes] = ..., whole: bool = ..., scan_only: bool = ...) -> None: ...
+    hashed: bool
+    def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., begin: _Optional[_Union[WatchFrom, str]] = ..., cursor: _Optional[bytes] = ..., whole: bool = ..., scan_only: bool = ..., hashed: bool = ...) -> None: ...
 
 class Change(_message.Message):
     __slots__ = ("key", "sort", "siblings", "context", "record")
@@ -45,18 +47,20 @@ class Change(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., sort: _Optional[bytes] = ..., siblings: _Optional[_Iterable[_Union[_kv_pb2.Sibling, _Mapping]]] = ..., context: _Optional[bytes] = ..., record: _Optional[bytes] = ...) -> None: ...
 
 class WatchResponse(_message.Message):
-    __slots__ = ("changes", "cursor", "mark_ms", "scanned", "partitions_left")
+    __slots__ = ("changes", "cursor", "mark_ms", "scanned", "partitions_left", "read_at_ms")
     CHANGES_FIELD_NUMBER: _ClassVar[int]
     CURSOR_FIELD_NUMBER: _ClassVar[int]
     MARK_MS_FIELD_NUMBER: _ClassVar[int]
     SCANNED_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_LEFT_FIELD_NUMBER: _ClassVar[int]
+    READ_AT_MS_FIELD_NUMBER: _ClassVar[int]
     changes: _containers.RepeatedCompositeFieldContainer[Change]
     cursor: bytes
     mark_ms: int
     scanned: bool
     partitions_left: int
-    def __init__(self, changes: _Optional[_Iterable[_Union[Change, _Mapping]]] = ..., cursor: _Optional[bytes] = ..., mark_ms: _Optional[int] = ..., scanned: bool = ..., partitions_left: _Optional[int] = ...) -> None: ...
+    read_at_ms: int
+    def __init__(self, changes: _Optional[_Iterable[_Union[Change, _Mapping]]] = ..., cursor: _Optional[bytes] = ..., mark_ms: _Optional[int] = ..., scanned: bool = ..., partitions_left: _Optional[int] = ..., read_at_ms: _Optional[int] = ...) -> None: ...
 
 class WholeRecord(_message.Message):
     __slots__ = ("key", "sort", "record")
@@ -95,3 +99,61 @@ class ConfirmBackupRequest(_message.Message):
 class ConfirmBackupResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
+
+class ChangeSitesRequest(_message.Message):
+    __slots__ = ("keyspace", "link", "add", "remove")
+    KEYSPACE_FIELD_NUMBER: _ClassVar[int]
+    LINK_FIELD_NUMBER: _ClassVar[int]
+    ADD_FIELD_NUMBER: _ClassVar[int]
+    REMOVE_FIELD_NUMBER: _ClassVar[int]
+    keyspace: str
+    link: int
+    add: NewSite
+    remove: bool
+    def __init__(self, keyspace: _Optional[str] = ..., link: _Optional[int] = ..., add: _Optional[_Union[NewSite, _Mapping]] = ..., remove: bool = ...) -> None: ...
+
+class NewSite(_message.Message):
+    __slots__ = ("name", "own_name", "endpoints")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    OWN_NAME_FIELD_NUMBER: _ClassVar[int]
+    ENDPOINTS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    own_name: str
+    endpoints: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., own_name: _Optional[str] = ..., endpoints: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class ChangeSitesResponse(_message.Message):
+    __slots__ = ("map_version",)
+    MAP_VERSION_FIELD_NUMBER: _ClassVar[int]
+    map_version: int
+    def __init__(self, map_version: _Optional[int] = ...) -> None: ...
+
+class ImportFromSiteRequest(_message.Message):
+    __slots__ = ("keyspace", "link", "records", "read_at_ms")
+    KEYSPACE_FIELD_NUMBER: _ClassVar[int]
+    LINK_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    READ_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    keyspace: str
+    link: int
+    records: _containers.RepeatedCompositeFieldContainer[WholeRecord]
+    read_at_ms: int
+    def __init__(self, keyspace: _Optional[str] = ..., link: _Optional[int] = ..., records: _Optional[_Iterable[_Union[WholeRecord, _Mapping]]] = ..., read_at_ms: _Optional[int] = ...) -> None: ...
+
+class ConfirmSiteRequest(_message.Message):
+    __slots__ = ("keyspace", "link", "sent_ms", "received_ms")
+    KEYSPACE_FIELD_NUMBER: _ClassVar[int]
+    LINK_FIELD_NUMBER: _ClassVar[int]
+    SENT_MS_FIELD_NUMBER: _ClassVar[int]
+    RECEIVED_MS_FIELD_NUMBER: _ClassVar[int]
+    keyspace: str
+    link: int
+    sent_ms: int
+    received_ms: int
+    def __init__(self, keyspace: _Optional[str] = ..., link: _Optional[int] = ..., sent_ms: _Optional[int] = ..., received_ms: _Optional[int] = ...) -> None: ...
+
+class ConfirmSiteResponse(_message.Message):
+    __slots__ = ("now_ms",)
+    NOW_MS_FIELD_NUMBER: _ClassVar[int]
+    now_ms: int
+    def __init__(self, now_ms: _Optional[int] = ...) -> None: ...

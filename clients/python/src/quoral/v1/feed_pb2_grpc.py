@@ -143,3 +143,140 @@ class Feed(object):
             quoral_dot_v1_dot_feed__pb2.ConfirmBackupResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+
+class SitesStub(object):
+    """Links a keyspace with its copy in another cluster, and serves the mirror between them. `Cluster.Status` lists the sites. Use
+    `quoral site` and `quoral mirror`, which check what no single cluster can. Any node answers.
+    """
+
+    def __init__(self, channel):
+        """Constructor.
+
+        Args:
+            channel: A grpc.Channel.
+        """
+        self.ChangeSites = channel.unary_unary(
+                '/quoral.v1.Sites/ChangeSites',
+                request_serializer=quoral_dot_v1_dot_feed__pb2.ChangeSitesRequest.SerializeToString,
+                response_deserializer=quoral_dot_v1_dot_feed__pb2.ChangeSitesResponse.FromString,
+                )
+        self.ImportFromSite = channel.unary_unary(
+                '/quoral.v1.Sites/ImportFromSite',
+                request_serializer=quoral_dot_v1_dot_feed__pb2.ImportFromSiteRequest.SerializeToString,
+                response_deserializer=quoral_dot_v1_dot_feed__pb2.ImportResponse.FromString,
+                )
+        self.ConfirmSite = channel.unary_unary(
+                '/quoral.v1.Sites/ConfirmSite',
+                request_serializer=quoral_dot_v1_dot_feed__pb2.ConfirmSiteRequest.SerializeToString,
+                response_deserializer=quoral_dot_v1_dot_feed__pb2.ConfirmSiteResponse.FromString,
+                )
+
+
+class SitesServicer(object):
+    """Links a keyspace with its copy in another cluster, and serves the mirror between them. `Cluster.Status` lists the sites. Use
+    `quoral site` and `quoral mirror`, which check what no single cluster can. Any node answers.
+    """
+
+    def ChangeSites(self, request, context):
+        """Adding a site also switches the feed on. It needs the right `admin`, and can be repeated.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ImportFromSite(self, request, context):
+        """Like `Feed.Import`, for an open keyspace. It returns INVALID_ARGUMENT unless the link is listed, and UNAVAILABLE if the
+        records are too old. This call and the next need the rights `monitor`, and `read` and `write` for the whole keyspace.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ConfirmSite(self, request, context):
+        """Tells all nodes how far a mirror is. A wrong `sent_ms` lets deleted keys come back.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+
+def add_SitesServicer_to_server(servicer, server):
+    rpc_method_handlers = {
+            'ChangeSites': grpc.unary_unary_rpc_method_handler(
+                    servicer.ChangeSites,
+                    request_deserializer=quoral_dot_v1_dot_feed__pb2.ChangeSitesRequest.FromString,
+                    response_serializer=quoral_dot_v1_dot_feed__pb2.ChangeSitesResponse.SerializeToString,
+            ),
+            'ImportFromSite': grpc.unary_unary_rpc_method_handler(
+                    servicer.ImportFromSite,
+                    request_deserializer=quoral_dot_v1_dot_feed__pb2.ImportFromSiteRequest.FromString,
+                    response_serializer=quoral_dot_v1_dot_feed__pb2.ImportResponse.SerializeToString,
+            ),
+            'ConfirmSite': grpc.unary_unary_rpc_method_handler(
+                    servicer.ConfirmSite,
+                    request_deserializer=quoral_dot_v1_dot_feed__pb2.ConfirmSiteRequest.FromString,
+                    response_serializer=quoral_dot_v1_dot_feed__pb2.ConfirmSiteResponse.SerializeToString,
+            ),
+    }
+    generic_handler = grpc.method_handlers_generic_handler(
+            'quoral.v1.Sites', rpc_method_handlers)
+    server.add_generic_rpc_handlers((generic_handler,))
+
+
+ # This class is part of an EXPERIMENTAL API.
+class Sites(object):
+    """Links a keyspace with its copy in another cluster, and serves the mirror between them. `Cluster.Status` lists the sites. Use
+    `quoral site` and `quoral mirror`, which check what no single cluster can. Any node answers.
+    """
+
+    @staticmethod
+    def ChangeSites(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/quoral.v1.Sites/ChangeSites',
+            quoral_dot_v1_dot_feed__pb2.ChangeSitesRequest.SerializeToString,
+            quoral_dot_v1_dot_feed__pb2.ChangeSitesResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def ImportFromSite(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/quoral.v1.Sites/ImportFromSite',
+            quoral_dot_v1_dot_feed__pb2.ImportFromSiteRequest.SerializeToString,
+            quoral_dot_v1_dot_feed__pb2.ImportResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def ConfirmSite(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/quoral.v1.Sites/ConfirmSite',
+            quoral_dot_v1_dot_feed__pb2.ConfirmSiteRequest.SerializeToString,
+            quoral_dot_v1_dot_feed__pb2.ConfirmSiteResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
