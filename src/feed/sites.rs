@@ -51,13 +51,15 @@ pub enum Mismatch {
          Run this at the site whose keys count; `--erase` drops those of the other one"
     )]
     BothFilled,
-    #[error("site {0} has another site with the name {1}: run `quoral site remove {1}` there first")]
+    #[error(
+        "this site ({0}) lists another cluster as {1}: `quoral site remove {1}` for this keyspace comes first"
+    )]
     NameTaken(String, String),
     #[error(
         "site {0} is linked with {1}, but site {2} is not: each site needs all others, so add or remove {1}"
     )]
     Stranger(String, String, String),
-    #[error("the other sites know site {0} as {1}")]
+    #[error("site {0} has the name {1} in this keyspace: use that name, or first remove its sites")]
     Renamed(String, String),
 }
 

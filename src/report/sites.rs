@@ -56,7 +56,7 @@ pub fn status_lines(status: &StatusResponse) -> String {
         let keyspace = if keyspaces.len() == 1 { keyspaces[0].clone() } else { "NAME".to_owned() };
         let keyspaces = some_of(keyspaces);
         let lacks = match links.iter().map(|site| site.sent_ms).min().unwrap_or(0) {
-            0 => format!("has not yet confirmed any writes to {keyspaces}"),
+            0 => format!("has confirmed no writes to {keyspaces} since the nodes started"),
             ms => format!("may lack the writes to {keyspaces} since {}", WallMs(ms).utc()),
         };
         format!(
@@ -125,7 +125,10 @@ mod tests {
 
         let far = status(&[("carts", "us", 0), ("users", "us", 100_000), ("users", "asia", 199_000)]);
         let note = status_lines(&far);
-        assert!(note.starts_with("site us has not yet confirmed any writes to carts, users, and"), "{note}");
+        assert!(
+            note.starts_with("site us has confirmed no writes to carts, users since the nodes started, and"),
+            "{note}"
+        );
         assert_eq!(note.lines().count(), 1);
         assert_eq!(verdict::text(&far), "Writes fine, reads fine. Site us is 3 min behind.");
     }

@@ -6,7 +6,7 @@ use clap::Args;
 
 use super::end::{End, SiteArgs, Survey};
 use crate::cli::global::Global;
-use crate::cli::output::{CliError, Exit, Op};
+use crate::cli::output::{CliError, Exit, Op, note};
 use crate::feed::sites::{SiteView, check_link, check_new_link, check_pair, link_to, unshared};
 use crate::proto::{self, change_sites_request::Change};
 use crate::ring::layout::DEFAULT_KEYSPACE;
@@ -31,7 +31,7 @@ pub struct AddArgs {
     #[arg(long = "as", value_name = "NAME")]
     own_name: Option<String>,
     /// First delete all keys of the keyspace at the other site, for good.
-    #[arg(long, requires = "yes")]
+    #[arg(long)]
     erase: bool,
     /// Confirm --erase.
     #[arg(long, requires = "erase")]
@@ -173,11 +173,19 @@ impl AddArgs {
         };
         check_pair(&local, &remote)?;
         check_new_link(&local, &remote, is_new || is_empty(&there, keyspace).await?)?;
+        let erased = format!(
+            "all keys of keyspace {keyspace:?} at site {name:?} ({})",
+            there.client.endpoints().join(", ")
+        );
+        if self.erase && !self.yes {
+            return Err(CliError::usage(format!("{erased} would be deleted for good; add --yes to confirm")));
+        }
         // No link has the id 0, so this only shows whether the caller is an administrator.
         change(&here, keyspace, 0, Change::Remove(true)).await?;
 
         if self.erase && found.conflicts.is_some() {
             erase(&there, keyspace).await.map_err(|error| there.blame(error))?;
+            note(format!("{erased} are deleted"));
         }
         if is_new && keyspace != DEFAULT_KEYSPACE {
             create(&there, info, found.nodes.len()).await.map_err(|error| there.blame(error))?;

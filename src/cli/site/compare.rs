@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::end::{End, SiteArgs, keyed};
 use crate::cli::global::Global;
-use crate::cli::output::CliError;
+use crate::cli::output::{CliError, note};
 use crate::cli::progress::Progress;
 use crate::feed::sites::{Copies, are_equal, check_link, have_met};
 use crate::proto;
@@ -145,6 +145,9 @@ impl Comparer<'_> {
     }
 
     async fn settle(&mut self, mut suspects: Vec<(Key, Copies)>) -> Result<(), CliError> {
+        if !suspects.is_empty() && !self.found.is_mirror_behind {
+            note("compare: some keys differ for now; waiting for the mirror");
+        }
         for _ in 0..ROUNDS {
             if suspects.is_empty() {
                 break;

@@ -76,7 +76,11 @@ fn report(global: &Global, Comparison { keys, different, is_mirror_behind }: Com
     };
     let json = json!({ "keys": keys, "different": different.iter().map(as_json).collect::<Vec<_>>(), "mirror_behind": is_mirror_behind });
     if different.is_empty() {
-        return say(global, json, format!("the sites are equal: {} keys", thousands(keys)));
+        return say(
+            global,
+            json,
+            format!("the sites are equal: {} {}", thousands(keys), if keys == 1 { "key" } else { "keys" }),
+        );
     }
     for key in different.iter().filter(|_| !global.json()) {
         output::print_line(

@@ -64,7 +64,8 @@ impl Output {
         self.deadline = Some(Instant::now() + TAKEN_WITHIN);
         if self.bytes.is_empty() {
             let _ = writer.flush().await;
-            let small = Some(std::mem::take(&mut self.bytes)).filter(|_| self.held.is_empty() && self.uncounted <= READ_BYTES);
+            let small = Some(std::mem::take(&mut self.bytes))
+                .filter(|_| self.held.is_empty() && self.uncounted <= READ_BYTES);
             *self = Output { bytes: small.unwrap_or_default(), ..Output::default() };
         }
     }

@@ -101,6 +101,7 @@ impl Pair {
         us.shell.says(1, "mirror eu", "has removed this site");
         let at = format!("--at {}", link.address);
         eu.shell.says(1, &format!("site add us --as eu --keyspace lww {at}"), "--erase");
+        eu.shell.says(2, &format!("site add us --as eu --keyspace lww {at} --erase"), "at site \"us\"");
         eu.add(us, &format!("{at} --erase --yes"));
         let _mirror = eu.mirror("us");
         self.assert_equal().await;
