@@ -126,7 +126,9 @@ impl Confirmed {
     /// Notes that all home replicas have confirmed a record. If the record was confirmed before, the earlier
     /// time stays.
     pub fn note(&mut self, doomed: &DeadRecord, now: Mono, at: WallMs, mirrored: Mirrored) {
-        if self.all.len() < REAP_CONFIRMED {
+        // Records can wait for a site for weeks. They must leave room for those of keyspaces without sites.
+        let room = if mirrored == Mirrored::NoSites { REAP_CONFIRMED } else { REAP_CONFIRMED / 2 };
+        if self.all.len() < room {
             let rests_since = (mirrored == Mirrored::NoSites).then_some(now);
             self.all.entry(fingerprint(doomed)).or_insert(Confirmation { at, rests_since, pass: self.pass });
         }
@@ -187,6 +189,17 @@ mod tests {
         confirmed.end_pass();
         confirmed.end_pass();
         assert_eq!(ripe(&mut confirmed, 16), [0; 0]);
+    }
+
+    #[test]
+    fn records_that_wait_for_a_site_leave_room_for_others() {
+        let mut confirmed = Confirmed::default();
+        let away = Mirrored::Until { mark: WallMs(0), skew: Duration::ZERO };
+        for number in 0..REAP_CONFIRMED {
+            confirmed.note(&doomed(&number.to_string()), Mono(0), WallMs(0), away);
+        }
+        confirmed.note(&doomed("own"), Mono(0), WallMs(0), Mirrored::NoSites);
+        assert_eq!(confirmed.ripe([&doomed("own")], Mono(1), Duration::ZERO, Mirrored::NoSites).len(), 1);
     }
 
     #[test]

@@ -105,7 +105,7 @@ backup:
 #     siteSecret: mirror-us
 #     # A PersistentVolumeClaim for the mirror's place. Without one, each new pod scans both sites.
 #     existingClaim: mirror-us
-#     # The default is all keyspaces that list the site when the pod starts.
+#     # The default is all keyspaces that list the site.
 #     keyspace: carts
 #     # The default is the addresses that `site add` has stored.
 #     at: ["us.example.com:7400"]

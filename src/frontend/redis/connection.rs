@@ -114,7 +114,8 @@ impl Client {
             self.arriving = self.sender.arrive(arriving);
             if self.arriving.is_none() {
                 self.session.spoil();
-                if self.parser.skip() {
+                // A small command is kept, because it may be the `EXEC` that ends the transaction.
+                if self.parser.kept() > FREE_BYTES && self.parser.skip() {
                     self.begin(Work::Reply(error_of(&overloaded())), 0);
                 }
             }

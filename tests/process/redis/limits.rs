@@ -46,6 +46,11 @@ fn a_node_without_room_for_a_command_refuses_it_and_keeps_the_connection() {
     }
     other.send(&large);
     assert!(other.reply().starts_with("-NOREPLICAS"));
+    let medium = encode(&[b"SET", b"a", &[b'x'; 40_000]]);
+    other.send(&[b"MULTI\r\n", &medium[..], &medium, b"*1\r\n$4\r\nEX"].concat());
+    assert_eq!([(); 3].map(|()| other.reply()), ["+OK", "+QUEUED", "+QUEUED"]);
+    other.send(b"EC\r\n");
+    assert!(other.reply().starts_with("-EXECABORT"));
     hoarder.expect("DISCARD", "+OK");
     other.send(&large);
     assert_eq!(other.reply(), "+OK");
