@@ -41,7 +41,7 @@ pub(super) fn majority(
 /// The error for a conditional write to any other keyspace.
 pub(super) fn needs_cas(route: &Route) -> Invalid {
     let problem = format!(
-        "{:?} has conflicts = \"{}\", but conditions, add, touch, locks and Redis clients need \"cas\": \
+        "{:?} has conflicts = \"{}\", but conditions, add, touch, locks, Redis clients and collections need \"cas\": \
          `quoral keyspace create NAME --conflicts cas` makes such a keyspace",
         route.keyspace.name, route.keyspace.conflicts
     );
