@@ -143,7 +143,10 @@ fn a_damaged_record_leaves_the_tree_and_comes_back_with_its_healing() {
     writer.stamps.lock().forget(&storage_key);
     assert!(matches!(apply(lww(9), true), Err(Cause::Storage(_))), "a fresh write");
     assert_eq!(writer.suspects.lock().len(), 1);
+    let is_healer_woken = || std::pin::pin!(writer.suspected.notified()).enable();
+    assert!(is_healer_woken());
     apply(lww(4), false).expect("a repair");
+    assert!(is_healer_woken(), "the repair has set the record aside");
     assert!(matches!(stored::load(&*storage, &storage_key), Err(LoadError::Damaged(_))));
     assert!(writer.renewed.lock().is_empty(), "the record does not wait to be healed yet");
     for (stamp, fresh) in [(9, true), (8, false)] {

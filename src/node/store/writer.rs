@@ -488,6 +488,8 @@ impl Writer {
                 self.metrics.damaged_records.inc();
                 let found = damage.found.as_deref().unwrap_or_default();
                 self.quarantine(storage_key, &damage.why, found, batch.writes.clone(), wrote)?;
+                // A record that waits already is never a suspect again, so nothing else would wake the healer.
+                self.suspected.notify_one();
             }
             (ApplyOutcome::Changed(batch), None) => {
                 // The stored record is damaged and has a mark. The new version was kept with the mark.
