@@ -10,7 +10,7 @@ use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use clap::Args;
-use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, setsid, wait};
+use rustix::process::{Pid, Signal, WaitOptions, getpid, getppid, kill_process, setsid, wait};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
@@ -60,10 +60,21 @@ impl LockChildArgs {
         if let Some(grace) = self.grace {
             return block_on(guard(&self.command, Duration::from_millis(grace)));
         }
+        wait_for_guard();
         let (program, arguments) = self.command.split_first().expect("clap requires a command");
         let error = Command::new(program).args(arguments).exec();
         let exit = Exit::of_command(if error.kind() == ErrorKind::NotFound { 127 } else { 126 });
         Err(CliError::new(exit, format!("lock: can't run {}: {error}", program.display())))
+    }
+}
+
+/// Until the guard has left the holder's session, a SIGKILL to the holder's group would end it and leave a daemon running. The
+/// wait has a limit, because `/proc` may belong to another namespace.
+fn wait_for_guard() {
+    let Some(own) = session_of(getpid()) else { return };
+    let end = Instant::now() + Duration::from_secs(2);
+    while getppid().and_then(session_of) == Some(own) && Instant::now() < end {
+        std::thread::sleep(Duration::from_millis(1));
     }
 }
 
