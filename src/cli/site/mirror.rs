@@ -31,8 +31,9 @@ const STORE_EVERY: Duration = Duration::from_secs(1);
   quoral mirror us
   quoral mirror us --keyspace carts --state /var/lib/quoral-mirror/us.json
 
-It serves each keyspace that lists the site, or only that of --keyspace. At both sites it
-needs the rights monitor, read and write. Running two is harmless.")]
+It serves each keyspace that lists the site, or only that of --keyspace.
+At both sites it needs the rights monitor, read and write.
+Running two is harmless.")]
 pub struct MirrorArgs {
     #[command(flatten)]
     site: SiteArgs,
