@@ -5,7 +5,7 @@
 //!
 //! A decoded request must not take much more memory than a node counts for it:
 //! 1. The items of a batch are counted before they are decoded. An item can have 2 bytes as encoded, and takes hundreds in memory.
-//!    So are the rights of a user, and the records of an import. No other request has a repeated field.
+//!    So are the rights of a user, the records of an import, and the endpoints of a site. No other request has a repeated field.
 //! 2. Keys and values point into the buffer in which they have arrived, and keep all of it in memory. So a message that consists
 //!    mostly of unknown or overwritten fields is copied without them.
 //! 3. The requests of a session are copied, because they would share their buffer with the requests before them.
@@ -14,18 +14,19 @@ use std::any::TypeId;
 use std::marker::PhantomData;
 
 use bytes::{Buf as _, Bytes};
-use prost::encoding::{DecodeContext, decode_key, skip_field};
-use prost::{DecodeError, Message};
+use prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
+use prost::{DecodeError, Message, decode_length_delimiter};
 use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
 use tonic_prost::ProstEncoder;
 
-use crate::{AddUserRequest, BatchRequest, ImportRequest, RightsRequest, SessionRequest};
+use crate::{
+    AddUserRequest, BatchRequest, ChangeSitesRequest, ImportFromSiteRequest, ImportRequest, RightsRequest,
+    SessionRequest,
+};
 
 /// The most items in a batch. The server asserts that this is its own limit.
 pub const BATCH_ITEMS: usize = 1_000;
-/// The number of the field `items` of a batch, and of the fields `rights` and `records` of the requests that have one.
-const ITEMS_FIELD: u32 = 2;
 /// A message may keep this many bytes in memory that belong to none of its fields.
 const UNUSED_BYTES: usize = 16 << 10;
 /// The size with which a buffer begins, in bytes.
@@ -76,16 +77,17 @@ impl<U: Message + Default + 'static> Decoder for BoundedDecoder<U> {
 
 fn decode<U: Message + Default + 'static>(mut bytes: Bytes) -> Result<U, Status> {
     let malformed = |error: DecodeError| Status::internal(error.to_string());
-    let with_lists = [
-        TypeId::of::<BatchRequest>(),
-        TypeId::of::<AddUserRequest>(),
-        TypeId::of::<RightsRequest>(),
-        TypeId::of::<ImportRequest>(),
+    let lists: [(TypeId, &str, &[u32]); 6] = [
+        (TypeId::of::<BatchRequest>(), "items", &[2]),
+        (TypeId::of::<AddUserRequest>(), "items", &[2]),
+        (TypeId::of::<RightsRequest>(), "items", &[2]),
+        (TypeId::of::<ImportRequest>(), "records", &[2]),
+        (TypeId::of::<ImportFromSiteRequest>(), "records", &[3]),
+        (TypeId::of::<ChangeSitesRequest>(), "endpoints", &[3, 3]),
     ];
-    if with_lists.contains(&TypeId::of::<U>()) {
-        let items = count_items(&bytes).map_err(malformed)?;
+    if let Some((_, field, path)) = lists.iter().find(|(request, ..)| *request == TypeId::of::<U>()) {
+        let items = count_items(&bytes, path).map_err(malformed)?;
         if items > BATCH_ITEMS {
-            let field = if TypeId::of::<U>() == TypeId::of::<ImportRequest>() { "records" } else { "items" };
             let problem = format!("{field}: is {items} items, over the limit of {BATCH_ITEMS} items");
             return Err(Status::out_of_range(problem));
         }
@@ -100,12 +102,18 @@ fn decode<U: Message + Default + 'static>(mut bytes: Bytes) -> Result<U, Status>
     Ok(message)
 }
 
-fn count_items(mut batch: &[u8]) -> Result<usize, DecodeError> {
+/// `path` has the numbers of the fields that lead to the list.
+fn count_items(mut message: &[u8], path: &[u32]) -> Result<usize, DecodeError> {
+    let Some((wanted, inner)) = path.split_first() else { return Ok(1) };
     let mut items = 0;
-    while !batch.is_empty() {
-        let (field, wire_type) = decode_key(&mut batch)?;
-        skip_field(wire_type, field, &mut batch, DecodeContext::default())?;
-        items += usize::from(field == ITEMS_FIELD);
+    while !message.is_empty() {
+        let (field, wire_type) = decode_key(&mut message)?;
+        let mut value = message;
+        skip_field(wire_type, field, &mut message, DecodeContext::default())?;
+        if field == *wanted && wire_type == WireType::LengthDelimited {
+            let length = decode_length_delimiter(&mut value)?;
+            items += count_items(&value[..length], inner)?;
+        }
     }
     Ok(items)
 }
@@ -116,7 +124,8 @@ mod tests {
     use prost_types::field_descriptor_proto::Label;
 
     use super::*;
-    use crate::{BatchItem, GetRequest, session_request};
+    use crate::change_sites_request::Change;
+    use crate::{BatchItem, GetRequest, NewSite, session_request};
 
     #[test]
     fn the_items_of_a_batch_are_counted_before_they_are_decoded() {
@@ -127,6 +136,22 @@ mod tests {
         let over = [malformed_item, full.encode_to_vec()].concat();
         let refusal = decode::<BatchRequest>(over.into()).expect_err("one item too many");
         assert_eq!(refusal.message(), "items: is 1001 items, over the limit of 1000 items");
+    }
+
+    #[test]
+    fn the_lists_of_sites_are_counted_before_they_are_decoded() {
+        let records = vec![Default::default(); BATCH_ITEMS + 1];
+        let import = ImportFromSiteRequest { records, ..Default::default() }.encode_to_vec();
+        let refusal = decode::<ImportFromSiteRequest>(import.into()).expect_err("one too many");
+        assert_eq!(refusal.message(), "records: is 1001 items, over the limit of 1000 items");
+
+        // The lists of a field that comes twice are joined.
+        let site = NewSite { endpoints: vec![String::new(); 600], ..Default::default() };
+        let add =
+            ChangeSitesRequest { change: Some(Change::Add(site)), ..Default::default() }.encode_to_vec();
+        assert!(decode::<ChangeSitesRequest>(add.clone().into()).is_ok());
+        let refusal = decode::<ChangeSitesRequest>(add.repeat(2).into()).expect_err("too many");
+        assert_eq!(refusal.message(), "endpoints: is 1200 items, over the limit of 1000 items");
     }
 
     #[test]
@@ -168,11 +193,13 @@ mod tests {
         repeated.sort_unstable();
         repeated.dedup();
         let counted = [
-            ".quoral.v1.AddUserRequest",
-            ".quoral.v1.BatchRequest",
-            ".quoral.v1.ImportRequest",
-            ".quoral.v1.RightsRequest",
+            (".quoral.v1.AddUserRequest", 2),
+            (".quoral.v1.BatchRequest", 2),
+            (".quoral.v1.ImportFromSiteRequest", 3),
+            (".quoral.v1.ImportRequest", 2),
+            (".quoral.v1.NewSite", 3),
+            (".quoral.v1.RightsRequest", 2),
         ];
-        assert_eq!(repeated, counted.map(|name| (name, ITEMS_FIELD)));
+        assert_eq!(repeated, counted);
     }
 }
