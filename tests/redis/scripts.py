@@ -95,7 +95,8 @@ def cases() -> list[list[list[bytes]]]:
         [[b"EVAL", b"return redis.call('incr', KEYS[2])", b"2", b"key", b"key"], [b"EVAL", b"#!lua", b"0"]],
         [[b"SCRIPT", b"LOAD", b"return ("], [b"SCRIPT", b"EXISTS", sha(b"return (")]],
         [
-            [b"SCRIPT", b"FLUSH"],
+            # Once at each node, because the others keep what they have cached (docs/redis.md).
+            *[[b"SCRIPT", b"FLUSH"]] * 3,
             [b"EVALSHA", sha(WRITE), *KEY],
             [b"SCRIPT", b"LOAD", WRITE],
             [b"EVALSHA", sha(WRITE), *KEY],
