@@ -181,7 +181,8 @@ impl Machine for Mirror {
     fn step(&mut self, now: Mono, event: Event, effects: &mut Vec<Effect>) {
         let from = match event {
             Event::Time(side, now) => {
-                // The other site told its time earlier, so the difference errs towards older imports.
+                // The other site's clock was read first, so `lead` may be too small, but never too large. That is safe: an
+                // import then counts as older than it is.
                 if let Some((_, theirs)) =
                     self.last_time.replace((side, now)).filter(|(last, _)| *last != side)
                 {

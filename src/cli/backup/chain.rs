@@ -36,7 +36,8 @@ pub struct Checked {
     pub name: SegmentName,
     pub scanned: u64,
     pub changed: u64,
-    /// The format does not tell this, because an older release may have written the file.
+    /// Whether a record is a Redis collection. The file's format number does not show that, because an older release may have
+    /// written the file.
     pub has_collection: bool,
 }
 

@@ -110,7 +110,8 @@ pub fn entries() -> impl Iterator<Item = Entry> {
     on_keys.chain(OWN)
 }
 
-/// The name, in lower case, of a command that is not in the table of those on one key. The error is its reply.
+/// Looks a command up in `OWN`, and returns its name in lower case. If it is unknown or has a wrong number of arguments, the
+/// error is the reply for the client.
 pub fn own_name(args: &[Bytes]) -> Result<&'static str, Reply> {
     let is_named = |name: &str| name.as_bytes().eq_ignore_ascii_case(&args[0]);
     if let Some(Entry { name, arity, .. }) = OWN.into_iter().find(|entry| is_named(entry.name)) {

@@ -114,7 +114,7 @@ pub async fn scan(scope: &Scope, args: &[Bytes]) -> Result<Reply, Failure> {
     Ok(Reply::Array(vec![text(next.to_string()), Reply::Array(keys)]))
 }
 
-/// The reply to `KEYS`, or without a pattern to `DBSIZE`.
+/// Answers `KEYS` if there is a pattern, and otherwise `DBSIZE`.
 pub async fn keys(scope: &Scope, pattern: Option<&Bytes>) -> Result<Reply, Failure> {
     let (mut from, mut count, mut found) = (0, 0, Vec::new());
     loop {

@@ -50,7 +50,8 @@ pub enum Task {
     Watch(Bytes, Watched),
     /// A transaction on several keys, which is not atomic.
     Loose(Vec<Task>),
-    /// A command, by its name, that runs when all earlier ones of its connection have ended, and before all later ones.
+    /// The name and arguments of a command that runs alone. It waits for the earlier commands of its connection, and the later
+    /// ones wait for it.
     Alone(&'static str, Vec<Bytes>),
 }
 

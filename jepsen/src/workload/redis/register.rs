@@ -73,7 +73,7 @@ async fn write(worker: &mut Worker, key: u64, name: &[u8], way: Way, seen: &Repl
         };
         match (way, reply) {
             _ if *reply == applied => fields.push(("applied", Edn::Bool(true))),
-            // The key may have changed before the read, so this says nothing about its value.
+            // A write between `WATCH` and `GET` also aborts the transaction. So the key may still hold the expected value.
             (Way::Watch, Reply::Nil) => answer = Answer::Fail("the watched key has changed".into()),
             (Way::SetNx | Way::Lua, Reply::Nil | Reply::Text(_)) => {
                 fields.extend([("applied", Edn::Bool(false)), ("found", shown(reply))]);
