@@ -161,14 +161,16 @@ fn a_cluster_and_its_data_directories_can_be_looked_into() {
     let home = homes(&site, "cart", "default");
     let carts_home = homes(&site, "cart", "carts");
 
-    let before: BTreeSet<_> =
-        fs::read_dir(site.data(&home[0])).expect("there").map(|e| e.expect("read").file_name()).collect();
+    // The node writes the file `peers` in the background, once it has learnt the addresses of the others.
+    let files = || {
+        let names = fs::read_dir(site.data(&home[0])).expect("there").map(|e| e.expect("read").file_name());
+        names.filter(|name| name != "peers").collect::<BTreeSet<_>>()
+    };
+    let before = files();
     let locked = look(&["record", "cart"], &site.data(&home[0]));
     assert_eq!(code(&locked), 1);
     assert!(json(&locked)["error"].as_str().is_some_and(|e| e.contains("in use by another process")));
-    let after: BTreeSet<_> =
-        fs::read_dir(site.data(&home[0])).expect("there").map(|e| e.expect("read").file_name()).collect();
-    assert_eq!(before, after);
+    assert_eq!(before, files());
 
     dev.signal(Signal::TERM);
     assert_eq!(dev.child.wait().expect("ended").code(), Some(0));
