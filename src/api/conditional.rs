@@ -37,7 +37,7 @@ impl Conditional {
         }
     }
 
-    /// The length of what it has besides the payload.
+    /// The size of the condition or of the Redis program, in bytes.
     pub fn bytes(&self) -> usize {
         match self {
             Conditional::Redis(program) => program.bytes(),

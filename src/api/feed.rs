@@ -75,7 +75,7 @@ pub struct SiteImport {
     pub timeout: Duration,
 }
 
-/// How far the mirror of one link is. Nodes send this type to each other.
+/// The marks that the mirror of one link has confirmed. Nodes send this type to each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Marks {
     /// The other site has each write that was acknowledged here before this time.
@@ -84,7 +84,7 @@ pub struct Marks {
     pub received: Option<WallMs>,
 }
 
-/// One other site of one keyspace.
+/// A linked site of one keyspace, with its marks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct SiteStatus {

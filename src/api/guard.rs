@@ -108,7 +108,7 @@ impl AsBackup {
 pub struct AsMirror(String, Permit);
 
 impl AsMirror {
-    /// Its name.
+    /// The name of the keyspace for which the rights were checked.
     pub fn keyspace(&self) -> &str {
         &self.0
     }
@@ -324,7 +324,7 @@ impl Guard {
             .ok_or_else(|| Failure::early(Cause::UnknownKeyspace(keyspace.into())))
     }
 
-    /// A mirror lets tombstones go and silences an alarm, so the rights of an application are not enough.
+    /// A mirror's marks allow tombstones to be purged and clear the lag alert, so it needs `monitor` besides `read` and `write`.
     pub fn mirror(&self, caller: &Caller, keyspace: String) -> Result<AsMirror, Failure> {
         self.monitor(caller, "mirror")?;
         let map = self.map();

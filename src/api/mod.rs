@@ -170,7 +170,7 @@ pub trait SiteHandler: Guarded {
         request: Valid<SiteImport>,
     ) -> BoxFuture<'_, Result<(), Failure>>;
 
-    /// Passes the marks on to the other nodes, and returns the time.
+    /// Passes the marks on to the other nodes, and returns this node's wall-clock time.
     fn confirm_site(
         &self,
         by: AsMirror,

@@ -1,4 +1,4 @@
-//! Says for each kind of request which keys it reads or writes. `src/api/guard.rs` checks the rights by that.
+//! Describes which keys each kind of request reads or writes. `src/api/guard.rs` uses this to check the rights.
 
 use super::conditional::Conditional;
 use super::feed::WatchRequest;
@@ -32,7 +32,7 @@ pub trait KeyRequest {
     fn needs_scripts(&self) -> bool {
         false
     }
-    /// Whether this stores or finds a loaded script (`src/frontend/redis/scripts.rs`), which needs no right for its key.
+    /// Whether this accesses the record of loaded scripts (`src/frontend/redis/scripts.rs`). That needs no `read` or `write`.
     fn is_on_scripts(&self) -> bool {
         false
     }

@@ -169,12 +169,12 @@ impl Client {
         routed(&self.endpoints, self.timeout, &self.access)
     }
 
-    /// A copy of this client that also uses the nodes which the cluster names.
+    /// A copy of this client that also discovers and uses the other nodes of the cluster.
     pub fn with_all_nodes(&self) -> Result<Client, CliError> {
         Ok(Client { inner: self.routed()?, ..self.clone() })
     }
 
-    /// As they were given.
+    /// The addresses that the user gave, without discovered nodes.
     pub fn endpoints(&self) -> &[String] {
         &self.endpoints
     }

@@ -119,7 +119,7 @@ fn to_wire(sibling: &Sibling) -> proto::Sibling {
         value: sibling.value.clone(),
         stamp: sibling.stamp.0,
         expires_at_ms: expires.map_or(0, millis),
-        // A collection is no JSON, so no index has it.
+        // A Redis collection is not JSON, so a query never returns one.
         r#type: String::new(),
     }
 }

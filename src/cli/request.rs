@@ -145,7 +145,7 @@ pub fn key_object(key: &[u8], sort: &[u8]) -> Map<String, Value> {
     object
 }
 
-/// A value as one field of a line. A collection is only described, as in `\(hash, 20 bytes)`, which is the escape of no string.
+/// A value as one field of a line. A collection is shown as `\(hash, 20 bytes)`, which no escaped string can equal.
 pub fn value_text(sibling: &proto::Sibling) -> String {
     match sibling.r#type.as_bytes() {
         [] => escape(&sibling.value),

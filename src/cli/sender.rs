@@ -11,7 +11,7 @@
 //!   in a `siblings` keyspace also have a request id, which is the same for all attempts. Nodes remember a
 //!   limited number of ids, and other clients need ids, too. So only the first [`LOAD_ROWS_NAMED`] rows of a
 //!   load get one.
-//! - A collection has a call of its own, which a node of an older release refuses.
+//! - A Redis collection is sent with `PutTyped`, which a node of an older release refuses.
 //! - A row that expires gets the rest of its time to live. A row that has expired is left out.
 //! - The time for a row also limits its last attempt. When the time is up, the last answer of a node becomes
 //!   the error, unless that attempt ran out of time and an earlier one has an answer too.

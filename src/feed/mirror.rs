@@ -1,17 +1,17 @@
 //! A *mirror* keeps two clusters, the *sites* of a keyspace, equal. It reads the feed of each, and imports whole records into the other,
 //! where they are merged like any copy. It runs beside the nodes, and nothing is lost if it dies or runs twice.
 //!
-//! A mirror tells each site up to which mark the other one has everything. Tombstones wait for that.
+//! A mirror confirms to each site the mark up to which the other one has all its writes. No tombstone is purged before that.
 //!
 //! # Rules
 //!
 //! They follow those of the feed and of backups.
 //!
-//! 15. An import that changes nothing makes no entry in a journal, so each echo ends. To save traffic, the mirror does not send back
-//!     what it has just brought.
+//! 15. An import that changes nothing makes no entry in a journal, so no record bounces between the sites for ever. To save
+//!     traffic, the mirror does not send a record back to the site that it came from.
 //! 16. A cursor or a mark counts only when the other site has stored everything before it. Scans bring tombstones too. Otherwise a
 //!     delete never arrives.
-//! 17. The rest before a purge begins when each listed site has a mark that is later, by more than the skew, than the first
+//! 17. The wait before a purge begins when each listed site has a mark that is later, by more than the skew, than the first
 //!     confirmation of all home replicas (`src/tombstone/due.rs`). The tombstone's stamp does not count, because a tombstone can arrive
 //!     long after it. Otherwise the other site brings the value back.
 //! 18. Imports come only from listed sites. Like messages, they are refused when their records were read over `repair.message_age_ms`
@@ -34,14 +34,14 @@ use crate::types::limits::BATCH_ITEMS;
 use crate::types::time::{Mono, WallMs};
 use crate::version::codec::decode_record;
 
-/// So many pages of one direction are on their way at a time, which hides the delay of the link. A page has about 1 MiB.
+/// The most pages in flight in one direction. Several are needed to hide the latency of the link. A page has about 1 MiB.
 const OPEN_PAGES: usize = 8;
-/// Large values make larger pages. No further one is taken beyond this many bytes.
+/// Large values make larger pages, so no further page is read while this many bytes are in flight.
 const OPEN_BYTES: usize = 16 << 20;
-/// An import is cut after so many bytes, because a node takes no message of any size.
+/// A page is split into imports of this many bytes, because a node limits the size of a message.
 const IMPORT_BYTES: usize = 1 << 20;
-/// The echo of a record comes within a second. What was brought is remembered in two generations, each of which has this size and
-/// this age at most. So idle keyspaces take no memory, and a busy one about 20 MiB.
+/// An imported record appears in the other feed within a second. To skip it there, its hash is kept in two generations of at
+/// most this size and age. So idle keyspaces take no memory, and a busy one about 20 MiB.
 const BROUGHT: usize = 1 << 18;
 const BROUGHT_FOR: Duration = Duration::from_secs(20);
 
@@ -64,7 +64,7 @@ impl Side {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 #[allow(missing_docs)]
 pub struct Page {
-    /// A key whose tombstone was purged has no bytes.
+    /// The record is empty if the key's tombstone was purged.
     pub records: Vec<(Key, Bytes)>,
     /// By the clock of that site, no record was read before this time.
     pub read_at: WallMs,
@@ -75,7 +75,7 @@ pub struct Page {
 /// What can happen to a mirror. The side is the site whose feed is read.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Event {
-    /// This site has told its time, in a call that began after the last such answer.
+    /// This site has reported its wall-clock time, in a call that began after the previous report had arrived.
     Time(Side, WallMs),
     /// Allowed only while [`Mirror::has_room`].
     Page(Side, Page),
@@ -108,9 +108,9 @@ struct OpenPage {
 struct Direction {
     open: VecDeque<OpenPage>,
     pages: u64,
-    /// The other site's clock is at least so many milliseconds ahead of this one's.
+    /// The other site's clock is at least this many milliseconds ahead of this one's.
     lead: Option<i64>,
-    /// Hashes of versions that this site is known to have, the younger ones first.
+    /// Hashes of versions that this site is known to have, in two generations. The newer one is first.
     has: [BTreeSet<u128>; 2],
     has_since: Mono,
 }
@@ -146,7 +146,7 @@ impl Mirror {
             (own.has, own.has_since) = ([BTreeSet::new(), std::mem::take(&mut own.has[0])], now);
         }
         records.retain(|(key, record)| {
-            // The other site refuses a record that can't be decoded, so the mirror does not pass it in silence.
+            // A record that can't be decoded is sent anyway, so that the other site reports an error and it is not lost silently.
             let Some(hash) = hash_of(key, record) else { return !record.is_empty() };
             own.has[0].insert(hash);
             canary::is_on(Canary::EchoSent) || !other.has.iter().any(|has| has.contains(&hash))

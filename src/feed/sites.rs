@@ -14,9 +14,9 @@ use crate::version::record::Record;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct SiteView {
-    /// What the operator calls it.
+    /// The site name that the operator has given.
     pub name: String,
-    /// It differs after the loss of all disks, even if the configuration is the same.
+    /// The id of the cluster. It changes after the loss of all disks, even if the configuration is the same.
     pub cluster: String,
     pub level: ReleaseLevel,
     pub partitions: u32,
@@ -84,7 +84,7 @@ pub fn check_pair(here: &SiteView, there: &SiteView) -> Result<(), Mismatch> {
     }
 }
 
-/// The id under which `here` lists a site of that name.
+/// The id of the link under which `here` lists a site with the name of `there`.
 pub fn link_to(here: &SiteView, there: &SiteView) -> Option<LinkId> {
     here.sites.iter().find(|(_, site)| site.name == there.name).map(|(id, _)| *id)
 }
@@ -120,8 +120,8 @@ pub fn unshared<'a>(one: &'a SiteView, other: &'a SiteView) -> impl Iterator<Ite
     one.sites.values().map(|site| &site.name).filter(move |name| !is_known(name))
 }
 
-/// Must hold both ways before a mirror begins. Otherwise `one` would pass records between two sites that are not linked, and one of
-/// these may have removed the other.
+/// Checks that `other` lists all third sites of `one`. This must hold both ways before a mirror starts. Otherwise `one` would
+/// relay records between two unlinked sites, one of which may have removed the other.
 pub fn check_shared(one: &SiteView, other: &SiteView) -> Result<(), Mismatch> {
     let stranger = |third: &String| Mismatch::Stranger(one.name.clone(), third.clone(), other.name.clone());
     unshared(one, other).next().map(stranger).map_or(Ok(()), Err)
@@ -130,15 +130,15 @@ pub fn check_shared(one: &SiteView, other: &SiteView) -> Result<(), Mismatch> {
 /// The records of one key at both sites.
 pub type Copies = [Option<Record>; 2];
 
-/// Whether a reader gets the same at both sites.
+/// Whether a get returns the same values at both sites.
 pub fn are_equal(copies: &Copies, now: WallMs) -> bool {
     let [here, there] =
         copies.each_ref().map(|copy| copy.as_ref().map(|record| record.live(now)).unwrap_or_default());
     here == there
 }
 
-/// Whether copies that differed `before` agree, now that both marks have passed that time. A busy key may never be equal. It agrees if
-/// it has changed, and each site has got what the other one had.
+/// Whether copies that differed `before` agree, now that both marks have passed that time. A key under constant writes may never be
+/// equal, so it is enough that it has changed, and that each site now covers the other's earlier version.
 pub fn have_met(before: &Copies, after: &Copies, now: WallMs) -> bool {
     let covers = |newer: &Option<Record>, older: &Option<Record>| match (newer, older) {
         (Some(newer), Some(older)) => newer.clone().merge(older) == Ok(false),

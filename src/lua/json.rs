@@ -1,6 +1,6 @@
 //! The table `cjson`, with the output of Redis's library.
 //!
-//! `serde_json` can't serve, because Lua's strings need not be UTF-8.
+//! `serde_json` can't be used, because Lua's strings need not be UTF-8.
 
 use mlua::{Error, Lua, Result, Table, Value};
 
@@ -96,7 +96,7 @@ fn array_length(lua: &Lua, table: &Table) -> Result<Option<i64>> {
 
 fn quote(lua: &Lua, text: &[u8], out: &mut Vec<u8>) -> Result<()> {
     out.push(b'"');
-    // The output can be six times as long, so it is paid for in parts.
+    // The output can be six times as long, so it is charged to the budget chunk by chunk.
     for part in text.chunks(4_096) {
         let before = out.len();
         for &byte in part {

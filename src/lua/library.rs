@@ -33,7 +33,7 @@ pub fn for_prelude(lua: &Lua, seed: u64) -> Result<Table> {
     ])
 }
 
-/// What a script may see of an error that was caught. A limit is thrown again.
+/// Converts a caught error into a value for the script. An exceeded limit is thrown again, so no script can catch it.
 fn caught(lua: &Lua, error: Value) -> Result<Value> {
     spend(lua, 0)?;
     match &error {

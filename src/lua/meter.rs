@@ -1,8 +1,8 @@
 //! The limits of one run of a script.
 //!
-//! 1. Instructions and the bytes that functions handle are paid from one budget of work.
+//! 1. Instructions and the bytes that functions handle are charged to one budget of work.
 //! 2. One instruction can copy or compare megabytes, so there is also a deadline.
-//! 3. After the first `Stop`, each payment fails. So a script that catches the error gets no further.
+//! 3. After the first `Stop`, each call of `spend` fails. So a script that catches the error gets no further.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -15,16 +15,16 @@ use crate::version::cas::redis::reply::Reply;
 
 /// Other commands on the key wait for a script. Locks and rate limits need a few hundred instructions.
 const MAX_INSTRUCTIONS: usize = 1_000_000;
-/// So many bytes cost as much as one instruction. This also limits what a script can copy out of Lua's memory, to 32 MB.
+/// This many bytes cost as much as one instruction. This also limits what a script can copy out of Lua's memory, to 32 MB.
 pub const INSTRUCTION_BYTES: usize = 32;
-/// Processor time, for all scripts of a transaction together. All instructions take a fifth of this even in a debug build.
+/// Processor time, for all scripts of a transaction together. The instruction limit needs a fifth of this in a debug build.
 pub const MAX_TIME: Duration = Duration::from_millis(250);
 /// This has room for the largest value, split into short strings. Garbage counts until it is collected.
 pub const MAX_MEMORY_BYTES: usize = 32 << 20;
 /// Results and JSON are converted by recursion, and a table may contain itself. In a debug build a level takes several
 /// KiB of the stack.
 pub const MAX_DEPTH: usize = 64;
-/// A script can overrun its deadline by so many instructions, each of which may take many milliseconds.
+/// A script can overrun its deadline by this many instructions, each of which may take many milliseconds.
 const INSTRUCTIONS_BETWEEN_CHECKS: u32 = 10;
 
 /// Why a script was ended without an effect.
@@ -59,7 +59,7 @@ struct Meter {
     work_left: Cell<usize>,
     stop: Cell<Option<Stop>>,
     clock: SystemClock,
-    /// The thread's processor time at which the script is ended. So a busy or paused machine stops no sound script.
+    /// The thread's processor time at which the script is ended. Waiting for a busy or paused machine does not count.
     deadline: Duration,
     /// Before this time, the deadline can't have passed. This clock is cheaper to read.
     next_look: Cell<Mono>,
@@ -85,7 +85,7 @@ pub fn start(lua: &Lua, time: Duration) -> Result<()> {
     })
 }
 
-/// Pays for one instruction and for `bytes`.
+/// Charges one instruction and `bytes` to the budget. It fails if the budget or the time is used up.
 pub fn spend(lua: &Lua, bytes: usize) -> Result<()> {
     let meter = meter(lua);
     match meter.work_left.get().checked_sub(bytes.saturating_add(INSTRUCTION_BYTES)) {
@@ -115,7 +115,7 @@ pub fn is_out_of_memory(error: &Error) -> bool {
     matches!(cause(error), Error::MemoryError(_) | Error::StackError)
 }
 
-/// The error that a function has returned, without what `mlua` has put around it.
+/// The error that a function has returned, without the wrappers that `mlua` has added.
 pub fn cause(error: &Error) -> &Error {
     if let Error::CallbackError { cause: inner, .. } = error { cause(inner) } else { error }
 }

@@ -45,7 +45,7 @@ use crate::version::cas::redis::slot::Slot;
 /// No limit can interrupt the compiler, and its time grows with the square of the length of a chain of `or`.
 const MAX_SOURCE_BYTES: usize = 64 << 10;
 
-/// For the programs of Redis clients.
+/// The interpreter that nodes pass to Redis programs. Pure code can't call it directly, because it reads a clock.
 pub const INTERPRETER: Interpreter = Interpreter(run);
 
 /// One run of a script.
@@ -122,7 +122,7 @@ enum Declared {
     NoWrites,
 }
 
-/// Leaves the collector stopped.
+/// Compiles a script. The garbage collector is stopped first (rule 4), and the caller must restart it.
 fn compile(lua: &Lua, source: &[u8]) -> Result<(Function, Option<Declared>), Reply> {
     if source.len() > MAX_SOURCE_BYTES {
         let length = source.len();
@@ -168,7 +168,7 @@ fn read_first_line(line: &str) -> Result<Declared, Reply> {
     Ok(declared)
 }
 
-/// Each run would otherwise spend most of its time on compiling the prelude.
+/// Loads the prelude from cached bytecode. Otherwise each run would spend most of its time on compiling it.
 fn prelude(lua: &Lua) -> mlua::Result<Function> {
     static BYTECODE: OnceLock<Vec<u8>> = OnceLock::new();
     let bytecode = BYTECODE.get_or_init(|| {
@@ -205,7 +205,7 @@ fn execute(lua: &Lua, script: Function, call: Call<'_>, slot: &mut Slot) -> mlua
         lua.gc_restart();
         lua.set_memory_limit(meter::MAX_MEMORY_BYTES)?;
         let (is_ok, value): (bool, Value) = launch.call(script)?;
-        // Here nothing would catch a refused allocation, and Lua would end the process. No code of the script runs any more.
+        // The script has ended. The limit is lifted, because outside a protected call a failed allocation aborts the process.
         lua.set_memory_limit(0)?;
         if is_ok {
             return values::to_reply(lua, value, session.borrow().protocol, 0);

@@ -1,4 +1,4 @@
-//! Lua's string patterns, with each step paid for.
+//! Lua's string patterns, with each step charged to the script's budget.
 //!
 //! Lua's own matcher can't be interrupted, and a short pattern keeps it busy for years. A bound on its worst case would
 //! refuse everyday patterns such as `^%s*(.-)%s*$` on a few hundred bytes. The prelude builds `find`, `match`, `gmatch` and
@@ -13,7 +13,7 @@ use super::values;
 const MAX_RECURSION: usize = 80;
 /// This is Lua's limit.
 const MAX_CAPTURES: usize = 32;
-/// A payment reads the clock, which takes longer than a step.
+/// Steps are charged in batches, because `spend` reads the clock, which takes longer than a step.
 const STEPS_PER_PAYMENT: usize = 4_096;
 
 /// The positions of a match's first and last byte, counted from 1, and its captures.
@@ -66,7 +66,7 @@ struct Matcher<'a> {
     lua: &'a Lua,
     subject: &'a [u8],
     captures: Vec<Capture<'a>>,
-    /// Steps since the last payment.
+    /// The steps that are not charged yet.
     unpaid: usize,
 }
 

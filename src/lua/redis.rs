@@ -13,7 +13,7 @@ use crate::version::cas::redis::reply::{Protocol, Reply, double_text};
 use crate::version::cas::redis::slot::Slot;
 use crate::version::cas::redis::table::{self, Access};
 
-/// Most commands don't touch each byte of the value, so a command pays for only one in so many.
+/// Most commands don't touch each byte of the value, so a command is charged for only this fraction of them.
 const STORED_BYTES_PER_PAID_BYTE: usize = 8;
 
 /// The name by which `EVALSHA` knows a script.

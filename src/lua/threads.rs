@@ -5,12 +5,12 @@ use std::sync::LazyLock;
 
 use tokio::sync::Semaphore;
 
-/// Half of the cores stay free for other requests. There are at least two places, so that one endless script stops no other.
+/// Half of the cores stay free for other requests. There are at least two permits, so that one endless script blocks no other.
 static PLACES: LazyLock<Semaphore> = LazyLock::new(|| {
     Semaphore::new((std::thread::available_parallelism().map_or(1, NonZero::get) / 2).max(2))
 });
 
-/// Runs `work` on another thread, when one of the few places is free.
+/// Runs `work` on a blocking thread. It first waits for a permit, in order of arrival and without a deadline.
 pub async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let place = PLACES.acquire().await;
     let work = move || {

@@ -1,6 +1,6 @@
 //! Converts between Lua's values and Redis's replies, by the rules of Redis 7.2.
 //!
-//! Each element is paid for, because a small table can name one large table many times. Tables are read without their
+//! Each element is charged to the budget, because a small table can refer to a large one many times. Tables are read without
 //! metamethods, so no code of the script runs here.
 
 use bytes::Bytes;

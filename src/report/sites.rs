@@ -17,7 +17,7 @@ const FAR_BEHIND_MS: u64 = 60_000;
 /// The names of the columns of [`rows`].
 pub const HEAD: [&str; 5] = ["KEYSPACE", "SITE", "LAG", "HAS OURS UP TO", "WE HAVE ITS UP TO"];
 
-/// For how long the site may lack writes of this one. Without a mark, that is the time since it was added.
+/// The age of the site's mark, in milliseconds. Without a mark, it is the time since the site was added.
 pub fn lag_ms(status: &StatusResponse, site: &SiteStatus) -> u64 {
     status.now_ms.saturating_sub(if site.sent_ms > 0 { site.sent_ms } else { site.added_ms })
 }

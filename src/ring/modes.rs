@@ -25,7 +25,7 @@ pub struct Modes {
     /// The indexes by the versions that created them. The encoded map has them behind the other modes.
     #[serde(skip)]
     pub indexes: BTreeMap<KeyspaceId, BTreeMap<MapVersion, Index>>,
-    /// The encoded map has them behind the indexes.
+    /// The other sites of each keyspace. In the encoded map they follow the indexes.
     #[serde(skip)]
     pub sites: BTreeMap<KeyspaceId, Sites>,
 }
@@ -97,7 +97,7 @@ impl Modes {
         Ok(())
     }
 
-    /// The result must be checked.
+    /// Adds or removes a site. This validates nothing, so the new map must be checked.
     pub fn change_site(&mut self, keyspace: KeyspaceId, change: &SiteChange) {
         change.apply(self.sites.entry(keyspace).or_default());
         self.sites.retain(|_, sites| !sites.is_empty());

@@ -18,7 +18,7 @@ pub const SITE_ENDPOINTS_MAX: usize = 8;
 /// Another site, as one keyspace lists it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Site {
-    /// As operators call it.
+    /// The name that operators use for it.
     pub name: String,
     /// What that site calls this one. It is the same for all sites of a keyspace.
     pub own_name: String,
@@ -41,7 +41,7 @@ pub enum SiteChange {
 }
 
 impl SiteChange {
-    /// The result must be checked.
+    /// This validates nothing, so the caller must pass the result to [`check`].
     pub fn apply(&self, sites: &mut Sites) {
         match self {
             SiteChange::Add(id, new) => {

@@ -81,7 +81,7 @@ impl KeyspaceMetrics {
         series.named = names.into_iter().take(KEYSPACES_IN_METRICS).map(entry).collect();
     }
 
-    /// Replaces all lags, each of which comes after the names of its keyspace and its site.
+    /// Replaces all lags. Each entry has the name of a keyspace, the name of a site, and the lag.
     pub fn set_site_lags(&self, lags: Vec<(String, String, Duration)>) {
         self.0.write().site_lags = lags;
     }

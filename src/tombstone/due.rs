@@ -51,7 +51,7 @@ impl DueTombstones {
     }
 }
 
-/// How far the other sites of a keyspace have its writes.
+/// The time up to which all other sites have the writes of a keyspace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Mirrored {
@@ -67,7 +67,7 @@ pub enum Mirrored {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Confirmation {
     at: WallMs,
-    /// Since when no site has lacked the record.
+    /// When all sites were first known to have the record. The wait before the purge starts then.
     rests_since: Option<Mono>,
     /// The last pass that saw it.
     pass: u64,
@@ -95,7 +95,7 @@ fn fingerprint(doomed: &DeadRecord) -> [u8; 16] {
 }
 
 impl Confirmed {
-    /// Returns which of these records have rested for more than `rest`, by their positions in the list. The rest begins when a
+    /// Returns the positions of the records that have waited for more than `rest`. The wait begins when a
     /// record is confirmed, and all sites have it (rule 17 of `src/feed/mirror.rs`).
     pub fn ripe<'a>(
         &mut self,
@@ -109,7 +109,7 @@ impl Confirmed {
             let Some(known) = self.all.get_mut(&fingerprint(doomed)) else { continue };
             known.pass = self.pass;
             let (is_everywhere, rest) = match mirrored {
-                // The age of an import is measured by the clocks of four nodes.
+                // The age of an import is computed from the clocks of four nodes, so it can be wrong by three skews.
                 Mirrored::Until { mark, skew } if !canary::is_on(Canary::SiteNotAwaited) => {
                     (mark.0 > known.at.0.saturating_add(millis(skew)), rest + 3 * skew)
                 }

@@ -30,7 +30,7 @@ pub enum Unfit {
     Collection(&'static str),
 }
 
-/// The record of another site. Siblings keep their request ids, because the digest and the merge of two copies of one write depend on them.
+/// Decodes and checks a record of another site. Siblings keep their request ids, because digests and merges depend on them.
 pub fn mirrored(bytes: &[u8], conflicts: Conflicts) -> Result<Record, Unfit> {
     let mut record = codec::decode_record(bytes)?;
     if record.conflicts() != conflicts {

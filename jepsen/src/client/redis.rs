@@ -23,7 +23,7 @@ use tokio_rustls::TlsConnector;
 
 use super::answer::{Answer, PATIENCE};
 
-/// A mistake of a node repeats itself, and the first few tell enough.
+/// The most unexpected replies that are kept. A node's fault repeats, so the first few are enough.
 const MOST_SURPRISES: usize = 10;
 
 /// A reply of RESP2.

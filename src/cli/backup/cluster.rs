@@ -256,7 +256,7 @@ impl Cluster {
         Ok(listed.into_iter().filter_map(|info| info.index).map(index).collect())
     }
 
-    /// Fails if the cluster is too old for what belongs to the Redis front end. `what` says why it is needed.
+    /// Fails if the cluster is below level 9, which Redis data needs. `what` begins the error text, and names that data.
     pub async fn check_redis(&self, what: &str) -> Result<(), CliError> {
         let text = format!(
             "{what}, which needs a cluster of level 9 (`quoral status --wide` says what it waits for)"

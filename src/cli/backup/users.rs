@@ -42,7 +42,7 @@ pub async fn save(cluster: &Cluster, tells_why: bool) -> Result<Option<Vec<Saved
     }
 }
 
-/// Fails if the users could not be restored, which must show before anything is changed.
+/// Fails if the users can't be restored. A restore calls this before it changes anything.
 pub async fn check(cluster: &Cluster, saved: &[SavedUser]) -> Result<(), CliError> {
     users(&cluster.client, "").await?;
     match saved.iter().find(|user| user.rights.iter().any(|of| of.right == "scripts")) {

@@ -14,7 +14,7 @@ use crate::ring::sites::{OTHER_SITES_MAX, SITE_ENDPOINTS_MAX, check_policy};
 use crate::types::error::Invalid;
 use crate::types::policy::check_name;
 
-/// What this site is called if nobody has named it.
+/// The name of this site if `--as` is not given and no link names it yet.
 const FIRST_NAME: &str = "origin";
 
 /// Link the keyspace with another cluster. The copy there must be empty, or is created.
@@ -44,7 +44,7 @@ pub async fn change(end: &End, keyspace: &str, link: u64, change: Change) -> Res
     end.call(request, |mut sites, request| async move { sites.change_sites(request).await }).await.map(drop)
 }
 
-/// Tombstones count, because they would delete the keys of the other site.
+/// A keyspace with tombstones is not empty, because the mirror would copy them and delete keys at the other site.
 async fn is_empty(end: &End, keyspace: &str) -> Result<bool, CliError> {
     let mut scan =
         end.watch(proto::WatchRequest { keyspace: keyspace.into(), scan_only: true, ..Default::default() });
@@ -82,7 +82,7 @@ async fn erase(end: &End, keyspace: &str) -> Result<(), CliError> {
     Ok(())
 }
 
-/// A smaller cluster gets its own defaults for the numbers of replicas.
+/// Creates the keyspace with the settings of `like`. A cluster with fewer than `n` nodes uses its own `n`, `r` and `w`.
 async fn create(end: &End, like: &proto::KeyspaceInfo, nodes: usize) -> Result<(), CliError> {
     let proto::KeyspaceInfo { name, conflicts, n, r, w, sloppy, ttl_ms, .. } = like.clone();
     let [n, r, w] = if n as usize <= nodes { [n, r, w] } else { [0; 3] };
@@ -110,7 +110,7 @@ fn addresses(survey: &Survey) -> Vec<String> {
 }
 
 impl AddArgs {
-    /// Returns the other sites of this one that the new site is not linked with.
+    /// Returns the names of the third sites that must still be linked with the new site.
     pub async fn run(&self, global: &Global) -> Result<Vec<String>, CliError> {
         let (keyspace, name) = (global.keyspace(), &self.site.name);
         Invalid::check_max("--at", self.site.at.len(), SITE_ENDPOINTS_MAX, "addresses")?;
@@ -180,7 +180,7 @@ impl AddArgs {
         if self.erase && !self.yes {
             return Err(CliError::usage(format!("{erased} would be deleted for good; add --yes to confirm")));
         }
-        // No link has the id 0, so this only shows whether the caller is an administrator.
+        // No link has the id 0, so this changes nothing. It checks the right `admin` here before the other site is changed.
         change(&here, keyspace, 0, Change::Remove(true)).await?;
 
         if self.erase && found.conflicts.is_some() {

@@ -1,6 +1,6 @@
 //! `site compare`: scans the hashes of both sites side by side, while they serve.
 //!
-//! A key may differ only because its write is on its way. So such keys are read again when both marks have passed the scan.
+//! A key may differ only because the mirror has not copied it yet. So it is read again when both marks are later than the scan.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
@@ -25,11 +25,11 @@ use crate::types::time::WallMs;
 use crate::version::codec::decode_record;
 use crate::version::record::Record;
 
-/// So many keys that differ are collected before they are read again. Each takes some hundred bytes.
+/// The most differing keys that are collected before they are read again. Each takes a few hundred bytes.
 const SUSPECTS_MAX: usize = 100_000;
-/// So many differences are enough to act on, and the comparison stops.
+/// The comparison stops after this many differences.
 pub const DIFFERENCES_MAX: usize = 1_000;
-/// A key that is deleted and made again at the wrong moments can seem to differ more than once.
+/// How often a differing key is read again. A key that clients keep deleting and creating can seem to differ more than once.
 const ROUNDS: usize = 3;
 const MARKS_WITHIN: Duration = Duration::from_secs(30);
 const ASK_EVERY: Duration = Duration::from_millis(200);
@@ -38,11 +38,11 @@ const READS_AT_ONCE: usize = 32;
 /// What a comparison has found.
 #[derive(Default)]
 pub struct Comparison {
-    /// The keys with a value at either site.
+    /// The number of keys that have a value at either site.
     pub keys: u64,
     /// The keys that differ.
     pub different: Vec<Key>,
-    /// Whether the marks have not passed the scan, so that the keys may only be on their way.
+    /// Whether the wait for the marks timed out. The mirror may then still copy the keys that differ.
     pub is_mirror_behind: bool,
 }
 
@@ -89,7 +89,7 @@ struct Comparer<'a> {
     keyspace: &'a str,
     link: u64,
     partitions: Partitions,
-    /// The later clock of the two sites. Values that have expired by it don't count.
+    /// The later of the two sites' clock times. Values that have expired by then are ignored.
     now: WallMs,
     found: Comparison,
 }
@@ -110,7 +110,7 @@ impl Comparer<'_> {
         Ok(Some((key, copies)))
     }
 
-    /// Waits until each site has what the other one has now.
+    /// Waits until each site has all writes that the other one has acknowledged so far.
     async fn await_marks(&mut self) -> Result<(), CliError> {
         let until = Instant::now() + MARKS_WITHIN;
         let (ours, theirs) = tokio::try_join!(self.ends[0].survey(), self.ends[1].survey())?;
@@ -164,7 +164,7 @@ impl Comparer<'_> {
             {
                 suspects.extend(open);
             }
-            // The others were not read again, so none of them may be forgotten.
+            // Some keys were not read again. Another round could drop all suspects, and falsely report equal sites.
             if suspects.len() >= 2 * DIFFERENCES_MAX {
                 break;
             }
@@ -202,7 +202,7 @@ pub async fn run(global: &Global, site: &SiteArgs) -> Result<Comparison, CliErro
             u64::from(copies.iter().flatten().any(|record| !record.live(comparer.now).is_empty()));
         progress.update(comparer.found.keys, None);
         if !are_equal(&copies, comparer.now) {
-            // The bytes of a key are part of its whole page.
+            // The key shares the buffer of its page. Without a copy, it would keep the whole page in memory.
             let [partition_key, sort_key] =
                 [key.partition_key(), key.sort_key()].map(|part| Bytes::copy_from_slice(part));
             suspects.push((Key::new(partition_key, sort_key)?, copies));

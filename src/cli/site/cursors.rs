@@ -1,4 +1,4 @@
-//! The file in which a mirror keeps its place. Without it the mirror scans both sites again, which costs time but does no harm.
+//! The file in which a mirror stores its cursors. Without it the mirror scans both sites again, which costs time but does no harm.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

@@ -1,4 +1,4 @@
-//! One of the two clusters of a command about sites, and what it says about itself.
+//! The connection to one of the two clusters that `site` and `mirror` work on, and the status that this cluster reports.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::types::limits::MESSAGE_BYTES_MAX;
 use crate::types::time::WallMs;
 
 const HEADING: &str = "The other site";
-/// An import is a thousand writes over a long link, so calls get at least this much time.
+/// The minimum timeout of a call. One import can carry a thousand writes over a link with high latency.
 const CALL_WITHIN: Duration = Duration::from_secs(20);
 
 /// How the other site is reached. Each cluster has its own key and its own users.
@@ -87,12 +87,12 @@ pub type Sites = SitesClient<InterceptedService<Channel, Metadata>>;
 /// Connections to one of the two clusters.
 #[derive(Debug, Clone)]
 pub struct End {
-    /// Errors of its calls don't say which cluster they come from.
+    /// Its errors don't name the cluster, so pass them through [`End::blame`].
     pub client: Client,
     label: String,
 }
 
-/// What a cluster has said at one time.
+/// A snapshot of a cluster's status, keyspaces and id.
 #[allow(missing_docs)]
 pub struct Survey {
     pub status: proto::StatusResponse,
@@ -106,7 +106,7 @@ pub fn keyed(change: proto::Change) -> Result<(Key, Bytes), CliError> {
 }
 
 impl End {
-    /// The cluster of `--endpoints`. It learns the other nodes, so that it goes on when these die.
+    /// The cluster of `--endpoints`. The client discovers the other nodes, so it survives the loss of the given ones.
     pub fn here(global: &Global) -> Result<End, CliError> {
         let timeout = global.client()?.timeout().max(CALL_WITHIN);
         let client = Client::connect(&global.endpoints, timeout, &global.access()?)?.with_all_nodes()?;
@@ -183,7 +183,7 @@ impl Survey {
         self.keyspaces.iter().find(|info| info.name == name)
     }
 
-    /// `name` is that of the site.
+    /// The input for the checks of a link. `name` is the site name of this cluster.
     pub fn view(&self, keyspace: &str, name: &str) -> SiteView {
         let site = |of: &proto::SiteStatus| {
             let proto::SiteStatus { name, own_name, endpoints, added_ms, link, .. } = of.clone();

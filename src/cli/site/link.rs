@@ -20,12 +20,12 @@ use crate::proto;
 use crate::types::key::Key;
 use crate::types::time::WallMs;
 
-/// So often marks are confirmed.
+/// The pause between two confirmations of the marks.
 const TICK: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// A failure that lasts is told this often, because its cause may change.
+/// A lasting failure is logged again at this interval, because its cause may change.
 const TOLD_EVERY: Duration = Duration::from_secs(60);
-/// So many records are on their way to one site, for all keyspaces. A node sends all records of an import to their replicas at once,
+/// The most records in flight to one site, for all keyspaces. A node sends all records of an import to their replicas at once,
 /// so more would fill the queues that its own clients need.
 const OPEN_RECORDS: usize = 3_000;
 
@@ -48,7 +48,7 @@ impl Shared {
     }
 }
 
-/// Repeats `attempt` while it fails for a reason that passes.
+/// Retries `attempt` for as long as it fails with a transient error.
 pub async fn persist<T>(
     what: &str,
     mut attempt: impl AsyncFnMut() -> Result<T, CliError>,
@@ -77,8 +77,8 @@ pub struct Link<'a> {
     shared: &'a Shared,
     listed: proto::SiteStatus,
     machine: RefCell<Mirror>,
-    /// By the side that is to be told, then by the side whose feed has the mark. A site refuses a mark from the future. Each is sent
-    /// only once, or such a mark would be accepted later.
+    /// The unsent marks, indexed by the receiving site and then by the site whose feed made them. Each is sent only once: a site
+    /// refuses a mark from the future, but would accept it if it were sent again later.
     marks: [[Cell<u64>; 2]; 2],
 }
 
@@ -108,7 +108,7 @@ impl Link<'_> {
         effects
     }
 
-    /// Returns only if an operator must act.
+    /// Copies in both directions. It returns only after an error that an operator must resolve.
     pub async fn run(&self) -> Result<(), CliError> {
         let copy = async |from: Side| {
             let what =
@@ -124,7 +124,7 @@ impl Link<'_> {
         }
     }
 
-    /// Asks the sites in turns, so that each answer also compares their clocks.
+    /// Confirms the marks to the two sites alternately, so that consecutive answers also give the offset of their clocks.
     async fn confirm(&self) -> Result<(), CliError> {
         loop {
             for side in [Side::Here, Side::There, Side::Here] {
@@ -163,8 +163,8 @@ impl Link<'_> {
             .map(drop)
     }
 
-    /// Copies from the last cursor on, until something fails. If the mirror had caught up before that, the failure is a new one. It is
-    /// then told here, and the result is `Ok`.
+    /// Copies from the last cursor on, until something fails. A transient failure after the mirror has caught up is logged
+    /// here and returns `Ok`, so that the caller does not treat it as a repeat of an earlier one.
     async fn copy(&self, from: Side, what: &str) -> Result<(), CliError> {
         let mut has_caught_up = false;
         let error = self.follow(from, || {

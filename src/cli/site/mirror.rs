@@ -1,6 +1,6 @@
-//! `mirror`: runs a link for each keyspace that lists a site, and keeps their places in a file.
+//! `mirror`: runs a link for each keyspace that lists a site, and stores their cursors in a file.
 //!
-//! A link that needs an operator ends alone, and is looked at again later. The mirror ends when it has no link left.
+//! A link with a permanent error stops without the others, and is tried again later. The mirror exits when no link is running.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -20,9 +20,8 @@ use crate::cli::signals::{Signals, parent_gone};
 use crate::feed::sites::{check_link, check_pair, check_shared};
 use crate::proto;
 
-/// So often the mirror looks for new links, and whether a node with an id of the other site has joined.
+/// The interval at which the mirror looks for new links, and checks that the sites still share no node id.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
-/// So often the cursors are stored.
 const STORE_EVERY: Duration = Duration::from_secs(1);
 
 /// Copy the changes between this cluster and another site, in both directions.
@@ -50,7 +49,8 @@ fn in_keyspace(keyspace: &str, error: impl Into<CliError>) -> CliError {
     CliError { message: format!("keyspace {keyspace:?}: {}", error.message), ..error }
 }
 
-/// A link without a cursor needs all others beside it. Later that is not demanded, because a third site can't be removed everywhere at once.
+/// Before a link first runs, both sites must list the same third sites. Later they may differ, because a site is removed
+/// from one cluster at a time.
 fn open<'a>(
     shared: &'a Shared,
     listed: &proto::SiteStatus,
@@ -72,7 +72,7 @@ async fn survey(shared: &Shared, after: Duration) -> Result<[Survey; 2], CliErro
     persist("asking the sites", both).await.map(Into::into)
 }
 
-/// Only the first write must work, so that a wrong path is noticed. Later, copying matters more than the file.
+/// Stores the cursors regularly. A failure of the first write is fatal, to reveal a wrong path. Later ones are only logged.
 async fn keep_place(shared: &Shared, path: &Path) -> Result<(), CliError> {
     let (mut stored, mut has_failed) = (None, false);
     loop {
@@ -141,7 +141,7 @@ impl MirrorArgs {
                 both = &mut next => {
                     let both = both?;
                     next = Box::pin(survey(shared, CHECK_EVERY));
-                    // A node with an old map may not list a link that runs. Its next call finds out whether it was removed.
+                    // A node with a stale map may omit a running link. If the link was really removed, its next call fails.
                     let wanted = self.wanted(global, &both[0]).or_else(|error| if running.is_empty() { Err(error) } else { Ok(Vec::new()) })?;
                     for listed in wanted {
                         let (id, keyspace) = (listed.link, &listed.keyspace);

@@ -1,4 +1,4 @@
-//! What clients ask about their server before they trust it: `HELLO`, `INFO`, `CONFIG GET` and `CLUSTER`.
+//! The commands with which clients inspect a server when they connect: `HELLO`, `INFO`, `CONFIG GET` and `CLUSTER`.
 //!
 //! To cluster clients, each node that answers is a master with an equal share of the slots. Any node serves any key, so the shares
 //! only spread the load, and no node answers `MOVED`.

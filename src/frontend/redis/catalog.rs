@@ -13,7 +13,7 @@ use crate::version::cas::redis::table::{Access, COMMANDS, Keys};
 pub struct Entry {
     pub name: &'static str,
     pub group: &'static str,
-    /// The number of words with the name. A negative number is the least one.
+    /// The number of arguments, including the name. -N means at least N.
     arity: i32,
     /// The positions of the first and the last key, and the distance between two keys.
     keys: [i64; 3],
@@ -28,7 +28,7 @@ const fn entry(name: &'static str, group: &'static str, arity: i32, access: Opti
 const READ: Option<Access> = Some(Access::Read);
 const BOTH: Option<Access> = Some(Access::ReadWrite);
 
-/// The commands that are no function of one value.
+/// The commands that the front end runs itself, because they don't work on a single value.
 const OWN: [Entry; 30] = [
     entry("dbsize", "generic", 1, READ),
     entry("flushall", "generic", -1, BOTH),
@@ -62,7 +62,7 @@ const OWN: [Entry; 30] = [
     entry("waitaof", "server", 4, None),
 ];
 
-/// The other commands of Redis 7.2, each after the reason why it is refused.
+/// The unsupported commands of Redis 7.2, as pairs of a reason and the names that it applies to.
 const REFUSED: [(&str, &str); 9] = [
     (
         "it needs several keys at once, and Quoral orders the commands of each key alone",
@@ -96,7 +96,7 @@ const REFUSED: [(&str, &str); 9] = [
     ),
 ];
 
-/// All commands that run.
+/// All supported commands.
 pub fn entries() -> impl Iterator<Item = Entry> {
     let on_keys = COMMANDS.iter().map(|spec| {
         let keys = match spec.keys {

@@ -3,9 +3,9 @@
 //! Rules:
 //! 1. Reading goes on while replies wait, because many clients send a whole pipeline before they read. It stops when the client has
 //!    too many unread bytes, so such a client blocks only itself.
-//! 2. The connection is closed if the rest of a command or of a large transaction is [`TIMEOUT_MAX`] late, if the client reads nothing for [`TAKEN_WITHIN`], or if
-//!    a required login takes [`LOGIN_WITHIN`]. An idle connection stays open.
-//! 3. Commands that have begun run to their end, also if their client has gone or is closed.
+//! 2. The connection is closed if a command or a large transaction stays incomplete for [`TIMEOUT_MAX`], if the client reads nothing
+//!    for [`TAKEN_WITHIN`], or if a required login takes [`LOGIN_WITHIN`]. An idle connection stays open.
+//! 3. Commands that have started run to completion, even if the connection is closed meanwhile.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -29,11 +29,11 @@ use crate::types::limits::{LOGIN_WITHIN, TAKEN_WITHIN, TIMEOUT_MAX};
 use crate::version::cas::redis::program::weight;
 use crate::version::cas::redis::reply::Reply;
 
-/// The least room for one read, in bytes.
+/// The minimum free space in the input buffer before a read, in bytes.
 const READ_BYTES: usize = 4 << 10;
-/// A connection may have this many bytes in each direction without asking admission.
+/// A connection may buffer this many bytes in each direction before admission control counts them.
 const FREE_BYTES: usize = 64 << 10;
-/// For this long after the last reply, what still arrives is thrown away. Closing with unread bytes resets the connection, and the
+/// For this long after the last reply, input is read and discarded. Closing with unread bytes resets the connection, and the
 /// client would not learn the reason.
 const LINGER: Duration = Duration::from_secs(1);
 
@@ -44,7 +44,7 @@ struct Output {
     /// The bytes that were added since the buffer was empty, and that `held` does not count.
     uncounted: usize,
     held: Vec<HeldBytes>,
-    /// When the client must have read something. `None` if all is sent.
+    /// The connection is closed if the client reads nothing until then. `None` if all replies are sent.
     deadline: Option<Instant>,
 }
 
@@ -75,12 +75,12 @@ struct Client {
     session: Session,
     place: Option<ConnectionPlace>,
     call: Arc<AdmittedCall>,
-    /// Arriving bytes count for the IP address, or a program would get a share for each of its connections.
+    /// Counts incoming bytes by IP address. Otherwise a program could multiply its quota by opening more connections.
     sender: Arc<AdmittedCall>,
     arriving: Option<ClientBytes>,
     input: BytesMut,
     parser: Parser,
-    /// When the command that has begun must be complete.
+    /// The deadline for the rest of a partly received command.
     frame_deadline: Option<Instant>,
     /// A task that has not begun, with its bytes. Later commands may still be merged into it.
     next: Option<(Arc<Scope>, Task, usize)>,
@@ -91,7 +91,7 @@ struct Client {
 }
 
 impl Client {
-    /// Begins the commands that have arrived. Returns whether it has stopped for lack of input.
+    /// Starts the commands that have arrived. Returns true if it needs more input to go on.
     fn take_commands(&mut self) -> bool {
         let mut wants_input = false;
         while !self.is_ending && !wants_input && self.has_room() {
@@ -153,7 +153,7 @@ impl Client {
                 self.pipeline.push_reply(reply.to_bytes(self.session.scope.protocol));
             }
             Work::Task(task) => {
-                // A command that changes the scope has a reply, so both tasks have the same scope.
+                // Both tasks have the same scope: a command that changes it is a `Work::Reply`, which starts the waiting task.
                 let unmerged = match &mut self.next {
                     Some((_, earlier, sum)) => earlier.merge(task).or_else(|| {
                         *sum += bytes;
@@ -175,7 +175,7 @@ impl Client {
         }
     }
 
-    /// The earliest time at which the connection is closed, besides the one for a login.
+    /// The earliest deadline at which the connection is closed. The deadline for a login is not included.
     fn deadline(&mut self, wants_input: bool) -> Option<Instant> {
         let is_arriving =
             wants_input && (self.parser.is_inside() || !self.input.is_empty() || self.arriving.is_some());
@@ -222,7 +222,7 @@ pub async fn serve(connection: Connection, server: Arc<Server>, id: i64, go_away
             break;
         }
         if wants_input {
-            // The buffer that a large command has left is given back.
+            // A buffer that has grown for a large command is freed.
             if client.input.is_empty() && client.input.try_reclaim(FREE_BYTES) {
                 client.input = BytesMut::new();
             }

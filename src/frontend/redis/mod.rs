@@ -1,6 +1,6 @@
 //! Serves programs that were written for Redis. A database is a `cas` keyspace, and a Redis key is one record in it.
 //!
-//! # The way of a command
+//! # The path of a command
 //!
 //! 1. [`connection`] reads bytes, and [`parser`] finds the command in them.
 //! 2. [`session`] checks the login. It answers commands about the connection and the server itself ([`about`], [`catalog`]), and
@@ -53,7 +53,7 @@ pub async fn serve(mut connections: mpsc::Receiver<Connection>, server: Server, 
     }
 }
 
-/// Otherwise only the clients would learn that a database has no keyspace.
+/// Logs a warning for each database without a `cas` keyspace. Otherwise only clients would see the mistake.
 async fn warn_of_keyspaces(server: &Server) {
     let mut maps = server.node.guard().map.clone();
     let mut told = Vec::new();

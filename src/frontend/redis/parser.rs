@@ -1,4 +1,4 @@
-//! Splits the bytes of a connection into commands: arrays of bulk strings, or lines as people type them.
+//! Splits the bytes of a connection into commands: arrays of bulk strings, or inline commands (lines of text).
 //!
 //! Rules:
 //! 1. A length is checked when it is announced, before its bytes are kept.
@@ -10,7 +10,7 @@ use bytes::{Buf as _, Bytes, BytesMut};
 
 use crate::version::cas::redis::program::{ARGUMENT_BYTES, weight};
 
-/// The longest typed line, and the longest announced string that is still skipped. Both are as in Redis.
+/// The longest inline command, and the longest bulk string that is skipped without closing the connection. Both are Redis's.
 const LINE_BYTES: usize = 64 << 10;
 const BULK_BYTES: i64 = 512 << 20;
 /// A line that announces a length has a marker, a sign and 19 digits at most.
@@ -21,22 +21,22 @@ const HEAD_BYTES: usize = 32;
 #[allow(missing_docs)]
 pub struct Limits {
     pub argument: usize,
-    /// Each argument counts with [`ARGUMENT_BYTES`] more.
+    /// The limit for all arguments together. Each counts as its length plus [`ARGUMENT_BYTES`].
     pub command: usize,
 }
 
 /// A command with at least one argument, or the reason why it is too large.
 pub type Frame = Result<Vec<Bytes>, String>;
 
-/// The rest of the connection can't be understood. The text is that of Redis.
+/// The input is malformed, so the connection must be closed. The text is the one that Redis sends.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ProtocolError(pub String);
 
-/// What is known of the command that is arriving.
+/// The state of the command that is being received.
 #[derive(Debug, Default)]
 pub struct Parser {
     args: Vec<Bytes>,
-    /// The arguments that are not complete yet.
+    /// The number of arguments that are not complete yet.
     missing: usize,
     /// The bytes of the next argument that are not taken yet, with its line end, if its length is known.
     bulk: Option<usize>,
@@ -55,7 +55,7 @@ impl Parser {
         if self.is_inside() && !self.is_skipping { self.announced - self.missing * ARGUMENT_BYTES } else { 0 }
     }
 
-    /// Skips the rest of the arriving command. Returns whether there is one that has no reply yet.
+    /// Skips the rest of the arriving command. Returns true if the caller must still send an error reply for it.
     pub fn skip(&mut self) -> bool {
         self.args = Vec::new();
         self.is_inside() && !std::mem::replace(&mut self.is_skipping, true)
@@ -119,7 +119,7 @@ impl Parser {
             let bytes = input[..length].strip_suffix(b"\r\n");
             let bytes =
                 bytes.ok_or_else(|| ProtocolError("a bulk string is longer than it was announced".into()))?;
-            // A part of the buffer would keep all of it in memory, for as long as the value is in a cache.
+            // The argument is copied, because a slice would keep the whole buffer in memory while the value is cached.
             self.args.push(Bytes::copy_from_slice(bytes));
         }
         input.advance(length);

@@ -4,8 +4,8 @@
 //! 1. Replies leave in the order of their commands.
 //! 2. A task begins when the earlier ones with any of its keys have ended. Others run at the same time, because some clients share
 //!    one connection among all their threads.
-//! 3. A large reply counts as unread until its client has it (`src/frontend/admission.rs`). A read whose reply finds no room drops
-//!    it, and reads again when all earlier replies are sent. So a long pipeline of large values is slow, but does not fail.
+//! 3. A large reply counts as unread until its client has it (`src/frontend/admission.rs`). If admission refuses a read's reply, the
+//!    read runs again when all earlier replies are sent. So a long pipeline of large values is slow, but does not fail.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use crate::net::transport::BoxFuture;
 /// How many keys and bytes of one connection are in progress before it reads no more commands. One command is always taken.
 const WINDOW: usize = 128;
 const WINDOW_BYTES: usize = 4 << 20;
-/// Smaller replies are not counted one by one, but when many of them wait for their client.
+/// Admission counts a reply of this many bytes at once. Smaller ones are counted together, when many wait for their client.
 const COUNTED_BYTES: usize = 4 << 10;
 
 /// The encoded replies of one task.
@@ -43,15 +43,15 @@ struct Share {
     bytes: usize,
 }
 
-/// See the head of this file.
+/// Runs the tasks of one connection concurrently, and returns their replies in order.
 pub struct Pipeline {
     call: Arc<AdmittedCall>,
     running: FuturesOrdered<BoxFuture<'static, (Done, Share)>>,
     taken: Share,
-    /// For each key, the end of the last task that has it.
+    /// For each key, a channel that closes when the latest task on that key ends.
     ends: BTreeMap<Bytes, oneshot::Receiver<()>>,
     begun: u64,
-    /// The number of tasks whose replies the client has.
+    /// The number of tasks whose replies were written to the socket.
     sent: watch::Sender<u64>,
 }
 
@@ -101,7 +101,7 @@ impl Pipeline {
         let (call, number, sent) = (self.call.clone(), self.begun, self.sent.subscribe());
         let run = async move {
             for end in earlier {
-                // The error says that the task has ended.
+                // Nothing is ever sent. The channel closes when the earlier task ends.
                 let _ = end.await;
             }
             let done = run_and_count(&scope, task, &call, number, sent).await;
@@ -127,7 +127,7 @@ impl Pipeline {
         Some(done)
     }
 
-    /// Says that the client has all replies that [`Pipeline::next`] has returned.
+    /// Records that all replies which [`Pipeline::next`] has returned were written to the socket.
     pub fn note_sent(&self) {
         if !self.running.is_empty() {
             self.sent.send_replace(self.begun - self.running.len() as u64);
@@ -157,7 +157,7 @@ async fn run_and_count(
             // The pipeline owns the sender and this task, so the wait can't fail.
             let _ = sent.wait_for(|sent| *sent >= number).await;
             replies = task.run(scope).await;
-            // Later replies may have taken all the room of this client, and they can't be sent before this one.
+            // Only the node's limit applies. Later replies may fill this client's quota, and they can't be sent before this one.
             node.hold(replies.len(), false)
         }
     };

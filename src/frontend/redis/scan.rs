@@ -31,7 +31,7 @@ struct Page {
     next: u32,
 }
 
-/// The keys that match. A page has one budget, because it is matched on a thread that serves other requests.
+/// Returns the keys that match. They share one budget of steps, because this runs on a thread that serves other requests.
 fn matching(keys: impl Iterator<Item = Bytes>, pattern: &[u8]) -> Result<Vec<Reply>, Invalid> {
     let mut budget = GLOB_STEPS_MAX;
     let found: Option<Vec<_>> =

@@ -45,7 +45,7 @@ pub struct Scope {
     pub protocol: Protocol,
 }
 
-/// Each call has other keys for its hash.
+/// The result is random because each `RandomState` has different keys.
 fn random() -> u64 {
     RandomState::new().hash_one(0)
 }
@@ -92,7 +92,7 @@ pub async fn patiently<T, F: Future<Output = Result<T, Failure>>>(
 }
 
 impl Scope {
-    /// That of the selected database.
+    /// The keyspace of the selected database.
     pub fn keyspace(&self) -> &str {
         &self.server.databases[self.database]
     }
@@ -103,8 +103,8 @@ impl Scope {
         Program { steps: vec![step], framing: Framing::Pipeline, protocol: self.protocol, value_limit }
     }
 
-    /// Gets and scans also work in other keyspaces, where their results are not linearizable. This must be called after one of
-    /// them, because a caller without rights must not learn that the keyspace exists.
+    /// Refuses a keyspace that is not `cas`, where reads succeed but are not linearizable. Call this only after the get or
+    /// scan, because a caller without rights must not learn that the keyspace exists.
     pub fn check_policy(&self) -> Result<(), Invalid> {
         match self.server.node.guard().map().keyspace(self.keyspace()).map(|keyspace| keyspace.conflicts) {
             Some(Conflicts::Cas) | None => Ok(()),
@@ -114,7 +114,7 @@ impl Scope {
         }
     }
 
-    /// The stamp of the result is also that of a tombstone, so `WATCH` notices a key that was set and deleted.
+    /// Reads a key. A deleted key has the stamp of its tombstone, so `WATCH` notices a key that was set and deleted.
     pub async fn get(&self, key: Key) -> Result<Register, Failure> {
         let done = patiently(|timeout, _| {
             let keyspace = self.keyspace().to_owned();
@@ -132,7 +132,7 @@ impl Scope {
         })
     }
 
-    /// [`Scope::write`] gives it a request id.
+    /// Builds a write without a request id. [`Scope::write`] adds one.
     pub fn request(&self, key: Key, payload: Payload, conditional: Option<Conditional>) -> WriteRequest {
         WriteRequest {
             keyspace: self.keyspace().to_owned(),
@@ -164,12 +164,12 @@ impl Scope {
         request.validate(self.server.node.value_limit())
     }
 
-    /// Finds the refusal of a write early, so that a command on several keys is not half done.
+    /// Checks the rights and limits of a write without sending it, so that a command on several keys is not refused halfway.
     pub fn check(&self, request: WriteRequest) -> Result<(), Failure> {
         self.server.node.guard().permit_again(&self.caller, self.validate(request)?)
     }
 
-    /// A write without a condition counts as applied.
+    /// Sends a write with a new request id. A successful write without a condition is reported as `applied`.
     pub async fn write(&self, request: WriteRequest) -> Result<ConditionalDone, Failure> {
         let request_id = Some(RequestId(u128::from(random()) << 64 | u128::from(random())));
         let id_time = Some((self.server.node.guard().now)());
@@ -198,10 +198,10 @@ impl Scope {
             }
             Ok(Some(key)) => (self.get(key).await?, None),
             Ok(None) => (Register::ABSENT, None),
-            // A key that can't exist is only refused when it would be made, because keys often come from a user's request.
+            // An empty or too long key reads as absent, because keys often come from user input. Only creating it is an error.
             Err(invalid) => (Register::ABSENT, Some(invalid)),
         };
-        // The get has found the value alive, but a little earlier.
+        // The value may have expired since the get. The program must not see that, so its time stays before the expiry.
         let last_moment = register.expires_at.map(|at| at.0.saturating_sub(1));
         let mut now = (self.server.node.guard().now)();
         now.0 = now.0.min(last_moment.unwrap_or(u64::MAX));

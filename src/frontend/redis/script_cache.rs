@@ -16,7 +16,7 @@ const CACHE_BYTES: usize = 16 << 20;
 pub struct ScriptCache(Mutex<(BTreeMap<Bytes, Bytes>, usize)>);
 
 impl ScriptCache {
-    /// Returns the hash.
+    /// Caches a script, and returns its SHA-1 in lower-case hex digits.
     pub fn add(&self, source: &Bytes) -> Bytes {
         let hash = Bytes::from(sha1_hex(source));
         let mut cache = self.0.lock();
@@ -34,7 +34,7 @@ impl ScriptCache {
         self.0.lock().0.get(hash).cloned()
     }
 
-    /// For `SCRIPT FLUSH`.
+    /// Empties the cache of this node only.
     pub fn clear(&self) {
         *self.0.lock() = Default::default();
     }

@@ -18,9 +18,9 @@ use crate::version::cas::redis::program::{Framing, Program, weight};
 use crate::version::cas::redis::reply::{Protocol, Reply};
 use crate::version::cas::redis::table;
 
-/// Before a login, a command needs no more than this many bytes.
+/// The size limit of a command before the login, in bytes. It is enough for `AUTH` and `HELLO`.
 const STRANGER_BYTES: usize = 4 << 10;
-/// Keys, scripts and options need this much room, even if values have a lower limit.
+/// An argument may always have this many bytes, even if values have a lower limit, because it may be a key or a script.
 const ARGUMENT_BYTES_MIN: usize = 64 << 10;
 
 const NEEDS_TLS: &str = "NOAUTH this node requires TLS: use rediss:// or redis-cli --tls, trust its ca.pem, and give a token as the password";
@@ -55,9 +55,9 @@ enum Watch {
     Several,
 }
 
-/// See the head of this file.
+/// The state of one connection.
 pub struct Session {
-    /// Tasks keep the one that they began with.
+    /// The current settings. A task keeps the scope that it started with.
     pub scope: Arc<Scope>,
     /// Whether the node requires a login, and the connection has never had one.
     pub is_stranger: bool,
@@ -83,7 +83,7 @@ impl Session {
         }
     }
 
-    /// Those for the next command.
+    /// The size limits for the next command. They are small until the client has logged in.
     pub fn limits(&self) -> Limits {
         match self.is_stranger {
             true => Limits { argument: STRANGER_BYTES, command: STRANGER_BYTES },
@@ -111,7 +111,7 @@ impl Session {
         })
     }
 
-    /// Lets an open transaction fail at its `EXEC`, and frees its memory.
+    /// Makes an open transaction fail at its `EXEC`, and frees its memory.
     pub fn spoil(&mut self) {
         self.transaction
             .iter_mut()
@@ -184,7 +184,7 @@ impl Session {
         }))
     }
 
-    /// Each command is judged by the current cluster map, so a revoked token also ends on an open connection.
+    /// The token is checked against the current cluster map for each command, so revoking it also affects open connections.
     fn check_login(&self) -> Result<(), Reply> {
         let (guard, caller) = (self.scope.server.node.guard(), &self.scope.caller);
         if guard.mode == Mode::Off {
@@ -199,7 +199,7 @@ impl Session {
         })
     }
 
-    /// The token alone says who the user is. A node without a key takes any password, as it ignores tokens in gRPC.
+    /// The user name is ignored, because the token identifies the user. A node without a cluster key accepts any password.
     fn log_in(&mut self, token: &[u8]) -> Result<Reply, Reply> {
         let caller: Caller = self.scope.caller.with_header(Some(&[b"Bearer ", token].concat()));
         let guard = self.scope.server.node.guard();

@@ -18,7 +18,7 @@ use crate::version::cas::redis::reply::{Reply, head};
 use crate::version::cas::redis::table::{Access, Keys, Spec};
 use crate::version::hlc::Stamp;
 
-/// So many commands of a pipeline, with so many bytes, share one request at most.
+/// The most commands of a pipeline, and the most bytes, that are merged into one request.
 const MERGED_STEPS: usize = 128;
 const MERGED_BYTES: usize = 64 << 10;
 
@@ -28,7 +28,7 @@ const MERGED: [&str; 13] = [
     "zadd",
 ];
 
-/// The stamp that a `WATCH` has read, once it has. `EXEC` names the same key, so it runs later.
+/// The stamp that `WATCH` has read. It stays empty if the read fails. `EXEC` has the same key, so it runs after that read.
 pub type Watched = Arc<OnceLock<Stamp>>;
 
 /// One command, or one transaction.
@@ -55,7 +55,7 @@ pub enum Task {
     Alone(&'static str, Vec<Bytes>),
 }
 
-/// The error for keys that would have to change together. Its beginning is that of Redis Cluster.
+/// The error for keys that would have to change together. It begins like the error of Redis Cluster.
 pub fn cross_slot() -> Reply {
     Reply::error(
         "CROSSSLOT Keys in request don't hash to the same slot: in Quoral only one key changes atomically \
@@ -120,7 +120,7 @@ impl Task {
         }
     }
 
-    /// Takes over the next task of a pipeline if that is the same command for the same key, so that both share one write.
+    /// Merges the next task of a pipeline into this one if it is the same command on the same key, so that both share one write.
     /// Otherwise it returns the next task.
     pub fn merge(&mut self, next: Task) -> Option<Task> {
         let Task::Program { key: key @ Some(_), program, .. } = self else { return Some(next) };

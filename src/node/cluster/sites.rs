@@ -23,7 +23,7 @@ pub struct KnownMarks {
     links: Arc<Links>,
     skew: Duration,
     marks: Mutex<SiteMarks>,
-    /// Held while confirmed marks are passed on.
+    /// Held while confirmed marks are sent to the other nodes.
     telling: tokio::sync::Mutex<()>,
 }
 
@@ -55,7 +55,7 @@ impl KnownMarks {
         marks.clone()
     }
 
-    /// Makes the marks of all nodes that answer at least as new as those here, and takes theirs.
+    /// Sends this node's marks to all other members, and merges the marks in their answers.
     pub async fn exchange(&self) {
         let map = self.maps.current();
         let own = self.merge(SiteMarks::default());
@@ -71,14 +71,14 @@ impl KnownMarks {
         }
     }
 
-    /// Like [`KnownMarks::exchange`], unless that is going on. Each keyspace confirms twice a second, and an exchange has the marks of all.
+    /// Like [`KnownMarks::exchange`], but skipped while the last call still runs. One exchange carries the marks of all keyspaces.
     pub async fn pass_on(&self) {
         if let Ok(_turn) = self.telling.try_lock() {
             self.exchange().await;
         }
     }
 
-    /// How far all sites of a keyspace have its writes.
+    /// The time up to which all other sites have the writes of this keyspace.
     pub fn mirrored(&self, keyspace: KeyspaceId) -> Mirrored {
         let map = self.maps.current();
         let Some(sites) = map.modes.sites.get(&keyspace) else { return Mirrored::NoSites };

@@ -152,7 +152,7 @@ pub struct ReaperParts {
     pub links: Arc<Links>,
     /// Decides the tombstones of `cas` keyspaces.
     pub consensus: Arc<Consensus>,
-    /// How far the other sites have the tombstones.
+    /// The marks of the other sites. A tombstone is purged only when all of them have it.
     pub sites: Arc<KnownMarks>,
     /// Which trees of a lost disk are not refilled yet.
     pub refill: Arc<Refill>,
@@ -173,7 +173,7 @@ pub struct Reaper {
     parts: ReaperParts,
     grace: Duration,
     confirmed: Confirmed,
-    /// The links for which `confirmed` holds. A tombstone that rests must also wait for a new site.
+    /// The links for which `confirmed` is valid. It is reset when they change, so that tombstones also wait for a new site.
     links: Vec<LinkId>,
     /// The nodes of the fence for `cas` keyspaces, once this pass has needed one.
     fence: OnceCell<BTreeSet<NodeId>>,

@@ -147,7 +147,7 @@ pub struct Links {
     contacts: watch::Sender<BTreeMap<NodeId, Contact>>,
     /// The release that each other node ran when it was last connected.
     releases: Mutex<BTreeMap<NodeId, Release>>,
-    /// As the nodes told them in their last greetings.
+    /// The Redis address that each other node sent in its last handshake.
     redis_addresses: Mutex<BTreeMap<NodeId, String>>,
     /// The nodes that have a link to this one.
     callers: watch::Sender<BTreeSet<NodeId>>,

@@ -33,7 +33,7 @@ impl NodeService {
         if let Some(route) = find(self.maps.current()) {
             return Ok(route);
         }
-        // A mirror gives up after the last error here, so that must not come from an old map.
+        // A mirror gives up when it is told that the link is not listed, so that answer must come from the newest map.
         let newest = self.maps.newest(&self.coordinator.links).await;
         let is_listed = newest.modes.sites.values().any(|sites| sites.contains_key(&link));
         if !self.maps.reaches_majority(&self.coordinator.links)

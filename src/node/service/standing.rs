@@ -47,7 +47,7 @@ pub struct OwnStanding {
     pub is_beyond_loopback: bool,
     /// How old the backups are.
     pub backups: LastBackups,
-    /// How far the mirrors are.
+    /// The marks that mirrors have confirmed.
     pub sites: Arc<KnownMarks>,
     /// The requests of the last hour.
     pub history: NodeHistory,

@@ -58,7 +58,7 @@ pub(super) struct SiteNode {
     peer: SocketAddr,
     pub http: SocketAddr,
     pub redis: RedisConfig,
-    /// The settings that hold only for this start.
+    /// Environment variables that override the node's configuration file, for this start only.
     pub variables: BTreeMap<String, String>,
 }
 

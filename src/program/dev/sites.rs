@@ -33,7 +33,7 @@ struct Member {
     name: &'static str,
     site: Site,
     running: Running,
-    /// Each listener gets every signal, so the clusters are watched and stopped side by side.
+    /// Each cluster has its own signal listener, so that all can be watched and stopped concurrently.
     signals: Signals,
 }
 
@@ -80,7 +80,7 @@ pub(super) async fn run(dir: &Path, wanted: Wanted, count: usize, signals: &mut 
     started.map(|_| Exit::Done)
 }
 
-/// Locks all folders and checks all ports. Each site is like the one before it, and takes the next ports.
+/// Locks all folders and checks all ports. Each site copies the size and security of the one before it, and takes the next ports.
 async fn open(dir: &Path, mut wanted: Wanted, count: usize) -> Result<Vec<Member>, CliError> {
     if wanted.redis.is_on() {
         return Err(CliError::usage("--redis: Redis clients need a `cas` keyspace, which can't have sites"));
@@ -157,7 +157,7 @@ impl Member {
     }
 }
 
-/// A verb about two sites. The user's variables may name another cluster, keyspace or login, so it gets none of them.
+/// Builds a `quoral` command for two sites. `QUORAL_` variables are removed, because they may name another cluster or login.
 fn command(verb: &[&str], here: &Member, there: &Member) -> Result<Command, CliError> {
     let program = std::env::current_exe().map_err(|error| CliError::io("this program", &error))?;
     let mut command = Command::new(program);

@@ -84,7 +84,7 @@ impl Proposer {
         Proposer { head_start, ..Proposer::default() }
     }
 
-    /// Without this, each script fails.
+    /// Sets the Lua interpreter. Without one, each script fails.
     pub fn with_interpreter(self, interpreter: Interpreter) -> Proposer {
         Proposer { interpreter, ..self }
     }
@@ -153,7 +153,7 @@ impl Proposer {
                 self.batch.iter_mut().filter(|pending| (pending.command == Command::Read) == are_reads)
             {
                 let result = draft.run(&pending.command, pending.sent_in);
-                // A receipt has only the digest of a long reply. If it is that of the last draft, the whole reply is still here.
+                // A receipt has only the digest of a long reply. If it matches the previous draft's result, that full reply is kept.
                 let is_known = matches!(result.outcome, Ok(Outcome::Replied(_)))
                     && pending.result.as_ref().is_some_and(|earlier| earlier.outcome == result.outcome);
                 if !is_known {

@@ -50,7 +50,7 @@ pub struct FetchListed {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct BackupMarks(pub BTreeMap<KeyspaceId, WallMs>);
 
-/// The same for the marks of mirrors.
+/// The marks of mirrors that a node knows. The question and its answer both carry them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SiteMarks(pub BTreeMap<LinkId, Marks>);
 

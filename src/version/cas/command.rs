@@ -67,7 +67,7 @@ pub enum Mutation {
     GetAndTouch,
     /// A put of an encoded collection. It needs level 9.
     PutTyped(ValueKind, Bytes),
-    /// The time to live is for a value that the program leaves without one. It needs level 9.
+    /// Redis commands. The write's time to live applies only if they leave a value without one. It needs level 9.
     Redis(Arc<Program>),
 }
 
@@ -125,7 +125,7 @@ impl Command {
         }
     }
 
-    /// What a Redis client has asked for, if this is such a command.
+    /// The Redis program, if this command has one.
     pub fn program(&self) -> Option<&Program> {
         let Command::Write(CasWrite { mutation: Mutation::Redis(program), .. }) = self else { return None };
         Some(program)
@@ -138,7 +138,7 @@ pub struct CommandResult {
     /// A read has [`Outcome::Unchanged`].
     pub outcome: Result<Outcome, Obstacle>,
     /// What the key holds after the command, if that is a get and touch, or its outcome is [`Outcome::Unchanged`].
-    /// For a Redis program, the value here is its encoded reply. There is none if a repeat has found only the digest of that.
+    /// For a Redis program, the value here is its encoded reply. It is absent if a retry finds only the reply's digest.
     pub found: Register,
 }
 

@@ -34,7 +34,7 @@ pub struct Draft {
     is_aging: bool,
     is_changed: bool,
     interpreter: Interpreter,
-    /// That of the Redis program that has just run.
+    /// The encoded reply of the Redis program that has just run.
     reply: Option<Bytes>,
 }
 
@@ -58,7 +58,7 @@ impl Draft {
         draft
     }
 
-    /// Without this, each script fails.
+    /// Sets the Lua interpreter. Without one, each script fails.
     pub fn with_interpreter(self, interpreter: Interpreter) -> Draft {
         Draft { interpreter, ..self }
     }
@@ -137,7 +137,7 @@ impl Draft {
     fn run_program(&mut self, program: &Program, attempt: Attempt, expiry: Option<WallMs>) -> Outcome {
         let seed = self.now.stamp.0.rotate_left(32) ^ attempt.id.0 as u64;
         let ran = program.run(&self.register, self.now.wall, seed, self.interpreter);
-        // A repeat leaves a receipt even if it changes nothing, and whoever finds that receipt needs the reply.
+        // A retry leaves a receipt even if it changes nothing. A later attempt that finds this receipt needs the reply.
         let is_noted = ran.change.is_some() || attempt.droppable().is_none();
         let outcome = if is_noted { Outcome::Replied(ReplyNote::of(&ran.reply)) } else { Outcome::Unchanged };
         self.reply = Some(ran.reply);

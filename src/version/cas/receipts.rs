@@ -68,7 +68,7 @@ pub enum Outcome {
     NotANumber,
     /// The sum of an `add` needs more than 64 bits.
     Overflow,
-    /// A Redis program took effect, or must never do so.
+    /// A Redis program changed its key, or changed nothing and must not run again.
     Replied(ReplyNote),
 }
 

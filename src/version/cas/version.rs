@@ -56,7 +56,7 @@ pub enum ValueKind {
 }
 
 impl ValueKind {
-    /// As the Redis command `TYPE` says it.
+    /// The name that the Redis command `TYPE` returns.
     pub fn name(self) -> &'static str {
         match self {
             ValueKind::Bytes => "string",

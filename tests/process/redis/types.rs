@@ -48,7 +48,7 @@ fn types_survive_dump_load_watch_and_backups() {
     place.says(1, "load rows", "collections need \"cas\"");
     create(&cluster, "loaded");
     place.exits(0, "load rows --keyspace loaded");
-    // `load` sends the time that is left, so the way of a row adds to it.
+    // `load` sends the time that is left, so the transfer of a row delays its expiry.
     assert!(assert_filled(&mut client, 1).iter().all(|at| at.abs_diff(EXPIRES_AT_MS) < 60_000));
 
     let watch = "watch --keyspace redis --until-mark --from";

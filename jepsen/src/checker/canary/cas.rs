@@ -101,7 +101,7 @@ fn counters() -> Vec<Canary> {
     ]
 }
 
-/// Redis commands are told no stamps, and leave many equal additions without an answer.
+/// Redis replies have no stamps, and such histories have many equal additions with an unknown outcome.
 fn without_stamps() -> Vec<Canary> {
     const APPLIED: (&str, Edn) = ("applied", Edn::Bool(true));
     let counter = |why, sums: fn(bool) -> [i64; 2]| {

@@ -31,7 +31,7 @@ pub(super) fn c_string(arg: &[u8]) -> &[u8] {
     &arg[..memchr::memchr(0, arg).unwrap_or(arg.len())]
 }
 
-/// Takes only the text that the number itself would be written as: no `+`, no `-0` and no zeros in front.
+/// Accepts only the canonical form of an integer: no `+`, no `-0` and no leading zeros.
 pub fn parse_integer(text: &[u8]) -> Option<i64> {
     match text {
         [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..] if text.len() <= 20 => {
@@ -46,7 +46,7 @@ pub fn integer(arg: &[u8]) -> Result<i64, Reply> {
     parse_integer(arg).ok_or_else(|| Reply::error("ERR value is not an integer or out of range"))
 }
 
-/// An integer whose sign is a direction, so that its negative must be an integer too.
+/// Parses a count whose sign selects a direction. `i64::MIN` is refused, because it can't be negated.
 pub(super) fn signed_count(arg: &[u8]) -> Result<i64, Reply> {
     const MAX: i64 = i64::MAX;
     match integer(arg)? {

@@ -61,7 +61,7 @@ pub(super) fn score(arg: &[u8]) -> Result<f64, Reply> {
     parse_double(arg).filter(|(_, is_lost)| !is_lost).map(|(score, _)| score).ok_or(NOT_A_FLOAT)
 }
 
-/// The end of a range of scores. Unlike a score, it may be empty, begin with spaces, or be out of range.
+/// One bound of a range of scores. Unlike a score, it may be empty, begin with spaces, or be out of range.
 pub(super) fn score_bound(arg: &[u8]) -> Option<f64> {
     let text = c_string(arg);
     let spaces = text.iter().take_while(|byte| b" \t\n\x0b\x0c\r".contains(byte)).count();
@@ -79,7 +79,7 @@ pub(super) fn sum_text(number: LongDouble, increment: LongDouble) -> Result<Byte
     if !sum.is_finite() {
         return Err(Reply::error("ERR increment would produce NaN or Infinity"));
     }
-    // The size of the sum is `mantissa * 2^exponent`.
+    // The absolute value of the sum is `mantissa * 2^exponent`.
     let mantissa = sum.to_bits() as u64;
     let exponent = (sum.abs().to_bits() >> 64) as i32 - 16_383 - 63;
     let text = if exponent >= 0 {

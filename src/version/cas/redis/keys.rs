@@ -17,7 +17,7 @@ pub(super) enum Time {
 }
 
 impl Time {
-    /// The milliseconds of its unit, and the time that it counts from.
+    /// Returns the length of the unit and the time that it counts from, both in milliseconds.
     fn scale(self, now: WallMs) -> (u64, u64) {
         match self {
             Time::Ex => (1_000, now.0),
@@ -27,7 +27,7 @@ impl Time {
         }
     }
 
-    /// The time that `amount` means. It is an error of the command in `args` if the amount is below `least` or overflows.
+    /// Converts `amount` to a wall-clock time. If it is below `least` or overflows, the error names the command in `args`.
     pub fn parse(self, amount: &[u8], least: i64, now: WallMs, args: &[Bytes]) -> Result<WallMs, Reply> {
         let (unit, origin) = self.scale(now);
         let amount = Some(integer(amount)?).filter(|amount| *amount >= least);

@@ -75,7 +75,7 @@ pub(super) fn random<C: Collection>(
     })
 }
 
-/// Positions below `len`. A positive count asks for different ones, and a negative count for exactly so many.
+/// Picks random positions below `len`. A positive count gives distinct ones. -N gives exactly N, which may repeat.
 pub(super) fn choose(random: &mut StdRng, len: usize, count: i64) -> Result<Vec<usize>, Reply> {
     let wanted = count.unsigned_abs() as usize;
     if count >= 0 || len == 0 {

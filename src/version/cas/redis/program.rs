@@ -16,11 +16,11 @@ use crate::types::time::WallMs;
 use crate::version::cas::version::Register;
 use crate::version::hlc::Stamp;
 
-/// The memory of an argument besides its bytes. It counts for all limits, or a million empty arguments would be free.
+/// The memory overhead of an argument, in bytes. All limits count it, or a million empty arguments would count as nothing.
 pub const ARGUMENT_BYTES: usize = 32;
 /// A longer transaction counts as slow. One step can take milliseconds on a large collection.
 const QUICK_STEPS: usize = 16;
-/// Each step may read the whole value. So the steps of a request, each counted with the size of the value, have this limit.
+/// Each step may read the whole value. So the size of the value, summed over the steps of a request, has this limit.
 const WORK_BYTES: u64 = 2 << 30;
 
 /// The text of a script, or only its SHA-1 while the text was not found.
@@ -50,18 +50,18 @@ pub enum Step {
     Script(Script),
 }
 
-/// What the steps of a program are to its client.
+/// How the client sent the steps of a program, which decides the form of the reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Framing {
-    /// Commands that follow each other. If one of several exceeds a limit, nothing is changed and the reply is empty. Then they must
+    /// Pipelined commands. If one of several exceeds a limit, nothing is changed and the reply is empty. Then they must
     /// be sent one by one.
     Pipeline,
     /// `MULTI` to `EXEC`, with the stamp that `WATCH` has seen.
     Transaction(Option<Stamp>),
 }
 
-/// Runs scripts. It reads a clock for its time limit, so it can't be part of this room. It adds its time to that
-/// of the earlier scripts of the program, which share one limit. After an error, the slot is thrown away.
+/// Runs scripts. It is passed in because it reads a clock, which pure code must not do. It adds its processor time to the
+/// `Duration`, because all scripts of a program share one limit. After an error, the slot must be discarded.
 #[derive(Debug, Clone, Copy)]
 pub struct Interpreter(pub fn(&Script, &mut Slot, &mut Duration) -> Result<Reply, Reply>);
 
@@ -84,14 +84,14 @@ impl Hash for Interpreter {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
-/// Steps that run on one key with nothing between them.
+/// Steps that run atomically on one key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[allow(missing_docs)]
 pub struct Program {
     pub steps: Vec<Step>,
     pub framing: Framing,
     pub protocol: Protocol,
-    /// That of the node which the client has asked, in bytes.
+    /// The size limit of a value, in bytes, as configured on the node that the client is connected to.
     pub value_limit: usize,
 }
 
@@ -172,7 +172,7 @@ impl Program {
         self.has_script() || (self.framing != Framing::Pipeline && self.steps.len() > QUICK_STEPS)
     }
 
-    /// For the limits on memory.
+    /// The size of its arguments and scripts in bytes, as the limits on memory count it.
     pub fn bytes(&self) -> usize {
         let of_step = |step: &Step| match step {
             Step::Command(args) => weight(args),

@@ -100,7 +100,7 @@ pub fn head(out: &mut Vec<u8>, marker: char, text: impl std::fmt::Display) {
     write!(out, "{marker}{text}\r\n").expect("a Vec takes any bytes");
 }
 
-/// The text may quote a client. A line break in it would begin a reply of the client's choice.
+/// The text may quote a client. Line breaks become spaces, or the client could inject a forged reply.
 fn line(out: &mut Vec<u8>, marker: u8, text: &[u8]) {
     out.push(marker);
     out.extend(text.iter().map(|byte| if b"\r\n".contains(byte) { b' ' } else { *byte }));

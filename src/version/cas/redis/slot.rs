@@ -32,7 +32,7 @@ pub struct Slot {
     kind: Option<ValueKind>,
     /// A string, or a collection as it was stored.
     bytes: Bytes,
-    /// If there is one, it replaces `bytes`.
+    /// The decoded collection. If it is set, it has the current value, and `bytes` may be stale.
     decoded: Option<Box<dyn Encode>>,
     /// The length that the value would have if it were stored now.
     size: usize,
@@ -86,7 +86,7 @@ impl Slot {
         self.expires_at
     }
 
-    /// Each call gives other numbers.
+    /// Returns a generator with a new seed for each call.
     pub fn random(&mut self) -> StdRng {
         self.seed = self.seed.wrapping_add(1);
         StdRng::seed_from_u64(self.seed)
@@ -139,14 +139,14 @@ impl Slot {
         Ok(self.open()?)
     }
 
-    /// Opens the collection for a change that adds and removes items of so many stored bytes, and leaves at least one item.
+    /// Opens the collection for a change, which must leave at least one item. `added` and `removed` are stored sizes in bytes.
     pub(super) fn write<C: Collection>(&mut self, added: usize, removed: usize) -> Result<&mut C, Reply> {
         self.open::<C>()?;
         self.resize(C::KIND, self.size.max(HEAD_BYTES) + added - removed)?;
         self.open()
     }
 
-    /// Calls `remove`, which returns the stored bytes of the items that it has removed. The key goes with its last item.
+    /// Calls `remove`, which returns the stored bytes of the items that it has removed. Removing the last item deletes the key.
     pub(super) fn shrink<C: Collection>(
         &mut self,
         remove: impl FnOnce(&mut C) -> usize,

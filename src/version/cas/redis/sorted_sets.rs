@@ -13,7 +13,7 @@ use super::slot::Slot;
 use super::value::SortedSet;
 use super::{floats, members};
 
-/// What the two ends of a range are.
+/// Whether the bounds of a range are ranks, scores or members in lexicographic order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum By {
     Rank,
@@ -99,7 +99,7 @@ fn scored((member, score): (Bytes, f64)) -> (Reply, Reply) {
     (Reply::Bulk(member), Reply::Double(score))
 }
 
-/// Replies how many were members.
+/// Removes members, and replies with the number that existed.
 fn remove<'a>(slot: &mut Slot, members: impl Iterator<Item = &'a Bytes>) -> Outcome {
     let mut count = 0_usize;
     slot.shrink(|set: &mut SortedSet| {
@@ -183,7 +183,7 @@ pub(super) fn zrank(slot: &mut Slot, args: &[Bytes], order: Order) -> Outcome {
     Ok(if has_score { Reply::Array(vec![rank, Reply::Double(score)]) } else { rank })
 }
 
-/// `ZRANGE` has options for what the names of the older commands say, which is given in `fixed`.
+/// `ZRANGE` reads the kind of range and the order from its options. Older commands such as `ZREVRANGE` pass them in `fixed`.
 pub(super) fn zrange(slot: &mut Slot, args: &[Bytes], fixed: Option<(By, Order)>) -> Outcome {
     let (mut by, mut order) = fixed.unzip();
     let mut has_scores = false;

@@ -20,7 +20,7 @@ use super::{hashes, sets, strings};
 pub struct Spec {
     /// In lower case.
     pub name: &'static str,
-    /// The number of arguments, with the name. A negative arity means at least so many.
+    /// The number of arguments, with the name. -N means at least N.
     pub arity: i32,
     /// Which arguments are keys.
     pub keys: Keys,
@@ -30,7 +30,7 @@ pub struct Spec {
     function: Function,
 }
 
-/// It may index `args` as far as the arity promises.
+/// The implementation of a command. The arity is checked first, so it may index `args` up to that length.
 type Function = fn(&mut Slot, &[Bytes]) -> Outcome;
 
 /// Which of the arguments after the name are keys.
@@ -90,7 +90,7 @@ impl Spec {
         args.iter().skip(1).step_by(step).take(count)
     }
 
-    /// The rights that it needs with these arguments. Without any, those of its plain form.
+    /// The rights that the command needs with these arguments. Empty `args` stand for the command without options.
     pub fn access(&self, args: &[Bytes]) -> Access {
         let looks = |arg: &Bytes| ["nx", "xx", "get"].iter().any(|option| is(arg, option));
         match self.effect {

@@ -28,7 +28,7 @@ use crate::cas::{pick, seeds};
 struct Budget {
     writes: u8,
     faults: u8,
-    /// Of the links.
+    /// The number of changes to the links.
     changes: u8,
 }
 
