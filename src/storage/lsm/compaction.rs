@@ -13,6 +13,9 @@ use crate::storage::StorageError;
 use crate::storage::engine::CompactionStep;
 use crate::storage::span::Span;
 
+/// Bulk writes (`bulk.rs`) leave tables of a few MiB in the oldest run. Above this number they are joined. Tests must reach it.
+const SMALL_TABLES_MAX: usize = if cfg!(test) { 32 } else { 2_048 };
+
 #[derive(Default)]
 pub(super) struct Compaction {
     /// The merges in progress. The last one has interrupted the others.
@@ -90,6 +93,15 @@ impl Compaction {
                 self.jobs.push(Job::new(oldest_within(&all, disk.room_for_merge()?, false), None, disk)?);
             } else if may_cut && self.jobs.len() < WIDTH && !all.is_empty() {
                 self.jobs.push(Job::new(&all, Some(span), disk)?);
+            }
+        } else if let Some(oldest) = runs.last().filter(|_| self.jobs.is_empty())
+            && oldest.1.tables.len() > SMALL_TABLES_MAX
+        {
+            let small = disk.table_bytes(oldest.1.size.raw_bytes)? / 4;
+            if oldest.1.tables.iter().filter(|table| table.size().raw_bytes < small).count()
+                > SMALL_TABLES_MAX
+            {
+                self.jobs.push(Job::new(&[*oldest], None, disk)?);
             }
         }
         Ok(())

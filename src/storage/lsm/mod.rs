@@ -11,6 +11,7 @@
 //! | `rows` | the cache of values that were used lately |
 //! | `tree`, `edit`, `manifest`, `old_manifest` | how the tables change so that a crash does no harm |
 //! | `plan`, `compaction`, `job` | what is merged next, and the steps of a merge |
+//! | `bulk` | sorted records that need no merge |
 //! | `blobs` | large values |
 //! | `garbage` | how much space deleted keys take |
 //! | `room`, `trim` | a full disk |
@@ -30,6 +31,7 @@
 //! - After a full disk it merges no tables until it is opened again.
 
 mod blobs;
+mod bulk;
 mod compaction;
 mod edit;
 mod format;
@@ -56,6 +58,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use self::blobs::{Collector, blob_of};
+use self::bulk::{PIECE_BYTES, Stretch};
 use self::compaction::Compaction;
 use self::format::{Content, Item, KEY_BYTES_MAX, Kind, Wanted};
 use self::garbage::Garbage;
@@ -95,6 +98,8 @@ pub struct Lsm {
     emptied: Mutex<Vec<Vec<u8>>>,
     damaged_files: AtomicU64,
     allowance: Allowance,
+    /// [`PIECE_BYTES`], except in tests.
+    piece_bytes: usize,
 }
 
 impl Lsm {
@@ -124,6 +129,7 @@ impl Lsm {
             emptied: Mutex::default(),
             damaged_files: AtomicU64::new(0),
             allowance: Allowance::default(),
+            piece_bytes: PIECE_BYTES,
         };
         engine.show_lost(true);
         Ok(engine)
@@ -148,7 +154,7 @@ impl Lsm {
         }
     }
 
-    /// Makes a new run of the entries, and adds their large values to the blobs.
+    /// Makes a new run of the entries that are in no [`Stretch`], and adds the large values to the blobs.
     fn flush(&self, entries: &[Entry], log_start: Option<u64>) -> Result<(), StorageError> {
         let folder = &self.tree.folder;
         let run = folder.new_id();
@@ -161,13 +167,27 @@ impl Lsm {
             let content = Content::Value(blob_of(entry)?);
             Some(Ok(Item::new(&[&prefix, entry.key()].concat(), content, 0)))
         });
-        let items = entries.iter().map(|entry| {
+        let item = |entry: &Entry| {
             let inline = entry.value().map_or(Content::Deleted, Content::Value);
-            Ok(Item::new(entry.key(), blob_of(entry).map_or(inline, |_| Content::Blob(&prefix)), generation))
-        });
+            let is_blob = is_new_format && blobs::blob_of(entry).is_some();
+            Ok(Item::new(entry.key(), if is_blob { Content::Blob(&prefix) } else { inline }, generation))
+        };
         let blobs = Table::write(folder, blobs, Kind::Blobs)?;
-        let table = Table::write(folder, items, Kind::Fresh)?;
+        // A flush must not wait for a step of a merge. The lock is kept only if there are stretches.
+        let no_merge =
+            self.compaction.try_lock().filter(|compaction| is_new_format && !compaction.is_trimming());
+        let stretches = no_merge.as_ref().map_or(Vec::new(), |_| {
+            Stretch::write_all(&self.tree, entries, self.piece_bytes, |span| {
+                Box::new(entries.iter().filter(move |entry| span.contains(entry.key())).map(item))
+            })
+        });
+        let _no_merge = no_merge.filter(|_| !stretches.is_empty());
+        let rest = entries
+            .iter()
+            .filter(|entry| !stretches.iter().any(|stretch| stretch.span.contains(entry.key())));
+        let table = Table::write(folder, rest.map(item), Kind::Fresh)?;
         self.tree.change(|edit| {
+            stretches.into_iter().for_each(|stretch| stretch.add_to(edit));
             edit.append(BLOBS, blobs);
             edit.append(run, table);
             edit.next.log_start = log_start;

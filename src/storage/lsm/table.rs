@@ -82,10 +82,22 @@ impl Table {
         }))
     }
 
+    /// Where the block begins in which `key` would be.
+    fn start_of(&self, key: &[u8]) -> Result<u64, StorageError> {
+        Ok(self.file.block_for(key)?.map_or(self.file.info.item_bytes, |block| block.bytes.start))
+    }
+
     fn blocks_of(&self, span: &Span) -> Result<Range<u64>, StorageError> {
         let end = self.file.info.item_bytes;
-        let first = self.file.block_for(&span.from)?.map_or(end, |block| block.bytes.start);
-        Ok(first..self.file.block_for(&span.to)?.map_or(end, |block| block.bytes.end))
+        Ok(self.start_of(&span.from)?..self.file.block_for(&span.to)?.map_or(end, |block| block.bytes.end))
+    }
+
+    /// An estimate from the index alone, which can be off by a block.
+    pub fn raw_bytes_in(&self, span: &Span) -> Result<u64, StorageError> {
+        let Some(span) = self.span.within(span.bounds()) else { return Ok(0) };
+        let info = &self.file.info;
+        let bytes = self.start_of(&span.to)? - self.start_of(&span.from)?;
+        Ok(info.size.share(bytes, info.item_bytes).raw_bytes)
     }
 
     /// Whether the table reaches beyond `span`, and surely has no item in it.

@@ -52,8 +52,9 @@ fn open_as_it_is(dir: &Path) -> Result<Lsm, StorageError> {
     Ok(engine)
 }
 
+/// To the engine these are records, with a hundred in each tree.
 fn key(number: u32) -> Vec<u8> {
-    format!("key {number:05}").into_bytes()
+    format!("doc {number:05}").into_bytes()
 }
 
 /// Adds a fresh table. A value of `None` deletes its key.
@@ -155,6 +156,7 @@ fn follow_model(seed: u64) {
         if u64::from(round) >= seed % 2 * 300 {
             engine.allow_new_format();
         }
+        engine.piece_bytes = if round % 4 == 0 { 20 } else { PIECE_BYTES };
         let first = random.random_range(0..KEYS);
         let last = random.random_range(first..KEYS);
         let span = Span::through(&key(first), &key(last.min(first + 100)));

@@ -65,7 +65,9 @@ struct Client {
 
 impl Client {
     fn open(&self, dir: &Path) -> Result<Logged<Lsm>, StorageError> {
-        let engine = if self.is_new_format { open(dir) } else { open_as_it_is(dir) }?;
+        let mut engine = if self.is_new_format { open(dir) } else { open_as_it_is(dir) }?;
+        // So a `Fill` is written in bulk.
+        engine.piece_bytes = 400;
         Logged::open_with(Box::new(engine), dir.join("log"), 20_000..=40_000)
     }
 

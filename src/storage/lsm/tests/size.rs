@@ -1,4 +1,4 @@
-//! What keeps the work small when the data is large: blobs, drops, cold tables, and the checkpoint of the manifest.
+//! What keeps the work small when the data is large: blobs, drops, bulk writes, cold tables, and the checkpoint of the manifest.
 
 use super::*;
 
@@ -90,4 +90,37 @@ fn with_many_tables_a_small_change_writes_little_and_a_start_opens_none() {
     fs::write(dir.path().join(FOLDER).join(before[0].to_string()), b"").expect("emptied");
     let engine = open(dir.path()).expect("opened again");
     assert_eq!(engine.read(&key(1_500)), Ok(Some(vec![1; 50])));
+}
+
+#[test]
+fn records_in_bulk_are_written_once_also_between_the_writes_of_clients() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut engine = open(dir.path()).expect("opened");
+    (engine.piece_bytes, engine.disk.unit) = (8_000, 1 << 20);
+    let mut model = Model::new();
+    let random = &mut StdRng::seed_from_u64(1);
+    add(&engine, &mut model, values([0, 70, 199].into_iter(), 1));
+    for first in [0, 100, 50, 150] {
+        let page: Vec<_> = (first..first + 50).map(|n| (n, Some(noise(random, 2_000)))).collect();
+        add(&engine, &mut model, page.into_iter().chain([(3, None), (99, Some(vec![2]))]));
+    }
+    let oldest = |engine: &Lsm| engine.tree.snapshot().newest_first().next_back().expect("a run").1.size;
+    let before = oldest(&engine);
+    assert!(before.raw_bytes > 360_000, "most of the pages are in the oldest run: {before:?}");
+    assert_eq!(all(&engine).as_ref(), Ok(&model));
+    add(&engine, &mut model, (100..200).map(|n| (n, Some(noise(random, 2_000)))));
+    assert_eq!(oldest(&engine), before, "overwrites wait for a merge");
+}
+
+#[test]
+fn many_small_tables_of_bulk_writes_are_joined() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut engine = open(dir.path()).expect("opened");
+    (engine.piece_bytes, engine.disk.unit) = (1_000, 1 << 20);
+    let mut model = Model::new();
+    add(&engine, &mut model, values(0..1, 1));
+    add(&engine, &mut model, values(100..4_000, 1));
+    assert_eq!(ids(&engine).len(), 40);
+    settle(&engine);
+    assert_eq!((ids(&engine).len(), all(&engine)), (1, Ok(model)));
 }
