@@ -19,7 +19,11 @@ use crate::rpc::messages::feed::SiteMarks;
 use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::ids::LinkId;
 use crate::types::time::WallMs;
-use crate::version::restored::mirrored;
+use crate::version::hlc::Stamp;
+use crate::version::restored::{Unfit, mirrored};
+
+/// A thousand years. A mirror is no admin, so it must not move the clocks to the last stamp: no later write could be restored.
+const AHEAD_MS_MAX: u64 = 1_000 * 365 * 86_400_000;
 
 impl NodeService {
     /// A route in the keyspace, if that lists the link (rule 18).
@@ -89,7 +93,12 @@ impl SiteHandler for NodeService {
                     "the records were read over repair.message_age_ms ago, and must be read again".into();
                 return Err(Failure::early(Cause::Forwarded { like: Box::new(Cause::Unavailable), text }));
             };
-            node.import_records(&route, records, mirrored, now + left.min(timeout)).await
+            let latest = Stamp::at(WallMs(node.clock.wall().0 + AHEAD_MS_MAX));
+            let check = |bytes: &[u8], conflicts| match mirrored(bytes, conflicts)? {
+                record if record.stamp() > latest => Err(Unfit::Stamp),
+                record => Ok(record),
+            };
+            node.import_records(&route, records, check, now + left.min(timeout)).await
         })
     }
 

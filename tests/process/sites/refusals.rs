@@ -1,5 +1,9 @@
 //! What can't be linked, mirrored or imported. Each refusal names its cause, and changes nothing.
 
+use quoral::types::time::WallMs;
+use quoral::version::codec::{decode_record, encode_record};
+use quoral::version::hlc::Stamp;
+use quoral::version::record::Record;
 use std::time::Duration;
 
 use quoral::proto::{self, sites_client::SitesClient};
@@ -96,12 +100,12 @@ async fn an_import_needs_a_listed_link_and_records_that_were_just_read() {
     }
     let sites = us.status().await.sites;
     let link = |keyspace: &str| sites.iter().find(|site| site.keyspace == keyspace).expect("a site").link;
-    let import = async |link: u64, ahead_ms: i64| {
+    let import = async |link: u64, ahead_ms: i64, records: &[proto::WholeRecord]| {
         let read_at_ms = us.status().await.now_ms.saturating_add_signed(ahead_ms);
         let request = proto::ImportFromSiteRequest {
             keyspace: "lww".into(),
             link,
-            records: records.clone(),
+            records: records.to_vec(),
             read_at_ms,
         };
         SitesClient::new(channel(us.address())).import_from_site(request).await
@@ -112,10 +116,15 @@ async fn an_import_needs_a_listed_link_and_records_that_were_just_read() {
         (link("lww"), -2_001, Code::Unavailable, "repair.message_age_ms"),
         (link("lww"), 60_000, Code::Unavailable, "repair.message_age_ms"),
     ] {
-        assert_refused(&import(link, ahead_ms).await.expect_err(cause), code, &[cause]);
+        assert_refused(&import(link, ahead_ms, &records).await.expect_err(cause), code, &[cause]);
     }
+    let Ok(Record::Lww(mut last)) = decode_record(&records[0].record) else { panic!("an lww record") };
+    last.stamp = Stamp::at(WallMs(u64::MAX));
+    let last = proto::WholeRecord { record: encode_record(&Record::Lww(last)).into(), ..records[0].clone() };
+    let refused = import(link("lww"), 0, &[last]).await.expect_err("the last stamp");
+    assert_refused(&refused, Code::InvalidArgument, &["no clock can have issued"]);
     assert!(us.keys("lww").await.is_empty());
-    import(link("lww"), 0).await.expect("an import");
+    import(link("lww"), 0, &records).await.expect("an import");
     assert_eq!(Vec::from_iter(us.keys("lww").await), ["a"]);
 }
 

@@ -59,7 +59,7 @@ impl Coordinator {
         &self,
         route: &Route,
         records: Vec<(Key, Bytes)>,
-        convert: fn(&[u8], Conflicts) -> Result<Record, Unfit>,
+        convert: impl Fn(&[u8], Conflicts) -> Result<Record, Unfit>,
         until: Mono,
     ) -> Result<(), Failure> {
         let mut checked = Vec::with_capacity(records.len());
