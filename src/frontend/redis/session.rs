@@ -134,7 +134,12 @@ impl Session {
         }
         let name = catalog::own_name(&args)?;
         if !matches!(name, "auth" | "hello" | "quit") {
-            self.check_login()?;
+            self.check_login().inspect_err(|_| {
+                // `AUTH` is refused inside a transaction, so the client must be able to leave it without a login.
+                if matches!(name, "exec" | "discard") {
+                    (self.transaction, self.watch) = Default::default();
+                }
+            })?;
         }
         Ok(Work::Reply(match (name, &mut self.transaction) {
             ("quit", _) => return Ok(Work::Last(Reply::OK)),

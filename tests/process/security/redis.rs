@@ -34,11 +34,12 @@ fn redis_clients_have_the_rights_of_their_tokens() {
     secured.audited(&["\"part\"", "\"hsetnx\"", "\"scripts\""]);
     secured.audited(&["\"part\"", "\"incr\"", "\"a1\""]);
 
-    part.expect("AUTH secret; GET a1", "-WRONGPASS; 3");
+    part.expect("AUTH secret; GET a1; MULTI; INCR a1", "-WRONGPASS; 3; +OK; +QUEUED");
     secured.admin("user remove part");
-    part.expect("GET a1; PING", "-NOAUTH; -NOAUTH");
-
+    part.expect("EXEC; GET a1; PING", "-NOAUTH; -NOAUTH; -NOAUTH");
     let token = secured.token("add boss --admin");
+    part.expect(&format!("AUTH {token}; GET a1"), "+OK; 3");
+
     secured.cluster.kill_all();
     let secured = secured.start_with(&redis);
     let mut plain = Resp::to(secured.node());
