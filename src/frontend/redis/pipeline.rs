@@ -26,6 +26,8 @@ use crate::net::transport::BoxFuture;
 /// How many keys and bytes of one connection are in progress before it reads no more commands. One command is always taken.
 const WINDOW: usize = 128;
 const WINDOW_BYTES: usize = 4 << 20;
+/// The most scripts of one connection that are in progress. Those of other clients may have to wait for all of them.
+const SLOW_TASKS: usize = 8;
 /// Admission counts a reply of this many bytes at once. Smaller ones are counted together, when many wait for their client.
 const COUNTED_BYTES: usize = 4 << 10;
 
@@ -93,7 +95,9 @@ impl Pipeline {
             Task::Alone(..) => WINDOW,
             // These collect many replies before any of them is counted.
             Task::Loose(_) => WIDTH,
-            Task::Program { program, .. } if program.is_slow() => task.replies().min(WIDTH),
+            Task::Program { program, .. } if program.is_slow() => {
+                task.replies().clamp(WINDOW / SLOW_TASKS, WIDTH)
+            }
             Task::EachKey(_, args) => args.len().min(WIDTH),
             Task::Program { .. } | Task::Rename { .. } | Task::Watch(..) => 1,
         };

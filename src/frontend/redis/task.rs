@@ -235,15 +235,20 @@ async fn run_loose(scope: &Scope, mut tasks: Vec<Task>) -> Bytes {
     head(&mut replies, '*', tasks.len());
     tasks.reverse();
     while !tasks.is_empty() {
-        let mut busy = BTreeSet::new();
-        let is_free = |task: &&Task| task.keys().into_iter().all(|key| busy.insert(key.clone()));
-        let count = tasks.iter().rev().take(several::WIDTH).take_while(is_free).count();
-        let wave = tasks.split_off(tasks.len() - count);
+        let wave = tasks.split_off(tasks.len() - wave_length(tasks.iter().rev()));
         for reply in join_all(wave.into_iter().rev().map(|task| task.run(scope))).await {
             append(scope, &mut replies, &reply);
         }
     }
     replies.into()
+}
+
+/// How many of the first tasks run together. The number of their keys is limited, because each may bring a large value.
+fn wave_length<'a>(tasks: impl Iterator<Item = &'a Task>) -> usize {
+    let mut busy = BTreeSet::new();
+    let fits =
+        |task: &&'a Task| task.keys().into_iter().all(|key| busy.insert(key)) && busy.len() <= several::WIDTH;
+    tasks.take(several::WIDTH).take_while(fits).count().max(1)
 }
 
 fn append(scope: &Scope, replies: &mut Vec<u8>, reply: &[u8]) {
@@ -254,5 +259,24 @@ fn append(scope: &Scope, replies: &mut Vec<u8>, reply: &[u8]) {
     match replies.len() + reply.len() > BATCH_ANSWER_BYTES && reply.len() > too_long().len() {
         true => replies.extend_from_slice(&too_long()),
         false => replies.extend_from_slice(reply),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::version::cas::redis::table;
+
+    #[test]
+    fn a_wave_has_each_key_once_and_not_many_keys() {
+        let mget = |keys: std::ops::Range<u8>| {
+            let args = std::iter::once("mget".into()).chain(keys.map(|key| vec![key].into()));
+            Task::EachKey(table::find(b"mget").expect("a command"), args.collect())
+        };
+        for (keys, length) in
+            [([0..2, 2..4, 3..5], 2), ([0..16, 16..32, 32..34], 2), ([0..40, 40..42, 42..44], 1)]
+        {
+            assert_eq!(wave_length(keys.map(mget).iter()), length);
+        }
     }
 }

@@ -89,3 +89,12 @@ fn a_script_that_never_ends_changes_nothing_and_fails_alone() {
         client.ask(&format!("MULTI; {long}; EXEC")).ends_with("the limit of 250 ms. It has changed nothing")
     );
 }
+
+#[test]
+fn a_pipeline_of_scripts_that_never_end_lets_those_of_others_pass() {
+    let cluster = start(1, "");
+    let [mut flood, mut other] = [(); 2].map(|()| Resp::to(&cluster.nodes[0]));
+    flood.send(("EVAL 'while true do end' 0\r\n".repeat(64) + "SET done 1\r\n").as_bytes());
+    assert!(flood.reply().starts_with("-ERR"));
+    other.expect("EVAL \"return redis.call('exists', KEYS[1])\" 1 done", ":0");
+}
