@@ -1,6 +1,7 @@
-//! The clients of the four systems. Each is what a program of its users would take, set up for speed.
+//! The clients of the five systems. Each is what a program of its users would take, set up for speed.
 
 use std::error::Error;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use clap::ValueEnum;
@@ -12,11 +13,14 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 use tonic_prost::ProstCodec;
 
+use crate::cassandra::Cassandra;
 use crate::echo;
 
 /// What is measured, and how its requests are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum System {
+    /// Cassandra, with one connection to each node.
+    Cassandra,
     /// The bare gRPC echo. A get is the same as a put.
     Echo,
     /// etcd, with linearizable reads. All requests go to the leader.
@@ -40,6 +44,7 @@ pub enum System {
 /// A connected client. Several of them may share a connection.
 #[derive(Clone)]
 pub enum Client {
+    Cassandra(Arc<Cassandra>),
     Echo(Channel),
     Etcd(Channel),
     Quoral { keyspace: Keyspace, named: bool },
@@ -47,12 +52,13 @@ pub enum Client {
     Redis(MultiplexedConnection),
 }
 
-type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
+pub type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
 /// Makes `count` clients.
 pub async fn connect(system: System, endpoints: &[String], count: usize) -> Result<Vec<Client>> {
     let mut clients = Vec::new();
     match system {
+        System::Cassandra => clients.push(Client::Cassandra(Arc::new(Cassandra::connect(endpoints).await?))),
         System::Echo => clients.push(Client::Echo(channel(&endpoints[0]).await?)),
         // The leader answers fastest, because the other members must ask it for each request. Quoral's client also knows
         // which node to ask.
@@ -100,6 +106,7 @@ async fn channel(endpoint: &str) -> Result<Channel> {
 impl Client {
     pub async fn put(&mut self, key: Bytes, value: Bytes) -> Result<()> {
         match self {
+            Client::Cassandra(cassandra) => cassandra.put(&key, &value).await?,
             Client::Echo(channel) => {
                 call::<_, echo::Payload>(channel, echo::PATH, echo::Payload { value }).await?;
             }
@@ -132,6 +139,9 @@ impl Client {
 
     /// Writes if the key has this value already, or with `exists` false if it has none. Returns whether the condition held.
     pub async fn put_if(&self, key: Bytes, value: Bytes, exists: bool) -> Result<bool> {
+        if let (Client::Cassandra(cassandra), false) = (self, exists) {
+            return cassandra.put_if_absent(&key, &value).await;
+        }
         if let Client::Etcd(channel) = self {
             let compare = EtcdCompare {
                 target: if exists { ETCD_VALUE } else { ETCD_CREATE_REVISION },
@@ -146,6 +156,27 @@ impl Client {
         let put = self.keyspace()?.put(key, value.clone());
         let conditional = if exists { put.if_value(value) } else { put.if_absent() };
         Ok(conditional.await?.applied)
+    }
+
+    pub async fn put_sorted(&self, key: Bytes, sort: &[u8], value: Bytes) -> Result<()> {
+        if let Client::Cassandra(cassandra) = self {
+            return cassandra.put_sorted(&key, sort, &value).await;
+        }
+        self.keyspace()?.put((key, sort), value).await?;
+        Ok(())
+    }
+
+    /// Reads the rows of a partition key that have the greatest sort keys, and returns their number.
+    pub async fn scan(&self, key: Bytes, limit: u64) -> Result<usize> {
+        if let Client::Cassandra(cassandra) = self {
+            return cassandra.scan(&key, limit).await;
+        }
+        let mut pages = self.keyspace()?.scan_key(key).limit(limit).reverse().pages();
+        let mut found = 0;
+        while let Some(page) = pages.next().await? {
+            found += page.entries.len();
+        }
+        Ok(found)
     }
 
     /// Returns the sum.
@@ -163,6 +194,7 @@ impl Client {
     /// Reads a value. It is an error if there is none.
     pub async fn get(&mut self, key: Bytes) -> Result<()> {
         let length = match self {
+            Client::Cassandra(cassandra) => cassandra.get(&key).await?,
             Client::Echo(_) => return self.put(key.clone(), key).await,
             Client::Etcd(channel) => {
                 let range: EtcdRangeResponse =

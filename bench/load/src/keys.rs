@@ -31,7 +31,7 @@ pub struct Keys {
     run: u32,
     worker: usize,
     workers: usize,
-    filled: usize,
+    pub filled: usize,
     taken: usize,
 }
 

@@ -1,15 +1,17 @@
-//! Sends the same load to Quoral, etcd, Redis or a bare gRPC echo, and prints one line of JSON. `bench/peers` starts the
-//! servers and runs this program for each measurement.
+//! Sends the same load to Quoral, etcd, Redis, Cassandra or a bare gRPC echo, and prints one line of JSON. `bench/peers`
+//! starts the servers and runs this program for each measurement.
 //!
 //! A fixed number of requests is in flight: when one is answered, the next one is sent. All run on one thread, because
 //! the servers need the other cores of the machine.
 
+mod cassandra;
 mod churn;
 mod clients;
 mod echo;
 mod import;
 mod keys;
 mod values;
+mod ycsb;
 
 use std::error::Error;
 use std::fs;
@@ -24,6 +26,7 @@ use tokio::time::{Instant, Interval, interval_at, sleep_until};
 use self::clients::{Client, System};
 use self::keys::{BUSY_KEY, Keys, Pattern};
 use self::values::{document, email, value};
+use self::ycsb::workload::Workload;
 
 /// A command of this program.
 #[derive(Debug, Parser)]
@@ -31,7 +34,13 @@ enum Command {
     /// Serve the bare gRPC echo until the process is stopped.
     ServeEcho { address: SocketAddr },
     /// Write each key once.
-    Fill(Load),
+    Fill {
+        #[command(flatten)]
+        load: Load,
+        /// Write the records of the YCSB operations instead.
+        #[arg(long)]
+        ycsb: bool,
+    },
     /// Write each key once into Quoral, with the call that restores use.
     Import {
         #[arg(long, value_delimiter = ',', required = true)]
@@ -82,6 +91,12 @@ enum Operation {
     PutNewEmail,
     /// Finds a key by the `email` that `import --json` has written, in the index "email".
     Query,
+    /// Half puts, half gets, of popular records.
+    YcsbA,
+    /// 95% gets, 5% puts, of popular records.
+    YcsbB,
+    /// 95% scans of 1 to 100 rows, 5% inserts.
+    YcsbE,
 }
 
 #[derive(Debug, Args)]
@@ -154,7 +169,7 @@ impl Seen {
 async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     match Command::parse() {
         Command::ServeEcho { address } => Ok(echo::serve(address).await?),
-        Command::Fill(load) => fill(&load).await,
+        Command::Fill { load, ycsb } => fill(&load, ycsb).await,
         Command::Import { endpoints, skip, keys, value_bytes, json } => {
             let make =
                 |key: &[u8]| if json { document(key, value_bytes, 0) } else { value(key, value_bytes) };
@@ -171,17 +186,21 @@ fn key(number: usize) -> Bytes {
     Bytes::from(format!("key-{number:08}"))
 }
 
-async fn fill(load: &Load) -> Result<(), Box<dyn Error + Send + Sync>> {
+async fn fill(load: &Load, is_ycsb: bool) -> Result<(), Box<dyn Error + Send + Sync>> {
     let mut workers = JoinSet::new();
     for (worker, mut client) in
         clients::connect(load.system, &load.endpoints, load.in_flight).await?.into_iter().enumerate()
     {
         let numbers = (worker..load.keys).step_by(load.in_flight);
-        let value_bytes = load.value_bytes;
+        let Load { keys, value_bytes, .. } = *load;
         workers.spawn(async move {
             for number in numbers {
-                let key = key(number);
-                client.put(key.clone(), value(&key, value_bytes)).await?;
+                if is_ycsb {
+                    ycsb::fill(&mut client, number as u64, keys as u64).await?;
+                } else {
+                    let key = key(number);
+                    client.put(key.clone(), value(&key, value_bytes)).await?;
+                }
             }
             Ok::<_, Box<dyn Error + Send + Sync>>(())
         });
@@ -290,6 +309,9 @@ async fn work(
                     .await
             }
             Operation::Add => client.add(key, 1).await.map(|_| true),
+            Operation::YcsbA => ycsb::send(&mut client, Workload::A, &mut keys).await.map(|()| true),
+            Operation::YcsbB => ycsb::send(&mut client, Workload::B, &mut keys).await.map(|()| true),
+            Operation::YcsbE => ycsb::send(&mut client, Workload::E, &mut keys).await.map(|()| true),
         };
         let answered = Instant::now();
         match &result {
