@@ -115,8 +115,11 @@ class Cluster:
         for node in only or self.first:
             self.start(node)
         for node in only or self.first:
-            self.http(node, "readyz")
+            self.wait_until_ready(node)
         return time.monotonic() - began
+
+    def wait_until_ready(self, node: int) -> None:
+        self.http(node, "readyz")
 
     def signal_all(self, number: int) -> None:
         for process in self.nodes.values():
@@ -189,6 +192,12 @@ class Cluster:
     def command(self, *words: object, stderr: int | None = None) -> subprocess.Popen[str]:
         command = [self.quoral, *map(str, words), *self.endpoints]
         return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=stderr, text=True)
+
+    def create_cas_keyspace(self) -> None:
+        """bench/load knows such a keyspace only by the name `cas`."""
+        while json.loads(output(self.command("status", "-o", "json")))["upgrade"]:
+            time.sleep(0.1)
+        output(self.command("keyspace", "create", "cas", "--conflicts", "cas"))
 
     def load(self, *words: object, keys: int | None = None) -> subprocess.Popen[str]:
         command = [self.load_program, *map(str, words), *self.endpoints, "--keys", str(keys or self.keys)]

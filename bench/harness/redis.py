@@ -23,7 +23,6 @@ from .cluster import Cluster, output
 from .run import Run, in_turns
 
 CONNECTIONS = 50
-# bench/load knows a `cas` keyspace only by this name.
 KEYSPACE = "cas"
 WARMUP_SECONDS = 1
 
@@ -185,9 +184,7 @@ def measure(run: Run) -> None:
         with run.cluster(binary, 3) as cluster, durable_redis(cluster.folder, run.port + 40):
             cluster.redis_keyspace = KEYSPACE
             cluster.start_all()
-            while json.loads(output(cluster.command("status", "-o", "json")))["upgrade"]:
-                time.sleep(0.1)
-            output(cluster.command("keyspace", "create", KEYSPACE, "--conflicts", "cas"))
+            cluster.create_cas_keyspace()
             load = Load(cluster, run.port + 40, run.seconds or 2, run.value_bytes or 100)
             load.fill()
             cluster.settle(30)

@@ -12,6 +12,9 @@ from pathlib import Path
 
 from .cluster import Cluster, Figures
 
+# The figures that are compared, by their titles.
+FIELDS = {"per second": "per_second", "p99 µs": "p99_us", "CPU µs": "server_cpu_us"}
+
 
 @dataclass
 class Run:
@@ -68,9 +71,9 @@ def in_turns(names: Sequence[str], rounds: int) -> list[str]:
     return [name for number in range(rounds) for name in names[:: -1 if number % 2 else 1]]
 
 
-def compare(title: str, turns: dict[str, list[Figures]]) -> None:
+def compare(title: str, turns: dict[str, list[Figures]], fields: dict[str, str] = FIELDS) -> None:
     """Prints the medians of each side, and with two sides the ratios of their rounds."""
-    for name, field in (("per second", "per_second"), ("p99 µs", "p99_us"), ("CPU µs", "server_cpu_us")):
+    for name, field in fields.items():
         sides = {side: [figures[field] for figures in rounds] for side, rounds in turns.items()}
         text = ", ".join(f"{side} {statistics.median(values):.0f}" for side, values in sides.items())
         if len(sides) == 2:
