@@ -38,8 +38,8 @@ use crate::types::policy::{Conflicts, Level};
 use crate::types::time::WallMs;
 use crate::version::codec;
 
-/// The least number of records that are fetched at a time. Most of them may be tombstones, which are not
-/// returned.
+/// The least number of records that are fetched after a first fetch has not filled the page. Most of them may be tombstones,
+/// which are not returned.
 const SCAN_FETCH_MIN: usize = 128;
 const CURSOR_MARKER: u8 = b'S';
 const CURSOR_VERSION: u8 = 1;
@@ -156,19 +156,20 @@ impl Coordinator {
         // tombstones or empty partitions makes progress with each request, instead of starting again after a
         // timeout.
         let send_at = self.clock.mono() + request.timeout / 4;
+        let mut items = most;
         loop {
-            let (page, skipped) = match self.partition_page(&request, &route, &progress, most, deadline).await
-            {
-                Err(failure) if Self::may_run_again(&failure, false) => {
-                    // The owners of this partition have changed. The page is read again from the new ones.
-                    let at = route.in_partition(progress.partition);
-                    let knows = failure.silent.first().copied();
-                    let newer = self.newer_route(&at, knows, deadline).await.ok_or(failure)?;
-                    route = Route { map: newer.map, keyspace: newer.keyspace, ..route };
-                    continue;
-                }
-                page => page?,
-            };
+            let (page, skipped) =
+                match self.partition_page(&request, &route, &progress, items, deadline).await {
+                    Err(failure) if Self::may_run_again(&failure, false) => {
+                        // The owners of this partition have changed. The page is read again from the new ones.
+                        let at = route.in_partition(progress.partition);
+                        let knows = failure.silent.first().copied();
+                        let newer = self.newer_route(&at, knows, deadline).await.ok_or(failure)?;
+                        route = Route { map: newer.map, keyspace: newer.keyspace, ..route };
+                        continue;
+                    }
+                    page => page?,
+                };
             progress.skip(skipped);
             let (more, cut) = self.take(&mut progress, page, most, &route);
             let at_end = !more && !cut && progress.partition == progress.last;
@@ -190,6 +191,7 @@ impl Coordinator {
                 let cursor = Cursor { question, partition: partition.0, after };
                 return Ok(ScanPage { entries, left_out, cursor: Some(cursor.encode()) });
             }
+            items = (most - progress.entries.len()).max(SCAN_FETCH_MIN);
         }
     }
 
@@ -227,7 +229,7 @@ impl Coordinator {
         request: &ScanRequest,
         route: &Route,
         progress: &Progress,
-        most: usize,
+        items: usize,
         deadline: crate::types::time::Mono,
     ) -> Result<(RecordPage, Skipped), Failure> {
         let (mut from, mut to) = match &request.partition_key {
@@ -245,7 +247,7 @@ impl Coordinator {
             to,
             reverse: request.reverse,
             // One record more than needed shows whether there is another page.
-            items: (most - progress.entries.len()).max(SCAN_FETCH_MIN) + 1,
+            items: items + 1,
         };
         let skipped = (request.skip_damaged && at.homes == [self.me]).then(Arc::<Mutex<Skipped>>::default);
         let reading = PageReading { request: page, owners: at.owners(), skipped: skipped.clone() };
