@@ -4,6 +4,8 @@
 //! puts the result into the oldest run, and cuts the span out of the others. That is a step of a merge of all runs (`job.rs`), and
 //! needs the lock of the compaction. Other keys than those of records are left out, because they are soon deleted again.
 
+use std::time::Duration;
+
 use super::blobs::blob_of;
 use super::edit::Edit;
 use super::format::{Item, Items, Kind};
@@ -11,13 +13,14 @@ use super::merge::Merge;
 use super::snapshot::Snapshot;
 use super::table::Table;
 use super::tree::Tree;
-use crate::storage::StorageError;
 use crate::storage::engine::Entry;
 use crate::storage::schema::split_range;
 use crate::storage::span::{Span, successor};
 
 /// The entries of a flush are judged in pieces of about this size, because clients' writes lie scattered around a stretch.
 pub(super) const PIECE_BYTES: usize = 256 << 10;
+/// How long a flush waits for a step of a merge to end. After that it writes only a fresh table, or clients would have to wait too.
+pub(super) const MERGE_WAIT: Duration = Duration::from_millis(100);
 /// A shorter stretch is not worth a file.
 const PIECES_MIN: usize = 4;
 /// A piece belongs to a stretch if it has this many times the bytes that the runs have in its span.
@@ -32,35 +35,17 @@ pub(super) struct Stretch {
 }
 
 impl Stretch {
-    /// The stretches among sorted entries. `items` returns these entries as items.
-    ///
-    /// A stretch that can't be read or written is left out. Its entries then go to the fresh table, which needs no reads.
-    pub fn write_all<'a>(
-        tree: &Tree,
-        entries: &[Entry],
-        piece_bytes: usize,
-        items: impl Fn(Span) -> Items<'a>,
-    ) -> Vec<Stretch> {
+    /// Merges the `new` items with those of all runs. After `None` they must go to the fresh table, which needs no reads.
+    pub fn write(tree: &Tree, span: &Span, new: Items<'_>) -> Option<Stretch> {
         let snapshot = tree.snapshot();
-        let Some((oldest, _)) = snapshot.newest_first().next_back().filter(|_| snapshot.lost.is_empty())
-        else {
-            return Vec::new();
-        };
-        let write = |span: Span| -> Result<Stretch, StorageError> {
-            let older = snapshot.newest_first().map(|(_, run)| run.read(&span));
-            let new: Items<'_> = items(span.clone());
-            let mut merge = Merge::new(std::iter::once(new).chain(older), false);
-            let merged = std::iter::from_fn(move || merge.next().transpose());
-            let kept = merged.filter(|item| !item.as_ref().is_ok_and(Item::is_delete));
-            let table = Table::write(
-                &tree.folder,
-                kept.map(|item| item.map(Item::without_generation)),
-                Kind::Merged,
-            )?;
-            Ok(Stretch { span, table, oldest })
-        };
-        let trees = entries.chunk_by(|left, right| split_range(left.key()) == split_range(right.key()));
-        trees.flat_map(|entries| spans_in(&snapshot, entries, piece_bytes)).flat_map(write).collect()
+        let (oldest, _) = snapshot.newest_first().next_back().filter(|_| snapshot.lost.is_empty())?;
+        let older = snapshot.newest_first().map(|(_, run)| run.read(span));
+        let mut merge = Merge::new(std::iter::once(new as Items<'_>).chain(older), false);
+        let items =
+            std::iter::from_fn(|| merge.next().map(|item| item.map(Item::without_generation)).transpose());
+        let kept = items.filter(|item| !item.as_ref().is_ok_and(Item::is_delete));
+        let table = Table::write(&tree.folder, kept, Kind::Merged).ok()?;
+        Some(Stretch { span: span.clone(), table, oldest })
     }
 
     /// This must come before the fresh table is added.
@@ -72,8 +57,13 @@ impl Stretch {
     }
 }
 
-/// The stretches among the entries of one tree.
-fn spans_in(snapshot: &Snapshot, entries: &[Entry], piece_bytes: usize) -> Vec<Span> {
+/// The spans of the stretches among sorted entries. Only speed depends on them.
+pub(super) fn spans(snapshot: &Snapshot, entries: &[Entry], piece_bytes: usize) -> Vec<Span> {
+    let trees = entries.chunk_by(|left, right| split_range(left.key()) == split_range(right.key()));
+    trees.flat_map(|entries| spans_in_tree(snapshot, entries, piece_bytes)).collect()
+}
+
+fn spans_in_tree(snapshot: &Snapshot, entries: &[Entry], piece_bytes: usize) -> Vec<Span> {
     let bytes: usize = entries.iter().filter(|entry| blob_of(entry).is_none()).map(Entry::bytes).sum();
     let Some(last) = entries.last().filter(|last| split_range(last.key()).is_some()) else {
         return Vec::new();

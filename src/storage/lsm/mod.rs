@@ -58,7 +58,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use self::blobs::{Collector, blob_of};
-use self::bulk::{PIECE_BYTES, Stretch};
+use self::bulk::{MERGE_WAIT, PIECE_BYTES, Stretch};
 use self::compaction::Compaction;
 use self::format::{Content, Item, KEY_BYTES_MAX, Kind, Wanted};
 use self::garbage::Garbage;
@@ -173,15 +173,14 @@ impl Lsm {
             Ok(Item::new(entry.key(), if is_blob { Content::Blob(&prefix) } else { inline }, generation))
         };
         let blobs = Table::write(folder, blobs, Kind::Blobs)?;
-        // A flush must not wait for a step of a merge. The lock is kept only if there are stretches.
-        let no_merge =
-            self.compaction.try_lock().filter(|compaction| is_new_format && !compaction.is_trimming());
-        let stretches = no_merge.as_ref().map_or(Vec::new(), |_| {
-            Stretch::write_all(&self.tree, entries, self.piece_bytes, |span| {
-                Box::new(entries.iter().filter(move |entry| span.contains(entry.key())).map(item))
-            })
-        });
-        let _no_merge = no_merge.filter(|_| !stretches.is_empty());
+        let spans = bulk::spans(&self.tree.snapshot(), entries, self.piece_bytes);
+        let no_merge = (is_new_format && !spans.is_empty()).then(|| self.compaction.try_lock_for(MERGE_WAIT));
+        let no_merge = no_merge.flatten().filter(|compaction| !compaction.is_trimming());
+        let write = |span: &Span| {
+            let new = entries.iter().filter(|entry| span.contains(entry.key()));
+            Stretch::write(&self.tree, span, Box::new(new.map(item)))
+        };
+        let stretches: Vec<Stretch> = spans.iter().filter(|_| no_merge.is_some()).filter_map(write).collect();
         let rest = entries
             .iter()
             .filter(|entry| !stretches.iter().any(|stretch| stretch.span.contains(entry.key())));
