@@ -94,7 +94,7 @@ impl Compaction {
             } else if may_cut && self.jobs.len() < WIDTH && !all.is_empty() {
                 self.jobs.push(Job::new(&all, Some(span), disk)?);
             }
-        } else if let Some(oldest) = runs.last().filter(|_| self.jobs.is_empty())
+        } else if let Some(oldest) = runs.last().filter(|_| may_cut && self.jobs.is_empty())
             && oldest.1.tables.len() > SMALL_TABLES_MAX
         {
             let small = disk.table_bytes(oldest.1.size.raw_bytes)? / 4;

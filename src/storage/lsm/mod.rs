@@ -174,7 +174,9 @@ impl Lsm {
         };
         let blobs = Table::write(folder, blobs, Kind::Blobs)?;
         let spans = bulk::spans(&self.tree.snapshot(), entries, self.piece_bytes);
-        let no_merge = (is_new_format && !spans.is_empty()).then(|| self.compaction.try_lock_for(MERGE_WAIT));
+        // Stretches copy some old items too, and must not take the room that the fresh table needs.
+        let may_merge = is_new_format && !spans.is_empty() && self.disk.room()?.has(2 * bytes_of(entries));
+        let no_merge = may_merge.then(|| self.compaction.try_lock_for(MERGE_WAIT));
         let no_merge = no_merge.flatten().filter(|compaction| !compaction.is_trimming());
         let write = |span: &Span| {
             let new = entries.iter().filter(|entry| span.contains(entry.key()));
@@ -192,6 +194,10 @@ impl Lsm {
             edit.next.log_start = log_start;
         })
     }
+}
+
+fn bytes_of(entries: &[Entry]) -> u64 {
+    entries.iter().map(Entry::bytes).sum::<usize>() as u64
 }
 
 impl Engine for Lsm {
@@ -257,9 +263,7 @@ impl Engine for Lsm {
         }
         self.tree.remove_leftovers();
         self.catch_up();
-        self.disk.write(entries.iter().map(Entry::bytes).sum::<usize>() as u64, || {
-            self.flush(&entries, log_start)
-        })?;
+        self.disk.write(bytes_of(&entries), || self.flush(&entries, log_start))?;
         self.changes.fetch_add(1, Ordering::Release);
         self.rows.update(&entries);
         entries.clear();
