@@ -8,7 +8,7 @@ use super::room::Disk;
 use super::run::Run;
 use super::snapshot::{BLOBS, Snapshot};
 use super::tree::Tree;
-use super::trim::trim;
+use super::trim::{candidates, trim};
 use crate::storage::StorageError;
 use crate::storage::engine::CompactionStep;
 use crate::storage::span::Span;
@@ -68,9 +68,7 @@ impl Compaction {
         self.jobs.clear();
         let newest = snapshot.runs.keys().next_back().copied();
         if std::mem::replace(&mut self.trimmed_at, newest) != newest {
-            let tables = snapshot.newest_first().flat_map(|(_, run)| &run.tables);
-            self.to_trim = tables.map(|table| table.id()).collect();
-            self.to_trim.dedup();
+            self.to_trim = candidates(snapshot);
         }
     }
 

@@ -113,6 +113,25 @@ fn records_in_bulk_are_written_once_also_between_the_writes_of_clients() {
 }
 
 #[test]
+fn a_file_is_trimmed_although_a_bulk_write_lies_between_its_parts() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut engine = open(dir.path()).expect("opened");
+    engine.piece_bytes = 8_000;
+    let mut model = Model::new();
+    add(&engine, &mut model, (0..10).chain(290..300).map(|n| (n, Some(vec![1; 500]))));
+    add(&engine, &mut model, (100..200).map(|n| (n, Some(vec![2; 500]))));
+    let [split, bulk, _] = ids(&engine)[..] else { panic!("{:?}", ids(&engine)) };
+    assert_eq!(trim::candidates(&engine.tree.snapshot()), [split, bulk]);
+    // With half of the items left, the second file would take most of what is freed.
+    for (first, is_kept) in [(5, true), (1, false)] {
+        add(&engine, &mut model, (first..10).chain(290 + first..300).map(|n| (n, None)));
+        trim::trim(split, &engine.tree, &engine.disk).expect("trimmed");
+        assert_eq!((ids(&engine).contains(&split), ids(&engine)[1]), (is_kept, bulk));
+        assert_eq!(all(&engine).as_ref(), Ok(&model));
+    }
+}
+
+#[test]
 fn many_small_tables_of_bulk_writes_are_joined() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut engine = open(dir.path()).expect("opened");
