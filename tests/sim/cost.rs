@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quoral::proto::cluster_client::ClusterClient;
-use quoral::proto::{CreateKeyspaceRequest, GetRequest, PutRequest, StatusRequest};
+use quoral::proto::{CreateKeyspaceRequest, GetRequest, PutRequest, ScanRequest, StatusRequest};
 
 use crate::client::{Ask, Client};
 use crate::cluster::{Cluster, Setup, Weather};
@@ -95,8 +95,8 @@ fn a_get_needs_as_many_allocations_as_before() {
     assert_allocations(Request::FoundGet, 156.0);
 }
 
-/// Writes a large value and reads it, each as often as given. Returns how many bytes were allocated.
-fn bytes_for_large_values(puts: u64, gets: u64) -> u64 {
+/// Writes large values under one partition key, and reads the first by gets and by scans. Returns how many bytes were allocated.
+fn bytes_for_large_values(puts: u64, gets: u64, scans: u64) -> u64 {
     let mut cluster = Cluster::new(Setup::plain(1, &[0, 0, 0], WEATHER));
     cluster.until_ready(10_000);
     let names = cluster.node_names();
@@ -106,13 +106,20 @@ fn bytes_for_large_values(puts: u64, gets: u64) -> u64 {
         let mut kv = Client::new(1, &names, Duration::ZERO, recorder).kv_of(0);
         let (key, value) = (Bytes::from("k"), Bytes::from(vec![7; LARGE_BYTES]));
         let get = GetRequest { keyspace: keyspace.clone(), key: key.clone(), ..Default::default() };
+        let scan =
+            ScanRequest { keyspace: keyspace.clone(), key: key.clone(), limit: 1, ..Default::default() };
         let put = PutRequest { keyspace, key, value, ..Default::default() };
-        for _ in 0..puts {
-            kv.put(put.clone()).await.expect("a put");
+        for number in 0..puts {
+            let sort = vec![0; (number % KEYS) as usize].into();
+            kv.put(PutRequest { sort, ..put.clone() }).await.expect("a put");
         }
         for _ in 0..gets {
             let found = kv.get(get.clone()).await.expect("a get").into_inner();
             assert_eq!(found.siblings.len(), 1);
+        }
+        for _ in 0..scans {
+            let page = kv.scan(scan.clone()).await.expect("a scan").into_inner().message().await;
+            assert_eq!(page.expect("no error").expect("a page").entries.len(), 1);
         }
     });
     allocation_counter::measure(|| cluster.run_clients()).bytes_total
@@ -125,10 +132,11 @@ fn bytes_for_large_values(puts: u64, gets: u64) -> u64 {
 fn a_large_value_is_copied_as_often_as_before() {
     apart!();
     let (few, many) = (10, 50);
-    let base = bytes_for_large_values(few, few);
+    let base = bytes_for_large_values(few, few, few);
     let copies = |bytes: u64| (bytes - base) as f64 / (many - few) as f64 / LARGE_BYTES as f64;
-    assert_near("copies of a large put", copies(bytes_for_large_values(many, few)), 21.9);
-    assert_near("copies of a large get", copies(bytes_for_large_values(few, many)), 9.5);
+    assert_near("copies of a large put", copies(bytes_for_large_values(many, few, few)), 21.9);
+    assert_near("copies of a large get", copies(bytes_for_large_values(few, many, few)), 9.5);
+    assert_near("copies of a scan for one row", copies(bytes_for_large_values(few, few, many)), 20.9);
 }
 
 /// `QUORAL_REQUESTS=put:100` sends a hundred puts.
