@@ -30,6 +30,7 @@ class Run:
     rounds: int | None = None
     nodes: int | None = None
     value_bytes: int | None = None
+    memory_mib: int | None = None
 
     @contextlib.contextmanager
     def cluster(self, binary: str, nodes: int, reusable: bool = False, slot: int = 0) -> Iterator[Cluster]:

@@ -10,8 +10,6 @@ from .cluster import Cluster, Figures
 from .fill import fill
 from .run import Run, take_turns
 
-MEMORY_BYTES = 1 << 30
-
 
 def mean_cpu_us(turns: list[Figures]) -> float:
     """A median would leave out the turns with merges."""
@@ -47,7 +45,7 @@ def compare_sizes(run: Run, large: Cluster, small: Cluster) -> None:
 
 def measure(run: Run) -> None:
     for binary in run.each_binary():
-        with memory_limits(2, MEMORY_BYTES) as launchers:
+        with memory_limits(2, (run.memory_mib or 1024) << 20) as launchers:
             # The small node is never kept, because the puts of each run would let it grow by much.
             with run.cluster(binary, 1, reusable=True) as large, run.cluster(binary, 1, slot=1) as small:
                 large.launcher, small.launcher = launchers
