@@ -40,11 +40,12 @@ public abstract class Results<T> implements Iterable<T>, AutoCloseable {
             hasMore = fetch();
           }
           return hasMore;
-        } catch (CancellationException cancelled) {
+        } catch (CancellationException | QuoralException error) {
+          // A call that `close` cancels may fail before the future that waits for it is cancelled.
           if (isClosed.get()) {
             return false;
           }
-          throw cancelled;
+          throw error;
         }
       }
 

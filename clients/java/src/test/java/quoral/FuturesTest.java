@@ -210,6 +210,17 @@ class FuturesTest {
   }
 
   @Test
+  void aLoopEndsAlthoughClosingHasFailedItsCall() {
+    assertFalse(new Results<Page>(new Operation(null, "default", 1)) {
+      @Override
+      boolean fetch() {
+        close();
+        throw QuoralException.of("a:1", Status.CANCELLED.asRuntimeException(), false, false);
+      }
+    }.iterator().hasNext());
+  }
+
+  @Test
   void aGeneratedCallStaysOnItsThreadAndRemembersALostAnswer() throws IOException {
     Thread caller = Thread.currentThread();
     AtomicInteger attempts = new AtomicInteger();
