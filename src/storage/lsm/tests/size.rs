@@ -122,13 +122,26 @@ fn a_file_is_trimmed_although_a_bulk_write_lies_between_its_parts() {
     add(&engine, &mut model, (100..200).map(|n| (n, Some(vec![2; 500]))));
     let [split, bulk, _] = ids(&engine)[..] else { panic!("{:?}", ids(&engine)) };
     assert_eq!(trim::candidates(&engine.tree.snapshot()), [split, bulk]);
-    // With half of the items left, the second file would take most of what is freed.
+    // Trimming makes two files here. While half of the items are left, the second one's 4 KiB would cancel most of the saving.
     for (first, is_kept) in [(5, true), (1, false)] {
         add(&engine, &mut model, (first..10).chain(290 + first..300).map(|n| (n, None)));
         trim::trim(split, &engine.tree, &engine.disk).expect("trimmed");
         assert_eq!((ids(&engine).contains(&split), ids(&engine)[1]), (is_kept, bulk));
         assert_eq!(all(&engine).as_ref(), Ok(&model));
     }
+}
+
+#[test]
+fn records_in_bulk_get_a_fresh_table_if_room_is_short() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut engine = open(dir.path()).expect("opened");
+    engine.piece_bytes = 1_000;
+    add(&engine, &mut Model::new(), values(0..1, 1));
+    let entries: Vec<_> = (100..200).map(|n| Entry::new(&Write::Put(key(n), vec![1; 50]))).collect();
+    // This file system reports no free space. The tables still go to `dir`.
+    engine.disk = Disk::of(Path::new("/proc")).expect("opened");
+    engine.flush(&entries, Some(1)).expect("flushed");
+    assert_eq!(engine.tree.snapshot().newest_first().count(), 2);
 }
 
 #[test]
