@@ -36,16 +36,18 @@ pub(super) fn trim(id: u64, tree: &Tree, disk: &Disk) -> Result<(), StorageError
         Ok(snapshot.find(&Wanted::new(item.key()))?.filter(|(run, _)| *run == run_id).map(|_| item))
     };
     let kept = |span| run.read(span).filter_map(|item| item.and_then(if_newest).transpose());
-    let mut kept_bytes = 0;
+    let (mut kept_bytes, mut overhead) = (0, 0);
     for span in &spans {
         let bytes = kept(span).map(|item| item.map(|item| item.bytes())).sum::<Result<u64, _>>()?;
-        kept_bytes += bytes + if bytes > 0 && kept_bytes > 0 { FILE_BYTES } else { 0 };
+        overhead += if bytes > 0 && kept_bytes > 0 { FILE_BYTES } else { 0 };
+        kept_bytes += bytes;
     }
     let size = table.file.info.size;
-    if 4 * kept_bytes > 3 * size.raw_bytes {
+    let disk_bytes = size.share(kept_bytes, size.raw_bytes).bytes + overhead;
+    if 4 * disk_bytes > 3 * size.bytes {
         return Ok(());
     }
-    disk.write(size.share(kept_bytes, size.raw_bytes).bytes, || {
+    disk.write(disk_bytes, || {
         let rests = spans.iter().map(|span| Table::write(&tree.folder, kept(span), Kind::Merged));
         let rests = rests.collect::<Result<Vec<_>, _>>()?;
         tree.change(|edit| spans.iter().zip(rests).for_each(|(span, rest)| edit.replace(run_id, span, rest)))

@@ -114,20 +114,22 @@ fn records_in_bulk_are_written_once_also_between_the_writes_of_clients() {
 
 #[test]
 fn a_file_is_trimmed_although_a_bulk_write_lies_between_its_parts() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let mut engine = open(dir.path()).expect("opened");
-    engine.piece_bytes = 8_000;
-    let mut model = Model::new();
-    add(&engine, &mut model, (0..10).chain(290..300).map(|n| (n, Some(vec![1; 500]))));
-    add(&engine, &mut model, (100..200).map(|n| (n, Some(vec![2; 500]))));
-    let [split, bulk, _] = ids(&engine)[..] else { panic!("{:?}", ids(&engine)) };
-    assert_eq!(trim::candidates(&engine.tree.snapshot()), [split, bulk]);
-    // Trimming makes two files here. While half of the items are left, the second one's 4 KiB would cancel most of the saving.
-    for (first, is_kept) in [(5, true), (1, false)] {
-        add(&engine, &mut model, (first..10).chain(290 + first..300).map(|n| (n, None)));
+    // Trimming makes two files here. They take more room than one small file of compressed values.
+    for is_compressed in [false, true] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut engine = open(dir.path()).expect("opened");
+        engine.piece_bytes = 8_000;
+        let mut model = Model::new();
+        let random = &mut StdRng::seed_from_u64(1);
+        let mut value = || Some(if is_compressed { vec![1; 500] } else { noise(random, 500) });
+        add(&engine, &mut model, (0..10).chain(290..300).map(|n| (n, value())));
+        add(&engine, &mut model, (100..200).map(|n| (n, Some(vec![2; 500]))));
+        let [split, bulk, _] = ids(&engine)[..] else { panic!("{:?}", ids(&engine)) };
+        assert_eq!(trim::candidates(&engine.tree.snapshot()), [split, bulk]);
+        add(&engine, &mut model, (1..10).chain(291..300).map(|n| (n, None)));
         trim::trim(split, &engine.tree, &engine.disk).expect("trimmed");
-        assert_eq!((ids(&engine).contains(&split), ids(&engine)[1]), (is_kept, bulk));
-        assert_eq!(all(&engine).as_ref(), Ok(&model));
+        assert_eq!((ids(&engine).contains(&split), ids(&engine)[1]), (is_compressed, bulk));
+        assert_eq!(all(&engine), Ok(model));
     }
 }
 
