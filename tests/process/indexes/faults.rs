@@ -22,7 +22,9 @@ async fn an_index_outlives_kills_and_a_lost_disk_on_both_engines() {
         fill(&keys, 100, 0).await;
         create(&keys, NewIndex::text("dropped", "n")).await;
         cluster.nodes[2].kill();
-        keys.drop_index("dropped").await.expect("dropped");
+        // A drop is not sent twice, and the first client may not have noticed yet that a connection is dead.
+        let fresh = builder(&cluster).connect().await.expect("a node");
+        fresh.keyspace("default").drop_index("dropped").await.expect("dropped");
         keys.create_index(NewIndex::number("n", "n")).await.expect("an index");
         fill(&keys, 100, 500).await;
         assert_eq!(show(keys.query("n")).await, filled(100, 500));
