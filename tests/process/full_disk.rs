@@ -16,7 +16,7 @@ use crate::cluster::{Cluster, cli, eventually, http_get, in_one_line, said};
 use crate::members::{commit, newcomer, wait_until_staged};
 use crate::mounts::{CAN_FILL, in_own_mounts_for_each, variant};
 use crate::repair::metric;
-use crate::space::random_rows;
+use crate::space::{load, random_rows};
 
 const BOTH_ENGINES: &[&str] = &["lsm", "sled"];
 
@@ -237,9 +237,7 @@ fn a_node_copies_partitions_only_while_its_disk_has_room() {
         return;
     };
     let mut cluster = Cluster::start(3);
-    let rows = cluster.dir.path().join("rows");
-    fs::write(&rows, random_rows(2_000, 15_000)).expect("written");
-    run(&cluster, &["load", rows.to_str().expect("a name")]).expect("loaded");
+    load(&cluster, "default", 2_000, 15_000);
 
     let fourth = newcomer(&cluster, "n4", "00000000000000a4");
     // So the copying takes longer than it takes to fill the disk.

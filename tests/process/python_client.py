@@ -11,6 +11,7 @@ an administrator.
 """
 
 import atexit
+import functools
 import os
 import pathlib
 import shutil
@@ -365,8 +366,8 @@ def check_batch(kvs):
 
 def check_session(kvs):
     step("a session: answers matched by id")
-    put = kv_pb2.PutRequest
-    get = kv_pb2.GetRequest
+    put = functools.partial(kv_pb2.PutRequest, timeout_ms=TIMEOUT * 1_000)
+    get = functools.partial(kv_pb2.GetRequest, timeout_ms=TIMEOUT * 1_000)
 
     def session(messages):
         """Sends all messages on one stream. Those that a busy node refuses are sent again, on another stream.

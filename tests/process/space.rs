@@ -23,6 +23,15 @@ pub fn random_rows(count: usize, bytes: usize) -> String {
         .collect()
 }
 
+/// Loads [`random_rows`]. Beside other tests, that takes longer than `cli` waits.
+pub fn load(cluster: &Cluster, keyspace: &str, count: usize, bytes: usize) {
+    let (rows, node) = (cluster.dir.path().join("rows"), cluster.nodes[0].client.to_string());
+    fs::write(&rows, random_rows(count, bytes)).expect("written");
+    let load = ["--endpoints", &node, "--keyspace", keyspace, "load", rows.to_str().expect("a name")];
+    let (output, _) = crate::cluster::run(&load, Duration::from_secs(120));
+    assert!(output.status.success(), "{}", said(&output));
+}
+
 fn run(cluster: &Cluster, arguments: &[&str]) {
     let (output, _) = cli(&cluster.clients(&[0]), arguments);
     assert!(output.status.success(), "{arguments:?}: {}", said(&output));
@@ -45,9 +54,7 @@ fn loaded((count, bytes): (usize, usize), options: &[&str]) -> Cluster {
     cluster.nodes[0].configure("", &format!("{}{storage}{upkeep}", cluster.bootstrap()));
     cluster.start_all();
     run(&cluster, &[&["keyspace", "create", "data", "--n", "1"], options].concat());
-    let rows = cluster.dir.path().join("rows");
-    fs::write(&rows, random_rows(count, bytes)).expect("written");
-    run(&cluster, &["--keyspace", "data", "load", rows.to_str().expect("a name")]);
+    load(&cluster, "data", count, bytes);
     wait_for_tables(&cluster, |megabytes| megabytes >= 10);
     cluster
 }
