@@ -23,7 +23,7 @@ pub fn random_rows(count: usize, bytes: usize) -> String {
         .collect()
 }
 
-/// Loads [`random_rows`]. Beside other tests, that takes longer than `cli` waits.
+/// Loads [`random_rows`] with a time limit of two minutes. While other tests run, the usual 20 s are too short.
 pub fn load(cluster: &Cluster, keyspace: &str, count: usize, bytes: usize) {
     let (rows, node) = (cluster.dir.path().join("rows"), cluster.nodes[0].client.to_string());
     fs::write(&rows, random_rows(count, bytes)).expect("written");

@@ -22,7 +22,7 @@ async fn an_index_outlives_kills_and_a_lost_disk_on_both_engines() {
         fill(&keys, 100, 0).await;
         create(&keys, NewIndex::text("dropped", "n")).await;
         cluster.nodes[2].kill();
-        // A drop is not sent twice, and the first client may not have noticed yet that a connection is dead.
+        // The first client may still use its connection to the killed node, and it does not retry the drop of an index.
         let fresh = builder(&cluster).connect().await.expect("a node");
         fresh.keyspace("default").drop_index("dropped").await.expect("dropped");
         keys.create_index(NewIndex::number("n", "n")).await.expect("an index");

@@ -114,7 +114,7 @@ fn records_in_bulk_are_written_once_also_between_the_writes_of_clients() {
 
 #[test]
 fn a_file_is_trimmed_although_a_bulk_write_lies_between_its_parts() {
-    // Trimming makes two files here. They take more room than one small file of compressed values.
+    // Trimming replaces the file by two. A well compressed file is smaller than those two, so it must stay as it is.
     for is_compressed in [false, true] {
         let dir = tempfile::tempdir().expect("a directory");
         let mut engine = open(dir.path()).expect("opened");
@@ -140,7 +140,7 @@ fn records_in_bulk_get_a_fresh_table_if_room_is_short() {
     engine.piece_bytes = 1_000;
     add(&engine, &mut Model::new(), values(0..1, 1));
     let entries: Vec<_> = (100..200).map(|n| Entry::new(&Write::Put(key(n), vec![1; 50]))).collect();
-    // This file system reports no free space. The tables still go to `dir`.
+    // /proc reports no free space, so the engine takes its disk for full. It still writes to the temporary directory.
     engine.disk = Disk::of(Path::new("/proc")).expect("opened");
     engine.flush(&entries, Some(1)).expect("flushed");
     assert_eq!(engine.tree.snapshot().newest_first().count(), 2);
