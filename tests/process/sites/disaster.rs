@@ -165,6 +165,7 @@ async fn two_sites_outlive_a_cut_link_crashes_and_the_loss_of_one() {
     await_no_tombstones(&pair.us).await;
     pair.assert_equal().await;
 
+    assert!(!mirror.notes().contains("hints.window_ms"), "an import was refused like an old hint");
     pair.lose_a_site(mirror).await;
     pair.come_back().await;
     pair.eu.cluster.check();

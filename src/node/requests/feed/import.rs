@@ -27,7 +27,7 @@ use crate::types::ids::{NodeId, Nodes};
 use crate::types::key::{Key, Position};
 use crate::types::limits::DOUBT_AFTER;
 use crate::types::policy::Conflicts;
-use crate::types::time::Mono;
+use crate::types::time::{Mono, WallMs, millis};
 use crate::version::codec;
 use crate::version::record::Record;
 use crate::version::restored::{Unfit, restored};
@@ -72,8 +72,8 @@ impl Coordinator {
             let partition = route.map.partitions.of(Position::of(&route.keyspace.name, key.partition_key()));
             checked.push((StoredKey::new(partition, route.keyspace.id, key), Arc::new(record)));
         }
-        // A node with a full disk refuses a hint, but not a repair.
-        let reason = StoreReason::Hint(self.clock.wall());
+        // A node with a full disk refuses a hint, but not a repair. This hint ages only after `until`, because `hints.window_ms` may be 0.
+        let reason = StoreReason::Hint(WallMs(self.clock.wall().0 + millis(self.left(until))));
         self.store_all(route, checked, reason, |quorum| owners_for_get(quorum).max(quorum.w), until).await
     }
 
