@@ -24,7 +24,7 @@ pub(super) fn candidates(snapshot: &Snapshot) -> Vec<u64> {
     tables.map(Table::id).filter(|id| seen.insert(*id)).collect()
 }
 
-/// Trims the file with this id, if that frees at least a quarter of it. No merge may be going on.
+/// Trims the file with this id, if that frees at least a quarter of it, assuming that it compresses evenly. No merge may be going on.
 pub(super) fn trim(id: u64, tree: &Tree, disk: &Disk) -> Result<(), StorageError> {
     let snapshot = tree.snapshot();
     let Some((run_id, table)) = snapshot.tables().find(|(_, table)| table.id() == id) else { return Ok(()) };
