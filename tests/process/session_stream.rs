@@ -286,8 +286,12 @@ async fn a_stopping_node_answers_all_requests_that_it_has_read() {
     for n in 0..before {
         session.send(n, a_put(format!("key {n}"), "v")).await;
     }
-    // One answer has arrived. The other requests are in progress.
-    let mut outcomes = BTreeMap::from([session.next().await]);
+    // An empty request is refused as soon as it is read. Before that the node could seem idle, and stop in the middle of its backlog.
+    session.send.send(SessionRequest { id: u64::MAX, request: None }).await.expect("the stream is open");
+    let mut outcomes = BTreeMap::new();
+    while outcomes.remove(&u64::MAX).is_none() {
+        outcomes.extend([session.next().await]);
+    }
     cluster.nodes[0].signal(Signal::TERM);
     // The client sends a few more requests while the node stops, until the stream breaks.
     let mut sent = before;
