@@ -50,12 +50,12 @@ impl OwnDisk {
         self.speed.lock().end(now, bytes);
     }
 
-    /// Notes the disk of a node that has asked to become a member. Forgets the nodes that are not staged any more in
+    /// Notes the disk of a node that has asked to become a member. Forgets the other nodes that are not staged in
     /// `map`, so the list stays short.
     pub fn note_newcomer(&self, map: &ClusterMap, node: NodeId, space: Option<DiskSpace>) {
         let mut newcomers = self.newcomers.lock();
-        newcomers.extend(space.map(|space| (node, space)));
         newcomers.retain(|node, _| map.plans.newcomers().any(|newcomer| newcomer.id == *node));
+        newcomers.extend(space.map(|space| (node, space)));
     }
 
     /// Whether the disk is so full that the node should copy no partitions to itself, or that a page would not even fit.
