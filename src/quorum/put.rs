@@ -12,6 +12,7 @@
 //!    has answered, or `w` replicas ([`trial`]). If too few of them have stored the version, the coordinator gives it a new
 //!    stamp above the greater ones, stores it and sends it again. Acknowledgements of the first stamp no longer count.
 //!    While a silent replica could still make that unnecessary, the put first waits for it for `stand_in_after`.
+//!    If the first stamp was drawn, the driver refuses a new one, and the write begins again (rule 8 of `recall.rs`).
 //! 5. After the trial the stamp is final. It is final from the beginning if the coordinator has read the newest stamp of a
 //!    majority. A greater stamp then belongs to a concurrent write, so `Superseded` counts as an acknowledgement.
 //! 6. If a put fails after its own copy may have been stored, the error says `applied = MAYBE`. If storing
@@ -273,7 +274,15 @@ impl Put {
                 let keeps = |s: &Substitute| s.home == *home && self.tally.has_acked(s.fallback);
                 self.stand_ins.iter().any(keeps)
             };
-            let missed = self.homes.iter().map(|h| h.0).filter(|n| !self.tally.has_acked(*n) && !kept(n));
+            // After a hint with the stamp that it has refused, a replica would tell the next try that the write is a repeat.
+            let has_newer = |home: &NodeId| {
+                self.replaces_stamp && self.trial.as_ref().is_some_and(|trial| trial.is_superseded_by(*home))
+            };
+            let missed = self
+                .homes
+                .iter()
+                .map(|h| h.0)
+                .filter(|n| !self.tally.has_acked(*n) && !kept(n) && !has_newer(n));
             if self.ever_made {
                 effects.extend(missed.filter(|n| *n != self.plan.me).map(Effect::Hint));
             }

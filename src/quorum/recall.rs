@@ -3,7 +3,7 @@
 //! A client repeats a write if it got no answer, perhaps through another node. So before a coordinator makes
 //! a new version, it asks the other replicas which outcome they remember for the request id.
 //!
-//! Rules. The first six each have a script in `scripts/recall_*.txt`, and the last one has a test below:
+//! Rules. The first six each have a script in `scripts/recall_*.txt`, the seventh has a test below, and the last one in `tests/sim/trials.rs`:
 //! 1. The first outcome that a replica remembers is the answer.
 //! 2. The write is new if enough replicas remember nothing. Enough means: any `w` replicas that acknowledged
 //!    an earlier attempt have one in common with those that answered. More than half of the replicas are
@@ -20,6 +20,9 @@
 //!    for a replica that lost its disk before the request id was made.
 //! 7. The first attempt of a write needs no question. The client says when it has sent it, and sends no other attempt
 //!    until [`RECALL_VALID`] is over. So within that time nobody else can have carried out the write.
+//! 8. "New" does not exclude an attempt that still runs at a replica which has not answered. Its client may get that answer, and write
+//!    again. So the coordinator *draws* its `lww` stamp before it asks, and thus before any such write begins. If the version needs a greater
+//!    stamp, or if another attempt's version is stored here meanwhile, the write begins again with a new question.
 //!
 //! While the owners of a partition change, there are two lists of home replicas. Then the driver runs one machine for
 //! each list, and the write is new only if both say so. The coordinator may be a home replica of one list only.
@@ -28,8 +31,12 @@
 //! replaced after 100 ms (`silence.rs`). And a coordinator stores a write only within [`RECALL_VALID`] after its question, or asks again
 //! (`lease.rs`). These times must be longer than a put normally waits on a busy node.
 //!
-//! Caveat: the rules are not proven for an `lww` attempt that failed while the owners of its key changed, or just before its coordinator
-//! was upgraded. Nothing wrong is known there.
+//! Caveats:
+//! - Rule 8 trusts that the coordinator's clock is not ahead of the later write's. A write begins again only once for it, because on a hot
+//!   key it would never end. It does not cover a small `w`, fallbacks, or a write that is made anew after an inquiry (`inquiry.rs`).
+//! - The rules are not proven for an `lww` attempt that failed just before its coordinator was upgraded, or while the owners of its key
+//!   changed. A new owner may have stored a stamp that was too low, and is a witness all the same. Then the repeat is acknowledged, although
+//!   an earlier write wins.
 
 use crate::machine::Machine;
 use crate::types::ids::{NodeId, Nonce};

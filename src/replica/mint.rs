@@ -210,6 +210,8 @@ pub struct Mint {
     pub lease: Option<LeaseEnd>,
     /// The request id and the fingerprint of the request, if the client gave a request id.
     pub request: Option<(RequestId, Print)>,
+    /// The `lww` stamp that was drawn before the question about the request id (rule 8 of `src/quorum/recall.rs`).
+    pub drawn: Option<Stamp>,
 }
 
 impl Mint {
@@ -342,7 +344,9 @@ fn mint_lww(minter: &mut Minter, now: WallMs, write: &Mint, old: Option<Summary>
     let mut batch = Batch::new();
     let before = old.map(|old| old.digest);
     let floor = old.map_or(Stamp::default(), |old| old.stamp).max(write.above);
-    let stamp = minter.stamp(now, floor, &mut batch);
+    // The fresh stamp is issued in any case, because it brings the bound of the clock.
+    let fresh = minter.stamp(now, floor, &mut batch);
+    let stamp = write.drawn.filter(|drawn| *drawn > floor).unwrap_or(fresh);
     let record = Record::Lww(LwwVersion {
         stamp,
         node: minter.node,

@@ -122,13 +122,19 @@ impl Hlc {
     /// which is the stamp of the version that the new one replaces.
     pub fn issue(&mut self, now: WallMs, floor: Stamp) -> Issued {
         let before = self.last.max(floor);
-        self.last = Stamp::at(now).max(before.next());
+        self.draw(now, floor);
         let new_bound = self.lease();
         // Each stamp must be greater than the one before, or an older version would win. The greatest
         // possible stamp is only reached if a hostile node sends it.
         let is_at_end = self.last == Stamp(u64::MAX);
         assert!(is_at_end || (before < self.last && self.last < self.bound), "a stamp is out of its bounds");
         Issued { stamp: self.last, new_bound }
+    }
+
+    /// Like [`Hlc::issue`], but the stamp may be used only together with the bound of a later one.
+    pub fn draw(&mut self, now: WallMs, floor: Stamp) -> Stamp {
+        self.last = Stamp::at(now).max(self.last.max(floor).next());
+        self.last
     }
 
     /// Must be called when the last bound could not be stored. Then the clock returns a new bound together

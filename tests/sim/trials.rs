@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quoral::effort::effort;
+use quoral::proto::{ClockReading, DeleteRequest, GetRequest, PutRequest};
+use quoral::ring::route::Route;
 use tokio::time::sleep;
 
 use crate::check::check;
@@ -16,8 +18,12 @@ const WEATHER: Weather = Weather { latency_min: 1, latency_max: 3, random_order:
 
 /// A cluster in which every node is a replica, and a request for it. The clock of n2 is ahead.
 fn cluster(nodes: u8) -> (Cluster, Ask) {
+    cluster_with(nodes, 240)
+}
+
+fn cluster_with(nodes: u8, n2_ahead_ms: u64) -> (Cluster, Ask) {
     let mut offsets = vec![0; nodes.into()];
-    offsets[1] = 240;
+    offsets[1] = n2_ahead_ms;
     let majority = nodes / 2 + 1;
     let space =
         Arc::new(Space { name: "all".into(), n: nodes, r: majority, w: majority, ..default_space(3) });
@@ -91,6 +97,55 @@ fn a_coordinator_that_has_restarted_is_no_witness_for_its_own_write() {
     let ops = cluster.recorder.ops();
     assert!(matches!(&ops[3].outcome, Outcome::Read(values, _) if values[0].0 == 3), "{}", ops[3]);
     assert_eq!(check(&ops), Vec::new());
+}
+
+/// The hedge asks n1 in vain, and n3 says that the write is new. While that answer is on its way, the first attempt ends at n1, and
+/// the key is deleted. `cut` says what n2 still hears of n1.
+fn race_a_hedge(n2_ahead_ms: u64, cut: fn()) {
+    let (mut cluster, _) = cluster_with(3, n2_ahead_ms);
+    let map = Arc::new(cluster.newest_map());
+    let is_led_by_n2 = |key: &String| {
+        Route::find(map.clone(), "all", key.as_bytes()).expect("a route").homes[0] == map.layout.members[1].id
+    };
+    let key = (0..).map(|number| format!("k{number}")).find(is_led_by_n2).expect("a key");
+    let put = move |id: u8| PutRequest {
+        keyspace: "all".into(),
+        key: key.clone().into(),
+        request_id: vec![id; 16].into(),
+        ..Default::default()
+    };
+    cluster.sim.set_link_latency("n2", "n3", Duration::from_millis(25));
+    let client = client(&cluster, 0);
+    cluster.client("client", async move {
+        let client = client();
+        let (mut n1, mut n2) = (client.kv_of(0), client.kv_of(1));
+        let PutRequest { keyspace, key, .. } = put(0);
+        n2.put(put(1)).await.expect("a put");
+        let clock = n1.put(put(2)).await.expect("a put").into_inner().clock.expect("a clock");
+        let first_sent = Some(ClockReading { at_us: clock.at_us + 120_000, ..clock });
+        let first = PutRequest { first_sent, ..put(3) };
+        sleep(Duration::from_millis(100)).await;
+        cut();
+        let hedge = tokio::spawn(async move { n2.put(put(3)).await.map(|_| n2) });
+        sleep(Duration::from_millis(28)).await;
+        n1.put(first).await.expect("the first attempt");
+        let delete = DeleteRequest { keyspace: keyspace.clone(), key: key.clone(), ..Default::default() };
+        n1.delete(delete).await.expect("a delete");
+        assert!(!hedge.is_finished());
+        let mut n2 = hedge.await.expect("no panic").expect("the hedge");
+        let found = n2.get(GetRequest { keyspace, key, ..Default::default() }).await.expect("a get");
+        assert_eq!(found.into_inner().siblings, []);
+    });
+    cluster.run_clients();
+}
+
+#[test]
+fn a_hedge_does_not_bring_back_a_key_that_was_deleted_after_the_first_attempt() {
+    apart!();
+    // Only the stored version of the first attempt stops it, because the drawn stamp is above that of the delete.
+    race_a_hedge(240, || turmoil::partition_oneway("n2", "n1"));
+    // It hears of the delete from n3, and must not get a stamp above it.
+    race_a_hedge(0, || turmoil::partition("n2", "n1"));
 }
 
 /// Clients write and read one key through all nodes, while n1 hears nothing from as many nodes as it can do without.

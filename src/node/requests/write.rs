@@ -67,7 +67,7 @@ impl Tried {
 impl Coordinator {
     /// Runs a put or delete. `is_from_client` is false if another node has forwarded it. If the owners of the key have
     /// changed before the write was applied, it begins again with the new ones. It also begins again if it was not
-    /// stored soon enough after the other replicas were asked about its request id.
+    /// stored soon enough after the other replicas were asked about its request id, or if its drawn stamp was refused.
     pub fn write(
         self: &Arc<Self>,
         request: Permitted<WriteRequest>,
@@ -93,6 +93,7 @@ impl Coordinator {
         let is_named = request.request_id.is_some();
         let mut is_in_doubt = false;
         let mut tried = Tried::default();
+        let mut was_refused = false;
         let failure = loop {
             let attempt = WriteRequest { timeout: self.left(deadline), ..request.clone() };
             let failure = match self.write_to(attempt, &route, is_from_client, &mut tried).await {
@@ -100,7 +101,12 @@ impl Coordinator {
                 Err(failure) => failure,
             };
             let is_outdated = is_named && failure.cause == Cause::NotBegun;
-            if !(is_outdated && lease_driver::retries(&mut tried.lease, self.clock.mono(), deadline)) {
+            // A refusal does not count as a late try, or a hot key would use up the tries that have a lease.
+            let is_refusal = is_outdated && !was_refused && tried.held.own.was_refused();
+            was_refused |= is_refusal;
+            if !(is_refusal
+                || is_outdated && lease_driver::retries(&mut tried.lease, self.clock.mono(), deadline))
+            {
                 if !Self::may_run_again(&failure, is_named) {
                     break failure;
                 }
@@ -136,8 +142,8 @@ impl Coordinator {
             is_sloppy: request.sloppy.unwrap_or(route.keyspace.sloppy),
         };
         let mut is_in_doubt = false;
-        // A home replica that has made a version finishes the write itself.
-        let has_begun = arrival.is_home && !tried.held.own.is_empty();
+        // A home replica that has made a version, or was about to, finishes the write itself.
+        let has_begun = arrival.is_home && (!tried.held.own.is_empty() || tried.held.own.was_refused());
         if !has_begun && !arrival.is_coordinated_here() {
             tried.hand_over();
             if arrival.is_sloppy {
@@ -226,6 +232,7 @@ impl Coordinator {
         }
         let mut named = None;
         let mut lease_end = None;
+        let mut drawn = None;
         if let Some(id) = request.request_id {
             let print = Print::of(&key.storage_key, &request.payload);
             let fallbacks = &plan.fallbacks;
@@ -248,9 +255,18 @@ impl Coordinator {
                 held.turn = Some(Arc::new(self.take_turn(&this).await?));
             }
             lease_end = lease.map(|lease| lease.ask(self.recall_valid(route), !fallbacks.is_empty()));
+            let draws = route.keyspace.conflicts == Conflicts::Lww
+                && fallbacks.is_empty()
+                && alone_until.is_none()
+                && !held.own.was_refused();
+            let draw = || {
+                self.committer.with_minter(|minter| minter.clock_mut().draw(self.clock.wall(), seen.stamp))
+            };
+            drawn = draws.then(draw);
             let earlier = self.earlier_attempt(&this, alone_until.is_some(), &held.own).await?;
             if let Some(known) = earlier {
                 held.own.abandon();
+                drawn = None;
                 if let Some(done) = Box::pin(self.repeat(&this, seen.clone(), token.clone(), known)).await? {
                     return Ok(done);
                 }
@@ -273,6 +289,7 @@ impl Coordinator {
             until: Some(plan.deadline),
             lease: lease_end,
             request: named,
+            drawn,
         };
         self.check_disks(route, &plan, &mint.payload)?;
         let put = self.put(plan, key, mint, route, terms, held.clone()).await;

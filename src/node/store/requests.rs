@@ -5,6 +5,7 @@ use parking_lot::RwLockReadGuard;
 
 use super::Committer;
 use super::job::Job;
+use super::withheld::OwnVersions;
 use super::writer::Writer;
 use crate::replica::request_memory::{Location, RequestMemory};
 use crate::replica::request_packs::Maker;
@@ -138,6 +139,12 @@ impl Writer {
         let rank = |outcome: &WriteOutcome| (outcome.stamp, outcome.print.is_some());
         // Of two attempts of a sibling the first one stays, because its dot shows whether the write was replaced.
         outcomes.iter().flatten().any(|known| known.dot.is_some() || rank(known) >= rank(&request.outcome))
+    }
+
+    /// It looks at the same outcome as [`Committer::find_remembered`], so a write that begins again finds that attempt.
+    pub(super) fn has_other_attempt(&self, id: RequestId, own: &OwnVersions) -> bool {
+        let outcomes = self.read_requests().locate(id).outcomes(&*self.storage);
+        matches!(outcomes.first(), Some(Ok(latest)) if !own.contains(latest.stamp))
     }
 
     pub(super) fn forget_requests(&self, most: usize, wrote: &mut bool) -> Result<bool, Cause> {

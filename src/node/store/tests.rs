@@ -69,6 +69,7 @@ fn jobs(keyspace: u32, outcomes: &Arc<Mutex<Vec<Option<Cause>>>>) -> Vec<Job> {
         request: None,
         stands_in: false,
         lease: None,
+        drawn: None,
         until: None,
     };
     let stamp = Stamp(5);

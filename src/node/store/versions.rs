@@ -30,15 +30,19 @@ impl Writer {
         let now = self.clock.wall();
         // The time limit is checked after the wall clock is read and the minter is locked. So a pause after the check can't
         // give the version a later stamp.
-        let minter = || {
+        let minter = |stored: Option<Stamp>| {
+            self.check_drawn(write, stored.unwrap_or_default(), own)?;
             Some(self.minter.lock()).filter(|_| !write.is_outdated(self.clock.mono())).ok_or(Cause::NotBegun)
         };
         let may_use_cache = write.conflicts == Conflicts::Lww && !write.stands_in;
         let minted = match may_use_cache.then(|| self.cached_version(&write.storage_key)).flatten() {
-            Some(stored) => Ok(mint::mint_above(stored, &mut *minter()?, now, write)),
+            Some(stored) => Ok(mint::mint_above(stored, &mut *minter(Some(stored.0))?, now, write)),
             // Requests need the minter too, so it is not locked while the record is read.
             None => match mint::replaced_by(&*self.storage, write) {
-                Ok(old) => mint::mint_onto(old, &mut *minter()?, now, write),
+                Ok(old) => {
+                    let mut minter = minter(old.as_ref().map(|old| old.record.stamp()))?;
+                    mint::mint_onto(old, &mut minter, now, write)
+                }
                 Err(error) => Err(error),
             },
         };
@@ -47,6 +51,16 @@ impl Writer {
             Err(error) => Err(mint_cause(error)),
             Ok(minted) => self.write_minted(&write.storage_key, minted, own, wrote),
         }
+    }
+
+    /// Rule 8 of `src/quorum/recall.rs`.
+    fn check_drawn(&self, write: &Mint, stored: Stamp, own: &OwnVersions) -> Result<(), Cause> {
+        let (Some(drawn), Some((id, _))) = (write.drawn, write.request) else { return Ok(()) };
+        if drawn > stored.max(write.above) && !self.has_other_attempt(id, own) {
+            return Ok(());
+        }
+        own.note_refusal();
+        Err(Cause::NotBegun)
     }
 
     /// Whether other nodes may have a new version before it is durable here. A crash can take it from this node alone.

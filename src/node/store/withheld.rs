@@ -111,6 +111,7 @@ struct Made {
     last: Option<Bytes>,
     /// Where the versions are withheld, if they are.
     withheld: Option<Arc<Withheld>>,
+    was_refused: bool,
 }
 
 impl OwnVersions {
@@ -137,6 +138,16 @@ impl OwnVersions {
     /// Whether the write has made no version yet.
     pub fn is_empty(&self) -> bool {
         self.0.lock().stamps.is_empty()
+    }
+
+    /// Notes that the commit thread has refused a drawn stamp of the write.
+    pub fn note_refusal(&self) {
+        self.0.lock().was_refused = true;
+    }
+
+    /// See [`OwnVersions::note_refusal`].
+    pub fn was_refused(&self) -> bool {
+        self.0.lock().was_refused
     }
 
     /// Whether the write has made a version with this stamp.

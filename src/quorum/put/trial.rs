@@ -64,6 +64,11 @@ impl Trial {
         self.superseded_by.push(by);
     }
 
+    /// See [`Trial::superseded`].
+    pub fn is_superseded_by(&self, node: NodeId) -> bool {
+        self.superseded_by.contains(&node)
+    }
+
     /// Notes that a replica has stored the version in an earlier round.
     pub fn stored_earlier(&mut self, by: NodeId) {
         if !self.superseded_by.contains(&by) {

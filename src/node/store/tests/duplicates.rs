@@ -64,6 +64,7 @@ impl Replica {
             request: Some((RequestId(request), print)),
             stands_in: false,
             lease: None,
+            drawn: None,
             until: None,
         };
         self.run(|done| Job::Mint(write, OwnVersions::default(), Box::new(drop), done))

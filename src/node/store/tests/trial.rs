@@ -120,3 +120,13 @@ fn a_later_version_of_the_same_node_does_not_decide_a_trial() {
     let later = node.mint(&OwnVersions::default());
     assert!(node.committer.is_undecided(node.committer.storage(), ID, &first.outcome, Some(later.stamp)));
 }
+
+#[test]
+fn a_drawn_stamp_is_used_however_far_the_clock_has_gone_on_but_never_replaced() {
+    let (mut node, own) = (Node::new(), OwnVersions::default());
+    let draw = || node.committer.with_minter(|minter| minter.clock_mut().draw(WallMs(1), Stamp(0)));
+    let (drawn, _later) = (draw(), draw());
+    node.write.drawn = Some(drawn);
+    assert_eq!(node.mint(&own).stamp, drawn);
+    assert_eq!(node.committer.writer().mint(&node.write, &own, &mut false).err(), Some(Cause::NotBegun));
+}
