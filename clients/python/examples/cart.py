@@ -119,10 +119,11 @@ def shop(cluster: Cluster) -> None:
                 break
             time.sleep(0.1)
         say(f"   two carts, neither lost: {sorted(sorted(items(value)) for value in got.values)}")
-        client.update(cart, lambda carts: packed(merged(carts)), keyspace=KEYSPACE)
-        final = client.get(cart, keyspace=KEYSPACE).value
-        assert final is not None and items(final) == {"bread", "milk", "eggs"}, final
-        say(f"   whoever reads next merges them: {sorted(items(final))}")
+        # Until the hints are delivered, a sloppy read may miss a cart that the one before has found.
+        while len(got.values) > 1 or merged(got.values) != {"bread", "milk", "eggs"}:
+            client.update(cart, lambda carts: packed(merged(carts)), keyspace=KEYSPACE)
+            got = client.get(cart, keyspace=KEYSPACE)
+        say(f"   whoever reads next merges them: {sorted(merged(got.values))}")
 
 
 class YourCluster:
