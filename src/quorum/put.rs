@@ -274,7 +274,7 @@ impl Put {
                 let keeps = |s: &Substitute| s.home == *home && self.tally.has_acked(s.fallback);
                 self.stand_ins.iter().any(keeps)
             };
-            // After a hint with the stamp that it has refused, a replica would tell the next try that the write is a repeat.
+            // A replica with a greater stamp gets no hint. It would remember the request id, and the next try would look like a repeat.
             let has_newer = |home: &NodeId| {
                 self.replaces_stamp && self.trial.as_ref().is_some_and(|trial| trial.is_superseded_by(*home))
             };

@@ -32,11 +32,12 @@
 //! (`lease.rs`). These times must be longer than a put normally waits on a busy node.
 //!
 //! Caveats:
-//! - Rule 8 trusts that the coordinator's clock is not ahead of the later write's. A write begins again only once for it, because on a hot
-//!   key it would never end. It does not cover a small `w`, fallbacks, or a write that is made anew after an inquiry (`inquiry.rs`).
+//! - Rule 8 assumes that this coordinator's clock is not ahead of the clock that stamps the later write.
+//! - A write begins again only once because of rule 8. Otherwise a write of a hot key might never finish.
+//! - Rule 8 does not protect a write with a small `w` or with fallbacks, nor one that is made again after an inquiry (`inquiry.rs`).
 //! - The rules are not proven for an `lww` attempt that failed just before its coordinator was upgraded, or while the owners of its key
-//!   changed. A new owner may have stored a stamp that was too low, and is a witness all the same. Then the repeat is acknowledged, although
-//!   an earlier write wins.
+//!   changed. A new owner may store the attempt before it has copied an earlier write with a greater stamp. It then reports that the
+//!   attempt took effect. So the repeated write is acknowledged, although the earlier write wins.
 
 use crate::machine::Machine;
 use crate::types::ids::{NodeId, Nonce};

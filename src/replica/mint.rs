@@ -344,7 +344,7 @@ fn mint_lww(minter: &mut Minter, now: WallMs, write: &Mint, old: Option<Summary>
     let mut batch = Batch::new();
     let before = old.map(|old| old.digest);
     let floor = old.map_or(Stamp::default(), |old| old.stamp).max(write.above);
-    // The fresh stamp is issued in any case, because it brings the bound of the clock.
+    // Issuing a stamp also adds the clock's new bound to the batch. A drawn stamp needs that bound too.
     let fresh = minter.stamp(now, floor, &mut batch);
     let stamp = write.drawn.filter(|drawn| *drawn > floor).unwrap_or(fresh);
     let record = Record::Lww(LwwVersion {

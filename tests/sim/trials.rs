@@ -99,8 +99,8 @@ fn a_coordinator_that_has_restarted_is_no_witness_for_its_own_write() {
     assert_eq!(check(&ops), Vec::new());
 }
 
-/// The hedge asks n1 in vain, and n3 says that the write is new. While that answer is on its way, the first attempt ends at n1, and
-/// the key is deleted. `cut` says what n2 still hears of n1.
+/// A hedge at n2 gets no answer from n1, and n3 says that the write is new. While that answer is on its way, n1 acknowledges the
+/// first attempt, and the key is deleted. `cut` breaks the link between n1 and n2, in one direction or in both.
 fn race_a_hedge(n2_ahead_ms: u64, cut: fn()) {
     let (mut cluster, _) = cluster_with(3, n2_ahead_ms);
     let map = Arc::new(cluster.newest_map());
@@ -127,6 +127,7 @@ fn race_a_hedge(n2_ahead_ms: u64, cut: fn()) {
         sleep(Duration::from_millis(100)).await;
         cut();
         let hedge = tokio::spawn(async move { n2.put(put(3)).await.map(|_| n2) });
+        // In simulated time, the question of n2 has just reached n3 then, and the answer needs 25 ms more.
         sleep(Duration::from_millis(28)).await;
         n1.put(first).await.expect("the first attempt");
         let delete = DeleteRequest { keyspace: keyspace.clone(), key: key.clone(), ..Default::default() };
@@ -142,9 +143,9 @@ fn race_a_hedge(n2_ahead_ms: u64, cut: fn()) {
 #[test]
 fn a_hedge_does_not_bring_back_a_key_that_was_deleted_after_the_first_attempt() {
     apart!();
-    // Only the stored version of the first attempt stops it, because the drawn stamp is above that of the delete.
+    // The clock of n2 is ahead, so the hedge would win. But n2 has stored the first attempt, and makes no second version.
     race_a_hedge(240, || turmoil::partition_oneway("n2", "n1"));
-    // It hears of the delete from n3, and must not get a stamp above it.
+    // Here n2 gets nothing from n1. It learns of the delete from n3, and must not give the hedge a greater stamp.
     race_a_hedge(0, || turmoil::partition("n2", "n1"));
 }
 

@@ -101,7 +101,7 @@ impl Coordinator {
                 Err(failure) => failure,
             };
             let is_outdated = is_named && failure.cause == Cause::NotBegun;
-            // A refusal does not count as a late try, or a hot key would use up the tries that have a lease.
+            // Only the first few tries are protected by a lease. On a hot key drawn stamps are often refused, so such a try is not counted.
             let is_refusal = is_outdated && !was_refused && tried.held.own.was_refused();
             was_refused |= is_refusal;
             if !(is_refusal
