@@ -13,10 +13,12 @@
 //! 4. A write with fallbacks has neither, because it goes on with whichever nodes it reaches.
 //! 5. A try that was too late begins again, with a new question. After [`RETRIES_MAX`] retries the write needs no lease. Otherwise an
 //!    overloaded node would never finish it.
+//! 6. A try draws its stamp before it asks (rule 8 of `recall.rs`), unless it has fallbacks or is a client's timely first attempt. If that
+//!    stamp is refused, the write begins again, and draws no more. A hot key has many refusals, so the rules 1 and 5 don't count that try.
 //!
 //! Caveat: because of the rules 4 and 5, a pause can still let such a write take effect twice.
 //!
-//! `tests/rooms/model/lease.rs` tries these rules with pauses at every moment.
+//! `tests/rooms/model/lease.rs` tries the rules 1 to 5 with pauses at every moment.
 
 use std::time::Duration;
 
@@ -46,10 +48,12 @@ pub enum Event {
     },
     /// The time of the last `Arm` has come, or has passed long ago.
     Alarm,
-    /// The version was not made, because it was too late.
+    /// The version was not made, because it was too late or because its drawn stamp was refused.
     Outdated {
         /// When the client must have its answer.
         deadline: Mono,
+        /// Whether a drawn stamp was refused, in this try or an earlier one.
+        was_refused: bool,
     },
 }
 
@@ -60,6 +64,8 @@ pub enum Effect {
     Arm(Mono),
     /// This try may make a version only before this time. It replaces an earlier one. Without any, the try has no limit.
     StoreBefore(Mono),
+    /// Draw the stamp of an `lww` version now, before the question is sent.
+    Draw,
     /// Begin another try.
     Retry,
 }
@@ -68,6 +74,7 @@ pub enum Effect {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Lease {
     retries: u8,
+    was_refused: bool,
     alone_until: Option<Mono>,
     /// The time limit of rule 1.
     limit: Option<Mono>,
@@ -94,7 +101,7 @@ impl Machine for Lease {
     fn step(&mut self, now: Mono, event: Event, effects: &mut Vec<Effect>) {
         match event {
             Event::Begin { alone_until } => {
-                *self = Lease { retries: self.retries, alone_until, ..Lease::default() };
+                *self = Lease { alone_until, limit: None, ends: None, has_asked: false, ..*self };
                 let is_first_attempt = alone_until.is_some() && self.retries == 0;
                 if !is_first_attempt && self.retries < RETRIES_MAX {
                     self.renew(now, effects);
@@ -105,12 +112,17 @@ impl Machine for Lease {
                 self.has_asked = true;
                 self.limit = (self.retries == 0).then(|| self.alone_until.unwrap_or(now + valid));
                 effects.extend(self.store_before());
+                effects.extend((self.alone_until.is_none() && !self.was_refused).then_some(Effect::Draw));
             }
             Event::Alarm if self.ends.is_some_and(|ends| now < ends) => {
                 self.renew(now, effects);
                 effects.extend(self.store_before());
             }
-            Event::Outdated { deadline } if now < deadline && self.retries < RETRIES_MAX => {
+            Event::Outdated { deadline, was_refused: true } if now < deadline && !self.was_refused => {
+                self.was_refused = true;
+                effects.push(Effect::Retry);
+            }
+            Event::Outdated { deadline, .. } if now < deadline && self.retries < RETRIES_MAX => {
                 self.retries += 1;
                 effects.push(Effect::Retry);
             }

@@ -25,28 +25,29 @@ impl<'a> LeaseDriver<'a> {
     pub fn begin(machine: &'a mut Lease, clock: &'a dyn Clock, alone_until: Option<Mono>) -> LeaseDriver<'a> {
         let machine = Mutex::new(machine);
         let driver = LeaseDriver { machine, clock, end: LeaseEnd::default(), first_alarm: None };
-        LeaseDriver { first_alarm: driver.feed(Event::Begin { alone_until }), ..driver }
+        LeaseDriver { first_alarm: driver.feed(Event::Begin { alone_until }).0, ..driver }
     }
 
-    /// Call this just before the question about the request id. Returns what the commit thread must check.
-    pub fn ask(&self, valid: Duration, has_fallbacks: bool) -> LeaseEnd {
-        self.feed(Event::Ask { valid, has_fallbacks });
-        self.end.clone()
+    /// Call this just before the question about the request id. Returns what the commit thread must check, and whether to draw a stamp.
+    pub fn ask(&self, valid: Duration, has_fallbacks: bool) -> (LeaseEnd, bool) {
+        let (_, draws) = self.feed(Event::Ask { valid, has_fallbacks });
+        (self.end.clone(), draws)
     }
 
-    /// Returns the time of the next alarm, if the machine has set one.
-    fn feed(&self, event: Event) -> Option<Mono> {
+    /// Returns the time of the next alarm, if the machine has set one, and whether to draw a stamp.
+    fn feed(&self, event: Event) -> (Option<Mono>, bool) {
         let mut effects = Vec::new();
         self.machine.lock().checked_step(self.clock.mono(), event, &mut effects);
-        let mut alarm = None;
+        let (mut alarm, mut draws) = (None, false);
         for effect in effects {
             match effect {
                 Effect::Arm(at) => alarm = Some(at),
                 Effect::StoreBefore(end) => self.end.set(end),
+                Effect::Draw => draws = true,
                 Effect::Retry => unreachable!("a try is outdated only after its driver has ended"),
             }
         }
-        alarm
+        (alarm, draws)
     }
 }
 
@@ -56,15 +57,15 @@ pub(super) async fn keep_renewing(driver: Option<&LeaseDriver<'_>>) -> Infallibl
         let mut alarm = driver.first_alarm;
         while let Some(at) = alarm {
             tokio::time::sleep(Duration::from_micros(at.micros_since(driver.clock.mono()))).await;
-            alarm = driver.feed(Event::Alarm);
+            alarm = driver.feed(Event::Alarm).0;
         }
     }
     std::future::pending().await
 }
 
-/// Whether a write begins again whose version was not made because it was too late.
-pub(super) fn retries(machine: &mut Lease, now: Mono, deadline: Mono) -> bool {
+/// Whether a write begins again whose version was not made because it was too late, or because its stamp was refused.
+pub(super) fn retries(machine: &mut Lease, now: Mono, deadline: Mono, was_refused: bool) -> bool {
     let mut effects = Vec::new();
-    machine.checked_step(now, Event::Outdated { deadline }, &mut effects);
+    machine.checked_step(now, Event::Outdated { deadline, was_refused }, &mut effects);
     effects == [Effect::Retry]
 }

@@ -93,7 +93,6 @@ impl Coordinator {
         let is_named = request.request_id.is_some();
         let mut is_in_doubt = false;
         let mut tried = Tried::default();
-        let mut was_refused = false;
         let failure = loop {
             let attempt = WriteRequest { timeout: self.left(deadline), ..request.clone() };
             let failure = match self.write_to(attempt, &route, is_from_client, &mut tried).await {
@@ -101,11 +100,9 @@ impl Coordinator {
                 Err(failure) => failure,
             };
             let is_outdated = is_named && failure.cause == Cause::NotBegun;
-            // Only the first few tries are protected by a lease. On a hot key drawn stamps are often refused, so such a try is not counted.
-            let is_refusal = is_outdated && !was_refused && tried.held.own.was_refused();
-            was_refused |= is_refusal;
-            if !(is_refusal
-                || is_outdated && lease_driver::retries(&mut tried.lease, self.clock.mono(), deadline))
+            let was_refused = tried.held.own.was_refused();
+            if !(is_outdated
+                && lease_driver::retries(&mut tried.lease, self.clock.mono(), deadline, was_refused))
             {
                 if !Self::may_run_again(&failure, is_named) {
                     break failure;
@@ -254,15 +251,15 @@ impl Coordinator {
             if held.turn.is_none() {
                 held.turn = Some(Arc::new(self.take_turn(&this).await?));
             }
-            lease_end = lease.map(|lease| lease.ask(self.recall_valid(route), !fallbacks.is_empty()));
-            let draws = route.keyspace.conflicts == Conflicts::Lww
-                && fallbacks.is_empty()
-                && alone_until.is_none()
-                && !held.own.was_refused();
-            let draw = || {
-                self.committer.with_minter(|minter| minter.clock_mut().draw(self.clock.wall(), seen.stamp))
-            };
-            drawn = draws.then(draw);
+            if let Some((end, draws)) =
+                lease.map(|lease| lease.ask(self.recall_valid(route), !fallbacks.is_empty()))
+            {
+                lease_end = Some(end);
+                drawn = (draws && route.keyspace.conflicts == Conflicts::Lww).then(|| {
+                    self.committer
+                        .with_minter(|minter| minter.clock_mut().draw(self.clock.wall(), seen.stamp))
+                });
+            }
             let earlier = self.earlier_attempt(&this, alone_until.is_some(), &held.own).await?;
             if let Some(known) = earlier {
                 held.own.abandon();
