@@ -4,6 +4,7 @@
 //! winner may be a write that was finished before this one began. To acknowledge this write would lose it. So all replicas
 //! are asked. A *witness* is a replica that has stored or acknowledged the write. The coordinator of an attempt is a witness
 //! only if it knows that the stamp was high enough. After a restart it is a witness only if it has made the winner later.
+//! A replica that became an owner lately is no witness, because it may have stored the write before it had copied the winner.
 //!
 //! Rules. Each has a script in `scripts/inquiry_*.txt`:
 //! 1. If a majority has never stored or acknowledged the write, no client has seen it. It is made anew.
@@ -12,6 +13,8 @@
 //!
 //! Caveats:
 //! - Rule 2 assumes that the owners of the key are those of the earlier attempt. While they change, only the old ones are asked.
+//!   In two cases a stamp that was too low still passes, and the write is lost. A new owner is a witness ten minutes after the joint phase
+//!   began, but the attempt may be younger. And a new owner may have coordinated the attempt, after its read of the newest stamp had failed.
 //! - An older build has not stored which stamps it made. So after an upgrade a node is a witness of all its earlier attempts.
 
 use crate::machine::Machine;

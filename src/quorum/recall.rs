@@ -3,7 +3,7 @@
 //! A client repeats a write if it got no answer, perhaps through another node. So before a coordinator makes
 //! a new version, it asks the other replicas which outcome they remember for the request id.
 //!
-//! Rules. The first six each have a script in `scripts/recall_*.txt`, the seventh has a test below, and the last one in `tests/sim/trials.rs`:
+//! Rules. The first six each have a script in `scripts/recall_*.txt`, the seventh has a test below, and `lease.rs` decides the last:
 //! 1. The first outcome that a replica remembers is the answer.
 //! 2. The write is new if enough replicas remember nothing. Enough means: any `w` replicas that acknowledged
 //!    an earlier attempt have one in common with those that answered. More than half of the replicas are
@@ -35,9 +35,7 @@
 //! - Rule 8 assumes that this coordinator's clock is not ahead of the clock that stamps the later write.
 //! - A write begins again only once because of rule 8. Otherwise a write of a hot key might never finish.
 //! - Rule 8 does not protect a write with a small `w` or with fallbacks, nor one that is made again after an inquiry (`inquiry.rs`).
-//! - The rules are not proven for an `lww` attempt that failed just before its coordinator was upgraded, or while the owners of its key
-//!   changed. A new owner may store the attempt before it has copied an earlier write with a greater stamp. It then reports that the
-//!   attempt took effect. So the repeated write is acknowledged, although the earlier write wins.
+//! - `inquiry.rs` names the limits for an `lww` attempt that failed while its key changed owners, or just before an upgrade.
 
 use crate::machine::Machine;
 use crate::types::ids::{NodeId, Nonce};

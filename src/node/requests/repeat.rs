@@ -271,9 +271,12 @@ impl Coordinator {
         if self.committer.has_lost_requests() {
             return Memory::Lost;
         }
-        let now = self.clock.wall();
-        let is_old_owner = self.committer.with_places(|places| places.remembers_requests(route.tree(), now));
-        self.refill.memory(now, age).min(if is_old_owner { Memory::Whole } else { Memory::Short })
+        let as_owner = if self.is_old_owner(route) { Memory::Whole } else { Memory::Short };
+        self.refill.memory(self.clock.wall(), age).min(as_owner)
+    }
+
+    fn is_old_owner(&self, route: &Route) -> bool {
+        self.committer.with_places(|places| places.remembers_requests(route.tree(), self.clock.wall()))
     }
 
     /// Finds out whether an `lww` write took effect before another version won (`src/quorum/inquiry.rs`).
@@ -330,6 +333,7 @@ impl Coordinator {
             Ok(inquiry::Event::Unaware) if self.memory(named.route, None) != Memory::Whole => {
                 inquiry::Event::Failed
             }
+            Ok(inquiry::Event::Witness(_)) if !self.is_old_owner(named.route) => inquiry::Event::Failed,
             answer => answer.unwrap_or(inquiry::Event::Failed),
         }
     }

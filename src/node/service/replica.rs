@@ -418,7 +418,8 @@ impl Replica {
             Ok(None) => Ok(Shown::Now(None)),
             Ok(Some(outcome))
                 if find.as_witness
-                    && self.committer.is_undecided(storage, find.id, &outcome, find.own_winner) =>
+                    && (self.has_joined_lately(&key.storage_key)
+                        || self.committer.is_undecided(storage, find.id, &outcome, find.own_winner)) =>
             {
                 Err(PeerRefusal::new(Reason::NotServing, "the stamp of the write may be too low"))
             }
