@@ -13,8 +13,9 @@
 //!
 //! Caveats:
 //! - Rule 2 assumes that the owners of the key are those of the earlier attempt. While they change, only the old ones are asked.
-//!   In two cases a stamp that was too low still passes, and the write is lost. A new owner is a witness ten minutes after the joint phase
-//!   began, but the attempt may be younger. And a new owner may have coordinated the attempt, after its read of the newest stamp had failed.
+//! - An owner counts as new for ten minutes from the start of the joint phase, but an attempt can be repeated for ten minutes from its own
+//!   start. So a very late repeat can find such a witness. It is then acknowledged, although its stamp was too low.
+//! - Rule 2 also counts the coordinator of the attempt if that was a new owner. Its stamp can be too low if its read of the newest stamp failed.
 //! - An older build has not stored which stamps it made. So after an upgrade a node is a witness of all its earlier attempts.
 
 use crate::machine::Machine;

@@ -13,8 +13,9 @@
 //! 4. A write with fallbacks has neither, because it goes on with whichever nodes it reaches.
 //! 5. A try that was too late begins again, with a new question. After [`RETRIES_MAX`] retries the write needs no lease. Otherwise an
 //!    overloaded node would never finish it.
-//! 6. A try draws its stamp before it asks (rule 8 of `recall.rs`), unless it has fallbacks or is a client's timely first attempt. If that
-//!    stamp is refused, the write begins again, and draws no more. A hot key has many refusals, so the rules 1 and 5 don't count that try.
+//! 6. A try chooses ("draws") its stamp before it asks about the request id (rule 8 of `recall.rs`), unless it has fallbacks or is a client's
+//!    timely first attempt. If the commit thread refuses that stamp, the write begins again and draws no further one. Refusals are common on
+//!    a hot key, so the refused try does not count for the rules 1 and 5.
 //!
 //! Caveat: because of the rules 4 and 5, a pause can still let such a write take effect twice.
 //!

@@ -103,7 +103,7 @@ fn a_coordinator_that_has_restarted_is_no_witness_for_its_own_write() {
     assert_eq!(check(&ops), Vec::new());
 }
 
-/// The same, but n4 replaces n1 just then. It stores the first attempt before it has copied the finished write.
+/// While n4 replaces n1, an attempt fails with a stamp below that of a finished write. n4 stores it, because it has not copied that write yet.
 #[test]
 fn a_new_owner_is_no_witness() {
     apart!();
