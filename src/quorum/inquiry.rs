@@ -13,8 +13,8 @@
 //!
 //! Caveats:
 //! - Rule 2 assumes that the owners of the key are those of the earlier attempt. While they change, only the old ones are asked.
-//! - An owner counts as new for ten minutes from the start of the joint phase, but an attempt can be repeated for ten minutes from its own
-//!   start. So a very late repeat can find such a witness. It is then acknowledged, although its stamp was too low.
+//! - A new owner becomes a witness ten minutes after it began to count for quorums. A client may repeat a write for ten minutes after
+//!   its first attempt, and that time can end later. So a very late repeat can be acknowledged although its stamp was too low.
 //! - Rule 2 also counts the coordinator of the attempt if that was a new owner. Its stamp can be too low if its read of the newest stamp failed.
 //! - An older build has not stored which stamps it made. So after an upgrade a node is a witness of all its earlier attempts.
 

@@ -65,7 +65,7 @@ pub enum Effect {
     Arm(Mono),
     /// This try may make a version only before this time. It replaces an earlier one. Without any, the try has no limit.
     StoreBefore(Mono),
-    /// Draw the stamp of an `lww` version now, before the question is sent.
+    /// Choose the stamp of the `lww` version now, before the other replicas are asked about the request id.
     Draw,
     /// Begin another try.
     Retry,

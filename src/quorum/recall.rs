@@ -32,7 +32,7 @@
 //! (`lease.rs`). These times must be longer than a put normally waits on a busy node.
 //!
 //! Caveats:
-//! - Rule 8 assumes that this coordinator's clock is not ahead of the clock that stamps the later write.
+//! - If this coordinator's clock is ahead, its stamp can be greater than that of the client's next write, in spite of rule 8.
 //! - A write begins again only once because of rule 8. Otherwise a write of a hot key might never finish.
 //! - Rule 8 does not protect a write with a small `w` or with fallbacks, nor one that is made again after an inquiry (`inquiry.rs`).
 //! - `inquiry.rs` names the limits for an `lww` attempt that failed while its key changed owners, or just before an upgrade.

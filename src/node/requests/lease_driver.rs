@@ -28,7 +28,8 @@ impl<'a> LeaseDriver<'a> {
         LeaseDriver { first_alarm: driver.feed(Event::Begin { alone_until }).0, ..driver }
     }
 
-    /// Call this just before the question about the request id. Returns what the commit thread must check, and whether to draw a stamp.
+    /// Call this just before the other replicas are asked about the request id. Returns the time until which the version may be made,
+    /// and whether its stamp must be chosen now.
     pub fn ask(&self, valid: Duration, has_fallbacks: bool) -> (LeaseEnd, bool) {
         let (_, draws) = self.feed(Event::Ask { valid, has_fallbacks });
         (self.end.clone(), draws)

@@ -378,8 +378,8 @@ impl PeerHandler for Peers {
             let wish = Wish::Add(member);
             // A node that waits for an operator asks again and again.
             let detail = (!map.plans.staged.contains(&wish)).then(|| staged(&map, &wish));
-            // Operators can see the staged node before the edit returns, so its disk is noted first. It is noted again
-            // afterwards, because the request of another newcomer may remove the note.
+            // An operator can plan with the new node before the edit of the map returns, so the size of its disk is stored first.
+            // Another joining node may remove that entry meanwhile, so it is stored again after the edit.
             self.standing.disk.note_newcomer(&map, id, disk);
             match self.maps.edit_cluster(&self.replica.links, &ClusterEdit::Stage(wish), None).await {
                 Ok(map) => {

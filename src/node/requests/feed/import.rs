@@ -72,8 +72,8 @@ impl Coordinator {
             let partition = route.map.partitions.of(Position::of(&route.keyspace.name, key.partition_key()));
             checked.push((StoredKey::new(partition, route.keyspace.id, key), Arc::new(record)));
         }
-        // A node with a full disk refuses a hint, but not a repair. The hint is dated at `until`, because with
-        // `hints.window_ms = 0` a replica could refuse it as too old at once.
+        // The records are sent as hints, so that a node with a full disk refuses them. It would accept a repair.
+        // Their date is the deadline of the import. With the current time and `hints.window_ms = 0`, they would be too old on arrival.
         let reason = StoreReason::Hint(WallMs(self.clock.wall().0 + millis(self.left(until))));
         self.store_all(route, checked, reason, |quorum| owners_for_get(quorum).max(quorum.w), until).await
     }
