@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use super::operation::Operation;
 use super::requests::{GetDone, GetRequest, WriteDone, WriteRequest};
 use crate::types::error::Failure;
 use crate::types::key::Key;
-use crate::version::record::Payload;
 
 /// A request of a batch or a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,10 +58,14 @@ pub enum ItemDone {
 impl ItemDone {
     /// The function that turns the result of a write into the `ItemDone` of its kind.
     pub fn of_write(request: &WriteRequest) -> fn(WriteDone) -> ItemDone {
-        match request.payload {
-            _ if request.conditional.is_some() => ItemDone::Conditional,
-            Payload::Value(_) => ItemDone::Put,
-            Payload::Tombstone => ItemDone::Delete,
+        match request.operation {
+            Operation::Put(_) => ItemDone::Put,
+            Operation::Delete => ItemDone::Delete,
+            Operation::If { .. }
+            | Operation::Add { .. }
+            | Operation::Touch { .. }
+            | Operation::Typed { .. }
+            | Operation::Redis(_) => ItemDone::Conditional,
         }
     }
 

@@ -5,10 +5,10 @@
 //! So a second frontend, for another protocol, needs no change in the node.
 
 pub mod batch;
-pub mod conditional;
 pub mod feed;
 pub mod guard;
 pub mod index;
+pub mod operation;
 pub mod page;
 pub mod requests;
 pub mod top;
@@ -25,8 +25,10 @@ use self::batch::{BatchRequest, ItemOutcome};
 use self::feed::{ImportRequest, Marks, SiteImport, SiteStatus, WatchPage, WatchRequest};
 use self::guard::{AsAdmin, AsBackup, AsMirror, AsMonitor, AsUserAdmin, Guard};
 use self::index::{IndexView, QueryPage, QueryRequest, unknown_index};
+pub use self::operation::Operation;
 pub use self::requests::{
-    ExplainRequest, GetDone, GetRequest, LeftOut, ScanEntry, ScanPage, ScanRequest, WriteDone, WriteRequest,
+    ConditionalDone, ExplainRequest, GetDone, GetRequest, Idempotency, LeftOut, ScanEntry, ScanPage,
+    ScanRequest, WriteDone, WriteRequest,
 };
 use self::top::ClusterTop;
 use self::valid::Valid;

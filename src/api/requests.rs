@@ -4,23 +4,24 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::conditional::{Conditional, ConditionalDone};
+use super::operation::Operation;
 use crate::types::ids::{PartitionId, RequestId};
 use crate::types::key::Key;
 use crate::types::policy::Level;
 use crate::types::time::{ClockReading, WallMs};
+use crate::version::cas::receipts::time_of;
 use crate::version::hlc::Stamp;
-use crate::version::record::{Live, Payload};
+use crate::version::record::Live;
 
-/// The request of a client to put or delete a key.
+/// The request of a client to write a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WriteRequest {
     /// The name of the keyspace.
     pub keyspace: String,
     /// The key to write.
     pub key: Key,
-    /// The value to store, or a tombstone for a delete.
-    pub payload: Payload,
+    /// What the write does to the key.
+    pub operation: Operation,
     /// The context that the client sent: it names the versions that the write replaces. Empty if there is
     /// none.
     pub context: Bytes,
@@ -28,9 +29,6 @@ pub struct WriteRequest {
     pub w: Option<Level>,
     /// After how many milliseconds the value expires. If it is not given, the keyspace decides.
     pub ttl_ms: Option<u64>,
-    /// The id that the client gave to the write. If the client sends the write again with this id, it is
-    /// applied only once.
-    pub request_id: Option<RequestId>,
     /// Whether fallbacks may take the write in place of home replicas. If it is not given, the keyspace
     /// decides.
     pub sloppy: Option<bool>,
@@ -39,23 +37,39 @@ pub struct WriteRequest {
     pub session: Option<Bytes>,
     /// The time within which the client must have its answer.
     pub timeout: Duration,
+    /// The request id, and what is known about the attempts that have used it.
+    pub idempotency: Idempotency,
+}
+
+/// What lets a node apply a write only once, although the client sends it several times. The default is that of a write
+/// without a request id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Idempotency {
+    /// The id that the client gave to the write. If the client sends the write again with this id, it is
+    /// applied only once.
+    pub request_id: Option<RequestId>,
     /// When the client began to send this write, if this is its first attempt, and if no other attempt follows soon.
     pub first_sent: Option<ClockReading>,
-    /// The time from the first use of the request id to the end of `timeout`, if the client has told it. Unlike the age of the
+    /// The time from the first use of the request id to the end of the write's timeout, if the client has told it. Unlike the age of the
     /// id, it stays the same while the write waits.
     pub id_span: Option<Duration>,
     /// When a timed request id was made. It is read before the guard replaces the id by a hash.
     pub id_time: Option<WallMs>,
     /// Whether the client says that no earlier attempt can take effect.
     pub is_first_attempt: bool,
-    /// `None` for a plain put or delete.
-    pub conditional: Option<Box<Conditional>>,
+}
+
+impl Idempotency {
+    /// For a client that has sent at most a request id, and says nothing about its attempts.
+    pub fn of(request_id: Option<RequestId>) -> Idempotency {
+        Idempotency { request_id, id_time: request_id.and_then(time_of), ..Idempotency::default() }
+    }
 }
 
 impl WriteRequest {
-    /// The length of the new value and of the one in the condition.
+    /// The size of the operation, in bytes, as the limits on memory count it.
     pub fn bytes(&self) -> usize {
-        self.payload.bytes() + self.conditional.as_deref().map_or(0, Conditional::bytes)
+        self.operation.bytes()
     }
 }
 
@@ -76,7 +90,7 @@ pub struct WriteDone {
     pub stamp: u64,
     /// The clock of the node that answers the client, if the write had a request id.
     pub clock: Option<ClockReading>,
-    /// Set exactly if the request was conditional.
+    /// Set exactly if the operation was not a plain put or delete.
     pub conditional: Option<Box<ConditionalDone>>,
 }
 
@@ -85,6 +99,17 @@ impl WriteDone {
     pub fn bytes(&self) -> usize {
         self.conditional.as_ref().and_then(|done| done.current.as_ref()).map_or(0, |live| live.value.len())
     }
+}
+
+/// The part of a result that a plain put or delete does not have.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ConditionalDone {
+    /// If false, the write has changed nothing, and never will.
+    pub applied: bool,
+    /// What is there, if the write was not applied or was a get and touch. For a Redis program, the value is its reply.
+    pub current: Option<Live>,
+    /// The sum of an `add`, or the number that is there.
+    pub number: i64,
 }
 
 /// The request of a client to read a key.

@@ -1,11 +1,10 @@
 //! Describes which keys each kind of request reads or writes. `src/api/guard.rs` uses this to check the rights.
 
-use super::conditional::Conditional;
 use super::feed::WatchRequest;
 use super::index::QueryRequest;
+use super::operation::Operation;
 use super::requests::{ExplainRequest, GetRequest, ScanRequest, WriteRequest};
 use crate::types::ids::RequestId;
-use crate::version::record::Payload;
 
 /// What a request does, as far as rights and the audit log care.
 pub struct Touch<'a> {
@@ -40,29 +39,19 @@ pub trait KeyRequest {
 
 impl KeyRequest for WriteRequest {
     fn is_on_scripts(&self) -> bool {
-        matches!(self.conditional.as_deref(), Some(Conditional::Redis(_))) && !self.key.sort_key().is_empty()
+        matches!(self.operation, Operation::Redis(_)) && !self.key.sort_key().is_empty()
     }
 
     fn needs_scripts(&self) -> bool {
-        matches!(self.conditional.as_deref(), Some(Conditional::Redis(program)) if program.has_script())
-            || self.is_on_scripts()
+        matches!(&self.operation, Operation::Redis(program) if program.has_script()) || self.is_on_scripts()
     }
 
     fn touch(&self) -> Touch<'_> {
-        let verb = match (self.conditional.as_deref(), &self.payload) {
-            (None, Payload::Value(_)) | (Some(Conditional::Typed { .. }), _) => "put",
-            (None, Payload::Tombstone) => "delete",
-            (Some(Conditional::If { .. }), Payload::Value(_)) => "put if",
-            (Some(Conditional::If { .. }), Payload::Tombstone) => "delete if",
-            (Some(Conditional::Add { .. }), _) => "add",
-            (Some(Conditional::Touch { .. }), _) => "touch",
-            (Some(Conditional::Redis(program)), _) => program.verb(),
-        };
         let (partition_key, sort_key) = (self.key.partition_key(), self.key.sort_key());
         Touch {
-            verb,
+            verb: self.operation.verb(),
             is_write: true,
-            is_read: self.conditional.as_deref().is_some_and(Conditional::reads),
+            is_read: self.operation.reads(),
             keyspace: &self.keyspace,
             partition_key,
             sort_key,
@@ -70,7 +59,7 @@ impl KeyRequest for WriteRequest {
     }
 
     fn request_id(&mut self) -> Option<&mut RequestId> {
-        self.request_id.as_mut()
+        self.idempotency.request_id.as_mut()
     }
 }
 

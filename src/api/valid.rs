@@ -8,7 +8,6 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use super::batch::{BatchRequest, Item};
-use super::conditional::Conditional;
 use super::feed::{ImportRequest, SiteImport, WatchRequest};
 use super::index::QueryRequest;
 use super::requests::{ExplainRequest, GetRequest, ScanRequest, WriteRequest};
@@ -17,8 +16,6 @@ use crate::types::error::{Failure, Invalid};
 use crate::types::key::check_partition_key;
 use crate::types::limits;
 use crate::types::policy::check_name;
-use crate::version::cas::redis::value::is_valid;
-use crate::version::record::Payload;
 
 /// A request that keeps all rules of this file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,15 +53,7 @@ pub fn keyspace(name: String) -> Result<String, Invalid> {
 impl WriteRequest {
     /// `value_limit` is the largest value that the node accepts, in bytes.
     pub fn validate(self, value_limit: usize) -> Result<Valid<WriteRequest>, Invalid> {
-        Invalid::check_max("value", self.payload.bytes(), value_limit, "bytes")?;
-        self.conditional.as_ref().map_or(Ok(()), |conditional| conditional.check(value_limit))?;
-        if let (Some(Conditional::Typed { kind, .. }), Payload::Value(value)) =
-            (self.conditional.as_deref(), &self.payload)
-            && !is_valid(*kind, value)
-        {
-            let problem = format!("is not the encoding of a {}, as a dump or a scan has it", kind.name());
-            return Err(Invalid::new("value", problem));
-        }
+        self.operation.check(value_limit)?;
         Invalid::check_max("context", self.context.len(), limits::CONTEXT_BYTES, "bytes")?;
         let timeout = self.timeout.min(limits::TIMEOUT_MAX);
         Ok(Valid(WriteRequest { keyspace: keyspace(self.keyspace)?, timeout, ..self }))
@@ -221,7 +210,8 @@ impl BatchRequest {
 fn refuse_shared_ids(items: &mut [Result<Item, Failure>]) {
     let mut first = BTreeMap::new();
     for at in 0..items.len() {
-        let Ok(Item::Write(WriteRequest { request_id: Some(id), .. })) = items[at] else { continue };
+        let Ok(Item::Write(write)) = &items[at] else { continue };
+        let Some(id) = write.idempotency.request_id else { continue };
         let owner = *first.entry(id).or_insert(at);
         let is_another = |(one, two): (&Item, &Item)| one.place() != two.place();
         if items[owner].as_ref().ok().zip(items[at].as_ref().ok()).is_some_and(is_another) {

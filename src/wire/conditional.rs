@@ -1,16 +1,16 @@
-//! The messages of conditional writes. Each is decoded as a put or a delete, and then gets its condition.
+//! The messages of conditional writes. Each is decoded as a put or a delete, and then gets its own operation.
 
 use std::time::Duration;
 
 use super::kv;
-use crate::api::conditional::{Conditional, ConditionalDone};
 use crate::api::valid::Valid;
-use crate::api::{WriteDone, WriteRequest};
+use crate::api::{ConditionalDone, Operation, WriteDone, WriteRequest};
 use crate::proto::{self, precondition};
 use crate::types::error::Invalid;
 use crate::version::cas::command::{Addition, Precondition};
 use crate::version::cas::version::ValueKind;
 use crate::version::hlc::Stamp;
+use crate::version::record::Payload;
 
 /// The message of any of these calls.
 #[derive(Debug, Clone, PartialEq)]
@@ -63,18 +63,22 @@ impl ConditionalMessage {
         let missing = |field| Invalid::new(field, "is missing");
         let as_put = |put| kv::put_request(put, of_call, value_limit);
         let gets_value = matches!(self, ConditionalMessage::GetAndTouch(_));
-        let (write, conditional) = match self {
+        let (write, operation) = match self {
             ConditionalMessage::PutIf(proto::PutIfRequest { put, condition, keep_ttl }) => {
-                let write = as_put(put.ok_or_else(|| missing("put"))?)?;
-                (write, Conditional::If { condition: precondition(condition)?, keeps_ttl: keep_ttl })
+                let put = put.ok_or_else(|| missing("put"))?;
+                let payload = Payload::Value(put.value.clone());
+                let write = as_put(put)?;
+                (write, Operation::If { payload, condition: precondition(condition)?, keeps_ttl: keep_ttl })
             }
             ConditionalMessage::PutTyped(proto::PutTypedRequest { put, r#type }) => {
-                let write = as_put(put.ok_or_else(|| missing("put"))?)?;
-                (write, Conditional::Typed { kind: ValueKind::named(&r#type)?, condition: None })
+                let put = put.ok_or_else(|| missing("put"))?;
+                let value = put.value.clone();
+                let write = as_put(put)?;
+                (write, Operation::Typed { kind: ValueKind::named(&r#type)?, value, condition: None })
             }
             ConditionalMessage::DeleteIf(proto::DeleteIfRequest { delete, condition }) => {
                 let write = kv::delete_request(delete.ok_or_else(|| missing("delete"))?, of_call)?;
-                (write, Conditional::If { condition: precondition(condition)?, keeps_ttl: false })
+                (write, Operation::store(Payload::Tombstone, Some(precondition(condition)?)))
             }
             ConditionalMessage::Add(add) => {
                 let proto::AddRequest {
@@ -98,7 +102,7 @@ impl ConditionalMessage {
                     ..Default::default()
                 };
                 let addition = Addition { amount: add.amount, min: add.min, max: add.max };
-                (as_put(put)?, Conditional::Add { addition, condition: None })
+                (as_put(put)?, Operation::Add { addition, condition: None })
             }
             ConditionalMessage::Touch(touch) | ConditionalMessage::GetAndTouch(touch) => {
                 let proto::TouchRequest {
@@ -122,10 +126,10 @@ impl ConditionalMessage {
                     ..Default::default()
                 };
                 let condition = touch.condition.map(|condition| precondition(Some(condition))).transpose()?;
-                (as_put(put)?, Conditional::Touch { condition, gets_value })
+                (as_put(put)?, Operation::Touch { condition, gets_value })
             }
         };
-        WriteRequest { conditional: Some(Box::new(conditional)), ..write.into_inner() }.validate(value_limit)
+        WriteRequest { operation, ..write.into_inner() }.validate(value_limit)
     }
 }
 

@@ -6,7 +6,8 @@ use bytes::Bytes;
 
 use crate::api::valid::{self, Valid};
 use crate::api::{
-    GetDone, GetRequest, LeftOut, ScanEntry, ScanPage, ScanRequest, WriteDone, WriteRequest, expires_for_wire,
+    GetDone, GetRequest, Idempotency, LeftOut, Operation, ScanEntry, ScanPage, ScanRequest, WriteDone,
+    WriteRequest, expires_for_wire,
 };
 use crate::proto;
 use crate::types::error::Invalid;
@@ -14,8 +15,7 @@ use crate::types::ids::{Nonce, RequestId};
 use crate::types::key::Key;
 use crate::types::policy::Level;
 use crate::types::time::{ClockReading, Mono};
-use crate::version::cas::receipts::time_of;
-use crate::version::record::{Live, Payload};
+use crate::version::record::Live;
 
 /// Reads the name of a consistency level.
 pub fn level(field: &str, name: i32) -> Result<Level, Invalid> {
@@ -55,23 +55,23 @@ pub fn put_request(
         None => None,
     };
     let timeout = valid::timeout(message.timeout_ms, of_call);
-    let id = request_id(&message.request_id)?;
+    let idempotency = Idempotency {
+        first_sent: message.first_sent.map(clock_reading),
+        id_span: message.age_ms.map(|age| timeout + Duration::from_millis(age)),
+        is_first_attempt: message.first_attempt,
+        ..Idempotency::of(request_id(&message.request_id)?)
+    };
     WriteRequest {
         keyspace: message.keyspace,
         key: Key::new(message.key, message.sort)?,
-        payload: Payload::Value(message.value),
+        operation: Operation::Put(message.value),
         context: message.context,
         w,
         ttl_ms: (message.ttl_ms > 0).then_some(message.ttl_ms),
-        request_id: id,
-        id_time: id.and_then(time_of),
-        is_first_attempt: message.first_attempt,
-        conditional: None,
         sloppy: message.sloppy,
         session: message.session,
         timeout,
-        first_sent: message.first_sent.map(clock_reading),
-        id_span: message.age_ms.map(|age| timeout + Duration::from_millis(age)),
+        idempotency,
     }
     .validate(value_limit)
 }
@@ -87,23 +87,23 @@ pub fn delete_request(
         None => None,
     };
     let timeout = valid::timeout(message.timeout_ms, of_call);
-    let id = request_id(&message.request_id)?;
+    let idempotency = Idempotency {
+        first_sent: message.first_sent.map(clock_reading),
+        id_span: message.age_ms.map(|age| timeout + Duration::from_millis(age)),
+        is_first_attempt: message.first_attempt,
+        ..Idempotency::of(request_id(&message.request_id)?)
+    };
     WriteRequest {
         keyspace: message.keyspace,
         key: Key::new(message.key, message.sort)?,
-        payload: Payload::Tombstone,
+        operation: Operation::Delete,
         context: message.context,
         w,
         ttl_ms: None,
-        request_id: id,
-        id_time: id.and_then(time_of),
-        is_first_attempt: message.first_attempt,
-        conditional: None,
         sloppy: message.sloppy,
         session: message.session,
         timeout,
-        first_sent: message.first_sent.map(clock_reading),
-        id_span: message.age_ms.map(|age| timeout + Duration::from_millis(age)),
+        idempotency,
     }
     .validate(0)
 }

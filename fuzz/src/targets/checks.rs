@@ -100,7 +100,7 @@ pub fn write(request: Result<WriteRequest, Failure>) -> Option<Duration> {
             a_key(&write.keyspace, &write.key);
             level(write.w);
             assert!(write.context.len() <= limits::CONTEXT_BYTES);
-            assert!(write.payload.bytes() <= limits::VALUE_BYTES_DEFAULT);
+            assert!(write.operation.value_bytes() <= limits::VALUE_BYTES_DEFAULT);
             let _ = codec::decode_context(&write.context, KEY_TAG);
             Some(write.timeout)
         }

@@ -8,9 +8,8 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use super::script_cache::ScriptCache;
-use crate::api::conditional::{Conditional, ConditionalDone};
 use crate::api::valid::Valid;
-use crate::api::{GetRequest, RedisHandler, WriteRequest};
+use crate::api::{ConditionalDone, GetRequest, Idempotency, Operation, RedisHandler, WriteRequest};
 use crate::frontend::admission::CallAdmission;
 use crate::lua;
 use crate::security::login::Caller;
@@ -133,31 +132,19 @@ impl Scope {
     }
 
     /// Builds a write without a request id. [`Scope::write`] adds one.
-    pub fn request(&self, key: Key, payload: Payload, conditional: Option<Conditional>) -> WriteRequest {
+    pub fn request(&self, key: Key, operation: Operation) -> WriteRequest {
         WriteRequest {
             keyspace: self.keyspace().to_owned(),
             key,
-            payload,
+            operation,
             context: Bytes::new(),
             w: None,
             ttl_ms: None,
-            request_id: None,
             sloppy: None,
             session: None,
             timeout: TIMEOUT_DEFAULT,
-            first_sent: None,
-            id_span: None,
-            id_time: None,
-            is_first_attempt: false,
-            conditional: conditional.map(Box::new),
+            idempotency: Idempotency::default(),
         }
-    }
-
-    /// The write that runs a program at the coordinator of its key.
-    pub fn request_of(&self, key: Key, program: Arc<Program>) -> WriteRequest {
-        let is_delete = matches!(program.verb(), "del" | "unlink");
-        let payload = if is_delete { Payload::Tombstone } else { Payload::Value(Bytes::new()) };
-        self.request(key, payload, Some(Conditional::Redis(program)))
     }
 
     fn validate(&self, request: WriteRequest) -> Result<Valid<WriteRequest>, Invalid> {
@@ -174,13 +161,9 @@ impl Scope {
         let request_id = Some(RequestId(u128::from(random()) << 64 | u128::from(random())));
         let id_time = Some((self.server.node.guard().now)());
         let done = patiently(|timeout, is_in_doubt| {
-            let attempt = WriteRequest {
-                request_id,
-                id_time,
-                is_first_attempt: !is_in_doubt,
-                timeout,
-                ..request.clone()
-            };
+            let idempotency =
+                Idempotency { request_id, id_time, is_first_attempt: !is_in_doubt, ..Idempotency::default() };
+            let attempt = WriteRequest { idempotency, timeout, ..request.clone() };
             Ok(self.server.node.write(&self.caller, self.validate(attempt)?))
         })
         .await?;
@@ -193,7 +176,7 @@ impl Scope {
     pub async fn run(&self, key: Option<&Bytes>, program: Arc<Program>) -> Result<Bytes, Failure> {
         let (register, refusal) = match key.map(|key| Key::new(key.clone(), Bytes::new())).transpose() {
             Ok(Some(key)) if program.writes() => {
-                let done = Box::pin(self.write(self.request_of(key, program))).await?;
+                let done = Box::pin(self.write(self.request(key, Operation::Redis(program)))).await?;
                 return Ok(done.current.map(|reply| reply.value).unwrap_or_default());
             }
             Ok(Some(key)) => (self.get(key).await?, None),

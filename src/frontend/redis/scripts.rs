@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::catalog::{text, unsupported};
 use super::scope::Scope;
+use crate::api::Operation;
 use crate::lua;
 use crate::types::error::Failure;
 use crate::types::key::Key;
@@ -23,7 +24,8 @@ const HASH_BYTES: usize = 40;
 async fn on_record(scope: &Scope, name: &'static str, args: &[Bytes]) -> Result<Bytes, Failure> {
     let scope = Scope { database: 0, protocol: Protocol::Resp2, ..scope.clone() };
     let program = scope.program(Step::Command([&[name.into(), Bytes::new()], args].concat()));
-    let done = scope.write(scope.request_of(Key::new(RECORD[0], RECORD[1])?, program.into())).await?;
+    let key = Key::new(RECORD[0], RECORD[1])?;
+    let done = scope.write(scope.request(key, Operation::Redis(program.into()))).await?;
     Ok(done.current.map(|reply| reply.value).unwrap_or_default())
 }
 

@@ -9,8 +9,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 
 use super::scope::Scope;
-use crate::api::WriteRequest;
-use crate::api::conditional::Conditional;
+use crate::api::{Operation, WriteRequest};
 use crate::types::error::{Applied, Failure, Invalid};
 use crate::types::key::Key;
 use crate::types::limits::BATCH_ANSWER_BYTES;
@@ -43,7 +42,7 @@ pub async fn each_key(scope: &Scope, spec: &Spec, args: &[Bytes]) -> Result<Byte
             "bytes",
         )?;
         match Key::new(part[0].clone(), Bytes::new()) {
-            Ok(key) => scope.check(scope.request_of(key, program(part)))?,
+            Ok(key) => scope.check(scope.request(key, Operation::Redis(program(part))))?,
             Err(invalid) if spec.grows() => return Err(invalid.into()),
             Err(_) => {}
         }
@@ -80,24 +79,22 @@ pub async fn rename(scope: &Scope, from: &Bytes, to: &Bytes, if_absent: bool) ->
     let source = Key::new(from.clone(), Bytes::new())?;
     let register = scope.get(source.clone()).await?;
     let reply = |is_renamed: bool| if if_absent { Reply::Integer(is_renamed.into()) } else { Reply::OK };
-    if register.value().is_none() {
-        return Ok(Reply::error("ERR no such key"));
-    }
+    let Payload::Value(value) = register.payload else { return Ok(Reply::error("ERR no such key")) };
     if from == to {
         return Ok(reply(false));
     }
-    let unchanged = Conditional::If { condition: Precondition::Stamp(register.stamp), keeps_ttl: false };
-    let delete = scope.request(source, Payload::Tombstone, Some(unchanged));
+    let unchanged = Precondition::Stamp(register.stamp);
+    let delete = scope.request(source, Operation::store(Payload::Tombstone, Some(unchanged)));
     scope.check(delete.clone())?;
     let condition = if_absent.then_some(Precondition::Absent);
-    let conditional = match register.kind {
-        ValueKind::Bytes => condition.map(|condition| Conditional::If { condition, keeps_ttl: false }),
-        kind => Some(Conditional::Typed { kind, condition }),
+    let operation = match register.kind {
+        ValueKind::Bytes => Operation::store(Payload::Value(value), condition),
+        kind => Operation::Typed { kind, value, condition },
     };
     let now = (scope.server.node.guard().now)();
     let copy = WriteRequest {
         ttl_ms: register.expires_at.map(|at| at.0.saturating_sub(now.0).max(1)),
-        ..scope.request(Key::new(to.clone(), Bytes::new())?, register.payload, conditional)
+        ..scope.request(Key::new(to.clone(), Bytes::new())?, operation)
     };
     let is_copied = scope.write(copy).await?.applied;
     if is_copied {

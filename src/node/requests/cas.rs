@@ -10,8 +10,7 @@ use bytes::Bytes;
 use super::Coordinator;
 use super::context::{client_context, context_of_stamp};
 use super::read_driver::Repairs;
-use crate::api::conditional::{Conditional, ConditionalDone};
-use crate::api::{GetDone, GetRequest, WriteDone, WriteRequest};
+use crate::api::{ConditionalDone, GetDone, GetRequest, Idempotency, Operation, WriteDone, WriteRequest};
 use crate::quorum::page::RecordPage;
 use crate::ring::route::Route;
 use crate::storage::schema::{self, StoredKey};
@@ -113,10 +112,7 @@ impl Coordinator {
         let w = majority(route, "w", request.w, request.sloppy)?;
         client_context(&request.context, route, &request.key)?;
         // Such a put would seem to replace only what its client has read. Older clients add a context to each delete by themselves.
-        if !request.context.is_empty()
-            && request.conditional.is_none()
-            && request.payload != Payload::Tombstone
-        {
+        if !request.context.is_empty() && matches!(request.operation, Operation::Put(_)) {
             let problem = "is no condition in a `cas` keyspace: leave it out, or write only if the key is unchanged (--if-stamp)";
             return Err(Invalid::new("context", problem).into());
         }
@@ -126,18 +122,16 @@ impl Coordinator {
         let decision = self.consensus.run(route, &request.key, Command::Write(write), deadline).await?;
         let CommandResult { outcome, mut found } = decision.result;
         let effect = effect_of(outcome)?;
-        let tells_value = match request.conditional.as_deref() {
+        let tells_value = match &request.operation {
             // If the first attempt found the key absent, a retry must not return a later value, because it has not touched that.
-            Some(Conditional::Touch { gets_value: true, condition }) => {
-                effect.is_some() || condition.is_some()
-            }
-            Some(Conditional::Redis(_)) if found == Register::ABSENT => {
+            Operation::Touch { gets_value: true, condition } => effect.is_some() || condition.is_some(),
+            Operation::Redis(_) if found == Register::ABSENT => {
                 let text = "an earlier attempt was carried out, but its reply is lost".into();
                 return Err(
                     Failure::early(Cause::Forwarded { like: Box::new(Cause::TooFewAcks), text }).in_doubt()
                 );
             }
-            Some(Conditional::Redis(_)) => true,
+            Operation::Redis(_) => true,
             _ => effect.is_none(),
         };
         // Below level 8 a coordinator does not return the value that it has touched, so this node reads the key.
@@ -149,7 +143,7 @@ impl Coordinator {
         let there = || if is_add { number_in(found.value()).unwrap_or(0) } else { 0 };
         let (stamp, number) = effect.unwrap_or_else(|| (Stamp::default(), there()));
         let done = || Box::new(ConditionalDone { applied: effect.is_some(), current, number });
-        let conditional = request.conditional.is_some().then(done);
+        let conditional = if request.operation.is_plain() { None } else { Some(done()) };
         let context =
             if conditional.is_some() { Bytes::new() } else { context_of_stamp(stamp, route, &request.key) };
         Ok(WriteDone {
@@ -166,45 +160,40 @@ impl Coordinator {
 
     fn cas_write(&self, request: &WriteRequest, route: &Route) -> Result<CasWrite, Invalid> {
         let ttl_ms = request.ttl_ms.or(route.keyspace.ttl_ms);
-        let conditional = request.conditional.as_deref();
-        let mutation = match (conditional, &request.payload) {
-            (Some(Conditional::Add { addition, .. }), _) => Mutation::Add(*addition),
-            (Some(Conditional::Touch { .. }), _) if ttl_ms.is_none() => {
+        // A head start keeps the value. Without a copy, it would keep the whole message of a batch in memory.
+        let copy = Bytes::copy_from_slice;
+        let mutation = match &request.operation {
+            Operation::Put(value)
+            | Operation::If { payload: Payload::Value(value), keeps_ttl: false, .. } => {
+                Mutation::Put(copy(value))
+            }
+            Operation::If { payload: Payload::Value(value), keeps_ttl: true, .. } => {
+                Mutation::Update(copy(value))
+            }
+            Operation::Delete | Operation::If { payload: Payload::Tombstone, .. } => Mutation::Delete,
+            Operation::Add { addition, .. } => Mutation::Add(*addition),
+            Operation::Touch { .. } if ttl_ms.is_none() => {
                 return Err(Invalid::new("ttl", "must be given for a touch, because the keyspace has none"));
             }
-            (Some(Conditional::Touch { gets_value: true, .. }), _)
-                if route.map.level.brings().get_and_touch =>
-            {
+            Operation::Touch { gets_value: true, .. } if route.map.level.brings().get_and_touch => {
                 Mutation::GetAndTouch
             }
-            (Some(Conditional::Touch { .. }), _) => Mutation::Touch,
-            (Some(Conditional::Redis(program)), _) => {
+            Operation::Touch { .. } => Mutation::Touch,
+            Operation::Typed { kind, value, .. } => {
+                check_level(route)?;
+                Mutation::PutTyped(*kind, copy(value))
+            }
+            Operation::Redis(program) => {
                 check_level(route)?;
                 Mutation::Redis(program.clone())
             }
-            (_, Payload::Tombstone) => Mutation::Delete,
-            // A head start keeps the value. Without the copy, it would keep the whole message of a batch in memory.
-            (Some(Conditional::If { keeps_ttl: true, .. }), Payload::Value(value)) => {
-                Mutation::Update(Bytes::copy_from_slice(value))
-            }
-            (Some(Conditional::Typed { kind, .. }), Payload::Value(value)) => {
-                check_level(route)?;
-                Mutation::PutTyped(*kind, Bytes::copy_from_slice(value))
-            }
-            (Some(Conditional::If { .. }) | None, Payload::Value(value)) => {
-                Mutation::Put(Bytes::copy_from_slice(value))
-            }
         };
-        let attempt = match request.request_id {
-            Some(id) => Attempt { id, id_time: request.id_time, is_first: request.is_first_attempt },
+        let Idempotency { request_id, id_time, is_first_attempt, .. } = request.idempotency;
+        let attempt = match request_id {
+            Some(id) => Attempt { id, id_time, is_first: is_first_attempt },
             None => Attempt { id: self.turns.new_id(), id_time: Some(self.clock.wall()), is_first: true },
         };
-        Ok(CasWrite {
-            mutation,
-            condition: conditional.and_then(Conditional::condition).cloned(),
-            ttl_ms,
-            attempt,
-        })
+        Ok(CasWrite { mutation, condition: request.operation.condition().cloned(), ttl_ms, attempt })
     }
 
     /// What the merged answers of a majority say, if it may be told (rules 3 and 12 of `src/quorum/cas/mod.rs`).

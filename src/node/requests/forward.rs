@@ -2,7 +2,7 @@
 //! what the client is told if no answer comes.
 
 use super::Coordinator;
-use crate::api::{WriteDone, WriteRequest};
+use crate::api::{Idempotency, WriteDone, WriteRequest};
 use crate::machine::Machine;
 use crate::node::host::trace::Trace;
 use crate::node::peers::ask::AskError;
@@ -34,7 +34,7 @@ impl Coordinator {
         }
         self.metrics.forwarded.inc();
         let is_sloppy = request.sloppy.unwrap_or(route.keyspace.sloppy);
-        let is_repeatable = request.request_id.is_some();
+        let is_repeatable = request.idempotency.request_id.is_some();
         let deadline = self.clock.mono() + request.timeout;
         let mut machine = Forward::new(Plan {
             homes: self.reachable_homes(route),
@@ -58,8 +58,11 @@ impl Coordinator {
                 }
             };
             // The other node gets an earlier deadline, which must not make the request id seem older.
-            let id_span = request.id_span.map(|span| span.saturating_sub(self.left(deadline)) + timeout);
-            let request = WriteRequest { timeout, id_span, ..request.clone() }.validate(VALUE_BYTES_MAX)?;
+            let id_span =
+                request.idempotency.id_span.map(|span| span.saturating_sub(self.left(deadline)) + timeout);
+            let idempotency = Idempotency { id_span, ..request.idempotency };
+            let request =
+                WriteRequest { timeout, idempotency, ..request.clone() }.validate(VALUE_BYTES_MAX)?;
             let question = messages::Forward { keyspace: route.keyspace.id, request };
             trace.begin(Stage::Coordinator(to), self.clock.mono());
             let answer = match is_repeatable {

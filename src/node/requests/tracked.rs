@@ -17,7 +17,6 @@ use crate::types::error::{Cause, Failure};
 use crate::types::ids::{KeyspaceId, NodeId};
 use crate::types::key::Key;
 use crate::types::time::Mono;
-use crate::version::record::Payload;
 
 enum Source {
     Client { verb: Verb, keyspace: String, permit: Permit },
@@ -55,7 +54,7 @@ impl Coordinator {
 
     /// Begins to track any write of a client, also a conditional one.
     pub fn track_write(&self, request: &WriteRequest, permit: Permit) -> Tracked<'_> {
-        let verb = if request.payload == Payload::Tombstone { Verb::Delete } else { Verb::Put };
+        let verb = if request.operation.is_delete() { Verb::Delete } else { Verb::Put };
         let source = Source::Client { verb, keyspace: request.keyspace.clone(), permit };
         self.track(source, request.touch().verb, Some(&request.key))
     }

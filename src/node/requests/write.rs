@@ -85,12 +85,12 @@ impl Coordinator {
     ) -> Result<WriteDone, Failure> {
         let deadline = self.clock.mono() + request.timeout;
         let mut route = self.route(permit, &request.keyspace, request.key.partition_key())?;
-        match (route.keyspace.conflicts, &request.conditional) {
-            (Conflicts::Cas, _) => return Box::pin(self.write_cas(request, &route, deadline)).await,
-            (Conflicts::Lww | Conflicts::Siblings, Some(_)) => return Err(needs_cas(&route).into()),
-            (Conflicts::Lww | Conflicts::Siblings, None) => {}
+        match route.keyspace.conflicts {
+            Conflicts::Cas => return Box::pin(self.write_cas(request, &route, deadline)).await,
+            Conflicts::Lww | Conflicts::Siblings if request.operation.is_plain() => {}
+            Conflicts::Lww | Conflicts::Siblings => return Err(needs_cas(&route).into()),
         }
-        let is_named = request.request_id.is_some();
+        let is_named = request.idempotency.request_id.is_some();
         let mut is_in_doubt = false;
         let mut tried = Tried::default();
         let failure = loop {
@@ -129,13 +129,13 @@ impl Coordinator {
         // The token is decoded again when it is needed. Here a malformed one is refused before the write goes
         // anywhere.
         request.session.as_deref().map(Session::decode).transpose()?;
-        let alone_until = request.first_sent.filter(|_| is_from_client);
+        let alone_until = request.idempotency.first_sent.filter(|_| is_from_client);
         let alone_until = alone_until.and_then(|sent| recall::alone_until(sent, self.links.process(), began));
         let arrival = Arrival {
             is_home: route.homes.contains(&self.me),
             is_first_home: self.first_home(route) == Some(self.me),
             is_from_client,
-            has_request_id: request.request_id.is_some() && alone_until.is_none(),
+            has_request_id: request.idempotency.request_id.is_some() && alone_until.is_none(),
             is_sloppy: request.sloppy.unwrap_or(route.keyspace.sloppy),
         };
         let mut is_in_doubt = false;
@@ -146,7 +146,7 @@ impl Coordinator {
             if arrival.is_sloppy {
                 self.name_write(&mut request);
             }
-            let arrival = Arrival { has_request_id: request.request_id.is_some(), ..arrival };
+            let arrival = Arrival { has_request_id: request.idempotency.request_id.is_some(), ..arrival };
             match Box::pin(self.forward(request.clone(), route, w, is_from_client)).await {
                 Err(failure) if arrival.is_taken_over(&failure, self.first_home(route).is_some()) => {
                     is_in_doubt = failure.applied == Applied::Maybe;
@@ -164,7 +164,8 @@ impl Coordinator {
     /// shows how much room there is.
     fn name_write(&self, request: &mut WriteRequest) {
         let has_room = self.metrics.requests_remembered.get() < REQUESTS_REMEMBERED / 2;
-        request.request_id = request.request_id.or_else(|| has_room.then(|| self.turns.new_id()));
+        request.idempotency.request_id =
+            request.idempotency.request_id.or_else(|| has_room.then(|| self.turns.new_id()));
     }
 
     /// Coordinates a write here. If it was surely not applied, another home replica may do it.
@@ -179,7 +180,7 @@ impl Coordinator {
         let began = write.began;
         let request = is_from_client.then(|| write.request.clone());
         let done = {
-            let is_named = write.request.request_id.is_some();
+            let is_named = write.request.idempotency.request_id.is_some();
             let lease =
                 is_named.then(|| LeaseDriver::begin(&mut tried.lease, &*self.clock, write.alone_until));
             tokio::select! {
@@ -210,6 +211,7 @@ impl Coordinator {
         lease: Option<&LeaseDriver<'_>>,
     ) -> Result<WriteDone, Failure> {
         let CheckedWrite { request, w, mut seen, began, alone_until } = write;
+        let payload = request.operation.into_plain().expect("`run_write` has refused other operations");
         let key = StoredKey::new(route.partition, route.keyspace.id, request.key);
         let token = RequestSession::of(request.session.as_ref(), route, &key.storage_key)?;
         if let Some(token) = &token {
@@ -230,8 +232,8 @@ impl Coordinator {
         let mut named = None;
         let mut lease_end = None;
         let mut drawn = None;
-        if let Some(id) = request.request_id {
-            let print = Print::of(&key.storage_key, &request.payload);
+        if let Some(id) = request.idempotency.request_id {
+            let print = Print::of(&key.storage_key, &payload);
             let fallbacks = &plan.fallbacks;
             let level = request.w;
             let deadline = plan.deadline;
@@ -246,7 +248,7 @@ impl Coordinator {
                 level,
                 w,
                 deadline,
-                id_span: request.id_span,
+                id_span: request.idempotency.id_span,
             };
             if held.turn.is_none() {
                 held.turn = Some(Arc::new(self.take_turn(&this).await?));
@@ -271,14 +273,14 @@ impl Coordinator {
             self.check_new(id, &seen)?;
             named = Some((id, print));
         }
-        let ttl_ms = match request.payload {
+        let ttl_ms = match payload {
             Payload::Value(_) => request.ttl_ms.or(route.keyspace.ttl_ms),
             Payload::Tombstone => None,
         };
         let mint = Mint {
             storage_key: key.storage_key.clone(),
             conflicts: route.keyspace.conflicts,
-            payload: request.payload,
+            payload,
             seen: seen.dots.clone(),
             above: seen.stamp,
             ttl_ms,
@@ -295,7 +297,7 @@ impl Coordinator {
             done.acks >= u32::from(w),
             "a write succeeds with fewer copies than its client has asked for"
         );
-        let id = request.request_id;
+        let id = request.idempotency.request_id;
         let outcome = WriteOutcome { print: None, stamp: minted.stamp, dot: minted.dot };
         let session = token.map(|token| {
             // If fallbacks took a part of the write, it is unknown how many home replicas have it.

@@ -81,7 +81,7 @@ impl KvHandler for NodeService {
             let coordinator = &self.coordinator;
             let tracked = coordinator.track_write(&request, request.permit());
             let timeout = request.timeout;
-            let is_named = request.request_id.is_some();
+            let is_named = request.idempotency.request_id.is_some();
             let mut result = match coordinator.admission.admit_write(&request) {
                 Ok(_admitted) => tracked.trace.follow(pin!(coordinator.write(request, true))).await,
                 Err(failure) => Err(failure),

@@ -2,7 +2,7 @@
 
 use super::question::{Question, on_keyspace};
 use crate::api::valid::Valid;
-use crate::api::{WriteDone, WriteRequest};
+use crate::api::{Idempotency, WriteDone, WriteRequest};
 use crate::proto::{self, answer, forward, forwarded, operation};
 use crate::types::error::{Failure, Invalid};
 use crate::types::ids::KeyspaceId;
@@ -20,7 +20,7 @@ pub struct Forward {
     /// The id of the keyspace that the request names, by the asking node's cluster map. A node that does not
     /// know this id refuses the write, because its own map may have another keyspace with this name.
     pub keyspace: KeyspaceId,
-    /// The write. Its `w` is already a number, not a name like "majority".
+    /// The write, which is a plain put or delete. Its `w` is already a number, not a name like "majority".
     pub request: Valid<WriteRequest>,
 }
 
@@ -68,10 +68,11 @@ impl Question for Forward {
     type Context = Payload;
 
     fn context(&self) -> Payload {
-        match self.request.payload {
-            // To decode the answer, only the kind of write matters. So the value is left out.
-            Payload::Value(_) => Payload::Value(bytes::Bytes::new()),
-            Payload::Tombstone => Payload::Tombstone,
+        // To decode the answer, only the kind of write matters. So the value is left out.
+        if self.request.operation.is_delete() {
+            Payload::Tombstone
+        } else {
+            Payload::Value(bytes::Bytes::new())
         }
     }
 
@@ -81,9 +82,11 @@ impl Question for Forward {
         assert!(w != Some(Level::Count(0)), "the other node would refuse the write");
         let key = request.key.partition_key().clone();
         let sort = request.key.sort_key().clone();
-        let request_id = kv::request_id_bytes(request.request_id);
-        let age_ms = request.id_span.map(|span| millis(span.saturating_sub(request.timeout)));
-        let body = match request.payload {
+        let Idempotency { request_id, id_span, .. } = request.idempotency;
+        let request_id = kv::request_id_bytes(request_id);
+        let age_ms = id_span.map(|span| millis(span.saturating_sub(request.timeout)));
+        let payload = request.operation.into_plain().expect("only plain puts and deletes are forwarded");
+        let body = match payload {
             Payload::Value(value) => forward::Request::Put(proto::PutRequest {
                 keyspace: request.keyspace,
                 key,

@@ -25,7 +25,7 @@ use crate::antientropy::exchange::{ItemsCompared, UnlistedRecord};
 use crate::antientropy::progress::{NodeRepair, RepairProblem};
 use crate::antientropy::shared::Selection;
 use crate::antientropy::tree::{Salt, Sum, TreeNode};
-use crate::api::{WriteDone, WriteRequest};
+use crate::api::{Idempotency, Operation, WriteDone, WriteRequest};
 use crate::hinted::kept::KeptHints;
 use crate::proto::{self, answer, operation};
 use crate::replica::quarantine::DamageReport;
@@ -48,7 +48,7 @@ use crate::types::policy::Level;
 use crate::types::time::{Mono, WallMs};
 use crate::version::hlc::Stamp;
 use crate::version::median::Clocks;
-use crate::version::record::{Digest, Payload};
+use crate::version::record::Digest;
 
 const KEYSPACE: KeyspaceId = KeyspaceId(7);
 const TREE: TreeId = TreeId { partition: PartitionId(3), keyspace: KEYSPACE };
@@ -217,21 +217,20 @@ fn a_forwarded_write_arrives() {
     let request = WriteRequest {
         keyspace: "carts".into(),
         key: key(),
-        payload: Payload::Value("v".into()),
+        operation: Operation::Put("v".into()),
         context: "c".into(),
         w: Some(Level::Count(2)),
         ttl_ms: Some(5),
-        request_id: Some(RequestId(1)),
         sloppy: Some(true),
         session: Some("s".into()),
         timeout: std::time::Duration::from_millis(70),
-        first_sent: None,
-        id_span: Some(Duration::from_secs(3_600)),
-        id_time: None,
-        is_first_attempt: false,
-        conditional: None,
+        idempotency: Idempotency {
+            request_id: Some(RequestId(1)),
+            id_span: Some(Duration::from_secs(3_600)),
+            ..Idempotency::default()
+        },
     };
-    let delete = WriteRequest { payload: Payload::Tombstone, ttl_ms: None, ..request.clone() };
+    let delete = WriteRequest { operation: Operation::Delete, ttl_ms: None, ..request.clone() };
     let [request, delete] = [request, delete].map(|write| write.validate(1).expect("valid"));
     let done = WriteDone {
         context: "d".into(),

@@ -16,10 +16,9 @@ use super::answer;
 use super::call::HttpCall;
 use super::headers::{self, CONTEXT, context_text};
 use super::json::Json;
-use crate::api::WriteRequest;
 use crate::api::batch::{BatchRequest, Item, ItemDone, ItemOutcome};
-use crate::api::conditional::Conditional;
 use crate::api::valid::{Valid, ValidItem};
+use crate::api::{Operation, WriteRequest};
 use crate::frontend::admission::{Reads, hold_batch};
 use crate::frontend::http::problem::Problem;
 use crate::text::escape::excerpt;
@@ -29,7 +28,6 @@ use crate::types::ids::RequestId;
 use crate::types::key::Key;
 use crate::types::limits::BATCH_ITEMS;
 use crate::types::policy::Conflicts;
-use crate::version::record::Payload;
 
 pub const PARAMETERS: &[&str] = &["ttl", "r", "w", "sloppy", "timeout"];
 
@@ -96,15 +94,18 @@ fn item(call: &HttpCall, json: &str, request_id: Option<RequestId>) -> Result<Va
         rows::parse_with(json, ["op", "context"], |[op, _]| matches!(op.as_deref(), None | Some("put")))?;
     let mut request = match op.as_deref().unwrap_or("put") {
         "get" => return Ok(Item::Get(call.get_request(row.key)?.validate()?)),
-        "delete" => WriteRequest { ttl_ms: None, ..call.write_request(row.key, Payload::Tombstone)? },
+        "delete" => WriteRequest { ttl_ms: None, ..call.write_request(row.key, Operation::Delete)? },
         "put" => {
-            let put = call.write_request(row.key, Payload::Value(row.value))?;
+            let operation = match row.kind.collection() {
+                Some(_) => Operation::Typed { kind: row.kind, value: row.value, condition: None },
+                None => Operation::Put(row.value),
+            };
+            let put = call.write_request(row.key, operation)?;
             let left = row.expires_at_ms.map(|at| at.saturating_sub((call.node.guard().now)().0));
             if left == Some(0) {
                 return Err(Invalid::new("expires_at_ms", "has passed").into());
             }
-            let typed = row.kind.collection().map(|_| Conditional::Typed { kind: row.kind, condition: None });
-            WriteRequest { ttl_ms: left.or(put.ttl_ms), conditional: typed.map(Box::new), ..put }
+            WriteRequest { ttl_ms: left.or(put.ttl_ms), ..put }
         }
         other => {
             return Err(Invalid::new(
@@ -114,10 +115,10 @@ fn item(call: &HttpCall, json: &str, request_id: Option<RequestId>) -> Result<Va
             .into());
         }
     };
-    request.request_id = request_id;
+    request.idempotency.request_id = request_id;
     request.context = headers::parse_context(context.as_deref().unwrap_or_default())?;
     let request = request.validate(call.node.value_limit())?;
-    if request.payload == Payload::Tombstone
+    if request.operation == Operation::Delete
         && context.is_none()
         && call.conflicts() == Some(Conflicts::Siblings)
     {

@@ -9,14 +9,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 
-use crate::api::{GetRequest, IndexHandler, WriteRequest, valid};
+use crate::api::{GetRequest, Idempotency, IndexHandler, Operation, WriteRequest, valid};
 use crate::frontend::admission::{AdmittedCall, CallAdmission, Reads, overloaded};
 use crate::frontend::http::query::{Query, percent_decoded};
 use crate::security::login::Caller;
 use crate::types::error::{Failure, Invalid};
 use crate::types::key::Key;
 use crate::types::policy::{Conflicts, Level};
-use crate::version::record::Payload;
 
 /// A request whose login and origin were accepted.
 pub struct HttpCall {
@@ -89,24 +88,19 @@ impl HttpCall {
         })
     }
 
-    /// A write without a context, a condition and a request id.
-    pub fn write_request(&self, key: Key, payload: Payload) -> Result<WriteRequest, Invalid> {
+    /// A write without a context and a request id.
+    pub fn write_request(&self, key: Key, operation: Operation) -> Result<WriteRequest, Invalid> {
         Ok(WriteRequest {
             keyspace: self.keyspace.clone(),
             key,
-            payload,
+            operation,
             context: Bytes::new(),
             w: self.level("w")?,
             ttl_ms: self.query.millis("ttl")?,
-            request_id: None,
             sloppy: self.query.flag("sloppy")?,
             session: None,
             timeout: self.timeout()?,
-            first_sent: None,
-            id_span: None,
-            id_time: None,
-            is_first_attempt: false,
-            conditional: None,
+            idempotency: Idempotency::default(),
         })
     }
 }

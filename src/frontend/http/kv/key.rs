@@ -8,15 +8,13 @@ use super::answer;
 use super::call::HttpCall;
 use super::etag;
 use super::headers::{self, CONTEXT, EXPIRES_AT, SLOPPY, TYPE, context_text};
-use crate::api::WriteRequest;
-use crate::api::conditional::Conditional;
 use crate::api::valid::Valid;
+use crate::api::{Idempotency, Operation, WriteRequest};
 use crate::frontend::admission::{Reads, hold};
 use crate::frontend::http::problem::Problem;
 use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::key::Key;
 use crate::types::policy::Conflicts;
-use crate::version::cas::receipts::time_of;
 use crate::version::hlc::Stamp;
 use crate::version::record::Payload;
 
@@ -71,10 +69,8 @@ pub async fn write(call: HttpCall, key: Key, payload: Payload) -> Result<Respons
         conflicts == Some(Conflicts::Cas) && context.is_some() && condition.is_none();
     let request = WriteRequest {
         context: context.unwrap_or_default(),
-        request_id,
-        id_time: request_id.and_then(time_of),
-        conditional: condition.map(|condition| Box::new(Conditional::If { condition, keeps_ttl: false })),
-        ..call.write_request(key, payload.clone())?
+        idempotency: Idempotency::of(request_id),
+        ..call.write_request(key, Operation::store(payload.clone(), condition))?
     };
     let mut request = request.validate(call.node.value_limit())?;
     if only_seems_conditional {

@@ -8,28 +8,25 @@ use super::call::HttpCall;
 use super::etag;
 use super::headers::{self, CONTEXT, EXPIRES_AT, TYPE, context_text};
 use super::key::{failed_condition, no_value, not_a_condition};
-use crate::api::WriteRequest;
-use crate::api::conditional::{Conditional, ConditionalDone};
+use crate::api::{ConditionalDone, Idempotency, Operation, WriteRequest};
 use crate::frontend::admission::hold_written;
 use crate::frontend::http::problem::Problem;
 use crate::types::error::Invalid;
 use crate::types::key::Key;
 use crate::types::policy::Conflicts;
 use crate::version::cas::command::Addition;
-use crate::version::cas::receipts::time_of;
 use crate::version::hlc::Stamp;
-use crate::version::record::Payload;
 
 pub const PARAMETERS: &[&str] = &["op", "amount", "min", "max", "sort", "b64", "ttl", "timeout"];
 
-fn conditional(call: &HttpCall) -> Result<Conditional, Invalid> {
+fn operation(call: &HttpCall) -> Result<Operation, Invalid> {
     let condition = etag::precondition(&call.headers)?;
     let number = |name| call.query.parsed::<i64>(name, "a whole number of 64 bits");
     let gets_value = match call.query.text("op")? {
         Some("add") => {
             let amount = number("amount")?.unwrap_or(1);
             let addition = Addition { amount, min: number("min")?, max: number("max")? };
-            return Ok(Conditional::Add { addition, condition });
+            return Ok(Operation::Add { addition, condition });
         }
         Some("touch") => false,
         Some("get-and-touch") => true,
@@ -37,26 +34,24 @@ fn conditional(call: &HttpCall) -> Result<Conditional, Invalid> {
     };
     match ["amount", "min", "max"].into_iter().find(|name| call.query.bytes(name).is_some()) {
         Some(name) => Err(Invalid::new(name, "is only a parameter of op=add")),
-        None => Ok(Conditional::Touch { condition, gets_value }),
+        None => Ok(Operation::Touch { condition, gets_value }),
     }
 }
 
 /// A request with a body is refused. Otherwise an add would ignore an amount in the body, and add 1.
 pub async fn run(call: HttpCall, key: Key, has_body: bool) -> Result<Response, Problem> {
-    let conditional = conditional(&call)?;
+    let operation = operation(&call)?;
     if has_body {
         return Err(Invalid::new("body", "must be empty, because the parameters belong into the URL").into());
     }
-    let has_condition = conditional.condition().is_some();
+    let has_condition = operation.condition().is_some();
     if !has_condition && call.headers.contains_key(CONTEXT) {
         return Err(not_a_condition());
     }
     let request_id = headers::request_id(&call.headers)?;
     let request = WriteRequest {
-        request_id,
-        id_time: request_id.and_then(time_of),
-        conditional: Some(Box::new(conditional.clone())),
-        ..call.write_request(key, Payload::Value(Default::default()))?
+        idempotency: Idempotency::of(request_id),
+        ..call.write_request(key, operation.clone())?
     };
     let request = request.validate(call.node.value_limit())?;
     let admitted = call.admit(None)?;
@@ -65,18 +60,18 @@ pub async fn run(call: HttpCall, key: Key, has_body: bool) -> Result<Response, P
     let ConditionalDone { applied, current, number } = *done.conditional.unwrap_or_default();
     let tag = |stamp| etag::of(Some(Conflicts::Cas), stamp, &[]);
     let written = [(header::ETAG, tag(Stamp(done.stamp)))];
-    Ok(match (conditional, applied, current) {
-        (Conditional::Add { addition, .. }, false, current) if addition.min.or(addition.max).is_some() => {
+    Ok(match (operation, applied, current) {
+        (Operation::Add { addition, .. }, false, current) if addition.min.or(addition.max).is_some() => {
             let or = if has_condition { "the condition does not hold, or " } else { "" };
             let why = format!("{or}the sum would be out of bounds: the number is {number}");
             let there = current.map(|live| [(header::ETAG, tag(live.stamp))]);
             (there, Problem::new(StatusCode::PRECONDITION_FAILED, why)).into_response()
         }
         (_, false, current) if has_condition => failed_condition(current.map(|live| tag(live.stamp))),
-        (Conditional::Add { .. }, true, _) => {
+        (Operation::Add { .. }, true, _) => {
             (written, answer::unread(answer::VALUE_TYPE, number.to_string().into(), ())).into_response()
         }
-        (Conditional::Touch { gets_value: false, .. }, true, _) => {
+        (Operation::Touch { gets_value: false, .. }, true, _) => {
             (written, StatusCode::NO_CONTENT).into_response()
         }
         (_, true, Some(live)) => {
