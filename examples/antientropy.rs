@@ -139,7 +139,7 @@ fn exchange() -> BTreeMap<u32, Vec<(u32, usize)>> {
             let cost = talk(&mut a, &mut b, |_, _| {});
             assert_eq!((cost.records, cost.vain), (u64::from(differ), 0));
             let each = cost.bytes as f64 / f64::from(differ);
-            println!("         {keys:>8} {differ:>8} {:>12} {each:>12.0} {:>10}", cost.bytes, cost.questions);
+            println!("         {keys:>8} {differ:>8} {:>12} {each:>12.0} {:>10}", cost.bytes, cost.requests);
             curves.entry(keys).or_insert_with(Vec::new).push((differ, cost.bytes));
         }
     }

@@ -97,7 +97,7 @@ pub enum Canary {
     /// Rule 6 of the feed: a listing skips missing entries without a gap.
     TrimUnnoticed,
     /// Rule 7 of the feed: the position in the journal of a lost disk is used for the new disk.
-    LifeIgnored,
+    IncarnationIgnored,
     /// Rule 8 of the feed: entries that are made during the scan are skipped.
     EndsNotedLate,
     /// Rule 9 of the feed: a reader never goes back in a journal whose end it has noted.
@@ -158,7 +158,7 @@ impl Canary {
         Canary::MarkOfOtherEpoch,
         Canary::PointerIgnored,
         Canary::TrimUnnoticed,
-        Canary::LifeIgnored,
+        Canary::IncarnationIgnored,
         Canary::EndsNotedLate,
         Canary::MissedPageIgnored,
         Canary::LookBackOff,

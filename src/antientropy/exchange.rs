@@ -19,7 +19,7 @@
 //! Records that were written during the exchange, or just before it, are probably on their way already. Both
 //! sides leave them out ([`Settling`]).
 //!
-//! Invariants: one question is open at a time, and it has at most [`NODES`] nodes.
+//! Invariants: one peer request is open at a time, and it has at most [`NODES`] nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -35,7 +35,7 @@ use crate::types::policy::Conflicts;
 use crate::types::time::{Mono, WallMs};
 use crate::version::hlc::Stamp;
 
-/// The most tree nodes that one replica asks the other about in one message (a *question*).
+/// The most tree nodes that one replica asks the other about in one message (a *request*).
 pub const NODES: usize = 64;
 /// If a tree node probably has more records than this, its children are compared first, and its records are
 /// not listed yet. In a message, a list takes 4 bytes for each record, and the children of a tree node take
@@ -43,16 +43,16 @@ pub const NODES: usize = 64;
 const LIST_ITEMS: u64 = 16;
 /// The most records that a list of one tree node may have.
 pub const LIST_MAX: usize = 2_048;
-/// The most records that all lists in one question may have together, if the question is about more than one
+/// The most records that all lists in one request may have together, if the request is about more than one
 /// tree node.
 pub const LIST_ALL: usize = 4_096;
-/// After this time a replica stops comparing the lists in a question, and answers with what it has found. The
+/// After this time a replica stops comparing the lists in a request, and answers with what it has found. The
 /// time is shorter than the one for which the other replica waits.
 pub const COMPARE_FOR: Duration = Duration::from_secs(5);
 /// If a list is answered only in part, and fewer records than this were repaired, the children of the tree
 /// node are compared instead.
 const LIST_FEW: u64 = 512;
-const _: () = assert!(LIST_MAX <= LIST_ALL, "the longest list fits into a question");
+const _: () = assert!(LIST_MAX <= LIST_ALL, "the longest list fits into a request");
 const _: () =
     assert!(LIST_ITEMS < LIST_MAX as u64, "a tree node whose records are listed is seldom too large");
 /// A version must be this old before anti-entropy exchanges it. A younger one is probably still on its way as
@@ -111,9 +111,9 @@ pub enum Event {
     Start(u64),
     /// The children of some tree nodes were compared. These are the children that differ.
     Differ(Vec<TreeNode>),
-    /// The first tree node of the question has too many records for a list.
+    /// The first tree node of the request has too many records for a list.
     TooMany,
-    /// The lists of the first `nodes` tree nodes of the question were compared, and all their differences are
+    /// The lists of the first `nodes` tree nodes of the request were compared, and all their differences are
     /// repaired and stored.
     Listed {
         /// The number of tree nodes that are repaired.
@@ -153,7 +153,7 @@ pub struct Exchange {
     list_bits: u8,
     compare: Vec<TreeNode>,
     list: Vec<TreeNode>,
-    /// The tree nodes of the question that the other replica has not answered yet.
+    /// The tree nodes of the request that the other replica has not answered yet.
     asked: Vec<TreeNode>,
     received: u64,
     sent: u64,
@@ -177,7 +177,7 @@ impl Exchange {
         }
     }
 
-    /// Asks the next question. Questions with lists come first, because a comparison of children adds more
+    /// Sends the next request. Requests with lists come first, because a comparison of children adds more
     /// tree nodes to the work.
     fn ask(&mut self, effects: &mut Vec<Effect>) {
         let is_list = !self.list.is_empty();
@@ -191,9 +191,9 @@ impl Exchange {
         }
     }
 
-    /// Compares the children of the first tree node of the question, because each child may have few enough
-    /// records for a list. The other tree nodes of the question are listed after that. Returns false if the
-    /// question has no tree node.
+    /// Compares the children of the first tree node of the request, because each child may have few enough
+    /// records for a list. The other tree nodes of the request are listed after that. Returns false if the
+    /// request has no tree node.
     fn compare_first(&mut self, effects: &mut Vec<Effect>) -> bool {
         let mut asked = std::mem::take(&mut self.asked).into_iter();
         let Some(node) = asked.next() else { return false };
@@ -254,7 +254,7 @@ impl Machine for Exchange {
     }
 
     fn check_invariants(&self) {
-        assert!(self.asked.len() <= NODES, "{} nodes to a question", self.asked.len());
+        assert!(self.asked.len() <= NODES, "{} nodes to a request", self.asked.len());
         assert!(
             self.list.iter().all(|node| node.bits() >= self.list_bits.min(LEAF_BITS)),
             "a tree node with too many records is listed"
@@ -327,7 +327,7 @@ pub fn compare_items(
         let item = record.item.short(salt);
         unseen.remove(&item);
         if !listed.contains(&item) {
-            compared.extra.push(UnlistedRecord { key: record.key_print(salt), stamp: record.stamp });
+            compared.extra.push(UnlistedRecord { key: record.key_fingerprint(salt), stamp: record.stamp });
         }
         compared.whole = compared.extra.len() < most;
         compared.whole
@@ -342,7 +342,7 @@ pub fn compare_items(
     Ok(compared)
 }
 
-/// Lists the records of the first few of these tree nodes: of as many as fit into a question and can be read
+/// Lists the records of the first few of these tree nodes: of as many as fit into a request and can be read
 /// in time, but at least of one. Returns no list if the first tree node has too many records.
 pub fn own_lists(
     records: &dyn Records,
@@ -438,7 +438,7 @@ pub fn resolve(
     let mut resolved = Resolved::default();
     let mut left_there = BTreeSet::new();
     for (at, record) in mine.iter().enumerate() {
-        let theirs = extra.get(&record.key_print(salt));
+        let theirs = extra.get(&record.key_fingerprint(salt));
         let is_lacking = lacking.contains(&at);
         if theirs.is_none() && !is_lacking {
             continue;

@@ -91,7 +91,7 @@ pub struct Cost {
     pub salt: Salt,
     /// How many bytes the messages with sums and lists had.
     pub bytes: usize,
-    pub questions: usize,
+    pub requests: usize,
     pub records: u64,
     /// The number of records that were sent in vain, because the receiver had them already.
     pub vain: u64,
@@ -130,7 +130,7 @@ pub fn talk_of(
     b: &mut Replica,
     mut meanwhile: impl FnMut(&mut Replica, &mut Replica),
 ) -> Cost {
-    let mut cost = Cost { salt, bytes: 0, questions: 0, records: 0, vain: 0, longest: 0, whole: true };
+    let mut cost = Cost { salt, bytes: 0, requests: 0, records: 0, vain: 0, longest: 0, whole: true };
     let mine = a.forest.root(PLACE).expect("whole");
     let theirs = b.forest.root(PLACE).expect("whole");
     cost.bytes += 2 * 26;
@@ -145,7 +145,7 @@ pub fn talk_of(
         machine.check_invariants();
         assert_eq!(effects.len(), 1);
         meanwhile(a, b);
-        cost.questions += 1;
+        cost.requests += 1;
         event = match effects.remove(0) {
             Effect::Compare(nodes) => {
                 let mut children = Vec::new();
@@ -199,7 +199,7 @@ pub fn list_nodes(
         let resolved = resolve(Conflicts::Lww, &mine, salt, &compared, settling);
         cost.bytes += salt.width() * resolved.fetch.len();
         let all = list(&b.records(), PLACE, *node, usize::MAX).expect("read").expect("no limit");
-        for record in all.iter().filter(|record| resolved.fetch.contains(&record.key_print(salt))) {
+        for record in all.iter().filter(|record| resolved.fetch.contains(&record.key_fingerprint(salt))) {
             let version = b.get(&record.storage_key).expect("listed");
             received += 1;
             cost.vain += u64::from(!a.merge(&record.storage_key, version));

@@ -40,7 +40,7 @@ proptest! {
         }
         talk(&mut a, &mut b, |_, _| {});
         prop_assert_eq!(a.all(), b.all());
-        prop_assert_eq!(talk(&mut a, &mut b, |_, _| {}).questions, 0);
+        prop_assert_eq!(talk(&mut a, &mut b, |_, _| {}).requests, 0);
     }
 
     /// Clients may write during an exchange. A later exchange finds the differences that this one missed.
@@ -134,13 +134,13 @@ fn what_one_salt_hides_the_next_one_shows() {
 fn listed(number: u32, version: u64) -> Listed {
     let storage_key = key(number);
     let summary = summary_of(&storage_key, &version.to_be_bytes()).expect("8 bytes");
-    let item = super::super::tree::RecordPrint::of(&storage_key, summary.digest);
+    let item = super::super::tree::RecordFingerprint::of(&storage_key, summary.digest);
     Listed { item, stamp: summary.stamp, storage_key }
 }
 
 fn extra(number: u32, version: u64) -> UnlistedRecord {
     let of = listed(number, version);
-    UnlistedRecord { key: of.key_print(salt()), stamp: of.stamp }
+    UnlistedRecord { key: of.key_fingerprint(salt()), stamp: of.stamp }
 }
 
 #[test]
@@ -189,10 +189,10 @@ fn slow<'a>(of: &'a Replica, clock: &'a Cell<Mono>, takes: Duration) -> Slow<'a>
     Slow { stored: of.records(), clock, takes }
 }
 
-/// A question and an answer contain only what could be read in time. They always have at least one list, even
+/// A request and an answer contain only what could be read in time. They always have at least one list, even
 /// if reading it takes too long.
 #[test]
-fn a_question_about_lists_is_worked_on_for_a_while_only() {
+fn a_request_about_lists_is_worked_on_for_a_while_only() {
     let mut a = Replica::default();
     let mut b = Replica::default();
     for number in 0..200 {
@@ -257,7 +257,7 @@ fn what_stands_behind_many_that_are_too_new_is_found() {
 
     let bucket = |n: u32, version: u64| {
         let digest = summary_of(&[], &version.to_be_bytes()).expect("8 bytes").digest;
-        super::super::tree::RecordPrint::of(&sort_key(n), digest).0 >> 120
+        super::super::tree::RecordFingerprint::of(&sort_key(n), digest).0 >> 120
     };
     let mut a = Replica::default();
     let mut b = Replica::default();

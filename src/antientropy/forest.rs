@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 
 use super::rebuild::RebuildStep;
 use super::region_set::RegionSet;
-use super::tree::{REGION_BITS, RecordPrint, Region, Salt, Sum, Tree, TreeNode};
+use super::tree::{REGION_BITS, RecordFingerprint, Region, Salt, Sum, Tree, TreeNode};
 use crate::storage::span::Span;
 use crate::storage::upkeep::LostRange;
 use crate::storage::{Batch, Storage, StorageError, Write, schema};
@@ -98,7 +98,7 @@ pub struct Health {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
     /// The fingerprint of the record.
-    pub item: RecordPrint,
+    pub item: RecordFingerprint,
     /// The greatest stamp of the record's versions.
     pub stamp: Stamp,
     /// The storage key of the record.
@@ -107,13 +107,13 @@ pub struct Listed {
 
 impl Listed {
     /// The short fingerprint of the record's storage key, without its versions.
-    pub fn key_print(&self, salt: Salt) -> u64 {
-        key_print(&self.storage_key, salt)
+    pub fn key_fingerprint(&self, salt: Salt) -> u64 {
+        key_fingerprint(&self.storage_key, salt)
     }
 }
 
 /// The short fingerprint of a storage key, as it is sent to other nodes.
-pub fn key_print(storage_key: &[u8], salt: Salt) -> u64 {
+pub fn key_fingerprint(storage_key: &[u8], salt: Salt) -> u64 {
     let mut first = [0; 8];
     first.copy_from_slice(&blake3::hash(storage_key).as_bytes()[..8]);
     salt.mix(u64::from_be_bytes(first))
@@ -199,7 +199,7 @@ impl Forest {
             }
             return;
         }
-        let item = |digest| RecordPrint::of(storage_key, digest);
+        let item = |digest| RecordFingerprint::of(storage_key, digest);
         let region = self.trees.entry(tree_id).or_default().region_mut(number);
         region.change(slot, change.before.map(item), change.after.map(item));
     }
@@ -303,13 +303,13 @@ impl Forest {
         step.result?;
         let (tree_id, number) = rebuild.at;
         let region = self.trees.entry(tree_id).or_default().region_mut(number);
-        let read = step.prints.iter().filter(|(key, _)| !rebuild.written.contains_key(key));
+        let read = step.fingerprints.iter().filter(|(key, _)| !rebuild.written.contains_key(key));
         let written =
             rebuild.written.iter().filter(|(key, _)| step.next.as_ref().is_none_or(|next| *key < next));
-        let written = written.filter_map(|(key, digest)| Some((key, RecordPrint::of(key, (*digest)?))));
-        for (key, print) in read.map(|(key, print)| (key, *print)).chain(written) {
+        let written = written.filter_map(|(key, digest)| Some((key, RecordFingerprint::of(key, (*digest)?))));
+        for (key, fingerprint) in read.map(|(key, fingerprint)| (key, *fingerprint)).chain(written) {
             if let Some((_, slot)) = split(key) {
-                region.change(slot, None, Some(print));
+                region.change(slot, None, Some(fingerprint));
             }
         }
         if let Some(next) = step.next {

@@ -75,7 +75,7 @@ pub enum Event {
     Checked,
     /// The pause that the effect `Rest` asked for is over.
     Rested,
-    /// The peer did not answer a question about roots.
+    /// The peer did not answer a request about roots.
     Failed,
 }
 

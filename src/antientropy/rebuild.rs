@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use super::tree::RecordPrint;
+use super::tree::RecordFingerprint;
 use crate::storage::{Storage, StorageError};
 use crate::version::record::Summary;
 
@@ -15,7 +15,7 @@ pub struct RebuildStep {
     /// The first key that was not read; `None` at the end of the region.
     pub(super) next: Option<Vec<u8>>,
     end: Option<Vec<u8>>,
-    pub(super) prints: Vec<(Vec<u8>, RecordPrint)>,
+    pub(super) fingerprints: Vec<(Vec<u8>, RecordFingerprint)>,
     pub(super) result: Result<(), StorageError>,
     /// Whether a damaged record was left out.
     pub has_damage: bool,
@@ -23,7 +23,7 @@ pub struct RebuildStep {
 
 impl RebuildStep {
     pub(super) fn new(from: Vec<u8>, end: Option<Vec<u8>>) -> RebuildStep {
-        RebuildStep { next: Some(from), end, prints: Vec::new(), result: Ok(()), has_damage: false }
+        RebuildStep { next: Some(from), end, fingerprints: Vec::new(), result: Ok(()), has_damage: false }
     }
 
     /// Reads up to `left` records, and subtracts them.
@@ -42,7 +42,9 @@ impl RebuildStep {
             }
             *left = left.saturating_sub(1 + value.len() / BYTES_OF_RECORD);
             match summary_of(key, value) {
-                Some(summary) => self.prints.push((key.to_vec(), RecordPrint::of(key, summary.digest))),
+                Some(summary) => {
+                    self.fingerprints.push((key.to_vec(), RecordFingerprint::of(key, summary.digest)))
+                }
                 None => self.has_damage = true,
             }
             true

@@ -13,7 +13,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::forest::{Listed, SummaryOf};
-use super::tree::{RecordPrint, Sum, TreeNode, buckets};
+use super::tree::{RecordFingerprint, Sum, TreeNode, buckets};
 use crate::storage::{Storage, StorageError, schema};
 use crate::types::ids::TreeId;
 use crate::types::time::Mono;
@@ -68,7 +68,7 @@ impl Records for StoredRecords<'_> {
         let to = to.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         self.storage.scan(Bound::Included(&from), to, false, &mut |key, value| {
             let summary = (self.summary_of)(key, value);
-            let found = summary.map(|summary| (RecordPrint::of(key, summary.digest), summary.stamp));
+            let found = summary.map(|summary| (RecordFingerprint::of(key, summary.digest), summary.stamp));
             match found.filter(|(item, _)| node.has(*item)) {
                 Some((item, stamp)) => take(&Listed { item, stamp, storage_key: key.to_vec() }),
                 None => true,

@@ -72,9 +72,9 @@ impl Salt {
     }
 
     /// The short form of a hash of 8 bytes. The short form of 0 is 0.
-    pub fn mix(self, print: u64) -> u64 {
+    pub fn mix(self, fingerprint: u64) -> u64 {
         if self == Salt::WIDE {
-            return print;
+            return fingerprint;
         }
         // Multiply-shift hashing (Dietzfelbinger et al. 1997): with a random odd factor, two different
         // numbers get the same result once in 2^31. Splitmix (Steele et al. 2014) makes a factor of 64 bits
@@ -82,23 +82,23 @@ impl Salt {
         let spread = u64::from(self.0).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let spread = (spread ^ spread >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let spread = (spread ^ spread >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        print.wrapping_mul((spread ^ spread >> 31) | 1) >> 32
+        fingerprint.wrapping_mul((spread ^ spread >> 31) | 1) >> 32
     }
 }
 
 /// The fingerprint of a record: a hash of its storage key and of the names of its versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct RecordPrint(pub u128);
+pub struct RecordFingerprint(pub u128);
 
-impl RecordPrint {
+impl RecordFingerprint {
     /// The fingerprint of the record under `storage_key`. `digest` is the digest of its version names.
-    pub fn of(storage_key: &[u8], digest: Digest) -> RecordPrint {
+    pub fn of(storage_key: &[u8], digest: Digest) -> RecordFingerprint {
         let mut hasher = blake3::Hasher::new();
         // The digest is first and has a fixed length, so two different pairs never give the same input.
         hasher.update(&digest.0).update(storage_key);
         let mut first = [0; 16];
         first.copy_from_slice(&hasher.finalize().as_bytes()[..16]);
-        RecordPrint(u128::from_be_bytes(first))
+        RecordFingerprint(u128::from_be_bytes(first))
     }
 
     /// The short form of the fingerprint, which is sent to the other node.
@@ -120,13 +120,13 @@ pub struct Sum(pub u128);
 impl Sum {
     /// The sum after one more record was added.
     #[must_use]
-    pub fn plus(self, item: RecordPrint) -> Sum {
+    pub fn plus(self, item: RecordFingerprint) -> Sum {
         Sum(self.0.wrapping_add(item.0))
     }
 
     /// The sum after one record was removed.
     #[must_use]
-    pub fn minus(self, item: RecordPrint) -> Sum {
+    pub fn minus(self, item: RecordFingerprint) -> Sum {
         Sum(self.0.wrapping_sub(item.0))
     }
 
@@ -220,7 +220,7 @@ impl TreeNode {
     }
 
     /// Whether a record belongs to this tree node. The record must be in the slots that the node covers.
-    pub fn has(self, item: RecordPrint) -> bool {
+    pub fn has(self, item: RecordFingerprint) -> bool {
         self.bits != BUCKET_BITS || item.bucket() == self.path & 0xff
     }
 
@@ -280,7 +280,7 @@ impl Region {
 
     /// Updates the sums when a record in a slot changes from `before` to `after`. `None` means that there
     /// was, or is, no record.
-    pub fn change(&mut self, slot: u16, before: Option<RecordPrint>, after: Option<RecordPrint>) {
+    pub fn change(&mut self, slot: u16, before: Option<RecordFingerprint>, after: Option<RecordFingerprint>) {
         let leaf = usize::from(slot >> (SLOT_BITS - LEAF_BITS)) % REGION_LEAVES;
         let bit = 1_u16 << leaf;
         let at = (self.mask & (bit - 1)).count_ones() as usize;
@@ -382,7 +382,7 @@ impl Tree {
 }
 
 /// The sums of the buckets below a leaf, computed from the fingerprints of its records.
-pub fn buckets(leaf: TreeNode, items: impl Iterator<Item = RecordPrint>) -> Vec<Sum> {
+pub fn buckets(leaf: TreeNode, items: impl Iterator<Item = RecordFingerprint>) -> Vec<Sum> {
     let mut sums = vec![Sum::default(); leaf.fan_out()];
     for item in items {
         let sum = &mut sums[item.bucket() as usize];
@@ -399,11 +399,11 @@ mod tests {
 
     use super::*;
 
-    fn item(number: u64) -> RecordPrint {
-        RecordPrint::of(&number.to_be_bytes(), Digest([0; 16]))
+    fn item(number: u64) -> RecordFingerprint {
+        RecordFingerprint::of(&number.to_be_bytes(), Digest([0; 16]))
     }
 
-    fn put(tree: &mut Tree, slot: u16, before: Option<RecordPrint>, after: Option<RecordPrint>) {
+    fn put(tree: &mut Tree, slot: u16, before: Option<RecordFingerprint>, after: Option<RecordFingerprint>) {
         tree.region_mut(Region::of_slot(slot)).change(slot, before, after);
     }
 
@@ -474,7 +474,7 @@ mod tests {
     #[test]
     fn a_large_leaf_is_told_apart_by_its_items() {
         let leaf = TreeNode::leaf_of(77);
-        let items: Vec<RecordPrint> = (0..1_000).map(item).collect();
+        let items: Vec<RecordFingerprint> = (0..1_000).map(item).collect();
         let sums = buckets(leaf, items.iter().copied());
         for (child, sum) in leaf.children().zip(&sums) {
             let own = items.iter().filter(|i| child.has(**i)).fold(Sum::default(), |s, i| s.plus(*i));

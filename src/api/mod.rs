@@ -43,7 +43,7 @@ use crate::ring::modes::{IndexChange, IndexError, ModesUpdate};
 use crate::ring::served::{Served, Working};
 use crate::ring::sites::SiteChange;
 use crate::ring::transition::room::KnownDisks;
-use crate::ring::transition::wishes::{ClusterEdit, EditError};
+use crate::ring::transition::staging::{ClusterEdit, EditError};
 use crate::security::login::Caller;
 use crate::security::posture::Posture;
 use crate::security::token::Secret;

@@ -95,11 +95,11 @@ impl Cursor {
         self.bookmarks.get(&journal).map_or(self.floor, |bookmark| bookmark.position)
     }
 
-    /// The question to a node in the next round.
+    /// The request to a node in the next round.
     pub fn after(&self, node: NodeId) -> After {
         let own = self.bookmarks.iter().filter(|(journal, _)| journal.node == node);
         After {
-            known: own.map(|(journal, bookmark)| (journal.life, bookmark.position)).collect(),
+            known: own.map(|(journal, bookmark)| (journal.incarnation, bookmark.position)).collect(),
             otherwise: self.floor,
         }
     }

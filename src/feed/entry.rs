@@ -12,12 +12,12 @@ use crate::types::ids::{Incarnation, MapVersion, NodeId, PartitionId};
 use crate::version::hlc::Stamp;
 use crate::version::record::Digest;
 
-/// Names a journal of one feed. A node that may have lost data begins a greater life.
+/// Names a journal of one feed. A node that may have lost data begins a greater incarnation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[allow(missing_docs)]
 pub struct JournalId {
     pub node: NodeId,
-    pub life: Incarnation,
+    pub incarnation: Incarnation,
 }
 
 /// The end of a source's journal after it has read a page of a transfer.
@@ -87,12 +87,12 @@ pub struct Listed {
     pub entry: Entry,
 }
 
-/// Where a listing begins. The reader can't be sure which life the node has now.
+/// Where a listing begins. The reader can't be sure which incarnation the node has now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct After {
     /// The reader's positions in the journals of this node.
     pub known: Vec<(Incarnation, Stamp)>,
-    /// For any other life.
+    /// For any other incarnation.
     pub otherwise: Stamp,
 }
 
@@ -100,17 +100,17 @@ impl After {
     /// Asks for no entries, but only for the end.
     pub const END: After = After { known: Vec::new(), otherwise: Stamp(u64::MAX) };
 
-    /// The position for a node with this life.
-    pub fn in_life(&self, life: Incarnation) -> Stamp {
+    /// The position for a node with this incarnation.
+    pub fn in_incarnation(&self, incarnation: Incarnation) -> Stamp {
         self.known
             .iter()
-            .find(|(known, _)| *known == life || canary::is_on(Canary::LifeIgnored))
+            .find(|(known, _)| *known == incarnation || canary::is_on(Canary::IncarnationIgnored))
             .map_or(self.otherwise, |(_, position)| *position)
     }
 
-    /// Whether the position for this life came from its journal. `otherwise` is only a time.
-    pub fn is_from_journal(&self, life: Incarnation) -> bool {
-        self.known.iter().any(|(known, position)| *known == life && *position != self.otherwise)
+    /// Whether the position for this incarnation came from its journal. `otherwise` is only a time.
+    pub fn is_from_journal(&self, incarnation: Incarnation) -> bool {
+        self.known.iter().any(|(known, position)| *known == incarnation && *position != self.otherwise)
     }
 }
 

@@ -12,7 +12,7 @@ use crate::types::ids::{MapVersion, NodeId, PartitionId};
 use crate::types::time::{Mono, WallMs};
 use crate::version::hlc::Stamp;
 
-/// A moment before the questions of a round were sent. The wall clock may go back, so the other one gives the order.
+/// A moment before the peer requests of a round were sent. The wall clock may go back, so the other one gives the order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[allow(missing_docs)]
 pub struct Moment {

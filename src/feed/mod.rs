@@ -25,8 +25,8 @@
 //!    that far before it asked for the pointer. So moved records are neither missed nor sent again.
 //! 6. A *gap* ends the stream: entries that are trimmed or damaged, a pointer into a journal that is gone unread, a copy that was
 //!    filled without pages, records from before the feed was switched on, or a disk that was set back behind the reader's position, or to
-//!    an earlier life. A scan would not show the deletes in a gap.
-//! 7. A journal belongs to one life of a node's data. So the first entries of a new disk are not skipped.
+//!    an earlier incarnation. A scan would not show the deletes in a gap.
+//! 7. A journal belongs to one incarnation of a node's data. So the first entries of a new disk are not skipped.
 //! 8. A new reader first notes the ends of the journals. Then it scans with all owners that answer, in turns with its rounds.
 //! 9. A journal is read from [`cursor::LOOK_BACK`] before the start if its end was not noted, if its node has missed a page of the
 //!    scan, or if a pointer from before the end of the scan names it. That node may have stored a write before the start which is
@@ -38,9 +38,9 @@
 //! - A mark is a time of the serving node's clock. Rule 9 trusts that clocks differ by less than some minutes.
 //! - A key that can't be read holds up the journal that names it. So does a pointer whose source is down, and a witness that is down.
 //!   A reader that was behind during a transfer may therefore get no mark until all nodes are back.
-//! - A new life keeps the entries of the old one, because it keeps the records. Readers get those changes again.
-//! - A disk that was set back makes no gap if its node begins a new life, or if the reader's last round came before the snapshot. Backups
-//!   therefore scan anew when a majority has new lives.
+//! - A new incarnation keeps the entries of the old one, because it keeps the records. Readers get those changes again.
+//! - A disk that was set back makes no gap if its node begins a new incarnation, or if the reader's last round came
+//!   before the snapshot. Backups therefore scan anew when a majority has new incarnations.
 
 pub mod cursor;
 pub mod entry;

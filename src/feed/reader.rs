@@ -114,7 +114,8 @@ impl Reader {
     }
 
     fn is_gone(&self, journal: JournalId) -> bool {
-        let is_replaced = |other: &JournalId| other.node == journal.node && other.life > journal.life;
+        let is_replaced =
+            |other: &JournalId| other.node == journal.node && other.incarnation > journal.incarnation;
         !self.topology.members.contains(&journal.node) || self.cursor.bookmarks.keys().any(is_replaced)
     }
 

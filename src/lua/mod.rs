@@ -180,7 +180,7 @@ fn prelude(lua: &Lua) -> mlua::Result<Function> {
 
 fn execute(lua: &Lua, script: Function, call: Call<'_>, slot: &mut Slot) -> mlua::Result<Reply> {
     let seed = slot.random().random();
-    let session = RefCell::new(redis::Session {
+    let session = RefCell::new(redis::ScriptSession {
         key: call.keys.first(),
         is_read_only: call.is_read_only,
         slot,

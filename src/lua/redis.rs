@@ -31,7 +31,7 @@ fn throw<T>(text: impl Into<Bytes>) -> Result<T> {
 }
 
 /// What the commands of one script share.
-pub struct Session<'a> {
+pub struct ScriptSession<'a> {
     /// The only key that commands may name.
     pub key: Option<&'a Bytes>,
     pub is_read_only: bool,
@@ -40,7 +40,7 @@ pub struct Session<'a> {
     pub protocol: Protocol,
 }
 
-impl Session<'_> {
+impl ScriptSession<'_> {
     fn command(&mut self, lua: &Lua, words: MultiValue) -> Result<Reply> {
         let refuse = |text: &'static str| Ok(Reply::error(text));
         let mut args = Vec::with_capacity(words.len());
@@ -78,7 +78,11 @@ impl Session<'_> {
 }
 
 /// The functions that need Rust. The prelude adds the others.
-pub fn library<'s>(lua: &Lua, scope: &'s Scope<'s, '_>, session: &'s RefCell<Session<'_>>) -> Result<Table> {
+pub fn library<'s>(
+    lua: &Lua,
+    scope: &'s Scope<'s, '_>,
+    session: &'s RefCell<ScriptSession<'_>>,
+) -> Result<Table> {
     let redis = lua.create_table_with_capacity(0, 16)?;
     for (name, throws) in [("call", true), ("pcall", false)] {
         let function = scope.create_function(move |lua, words| {

@@ -1,21 +1,21 @@
-//! Limits the connections of a port, and decides which connection is closed when there is no place for a new
+//! Limits the connections of a port, and decides which connection is closed when there is no permit for a new
 //! one.
 //!
 //! Each connection needs one of the files that the process may have open. The storage needs such files, too,
 //! so connections without a limit would stop the node.
 //!
 //! Rules:
-//! 1. A port has at most as many connections as it has places.
-//! 2. A connection is *on trial* until its server keeps it ([`ConnectionPlace::keep`]). The server does so
+//! 1. A port has at most as many connections as it has permits.
+//! 2. A connection is *on trial* until its server keeps it ([`ConnectionPermit::keep`]). The server does so
 //!    when the other end has shown that it speaks the protocol of the port.
-//! 3. When all places are taken, the oldest connection on trial is closed, and the new one gets its place. If
+//! 3. When all permits are taken, the oldest connection on trial is closed, and the new one gets its permit. If
 //!    there is none on trial, the new connection is closed. So connections that send nothing can't shut out
 //!    those that do.
-//! 4. Connections that are closed because there is no place are counted. The log has a line when this begins,
+//! 4. Connections that are closed because there is no permit are counted. The log has a line when this begins,
 //!    not for each of them.
-//! 5. A port that requires logins keeps a connection only after its login, and has few places for those on trial. When these are
-//!    taken, a new connection waits until the oldest one has had `FAIR_TRIAL`. So many honest clients that come at once don't
-//!    close each other's connections.
+//! 5. A port that requires logins keeps a connection only after its login, and has few permits for those on trial. When
+//!    these are taken, a new connection waits until the oldest one has had `FAIR_TRIAL`. So many honest clients that
+//!    come at once don't close each other's connections.
 //! 6. A TLS handshake runs in a task of its own, so a slow one holds up no other connection.
 
 use std::future::Future;
@@ -31,7 +31,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::place::{ConnectionPlace, Trials};
+use super::permit::{ConnectionPermit, Trials};
 use super::tls::Tls;
 use super::transport::{Connection, Listener, Stream};
 use crate::telemetry::process::{Port, PortLabels, ProcessMetrics};
@@ -48,11 +48,11 @@ const ACCEPTED: usize = 16;
 const FAIR_TRIAL: Duration = Duration::from_millis(500);
 const TRIAL_TICK: Duration = Duration::from_millis(2);
 
-/// A listener with a limited number of places for connections. Accepting a connection never returns an error.
+/// A listener with a limited number of permits for connections. Accepting a connection never returns an error.
 pub struct BoundedListener {
     listener: Box<dyn Listener>,
     port: Port,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     limit: usize,
     /// The most connections on trial, if the port requires logins.
     strangers: Option<usize>,
@@ -75,7 +75,7 @@ impl BoundedListener {
         BoundedListener {
             listener,
             port,
-            places: Arc::new(Semaphore::new(limit)),
+            permits: Arc::new(Semaphore::new(limit)),
             limit,
             strangers: None,
             trials: Arc::default(),
@@ -90,13 +90,13 @@ impl BoundedListener {
         BoundedListener { strangers: Some((self.limit / 4).clamp(1, STRANGER_CONNECTIONS)), ..self }
     }
 
-    /// Waits for the next connection that gets a place.
+    /// Waits for the next connection that gets a permit.
     pub async fn accept(&mut self) -> Connection {
         loop {
             match self.listener.accept().await {
                 Ok(connection) => {
                     self.make_room_for_stranger().await;
-                    if let Some(permit) = self.place().await {
+                    if let Some(permit) = self.acquire().await {
                         return self.seat(connection, permit);
                     }
                 }
@@ -155,10 +155,10 @@ impl BoundedListener {
         }
     }
 
-    /// A place for one more connection. `None` if all places are taken, and no connection may be closed to
+    /// A permit for one more connection. `None` if all permits are taken, and no connection may be closed to
     /// make room.
-    async fn place(&mut self) -> Option<OwnedSemaphorePermit> {
-        if let Ok(permit) = self.places.clone().try_acquire_owned() {
+    async fn acquire(&mut self) -> Option<OwnedSemaphorePermit> {
+        if let Ok(permit) = self.permits.clone().try_acquire_owned() {
             return Some(permit);
         }
         self.metrics.connections_refused.get_or_create(&PortLabels { port: self.port }).inc();
@@ -173,15 +173,15 @@ impl BoundedListener {
             );
         }
         let (_, (_, oldest)) = self.trials.lock().waiting.pop_first()?;
-        // An error means that the connection has just ended. In that case its place is free too.
+        // An error means that the connection has just ended. In that case its permit is free too.
         let _ = oldest.send(());
-        self.places.clone().acquire_owned().await.ok()
+        self.permits.clone().acquire_owned().await.ok()
     }
 
     fn seat(
         &self,
         Connection { stream, caller, .. }: Connection,
-        permit: OwnedSemaphorePermit,
+        acquired: OwnedSemaphorePermit,
     ) -> Connection {
         let (close, closed) = oneshot::channel();
         let mut trials = self.trials.lock();
@@ -192,17 +192,17 @@ impl BoundedListener {
         drop(trials);
         let open = self.metrics.connections.get_or_create(&PortLabels { port: self.port }).clone();
         open.inc();
-        let place = ConnectionPlace { number, since, trials: self.trials.clone() };
+        let permit = ConnectionPermit { number, since, trials: self.trials.clone() };
         let has_read = self.strangers.map(|_| false);
         let seated = Seated {
             stream,
             has_read,
             trial: Trial::Pending(closed),
-            place: place.clone(),
+            permit: permit.clone(),
             open,
-            _permit: permit,
+            _acquired: acquired,
         };
-        Connection { stream: Box::new(seated), caller, place: Some(place) }
+        Connection { stream: Box::new(seated), caller, permit: Some(permit) }
     }
 }
 
@@ -220,20 +220,20 @@ enum Trial {
     Closed,
 }
 
-/// A connection that has a place. The place is free again when this object is dropped.
+/// A connection that has a permit. The permit is free again when this object is dropped.
 struct Seated {
     stream: Box<dyn Stream>,
     /// Whether the last poll has read something. `None` if the port does not require logins.
     has_read: Option<bool>,
     trial: Trial,
-    place: ConnectionPlace,
+    permit: ConnectionPermit,
     open: Gauge<i64>,
-    _permit: OwnedSemaphorePermit,
+    _acquired: OwnedSemaphorePermit,
 }
 
 impl Drop for Seated {
     fn drop(&mut self) {
-        self.place.keep();
+        self.permit.keep();
         self.open.dec();
     }
 }

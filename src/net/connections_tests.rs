@@ -31,7 +31,7 @@ async fn the_oldest_connection_on_trial_gives_way() {
     let first = port.accept().await;
     let second = port.accept().await;
     let third = port.accept().await;
-    first.place.as_ref().expect("it has one").keep();
+    first.permit.as_ref().expect("it has one").keep();
     let first = serve(first);
     let second = serve(second);
     let third = serve(third);
@@ -47,7 +47,7 @@ async fn the_oldest_connection_on_trial_gives_way() {
         assert_eq!(served.await.expect("it ended").expect("a byte"), 7);
     }
     let open = metrics.connections.get_or_create(&PortLabels { port: Port::Client }).get();
-    assert_eq!(open, 0, "each place is given back");
+    assert_eq!(open, 0, "each permit is given back");
 }
 
 #[tokio::test]
@@ -56,12 +56,12 @@ async fn a_new_connection_is_refused_when_all_others_are_kept() {
     let (connect, mut port) = port(1, &metrics);
     let _client = open(&connect).await;
     let kept = port.accept().await;
-    kept.place.as_ref().expect("it has one").keep();
+    kept.permit.as_ref().expect("it has one").keep();
     let mut late = open(&connect).await;
     let next = tokio::spawn(async move { port.accept().await });
     assert_eq!(late.read(&mut [0]).await.expect("it ends"), 0, "it is closed");
     assert_eq!(refused(&metrics), 1);
     drop(kept);
     let _client = open(&connect).await;
-    next.await.expect("there is a place again");
+    next.await.expect("there is a permit again");
 }

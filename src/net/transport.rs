@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::JoinSet;
 use tonic::transport::server::Connected;
 
-use super::place::ConnectionPlace;
+use super::permit::ConnectionPermit;
 use crate::security::login::Caller;
 
 /// If one address of a name does not answer for this long, the next one is tried too. RFC 8305 recommends this time.
@@ -34,14 +34,14 @@ pub struct Connection {
     pub stream: Box<dyn Stream>,
     /// The address of the other end, and what it has shown in the TLS handshake.
     pub caller: Caller,
-    /// The place of the connection, if its port has a limited number of places.
-    pub place: Option<ConnectionPlace>,
+    /// The permit of the connection, if its port has a limited number of permits.
+    pub permit: Option<ConnectionPermit>,
 }
 
 impl Connection {
     /// Makes a connection of a port that does not limit its connections.
     pub fn new(stream: impl Stream + 'static, peer: SocketAddr) -> Connection {
-        Connection { stream: Box::new(stream), caller: Caller::plain(peer), place: None }
+        Connection { stream: Box::new(stream), caller: Caller::plain(peer), permit: None }
     }
 }
 
@@ -193,16 +193,16 @@ impl AsyncWrite for Connection {
 pub struct ConnectInfo {
     /// The address of the other end, and what it has shown in the TLS handshake.
     pub caller: Caller,
-    /// The place of the connection, if its port has a limited number of places.
-    pub place: Option<ConnectionPlace>,
+    /// The permit of the connection, if its port has a limited number of permits.
+    pub permit: Option<ConnectionPermit>,
 }
 
 impl ConnectInfo {
     /// Keeps the connection, because the other end speaks the protocol of the port. From now on it is not
     /// closed for a new one.
     pub fn keep(&self) {
-        if let Some(place) = &self.place {
-            place.keep();
+        if let Some(permit) = &self.permit {
+            permit.keep();
         }
     }
 }
@@ -210,7 +210,7 @@ impl ConnectInfo {
 impl Connected for Connection {
     type ConnectInfo = ConnectInfo;
     fn connect_info(&self) -> ConnectInfo {
-        ConnectInfo { caller: self.caller.clone(), place: self.place.clone() }
+        ConnectInfo { caller: self.caller.clone(), permit: self.permit.clone() }
     }
 }
 

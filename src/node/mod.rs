@@ -13,7 +13,7 @@
 //!    directory. [`config`] reads the configuration.
 //! 2. [`admission`] decides whether the node accepts a request now. [`store`] has the commit thread, which
 //!    writes everything that the node stores.
-//! 3. [`peers`] has the connections to the other nodes. Questions to them go through `src/node/peers/ask.rs`.
+//! 3. [`peers`] has the connections to the other nodes. Requests to them go through `src/node/peers/ask.rs`.
 //! 4. [`cluster`] knows the cluster map and which nodes are alive. [`hinted`] keeps the writes that other
 //!    nodes have missed, and delivers them later.
 //! 5. [`consensus`] decides the versions of keys in `cas` keyspaces.

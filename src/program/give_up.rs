@@ -39,7 +39,7 @@ use crate::cli::output::{self, CliError, CliResult, Exit, note};
 use crate::clock::{Clock as _, SystemClock};
 use crate::replica::lost::{all_records, scan_around};
 use crate::replica::quarantine::{self, Quarantine, QuarantineEntry};
-use crate::replica::stored::{self, Damage, LoadError, Slot};
+use crate::replica::stored::{self, Damage, LoadError, RecordState};
 use crate::ring::preflist::homes;
 use crate::storage::{Batch, StorageError, schema};
 use crate::types::ids::{KeyspaceId, PartitionId};
@@ -221,8 +221,8 @@ fn judge(offline: &Offline, storage_key: Vec<u8>) -> Result<Option<Result<Lost, 
     let name = keyspace.map_or_else(|| format!("(id {id})"), |keyspace| keyspace.name.clone());
     let refuse = |place, why| Ok(Some(Err(Refused { place, keyspace: name.clone(), why })));
     let damage = match stored::place(&*offline.storage, &storage_key) {
-        Ok(Slot::Damaged(damage)) => damage,
-        Ok(Slot::Nothing | Slot::Sound(_)) => return Ok(None),
+        Ok(RecordState::Damaged(damage)) => damage,
+        Ok(RecordState::Nothing | RecordState::Sound(_)) => return Ok(None),
         Err(LoadError::Damaged(why)) => return refuse(place, format!("it is not damaged: {why}")),
         Err(LoadError::Storage(StorageError::Lost)) => {
             return refuse(place, "it lies in a lost range, which only --all gives up".into());

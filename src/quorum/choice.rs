@@ -10,9 +10,9 @@
 //! 4. If a replica is silent for longer than 99 % of its answers take, another one is asked too (a *hedge*,
 //!    after Dean and Barroso 2013). Hedges have a budget, to which each read adds a fraction of a hedge. So
 //!    when all replicas are slow, hedges can't multiply the load.
-//! 5. Reads that begin almost at the same time form a *burst*. They ask the same replica, so that their questions and their
-//!    answers each fit into one message. During the burst these reads do not count as waiting in rule 1. Otherwise each of
-//!    them would send the next one to another replica.
+//! 5. Reads that begin almost at the same time form a *burst*. They ask the same replica, so that their peer requests
+//!    and their answers each fit into one message. During the burst these reads do not count as waiting in rule 1.
+//!    Otherwise each of them would send the next one to another replica.
 //!
 //! Invariants:
 //! 1. For each request, the number of waiting requests of its replica goes up once and down once.

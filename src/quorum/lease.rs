@@ -11,8 +11,8 @@
 //!    time limit can't do this: it allows for distant nodes, and then outlasts the patience of the other node.
 //! 3. A client's first attempt needs no lease in its first try, because its time limit is shorter (rule 7 of `recall.rs`).
 //! 4. A write with fallbacks has neither, because it goes on with whichever nodes it reaches.
-//! 5. A try that was too late begins again, with a new question. After [`RETRIES_MAX`] retries the write needs no lease. Otherwise an
-//!    overloaded node would never finish it.
+//! 5. A try that was too late begins again, with a new peer request. After [`RETRIES_MAX`] retries the write needs no
+//!    lease. Otherwise an overloaded node would never finish it.
 //! 6. A try chooses ("draws") its stamp before it asks about the request id (rule 8 of `recall.rs`), unless it has fallbacks or is a client's
 //!    timely first attempt. If the commit thread refuses that stamp, the write begins again and draws no further one. Refusals are common on
 //!    a hot key, so the refused try does not count for the rules 1 and 5.
@@ -133,6 +133,6 @@ impl Machine for Lease {
 
     fn check_invariants(&self) {
         assert!(self.retries <= RETRIES_MAX, "an overloaded node would never finish the write");
-        assert!(self.has_asked || self.limit.is_none(), "the limit of an earlier question counts");
+        assert!(self.has_asked || self.limit.is_none(), "the limit of an earlier request counts");
     }
 }

@@ -95,7 +95,7 @@ pub enum Event {
     /// The time that the effect `ArmStandIn` has set has come: the put no longer waits for silent home replicas, and
     /// fallbacks may take their place.
     StandInDue,
-    /// This replica has answered no question at all for a while (`src/quorum/silence.rs`).
+    /// This replica has answered no peer request at all for a while (`src/quorum/silence.rs`).
     Silent(NodeId),
     /// There is a newer map, and these are its home replicas. The driver must not send this event while the
     /// coordinator stores its own copy. But it sends it if the storing was refused because of the newer map.

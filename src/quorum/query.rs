@@ -114,7 +114,7 @@ impl Need {
     }
 }
 
-/// All that is known before the first question.
+/// All that is known before the first peer request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct Plan {

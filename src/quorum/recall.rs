@@ -1,7 +1,7 @@
 //! Finds out whether a write with a request id was carried out before.
 //!
 //! A client repeats a write if it got no answer, perhaps through another node. So before a coordinator makes
-//! a new version, it asks the other replicas which outcome they remember for the request id.
+//! a new version, it asks the other replicas which outcome they remember for the request id. This lookup is the *recall*.
 //!
 //! Rules. The first six each have a script in `scripts/recall_*.txt`, the seventh has a test below, and `lease.rs` decides the last:
 //! 1. The first outcome that a replica remembers is the answer.
@@ -18,18 +18,18 @@
 //!    replaces most owners of a key at once would refuse writes of it for minutes. The price: a write that was replaced
 //!    since, and that is sent again just then, is applied twice. The same holds for the coordinator's own memory, and
 //!    for a replica that lost its disk before the request id was made.
-//! 7. The first attempt of a write needs no question. The client says when it has sent it, and sends no other attempt
+//! 7. The first attempt of a write needs no peer request. The client says when it has sent it, and sends no other attempt
 //!    until [`RECALL_VALID`] is over. So within that time nobody else can have carried out the write.
 //! 8. "New" does not exclude an attempt that still runs at a replica which has not answered. Its client may get that answer, and write
 //!    again. So the coordinator *draws* its `lww` stamp before it asks, and thus before any such write begins. If the version needs a greater
-//!    stamp, or if another attempt's version is stored here meanwhile, the write begins again with a new question.
+//!    stamp, or if another attempt's version is stored here meanwhile, the write begins again with a new peer request.
 //!
 //! While the owners of a partition change, there are two lists of home replicas. Then the driver runs one machine for
 //! each list, and the write is new only if both say so. The coordinator may be a home replica of one list only.
 //!
 //! Three short times keep two nodes from carrying out one write. A client sends no second attempt for 75 ms. A silent coordinator is
-//! replaced after 100 ms (`silence.rs`). And a coordinator stores a write only within [`RECALL_VALID`] after its question, or asks again
-//! (`lease.rs`). These times must be longer than a put normally waits on a busy node.
+//! replaced after 100 ms (`silence.rs`). And a coordinator stores a write only within [`RECALL_VALID`] after its peer
+//! request, or asks again (`lease.rs`). These times must be longer than a put normally waits on a busy node.
 //!
 //! Caveats:
 //! - If this coordinator's clock is ahead, its stamp can be greater than that of the client's next write, in spite of rule 8.
@@ -82,7 +82,7 @@ pub struct Plan {
 /// What can happen while the coordinator asks the replicas about a request id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
-    /// The coordinator has sent the question to the replicas.
+    /// The coordinator has sent the peer request to the replicas.
     Start,
     /// A replica remembers an outcome for the request id. The driver stores the outcome, not this machine.
     Remembers(NodeId),
@@ -160,7 +160,7 @@ impl Machine for Recall {
 
     fn step(&mut self, now: Mono, event: Event, effects: &mut Vec<Effect>) {
         let is_answer = matches!(event, Event::RemembersNothing | Event::JoinedLately | Event::Failed);
-        assert!(!is_answer || self.open > 0, "a replica gives two answers to one question");
+        assert!(!is_answer || self.open > 0, "a replica gives two answers to one request");
         match event {
             Event::Start => self.began = now,
             Event::Remembers(node) => return effects.push(Effect::Repeated(node)),

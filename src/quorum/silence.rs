@@ -1,12 +1,12 @@
-//! Decides whether another node is silent, although questions wait for its answers.
+//! Decides whether another node is silent, although peer requests wait for its answers.
 //!
 //! A connection to a node that stands still, or that was cut off, looks open for about a second. Writes with a
 //! request id need not wait for that long: a second node can coordinate them. So this node must notice the silence
 //! sooner.
 //!
 //! Rules:
-//! 1. Some questions take long, for example a write that waits for a third node. So when no answer at all has come for
-//!    [`DOUBT_AFTER`] while questions are open, the node is first asked whether it is there. It answers this at once.
+//! 1. Some peer requests take long, for example a write that waits for a third node. So when no answer at all has come for
+//!    [`DOUBT_AFTER`] while peer requests are open, the node is first asked whether it is there. It answers this at once.
 //! 2. If nothing has come for [`SILENT_AFTER`] after that, the node is silent.
 //! 3. Any answer ends the silence.
 //! 4. Both times are longer for a node that is far away, by twice the shortest time that it lately took to say that it is
@@ -29,7 +29,7 @@ const SLOWER: Duration = Duration::from_millis(1);
 /// What is known about the answers of another node.
 #[derive(Debug, Clone, Copy, Default, Hash)]
 pub struct Silence {
-    /// Since when questions wait for an answer and nothing was heard. `None` if no question is open.
+    /// Since when peer requests wait for an answer and nothing was heard. `None` if none is open.
     waits_since: Option<Mono>,
     /// When the node was asked whether it is there. `None` if it has answered anything since.
     asked: Option<Mono>,
@@ -51,12 +51,12 @@ pub enum Judgement {
 }
 
 impl Silence {
-    /// Notes that a question was sent.
+    /// Notes that a request was sent.
     pub fn sent(&mut self, now: Mono) {
         self.waits_since.get_or_insert(now);
     }
 
-    /// Notes that something has come from the node. `is_open` says whether other questions still wait.
+    /// Notes that something has come from the node. `is_open` says whether other peer requests still wait.
     pub fn heard(&mut self, now: Mono, is_open: bool) {
         self.waits_since = is_open.then_some(now);
         self.asked = None;
@@ -134,7 +134,7 @@ mod tests {
         node.heard(at(160), true);
         assert_eq!([179, 180, 260].map(|ms| node.judge(at(ms))), [Answers, Ask, Silent]);
         node.heard(at(320), false);
-        assert_eq!(node.judge(at(900)), Answers, "no question waits");
+        assert_eq!(node.judge(at(900)), Answers, "no request waits");
     }
 
     /// The node is also asked when nothing is in doubt, so that it is known how long its answers take.
@@ -163,7 +163,7 @@ mod tests {
         assert_eq!(node.usual(), Some(ms(100)), "it is far away now");
     }
 
-    /// A question that takes long does not make a node silent, because it says in between that it is there.
+    /// A peer request that takes long does not make a node silent, because it says in between that it is there.
     #[test]
     fn a_slow_answer_is_no_silence() {
         let mut node = node(0);

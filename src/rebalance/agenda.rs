@@ -1,5 +1,5 @@
 //! Decides what a node does next for its copies while the owners of partitions change. Each copy is a state machine
-//! (`src/ring/transition/place.rs`) that says what it wants; there may be thousands of them.
+//! (`src/ring/transition/partition_copy.rs`) that says what it wants; there may be thousands of them.
 //!
 //! Rules, each with a script in `scripts/agenda_*.txt`:
 //! 1. At most [`TRANSFERS`] copies take pages or compare at a time. Those that have begun come first, so that some are
@@ -15,13 +15,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::machine::Machine;
-use crate::ring::transition::place::{self, TakePage};
+use crate::ring::transition::partition_copy::{self, TakePage};
 use crate::types::ids::TreeId;
 use crate::types::limits::TRANSFERS;
 use crate::types::time::Mono;
 
 /// What a copy wants.
-pub type Wish = (TreeId, place::Effect);
+pub type Task = (TreeId, partition_copy::Effect);
 
 /// The two kinds of work. They don't wait for each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,9 +37,9 @@ pub enum Work {
 pub enum Event {
     /// Some copies want something. If work has ended, this must come first: a copy that wants its next page then keeps its
     /// turn.
-    Wanted(Vec<Wish>),
-    /// Some work has ended. If it could not be done now, the wish is there again.
-    Ended(Work, Option<Wish>),
+    Wanted(Vec<Task>),
+    /// Some work has ended. If it could not be done now, the task is there again.
+    Ended(Work, Option<Task>),
     /// Whether the disk of the node is too full for more partitions.
     Disk {
         /// See `DiskSpace::is_crowded`.
@@ -53,7 +53,7 @@ pub enum Event {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Do what this copy wants, and send [`Event::Ended`] after that.
-    Begin(Work, Wish),
+    Begin(Work, Task),
     /// Tell this copy that the time of its alarm has come.
     Ring(TreeId),
     /// Send [`Event::Wake`] at this time. It replaces an earlier `Arm`.
@@ -64,13 +64,13 @@ pub enum Effect {
 #[derive(Debug, Clone, Default)]
 pub struct Agenda {
     /// Pages and comparisons of copies that have begun, and then those of all others.
-    begun: VecDeque<Wish>,
-    new: VecDeque<Wish>,
+    begun: VecDeque<Task>,
+    new: VecDeque<Task>,
     /// The pages that wait until the disk has room.
-    held_back: VecDeque<Wish>,
+    held_back: VecDeque<Task>,
     is_crowded: bool,
     /// What outdated copies want.
-    outdated: VecDeque<Wish>,
+    outdated: VecDeque<Task>,
     alarms: BTreeMap<TreeId, Mono>,
     /// The time of the last `Arm`, until it comes.
     wake: Option<Mono>,
@@ -86,16 +86,20 @@ impl Agenda {
         !self.held_back.is_empty()
     }
 
-    fn add(&mut self, (tree, wish): Wish) {
-        match wish {
-            place::Effect::Take(TakePage { after: None, .. }) => self.new.push_back((tree, wish)),
-            place::Effect::Take(..) | place::Effect::Compare(_) => self.begun.push_back((tree, wish)),
-            place::Effect::HandOn | place::Effect::Delete => self.outdated.push_back((tree, wish)),
-            place::Effect::Arm(at) => drop(self.alarms.insert(tree, at)),
+    fn add(&mut self, (tree, task): Task) {
+        match task {
+            partition_copy::Effect::Take(TakePage { after: None, .. }) => self.new.push_back((tree, task)),
+            partition_copy::Effect::Take(..) | partition_copy::Effect::Compare(_) => {
+                self.begun.push_back((tree, task))
+            }
+            partition_copy::Effect::HandOn | partition_copy::Effect::Delete => {
+                self.outdated.push_back((tree, task))
+            }
+            partition_copy::Effect::Arm(at) => drop(self.alarms.insert(tree, at)),
         }
     }
 
-    /// How many wishes are being carried out or wait for their turn.
+    /// How many tasks are being carried out or wait for their turn.
     pub fn left(&self) -> usize {
         let wait = self.begun.len() + self.new.len() + self.outdated.len();
         wait + self.copying + usize::from(self.is_leaving)
@@ -115,20 +119,22 @@ impl Agenda {
     /// Begins as much as the rules allow.
     fn begin(&mut self, effects: &mut Vec<Effect>) {
         while self.copying < TRANSFERS
-            && let Some(wish) = self.begun.pop_front().or_else(|| self.new.pop_front())
+            && let Some(task) = self.begun.pop_front().or_else(|| self.new.pop_front())
         {
-            if self.is_crowded && matches!(wish.1, place::Effect::Take(TakePage { may_wait: true, .. })) {
-                self.held_back.push_back(wish);
+            if self.is_crowded
+                && matches!(task.1, partition_copy::Effect::Take(TakePage { may_wait: true, .. }))
+            {
+                self.held_back.push_back(task);
                 continue;
             }
             self.copying += 1;
-            effects.push(Effect::Begin(Work::Copying, wish));
+            effects.push(Effect::Begin(Work::Copying, task));
         }
         if !self.is_leaving
-            && let Some(wish) = self.outdated.pop_front()
+            && let Some(task) = self.outdated.pop_front()
         {
             self.is_leaving = true;
-            effects.push(Effect::Begin(Work::Leaving, wish));
+            effects.push(Effect::Begin(Work::Leaving, task));
         }
         let next = self.alarms.values().min().copied();
         if let Some(at) = next.filter(|at| self.wake.is_none_or(|wake| *at < wake)) {
@@ -144,18 +150,18 @@ impl Machine for Agenda {
 
     fn step(&mut self, now: Mono, event: Event, effects: &mut Vec<Effect>) {
         match event {
-            Event::Wanted(wishes) => wishes.into_iter().for_each(|wish| self.add(wish)),
+            Event::Wanted(tasks) => tasks.into_iter().for_each(|task| self.add(task)),
             Event::Ended(work, again) => {
                 match work {
                     Work::Copying => self.copying -= 1,
                     Work::Leaving => self.is_leaving = false,
                 }
-                again.into_iter().for_each(|wish| self.add(wish));
+                again.into_iter().for_each(|task| self.add(task));
             }
             Event::Disk { is_crowded } => {
                 self.is_crowded = is_crowded;
                 if !is_crowded {
-                    std::mem::take(&mut self.held_back).into_iter().for_each(|wish| self.add(wish));
+                    std::mem::take(&mut self.held_back).into_iter().for_each(|task| self.add(task));
                 }
             }
             Event::Wake => self.ring(now, effects),

@@ -27,9 +27,9 @@
 //! Caveats:
 //! - If no home replica can give pages, because it is of an older release or lacks the tree as well, the trees are
 //!   compared without a transfer.
-//! - New owners of a partition get their records in pages too, but a state machine for each place
-//!   (`src/ring/transition/place.rs`) decides about them, and not [`transfers`]. [`agenda`] says which place has its
-//!   turn.
+//! - New owners of a partition get their records in pages too, but a state machine for each partition copy
+//!   (`src/ring/transition/partition_copy.rs`) decides about them, and not [`transfers`]. [`agenda`] says which
+//!   partition copy has its turn.
 
 pub mod agenda;
 pub mod pace;

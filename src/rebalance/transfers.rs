@@ -12,7 +12,7 @@
 //!    after [`TRANSFER_AGAIN`], or when it was away in the meantime.
 //! 6. The list of wanted trees may change at any time. A transfer that is still wanted goes on where it is.
 //!
-//! Invariants: a tree has at most one question in progress. A tree is not compared while it is received.
+//! Invariants: a tree has at most one peer request in progress. A tree is not compared while it is received.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +40,7 @@ pub enum Outcome {
     Stored(Vec<u8>, bool),
     /// The source did not answer or has refused, or the page could not be stored.
     Failed,
-    /// The source does not know the question, because it is of an older release.
+    /// The source does not know the peer request, because it is of an older release.
     Unable,
 }
 
@@ -58,7 +58,7 @@ pub enum Event {
     Wanted(Vec<Wanted>),
     /// These nodes can be reached from now on.
     Reachable(BTreeSet<NodeId>),
-    /// The result of the last question about this tree.
+    /// The result of the last peer request about this tree.
     Asked(TreeId, Outcome),
     /// The time that the effect `Arm` asked for has come.
     Wake,
@@ -95,7 +95,7 @@ pub struct Transfers {
     /// Sources of an older release.
     unable: BTreeSet<NodeId>,
     all: BTreeMap<TreeId, Transfer>,
-    /// The questions in progress. The trees of some may not be wanted any more.
+    /// The peer requests in progress. The trees of some may not be wanted any more.
     asked: BTreeMap<TreeId, NodeId>,
     /// The trees that wait for their turn. Each has a source that could be asked.
     waiting: BTreeSet<TreeId>,

@@ -13,7 +13,7 @@
 use super::duplicates;
 use super::quarantine;
 use super::request_memory::RequestMemory;
-use super::stored::{self, Damage, LoadError, Slot};
+use super::stored::{self, Damage, LoadError, RecordState};
 use crate::canary::{self, Canary};
 use crate::storage::{Batch, Storage};
 use crate::version::codec;
@@ -86,10 +86,10 @@ pub fn apply(
         return Ok(replace(Some(Digest::of_lww(mine))));
     }
     let mut old = match stored::place(storage, key)? {
-        Slot::Sound(old) => old,
-        Slot::Damaged(damage) if fresh => return Err(LoadError::Damaged(damage.why)),
-        Slot::Damaged(damage) => return apply_to_damaged(key, incoming, damage),
-        Slot::Nothing => return Ok(replace(None)),
+        RecordState::Sound(old) => old,
+        RecordState::Damaged(damage) if fresh => return Err(LoadError::Damaged(damage.why)),
+        RecordState::Damaged(damage) => return apply_to_damaged(key, incoming, damage),
+        RecordState::Nothing => return Ok(replace(None)),
     };
     if let (Record::Lww(mine), Record::Lww(theirs), true) = (&old.record, incoming, fresh)
         && mine.order() > theirs.order()
@@ -186,7 +186,7 @@ fn batch(key: &[u8], line: Option<stored::Line>, bytes: &[u8]) -> Batch {
 mod tests {
     use super::*;
     use crate::storage::memory::MemoryStorage;
-    use crate::types::ids::{Birth, Incarnation, NodeId};
+    use crate::types::ids::{ActorEpoch, Incarnation, NodeId};
     use crate::types::limits::SIBLINGS_MAX;
     use crate::version::dvv::{Actor, Context, Dot};
     use crate::version::record::{LwwVersion, Payload, Sibling};
@@ -233,7 +233,11 @@ mod tests {
         let storage = MemoryStorage::default();
         let sibling = |number: usize| Sibling {
             dot: Dot {
-                actor: Actor { node: NodeId(1), incarnation: Incarnation(1), birth: Birth(number as u64) },
+                actor: Actor {
+                    node: NodeId(1),
+                    incarnation: Incarnation(1),
+                    epoch: ActorEpoch(number as u64),
+                },
                 counter: 1,
             },
             past: Context::new(),

@@ -21,7 +21,7 @@
 //! arrives later than that becomes a sibling.
 
 use super::request_memory::Location;
-use super::requests::Print;
+use super::requests::Fingerprint;
 use super::stored::LoadError;
 use crate::storage::Storage;
 use crate::types::ids::RequestId;
@@ -74,11 +74,11 @@ fn other_dots(
     sibling: &Sibling,
 ) -> Result<Vec<Dot>, LoadError> {
     let Some(id) = sibling.request else { return Ok(Vec::new()) };
-    let print = Some(Print::of(storage_key, &sibling.payload));
+    let fingerprint = Some(Fingerprint::of(storage_key, &sibling.payload));
     let mut dots = Vec::new();
     for outcome in locate(id).outcomes(storage) {
         match outcome {
-            Ok(outcome) if outcome.print == print => dots.extend(outcome.dot),
+            Ok(outcome) if outcome.fingerprint == fingerprint => dots.extend(outcome.dot),
             // Without a readable entry it is unknown whether the sibling was replaced, so it is kept.
             Ok(_) | Err(LoadError::Damaged(_)) => {}
             Err(error) => return Err(error),

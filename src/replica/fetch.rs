@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes};
 
-use super::stored::{self, Damage, LoadError, Slot};
+use super::stored::{self, Damage, LoadError, RecordState};
 use crate::storage::Storage;
 use crate::version::codec;
 use crate::version::record::Record;
@@ -47,7 +47,7 @@ fn fetch_with(
 /// damaged.
 pub fn set_aside(storage: &dyn Storage, key: &[u8]) -> Option<Bytes> {
     match stored::place(storage, key) {
-        Ok(Slot::Damaged(Damage { found: None, since, .. })) => {
+        Ok(RecordState::Damaged(Damage { found: None, since, .. })) => {
             Some(since.as_ref().map(codec::encode_record).unwrap_or_default().into())
         }
         _ => None,

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::lost;
 use super::scan::{self, BadPage, PageRequest};
-use super::stored::{self, LoadError, Slot};
+use super::stored::{self, LoadError, RecordState};
 use crate::canary::{self, Canary};
 use crate::ring::layout::ClusterMap;
 use crate::ring::modes::Modes;
@@ -107,13 +107,13 @@ pub fn changes(storage: &dyn Storage, modes: &Modes, batch: &Batch) -> Changes {
         let Some((_, _, key)) = schema::split_record_key(write.key()) else { continue };
         let new = match write {
             Write::Put(storage_key, value) => stored::slot(storage_key, value),
-            Write::Delete(_) => Ok(Slot::Nothing),
+            Write::Delete(_) => Ok(RecordState::Nothing),
         };
         let old = || stored::load(storage, write.key()).ok().flatten().map(|stored| stored.record);
         let (old, new) = match new {
-            Ok(Slot::Nothing) => (old(), None),
-            Ok(Slot::Sound(stored)) => (old(), Some(stored.record)),
-            Ok(Slot::Damaged(damage)) => {
+            Ok(RecordState::Nothing) => (old(), None),
+            Ok(RecordState::Sound(stored)) => (old(), Some(stored.record)),
+            Ok(RecordState::Damaged(damage)) => {
                 (None, damage.since.filter(|_| !canary::is_on(Canary::MarkUnindexed)))
             }
             Err(_) => continue,

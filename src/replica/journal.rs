@@ -129,18 +129,20 @@ fn has_position(
     Ok(has_it)
 }
 
-/// Like [`list`], for the question of a reader to a node with this life.
+/// Like [`list`], for the request of a reader to a node with this incarnation.
 pub fn answer(
     storage: &dyn Storage,
     feed: MapVersion,
     after: &After,
-    life: Incarnation,
+    incarnation: Incarnation,
     end: Stamp,
     only: Option<&FeedKey>,
 ) -> Result<(Vec<Listed>, Stamp), StorageError> {
-    let at = after.in_life(life);
-    let has_lost_a_life = after.known.iter().any(|(known, _)| *known > life);
-    if has_lost_a_life || (after.is_from_journal(life) && !has_position(storage, feed, at, end)?) {
+    let at = after.in_incarnation(incarnation);
+    let has_lost_an_incarnation = after.known.iter().any(|(known, _)| *known > incarnation);
+    if has_lost_an_incarnation
+        || (after.is_from_journal(incarnation) && !has_position(storage, feed, at, end)?)
+    {
         return Ok((vec![gap_behind(at, Gap::SetBack)], at));
     }
     list(storage, feed, at, end, only)

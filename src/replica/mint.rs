@@ -1,12 +1,12 @@
 //! Makes a new version on the node that coordinates a write: one stamp, one dot, one batch.
 //!
 //! Invariants:
-//! 1. No dot (the unique name of a version) is issued twice. A line (all dots with the same birth) is
+//! 1. No dot (the unique name of a version) is issued twice. A line (all dots with the same actor epoch) is
 //!    continued only if the stored local mark says that this incarnation of the data directory issued its
 //!    last dot, and if neither the record nor the client's context knows a greater counter of the line.
-//!    Otherwise the node begins a new birth that neither of them knows (known failures F10, F11;
+//!    Otherwise the node begins a new actor epoch that neither of them knows (known failures F10, F11;
 //!    riak_kv#679).
-//! 2. Every birth (the number of a line) is within a lease, which is a range of numbers that the node has
+//! 2. Every actor epoch (the number of a line) is within a lease, which is a range of numbers that the node has
 //!    reserved, and every stamp is below the clock's bound. A new lease or bound is in the same batch as the
 //!    version that needs it. After a restart the node continues above both. A crash can take a version that
 //!    other nodes already have, so after a crash the node also has a new incarnation.
@@ -17,13 +17,15 @@
 use bytes::Bytes;
 
 use super::lease::LeaseEnd;
-use super::requests::{Print, RememberedRequest, WriteOutcome};
+use super::requests::{Fingerprint, RememberedRequest, WriteOutcome};
 use super::stored::{self, Line, LoadError};
 use crate::canary::{self, Canary};
 use crate::storage::schema;
 use crate::storage::{Batch, Storage};
-use crate::types::ids::{Birth, Incarnation, NodeId, RequestId};
-use crate::types::limits::{BIRTH_LEASE, PAST_REQUESTS, RECORD_BYTES_MAX, REQUEST_MEMORY, SIBLINGS_MAX};
+use crate::types::ids::{ActorEpoch, Incarnation, NodeId, RequestId};
+use crate::types::limits::{
+    ACTOR_EPOCH_LEASE, PAST_REQUESTS, RECORD_BYTES_MAX, REQUEST_MEMORY, SIBLINGS_MAX,
+};
 use crate::types::policy::Conflicts;
 use crate::types::time::{Mono, WallMs};
 use crate::version::codec;
@@ -38,12 +40,12 @@ pub struct Minter {
     incarnation: Incarnation,
     incarnation_at_start: Incarnation,
     clock: Hlc,
-    next_birth: u64,
-    birth_lease: u64,
+    next_epoch: u64,
+    epoch_lease: u64,
 }
 
 impl Minter {
-    /// Continues above the stored bound of the clock and the stored lease (the births that the node had
+    /// Continues above the stored bound of the clock and the stored lease (the actor epochs that the node had
     /// reserved). The lease is 0 in a new data directory.
     pub fn new(node: NodeId, incarnation: Incarnation, clock: Hlc, durable_lease: u64) -> Minter {
         Minter {
@@ -51,8 +53,8 @@ impl Minter {
             incarnation,
             incarnation_at_start: incarnation,
             clock,
-            next_birth: durable_lease + 1,
-            birth_lease: durable_lease,
+            next_epoch: durable_lease + 1,
+            epoch_lease: durable_lease,
         }
     }
 
@@ -76,10 +78,10 @@ impl Minter {
         &mut self.clock
     }
 
-    /// Forgets that the last bound of the clock and the last lease of births are durable, because the batch
+    /// Forgets that the last bound of the clock and the last lease of actor epochs are durable, because the batch
     /// with them was not written. The next version comes with new ones, above everything that was issued.
     pub fn forget_leases(&mut self) {
-        self.birth_lease = self.next_birth - 1;
+        self.epoch_lease = self.next_epoch - 1;
         self.clock.forget_bound();
     }
 
@@ -100,53 +102,53 @@ impl Minter {
         batch
     }
 
-    /// The next birth that neither of the two contexts names. So no context covers a new version, even if a
+    /// The next actor epoch that neither of the two contexts names. So no context covers a new version, even if a
     /// forged one claims to cover future versions.
-    fn unknown_birth(&mut self, known: &Context, seen: &Context, batch: &mut Batch) -> Birth {
+    fn unknown_epoch(&mut self, known: &Context, seen: &Context, batch: &mut Batch) -> ActorEpoch {
         loop {
-            let birth = self.birth(batch);
-            let actor = Actor { node: self.node, incarnation: self.incarnation, birth };
+            let epoch = self.epoch(batch);
+            let actor = Actor { node: self.node, incarnation: self.incarnation, epoch };
             let is_unknown = known.top(&actor) == 0 && seen.top(&actor) == 0;
             if is_unknown || canary::is_on(Canary::DotTwice) {
-                return birth;
+                return epoch;
             }
         }
     }
 
-    /// Whether a context is forged: it names an incarnation that this node can't have had, or a birth that
+    /// Whether a context is forged: it names an incarnation that this node can't have had, or an actor epoch that
     /// the present incarnation has not begun.
     fn is_forged(&self, context: &Context) -> bool {
         // If a context named the greatest allowed incarnation, the node has taken the next one, which is
         // greater than the limit. A context may name that one too.
         let last = self.incarnation.max(LAST_INCARNATION);
-        lives_of(self.node, context)
-            .any(|(life, birth)| life > last || (life == self.incarnation && birth.0 >= self.next_birth))
+        actors_of(self.node, context)
+            .any(|(named, epoch)| named > last || (named == self.incarnation && epoch.0 >= self.next_epoch))
     }
 
     /// If a context names a later incarnation of this node, the node begins a new incarnation above that one.
     /// This happens if the node made versions while its clock was ahead, and then lost the disk.
     fn outlive(&mut self, context: &Context, batch: &mut Batch) {
-        let latest = lives_of(self.node, context).map(|(life, _)| life).max();
+        let latest = actors_of(self.node, context).map(|(named, _)| named).max();
         if let Some(latest) = latest.filter(|latest| *latest > self.incarnation) {
             self.incarnation = Incarnation(latest.0 + 1);
             put_number(batch, schema::META_NAMES, self.incarnation.0);
         }
     }
 
-    fn birth(&mut self, batch: &mut Batch) -> Birth {
-        if self.next_birth > self.birth_lease {
-            self.birth_lease += BIRTH_LEASE;
+    fn epoch(&mut self, batch: &mut Batch) -> ActorEpoch {
+        if self.next_epoch > self.epoch_lease {
+            self.epoch_lease += ACTOR_EPOCH_LEASE;
             if !canary::is_on(Canary::DotTwice) {
-                put_number(batch, schema::META_BIRTH_LEASE, self.birth_lease);
+                put_number(batch, schema::META_ACTOR_EPOCH_LEASE, self.epoch_lease);
             }
         }
         assert!(
-            self.next_birth <= self.birth_lease,
-            "a birth above the stored lease would be issued again after a restart"
+            self.next_epoch <= self.epoch_lease,
+            "an actor epoch above the stored lease would be issued again after a restart"
         );
-        let birth = Birth(self.next_birth);
-        self.next_birth += 1;
-        birth
+        let epoch = ActorEpoch(self.next_epoch);
+        self.next_epoch += 1;
+        epoch
     }
 }
 
@@ -155,10 +157,10 @@ impl Minter {
 /// contexts make the node use up all incarnations.
 const LAST_INCARNATION: Incarnation = Incarnation(u64::MAX >> 1);
 
-/// The incarnations and births of `node` that a context names.
-fn lives_of(node: NodeId, context: &Context) -> impl Iterator<Item = (Incarnation, Birth)> {
+/// The incarnations and actor epochs of `node` that a context names.
+fn actors_of(node: NodeId, context: &Context) -> impl Iterator<Item = (Incarnation, ActorEpoch)> {
     let lines = context.vector().keys().chain(context.dots().iter().map(|dot| &dot.actor));
-    lines.filter(move |actor| actor.node == node).map(|actor| (actor.incarnation, actor.birth))
+    lines.filter(move |actor| actor.node == node).map(|actor| (actor.incarnation, actor.epoch))
 }
 
 fn put_bound(batch: &mut Batch, bound: Option<Stamp>) {
@@ -209,8 +211,8 @@ pub struct Mint {
     /// The version must not be made after this has lapsed either.
     pub lease: Option<LeaseEnd>,
     /// The request id and the fingerprint of the request, if the client gave a request id.
-    pub request: Option<(RequestId, Print)>,
-    /// The `lww` stamp that was drawn before the question about the request id (rule 8 of `src/quorum/recall.rs`).
+    pub request: Option<(RequestId, Fingerprint)>,
+    /// The `lww` stamp that was drawn before the recall of the request id (rule 8 of `src/quorum/recall.rs`).
     pub drawn: Option<Stamp>,
 }
 
@@ -324,9 +326,9 @@ struct Made<'a> {
 fn finish(mut batch: Batch, write: &Mint, made: &Made<'_>) -> Minted {
     let Made { stamp, dot, line, before, record } = *made;
     assert!(before.is_none() || !write.stands_in, "a fallback makes a hint, and replaces no record");
-    let entry = write.request.map(|(id, print)| RememberedRequest {
+    let entry = write.request.map(|(id, fingerprint)| RememberedRequest {
         id,
-        outcome: WriteOutcome { print: Some(print), stamp, dot },
+        outcome: WriteOutcome { fingerprint: Some(fingerprint), stamp, dot },
     });
     let bytes = codec::encode_record(record);
     if !write.stands_in {
@@ -380,7 +382,7 @@ fn mint_sibling(
     past.keep_late_requests(WallMs(now.0.saturating_sub(memory)), PAST_REQUESTS);
     let known = record.context();
     let line = next_line(minter, line, &known, &past, &mut batch);
-    let actor = Actor { node: minter.node, incarnation: line.incarnation, birth: line.birth };
+    let actor = Actor { node: minter.node, incarnation: line.incarnation, epoch: line.epoch };
     assert!(
         known.top(&actor).max(past.top(&actor)) < line.counter || canary::is_on(Canary::DotTwice),
         "a dot must be new: a version under a known one vanishes when it is merged"
@@ -416,7 +418,7 @@ fn mint_sibling(
 }
 
 /// The line and the counter of the next dot. The line of the local mark is continued if neither `known` nor
-/// `seen` has a greater counter of it. Otherwise a new birth begins, because a version whose dot is already
+/// `seen` has a greater counter of it. Otherwise a new actor epoch begins, because a version whose dot is already
 /// covered by a context would vanish as soon as it is merged.
 fn next_line(
     minter: &mut Minter,
@@ -426,7 +428,7 @@ fn next_line(
     batch: &mut Batch,
 ) -> Line {
     let own = marked.filter(|line| {
-        let actor = Actor { node: minter.node, incarnation: line.incarnation, birth: line.birth };
+        let actor = Actor { node: minter.node, incarnation: line.incarnation, epoch: line.epoch };
         !canary::is_on(Canary::DotTwice)
             && line.incarnation == minter.incarnation
             && known.top(&actor) <= line.counter
@@ -436,7 +438,7 @@ fn next_line(
         Some(line) => Line { counter: line.counter + 1, ..line },
         None => Line {
             incarnation: minter.incarnation,
-            birth: minter.unknown_birth(known, seen, batch),
+            epoch: minter.unknown_epoch(known, seen, batch),
             counter: 1,
         },
     }

@@ -58,12 +58,12 @@ fn a_line_is_extended_and_blind_writes_become_siblings() {
     seen.insert(b);
     let c = mint_and_write(&storage, &mut m, &write(Conflicts::Siblings, seen));
     assert_eq!(c.versions, 1);
-    assert_eq!(stored_number(&storage, schema::META_BIRTH_LEASE).expect("a number"), BIRTH_LEASE);
+    assert_eq!(stored_number(&storage, schema::META_ACTOR_EPOCH_LEASE).expect("a number"), ACTOR_EPOCH_LEASE);
 }
 
 /// Test of the known failure F10: a coordinator that lost its copy does not issue its old dots again.
 #[test]
-fn f10_a_lost_record_starts_a_new_birth() {
+fn f10_a_lost_record_starts_a_new_actor_epoch() {
     let storage = MemoryStorage::default();
     let mut m = minter(0);
     let w = write(Conflicts::Siblings, Context::new());
@@ -73,7 +73,7 @@ fn f10_a_lost_record_starts_a_new_birth() {
     storage.write(&forget).expect("written");
     let again = mint_and_write(&storage, &mut m, &w).dot.expect("a dot");
     assert_ne!(first, again);
-    assert_ne!(first.actor.birth, again.actor.birth);
+    assert_ne!(first.actor.epoch, again.actor.epoch);
 }
 
 /// Test of the known failure F11: if a record came from another replica, and this node had none, the record
@@ -92,24 +92,24 @@ fn f11_a_replicated_record_is_not_extended() {
     assert_eq!(next.versions, 2, "and both are kept");
 }
 
-/// After a restart the node takes births (numbers of series of dots) above the range that it had reserved
+/// After a restart the node takes actor epochs (numbers of series of dots) above the range that it had reserved
 /// durably. So it uses none twice.
 #[test]
-fn births_go_on_above_the_lease_after_a_restart() {
+fn actor_epochs_go_on_above_the_lease_after_a_restart() {
     let storage = MemoryStorage::default();
     let mut m = minter(0);
     let w = write(Conflicts::Siblings, Context::new());
     let first = mint_and_write(&storage, &mut m, &w).dot.expect("a dot");
-    let mut restarted = minter(stored_number(&storage, schema::META_BIRTH_LEASE).expect("a number"));
+    let mut restarted = minter(stored_number(&storage, schema::META_ACTOR_EPOCH_LEASE).expect("a number"));
     let mut forget = Batch::new();
     forget.delete(w.storage_key.clone());
     storage.write(&forget).expect("written");
     let again = mint_and_write(&storage, &mut restarted, &w).dot.expect("a dot");
-    assert!(again.actor.birth > first.actor.birth);
+    assert!(again.actor.epoch > first.actor.epoch);
 }
 
-fn dot(birth: u64, counter: u64) -> Dot {
-    let actor = Actor { node: NodeId(1), incarnation: Incarnation(7), birth: Birth(birth) };
+fn dot(epoch: u64, counter: u64) -> Dot {
+    let actor = Actor { node: NodeId(1), incarnation: Incarnation(7), epoch: ActorEpoch(epoch) };
     Dot { actor, counter }
 }
 
@@ -127,8 +127,8 @@ fn a_context_of_versions_not_yet_made_is_refused() {
     let mut m = minter(10);
     let forged = write(Conflicts::Siblings, covering(&[dot(11, 1)]));
     assert_eq!(mint(&storage, &mut m, WallMs(1_000), &forged).err(), Some(MintError::Forged));
-    let last_life = Actor { incarnation: Incarnation(u64::MAX), ..dot(1, 1).actor };
-    let forged = write(Conflicts::Siblings, covering(&[Dot { actor: last_life, counter: 1 }]));
+    let last_incarnation = Actor { incarnation: Incarnation(u64::MAX), ..dot(1, 1).actor };
+    let forged = write(Conflicts::Siblings, covering(&[Dot { actor: last_incarnation, counter: 1 }]));
     assert_eq!(mint(&storage, &mut m, WallMs(1_000), &forged).err(), Some(MintError::Forged));
     assert_eq!(storage.get(&forged.storage_key).expect("readable"), None, "nothing is stored");
     let honest = write(Conflicts::Siblings, covering(&[dot(10, 1)]));
@@ -138,11 +138,11 @@ fn a_context_of_versions_not_yet_made_is_refused() {
 /// Test of the known failure F10: a node made versions while its clock was ahead, and then lost its disk. The
 /// incarnation that it chooses next must be above the old one.
 #[test]
-fn f10_a_context_of_a_later_life_is_outlived() {
+fn f10_a_context_of_a_later_incarnation_is_outlived() {
     let storage = MemoryStorage::default();
     let mut m = minter(10);
-    let later_life = Actor { incarnation: Incarnation(70), ..dot(1, 1).actor };
-    let seen = covering(&[Dot { actor: later_life, counter: 1 }]);
+    let later_incarnation = Actor { incarnation: Incarnation(70), ..dot(1, 1).actor };
+    let seen = covering(&[Dot { actor: later_incarnation, counter: 1 }]);
     let made = mint_and_write(&storage, &mut m, &write(Conflicts::Siblings, seen)).dot.expect("a dot");
     assert_eq!(made.actor.incarnation, Incarnation(71));
     assert_eq!(stored_number(&storage, schema::META_NAMES), Ok(71), "also after a restart");
@@ -150,20 +150,20 @@ fn f10_a_context_of_a_later_life_is_outlived() {
 
 /// One forged context must not make this node refuse the contexts that it has given out itself.
 #[test]
-fn a_context_of_the_last_life_spoils_no_other() {
+fn a_context_of_the_last_incarnation_spoils_no_other() {
     let storage = MemoryStorage::default();
     let mut m = minter(10);
-    let last_life = Actor { incarnation: LAST_INCARNATION, ..dot(1, 1).actor };
-    let forged = covering(&[Dot { actor: last_life, counter: 1 }]);
+    let last_incarnation = Actor { incarnation: LAST_INCARNATION, ..dot(1, 1).actor };
+    let forged = covering(&[Dot { actor: last_incarnation, counter: 1 }]);
     let first = mint_and_write(&storage, &mut m, &write(Conflicts::Siblings, forged)).dot.expect("a dot");
     let honest = write(Conflicts::Siblings, covering(&[first]));
     assert_eq!(mint_and_write(&storage, &mut m, &honest).versions, 1, "it replaces the first");
 }
 
-/// The forged context came through another node. So the stored record claims to cover the next births of this
+/// The forged context came through another node. So the stored record claims to cover the next actor epochs of this
 /// node.
 #[test]
-fn a_birth_that_the_record_already_covers_is_passed_over() {
+fn an_actor_epoch_that_the_record_already_covers_is_passed_over() {
     let storage = MemoryStorage::default();
     let mut m = minter(10);
     let other = Actor { node: NodeId(2), ..dot(1, 1).actor };

@@ -19,7 +19,7 @@
 //!   pages that [`salvage`] reads on the other replicas.
 //! - [`request_memory`] finds the outcomes of requests. Most of them are stored in [`request_packs`], and
 //!   [`request_index`] says in which one.
-//! - [`places`] knows of which partitions this node may use its copy.
+//! - [`partition_copies`] knows of which partitions this node may use its copy.
 //! - [`transfer`] reads a page of a tree for a node that copies all of it.
 //! - [`index`] keeps the entries of indexes in step with the records.
 //! - [`sweep`] finds the records of dropped keyspaces.
@@ -29,11 +29,11 @@
 //! record between the moment at which it is read and the moment at which its successor is written.
 //!
 //! A version in a `siblings` keyspace has a unique name, its *dot*: the node that made it, the incarnation of
-//! its data directory, a birth, and a counter. All dots with the same birth form a *line*, in which the
+//! its data directory, an actor epoch, and a counter. All dots with the same actor epoch form a *line*, in which the
 //! counter grows. A node continues a line only if its own stored record has a *local mark*, which says that
 //! this node issued the last dot of the line. The mark is never sent to other nodes. Without that rule a node
 //! that lost a record, and got it back from a replica, could issue a dot twice, and one of the two versions
-//! would vanish. For a record without a mark the node begins a new birth (known failures F10, F11).
+//! would vanish. For a record without a mark the node begins a new actor epoch (known failures F10, F11).
 //!
 //! Caveat: a batch that is returned here has no effect before it is written, and must not be acknowledged
 //! before it is synced.
@@ -50,7 +50,7 @@ pub mod lease;
 pub mod lost;
 pub mod mint;
 pub mod pace;
-pub mod places;
+pub mod partition_copies;
 pub mod promises;
 pub mod quarantine;
 pub mod range_heal;

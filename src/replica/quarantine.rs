@@ -25,7 +25,7 @@ use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
-use super::stored::{self, Damage, LoadError, Slot};
+use super::stored::{self, Damage, LoadError, RecordState};
 use crate::storage::schema;
 use crate::storage::{Batch, Storage, StorageError, Write};
 use crate::types::limits::{
@@ -257,7 +257,7 @@ pub enum Healing {
 /// Restores a damaged record: merges what the other replicas hold (`held`) and what has arrived since the
 /// damage.
 pub fn heal(storage: &dyn Storage, storage_key: &[u8], held: &[Record]) -> Result<Healing, LoadError> {
-    let Slot::Damaged(Damage { found: None, since, .. }) = stored::place(storage, storage_key)? else {
+    let RecordState::Damaged(Damage { found: None, since, .. }) = stored::place(storage, storage_key)? else {
         return Ok(Healing::NotDamaged);
     };
     let mut merged: Option<Record> = None;
@@ -281,7 +281,7 @@ pub fn heal(storage: &dyn Storage, storage_key: &[u8], held: &[Record]) -> Resul
 /// arrived for the key since then, or deletes the key if none has. `None` if the record is not damaged, or
 /// was not set aside yet.
 pub fn give_up(storage: &dyn Storage, storage_key: &[u8]) -> Result<Option<Batch>, LoadError> {
-    let Slot::Damaged(Damage { found: None, since, .. }) = stored::place(storage, storage_key)? else {
+    let RecordState::Damaged(Damage { found: None, since, .. }) = stored::place(storage, storage_key)? else {
         return Ok(None);
     };
     let mut batch = Batch::new();
@@ -439,7 +439,7 @@ mod tests {
         let key = storage_key("k");
         write(&storage, vec![Write::Put(key.clone(), b"junk".to_vec())]);
         assert_eq!(heal(&storage, &key, &[lww(7)]), Ok(Healing::NotDamaged), "it is set aside first");
-        let Ok(Slot::Damaged(damage)) = stored::place(&storage, &key) else { panic!("it is damaged") };
+        let Ok(RecordState::Damaged(damage)) = stored::place(&storage, &key) else { panic!("it is damaged") };
         assert_eq!(damage.found.as_deref(), Some(&b"junk"[..]));
     }
 

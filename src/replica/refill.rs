@@ -232,7 +232,7 @@ impl Refill {
 
     /// Forgets an earlier refill, because the disk has lost data since and must be refilled again. Returns
     /// the batch that deletes the stored state.
-    pub fn begin_life(&self) -> Batch {
+    pub fn begin_incarnation(&self) -> Batch {
         let mut state = self.state.lock();
         let heard = std::mem::take(&mut state.heard);
         *state = State { heard, is_told: true, ..State::default() };

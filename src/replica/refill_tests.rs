@@ -185,6 +185,6 @@ fn an_incomplete_tree_is_held_back_until_its_records_were_received() {
     assert!(!refill.is_held_back(all[1]) && refill.is_held_back(all[2]));
     assert_eq!(refill.lacking(&map, ME).len(), 14);
     // The disk is lost once more.
-    refill.begin_life();
+    refill.begin_incarnation();
     assert!(all.iter().all(|tree_id| refill.is_held_back(*tree_id)));
 }

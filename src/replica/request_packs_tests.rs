@@ -13,7 +13,7 @@ struct Replica {
 impl Replica {
     /// Writes a version and its outcome.
     fn write(&mut self, id: u8, stamp: u64) {
-        let outcome = WriteOutcome { print: None, stamp: Stamp(stamp), dot: None };
+        let outcome = WriteOutcome { fingerprint: None, stamp: Stamp(stamp), dot: None };
         let mut batch = Batch::new();
         batch.put([b'd', id], []);
         let maker = if id.is_multiple_of(3) { Maker::ThisNode } else { Maker::Other };

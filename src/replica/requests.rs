@@ -30,11 +30,11 @@ use crate::version::record::{Payload, Record};
 /// A fingerprint of a request. It distinguishes a repeated request from another one that uses the same id by
 /// mistake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Print(pub [u8; 16]);
+pub struct Fingerprint(pub [u8; 16]);
 
-impl Print {
+impl Fingerprint {
     /// The fingerprint of a write of `payload` under `storage_key`.
-    pub fn of(storage_key: &[u8], payload: &Payload) -> Print {
+    pub fn of(storage_key: &[u8], payload: &Payload) -> Fingerprint {
         let mut hasher = blake3::Hasher::new();
         hasher
             .update(&u64::try_from(storage_key.len()).unwrap_or(u64::MAX).to_be_bytes())
@@ -43,9 +43,9 @@ impl Print {
             Payload::Value(value) => hasher.update(b"v").update(value),
             Payload::Tombstone => hasher.update(b"t"),
         };
-        let mut print = [0; 16];
-        print.copy_from_slice(&hasher.finalize().as_bytes()[..16]);
-        Print(print)
+        let mut fingerprint = [0; 16];
+        fingerprint.copy_from_slice(&hasher.finalize().as_bytes()[..16]);
+        Fingerprint(fingerprint)
     }
 }
 
@@ -54,7 +54,7 @@ impl Print {
 pub struct WriteOutcome {
     /// The fingerprint of the request that made the write; `None` if the outcome was found in the record, or
     /// if the replica has only heard of the write ([`RememberedRequest::as_hearsay`]).
-    pub print: Option<Print>,
+    pub fingerprint: Option<Fingerprint>,
     /// The stamp of the version that the write made.
     pub stamp: Stamp,
     /// The dot (unique name) of the version, in a `siblings` keyspace. `None` if the outcome was found in the
@@ -75,7 +75,7 @@ impl RememberedRequest {
     /// What a replica remembers of an `lww` version whose stamp may be too low. With this it recognizes a repeated write,
     /// but it is no witness that the write took effect (`src/quorum/inquiry.rs`).
     pub fn as_hearsay(self) -> RememberedRequest {
-        RememberedRequest { outcome: WriteOutcome { print: None, ..self.outcome }, ..self }
+        RememberedRequest { outcome: WriteOutcome { fingerprint: None, ..self.outcome }, ..self }
     }
 
     /// Encodes the remembered request for other nodes.
@@ -138,8 +138,8 @@ pub fn entry_of(storage_key: &[u8], record: &Record, now: WallMs) -> Option<Reme
     let Record::Lww(version) = record else { return None };
     let memory = u64::try_from(REQUEST_MEMORY.as_millis()).unwrap_or(u64::MAX);
     let id = version.request.filter(|_| now.0.saturating_sub(version.stamp.wall().0) <= memory)?;
-    let print = Some(Print::of(storage_key, &version.payload));
-    Some(RememberedRequest { id, outcome: WriteOutcome { print, stamp: version.stamp, dot: None } })
+    let fingerprint = Some(Fingerprint::of(storage_key, &version.payload));
+    Some(RememberedRequest { id, outcome: WriteOutcome { fingerprint, stamp: version.stamp, dot: None } })
 }
 
 /// Searches a record for the outcome of a request.
@@ -148,15 +148,15 @@ fn told_by(record: &Record, id: RequestId) -> Option<WriteOutcome> {
         Record::Siblings(set) => set,
         Record::Cas(_) => return None,
         Record::Lww(version) => {
-            let outcome = WriteOutcome { print: None, stamp: version.stamp, dot: None };
+            let outcome = WriteOutcome { fingerprint: None, stamp: version.stamp, dot: None };
             return (version.request == Some(id)).then_some(outcome);
         }
     };
     if let Some(sibling) = set.iter().find(|sibling| sibling.request == Some(id)) {
-        return Some(WriteOutcome { print: None, stamp: sibling.stamp, dot: Some(sibling.dot) });
+        return Some(WriteOutcome { fingerprint: None, stamp: sibling.stamp, dot: Some(sibling.dot) });
     }
     let is_replaced = set.iter().any(|sibling| sibling.past.has_request(id));
-    is_replaced.then(|| WriteOutcome { print: None, stamp: record.stamp(), dot: None })
+    is_replaced.then(|| WriteOutcome { fingerprint: None, stamp: record.stamp(), dot: None })
 }
 
 /// Reads all stored entries after a start, counts them, and finds the periods under which they are stored.
@@ -207,7 +207,7 @@ pub fn forget(storage: &dyn Storage, period: u64, most: usize) -> Result<Batch, 
 mod tests {
     use super::*;
     use crate::storage::memory::MemoryStorage;
-    use crate::types::ids::{Birth, Incarnation, NodeId};
+    use crate::types::ids::{ActorEpoch, Incarnation, NodeId};
     use crate::version::codec;
     use crate::version::dvv::{Actor, Context};
     use crate::version::record::Sibling;
@@ -220,8 +220,8 @@ mod tests {
     }
 
     fn entry() -> RememberedRequest {
-        let print = Some(Print::of(b"dkey", &Payload::Tombstone));
-        RememberedRequest { id: ID, outcome: WriteOutcome { print, stamp: Stamp(5), dot: None } }
+        let fingerprint = Some(Fingerprint::of(b"dkey", &Payload::Tombstone));
+        RememberedRequest { id: ID, outcome: WriteOutcome { fingerprint, stamp: Stamp(5), dot: None } }
     }
 
     /// The wall clock may be corrected between two attempts of a request, for example by a month.
@@ -286,16 +286,16 @@ mod tests {
     }
 
     #[test]
-    fn prints_tell_requests_apart() {
+    fn fingerprints_tell_requests_apart() {
         let value = |v: &'static str| Payload::Value(v.into());
-        let print = Print::of(b"dkey", &value("v"));
-        assert_eq!(print, Print::of(b"dkey", &value("v")));
+        let fingerprint = Fingerprint::of(b"dkey", &value("v"));
+        assert_eq!(fingerprint, Fingerprint::of(b"dkey", &value("v")));
         for other in [
-            Print::of(b"dkey", &value("w")),
-            Print::of(b"dke", &value("yv")),
-            Print::of(b"dkey", &Payload::Tombstone),
+            Fingerprint::of(b"dkey", &value("w")),
+            Fingerprint::of(b"dke", &value("yv")),
+            Fingerprint::of(b"dkey", &Payload::Tombstone),
         ] {
-            assert_ne!(print, other);
+            assert_ne!(fingerprint, other);
         }
     }
 
@@ -305,7 +305,7 @@ mod tests {
     fn a_record_tells_of_its_requests() {
         let storage = MemoryStorage::default();
         let dot = |counter| Dot {
-            actor: Actor { node: NodeId(1), incarnation: Incarnation(1), birth: Birth(1) },
+            actor: Actor { node: NodeId(1), incarnation: Incarnation(1), epoch: ActorEpoch(1) },
             counter,
         };
         let first = Sibling {

@@ -1,7 +1,7 @@
 //! Reads a page of records for a replica that has lost them (`src/replica/range_heal.rs`).
 //!
-//! Damage is often found while another replica is refilled, or is damaged too. If the two refused each other's questions, both would
-//! wait for ever. So a source always gives what it can surely read, and says whether that is all.
+//! Damage is often found while another replica is refilled, or is damaged too. If the two refused each other's
+//! requests, both would wait for ever. So a source always gives what it can surely read, and says whether that is all.
 //!
 //! Invariants:
 //! 1. A page covers at least the first key that is asked for.

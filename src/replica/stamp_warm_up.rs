@@ -108,7 +108,7 @@ mod tests {
     use crate::storage::Batch;
     use crate::storage::memory::MemoryStorage;
     use crate::storage::samples::torn;
-    use crate::types::ids::{Birth, Incarnation, KeyspaceId, NodeId};
+    use crate::types::ids::{ActorEpoch, Incarnation, KeyspaceId, NodeId};
     use crate::types::key::Key;
     use crate::version::codec;
     use crate::version::dvv::{Actor, Context, Dot};
@@ -179,7 +179,7 @@ mod tests {
     #[test]
     fn a_large_keyspace_with_siblings_is_skipped() {
         let storage = MemoryStorage::default();
-        let actor = Actor { node: NodeId(1), incarnation: Incarnation(1), birth: Birth(1) };
+        let actor = Actor { node: NodeId(1), incarnation: Incarnation(1), epoch: ActorEpoch(1) };
         let sibling = Sibling {
             dot: Dot { actor, counter: 1 },
             past: Context::new(),

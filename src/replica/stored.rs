@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::storage::schema;
 use crate::storage::{Storage, StorageError};
-use crate::types::ids::{Birth, Incarnation};
+use crate::types::ids::{ActorEpoch, Incarnation};
 use crate::version::codec::{self, BadBytes};
 use crate::version::record::{LwwOrder, Record};
 
@@ -22,7 +22,7 @@ pub struct Line {
     /// The incarnation of the data directory in which the line began.
     pub incarnation: Incarnation,
     /// The number of the line, which is unique within the incarnation.
-    pub birth: Birth,
+    pub epoch: ActorEpoch,
     /// The counter of the last dot that the node issued in the line.
     pub counter: u64,
 }
@@ -50,7 +50,7 @@ pub enum LoadError {
 
 /// What is stored under a record's key.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Slot {
+pub enum RecordState {
     /// The key has no record.
     Nothing,
     /// The key has a readable record.
@@ -121,28 +121,28 @@ pub fn encode_set_aside(key: &[u8], since: Option<&Record>) -> Vec<u8> {
 
 /// Reads what is stored under `key`. If the checksum is right and the bytes still can't be decoded, a newer
 /// release has written them: that is an error, not damage.
-pub fn place(storage: &dyn Storage, key: &[u8]) -> Result<Slot, LoadError> {
-    storage.get(key)?.map_or(Ok(Slot::Nothing), |value| slot(key, &value))
+pub fn place(storage: &dyn Storage, key: &[u8]) -> Result<RecordState, LoadError> {
+    storage.get(key)?.map_or(Ok(RecordState::Nothing), |value| slot(key, &value))
 }
 
 /// Does the same as [`place`] for a value that is at hand.
-pub fn slot(key: &[u8], value: &[u8]) -> Result<Slot, LoadError> {
+pub fn slot(key: &[u8], value: &[u8]) -> Result<RecordState, LoadError> {
     let body = match schema::open(key, value) {
         Ok(body) => body,
         Err(newer @ schema::Damaged::Version(_)) => return Err(LoadError::Damaged(newer.to_string())),
         Err(damaged) => {
             let why = damaged.to_string();
-            return Ok(Slot::Damaged(Damage { why, found: Some(value.to_vec()), since: None }));
+            return Ok(RecordState::Damaged(Damage { why, found: Some(value.to_vec()), since: None }));
         }
     };
     match body {
         [SET_ASIDE, since @ ..] => {
             let since = if since.is_empty() { None } else { Some(codec::decode_record(since)?) };
-            Ok(Slot::Damaged(Damage { why: SET_ASIDE_TEXT.into(), found: None, since }))
+            Ok(RecordState::Damaged(Damage { why: SET_ASIDE_TEXT.into(), found: None, since }))
         }
         _ => {
             let (line, bytes) = split_body(body)?;
-            Ok(Slot::Sound(Stored { line, record: codec::decode_record(bytes)? }))
+            Ok(RecordState::Sound(Stored { line, record: codec::decode_record(bytes)? }))
         }
     }
 }

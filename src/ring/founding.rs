@@ -15,7 +15,7 @@
 //! address:
 //!
 //! 4. A node never takes a map of another founding. In it, the keyspace ids of the node's records mean something else.
-//! 5. A node refuses the greetings and the questions of another founding. So no record passes between the two.
+//! 5. A node refuses the greetings and the peer requests of another founding. So no record passes between the two.
 //! 6. A *claimant* is a node of another founding that takes this node for a member, but is unknown here. If the nodes of
 //!    this node's cluster have never changed, it is probably the second founding, and the node stops. It keeps its
 //!    data. At its next start it listens for [`LISTEN_FOR_CLAIMANT`], and serves only if no claimant greets it.

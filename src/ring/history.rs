@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::layout::ClusterMap;
-use super::transition::plans::{Departure, Former, Wish};
+use super::transition::plans::{Departure, Former, StagedChange};
 use crate::types::ids::{MapVersion, NodeId};
 use crate::types::policy::Keyspace;
 
@@ -122,15 +122,15 @@ fn differences(before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
         (Some(_), None) => found.push("the change of the nodes has ended".to_owned()),
         (Some((_, false)), Some((_, true))) => found.push("the change of the nodes was aborted".to_owned()),
         _ => {
-            if before.plans.staged.iter().any(|wish| !after.plans.staged.contains(wish)) {
+            if before.plans.staged.iter().any(|one| !after.plans.staged.contains(one)) {
                 // If a whole change lies between the two maps, the nodes or their partitions are not the same.
                 let what = if moves { "made" } else { "taken back" };
                 found.push(format!("staged changes were {what}"));
             }
         }
     }
-    let new_wishes = after.plans.staged.iter().filter(|wish| !before.plans.staged.contains(wish));
-    found.extend(new_wishes.map(|wish| staged(after, wish)));
+    let newly_staged = after.plans.staged.iter().filter(|one| !before.plans.staged.contains(one));
+    found.extend(newly_staged.map(|one| staged(after, one)));
     found.extend(keyspaces(before, after));
     for member in &after.layout.members {
         if before.member(member.id).is_some_and(|known| known.address != member.address) {
@@ -149,17 +149,17 @@ fn differences(before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
     found
 }
 
-/// Says that a wish is staged.
-pub fn staged(map: &ClusterMap, wish: &Wish) -> String {
+/// Says that a change is staged.
+pub fn staged(map: &ClusterMap, change: &StagedChange) -> String {
     let name = |node: &NodeId| map.name_of(*node);
-    match wish {
-        Wish::Add(member) => format!("{} is staged to join", member.name),
-        Wish::Leave(node, Departure::Leaves) => format!("{} is staged to leave", name(node)),
-        Wish::Leave(node, Departure::IsBanned) => format!("{} is staged to be removed", name(node)),
-        Wish::Replace { old, new } => format!("{} is staged to replace {}", name(new), name(old)),
-        Wish::Weight(node, weight) => format!("weight {weight} is staged for {}", name(node)),
-        Wish::Zone(node, zone) => format!("zone {zone} is staged for {}", name(node)),
-        Wish::Replicas(keyspace, quorum) => {
+    match change {
+        StagedChange::Add(member) => format!("{} is staged to join", member.name),
+        StagedChange::Leave(node, Departure::Leaves) => format!("{} is staged to leave", name(node)),
+        StagedChange::Leave(node, Departure::IsBanned) => format!("{} is staged to be removed", name(node)),
+        StagedChange::Replace { old, new } => format!("{} is staged to replace {}", name(new), name(old)),
+        StagedChange::Weight(node, weight) => format!("weight {weight} is staged for {}", name(node)),
+        StagedChange::Zone(node, zone) => format!("zone {zone} is staged for {}", name(node)),
+        StagedChange::Replicas(keyspace, quorum) => {
             let known = map.keyspace_by_id(*keyspace).map_or("", |keyspace| &keyspace.name);
             format!("n = {} is staged for keyspace {known:?}", quorum.n)
         }
@@ -193,7 +193,7 @@ mod tests {
     use crate::ring::keyspaces::KeyspaceChange;
     use crate::ring::layout::NewKeyspace;
     use crate::ring::samples::{changed, map};
-    use crate::ring::transition::wishes::ClusterEdit;
+    use crate::ring::transition::staging::ClusterEdit;
     use crate::types::policy::Conflicts;
 
     /// The map after an edit, proposed by this node.
@@ -206,10 +206,10 @@ mod tests {
     fn an_operator_learns_who_has_changed_the_plan_and_how() {
         let mut maps = vec![map(4)];
         let edits = [
-            (ClusterEdit::Stage(Wish::Weight(NodeId(1), 2)), 1),
-            (ClusterEdit::Stage(Wish::Leave(NodeId(4), Departure::Leaves)), 2),
+            (ClusterEdit::Stage(StagedChange::Weight(NodeId(1), 2)), 1),
+            (ClusterEdit::Stage(StagedChange::Leave(NodeId(4), Departure::Leaves)), 2),
             (ClusterEdit::Clear, 2),
-            (ClusterEdit::Stage(Wish::Weight(NodeId(1), 2)), 3),
+            (ClusterEdit::Stage(StagedChange::Weight(NodeId(1), 2)), 3),
             (ClusterEdit::Commit(7), 4),
             (ClusterEdit::Abort, 1),
         ];
@@ -233,7 +233,7 @@ mod tests {
     #[test]
     fn an_abort_restores_weights_that_the_map_has_no_room_for() {
         let first = map(4);
-        let staged = edited(&first, ClusterEdit::Stage(Wish::Weight(NodeId(1), 2)), 1);
+        let staged = edited(&first, ClusterEdit::Stage(StagedChange::Weight(NodeId(1), 2)), 1);
         let committed = edited(&staged, ClusterEdit::Commit(7), 1);
         assert_ne!(committed.layout.members, first.layout.members);
         let mut history = History::default();
@@ -250,7 +250,7 @@ mod tests {
         let first = map(3);
         let new = NewKeyspace::with_defaults("carts", Conflicts::Lww);
         let created = changed(&first, KeyspaceChange::Create(new)).proposed_by(NodeId(2), 1 << 40);
-        let staged = edited(&created, ClusterEdit::Stage(Wish::Zone(NodeId(3), "z9".into())), 1);
+        let staged = edited(&created, ClusterEdit::Stage(StagedChange::Zone(NodeId(3), "z9".into())), 1);
         let mut history = History::default();
         history.note(&first, &staged);
         assert_eq!(

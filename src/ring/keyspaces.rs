@@ -24,7 +24,7 @@ use super::access::Audited;
 use super::layout::{ClusterMap, DEFAULT_KEYSPACE, KeyspaceError, NewKeyspace};
 use super::modes::{IndexChange, ModesUpdate};
 use super::sites::SiteChange;
-use super::transition::plans::Wish;
+use super::transition::plans::StagedChange;
 use crate::types::error::Invalid;
 use crate::types::ids::{KeyspaceId, MapVersion};
 use crate::types::policy::Keyspace;
@@ -221,7 +221,7 @@ impl Edit {
         if let Some(change) = &mut next.plans.change {
             change.quorums.remove(&old.id);
         }
-        next.plans.staged.retain(|wish| !matches!(wish, Wish::Replicas(id, _) if *id == old.id));
+        next.plans.staged.retain(|staged| !matches!(staged, StagedChange::Replicas(id, _) if *id == old.id));
         assert_eq!(
             next.keyspaces.len() + 1,
             map.keyspaces.len() + usize::from(is_default),

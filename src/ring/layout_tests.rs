@@ -2,8 +2,8 @@
 //! accepted.
 
 use super::*;
-use crate::ring::transition::plans::Wish;
-use crate::ring::transition::wishes::ClusterEdit;
+use crate::ring::transition::plans::StagedChange;
+use crate::ring::transition::staging::ClusterEdit;
 use proptest::prelude::*;
 
 fn member(id: u64) -> Member {
@@ -264,7 +264,7 @@ fn maps_of_the_first_format_stay_readable() {
 #[test]
 fn the_format_follows_the_level() {
     let first = boot(&[1, 2, 3]);
-    let staged = first.edited(&ClusterEdit::Stage(Wish::Weight(NodeId(1), 2)), None);
+    let staged = first.edited(&ClusterEdit::Stage(StagedChange::Weight(NodeId(1), 2)), None);
     let staged = staged.expect("valid").expect("a change");
     let risen = first.risen_to(ReleaseLevel(2)).expect("valid");
     for (map, format) in [(&first, 1), (&staged, 2), (&risen, 3)] {

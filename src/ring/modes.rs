@@ -187,7 +187,7 @@ impl Modes {
     }
 }
 
-/// Nodes of an older release could read neither the modes nor the questions of a feed.
+/// Nodes of an older release could read neither the modes nor the peer requests of a feed.
 pub fn check_level(level: ReleaseLevel) -> Result<(), Invalid> {
     if level.brings().feed { Ok(()) } else { Err(too_low(level, "feeds and backups need level 6")) }
 }

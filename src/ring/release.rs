@@ -41,14 +41,14 @@ pub struct Brings {
     pub witnesses: bool,
     /// Whether the cluster map can have users and rights (`src/ring/access.rs`).
     pub access: bool,
-    /// Whether there can be `cas` keyspaces, with their records and questions (`src/quorum/cas/mod.rs`).
+    /// Whether there can be `cas` keyspaces, with their records and peer requests (`src/quorum/cas/mod.rs`).
     pub cas: bool,
-    /// Whether there can be feeds and restores, with their journals and questions (`src/feed/mod.rs`).
+    /// Whether there can be feeds and restores, with their journals and peer requests (`src/feed/mod.rs`).
     pub feed: bool,
     /// Whether the engine `lsm` compresses its tables, keeps large values apart, and writes format 2 of its manifest. Like packs,
     /// these files never leave their node, so the level of the data directory decides.
     pub compressed_tables: bool,
-    /// Whether there can be indexes, with their entries and questions (`src/quorum/query.rs`).
+    /// Whether there can be indexes, with their entries and peer requests (`src/quorum/query.rs`).
     pub indexes: bool,
     /// Whether the coordinator of a `cas` key can be asked for the value that it touches.
     pub get_and_touch: bool,

@@ -2,7 +2,7 @@
 //!
 //! TCP has a checksum of only 16 bits. On a bad cable or network card, about one damaged packet in 65 000 passes it. The
 //! damaged record would be stored under a new checksum, and copied to the other replicas. So each message has a
-//! checksum of everything in it that could be stored. If it is wrong, the connection ends, and the questions that were
+//! checksum of everything in it that could be stored. If it is wrong, the connection ends, and the requests that were
 //! open are sent again like after any broken connection.
 //!
 //! The covered fields belong to the protocol. A change of them needs a new release level (`src/ring/release.rs`).
@@ -26,14 +26,14 @@ fn add_entries(sum: &mut Hasher, entries: &[proto::PageEntry]) {
     entries.iter().for_each(|entry| add_all(sum, [&entry.suffix, &entry.record]));
 }
 
-/// The checksum of questions.
-pub fn of_questions(questions: &[proto::Operation]) -> u32 {
+/// The checksum of requests.
+pub fn of_requests(operations: &[proto::Operation]) -> u32 {
     let mut sum = Hasher::new();
-    for question in questions {
-        sum.update(&question.id.to_be_bytes());
-        sum.update(&question.keyspace_id.to_be_bytes());
-        add_all(&mut sum, [&question.key, &question.sort]);
-        match &question.kind {
+    for operation in operations {
+        sum.update(&operation.id.to_be_bytes());
+        sum.update(&operation.keyspace_id.to_be_bytes());
+        add_all(&mut sum, [&operation.key, &operation.sort]);
+        match &operation.kind {
             Some(operation::Kind::Store(store)) => add_all(&mut sum, [&store.record, &store.remember]),
             Some(operation::Kind::Forward(proto::Forward { request: Some(request), .. })) => match request {
                 forward::Request::Put(put) => {
@@ -141,18 +141,18 @@ mod tests {
         let record = Bytes::from(vec![b'r'; 1_000]);
         let store = proto::Store { record: record.clone(), fresh: true, ..Default::default() };
         let key = Bytes::from_static(b"a key");
-        let question = proto::Operation {
+        let request = proto::Operation {
             id: 7,
             keyspace_id: 1,
             key,
             kind: Some(operation::Kind::Store(store)),
             ..Default::default()
         };
-        let questions = [question];
-        let sum = of_questions(&questions);
-        let [question] = &questions;
+        let requests = [request];
+        let sum = of_requests(&requests);
+        let [request] = &requests;
         // Only the flag `fresh` and its field number are not covered: a fresh write and a repair store the same record.
-        let missed_there = missed(question, |question| of_questions(&[question]) == sum);
+        let missed_there = missed(request, |request| of_requests(&[request]) == sum);
         assert!(missed_there < 16, "{missed_there} flips were missed");
 
         let fetched = proto::Fetched { kind: Some(fetched::Kind::Record(record)) };
@@ -165,11 +165,11 @@ mod tests {
 
     #[test]
     fn a_byte_that_moves_to_the_next_field_is_found() {
-        let question = |key: &'static [u8], sort: &'static [u8]| proto::Operation {
+        let request = |key: &'static [u8], sort: &'static [u8]| proto::Operation {
             key: Bytes::from_static(key),
             sort: Bytes::from_static(sort),
             ..Default::default()
         };
-        assert_ne!(of_questions(&[question(b"ab", b"c")]), of_questions(&[question(b"a", b"bc")]));
+        assert_ne!(of_requests(&[request(b"ab", b"c")]), of_requests(&[request(b"a", b"bc")]));
     }
 }

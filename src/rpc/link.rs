@@ -1,18 +1,18 @@
-//! The link to one other node: one connection with one stream of questions. Answers are matched to questions
+//! The link to one other node: one connection with one stream of peer requests. Answers are matched to requests
 //! by id.
 //!
-//! The caller gives the link a question and a function that gets the answer. While the link is down or full,
-//! it refuses the question at once, and the other node has surely not seen the question. If the link breaks,
-//! the function of each open question gets an error. Then the other node may or may not have carried out the
-//! question.
+//! The caller gives the link a request and a function that gets the answer. While the link is down or full,
+//! it refuses the request at once, and the other node has surely not seen the request. If the link breaks,
+//! the function of each open request gets an error. Then the other node may or may not have carried out the
+//! request.
 //!
-//! The link does not wait to collect several questions. A message with all questions that wait is sent when
+//! The link does not wait to collect several requests. A message with all requests that wait is sent when
 //! the message before it has left.
 //!
 //! Invariants:
-//! 1. The function of each question that the link has accepted is called exactly once: with the answer, or
+//! 1. The function of each request that the link has accepted is called exactly once: with the answer, or
 //!    with an error when the link ends (known failure F28).
-//! 2. At most `LINK_OPS` questions with about `LINK_BYTES` bytes are open.
+//! 2. At most `LINK_OPS` requests with about `LINK_BYTES` bytes are open.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -31,7 +31,7 @@ use tonic::transport::{Channel, Endpoint};
 use super::checksum;
 use super::messages::hello::{Hello, HelloRefusal, Preamble, Release, Welcome};
 use super::messages::status::Ping;
-use super::messages::{PeerRefusal, Question};
+use super::messages::{PeerRefusal, PeerRequest};
 use crate::canary::{self, Canary};
 use crate::net::transport::{Connection, Network};
 use crate::proto::liveness::{LiveSocket, PING_TIMEOUT, Patience};
@@ -43,54 +43,54 @@ use crate::types::limits::{ENVELOPE_BYTES, ENVELOPE_OPS, LINK_BYTES, LINK_OPS, M
 use crate::types::time::Mono;
 use crate::version::hlc::Stamp;
 
-/// How often an empty message is sent to the other node while there are no questions. The message carries the
+/// How often an empty message is sent to the other node while there are no requests. The message carries the
 /// clocks of this node.
 const IDLE: Duration = Duration::from_secs(1);
 /// How long the other end of a connection between nodes may be silent.
 pub(super) const PATIENCE: Patience =
     Patience { ping_after: Duration::from_millis(400), answer_within: Duration::from_millis(900) };
 
-/// Why the link has refused a question. The other node has surely not seen it.
+/// Why the link has refused a request. The other node has surely not seen it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NotSent {
     /// There is no connection to the other node.
     #[error("there is no connection to it")]
     Down,
-    /// Too many questions, or too many bytes of them, have no answer yet.
+    /// Too many requests, or too many bytes of them, have no answer yet.
     #[error("too much waits to be sent to it")]
     Full,
 }
 
-/// Why a question that the link has accepted has no answer.
+/// Why a request that the link has accepted has no answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NoAnswer {
-    /// The connection broke. The other node may have carried out the question.
+    /// The connection broke. The other node may have carried out the request.
     #[error("the connection broke")]
     Lost,
-    /// The other node refused the question.
+    /// The other node refused the request.
     #[error("{0}")]
     Refused(PeerRefusal),
-    /// The answer of the other node does not fit the question.
+    /// The answer of the other node does not fit the request.
     #[error("its answer makes no sense")]
     Nonsense,
 }
 
-/// How a question to another node ended.
+/// How a request to another node ended.
 #[derive(Debug)]
 pub struct Heard<A> {
     /// The answer, or why there is none.
     pub answer: Result<A, NoAnswer>,
-    /// The size of the question and the answer as messages, in bytes.
+    /// The size of the request and the answer as messages, in bytes.
     pub bytes: usize,
 }
 
-/// The error for a question whose connection broke before the answer came.
+/// The error for a request whose connection broke before the answer came.
 struct Lost;
 
-/// A function that gets the answer to one question.
+/// A function that gets the answer to one request.
 type Waiter = Box<dyn FnOnce(Result<answer::Kind, Lost>) + Send>;
 
-struct OpenQuestion {
+struct OpenRequest {
     waiter: Waiter,
     bytes: usize,
 }
@@ -101,10 +101,10 @@ struct Outgoing {
     epoch: u64,
 }
 
-/// The questions that wait for an answer.
+/// The requests that wait for an answer.
 #[derive(Default)]
 struct InFlight {
-    questions: BTreeMap<u64, OpenQuestion>,
+    requests: BTreeMap<u64, OpenRequest>,
     silence: Silence,
 }
 
@@ -112,9 +112,9 @@ struct Shared {
     /// When the link was made.
     made: Instant,
     up: AtomicBool,
-    /// Whether new questions are refused although there is a connection.
+    /// Whether new requests are refused although there is a connection.
     is_paused: AtomicBool,
-    /// The number of the connection, which grows each time. A question that was queued for an earlier
+    /// The number of the connection, which grows each time. A request that was queued for an earlier
     /// connection is not sent on a later one.
     epoch: AtomicU64,
     next_id: AtomicU64,
@@ -122,7 +122,7 @@ struct Shared {
     in_flight: Mutex<InFlight>,
 }
 
-/// The link to one other node, for callers that ask questions. It is cheap to clone.
+/// The link to one other node, for callers that send requests. It is cheap to clone.
 #[derive(Clone)]
 pub struct PeerLink {
     shared: Arc<Shared>,
@@ -167,7 +167,7 @@ impl LinkError {
     }
 }
 
-/// The receiving end of a link's queue of questions. One connection after the other uses it.
+/// The receiving end of a link's queue of requests. One connection after the other uses it.
 pub struct LinkQueue {
     receiver: Arc<tokio::sync::Mutex<mpsc::UnboundedReceiver<Outgoing>>>,
 }
@@ -188,7 +188,7 @@ pub fn new_link() -> (PeerLink, LinkQueue) {
     (link, LinkQueue { receiver: Arc::new(tokio::sync::Mutex::new(receiver)) })
 }
 
-/// About how many bytes an operation (a question as a message) has.
+/// About how many bytes an operation (a request as a message) has.
 fn operation_bytes(operation: &proto::Operation) -> usize {
     let body = match &operation.kind {
         Some(operation::Kind::Store(store)) => store.record.len(),
@@ -212,22 +212,22 @@ impl PeerLink {
         self.shared.up.load(Ordering::Acquire) && !self.shared.is_paused.load(Ordering::Acquire)
     }
 
-    /// A paused link counts as down, but its open questions are still answered. So its connection can end without a loss.
+    /// A paused link counts as down, but its open requests are still answered. So its connection can end without a loss.
     pub fn set_paused(&self, is_paused: bool) {
         self.shared.is_paused.store(is_paused, Ordering::Release);
     }
 
-    /// Sends a question to the other node. `heard` is called with the answer, or with the reason why there is
+    /// Sends a request to the other node. `heard` is called with the answer, or with the reason why there is
     /// none. If this function returns an error, `heard` is never called. After the time `until`, by this
-    /// node's monotonic clock, the other node no longer carries out the question.
-    pub fn ask<Q: Question>(
+    /// node's monotonic clock, the other node no longer carries out the request.
+    pub fn ask<Q: PeerRequest>(
         &self,
-        question: Q,
+        request: Q,
         until: Option<Mono>,
         heard: impl FnOnce(Heard<Q::Answer>) + Send + 'static,
     ) -> Result<(), NotSent> {
-        let context = question.context();
-        let mut operation = question.into_wire();
+        let context = request.context();
+        let mut operation = request.into_wire();
         operation.until_us = until.map_or(0, |until| until.0);
         let sent = operation.encoded_len();
         self.send(
@@ -255,24 +255,24 @@ impl PeerLink {
         operation.id = id;
         let mut in_flight = self.shared.in_flight.lock();
         // The state of the connection is checked under the lock. So if the connection breaks, either the
-        // question is refused now, or `fail_all` finds it and calls its function.
+        // request is refused now, or `fail_all` finds it and calls its function.
         if !self.is_up() {
             return Err(NotSent::Down);
         }
         let queued = self.shared.bytes.load(Ordering::Relaxed);
-        if in_flight.questions.len() >= LINK_OPS || (queued > 0 && queued + bytes > LINK_BYTES) {
+        if in_flight.requests.len() >= LINK_OPS || (queued > 0 && queued + bytes > LINK_BYTES) {
             return Err(NotSent::Full);
         }
         self.shared.bytes.fetch_add(bytes, Ordering::Relaxed);
         let epoch = self.shared.epoch.load(Ordering::Relaxed);
-        let before = in_flight.questions.insert(id, OpenQuestion { waiter, bytes });
-        assert!(before.is_none(), "each question has an id of its own");
+        let before = in_flight.requests.insert(id, OpenRequest { waiter, bytes });
+        assert!(before.is_none(), "each request has an id of its own");
         let now = self.shared.now();
         in_flight.silence.sent(now);
         // So a silence is known when the first request depends on it.
         let judgement = in_flight.silence.judge(now);
         // Sending to the queue fails only if the task of the link has ended. Then `fail_all` calls the
-        // function of this question with an error.
+        // function of this request with an error.
         let _ = self.queue.send(Outgoing { operation, bytes, epoch });
         drop(in_flight);
         if judgement == Judgement::Ask {
@@ -281,24 +281,24 @@ impl PeerLink {
         Ok(())
     }
 
-    /// Whether the link has nearly as many open questions or bytes as it may have. A write should then not
+    /// Whether the link has nearly as many open requests or bytes as it may have. A write should then not
     /// begin with this node.
     pub fn is_full(&self) -> bool {
         self.in_flight() >= LINK_OPS / 8 * 7
             || self.shared.bytes.load(Ordering::Relaxed) >= LINK_BYTES / 8 * 7
     }
 
-    /// How many questions wait for an answer.
+    /// How many requests wait for an answer.
     pub fn in_flight(&self) -> usize {
-        self.shared.in_flight.lock().questions.len()
+        self.shared.in_flight.lock().requests.len()
     }
 
-    /// The size of the questions that wait for an answer, in bytes.
+    /// The size of the requests that wait for an answer, in bytes.
     pub fn bytes_in_flight(&self) -> usize {
         self.shared.bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether the other node is silent, although questions wait for its answers. While this is in doubt, the link
+    /// Whether the other node is silent, although requests wait for its answers. While this is in doubt, the link
     /// asks the node whether it is there, so the caller must look again later.
     pub fn is_silent(&self) -> bool {
         let now = self.shared.now();
@@ -318,7 +318,7 @@ impl PeerLink {
                 shared.in_flight.lock().silence.is_there(shared.now(), took);
             }
         };
-        // A link that is full or down needs no further question.
+        // A link that is full or down needs no further request.
         let _ = self.ask(Ping, None, is_there);
     }
 
@@ -330,37 +330,37 @@ impl PeerLink {
     /// Notes that a message has come, after its answers were handed over.
     fn heard(&self) {
         let mut in_flight = self.shared.in_flight.lock();
-        let is_open = !in_flight.questions.is_empty();
+        let is_open = !in_flight.requests.is_empty();
         in_flight.silence.heard(self.shared.now(), is_open);
     }
 
     fn answered(&self, answer: proto::Answer) {
-        let Some(entry) = self.shared.in_flight.lock().questions.remove(&answer.id) else { return };
+        let Some(entry) = self.shared.in_flight.lock().requests.remove(&answer.id) else { return };
         self.release(entry.bytes);
         (entry.waiter)(answer.kind.ok_or(Lost));
     }
 
-    /// Subtracts the bytes of a question that is not open any more.
+    /// Subtracts the bytes of a request that is not open any more.
     fn release(&self, bytes: usize) {
         let before = self.shared.bytes.fetch_sub(bytes, Ordering::Relaxed);
-        assert!(before >= bytes, "a question ends twice: the link would seem to be full for ever");
+        assert!(before >= bytes, "a request ends twice: the link would seem to be full for ever");
     }
 
-    /// Marks the link as up. From now on it accepts questions.
+    /// Marks the link as up. From now on it accepts requests.
     fn set_up(&self) {
         let in_flight = self.shared.in_flight.lock();
-        assert!(in_flight.questions.is_empty(), "the function of a question that was lost was not called");
+        assert!(in_flight.requests.is_empty(), "the function of a request that was lost was not called");
         let was_up = self.shared.up.swap(true, Ordering::AcqRel);
-        assert!(!was_up, "two connections would take the questions of one link");
+        assert!(!was_up, "two connections would take the requests of one link");
     }
 
-    /// Marks the link as down, and calls the function of each open question with an error.
+    /// Marks the link as down, and calls the function of each open request with an error.
     fn fail_all(&self) {
         let mut in_flight = self.shared.in_flight.lock();
         self.shared.up.store(false, Ordering::Release);
         let all = std::mem::take(&mut *in_flight);
         drop(in_flight);
-        for entry in all.questions.into_values() {
+        for entry in all.requests.into_values() {
             if !canary::is_on(Canary::BytesLeaked) {
                 self.release(entry.bytes);
             }
@@ -368,7 +368,7 @@ impl PeerLink {
         }
     }
 
-    /// Connects, greets the other node, and sends the questions in the queue until the connection ends. `up`
+    /// Connects, greets the other node, and sends the requests in the queue until the connection ends. `up`
     /// is called once the link is up, with the answer to the greeting. `observe` is called with each clock
     /// that the other node sends.
     pub async fn run(
@@ -382,8 +382,8 @@ impl PeerLink {
     ) -> LinkError {
         let result = self.serve(channel, hello, introduction, queue, up, observe).await;
         self.fail_all();
-        // The functions of the questions that are still in the queue were called with an error. So the
-        // questions are removed. They would only take memory until the next connection.
+        // The functions of the requests that are still in the queue were called with an error. So the
+        // requests are removed. They would only take memory until the next connection.
         if let Ok(mut receiver) = queue.receiver.try_lock() {
             while receiver.try_recv().is_ok() {}
         }
@@ -440,7 +440,7 @@ impl PeerLink {
     }
 }
 
-/// The stream of messages to the other node. Each message gets all questions that wait when it is sent.
+/// The stream of messages to the other node. Each message gets all requests that wait when it is sent.
 struct OperationStream {
     receiver: tokio::sync::OwnedMutexGuard<mpsc::UnboundedReceiver<Outgoing>>,
     introduction: Arc<dyn Introduction>,
@@ -452,9 +452,9 @@ struct OperationStream {
 }
 
 impl OperationStream {
-    /// Makes the message with these questions.
+    /// Makes the message with these requests.
     fn message(&self, operations: Vec<proto::Operation>) -> proto::Operations {
-        let checksum = if self.has_checksums { checksum::of_questions(&operations) } else { 0 };
+        let checksum = if self.has_checksums { checksum::of_requests(&operations) } else { 0 };
         proto::Operations { checksum, ..self.introduction.preamble().to_wire(operations) }
     }
 }
@@ -476,7 +476,7 @@ impl futures_core::Stream for OperationStream {
                 Poll::Ready(Some(outgoing)) => {
                     assert!(
                         outgoing.epoch <= self.epoch,
-                        "a question is thrown away that nobody has answered yet"
+                        "a request is thrown away that nobody has answered yet"
                     );
                     if outgoing.epoch != self.epoch {
                         continue;

@@ -1,9 +1,9 @@
-//! A link without a connection, for tests. They fill it, and look at the questions that leave it.
+//! A link without a connection, for tests. They fill it, and look at the peer requests that leave it.
 
 use super::*;
 use crate::rpc::messages::status::Ping;
 
-/// A link that is up and has as many open questions as it may have.
+/// A link that is up and has as many open requests as it may have.
 pub fn full_link() -> (PeerLink, LinkQueue) {
     let (link, queue) = new_link();
     link.set_up();
@@ -14,16 +14,16 @@ pub fn full_link() -> (PeerLink, LinkQueue) {
 }
 
 impl PeerLink {
-    /// Answers the oldest open question, so that the link has room for another one.
+    /// Answers the oldest open request, so that the link has room for another one.
     pub fn make_room(&self) {
-        let oldest = self.shared.in_flight.lock().questions.keys().next().copied();
-        let id = oldest.expect("a question is open");
+        let oldest = self.shared.in_flight.lock().requests.keys().next().copied();
+        let id = oldest.expect("a request is open");
         self.answered(proto::Answer { id, kind: Some(answer::Kind::Pong(true)) });
     }
 }
 
 impl LinkQueue {
-    /// The questions that were sent since the last call.
+    /// The requests that were sent since the last call.
     pub fn take_sent(&self) -> Vec<operation::Kind> {
         let mut receiver = self.receiver.try_lock().expect("there is no connection");
         std::iter::from_fn(|| receiver.try_recv().ok()).filter_map(|sent| sent.operation.kind).collect()

@@ -1,13 +1,14 @@
 //! How the nodes of a cluster talk to each other.
 //!
 //! A node asks another one through a [`link`], which keeps one connection to it. On the other node,
-//! [`service`] reads the questions, and that node answers them. The questions and their answers are the typed
+//! [`service`] reads the peer requests, and that node answers them. The requests and their answers are the typed
 //! values of [`messages`]: for example, to store a record, to send one, or to compare a Merkle tree.
 //!
 //! No code outside this module uses the protobuf messages between nodes.
 //!
 //! A connection begins with a greeting, which `src/node/peers/hello.rs` judges. Records travel in their stored format
-//! (`src/version/codec.rs`). Questions name a keyspace by its id, so one for a dropped keyspace never reaches a later one of that name.
+//! (`src/version/codec.rs`). Requests name a keyspace by its id, so one for a dropped keyspace never reaches a later
+//! one of that name.
 //!
 //! # Versions
 //!

@@ -1,8 +1,8 @@
-//! `quoral.v1.Peer`: answers the questions of other nodes.
+//! `quoral.v1.Peer`: answers the requests of other nodes.
 //!
-//! The call `Exchange` reads messages with many questions. Each question is answered as soon as its result is
+//! The call `Exchange` reads messages with many requests. Each request is answered as soon as its result is
 //! known. A message carries all answers that wait when the message before it has been sent. A stream may have
-//! at most `LINK_OPS` open questions. Further ones are refused at once.
+//! at most `LINK_OPS` open requests. Further ones are refused at once.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -31,41 +31,41 @@ use crate::types::limits::{ENVELOPE_BYTES, ENVELOPE_OPS, LINK_OPS, MESSAGE_BYTES
 use crate::types::time::Mono;
 use crate::version::hlc::Stamp;
 
-/// What this node knows about the sender of a question.
+/// What this node knows about the sender of a request.
 #[derive(Debug, Clone, Copy)]
 pub struct Sender {
-    /// The node that has sent the question.
+    /// The node that has sent the request.
     pub node: NodeId,
     /// The founding id in its cluster map. Older releases name none.
     pub founding: Option<FoundingId>,
-    /// The layout version that the question is based on.
+    /// The layout version that the request is based on.
     pub layout_version: LayoutVersion,
-    /// The version of the partition's owners that the question is based on. `None` if it does not say one.
+    /// The version of the partition's owners that the request is based on. `None` if it does not say one.
     pub owners: Option<OwnersVersion>,
     /// The time by the sender's monotonic clock when it sent the message.
     pub sent: Mono,
     /// The present time by the sender's monotonic clock, as far as this node knows it.
     pub now: Mono,
-    /// Until when the sender waits for the answer, by its monotonic clock. `None` if the question does not
+    /// Until when the sender waits for the answer, by its monotonic clock. `None` if the request does not
     /// say it.
     pub until: Option<Mono>,
 }
 
 impl Sender {
-    /// Whether the question comes too late: the sender no longer waits for the answer, or the message was on
+    /// Whether the request comes too late: the sender no longer waits for the answer, or the message was on
     /// its way for longer than `age_max`.
     pub fn is_late(&self, age_max: Duration) -> bool {
         let age = Duration::from_micros(self.now.micros_since(self.sent));
         self.until.is_some_and(|until| self.now > until) || age > age_max
     }
 
-    /// How long the sender will still wait for the answer; `None` if the question does not say it.
+    /// How long the sender will still wait for the answer; `None` if the request does not say it.
     pub fn patience(&self) -> Option<Duration> {
         self.until.map(|until| Duration::from_micros(until.micros_since(self.now)))
     }
 }
 
-/// Answers the questions of other nodes. The node implements this trait, and the service calls it.
+/// Answers the requests of other nodes. The node implements this trait, and the service calls it.
 pub trait PeerHandler: Send + Sync + 'static {
     /// Decides whether a node that greets this one is accepted. If the greeting could not be decoded, the
     /// argument is the refusal that the other node must get.
@@ -81,11 +81,11 @@ pub trait PeerHandler: Send + Sync + 'static {
     fn clock(&self) -> Stamp;
     /// The most bytes that a value in a forwarded write may have.
     fn value_limit(&self) -> usize;
-    /// Returns a refusal if this node does not answer questions of this sender now. `is_ping` says that the
-    /// question only asks whether this node answers at all.
+    /// Returns a refusal if this node does not answer requests of this sender now. `is_ping` says that the
+    /// request only asks whether this node answers at all.
     fn check(&self, from: &Sender, is_ping: bool) -> Result<(), PeerRefusal>;
-    /// Answers a question of another node. The answer may be sent after this function has returned.
-    fn answer(&self, from: Sender, question: Asked);
+    /// Answers a request of another node. The answer may be sent after this function has returned.
+    fn answer(&self, from: Sender, request: Asked);
     /// This node's cluster map in its encoded form, if it is newer than the version `have`. Returns an error if a
     /// release of this level can't read it.
     fn pull_map(&self, have: MapVersion, level: ReleaseLevel) -> Result<Option<Vec<u8>>, Disagreement>;
@@ -117,7 +117,7 @@ pub fn builder() -> Server {
         .max_concurrent_streams(4_096)
 }
 
-/// Makes the gRPC server that passes questions to `node`.
+/// Makes the gRPC server that passes requests to `node`.
 pub fn server<H: PeerHandler>(node: Arc<H>) -> PeerServer<PeerService<H>> {
     PeerServer::new(PeerService { node })
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -143,7 +143,7 @@ impl<H: PeerHandler> Drop for Linked<H> {
 struct AnswerStream<H> {
     answers: mpsc::UnboundedReceiver<proto::Answer>,
     node: Arc<H>,
-    /// Whether the asking node expects checksums. It is set before the first question is answered.
+    /// Whether the asking node expects checksums. It is set before the first request is answered.
     has_checksums: Arc<AtomicBool>,
 }
 
@@ -193,7 +193,7 @@ fn answer_bytes(answer: &proto::Answer) -> usize {
     }
 }
 
-/// Decodes the questions of one message, and passes them to the handler.
+/// Decodes the requests of one message, and passes them to the handler.
 fn take_message<H: PeerHandler>(
     node: &H,
     id: NodeId,
@@ -223,8 +223,8 @@ fn take_message<H: PeerHandler>(
         let is_ping = matches!(operation.kind, Some(operation::Kind::Ping(_)));
         match node.check(&from, is_ping) {
             Ok(()) => {
-                if let Some(question) = Asked::read(operation, slot, value_limit) {
-                    node.answer(from, question);
+                if let Some(request) = Asked::read(operation, slot, value_limit) {
+                    node.answer(from, request);
                 }
             }
             Err(refusal) => slot.refuse(refusal),
@@ -290,7 +290,7 @@ impl<H: PeerHandler> Peer for PeerService<H> {
                 }
                 let Some(Linked { id, .. }) = &sender else { break };
                 if has_checksums.load(Ordering::Acquire)
-                    && message.checksum != checksum::of_questions(&message.operations)
+                    && message.checksum != checksum::of_requests(&message.operations)
                 {
                     tracing::error!(from = %id, "a message was damaged on its way; the connection ends");
                     break;
@@ -340,7 +340,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_question_is_late_when_its_sender_no_longer_waits_or_when_it_is_old() {
+    fn a_request_is_late_when_its_sender_no_longer_waits_or_when_it_is_old() {
         let at = |seconds: u64| Mono(1 + seconds * 1_000_000);
         let from = |sent, now, until: Option<u64>| Sender {
             node: NodeId(1),

@@ -81,9 +81,9 @@ pub const META_TAG: u8 = b'm';
 pub const META_CLOCK_BOUND: &str = "clock_bound";
 /// No promise of this node has a greater ballot number (`src/replica/promises.rs`).
 pub const META_BALLOT_BOUND: &str = "ballot_bound";
-/// The name under which the lease of births is stored: every birth (number of a series of dots) that this
-/// node has used is at most this number.
-pub const META_BIRTH_LEASE: &str = "birth_lease";
+/// The name under which the lease of actor epochs is stored: every actor epoch (number of a series of dots) that this
+/// node has used is at most this number. The stored name has the earlier word for an actor epoch.
+pub const META_ACTOR_EPOCH_LEASE: &str = "birth_lease";
 /// The name under which the current cluster map is stored.
 pub const META_MAP: &str = "map";
 /// The name under which the cluster's name is stored, as the configuration had it when the data directory was
@@ -121,8 +121,8 @@ pub const META_PURGED: &str = "purged";
 /// The prefix of the names under which the positions of transfers are stored: how many of the records of each
 /// tree this node has received from other nodes.
 pub const META_TRANSFERS: &str = "transfers/";
-/// The prefix of the names under which the states of places are stored: how complete the copy of each tree is.
-pub const META_PLACES: &str = "places/";
+/// The prefix of the names under which the states of partition copies are stored: how complete the copy of each tree is.
+pub const META_PARTITION_COPIES: &str = "places/";
 /// The prefix of the names under which the proofs of anti-entropy are stored: the times at which Merkle trees
 /// were found equal, by peer and keyspace.
 pub const META_PROOFS: &str = "proofs/";

@@ -175,7 +175,7 @@ fn format_is_fixed() {
 fn meta_names_are_apart() {
     let names = [
         META_CLOCK_BOUND,
-        META_BIRTH_LEASE,
+        META_ACTOR_EPOCH_LEASE,
         META_MAP,
         META_CLUSTER,
         META_ADMITTED,

@@ -23,9 +23,9 @@ const SLOTS: u64 = 360;
 /// A node closes a slot up to a second after its end. An earlier sum would show a dip.
 const CLOSED_AFTER_MS: u64 = 2_000;
 
-/// What happened in one slot. Nodes send this to each other as `postcard`, so another field needs another question.
+/// What happened in one slot. Nodes send this to each other as `postcard`, so another field needs another peer request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Slot {
+pub struct HistorySlot {
     /// The requests of clients.
     pub finished: FinishedRequests,
     /// The hints that waited at its end.
@@ -35,7 +35,7 @@ pub struct Slot {
 }
 
 /// Slots by their numbers.
-pub type Slots = BTreeMap<u64, Slot>;
+pub type HistorySlots = BTreeMap<u64, HistorySlot>;
 
 /// Adds or subtracts counts. Steps beyond the scale are dropped, so another node can't make a slot large.
 fn combine(into: &mut FinishedRequests, other: &FinishedRequests, operation: fn(u64, u64) -> u64) {
@@ -58,7 +58,7 @@ pub struct NodeHistory(Mutex<Recorded>);
 
 #[derive(Debug, Default)]
 struct Recorded {
-    closed: Slots,
+    closed: HistorySlots,
     open: Option<u64>,
     /// The node's counts when the open slot began.
     before: FinishedRequests,
@@ -66,7 +66,7 @@ struct Recorded {
 
 impl NodeHistory {
     /// Must be called each second. At the end of a slot it calls `sample`, which counts the requests since the node's start.
-    pub fn record(&self, now: WallMs, sample: impl FnOnce() -> Slot) {
+    pub fn record(&self, now: WallMs, sample: impl FnOnce() -> HistorySlot) {
         let mut recorded = self.0.lock();
         let number = now.0 / SLOT_MS;
         let Some(ended) = recorded.open.replace(number).filter(|open| *open != number) else { return };
@@ -79,7 +79,7 @@ impl NodeHistory {
     }
 
     /// The closed slots from this number on.
-    pub fn since(&self, from: u64) -> Slots {
+    pub fn since(&self, from: u64) -> HistorySlots {
         let recorded = self.0.lock();
         recorded.closed.range(from..).map(|(number, slot)| (*number, slot.clone())).collect()
     }
@@ -89,9 +89,9 @@ impl NodeHistory {
 #[derive(Debug, Default)]
 pub struct ClusterHistory {
     hour: Range<u64>,
-    sums: Slots,
+    sums: HistorySlots,
     /// The newest slot of each node that is part of the sums.
-    newest: BTreeMap<NodeId, (u64, Slot)>,
+    newest: BTreeMap<NodeId, (u64, HistorySlot)>,
 }
 
 impl ClusterHistory {
@@ -112,7 +112,7 @@ impl ClusterHistory {
     }
 
     /// Ignores slots that are not [missing](Self::missing), so none counts twice.
-    pub fn add(&mut self, node: NodeId, slots: Slots) {
+    pub fn add(&mut self, node: NodeId, slots: HistorySlots) {
         let missing = self.missing(node);
         for (number, slot) in slots.into_iter().filter(|(number, _)| missing.contains(number)) {
             let sum = self.sums.entry(number).or_default();
@@ -124,12 +124,12 @@ impl ClusterHistory {
     }
 
     /// A slot that no node has is left out.
-    pub fn sums(&self) -> &Slots {
+    pub fn sums(&self) -> &HistorySlots {
         &self.sums
     }
 
     /// A node's part of the hour's last slot.
-    pub fn latest(&self, node: NodeId) -> Option<&Slot> {
+    pub fn latest(&self, node: NodeId) -> Option<&HistorySlot> {
         self.newest.get(&node).filter(|(number, _)| number + 1 == self.hour.end).map(|(_, slot)| slot)
     }
 }
@@ -138,8 +138,12 @@ impl ClusterHistory {
 mod tests {
     use super::*;
 
-    fn reads(count: u64) -> Slot {
-        Slot { finished: FinishedRequests { reads: vec![count], ..Default::default() }, hints: 5, away: 1 }
+    fn reads(count: u64) -> HistorySlot {
+        HistorySlot {
+            finished: FinishedRequests { reads: vec![count], ..Default::default() },
+            hints: 5,
+            away: 1,
+        }
     }
 
     /// A node that has finished one read in each second.
@@ -150,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_question_gets_the_whole_hour_and_no_more() {
+    fn the_first_request_gets_the_whole_hour_and_no_more() {
         let slots = node_after(7_205).since(0);
         assert_eq!(slots.len(), 361);
         let mut cluster = ClusterHistory::default();
@@ -169,7 +173,7 @@ mod tests {
         }
         cluster.advance(WallMs(25_000));
         cluster.add(NodeId(1), node_after(25).since(0));
-        assert_eq!(*cluster.sums(), [(0, Slot { hints: 10, ..reads(20) }), (1, reads(10))].into());
+        assert_eq!(*cluster.sums(), [(0, HistorySlot { hints: 10, ..reads(20) }), (1, reads(10))].into());
         assert_eq!([1, 2].map(|node| cluster.latest(NodeId(node)).is_some()), [true, false]);
     }
 

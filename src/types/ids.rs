@@ -133,16 +133,16 @@ number_id!(
     LayoutVersion, u64
 );
 number_id!(
-    /// A number that distinguishes the successive lives of a node's data. A node gets a new incarnation when
+    /// A number that distinguishes the successive incarnations of a node's data. A node gets a new incarnation when
     /// its data directory is empty, and after a crash that may have lost acknowledged writes. The incarnation
     /// is part of every dot (the unique name of a write), so a node never reuses a dot that it has forgotten.
     Incarnation, u64
 );
 number_id!(
     /// A number that a node gives to each new series of dots (unique names of writes) of one key. The number
-    /// is unique within an incarnation, because the node reserves ranges of births durably before it uses
+    /// is unique within an incarnation, because the node reserves ranges of actor epochs durably before it uses
     /// them.
-    Birth, u64
+    ActorEpoch, u64
 );
 
 /// The name of a Merkle tree. There is one tree for each keyspace in each partition.

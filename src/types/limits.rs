@@ -88,7 +88,7 @@ pub const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// When a replica has not answered a read for this long, the coordinator asks one more replica (this is
 /// called a *hedge*).
 pub const HEDGE_AFTER: Duration = Duration::from_millis(100);
-/// When no answer at all has come from another node for this long, although questions wait, it is asked whether it is
+/// When no answer at all has come from another node for this long, although peer requests wait, it is asked whether it is
 /// there. A put also waits this long for a replica whose answer could save it a second stamp.
 pub const DOUBT_AFTER: Duration = Duration::from_millis(20);
 /// When a node has not said for this long that it is there, it counts as silent. Then writes with a request id go to
@@ -232,9 +232,9 @@ pub const REQUESTS_REMEMBERED: u64 = 30_000_000;
 /// How many request ids a version keeps of the writes that it replaced (the latest ones). With them, a late
 /// duplicate of such a write is recognised as replaced.
 pub const PAST_REQUESTS: usize = 32;
-/// How many births (see [`super::ids::Birth`]) a node reserves with one durable write. New keys need one
+/// How many actor epochs (see [`super::ids::ActorEpoch`]) a node reserves with one durable write. New keys need one
 /// each.
-pub const BIRTH_LEASE: u64 = 4_096;
+pub const ACTOR_EPOCH_LEASE: u64 = 4_096;
 
 /// The most operations in flight on one link (the connection to another node). Further ones are refused at
 /// once.
@@ -429,7 +429,7 @@ pub const TRANSFERS: usize = 4;
 /// How many trees a node receives from the same other node at a time, and how many pages a node reads for others
 /// at a time. So the work is shared by several sources, and clients of each notice little.
 pub const TRANSFERS_OF_SOURCE: usize = 2;
-/// The most trees in one question about copies.
+/// The most trees in one peer request about copies.
 pub const COPIES_ASKED: usize = 10_000;
 /// The most records in a page of a transfer.
 pub const TRANSFER_RECORDS: usize = 1_000;
@@ -488,7 +488,7 @@ pub const HTTP_HEAD_BYTES: usize = 32 << 10;
 /// and must be the first to close it.
 pub const HTTP_IDLE: Duration = Duration::from_secs(75);
 /// The most connections to the client port that have not logged in, if the node requires logins. They also get at most a quarter
-/// of the port's places.
+/// of the port's connection permits.
 pub const STRANGER_CONNECTIONS: usize = 256;
 /// The time in which a connection must finish its TLS handshake, and log in if the node requires that.
 pub const LOGIN_WITHIN: Duration = Duration::from_secs(10);

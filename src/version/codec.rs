@@ -198,7 +198,7 @@ mod tests {
     use super::super::hlc::Stamp;
     use super::super::record::tests::three_records;
     use super::*;
-    use crate::types::ids::{Birth, Incarnation, NodeId};
+    use crate::types::ids::{ActorEpoch, Incarnation, NodeId};
     use proptest::prelude::*;
 
     const TAG: u32 = 0x00c0_ffee;
@@ -206,8 +206,9 @@ mod tests {
     fn any_dot() -> impl Strategy<Value = Dot> {
         // Small counters often follow each other directly, and the greatest ones test for an overflow.
         let counter = prop_oneof![9 => 1..9u64, 1 => (u64::MAX - 3)..=u64::MAX];
-        (0..4u64, 0..2u64, 0..3u64, counter).prop_map(|(node, life, birth, counter)| {
-            let actor = Actor { node: NodeId(node), incarnation: Incarnation(life), birth: Birth(birth) };
+        (0..4u64, 0..2u64, 0..3u64, counter).prop_map(|(node, incarnation, epoch, counter)| {
+            let actor =
+                Actor { node: NodeId(node), incarnation: Incarnation(incarnation), epoch: ActorEpoch(epoch) };
             Dot { actor, counter }
         })
     }
@@ -360,7 +361,7 @@ mod tests {
             let actor = Actor {
                 node: NodeId(u64::MAX - n),
                 incarnation: Incarnation(u64::MAX),
-                birth: Birth(u64::MAX),
+                epoch: ActorEpoch(u64::MAX),
             };
             dots.insert(Dot { actor, counter: u64::MAX });
         }

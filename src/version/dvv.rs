@@ -1,6 +1,6 @@
 //! Dots and causal contexts.
 //!
-//! A dot is the unique name of one write: `(node, incarnation, birth, counter)`. The first three parts are
+//! A dot is the unique name of one write: `(node, incarnation, actor epoch, counter)`. The first three parts are
 //! the *actor*. A [`Context`] is an exact set of dots. For each actor it stores a counter, which stands for
 //! all dots up to that counter, and single dots beyond it. The set must be exact, because a write replaces
 //! every version that its context contains. If it contained a version that the client never saw, that version
@@ -20,10 +20,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::ids::{Birth, Incarnation, NodeId, RequestId};
+use crate::types::ids::{ActorEpoch, Incarnation, NodeId, RequestId};
 use crate::types::time::WallMs;
 
-/// The source of a series of dots: one node, in one life of its data directory, for one key.
+/// The source of a series of dots: one node, in one incarnation of its data directory, for one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Actor {
     /// The node that gives out the dots.
@@ -31,7 +31,7 @@ pub struct Actor {
     /// The incarnation of the node's data directory. A new one begins when data may have been lost.
     pub incarnation: Incarnation,
     /// The number of the series, which is unique within the node and its incarnation.
-    pub birth: Birth,
+    pub epoch: ActorEpoch,
 }
 
 /// The name of one write. No two writes ever have the same dot.
@@ -172,7 +172,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn dot(node: u64, counter: u64) -> Dot {
-        let actor = Actor { node: NodeId(node), incarnation: Incarnation(1), birth: Birth(1) };
+        let actor = Actor { node: NodeId(node), incarnation: Incarnation(1), epoch: ActorEpoch(1) };
         Dot { actor, counter }
     }
 

@@ -326,7 +326,7 @@ impl Record {
         for Sibling { dot, past, request, .. } in set {
             hasher.update(&dot.actor.node.0.to_be_bytes());
             hasher.update(&dot.actor.incarnation.0.to_be_bytes());
-            hasher.update(&dot.actor.birth.0.to_be_bytes());
+            hasher.update(&dot.actor.epoch.0.to_be_bytes());
             hasher.update(&dot.counter.to_be_bytes());
             if let Some(request) = request {
                 hasher.update(&request.0.to_be_bytes());

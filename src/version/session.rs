@@ -202,7 +202,7 @@ mod tests {
     use super::super::dvv::Actor;
     use super::super::record::{LwwVersion, Payload, Sibling};
     use super::*;
-    use crate::types::ids::{Birth, Incarnation};
+    use crate::types::ids::{ActorEpoch, Incarnation};
 
     const NOW: WallMs = WallMs(1_700_000_000_000);
 
@@ -218,7 +218,10 @@ mod tests {
     }
 
     fn dot(node: u64, counter: u64) -> Dot {
-        Dot { actor: Actor { node: NodeId(node), incarnation: Incarnation(1), birth: Birth(1) }, counter }
+        Dot {
+            actor: Actor { node: NodeId(node), incarnation: Incarnation(1), epoch: ActorEpoch(1) },
+            counter,
+        }
     }
 
     fn past(dots: &[Dot]) -> Context {

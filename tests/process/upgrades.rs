@@ -252,11 +252,11 @@ async fn ping(cluster: &Cluster, start: u64, release_level: u32, checksum: u32) 
         checksum,
         ..Default::default()
     };
-    let question = proto::Operation { id: 7, kind: Some(Kind::Ping(true)), ..Default::default() };
+    let request = proto::Operation { id: 7, kind: Some(Kind::Ping(true)), ..Default::default() };
     // The stream ends when `send` is dropped.
     let (send, messages) = mpsc::channel(2);
     send.send(message(Vec::new(), 0)).await.expect("there is room");
-    send.send(message(vec![question], checksum)).await.expect("there is room");
+    send.send(message(vec![request], checksum)).await.expect("there is room");
     let mut answers = peer.exchange(ReceiverStream::new(messages)).await.expect("a stream").into_inner();
     answers.message().await.ok().flatten()
 }
@@ -267,7 +267,7 @@ async fn ping(cluster: &Cluster, start: u64, release_level: u32, checksum: u32) 
 async fn a_damaged_message_ends_the_connection() {
     let mut cluster = Cluster::made(2);
     cluster.nodes[0].start();
-    // The id of the question, its keyspace, and the lengths of its empty keys.
+    // The id of the peer request, its keyspace, and the lengths of its empty keys.
     let right = crc32fast::hash(&[&7_u64.to_be_bytes()[..], &[0; 4 + 8 + 8]].concat());
     let of_answer = crc32fast::hash(&7_u64.to_be_bytes());
     for (start, level, checksum, expected) in [

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use quoral::ring::founding::FOUNDING_MAP;
 use quoral::ring::release::ReleaseLevel;
-use quoral::ring::transition::plans::Wish;
+use quoral::ring::transition::plans::StagedChange;
 use quoral::types::ids::FoundingId;
 
 use crate::cluster::{Cluster, Setup, Weather, mix};
@@ -58,9 +58,10 @@ fn founders_of_a_grown_cluster_that_lose_their_disks_do_not_found_it_again() {
     for (seed, founders, nodes) in [(1, 1, 2), (2, 1, 3), (3, 2, 5)] {
         let mut cluster = unfounded(seed, founders);
         let first = served(&mut cluster);
-        let wishes: Vec<Wish> = (founders as u64..nodes).map(|index| Wish::Add(member(index))).collect();
-        let copying = commit(&mut cluster, &wishes, 1);
-        for _ in &wishes {
+        let changes: Vec<StagedChange> =
+            (founders as u64..nodes).map(|index| StagedChange::Add(member(index))).collect();
+        let copying = commit(&mut cluster, &changes, 1);
+        for _ in &changes {
             cluster.add_node(&copying);
         }
         step_until(&mut cluster, "the end of the join", 30_000, is_over);

@@ -200,7 +200,7 @@ pub struct Creation {
 
 /// A change that a client wants for the keyspace that is created again and again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wish {
+pub enum ChangeKind {
     /// Create the keyspace.
     Create,
     /// Set its quorums `r` and `w`.
@@ -213,7 +213,7 @@ pub enum Wish {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
     /// The change that the client wants.
-    pub wish: Wish,
+    pub kind: ChangeKind,
     /// When the request began.
     pub begin: Seq,
     /// When the answer arrived. `Seq::MAX` if the outcome is unknown.
@@ -325,12 +325,12 @@ impl Recorder {
     }
 
     /// Records that a change of the keyspace begins. Returns the number of the change.
-    pub fn change(&self, now_ms: u64, wish: Wish) -> usize {
+    pub fn change(&self, now_ms: u64, kind: ChangeKind) -> usize {
         let mut history = self.lock();
         history.seq += 1;
         let begin = history.seq;
-        history.trace.push(format!("{now_ms} {wish:?}"));
-        history.changes.push(Change { wish, begin, end: Seq::MAX, done: None });
+        history.trace.push(format!("{now_ms} {kind:?}"));
+        history.changes.push(Change { kind, begin, end: Seq::MAX, done: None });
         history.changes.len() - 1
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quoral::replica::lost::{all_records, scan_around};
 use quoral::replica::stored::LoadError;
-use quoral::ring::transition::plans::Wish;
+use quoral::ring::transition::plans::StagedChange;
 use quoral::storage::span::Span;
 use quoral::storage::upkeep::Upkeep as _;
 use quoral::storage::{Batch, KeyValue, Storage as _};
@@ -257,8 +257,8 @@ fn a_dead_node_is_replaced_although_a_source_and_the_new_copy_lose_records() {
     let before = holding(&*cluster.hosts[0].storage);
     cluster.crash(2, Cluster::LOSES_ALL, false);
     cluster.hosts[1].storage.lose(&all_records(), Vec::new());
-    let replace = Wish::Replace { old: cluster.hosts[2].id, new: member(3).id };
-    let map = commit(&mut cluster, &[Wish::Add(member(3)), replace], 1);
+    let replace = StagedChange::Replace { old: cluster.hosts[2].id, new: member(3).id };
+    let map = commit(&mut cluster, &[StagedChange::Add(member(3)), replace], 1);
     let new = cluster.add_node(&map);
     until(&mut cluster, "the first page", |cluster| !records(cluster, new).is_empty());
     cluster.hosts[new].storage.lose(&all_records(), Vec::new());
@@ -271,10 +271,10 @@ fn a_dead_node_is_replaced_although_a_source_and_the_new_copy_lose_records() {
 fn a_copy_that_is_handed_on_loses_its_range_and_is_deleted() {
     apart!();
     let mut cluster = filled(5, 16);
-    let map = commit(&mut cluster, &[Wish::Add(member(3))], 1);
+    let map = commit(&mut cluster, &[StagedChange::Add(member(3))], 1);
     cluster.add_node(&map);
     let outdated = |cluster: &Cluster| {
-        cluster.hosts[0].service().unwrap().coordinator.committer.with_places(|places| places.outdated())
+        cluster.hosts[0].service().unwrap().coordinator.committer.with_copies(|copies| copies.outdated())
     };
     while outdated(&cluster) == 0 {
         assert!(cluster.now_ms() < 60_000, "the node gives no partition away");

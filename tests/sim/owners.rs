@@ -7,9 +7,9 @@ use std::time::Duration;
 use quoral::proto::change_nodes_request::Change;
 use quoral::proto::{self, cluster_client::ClusterClient};
 use quoral::ring::layout::{ClusterMap, Member};
-use quoral::ring::transition::plans::{Departure, Wish};
+use quoral::ring::transition::plans::{Departure, StagedChange};
 use quoral::ring::transition::quorum::Quorum;
-use quoral::ring::transition::wishes::ClusterEdit;
+use quoral::ring::transition::staging::ClusterEdit;
 use quoral::types::ids::{KeyspaceId, NodeId};
 
 use crate::check::state::{g7_converges, holding};
@@ -93,9 +93,9 @@ pub fn step_until(cluster: &mut Cluster, what: &str, within_ms: u64, is_reached:
 }
 
 /// Makes a change of the cluster's nodes, and waits until it has begun.
-pub fn commit(cluster: &mut Cluster, wishes: &[Wish], id: u64) -> ClusterMap {
-    for wish in wishes {
-        cluster.hosts[0].edit(ClusterEdit::Stage(wish.clone()));
+pub fn commit(cluster: &mut Cluster, changes: &[StagedChange], id: u64) -> ClusterMap {
+    for change in changes {
+        cluster.hosts[0].edit(ClusterEdit::Stage(change.clone()));
     }
     cluster.hosts[0].edit(ClusterEdit::Commit(id));
     step_until(cluster, "the commit", 5_000, |cluster| cluster.newest_map().plans.change.is_some());
@@ -142,11 +142,11 @@ fn a_node_joins_and_another_one_leaves_under_load() {
     for number in 0..4 {
         add_client(&mut cluster, number, &[0, 2], 25_000);
     }
-    let copying = commit(&mut cluster, &[Wish::Add(member(3))], 1);
+    let copying = commit(&mut cluster, &[StagedChange::Add(member(3))], 1);
     cluster.add_node(&copying);
     step_until(&mut cluster, "the end of the join", 20_000, is_over);
     assert_eq!(cluster.newest_map().layout.members.len(), 4);
-    commit(&mut cluster, &[Wish::Leave(NodeId(2), Departure::Leaves)], 2);
+    commit(&mut cluster, &[StagedChange::Leave(NodeId(2), Departure::Leaves)], 2);
     step_until(&mut cluster, "the end of the departure", 20_000, is_over);
     assert_eq!(cluster.newest_map().member(NodeId(2)), None);
     assert_eq!(holding(&*cluster.hosts[1].storage).len(), 0, "the former member has handed on everything");
@@ -194,7 +194,7 @@ fn a_write_back_that_meets_new_owners_fails_no_read() {
     cluster.run_clients();
     cluster.heal();
     step_for(&mut cluster, 2_000);
-    let copying = commit(&mut cluster, &[Wish::Add(member(3))], 1);
+    let copying = commit(&mut cluster, &[StagedChange::Add(member(3))], 1);
     for reader in 0..READERS {
         let names = cluster.node_names();
         let recorder = cluster.recorder.clone();
@@ -239,7 +239,7 @@ fn f19_an_owner_that_slept_through_a_change_hands_on_what_only_it_has() {
         }
     });
     cluster.run_clients();
-    let copying = commit(&mut cluster, &[Wish::Add(member(3))], 1);
+    let copying = commit(&mut cluster, &[StagedChange::Add(member(3))], 1);
     cluster.add_node(&copying);
     cluster.cut_off(asleep);
     step_until(&mut cluster, "the end of the join", 30_000, is_over);
@@ -307,12 +307,12 @@ fn changes_of_the_owners_survive_faults() {
         for number in 0..4 {
             add_client(&mut cluster, number, &[0, 1, 2], 20_000);
         }
-        let copying = commit(&mut cluster, &[Wish::Add(member(3))], 1);
+        let copying = commit(&mut cluster, &[StagedChange::Add(member(3))], 1);
         cluster.add_node(&copying);
         with_faults(&mut cluster, seed, "the join", None);
         step_for(&mut cluster, 3_000);
         let leaves = NodeId(2 + seed % 2);
-        commit(&mut cluster, &[Wish::Leave(leaves, Departure::Leaves)], 2);
+        commit(&mut cluster, &[StagedChange::Leave(leaves, Departure::Leaves)], 2);
         with_faults(&mut cluster, seed + 1_000_000, "the departure", Some(leaves));
         cluster.run_clients();
         converge(&mut cluster, 60_000);
@@ -342,7 +342,7 @@ fn a_disk_is_lost_in_the_middle_of_a_change() {
             add_client(&mut cluster, number, &[0, 1, 2], 15_000);
         }
         step_for(&mut cluster, 2_000);
-        let copying = commit(&mut cluster, &[Wish::Add(member(3))], 1);
+        let copying = commit(&mut cluster, &[StagedChange::Add(member(3))], 1);
         cluster.add_node(&copying);
         let draw = mix(seed, 78, 0);
         step_for(&mut cluster, draw % 2_000);
@@ -380,7 +380,7 @@ fn the_number_of_replicas_changes_under_load() {
     }
     for (id, n, majority) in [(1, 1, 1), (2, 3, 2)] {
         let quorum = Quorum { n, r: majority, w: majority };
-        commit(&mut cluster, &[Wish::Replicas(KeyspaceId(1), quorum)], id);
+        commit(&mut cluster, &[StagedChange::Replicas(KeyspaceId(1), quorum)], id);
         step_until(&mut cluster, "the new number", 30_000, is_over);
     }
     cluster.run_clients();
@@ -414,7 +414,7 @@ fn a_put_that_outlasts_a_change_of_the_number_of_replicas_succeeds() {
     }
     for (id, n, majority) in [(1, 1, 1), (2, 3, 2)] {
         let quorum = Quorum { n, r: majority, w: majority };
-        commit(&mut cluster, &[Wish::Replicas(KeyspaceId(1), quorum)], id);
+        commit(&mut cluster, &[StagedChange::Replicas(KeyspaceId(1), quorum)], id);
         step_until(&mut cluster, "the new number", 60_000, is_over);
     }
     has_ended.store(true, Ordering::Relaxed);
@@ -427,7 +427,7 @@ fn a_keyspace_that_is_created_while_a_node_joins_moves_too() {
     apart!();
     let mut cluster = Cluster::new(Setup::plain(5, &[0, 0, 0], WEATHER));
     cluster.until_ready(10_000);
-    let copying = commit(&mut cluster, &[Wish::Add(member(3))], 1);
+    let copying = commit(&mut cluster, &[StagedChange::Add(member(3))], 1);
     let space = Arc::new(Space { name: "late".into(), ..(*cluster.setup.spaces[0]).clone() });
     let ask = move |key: u64| Ask {
         node: 0,

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quoral::ring::transition::plans::Wish;
+use quoral::ring::transition::plans::StagedChange;
 use quoral::ring::transition::quorum::Quorum;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -122,19 +122,19 @@ impl Scenario {
         scenario
     }
 
-    fn replicas(&self, n: u8) -> Wish {
+    fn replicas(&self, n: u8) -> StagedChange {
         let majority = n / 2 + 1;
-        Wish::Replicas(self.cluster.first_map.keyspaces[0].id, Quorum { n, r: majority, w: majority })
+        StagedChange::Replicas(self.cluster.first_map.keyspaces[0].id, Quorum { n, r: majority, w: majority })
     }
 
     /// Begins a change in which so many nodes join, and starts them.
-    fn commit(&mut self, joiners: usize, wish: Option<Wish>) {
+    fn commit(&mut self, joiners: usize, change: Option<StagedChange>) {
         let first = self.cluster.hosts.len() as u64;
-        let joins = (first..first + joiners as u64).map(|index| Wish::Add(member(index)));
-        let wishes: Vec<Wish> = joins.chain(wish).collect();
+        let joins = (first..first + joiners as u64).map(|index| StagedChange::Add(member(index)));
+        let changes: Vec<StagedChange> = joins.chain(change).collect();
         let now = self.cluster.now_ms();
-        self.cluster.recorder.note(now, &format!("commit {wishes:?}"));
-        let copying = commit(&mut self.cluster, &wishes, now);
+        self.cluster.recorder.note(now, &format!("commit {changes:?}"));
+        let copying = commit(&mut self.cluster, &changes, now);
         for _ in 0..joiners {
             self.cluster.add_node(&copying);
         }
@@ -229,7 +229,7 @@ impl Scenario {
                 let host = self.any_but(None);
                 let map = self.cluster.newest_map();
                 let old = map.member(self.cluster.hosts[host].id).expect("no node leaves");
-                self.commit(0, Some(Wish::Weight(old.id, old.weight % 3 + 1)));
+                self.commit(0, Some(StagedChange::Weight(old.id, old.weight % 3 + 1)));
             }
             Change::Replicas(n) => self.commit(0, Some(self.replicas(n))),
         }

@@ -21,7 +21,7 @@ use crate::check::{Finding, READER, lives};
 use crate::client::{Ask, Client, Deed as Verb, Part};
 use crate::cluster::{Cluster, SAMPLE_MS, Setup, Weather};
 use crate::draw::default_space;
-use crate::history::{Op, Outcome, Space, Wish};
+use crate::history::{ChangeKind, Op, Outcome, Space};
 use crate::nemesis::{Deed, HostFault, NetFault, Plan};
 use crate::swarm::{differences, judge, wait_for};
 use crate::upkeep::Upkeep;
@@ -83,7 +83,7 @@ pub enum Step {
     /// Asks for another keyspace with this name, which may fail.
     Create(Role, &'static str),
     /// Creates or drops the keyspace of the script, which must be named [`lives::NAME`].
-    Change(Role, Wish),
+    Change(Role, ChangeKind),
     /// Asks a node for the plan of the cluster, for which it fetches the cluster maps of the others.
     ShowPlan(Role),
     /// Kills nodes, which lose all unsynced data. Waits until the others have noticed it.
@@ -235,11 +235,11 @@ impl Stage {
                 self.client(0, async move |client| client.create(node, space).await);
                 self.cluster.run_clients();
             }
-            Step::Change(role, wish) => {
+            Step::Change(role, kind) => {
                 assert_eq!(self.space.name, lives::NAME, "only this keyspace is judged life by life");
                 let node = self.node(role);
                 let space = self.space.clone();
-                self.client(0, async move |client| client.change(node, &space, wish).await);
+                self.client(0, async move |client| client.change(node, &space, kind).await);
                 self.cluster.run_clients();
             }
             Step::ShowPlan(role) => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quoral::effort::effort;
 use quoral::proto::{ClockReading, DeleteRequest, GetRequest, PutRequest};
 use quoral::ring::route::Route;
-use quoral::ring::transition::plans::Wish;
+use quoral::ring::transition::plans::StagedChange;
 use quoral::types::error::Applied;
 use quoral_cli::cli::output::{CliError, Op as CallKind};
 use tokio::time::sleep;
@@ -108,8 +108,8 @@ fn a_coordinator_that_has_restarted_is_no_witness_for_its_own_write() {
 fn a_new_owner_is_no_witness() {
     apart!();
     let (mut cluster, _) = cluster(3);
-    let replace = Wish::Replace { old: cluster.hosts[0].id, new: member(3).id };
-    let copying = commit(&mut cluster, &[Wish::Add(member(3)), replace], 1);
+    let replace = StagedChange::Replace { old: cluster.hosts[0].id, new: member(3).id };
+    let copying = commit(&mut cluster, &[StagedChange::Add(member(3)), replace], 1);
     cluster.add_node(&copying);
     let is_joint = |map| Route::find(Arc::new(map), "all", b"k").expect("a route").replicas.second.is_some();
     step_until(&mut cluster, "the joint phase", 20_000, |cluster| {
@@ -188,7 +188,7 @@ fn race_a_hedge(n2_ahead_ms: u64, cut: fn()) {
         sleep(Duration::from_millis(100)).await;
         cut();
         let hedge = tokio::spawn(async move { n2.put(put(3)).await.map(|_| n2) });
-        // In simulated time, the question of n2 has just reached n3 then, and the answer needs 25 ms more.
+        // In simulated time, the peer request of n2 has just reached n3 then, and the answer needs 25 ms more.
         sleep(Duration::from_millis(28)).await;
         n1.put(first).await.expect("the first attempt");
         let delete = DeleteRequest { keyspace: keyspace.clone(), key: key.clone(), ..Default::default() };

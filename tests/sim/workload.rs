@@ -13,7 +13,7 @@ use crate::client::{Ask, Client, Deed, Part};
 use crate::clock::now_ms;
 use crate::cluster::{Cluster, mix};
 use crate::draw::{Draw, Habit, More, reborn_space, space};
-use crate::history::{Space, Wish};
+use crate::history::{ChangeKind, Space};
 
 /// How many tenants may get a keyspace.
 const TENANTS: usize = 24;
@@ -221,13 +221,13 @@ impl Habits {
         let n = self.reborn.n;
         match rng.random_range(0..100) {
             0..5 => {
-                client.change(node, space, Wish::Drop).await;
-                client.change(node, space, Wish::Create).await;
+                client.change(node, space, ChangeKind::Drop).await;
+                client.change(node, space, ChangeKind::Create).await;
             }
-            5..12 => client.change(node, space, Wish::Create).await,
+            5..12 => client.change(node, space, ChangeKind::Create).await,
             12..17 => {
-                let wish = Wish::Update(rng.random_range(1..=n), rng.random_range(1..=n));
-                client.change(node, space, wish).await;
+                let kind = ChangeKind::Update(rng.random_range(1..=n), rng.random_range(1..=n));
+                client.change(node, space, kind).await;
             }
             17..50 => drop(client.get(&ask).await),
             50..56 => drop(client.delete(&ask).await),

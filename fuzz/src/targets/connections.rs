@@ -126,7 +126,7 @@ pub fn reached(data: &[u8], mode: Mode) -> Vec<String> {
         tokio::spawn(serve(port, way >= 3, Connection::new(far, STRANGER), handlers.clone()));
         tokio::time::timeout(CLOSED_WITHIN, talk(near, parts)).await.is_ok()
     });
-    // The HTTP port keeps a connection until it needs the place.
+    // The HTTP port keeps a connection until it needs the permit.
     assert!(is_closed || port == Port::Http || mode != Mode::Required, "a stranger stays connected");
     handlers.reached.lock().expect("no panic while it is held").clone()
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quoral::replica::mint::{self, Mint, Minter};
-use quoral::replica::requests::Print;
+use quoral::replica::requests::Fingerprint;
 use quoral::replica::stored;
 use quoral::storage::Storage as _;
 use quoral::storage::memory::MemoryStorage;
@@ -94,7 +94,7 @@ fn write_with(seen: &codec::ClientContext, held: &[u8]) {
             lease: None,
             drawn: None,
             until: None,
-            request: new_ids.next().map(|id| (id, Print::of(&storage_key, &payload))),
+            request: new_ids.next().map(|id| (id, Fingerprint::of(&storage_key, &payload))),
         };
         let Ok(minted) = mint::mint(&storage, &mut minter, NOW, &write) else { continue };
         storage.write(&minted.batch).expect("memory has no limit");

@@ -14,7 +14,7 @@ use quoral::ring::decree::Acceptor;
 use quoral::ring::layout::ClusterMap;
 use quoral::ring::preflist;
 use quoral::rpc::messages::trees::CompareLists;
-use quoral::rpc::messages::{AnswerSlot, Asked, Question as _};
+use quoral::rpc::messages::{AnswerSlot, Asked, PeerRequest as _};
 use quoral::storage::memory::MemoryStorage;
 use quoral::storage::schema;
 use quoral::tombstone::due::DeadRecord;
@@ -66,32 +66,32 @@ pub fn run(data: &[u8]) {
     }
 }
 
-/// Decodes a question of another node. One that is valid must still be the same after it was sent again.
+/// Decodes a request of another node. One that is valid must still be the same after it was sent again.
 fn operation(operation: proto::Operation) {
     let read = |operation| Asked::read(operation, AnswerSlot::to_nobody(), limits::VALUE_BYTES_DEFAULT);
-    /// The question, if it is one of this kind.
+    /// The peer request, if it is one of this kind.
     macro_rules! again {
-        ($variant:ident, $question:expr) => {
-            match read($question.clone().into_wire()) {
-                Some(Asked::$variant(question, _)) => assert!(question == $question),
-                _ => panic!("a question changes its kind: {:?}", $question),
+        ($variant:ident, $request:expr) => {
+            match read($request.clone().into_wire()) {
+                Some(Asked::$variant(request, _)) => assert!(request == $request),
+                _ => panic!("a request changes its kind: {:?}", $request),
             }
         };
     }
     match read(operation) {
-        Some(Asked::Acceptor(question, _)) => again!(Acceptor, question),
+        Some(Asked::Acceptor(request, _)) => again!(Acceptor, request),
         Some(Asked::Propose(propose, _)) => {
             next_version(None, &propose.command);
             again!(Propose, propose);
         }
         Some(Asked::Fence(fence, _)) => again!(Fence, fence),
-        Some(Asked::ListJournal(question, _)) => again!(ListJournal, question),
-        Some(Asked::FetchListed(question, _)) => again!(FetchListed, question),
-        Some(Asked::BackupMarks(question, _)) => again!(BackupMarks, question),
-        Some(Asked::SiteMarks(question, _)) => again!(SiteMarks, question),
-        Some(Asked::ListEntries(question, _)) => again!(ListEntries, question),
-        Some(Asked::ListBuilds(question, _)) => again!(ListBuilds, question),
-        Some(Asked::History(question, _)) => again!(History, question),
+        Some(Asked::ListJournal(request, _)) => again!(ListJournal, request),
+        Some(Asked::FetchListed(request, _)) => again!(FetchListed, request),
+        Some(Asked::BackupMarks(request, _)) => again!(BackupMarks, request),
+        Some(Asked::SiteMarks(request, _)) => again!(SiteMarks, request),
+        Some(Asked::ListEntries(request, _)) => again!(ListEntries, request),
+        Some(Asked::ListBuilds(request, _)) => again!(ListBuilds, request),
+        Some(Asked::History(request, _)) => again!(History, request),
         Some(Asked::Store(store, _)) => {
             a_key("default", &store.key);
             drop(record(&store.record));

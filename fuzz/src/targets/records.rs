@@ -1,7 +1,7 @@
 //! Stored records, and records that arrive from other nodes.
 
 use quoral::replica::request_memory::RequestMemory;
-use quoral::replica::stored::Slot;
+use quoral::replica::stored::RecordState;
 use quoral::replica::{apply, stored};
 use quoral::storage::memory::MemoryStorage;
 use quoral::storage::{Storage as _, schema};
@@ -46,12 +46,14 @@ pub fn run(data: &[u8]) {
         if let Ok(apply::ApplyResult { outcome: apply::ApplyOutcome::Changed(batch), .. }) =
             apply::apply(&storage, &storage_key, None, &incoming, other, fresh, &RequestMemory::default())
         {
-            let was_set_aside = matches!(stored::place(&storage, &storage_key), Ok(Slot::Damaged(_)));
+            let was_set_aside = matches!(stored::place(&storage, &storage_key), Ok(RecordState::Damaged(_)));
             storage.write(&batch).expect("memory has no limit");
             match stored::place(&storage, &storage_key).expect("what was merged can be decoded") {
-                Slot::Sound(_) => assert!(!was_set_aside, "one replica's copy has healed a record"),
-                Slot::Damaged(damage) => assert!(was_set_aside && damage.since.is_some(), "{damage:?}"),
-                Slot::Nothing => panic!("the merged record is gone"),
+                RecordState::Sound(_) => assert!(!was_set_aside, "one replica's copy has healed a record"),
+                RecordState::Damaged(damage) => {
+                    assert!(was_set_aside && damage.since.is_some(), "{damage:?}")
+                }
+                RecordState::Nothing => panic!("the merged record is gone"),
             }
         }
     }

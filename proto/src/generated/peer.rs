@@ -798,7 +798,7 @@ pub struct Transferred {
     #[prost(bool, tag = "7")]
     pub partial: bool,
 }
-/// How complete a node's copy of one tree is (see src/ring/transition/place.rs). Versions are those of the cluster map;
+/// How complete a node's copy of one tree is (see src/ring/transition/partition_copy.rs). Versions are those of the cluster map;
 /// 0 means that there is none.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CopyReport {

@@ -79,7 +79,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::types::ids::{Birth, Incarnation, NodeId};
+    use crate::types::ids::{ActorEpoch, Incarnation, NodeId};
     use crate::types::time::WallMs;
     use crate::version::codec::{decode_record, encode_record};
     use crate::version::dvv::{Actor, Context, Dot};
@@ -130,7 +130,7 @@ mod tests {
         let mut read = Vec::new();
         for (at, step) in (1..).zip((0..steps).map(|at| script / 5_u64.pow(at) % 5).chain([4])) {
             let write = |past, payload| {
-                let actor = Actor { node: NodeId(at), incarnation: Incarnation(1), birth: Birth(1) };
+                let actor = Actor { node: NodeId(at), incarnation: Incarnation(1), epoch: ActorEpoch(1) };
                 let sibling = Sibling {
                     dot: Dot { actor, counter: 1 },
                     past,

@@ -17,8 +17,9 @@
 //! 15. One rule says what may be deleted (`retention.rs`), and commands need no lock. A backup or a restore writes a *hold*, and then
 //!     checks that its manifest is still there. A deletion removes manifests, and then reads the holds before it removes chains. So
 //!     one of the two sees the other. A restore that begins just as its manifest is deleted can finish, but not go on after a stop.
-//! 16. A chain ends if the cluster may have lost what the chain has: at a gap, when a majority of the replicas has new lives, and if all
-//!     nodes were restarted during a scan without a feed. Otherwise a backup would have what a return to a snapshot has undone.
+//! 16. A chain ends if the cluster may have lost what the chain has: at a gap, when a majority of the replicas has new
+//!     incarnations, and if all nodes were restarted during a scan without a feed. Otherwise a backup would have what a
+//!     return to a snapshot has undone.
 //!
 //! Hashes find damage, but no forgery: whoever can write the files can make a backup with any content.
 //!

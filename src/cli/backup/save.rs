@@ -35,12 +35,12 @@ pub struct Saver<'a> {
     pub base: &'a Base,
 }
 
-/// The newest life of each node that a cursor knows.
-type Lives = BTreeMap<NodeId, Incarnation>;
+/// The newest incarnation of each node that a cursor knows.
+type Incarnations = BTreeMap<NodeId, Incarnation>;
 
-fn lives(cursor: &[u8]) -> Lives {
+fn incarnations(cursor: &[u8]) -> Incarnations {
     let journals = Cursor::decode(cursor).into_iter().flat_map(|cursor| cursor.bookmarks.into_keys());
-    journals.map(|journal| (journal.node, journal.life)).collect()
+    journals.map(|journal| (journal.node, journal.incarnation)).collect()
 }
 
 enum Outcome {
@@ -86,10 +86,10 @@ impl Saver<'_> {
             if base.is_none() {
                 self.cluster.check_undamaged(info).await?;
             }
-            let lives = lives(&parse_base64("cursor", &base.unwrap_or(&tip).cursor)?);
+            let incarnations = incarnations(&parse_base64("cursor", &base.unwrap_or(&tip).cursor)?);
             let Saver { cluster, store, .. } = *self;
             let mut writer =
-                Writer { cluster, store, chain, tip, lives, draft: Draft::default(), upload: None };
+                Writer { cluster, store, chain, tip, incarnations, draft: Draft::default(), upload: None };
             let outcome = writer.follow(n).await;
             // After an error of the cluster, this keeps the work for the next attempt.
             let written = writer.settle().await;
@@ -180,7 +180,7 @@ struct Writer<'a> {
     chain: ChainName,
     tip: Tip,
     /// Those of the last backup, or of the beginning of the scan.
-    lives: Lives,
+    incarnations: Incarnations,
     draft: Draft,
     /// It gives the name and the size of the file.
     upload: Option<JoinHandle<Result<(SegmentName, u64), CliError>>>,
@@ -245,9 +245,12 @@ impl Writer<'_> {
             let is_doubted = is_resumed && self.cluster.has_restarted_since(self.chain.began).await;
             return is_doubted.then_some("all nodes were restarted during its scan");
         }
-        let lives = lives(&message.cursor).into_iter();
-        let renewed =
-            lives.filter(|(node, life)| self.lives.entry(*node).or_insert(*life).0 < life.0).count();
+        let incarnations = incarnations(&message.cursor).into_iter();
+        let renewed = incarnations
+            .filter(|(node, incarnation)| {
+                self.incarnations.entry(*node).or_insert(*incarnation).0 < incarnation.0
+            })
+            .count();
         (renewed > n as usize / 2).then_some("a majority of its replicas may have lost data")
     }
 

@@ -6,7 +6,7 @@
 //! 2. A connection is a stranger until it has shown a valid certificate, or one of its calls a valid token.
 //! 3. A stranger is asked to leave after [`LOGIN_WITHIN`], or after `STRANGER_CALLS` calls. If it stays or goes on calling,
 //!    its connection is closed.
-//! 4. A stranger stays on trial at its port, which has few places for those (`src/net/connections.rs`).
+//! 4. A stranger stays on trial at its port, which has few permits for those (`src/net/connections.rs`).
 
 use std::future::Future as _;
 use std::pin::Pin;
@@ -78,7 +78,7 @@ impl LoginCheck {
 
     /// The end of the time for the handshakes and the login.
     pub fn login_by(&self) -> Instant {
-        self.connection.place.as_ref().map_or_else(Instant::now, |place| place.since) + LOGIN_WITHIN
+        self.connection.permit.as_ref().map_or_else(Instant::now, |permit| permit.since) + LOGIN_WITHIN
     }
 
     /// Must be called when the HTTP/2 handshake is done.
@@ -152,7 +152,7 @@ mod tests {
         let caller = Caller { address: ([127, 0, 0, 1], 1).into(), transport: Transport::Tls, credential };
         LoginCheck::new(
             Arc::new(Guard { mode: Mode::Required, ..Guard::open() }),
-            ConnectInfo { caller, place: None },
+            ConnectInfo { caller, permit: None },
         )
     }
 

@@ -10,43 +10,45 @@ use crate::proto::{self, change_nodes_request::Change};
 use crate::ring::layout::{ClusterMap, Member};
 use crate::ring::served::{Handicaps, Working};
 use crate::ring::transition::obstacles::Obstacle;
-use crate::ring::transition::plans::{Departure, Wish};
+use crate::ring::transition::plans::{Departure, StagedChange};
 use crate::ring::transition::preview::Moves;
 use crate::ring::transition::quorum::Quorum;
 use crate::ring::transition::room::Estimate;
-use crate::ring::transition::wishes::{ClusterEdit, EditError};
+use crate::ring::transition::staging::{ClusterEdit, EditError};
 use crate::types::error::{Failure, Invalid, quoted};
 use crate::types::ids::NodeId;
 use crate::types::policy::check_name;
 
 /// Decodes what an operator wants. The nodes are looked up in `map`.
 pub fn edit_of(message: proto::ChangeNodesRequest, map: &ClusterMap) -> Result<ClusterEdit, Invalid> {
-    let wish = match message.change {
+    let staged = match message.change {
         None => return Err(Invalid::new("change", "is missing")),
         Some(Change::Commit(0)) => return Err(Invalid::new("commit", "must be a random number, not 0")),
         Some(Change::Commit(id)) => return Ok(ClusterEdit::Commit(id)),
         Some(Change::Clear(_)) => return Ok(ClusterEdit::Clear),
         Some(Change::Abort(_)) => return Ok(ClusterEdit::Abort),
-        Some(Change::Leave(node)) => Wish::Leave(map.find_node("leave", &node)?, Departure::Leaves),
-        Some(Change::Remove(node)) => Wish::Leave(map.find_node("remove", &node)?, Departure::IsBanned),
-        Some(Change::Replace(proto::ReplaceNode { old, new })) => Wish::Replace {
+        Some(Change::Leave(node)) => StagedChange::Leave(map.find_node("leave", &node)?, Departure::Leaves),
+        Some(Change::Remove(node)) => {
+            StagedChange::Leave(map.find_node("remove", &node)?, Departure::IsBanned)
+        }
+        Some(Change::Replace(proto::ReplaceNode { old, new })) => StagedChange::Replace {
             old: map.find_node("replace.old", &old)?,
             new: map.find_node("replace.new", &new)?,
         },
         Some(Change::Weight(proto::NodeWeight { node, weight })) => {
-            Wish::Weight(map.find_node("weight.node", &node)?, weight)
+            StagedChange::Weight(map.find_node("weight.node", &node)?, weight)
         }
         Some(Change::Zone(proto::NodeZone { node, zone })) => {
-            // The audit log quotes the wish before the map checks it.
+            // The audit log quotes the staged change before the map checks it.
             check_name("zone", &zone)?;
-            Wish::Zone(map.find_node("zone.node", &node)?, zone)
+            StagedChange::Zone(map.find_node("zone.node", &node)?, zone)
         }
         Some(Change::Replicas(replicas)) => replicas_of(&replicas, map)?,
     };
-    Ok(ClusterEdit::Stage(wish))
+    Ok(ClusterEdit::Stage(staged))
 }
 
-fn replicas_of(message: &proto::KeyspaceReplicas, map: &ClusterMap) -> Result<Wish, Invalid> {
+fn replicas_of(message: &proto::KeyspaceReplicas, map: &ClusterMap) -> Result<StagedChange, Invalid> {
     let proto::KeyspaceReplicas { keyspace, n, r, w } = message;
     let found = map.keyspace(keyspace);
     let found = found.ok_or_else(|| {
@@ -61,7 +63,7 @@ fn replicas_of(message: &proto::KeyspaceReplicas, map: &ClusterMap) -> Result<Wi
     let n = number("n", *n, 0)?;
     let majority = n / 2 + 1;
     let quorum = Quorum { n, r: number("r", *r, majority)?, w: number("w", *w, majority)? };
-    Ok(Wish::Replicas(found.id, quorum))
+    Ok(StagedChange::Replicas(found.id, quorum))
 }
 
 /// Makes the gRPC status for a change that was not made.
@@ -95,7 +97,7 @@ pub fn response(map: &ClusterMap, observed: &Observed, silent: &BTreeSet<NodeId>
     working.extend(map.plans.newcomers().map(|newcomer| (newcomer.id, Handicaps::default())));
     proto::PlanResponse {
         map_version: map.version.0,
-        staged: staged.iter().map(|wish| staged_change(map, wish)).collect(),
+        staged: staged.iter().map(|one| staged_change(map, one)).collect(),
         moves: next.as_ref().map(|next| moves(next, observed)).unwrap_or_default(),
         problem: if staged.is_empty() { String::new() } else { problem },
         change: change(map, observed),
@@ -183,21 +185,21 @@ fn without_room(map: &ClusterMap, observed: &Observed) -> Vec<proto::Obstacle> {
 }
 
 /// Encodes one staged change.
-pub fn staged_change(map: &ClusterMap, wish: &Wish) -> proto::StagedChange {
+pub fn staged_change(map: &ClusterMap, staged: &StagedChange) -> proto::StagedChange {
     let change = |node: NodeId, change: &str, detail: String| proto::StagedChange {
         node_id: node.to_string(),
         name: map.name_of(node),
         change: change.into(),
         detail,
     };
-    match wish {
-        Wish::Add(member) => change(member.id, "join", member.address.clone()),
-        Wish::Leave(node, Departure::Leaves) => change(*node, "leave", String::new()),
-        Wish::Leave(node, Departure::IsBanned) => change(*node, "remove", String::new()),
-        Wish::Replace { old, new } => change(*old, "replace", map.name_of(*new)),
-        Wish::Weight(node, weight) => change(*node, "weight", weight.to_string()),
-        Wish::Zone(node, zone) => change(*node, "zone", zone.clone()),
-        Wish::Replicas(keyspace, quorum) => proto::StagedChange {
+    match staged {
+        StagedChange::Add(member) => change(member.id, "join", member.address.clone()),
+        StagedChange::Leave(node, Departure::Leaves) => change(*node, "leave", String::new()),
+        StagedChange::Leave(node, Departure::IsBanned) => change(*node, "remove", String::new()),
+        StagedChange::Replace { old, new } => change(*old, "replace", map.name_of(*new)),
+        StagedChange::Weight(node, weight) => change(*node, "weight", weight.to_string()),
+        StagedChange::Zone(node, zone) => change(*node, "zone", zone.clone()),
+        StagedChange::Replicas(keyspace, quorum) => proto::StagedChange {
             name: map.keyspace_by_id(*keyspace).map_or_else(String::new, |keyspace| keyspace.name.clone()),
             change: "replicas".into(),
             detail: format!("{}, r = {}, w = {}", quorum.n, quorum.r, quorum.w),

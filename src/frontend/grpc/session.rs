@@ -54,7 +54,7 @@ use crate::types::limits::{
 };
 
 /// What the tasks of one session share.
-struct Session<H: KvHandler> {
+struct StreamSession<H: KvHandler> {
     node: Arc<H>,
     caller: Caller,
     /// The counts of the client in admission (`src/frontend/admission.rs`), if the server uses admission.
@@ -76,7 +76,7 @@ struct Session<H: KvHandler> {
     end: Mutex<Option<Status>>,
 }
 
-impl<H: KvHandler> Drop for Session<H> {
+impl<H: KvHandler> Drop for StreamSession<H> {
     fn drop(&mut self) {
         self.node.metrics().sessions.dec();
     }
@@ -92,7 +92,7 @@ async fn take(room: &Arc<Semaphore>, bytes: usize, all: usize) -> OwnedSemaphore
 /// A request whose answer was not sent yet, with its share of the limits. This object is dropped when the
 /// answer is sent.
 struct OpenRequest<H: KvHandler> {
-    session: Arc<Session<H>>,
+    session: Arc<StreamSession<H>>,
     /// The id of the request. `None` if an earlier request with the same id has no answer yet.
     id: Option<u64>,
     _request: OwnedSemaphorePermit,
@@ -140,7 +140,7 @@ impl<H: KvHandler> Drop for OpenRequest<H> {
     }
 }
 
-impl<H: KvHandler> Session<H> {
+impl<H: KvHandler> StreamSession<H> {
     /// Counts the bytes of a request. Waits until the limit of the client allows these bytes.
     async fn ask(&self, bytes: usize) -> Option<ClientBytes> {
         let client = self.client.as_ref()?;
@@ -174,7 +174,7 @@ type Answer<H> = (SessionResponse, OpenRequest<H>);
 /// The stream of a session's answers, from which tonic reads.
 pub struct Answers<H: KvHandler> {
     answers: mpsc::Receiver<Answer<H>>,
-    session: Arc<Session<H>>,
+    session: Arc<StreamSession<H>>,
 }
 
 impl<H: KvHandler> Stream for Answers<H> {
@@ -200,7 +200,7 @@ where
     node.metrics().sessions.inc();
     let most = client.as_ref().map_or(usize::MAX, |client| client.client_bytes());
     let answer_room = SESSION_ANSWER_BYTES.min(most).max(1);
-    let session = Arc::new(Session {
+    let session = Arc::new(StreamSession {
         node,
         caller,
         client,
@@ -219,7 +219,7 @@ where
     Answers { answers, session }
 }
 
-async fn read<H, S>(session: Arc<Session<H>>, mut incoming: S, answers: mpsc::Sender<Answer<H>>)
+async fn read<H, S>(session: Arc<StreamSession<H>>, mut incoming: S, answers: mpsc::Sender<Answer<H>>)
 where
     H: KvHandler,
     S: Stream<Item = Result<SessionRequest, Status>> + Send + Unpin + 'static,
@@ -338,7 +338,10 @@ async fn while_overloaded<T, F: Future<Output = Result<T, Failure>>>(
 }
 
 /// Carries out a get as soon as the limits have room for its result.
-async fn get<H: KvHandler>(session: &Session<H>, request: Valid<GetRequest>) -> (ItemOutcome, Option<Found>) {
+async fn get<H: KvHandler>(
+    session: &StreamSession<H>,
+    request: Valid<GetRequest>,
+) -> (ItemOutcome, Option<Found>) {
     let all = session.answer_room;
     let mut wanted = SESSION_GET_BYTES.max(session.usual.load(Ordering::Relaxed));
     let mut began = None;

@@ -2,7 +2,7 @@
 //!
 //! Rules:
 //! 1. A connection stays on trial (`src/net/connections.rs`) unless it reads or writes keys. The port has `HTTP_CONNECTIONS`
-//!    more places than those clients can get, so a health check always finds one.
+//!    more permits than those clients can get, so a health check always finds one.
 //! 2. A client has [`HTTP_IDLE`] to read its answer and send the next headers, however slowly its bytes move.
 //! 3. When the node stops, clients of keys get their last answer and are then closed. Health checks are still answered.
 //! 4. Each request for the router has its `Caller` as an extension.
@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::io::InspectReader;
 use tower::ServiceExt as _;
 
-use super::kv::{ClientPlace, KvApi};
+use super::kv::{ClientPermit, KvApi};
 use super::problem::Problem;
 use super::request_line::RequestLine;
 use crate::frontend::grpc::goaway::GoAway;
@@ -47,7 +47,7 @@ struct Routes {
 /// What the requests of one connection share.
 struct Client {
     caller: Caller,
-    place: ClientPlace,
+    permit: ClientPermit,
     line: RequestLine,
     /// When the connection is closed. A request only changes this time, which is cheaper than a timer of its own.
     deadline: Mutex<Instant>,
@@ -80,10 +80,10 @@ pub async fn serve(
 }
 
 async fn serve_one(connection: Connection, routes: Arc<Routes>, go_away: GoAway) {
-    let Connection { mut stream, caller, place } = connection;
+    let Connection { mut stream, caller, permit } = connection;
     let client = Client {
         caller,
-        place: ClientPlace::new(place),
+        permit: ClientPermit::new(permit),
         line: RequestLine::default(),
         deadline: Mutex::new(Instant::now() + HTTP_IDLE),
     };
@@ -106,7 +106,7 @@ async fn serve_one(connection: Connection, routes: Arc<Routes>, go_away: GoAway)
             ended = &mut served => return ended,
             () = open.must_go_away() => {}
         }
-        if client.place.is_kept() {
+        if client.permit.is_kept() {
             served.as_mut().graceful_shutdown()
         } else {
             drop(open)
@@ -134,7 +134,7 @@ impl Routes {
                 let why = "URL: has a #, which no request may have; the character itself is written %23";
                 ([(header::CONNECTION, "close")], Problem::new(StatusCode::BAD_REQUEST, why)).into_response()
             }
-            (true, Some(api)) => api.answer(&client.place, caller, request).await,
+            (true, Some(api)) => api.answer(&client.permit, caller, request).await,
             (true, None) => {
                 let why = "this node serves no keys by HTTP: its configuration needs `api = true` in the section [http]";
                 Problem::new(StatusCode::NOT_FOUND, why).into_response()

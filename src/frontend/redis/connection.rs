@@ -18,12 +18,12 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::parser::{Parser, ProtocolError};
 use super::pipeline::{Done, Pipeline};
 use super::scope::{Scope, Server, error_of};
-use super::session::{Session, Work};
+use super::session::{RedisSession, Work};
 use super::task::Task;
 use crate::api::HeldBytes;
 use crate::frontend::admission::{AdmittedCall, ClientBytes, hold, overloaded};
 use crate::frontend::grpc::goaway::GoAway;
-use crate::net::place::ConnectionPlace;
+use crate::net::permit::ConnectionPermit;
 use crate::net::transport::Connection;
 use crate::types::limits::{LOGIN_WITHIN, TAKEN_WITHIN, TIMEOUT_MAX};
 use crate::version::cas::redis::program::weight;
@@ -72,8 +72,8 @@ impl Output {
 }
 
 struct Client {
-    session: Session,
-    place: Option<ConnectionPlace>,
+    session: RedisSession,
+    permit: Option<ConnectionPermit>,
     call: Arc<AdmittedCall>,
     /// Counts incoming bytes by IP address. Otherwise a program could multiply its quota by opening more connections.
     sender: Arc<AdmittedCall>,
@@ -144,7 +144,7 @@ impl Client {
 
     fn begin(&mut self, work: Work, bytes: usize) {
         if !self.session.is_stranger {
-            self.place.take().inspect(ConnectionPlace::keep);
+            self.permit.take().inspect(ConnectionPermit::keep);
         }
         self.is_ending |= matches!(work, Work::Last(_));
         match work {
@@ -187,12 +187,12 @@ impl Client {
 
 /// Serves a connection until it ends. `id` is its number.
 pub async fn serve(connection: Connection, server: Arc<Server>, id: i64, go_away: GoAway) {
-    let Connection { stream, caller, place } = connection;
+    let Connection { stream, caller, permit } = connection;
     let call = server.admission.enter_stream(caller.address);
     let mut client = Client {
         sender: server.admission.enter_stream(SocketAddr::new(caller.address.ip(), 0)),
-        session: Session::new(Scope { server, caller, database: 0, protocol: Default::default() }, id),
-        place,
+        session: RedisSession::new(Scope { server, caller, database: 0, protocol: Default::default() }, id),
+        permit,
         pipeline: Pipeline::new(call.clone()),
         call,
         arriving: None,

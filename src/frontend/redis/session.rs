@@ -56,7 +56,7 @@ enum Watch {
 }
 
 /// The state of one connection.
-pub struct Session {
+pub struct RedisSession {
     /// The current settings. A task keeps the scope that it started with.
     pub scope: Arc<Scope>,
     /// Whether the node requires a login, and the connection has never had one.
@@ -67,13 +67,13 @@ pub struct Session {
     watch: Watch,
 }
 
-impl Session {
+impl RedisSession {
     /// `id` is the number of the connection.
-    pub fn new(scope: Scope, id: i64) -> Session {
+    pub fn new(scope: Scope, id: i64) -> RedisSession {
         let guard = scope.server.node.guard();
         let is_stranger =
             guard.mode == Mode::Required && guard.identify(&guard.map(), &scope.caller).is_err();
-        Session {
+        RedisSession {
             scope: scope.into(),
             is_stranger,
             id,

@@ -245,7 +245,7 @@ impl Tls {
     }
 
     async fn handshake(&self, port: Port, connection: Connection) -> io::Result<Connection> {
-        let Connection { mut stream, caller: Caller { address, .. }, place } = connection;
+        let Connection { mut stream, caller: Caller { address, .. }, permit } = connection;
         let first = stream.read_u8().await?;
         let (mut socket, close) = Socket::new(stream, Some(first));
         if first != HANDSHAKE {
@@ -264,7 +264,7 @@ impl Tls {
                 Unprotected::PeerConnection.count();
             }
             let caller = Caller { transport, ..Caller::plain(address) };
-            return Ok(Connection { stream: Box::new(socket), caller, place });
+            return Ok(Connection { stream: Box::new(socket), caller, permit });
         }
         let material = self.material();
         let stream = TlsAcceptor::from(material.server(port)).accept(socket).await?;
@@ -275,7 +275,7 @@ impl Tls {
         Ok(Connection {
             stream: Box::new(stream),
             caller: Caller { address, transport: Transport::Tls, credential },
-            place,
+            permit,
         })
     }
 
@@ -295,7 +295,7 @@ impl Tls {
         }
         self.has_shown_key(address);
         let caller = Caller { address, transport: Transport::Tls, credential };
-        Ok(Connection { stream: Box::new(stream), caller, place: None })
+        Ok(Connection { stream: Box::new(stream), caller, permit: None })
     }
 }
 

@@ -1,6 +1,6 @@
 //! The network of a node that has a key: its connections to other nodes use TLS, and its datagrams are encrypted.
 //!
-//! Listening is left as it is. A port makes its handshakes after it has found a place for the connection
+//! Listening is left as it is. A port makes its handshakes after it has found a permit for the connection
 //! (`src/net/connections.rs`).
 
 use std::io;

@@ -1,9 +1,9 @@
-//! Answers the questions that other nodes ask about this node's Merkle trees when they exchange records with
+//! Answers the requests of other nodes about this node's Merkle trees when they exchange records with
 //! it.
 //!
 //! The two nodes may have different layout versions. That does no harm: the trees only show which records a
 //! node has, and each record that arrives is merged with the stored one. If this node does not own a tree, it
-//! refuses only the questions about that tree. So replicas can become equal while the nodes learn of a new
+//! refuses only the requests about that tree. So replicas can become equal while the nodes learn of a new
 //! layout one after the other.
 //!
 //! Each answer has a limited number of bytes and records. An answer may take long, because a leaf of a tree
@@ -30,12 +30,12 @@ fn storage_error(error: StorageError) -> PeerRefusal {
 
 impl OwnTrees {
     /// Compares the roots of trees. If the asking node had an exchange in progress, it has ended.
-    pub fn compare_roots(&self, from: NodeId, map: &ClusterMap, question: &CompareRoots) -> RootsCompared {
+    pub fn compare_roots(&self, from: NodeId, map: &ClusterMap, request: &CompareRoots) -> RootsCompared {
         self.leave(from);
         let damaged_trees = self.committer.damaged_trees();
         let mut compared = RootsCompared::default();
         self.committer.with_forest(|forest| {
-            for (at, root) in question.0.iter().enumerate() {
+            for (at, root) in request.0.iter().enumerate() {
                 if check_tree(map, self.me, root.tree).is_err() {
                     compared.verdicts.push((at, RootVerdict::NotMine));
                     continue;
@@ -53,7 +53,7 @@ impl OwnTrees {
         compared
     }
 
-    /// Refuses a question about a tree that this node does not own, or that another node is exchanging now.
+    /// Refuses a request about a tree that this node does not own, or that another node is exchanging now.
     fn enter(&self, from: NodeId, map: &ClusterMap, tree: TreeId, salt: Salt) -> Result<(), PeerRefusal> {
         check_tree(map, self.me, tree)?;
         match self.may_enter(from, tree, salt) {
@@ -62,14 +62,14 @@ impl OwnTrees {
         }
     }
 
-    /// For each tree node in the question, returns those of its children that differ here.
+    /// For each tree node in the request, returns those of its children that differ here.
     pub fn compare_nodes(
         &self,
         from: NodeId,
         map: &ClusterMap,
-        question: &CompareNodes,
+        request: &CompareNodes,
     ) -> Result<Vec<Vec<TreeNode>>, PeerRefusal> {
-        let CompareNodes { tree, salt, nodes } = question;
+        let CompareNodes { tree, salt, nodes } = request;
         self.enter(from, map, *tree, *salt)?;
         let mut differ = Vec::with_capacity(nodes.len());
         for (node, theirs) in nodes {
@@ -86,9 +86,9 @@ impl OwnTrees {
         &self,
         from: NodeId,
         map: &ClusterMap,
-        question: &CompareLists,
+        request: &CompareLists,
     ) -> Result<Vec<ItemsCompared>, PeerRefusal> {
-        let CompareLists { tree, salt, lists } = question;
+        let CompareLists { tree, salt, lists } = request;
         self.enter(from, map, *tree, *salt)?;
         let now = || self.clock.mono();
         let compared =
@@ -102,9 +102,9 @@ impl OwnTrees {
         &self,
         from: NodeId,
         map: &ClusterMap,
-        question: &FetchRecords,
+        request: &FetchRecords,
     ) -> Result<PageBytes, PeerRefusal> {
-        let FetchRecords { tree, salt, nodes } = question;
+        let FetchRecords { tree, salt, nodes } = request;
         self.enter(from, map, *tree, *salt)?;
         let prefix = schema::range_prefix(tree.partition, tree.keyspace).len();
         let mut page = PageBytes::default();
@@ -115,7 +115,7 @@ impl OwnTrees {
             let mut keys = Vec::new();
             let found = self.with_records(true, |records| {
                 records.each(*tree, *node, &mut |record| {
-                    if wanted.binary_search(&record.key_print(*salt)).is_ok() {
+                    if wanted.binary_search(&record.key_fingerprint(*salt)).is_ok() {
                         keys.push(record.storage_key.clone());
                     }
                     keys.len() < wanted.len()

@@ -1,6 +1,6 @@
 //! Makes one tree equal on this node and a peer.
 //!
-//! The state machine in `src/antientropy/exchange.rs` decides which questions are asked. The code here asks
+//! The state machine in `src/antientropy/exchange.rs` decides which peer requests are sent. The code here sends
 //! them, fetches the records that are newer on the peer, and sends those that are newer here.
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use super::own::OwnTrees;
 use crate::antientropy::exchange::{
     COMPARE_FOR, Effect, Event, Exchange, Resolved, Settling, own_lists, resolve,
 };
-use crate::antientropy::forest::{Listed, key_print};
+use crate::antientropy::forest::{Listed, key_fingerprint};
 use crate::antientropy::progress::{LeftOut, Progress, Purpose};
 use crate::antientropy::shared::SharedTree;
 use crate::antientropy::tree::{Salt, TreeNode};
@@ -27,13 +27,13 @@ use crate::node::store::disks::has_room_for;
 use crate::node::store::job::{Incoming, Origin};
 use crate::replica::apply::ApplyOutcome;
 use crate::replica::fetch;
-use crate::replica::places::Condition;
+use crate::replica::partition_copies::Condition;
 use crate::ring::transition::owners_version::OwnersVersion;
 use crate::ring::transition::stake::Ticket;
 use crate::rpc::messages::owners::BasedOn;
 use crate::rpc::messages::records::{Store, StoreAnswer, StoreReason};
 use crate::rpc::messages::trees::{CompareLists, CompareNodes, FetchRecords};
-use crate::rpc::messages::{Question, Reason};
+use crate::rpc::messages::{PeerRequest, Reason};
 use crate::storage::schema::{self, StoredKey};
 use crate::telemetry::metrics::Metrics;
 use crate::types::error::Cause;
@@ -47,7 +47,7 @@ use crate::version::record::Digest;
 
 /// How long a peer may take for an answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
-/// How long to rest after a question while clients are served.
+/// How long to rest after a request while clients are served.
 const REST_BUSY: Duration = Duration::from_millis(5);
 const _: () = assert!(COMPARE_FOR.as_secs() < ANSWER_WITHIN.as_secs(), "the peer answers in time");
 
@@ -130,22 +130,22 @@ pub struct Talk<'a> {
     pub salt: Salt,
     /// The version of the owners that both nodes must know. `None` while the roots of many trees are compared.
     pub owners: Option<OwnersVersion>,
-    /// The question of a place, if this node copies the tree. What the peer sends is stored only if the place still
+    /// The request of a partition copy, if this node copies the tree. What the peer sends is stored only if the copy still
     /// waits for its answer.
     pub ticket: Option<Ticket>,
 }
 
 impl Talk<'_> {
     /// Asks the peer, and then rests: as long as the rate requires, and longer while clients are served.
-    pub async fn ask<Q: Question + Clone>(&self, question: Q) -> Result<Q::Answer, Broken> {
+    pub async fn ask<Q: PeerRequest + Clone>(&self, request: Q) -> Result<Q::Answer, Broken> {
         let links = &self.parts.links;
         let until = links.now() + ANSWER_WITHIN;
         let sent = match self.owners {
             Some(owners) => {
-                let question = BasedOn { owners, question };
-                links.ask_patiently(self.peer, question, until, ANSWER_WITHIN).await?
+                let request = BasedOn { owners, request };
+                links.ask_patiently(self.peer, request, until, ANSWER_WITHIN).await?
             }
-            None => links.ask_patiently(self.peer, question, until, ANSWER_WITHIN).await?,
+            None => links.ask_patiently(self.peer, request, until, ANSWER_WITHIN).await?,
         };
         let (answer, bytes) = sent.with_bytes().await;
         self.pay(bytes).await;
@@ -245,8 +245,8 @@ impl Talk<'_> {
         let short = |(node, list): &(TreeNode, Vec<Listed>)| {
             (*node, list.iter().map(|record| record.item.short(salt)).collect())
         };
-        let question = CompareLists { tree, salt, lists: lists.iter().map(short).collect() };
-        let answer = self.ask(question).await?;
+        let request = CompareLists { tree, salt, lists: lists.iter().map(short).collect() };
+        let answer = self.ask(request).await?;
         let settling = self.settling();
         let mut covered = 0;
         let mut received = 0;
@@ -268,7 +268,7 @@ impl Talk<'_> {
         Ok(Event::Listed { nodes: covered, received, sent })
     }
 
-    /// Lists the records of the first tree nodes, as many as fit into a question. Returns nothing if the
+    /// Lists the records of the first tree nodes, as many as fit into a request. Returns nothing if the
     /// first one has too many records.
     async fn own_lists(
         &self,
@@ -307,8 +307,8 @@ impl Talk<'_> {
             for (suffix, record) in page.entries {
                 let (key, digest, is_new) = self.take(tree, &suffix, record, until).await?;
                 self.count(is_new);
-                let print = key_print(&key, self.salt);
-                wanted.retain(|wanted| *wanted != print);
+                let fingerprint = key_fingerprint(&key, self.salt);
+                wanted.retain(|wanted| *wanted != fingerprint);
                 got.insert(key, digest);
             }
             // Records that did not come are deleted or damaged on the peer.
@@ -437,8 +437,8 @@ impl Talk<'_> {
         }
         let mut answers = Vec::with_capacity(stores.len());
         let owners = self.owners.ok_or_else(|| Broken::Refused("the tree has no owners".into()))?;
-        for question in stores {
-            let store = BasedOn { owners, question };
+        for request in stores {
+            let store = BasedOn { owners, request };
             answers.push(self.parts.links.ask_patiently(self.peer, store, until, ANSWER_WITHIN).await?);
         }
         let mut all_bytes = 0;

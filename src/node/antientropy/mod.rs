@@ -7,7 +7,7 @@
 //!   trees with one peer is a *pass*.
 //! - [`exchange`] makes one tree equal on two nodes. Both use [`own`], which reads the trees and records of
 //!   this node.
-//! - [`answers`] answers the questions of peers about trees, when they make a pass or an exchange.
+//! - [`answers`] answers the requests of peers about trees, when they make a pass or an exchange.
 //! - [`runs`] makes passes at once, because an operator has asked for a repair.
 //! - [`refill`] gets back the records of a lost disk. It takes them from every other home replica.
 //!
@@ -16,7 +16,7 @@
 //! - A tree is exchanged with one other node at a time, because two exchanges would send the same records
 //!   twice. The second node tries again later.
 //! - An exchange gives way to clients: it sends a limited number of bytes per second, and rests after each
-//!   question while clients are served.
+//!   request while clients are served.
 //!
 //! The commit thread keeps the trees (`src/antientropy/forest.rs`). The decisions are in `src/antientropy/pass.rs` and
 //! `src/antientropy/exchange.rs`. A record that arrives is merged like that of any write (`src/replica/apply.rs`).

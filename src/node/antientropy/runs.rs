@@ -56,8 +56,8 @@ impl Runs {
     }
 
     /// Starts a run if there is none with this id. Returns how far it is.
-    pub fn answer(self: &Arc<Runs>, question: &RunRepair) -> Result<NodeRepair, PeerRefusal> {
-        let RunRepair { run: id, selection } = *question;
+    pub fn answer(self: &Arc<Runs>, request: &RunRepair) -> Result<NodeRepair, PeerRefusal> {
+        let RunRepair { run: id, selection } = *request;
         let map = self.repairs.map.borrow().clone();
         let me = self.repairs.parts.trees.me;
         let now = self.repairs.parts.trees.clock.mono();

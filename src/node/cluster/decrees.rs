@@ -20,7 +20,7 @@ use crate::ring::decree::{Acceptor, Answer, Ballot, Effect, Event, Gate, Propose
 use crate::ring::keyspaces::{Edit, Next};
 use crate::ring::layout::{ClusterMap, KeyspaceError};
 use crate::ring::release::ReleaseLevel;
-use crate::ring::transition::wishes::{ClusterEdit, EditError};
+use crate::ring::transition::staging::{ClusterEdit, EditError};
 use crate::rpc::messages::maps::{Decree, send_decree};
 use crate::rpc::messages::{PeerRefusal, Reason};
 use crate::storage::{Batch, schema};

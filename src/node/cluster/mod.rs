@@ -12,7 +12,7 @@
 //! - [`gossip`] runs the gossip protocol (`src/gossip/membership.rs`). `speaker.rs` finds out the address
 //!   under which this node gossips.
 //! - [`upgrades`] raises the level of the cluster when all nodes run a newer release.
-//! - [`ownership`] decides whether this node may answer a question of another node about a key.
+//! - [`ownership`] decides whether this node may answer a request of another node about a key.
 //!
 //! Caveat: for a short time after a change, some nodes have the new map and others the old one. Each request
 //! works with one map from its beginning to its end, and two nodes with different layouts refuse each other's

@@ -1,8 +1,8 @@
-//! Decides whether this node may answer a question of another node about a key.
+//! Decides whether this node may answer a request of another node about a key.
 //!
 //! Reads and writes of clients, pages of scans, and the purge of tombstones depend on quorums. They are
 //! refused if the two nodes know different owners of the partition. Otherwise they might count different
-//! replicas, and then two quorums need not have a node in common. Each such question says on which version of the
+//! replicas, and then two quorums need not have a node in common. Each such peer request says on which version of the
 //! owners it is based. (A node of an older release only says the version of its layout.)
 //!
 //! Anti-entropy is refused too if the two nodes know different owners of the partition. Suppose that a node was no
@@ -46,7 +46,7 @@ pub struct Ownership {
     maps: Arc<Maps>,
 }
 
-/// Refuses a question of a request if the two nodes know different owners of the partition.
+/// Refuses a peer request that serves a client if the two nodes know different owners of the partition.
 fn check_owners(
     from: &Sender,
     map: &ClusterMap,
@@ -66,7 +66,7 @@ fn check_owners(
     }
 }
 
-/// Refuses a question if the two nodes have different layout versions.
+/// Refuses a peer request if the two nodes have different layout versions.
 pub fn check_layout(from: &Sender, map: &ClusterMap) -> Result<(), PeerRefusal> {
     let theirs = from.layout_version;
     let mine = map.layout.version;
@@ -76,7 +76,7 @@ pub fn check_layout(from: &Sender, map: &ClusterMap) -> Result<(), PeerRefusal> 
     }
 }
 
-/// Refuses a question about a tree of which this node has no replica.
+/// Refuses a peer request about a tree of which this node has no replica.
 pub fn check_tree(map: &ClusterMap, me: NodeId, tree: TreeId) -> Result<(), PeerRefusal> {
     let TreeId { partition, keyspace } = tree;
     let Some(known) = map.keyspace_by_id(keyspace) else {
@@ -141,7 +141,7 @@ impl Ownership {
         })
     }
 
-    /// Refuses a question about a partition of which this node is no home replica, or if the two nodes know
+    /// Refuses a peer request about a partition of which this node is no home replica, or if the two nodes know
     /// different owners.
     pub fn check_page(&self, from: &Sender, tree: TreeId) -> Result<(), PeerRefusal> {
         let map = self.maps.current();
@@ -164,7 +164,7 @@ impl Ownership {
         }
     }
 
-    /// Refuses a question unless both nodes are replicas by the map here.
+    /// Refuses a peer request unless both nodes are replicas by the map here.
     fn check_replicas(
         &self,
         from: &Sender,

@@ -9,12 +9,12 @@ use parking_lot::Mutex;
 use crate::node::host::env::Clock;
 use crate::node::host::tasks::spawn_boxed;
 use crate::node::store::Committer;
-use crate::node::store::job::{Done, Job, Vote, place_cause};
+use crate::node::store::job::{Done, Job, Vote, copy_cause};
 use crate::node::store::shown::Shown;
 use crate::node::store::writer::load_cause;
 use crate::quorum::cas::messages::Response;
 use crate::replica::fetch::Copy;
-use crate::replica::places::Condition;
+use crate::replica::partition_copies::Condition;
 use crate::replica::promises::{KeyHash, Promised, Promises};
 use crate::replica::refill::Refill;
 use crate::rpc::messages::cas::Motion;
@@ -84,7 +84,7 @@ impl Acceptor {
         let read = move |committer: &Committer, storage: &dyn Storage| -> Found {
             // The owners may change during the read, and this node may delete its copy.
             let check =
-                || committer.with_places(|places| places.check_read(tree, ballot.epoch)).map_err(place_cause);
+                || committer.with_copies(|copies| copies.check_read(tree, ballot.epoch)).map_err(copy_cause);
             check()?;
             let found = committer
                 .fetch(storage, &storage_key)

@@ -125,16 +125,16 @@ impl Consensus {
                 Ok(self.coordinate(route, key, command.clone(), deadline).await)
             } else {
                 self.acceptor.metrics.forwarded.inc();
-                let question = Propose {
+                let request = Propose {
                     keyspace: route.keyspace.id,
                     key: key.clone(),
                     command: command.clone(),
                     timeout,
                 };
-                let question = BasedOn { owners: route.owners(), question };
+                let request = BasedOn { owners: route.owners(), request };
                 let trace = Trace::current();
                 trace.begin(Stage::Coordinator(to), clock.mono());
-                let answer = Box::pin(self.links.ask_unless_silent(to, question, wait)).await;
+                let answer = Box::pin(self.links.ask_unless_silent(to, request, wait)).await;
                 trace.end(Stage::Coordinator(to), clock.mono(), answer.is_ok());
                 answer
             };

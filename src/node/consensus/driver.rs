@@ -311,9 +311,9 @@ impl KeyTask {
                 Err(NoAnswer::Lost | NoAnswer::Nonsense) => Message::Failed(poll, node, None),
             });
         };
-        let question = AskAcceptor { keyspace: self.route.keyspace.id, key: self.key.key.clone(), motion };
-        let question = BasedOn { owners: self.route.owners(), question };
-        if links.ask_then(node, question, self.machine.round_deadline(), heard).is_err() {
+        let request = AskAcceptor { keyspace: self.route.keyspace.id, key: self.key.key.clone(), motion };
+        let request = BasedOn { owners: self.route.owners(), request };
+        if links.ask_then(node, request, self.machine.round_deadline(), heard).is_err() {
             self.sender.send(Message::Failed(poll, node, None));
         }
     }

@@ -252,20 +252,20 @@ impl Runner {
             let _ = self.events.send(answered(Answer::Stored));
             return;
         }
-        let question = self.loaded.get(&seq).and_then(|hint| {
+        let request = self.loaded.get(&seq).and_then(|hint| {
             let key = StoredKey::of(&hint.storage_key)?;
-            let question = Store::new(&key, hint.record.clone(), StoreReason::Hint(hint.at));
+            let request = Store::new(&key, hint.record.clone(), StoreReason::Hint(hint.at));
             let (partition, keyspace) = schema::split_range(&hint.storage_key)?;
             let owners = self.hints.map.borrow().owners_of(TreeId { partition, keyspace })?;
-            Some(BasedOn { owners, question })
+            Some(BasedOn { owners, request })
         });
-        let Some(question) = question else {
+        let Some(request) = request else {
             let _ = self.events.send(answered(Answer::Refused));
             return;
         };
         let events = self.events.clone();
         let metrics = self.hints.metrics.clone();
-        let sent = self.links.ask_then(self.target, question, None, move |heard| {
+        let sent = self.links.ask_then(self.target, request, None, move |heard| {
             metrics.hints_sent_bytes.inc_by(u64::try_from(heard.bytes).unwrap_or(0));
             let answer = match heard.answer {
                 Ok(StoreAnswer::Stored { .. }) => {

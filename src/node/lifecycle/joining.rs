@@ -65,13 +65,13 @@ fn refusal_of(others: &[Neighbour]) -> Option<StartError> {
     Some(StartError::Refused { by, reason: refusal.reason.clone(), is_older_copy: refusal.is_older_copy })
 }
 
-/// The demand of a peer that this node begins a new life of its data, if there is one.
+/// The demand of a peer that this node begins a new incarnation of its data, if there is one.
 pub fn outlived(links: &Links) -> Option<StartError> {
-    let life = links.life();
+    let incarnation = links.incarnation();
     links.neighbours().into_iter().find_map(|other| match other.contact {
-        // If a new life has begun since this answer, the demand is fulfilled.
+        // If a new incarnation has begun since this answer, the demand is fulfilled.
         Contact::Refused(HelloRefusal { reason, renew_above: Some(above), .. }) => {
-            let is_answered = life.is_new && life.incarnation > above;
+            let is_answered = incarnation.is_new && incarnation.number > above;
             (!is_answered).then_some(StartError::Outlived { by: other.id, reason, above })
         }
         _ => None,

@@ -20,7 +20,7 @@
 //! lost its last writes, and it gives new names to its versions. So no name is used twice.
 //!
 //! Caveat: another node may find out that this data directory is older than what it has seen of this node.
-//! Then the node begins a *new life* of its data: it is admitted again, and gets its records from the other
+//! Then the node begins a *new incarnation* of its data: it is admitted again, and gets its records from the other
 //! replicas.
 
 pub mod aside;
@@ -249,7 +249,7 @@ fn open_storage(dir: &DataDir, config: &Config, env: &Env) -> Result<DiskStorage
 async fn start(prepared: Prepared) -> Result<Running, StartError> {
     let Prepared { config, env, mut dir, storage, map } = prepared;
     let or_restart = |error| or_restart(error, &*storage);
-    let disk = begin_life(&mut dir, &*storage, &env, config.node.durability).map_err(or_restart)?;
+    let disk = begin_incarnation(&mut dir, &*storage, &env, config.node.durability).map_err(or_restart)?;
     let (node, name, cluster) = (config.node.id, &config.node.name, map.cluster);
     tracing::info!(%node, %name, %cluster, map = %map.version, "starting");
     let own_data = newcomer::warn_of_own_data(config.clone(), env.clone(), cluster);
@@ -301,7 +301,7 @@ async fn run_in(config: Config, env: &Env, mut shutdown: BoxFuture<'static, ()>)
         // After a failed sync the disk may lack versions that other nodes have. Then the stop must count as unclean.
         if !committer.has_failed() {
             committer.store_last_regions();
-            end_life(&*running.storage)?;
+            end_incarnation(&*running.storage)?;
         }
         if let Err(error) = running.storage.close() {
             // Nothing is lost: the next start reads the log.
@@ -338,7 +338,7 @@ async fn run_in(config: Config, env: &Env, mut shutdown: BoxFuture<'static, ()>)
 /// How often a running node is asked whether it must stop by itself.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Waits until the other nodes have admitted this one. They may first require that it begins a new life of
+/// Waits until the other nodes have admitted this one. They may first require that it begins a new incarnation of
 /// its data.
 async fn admitted(node: &Node, dir: &mut DataDir) -> Result<(), StartError> {
     while let Err(error) = node.admitted().await {
@@ -349,11 +349,11 @@ async fn admitted(node: &Node, dir: &mut DataDir) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Begins a new life of the data. Its number is greater than `above`, the last one that a peer knows.
+/// Begins a new incarnation of the data. Its number is greater than `above`, the last one that a peer knows.
 async fn renew(node: &Node, dir: &mut DataDir, above: Incarnation) -> Result<(), StartError> {
     let next = Incarnation(above.max(dir.incarnation).0.saturating_add(1));
     dir.set_incarnation(next)?;
-    node.begin_life(next).await
+    node.begin_incarnation(next).await
 }
 
 /// Takes requests as soon as the node is admitted. Returns when the node must stop by itself.
@@ -466,7 +466,7 @@ const STOPPED: &[u8] = b"stopped";
 /// With the old names, the node could give a new version the name of another one
 /// that other replicas hold, and one of the two would be lost (F12). The incarnation of the data stays the
 /// same in this case. If the data is older than what the other nodes have seen, they notice it themselves.
-fn begin_life(
+fn begin_incarnation(
     dir: &mut DataDir,
     storage: &dyn Storage,
     env: &Env,
@@ -501,7 +501,7 @@ fn begin_life(
     Ok(Disk { id: dir.disk_id, incarnation: dir.incarnation, names: Incarnation(names), starts })
 }
 
-fn end_life(storage: &dyn Storage) -> Result<(), StartError> {
+fn end_incarnation(storage: &dyn Storage) -> Result<(), StartError> {
     Ok(write_mark(storage, STOPPED)?)
 }
 

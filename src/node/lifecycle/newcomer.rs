@@ -25,15 +25,15 @@ use crate::node::host::env::Env;
 use crate::ring::candidacy::{AFTER_CLEAR, Candidacy, Effect, Event};
 use crate::ring::layout::{BadMap, ClusterMap, Member};
 use crate::ring::release::ReleaseLevel;
-use crate::ring::transition::plans::Wish;
-use crate::ring::transition::wishes::ClusterEdit;
+use crate::ring::transition::plans::StagedChange;
+use crate::ring::transition::staging::ClusterEdit;
 use crate::rpc::link;
 use crate::rpc::messages::maps::{CallError, Newcomer, PulledMap, ask_to_join, pull_map};
 use crate::storage::Storage;
 use crate::types::ids::{ClusterId, MapVersion, NodeId};
 use crate::types::limits::CLUSTER_NAME_DEFAULT;
 
-/// How long each question may take.
+/// How long each peer request may take.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// How long the node waits before it asks again.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -62,7 +62,7 @@ pub async fn cluster_to_join(config: &Config, env: &Env, me: NodeId) -> Result<C
             "{contact} belongs to cluster {found}, but bootstrap.cluster_id is {wanted}"
         )));
     }
-    check_wish(config, &map, &as_member(config, me))?;
+    check_staged_change(config, &map, &as_member(config, me))?;
     Ok(map.cluster)
 }
 
@@ -88,12 +88,12 @@ fn as_member(config: &Config, id: NodeId) -> Member {
 }
 
 /// Fails if a node is no member, and can't be staged as one.
-fn check_wish(config: &Config, map: &ClusterMap, member: &Member) -> Result<(), StartError> {
+fn check_staged_change(config: &Config, map: &ClusterMap, member: &Member) -> Result<(), StartError> {
     if map.member(member.id).is_some() {
         return Ok(());
     }
     check_ban(map, member.id)?;
-    let Err(refusal) = map.edited(&ClusterEdit::Stage(Wish::Add(member.clone())), None) else {
+    let Err(refusal) = map.edited(&ClusterEdit::Stage(StagedChange::Add(member.clone())), None) else {
         return Ok(());
     };
     // The node does not take the id by itself, because a copied configuration file looks the same as a lost disk.
@@ -150,8 +150,11 @@ pub async fn wait_for_membership(
                 return Ok(known);
             }
             check_ban(map, me)?;
-            let is_staged =
-                map.plans.staged.iter().any(|wish| matches!(wish, Wish::Add(node) if node.id == me));
+            let is_staged = map
+                .plans
+                .staged
+                .iter()
+                .any(|change| matches!(change, StagedChange::Add(node) if node.id == me));
             candidacy.step(env.clock.mono(), Event::Looked { is_staged }, &mut effects);
             for effect in std::mem::take(&mut effects) {
                 if effect == Effect::TellCleared {
@@ -208,7 +211,7 @@ async fn ask(env: &Env, contact: &str, newcomer: &Newcomer) -> Result<(), CallEr
     ask_to_join(channel, newcomer, ANSWER_WITHIN).await
 }
 
-/// What went wrong with a question to another node, for people.
+/// What went wrong with a request to another node, for people.
 fn problem_of(error: &CallError) -> String {
     match error {
         CallError::Failed(status) if status.code() == tonic::Code::Unimplemented => {

@@ -51,7 +51,7 @@ use crate::node::maintenance::request_ids::forget_requests;
 use crate::node::peers::addresses::ListedAddresses;
 use crate::node::peers::contacts::look_for_others;
 use crate::node::peers::hello::Handshakes;
-use crate::node::peers::links::{Life, Links, LinksParts, Me};
+use crate::node::peers::links::{Links, LinksParts, Me, OwnIncarnation};
 use crate::node::peers::rekey;
 use crate::node::rebalance::own_disk::OwnDisk;
 use crate::node::service::clients::NodeService;
@@ -86,7 +86,7 @@ pub struct Disk {
     pub id: DiskId,
     /// The incarnation of its data. It grows when some of the data may have been lost.
     pub incarnation: Incarnation,
-    /// The incarnation in the names of new versions. It is that of the life, or a later one.
+    /// The incarnation in the names of new versions. It is that of the node's data, or a later one.
     pub names: Incarnation,
     /// How many times a node was started on this directory, with this start.
     pub starts: u64,
@@ -102,7 +102,7 @@ pub struct Node {
     gossip: GossipHandle,
     go_away: GoAway,
     tasks: Tasks,
-    /// Whether the other nodes have admitted this one, so that it may answer their questions.
+    /// Whether the other nodes have admitted this one, so that it may answer their requests.
     is_admitted: Arc<AtomicBool>,
     /// The same, for the task that refills a lost disk.
     admission: watch::Sender<bool>,
@@ -143,7 +143,7 @@ impl Node {
             cluster,
             node: config.node.id,
             disk: disk.id,
-            life: Life { incarnation: disk.incarnation, is_new },
+            incarnation: OwnIncarnation { number: disk.incarnation, is_new },
             starts: disk.starts,
             nonce: Nonce(env.random()),
             durable_clock,
@@ -208,7 +208,7 @@ impl Node {
         let coordinator = Arc::new(core.coordinator(config));
         let seeds = core.links.addresses_of_others();
         let gossip = start_gossip(&core.env, config, me, seeds, &tasks).await?;
-        let proofs = Proofs::load(core.committer.storage(), me.life.incarnation, core.clock.wall())?;
+        let proofs = Proofs::load(core.committer.storage(), me.incarnation.number, core.clock.wall())?;
         let proofs = Arc::new(proofs);
         let repairs = core.repairs(config, proofs.clone());
         let runs = Runs::new(repairs.clone());
@@ -262,7 +262,7 @@ impl Node {
             proofs,
             grace,
         );
-        let (ahead, questions_ahead) = mpsc::unbounded_channel();
+        let (ahead, requests_ahead) = mpsc::unbounded_channel();
         let peers = Peers {
             ahead,
             handshakes,
@@ -305,7 +305,7 @@ impl Node {
             guard: node.service.guard.clone(),
         });
         let peers = Arc::new(peers);
-        node.tasks.spawn("questions ahead", answer_ahead(peers.clone(), questions_ahead));
+        node.tasks.spawn("questions ahead", answer_ahead(peers.clone(), requests_ahead));
         let handlers = Handlers {
             clients: node.service.clone(),
             peers: peers.clone(),
@@ -394,7 +394,7 @@ impl Node {
     }
 
     /// Returns when this data directory may serve, by the rules of `src/ring/joining.rs`, and stores that it
-    /// is admitted. Fails if the other nodes refuse it for good, or require a new life of the data.
+    /// is admitted. Fails if the other nodes refuse it for good, or require a new incarnation of the data.
     pub async fn admitted(&self) -> Result<(), StartError> {
         let key = schema::meta_key(schema::META_ADMITTED);
         let stored = self.committer.get(&key).await.map_err(|e| StartError::Storage(e.to_string()))?;
@@ -425,17 +425,17 @@ impl Node {
         Ok(())
     }
 
-    /// Begins a new life of the data, because a peer requires it: the node must be admitted again, and gets
-    /// its records from the other replicas. `incarnation` is the new life, and is already stored in the data
+    /// Begins a new incarnation of the data, because a peer requires it: the node must be admitted again, and gets
+    /// its records from the other replicas. `incarnation` is its number, and is already stored in the data
     /// directory. The names of new versions were changed when the node started.
-    pub async fn begin_life(&self, incarnation: Incarnation) -> Result<(), StartError> {
-        let mut batch = self.service.coordinator.refill.begin_life();
+    pub async fn begin_incarnation(&self, incarnation: Incarnation) -> Result<(), StartError> {
+        let mut batch = self.service.coordinator.refill.begin_incarnation();
         batch.delete(schema::meta_key(schema::META_ADMITTED));
         let storage_failed = |error: StorageError| StartError::Storage(error.to_string());
         let positions = self.committer.read_in_background(|_, storage| position::forget(storage)).await;
         batch.writes.extend(positions.map_err(storage_failed)?.writes);
         self.committer.write(batch).await.map_err(|c| StartError::Storage(format!("{c:?}")))?;
-        self.links.begin_life(Life { incarnation, is_new: true });
+        self.links.begin_incarnation(OwnIncarnation { number: incarnation, is_new: true });
         Ok(())
     }
 
@@ -477,7 +477,7 @@ impl Node {
     }
 
     /// The reason why this node must stop by itself, if there is one: its storage has failed, another process
-    /// with its node id is older, one of its tasks has ended, a peer requires a new life of the data, or its cluster
+    /// with its node id is older, one of its tasks has ended, a peer requires a new incarnation of the data, or its cluster
     /// was founded twice.
     pub fn problem(&self) -> Option<StartError> {
         if self.committer.has_failed() {

@@ -18,7 +18,7 @@ use crate::node::peers::links::Me;
 use crate::node::store::Committer;
 use crate::node::store::writer::Parts;
 use crate::replica::mint::{Minter, stored_number};
-use crate::replica::places::Places;
+use crate::replica::partition_copies::PartitionCopies;
 use crate::replica::quarantine::Quarantine;
 use crate::replica::stamp_cache::StampCache;
 use crate::ring::layout::ClusterMap;
@@ -39,19 +39,19 @@ pub(super) fn start_committer(
     let number = |name| stored_number(&*storage, name);
     let clock =
         Hlc::new(Stamp(number(schema::META_CLOCK_BOUND)?), Duration::from_millis(config.clock.max_skew_ms));
-    let minter = Minter::new(config.node.id, names, clock, number(schema::META_BIRTH_LEASE)?);
+    let minter = Minter::new(config.node.id, names, clock, number(schema::META_ACTOR_EPOCH_LEASE)?);
     let durability = config.node.durability;
     let clock = env.clock.clone();
     let forest = Forest::load(&*storage)?;
     let known = map.borrow().clone();
-    let places = Places::load(&*storage, config.node.id, known, clock.wall())?;
+    let copies = PartitionCopies::load(&*storage, config.node.id, known, clock.wall())?;
     let quarantine = Quarantine::load(&*storage)?;
     let parts = Parts {
         storage,
         minter,
         forest,
         quarantine,
-        places,
+        copies,
         stamps: StampCache::new(config.storage.stamp_cache_bytes),
         durability,
         clock,

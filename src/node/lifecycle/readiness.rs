@@ -18,7 +18,7 @@ use crate::node::admission::Serving;
 use crate::node::cluster::maps::Maps;
 use crate::node::peers::links::Links;
 use crate::node::store::disks::{Disks, READY_BUT_FULL};
-use crate::replica::places::Places;
+use crate::replica::partition_copies::PartitionCopies;
 use crate::telemetry::metrics::Metrics;
 
 /// The answer of a node that takes requests, but has lost its disk, begins with this.
@@ -65,13 +65,13 @@ impl Ready {
             return Some(format!("{REFILLING}, and does not vote on the cluster map yet"));
         }
         // By a newer map, copies may be incomplete that seem complete by the map here.
-        // The places get a map before the rest of the node does, so they are asked last.
+        // The partition copies get a map before the rest of the node does, so they are asked last.
         if self.maps.is_behind(&self.links) {
             return Some("catching up: it fetches a newer cluster map".into());
         }
         let why =
             "catching up: it has missed a change of owners, and not all of its partitions count in reads yet";
-        self.maps.committer.with_places(Places::has_gaps).then(|| why.into())
+        self.maps.committer.with_copies(PartitionCopies::has_gaps).then(|| why.into())
     }
 
     /// Keeps the service `""` of the health protocol up to date, for as long as the node runs.

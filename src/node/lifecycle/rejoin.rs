@@ -77,7 +77,7 @@ pub async fn is_false_start(
     if dir.fresh || (file.bootstrap.rejoin.is_empty() && !has_outdated_list) {
         return Ok(false);
     }
-    // A directory that has served loses its admission when a new life of its data begins, so its content counts too.
+    // A directory that has served loses its admission when a new incarnation of its data begins, so its content counts too.
     if storage.get(&schema::meta_key(schema::META_ADMITTED))?.is_some() || has_data(storage)? {
         return Ok(false);
     }

@@ -48,7 +48,7 @@ pub struct Ports {
     tls: Option<Arc<Tls>>,
     hosts: OwnHosts,
     /// How many connections of the HTTP port may read and write keys. It is 0 without `http.api`.
-    api_places: usize,
+    api_permits: usize,
     redis: Option<(BoundedListener, RedisConfig)>,
 }
 
@@ -59,31 +59,31 @@ pub async fn bind(
     shares: Shares,
     metrics: &Metrics,
 ) -> Result<Ports, StartError> {
-    let listen = async |field: &'static str, at: SocketAddr, port: Port, places: usize| {
+    let listen = async |field: &'static str, at: SocketAddr, port: Port, permits: usize| {
         let bound = env.network.listen(at).await;
         let bound = bound.map_err(|error| StartError::Port { field, at, error: error.to_string() })?;
-        Ok::<_, StartError>(BoundedListener::new(bound, port, places, &metrics.process))
+        Ok::<_, StartError>(BoundedListener::new(bound, port, permits, &metrics.process))
     };
-    let api_places = if config.http.api { shares.client / HTTP_API_PART } else { 0 };
-    let redis_places = config.redis.listen.map_or(0, |_| shares.client / REDIS_PART);
+    let api_permits = if config.http.api { shares.client / HTTP_API_PART } else { 0 };
+    let redis_permits = config.redis.listen.map_or(0, |_| shares.client / REDIS_PART);
     let for_clients = |port: BoundedListener| {
         if config.security.mode == Mode::Required { port.requiring_logins() } else { port }
     };
-    let client_places = shares.client - api_places - redis_places;
+    let client_permits = shares.client - api_permits - redis_permits;
     let redis = match config.redis.listen {
-        Some(at) => Some(for_clients(listen("redis.listen", at, Port::Redis, redis_places).await?)),
+        Some(at) => Some(for_clients(listen("redis.listen", at, Port::Redis, redis_permits).await?)),
         None => None,
     };
     Ok(Ports {
         client: for_clients(
-            listen("listen.client", config.listen.client, Port::Client, client_places).await?,
+            listen("listen.client", config.listen.client, Port::Client, client_permits).await?,
         ),
         redis: redis.map(|port| (port, config.redis.clone())),
         tls: env.tls.clone(),
         peer: listen("listen.peer", config.listen.peer, Port::Peer, shares.peer).await?,
-        http: listen("listen.http", config.listen.http, Port::Http, shares.http + api_places).await?,
+        http: listen("listen.http", config.listen.http, Port::Http, shares.http + api_permits).await?,
         hosts: OwnHosts::new([config.own_names(), config.http.hosts.clone()].concat()),
-        api_places,
+        api_permits,
     })
 }
 
@@ -123,8 +123,8 @@ pub async fn serve(
         .add_service(server::health(peer_health));
     let pages = http::health::router(handlers.probes)
         .merge(http::page::router(handlers.clients.clone(), ports.hosts.clone()));
-    let api = (ports.api_places > 0).then(|| {
-        KvApi::new(handlers.clients.clone(), handlers.call_admission.clone(), ports.hosts, ports.api_places)
+    let api = (ports.api_permits > 0).then(|| {
+        KvApi::new(handlers.clients.clone(), handlers.call_admission.clone(), ports.hosts, ports.api_permits)
     });
     if let Some((port, RedisConfig { databases, loose_transactions, .. })) = ports.redis {
         let (node, admission) = (handlers.clients.clone(), handlers.call_admission.clone());

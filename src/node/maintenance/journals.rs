@@ -27,7 +27,7 @@ pub async fn trim_journals(committer: Committer, budget: u64, metrics: Arc<Metri
 
 /// Returns the size that is left.
 async fn pass(committer: &Committer, budget: u64, tails: &mut Heads) -> Result<u64, Cause> {
-    let (map, heads) = committer.with_places(|places| (places.map().clone(), places.journals.clone()));
+    let (map, heads) = committer.with_copies(|copies| (copies.map().clone(), copies.journals.clone()));
     for (feed, head) in &heads {
         // After a crash, a journal can be newer than the stored map.
         let is_on = *feed > map.version || map.modes.feeds.values().any(|since| since == feed);

@@ -15,7 +15,7 @@ use super::scrub::{ScrubParts, Scrubber};
 use crate::machine::Machine as _;
 use crate::node::store::lost::Stretch;
 use crate::replica::lost;
-use crate::replica::places::{Condition, Places};
+use crate::replica::partition_copies::{Condition, PartitionCopies};
 use crate::replica::range_heal::{Effect, Event, RangeHeal};
 use crate::replica::salvage::SalvagePage;
 use crate::ring::layout::ClusterMap;
@@ -92,19 +92,19 @@ struct Pass<'a> {
 }
 
 /// Whether the node owns or copies the tree, and its copy is not outdated.
-fn is_used(places: &Places, tree: TreeId) -> bool {
-    places.map().owners_of(tree).is_some_and(|owners| places.check(Condition::Agrees(tree, owners)).is_ok())
+fn is_used(copies: &PartitionCopies, tree: TreeId) -> bool {
+    copies.map().owners_of(tree).is_some_and(|owners| copies.check(Condition::Agrees(tree, owners)).is_ok())
 }
 
 impl Pass<'_> {
     async fn run(mut self, ranges: Vec<LostRange>) {
         let committer = &self.parts.committer;
         // This map knows the keyspace of each lost write.
-        let map = committer.with_places(|places| places.map().clone());
+        let map = committer.with_copies(|copies| copies.map().clone());
         for LostRange { id, span } in ranges {
             let mut from = span.from.clone();
             for (tree, part) in lost::trees_in(&map, &span) {
-                if committer.with_places(|places| is_used(places, tree)) {
+                if committer.with_copies(|copies| is_used(copies, tree)) {
                     self.empty(id, Span { from, to: part.from.clone() }).await;
                     from = part.to.clone();
                     if let Err(cause) = self.heal(id, tree, part).await {
@@ -132,7 +132,7 @@ impl Pass<'_> {
     async fn heal(&mut self, id: u64, tree: TreeId, mut rest: Span) -> Result<(), Cause> {
         let ScrubParts { committer, clock, metrics, message_age, mode, .. } = self.parts;
         while rest.from < rest.to {
-            let map = committer.with_places(|places| places.map().clone());
+            let map = committer.with_copies(|copies| copies.map().clone());
             let Some((owners, others)) = map.owners_of(tree).zip(self.sources(&map, tree).await) else {
                 break;
             };
@@ -203,12 +203,12 @@ impl Pass<'_> {
     /// Returns the last effect of the machine, and what the pages had.
     async fn ask(
         &self,
-        question: Salvage,
+        request: Salvage,
         owners: OwnersVersion,
         others: BTreeSet<NodeId>,
     ) -> (Option<Effect>, Records) {
         let ScrubParts { links, clock, .. } = self.parts;
-        let mut machine = RangeHeal::new(question.span.clone(), others);
+        let mut machine = RangeHeal::new(request.span.clone(), others);
         let mut effects = Vec::new();
         machine.checked_step(clock.mono(), Event::Start, &mut effects);
         let mut asked = Vec::new();
@@ -216,14 +216,14 @@ impl Pass<'_> {
             if let Effect::Ask(node) = *effect {
                 asked.push((
                     node,
-                    links.ask(node, BasedOn { owners, question: question.clone() }, ANSWER_WITHIN),
+                    links.ask(node, BasedOn { owners, request: request.clone() }, ANSWER_WITHIN),
                 ));
             }
         }
         let mut records = Records::new();
         for (node, answer) in asked {
             let event = match answer.await {
-                Ok(page) if merge(&mut records, question.tree, &page).is_some() => {
+                Ok(page) if merge(&mut records, request.tree, &page).is_some() => {
                     Event::Page { node, covered: page.covered, is_partial: page.is_partial }
                 }
                 _ => Event::Failed(node),

@@ -400,8 +400,8 @@ impl ScrubParts {
             for effect in effects.drain(..) {
                 match effect {
                     Effect::Ask(node) => {
-                        let question = Fetch::new(key, FetchReason::Heal);
-                        let answer = self.links.ask(node, question, ANSWER_WITHIN);
+                        let request = Fetch::new(key, FetchReason::Heal);
+                        let answer = self.links.ask(node, request, ANSWER_WITHIN);
                         let send = send.clone();
                         spawn_boxed(async move {
                             let record = answer.await.ok().and_then(record_of);

@@ -26,7 +26,7 @@ use crate::node::host::env::{Clock, CommitMode};
 use crate::node::host::tasks::spawn_boxed;
 use crate::node::peers::links::Links;
 use crate::node::store::Committer;
-use crate::replica::places::Condition;
+use crate::replica::partition_copies::Condition;
 use crate::replica::refill::Refill;
 use crate::replica::stored::{self, LoadError};
 use crate::ring::layout::ClusterMap;
@@ -99,8 +99,8 @@ struct DeadBatch {
 }
 
 impl DeadBatch {
-    /// The records at these positions, for a question to another node.
-    fn question(&self, records: &BTreeSet<usize>) -> DeadRecords {
+    /// The records at these positions, for a request to another node.
+    fn request(&self, records: &BTreeSet<usize>) -> DeadRecords {
         let records = records.iter().map(|at| self.records[*at].doomed.clone()).collect();
         DeadRecords { tree: self.tree, records }
     }
@@ -126,7 +126,7 @@ impl Gathered {
         self.records >= REAP_GATHERED || self.bytes >= REAP_GATHERED_BYTES
     }
 
-    /// The records by tree, as many at a time as one question may have.
+    /// The records by tree, as many at a time as one peer request may have.
     fn batches(self) -> impl Iterator<Item = DeadBatch> {
         self.by_tree.into_iter().flat_map(|(tree, mut records)| {
             let mut batches = Vec::new();
@@ -295,7 +295,7 @@ impl Reaper {
     /// tree. Nothing is purged while requests need two lists of owners.
     fn leads(&self, map: &ClusterMap, tree: TreeId) -> bool {
         let lead = map.purge_voters(tree).and_then(|voters| voters.nodes.first().copied());
-        let is_complete = || self.parts.committer.with_places(|places| places.report(tree).is_complete);
+        let is_complete = || self.parts.committer.with_copies(|copies| copies.report(tree).is_complete);
         let is_lead = lead == Some(self.parts.me) && !self.parts.refill.lacks(tree) && is_complete();
         is_lead || canary::is_on(Canary::PurgedUnasked)
     }
@@ -354,7 +354,7 @@ impl Reaper {
         if batch.records.iter().all(|dead| dead.record.cas().is_err()) {
             return ripe;
         }
-        // No fence can be set without a voter. The records stay in the batch, whose question then shows for whom they wait.
+        // No fence can be set without a voter. The records stay in the batch, whose request then shows for whom they wait.
         if voters.iter().any(|voter| *voter != self.parts.me && self.parts.links.up(*voter).is_none()) {
             return BTreeSet::new();
         }
@@ -458,13 +458,13 @@ async fn carry_out(parts: &ReaperParts, batch: &DeadBatch, owners: OwnersVersion
         // This gives another write time to replace the record.
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    // After this time a peer refuses the question.
+    // After this time a peer refuses the request.
     let within = ANSWER_WITHIN.min(parts.message_age);
     match effect {
         Effect::Ask(node) => {
             let all = (0..batch.records.len()).collect();
-            let question = BasedOn { owners, question: HoldDead(batch.question(&all)) };
-            match parts.links.ask(node, question, within).await {
+            let request = BasedOn { owners, request: HoldDead(batch.request(&all)) };
+            match parts.links.ask(node, request, within).await {
                 Ok(held) => Event::Holds(node, held),
                 Err(_) => Event::Failed(node),
             }
@@ -474,7 +474,7 @@ async fn carry_out(parts: &ReaperParts, batch: &DeadBatch, owners: OwnersVersion
                 let Dead { doomed, record } = &batch.records[at];
                 let Some(key) = StoredKey::of(&doomed.storage_key) else { return Event::Failed(node) };
                 let store = Store::new(&key, codec::encode_record(record).into(), StoreReason::Exchange);
-                let answer = parts.links.ask(node, BasedOn { owners, question: store }, within).await;
+                let answer = parts.links.ask(node, BasedOn { owners, request: store }, within).await;
                 if !matches!(answer, Ok(StoreAnswer::Stored { .. })) {
                     return Event::Failed(node);
                 }
@@ -482,14 +482,14 @@ async fn carry_out(parts: &ReaperParts, batch: &DeadBatch, owners: OwnersVersion
             Event::Taken(node)
         }
         Effect::Purge(node, records) => {
-            let question = BasedOn { owners, question: PurgeDead(batch.question(&records)) };
-            match parts.links.ask(node, question, within).await {
+            let request = BasedOn { owners, request: PurgeDead(batch.request(&records)) };
+            match parts.links.ask(node, request, within).await {
                 Ok(_) => Event::Purged(node),
                 Err(_) => Event::Failed(node),
             }
         }
         Effect::PurgeOwn(records) => {
-            let doomed = batch.question(&records).records;
+            let doomed = batch.request(&records).records;
             let condition = Condition::MayPurge(batch.tree, owners.last_added);
             Event::PurgedOwn(parts.committer.purge(doomed, Some(condition)).await.unwrap_or(0))
         }

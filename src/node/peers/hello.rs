@@ -12,7 +12,7 @@
 //!    - If the directory has another id but no later incarnation, it was replaced before. If it has fewer
 //!      starts than the known one, it is an older copy. In both cases the other node is refused.
 //!    - A copy that was made after the last start has the right number of starts. But its clock is older than
-//!      what the node has reported since. Then the other node must begin a new life of its data, so that it
+//!      what the node has reported since. Then the other node must begin a new incarnation of its data, so that it
 //!      never gives one name to two versions, and it is refilled.
 //! 3. If two live processes have the same node id, the later one is refused.
 
@@ -53,7 +53,7 @@ pub const HAS_LEFT: &str = "this node has left the cluster";
 
 /// What is remembered about another node's data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct KnownLife {
+struct KnownDisk {
     disk: DiskId,
     /// How often the node was started on it, and a hash of the random number of the last start. If two starts
     /// have the same count but different numbers, they were made on two copies.
@@ -64,19 +64,19 @@ struct KnownLife {
     replaced: bool,
 }
 
-/// The older form of [`KnownLife`], from before it had an incarnation.
+/// The older form of [`KnownDisk`], from before it had an incarnation.
 #[derive(Serialize, Deserialize)]
-struct OldLife {
+struct OldKnownDisk {
     disk: DiskId,
     starts: u64,
     nonce: u64,
 }
 
-impl KnownLife {
-    fn decode(body: &[u8]) -> Result<KnownLife, postcard::Error> {
+impl KnownDisk {
+    fn decode(body: &[u8]) -> Result<KnownDisk, postcard::Error> {
         postcard::from_bytes(body).or_else(|_| {
-            let OldLife { disk, starts, nonce } = postcard::from_bytes(body)?;
-            Ok(KnownLife { disk, starts, nonce, incarnation: Incarnation(0), replaced: false })
+            let OldKnownDisk { disk, starts, nonce } = postcard::from_bytes(body)?;
+            Ok(KnownDisk { disk, starts, nonce, incarnation: Incarnation(0), replaced: false })
         })
     }
 }
@@ -92,7 +92,7 @@ enum DiskCheck {
     /// Nothing has changed.
     Unchanged,
     /// The directory is accepted, and is remembered like this from now on.
-    Changed(KnownLife),
+    Changed(KnownDisk),
     /// The directory is a copy from before the last start that is known.
     Copy,
     /// The directory is a copy that was made after the last start that is known. The node went on after that,
@@ -104,24 +104,24 @@ enum DiskCheck {
 
 /// Applies rule 2: compares the directory in a greeting with the known one. `went_back` says that the clock
 /// on the disk is older than the one that the node has reported. `is_new` says that no node has accepted this
-/// life of the data yet.
-fn check_disk(known: Option<KnownLife>, life: KnownLife, went_back: bool, is_new: bool) -> DiskCheck {
-    let Some(known) = known else { return DiskCheck::Changed(life) };
-    if known == (KnownLife { replaced: known.replaced, ..life }) {
+/// incarnation of the data yet.
+fn check_disk(known: Option<KnownDisk>, seen: KnownDisk, went_back: bool, is_new: bool) -> DiskCheck {
+    let Some(known) = known else { return DiskCheck::Changed(seen) };
+    if known == (KnownDisk { replaced: known.replaced, ..seen }) {
         return DiskCheck::Unchanged;
     }
-    let is_other = known.disk != life.disk;
-    let is_later = life.incarnation > known.incarnation;
-    // Since the last greeting another node has asked the same process to begin a new life of its data.
+    let is_other = known.disk != seen.disk;
+    let is_later = seen.incarnation > known.incarnation;
+    // Since the last greeting another node has asked the same process to begin a new incarnation of its data.
     let is_renewed = !is_other && is_new && is_later;
-    let is_same_start = (known.starts, known.nonce) == (life.starts, life.nonce);
+    let is_same_start = (known.starts, known.nonce) == (seen.starts, seen.nonce);
     match () {
-        () if !is_other && known.starts >= life.starts && !(is_same_start && is_renewed) => DiskCheck::Copy,
+        () if !is_other && known.starts >= seen.starts && !(is_same_start && is_renewed) => DiskCheck::Copy,
         () if is_other && !is_later => DiskCheck::Retired,
         () if went_back && !(is_new && is_later) => DiskCheck::WentBack,
-        () => DiskCheck::Changed(KnownLife {
+        () => DiskCheck::Changed(KnownDisk {
             replaced: known.replaced || is_other || went_back || is_renewed,
-            ..life
+            ..seen
         }),
     }
 }
@@ -306,14 +306,14 @@ impl Handshakes {
             ..HelloRefusal::for_now(why.to_string())
         })?;
         self.judge_process(hello.node, hello.nonce)?;
-        let life = KnownLife {
+        let seen = KnownDisk {
             disk: hello.disk,
             starts: hello.starts,
             nonce: hash(&hello.nonce.to_string()),
             incarnation: hello.incarnation,
             replaced: false,
         };
-        self.judge_disk(hello.node, &member.name, life, hello.durable_clock, hello.is_new).await
+        self.judge_disk(hello.node, &member.name, seen, hello.durable_clock, hello.is_new).await
     }
 
     /// Notes what the greeting shows about the founding of the cluster, and refuses another founding.
@@ -386,7 +386,7 @@ impl Handshakes {
         &self,
         node: NodeId,
         name: &str,
-        life: KnownLife,
+        seen: KnownDisk,
         durable_clock: Stamp,
         is_new: bool,
     ) -> Result<bool, HelloRefusal> {
@@ -395,23 +395,23 @@ impl Handshakes {
         let known = committer.get(&key).await.map_err(|e| HelloRefusal::for_now(e.to_string()))?;
         let known = known.map(|value| {
             let body = schema::open(&key, &value).map_err(|damaged| damaged.to_string());
-            body.and_then(|body| KnownLife::decode(body).map_err(|bad| bad.to_string()))
+            body.and_then(|body| KnownDisk::decode(body).map_err(|bad| bad.to_string()))
         });
         let known = known.transpose().map_err(|bad| {
             HelloRefusal::for_now(format!(
                 "what this node remembers about node {node} ({name}) is damaged: {bad}"
             ))
         })?;
-        let before = known.unwrap_or(life);
+        let before = known.unwrap_or(seen);
         let went_back = self.went_back(node, durable_clock).await;
-        match check_disk(known, life, went_back, is_new) {
+        match check_disk(known, seen, went_back, is_new) {
             DiskCheck::Unchanged => Ok(before.replaced),
             DiskCheck::Copy => Err(HelloRefusal::older_copy(format!(
                 "node {node} ({name}) was known with start {} of its data directory, and comes with start \
                  {}: {IS_OLDER_COPY}, perhaps from a backup. It lacks later writes and votes, so it \
                  must not take part. Start the node on its latest data directory. If that is lost, start it \
                  on an empty one, which is refilled",
-                before.starts, life.starts
+                before.starts, seen.starts
             ))),
             DiskCheck::WentBack if self.may_have_purged_since(durable_clock) => {
                 Err(HelloRefusal::for_good(format!(
@@ -446,29 +446,29 @@ impl Handshakes {
                  it is retired, and lacks what was written since. Start the node on the other directory. If \
                  that is lost, start it on an empty one, when its clock is right (this one began at {}, the \
                  other at {})",
-                before.disk, life.disk, life.incarnation, before.incarnation
+                before.disk, seen.disk, seen.incarnation, before.incarnation
             ))),
-            DiskCheck::Changed(life) => {
+            DiskCheck::Changed(seen) => {
                 assert!(
-                    before.disk != life.disk || before.starts <= life.starts,
+                    before.disk != seen.disk || before.starts <= seen.starts,
                     "an older copy of a data directory is accepted"
                 );
                 assert!(
-                    before.disk == life.disk || before.incarnation < life.incarnation,
+                    before.disk == seen.disk || before.incarnation < seen.incarnation,
                     "an older data directory replaces a newer one"
                 );
-                if before.disk != life.disk {
+                if before.disk != seen.disk {
                     tracing::warn!(
-                        %node, name, old = %before.disk, new = %life.disk,
+                        %node, name, old = %before.disk, new = %seen.disk,
                         "a new disk replaces a lost one"
                     );
                 }
-                // A Vec grows as needed, and a `KnownLife` has no fallible Serialize.
-                let body = postcard::to_extend(&life, Vec::new()).expect("a Vec takes any life");
+                // A Vec grows as needed, and a `KnownDisk` has no fallible Serialize.
+                let body = postcard::to_extend(&seen, Vec::new()).expect("a Vec takes any life");
                 // The other node may have lost records, so its Merkle trees are no longer proved equal to
                 // those here.
-                let is_other = before.disk != life.disk || before.incarnation != life.incarnation;
-                if went_back && before.disk == life.disk {
+                let is_other = before.disk != seen.disk || before.incarnation != seen.incarnation;
+                if went_back && before.disk == seen.disk {
                     tracing::warn!(%node, name, "the node uses an older copy of its disk, and is refilled");
                 }
                 let mut batch = if is_other { self.proofs.forget(node) } else { Batch::new() };
@@ -479,7 +479,7 @@ impl Handshakes {
                 let written = committer.write(batch).await;
                 written.map_err(|cause| HelloRefusal::for_now(format!("{cause:?}")))?;
                 self.durable_clocks.lock().remove(&node);
-                Ok(life.replaced)
+                Ok(seen.replaced)
             }
         }
     }
@@ -489,28 +489,28 @@ impl Handshakes {
 mod tests {
     use super::*;
 
-    fn life(disk: u64, starts: u64, incarnation: u64) -> KnownLife {
+    fn seen(disk: u64, starts: u64, incarnation: u64) -> KnownDisk {
         let incarnation = Incarnation(incarnation);
-        KnownLife { disk: DiskId(disk), starts, nonce: 100 * disk + starts, incarnation, replaced: false }
+        KnownDisk { disk: DiskId(disk), starts, nonce: 100 * disk + starts, incarnation, replaced: false }
     }
 
-    fn anew(life: KnownLife) -> KnownLife {
-        KnownLife { replaced: true, ..life }
+    fn anew(seen: KnownDisk) -> KnownDisk {
+        KnownDisk { replaced: true, ..seen }
     }
 
-    /// Calls `check_disk` for a disk that has lost nothing, and a life that is not new.
-    fn check_disk(known: Option<KnownLife>, life: KnownLife) -> DiskCheck {
-        super::check_disk(known, life, false, false)
+    /// Calls `check_disk` for a disk that has lost nothing, and an incarnation that is not new.
+    fn check_disk(known: Option<KnownDisk>, seen: KnownDisk) -> DiskCheck {
+        super::check_disk(known, seen, false, false)
     }
 
     /// F12: a copy of a data directory is made while the node runs, and is put back after the node has gone
     /// on. The copy has as many starts as the original. Only its clock shows that it is a copy.
     #[test]
-    fn f12_a_copy_of_a_running_node_begins_a_new_life() {
-        let known = life(1, 5, 10);
-        let back = life(1, 6, 10);
+    fn f12_a_copy_of_a_running_node_begins_a_new_incarnation() {
+        let known = seen(1, 5, 10);
+        let back = seen(1, 6, 10);
         assert_eq!(super::check_disk(Some(known), back, true, false), DiskCheck::WentBack);
-        let after_a_crash = life(1, 6, 11);
+        let after_a_crash = seen(1, 6, 11);
         assert_eq!(
             super::check_disk(Some(known), after_a_crash, true, false),
             DiskCheck::WentBack,
@@ -521,7 +521,7 @@ mod tests {
             DiskCheck::WentBack,
             "its new versions need new names"
         );
-        let renewed = life(1, 6, 11);
+        let renewed = seen(1, 6, 11);
         assert_eq!(
             super::check_disk(Some(known), renewed, true, true),
             DiskCheck::Changed(anew(renewed)),
@@ -532,55 +532,55 @@ mod tests {
             DiskCheck::Unchanged,
             "the same process again"
         );
-        assert_eq!(check_disk(Some(anew(renewed)), life(1, 6, 10)), DiskCheck::Copy);
-        // This node had accepted the copy, but another node asked for the new life. Then the process was
+        assert_eq!(check_disk(Some(anew(renewed)), seen(1, 6, 10)), DiskCheck::Copy);
+        // This node had accepted the copy, but another node asked for the new incarnation. Then the process was
         // started again.
         assert_eq!(super::check_disk(Some(back), renewed, false, true), DiskCheck::Changed(anew(renewed)));
         assert_eq!(
-            super::check_disk(Some(back), life(1, 7, 11), false, true),
-            DiskCheck::Changed(anew(life(1, 7, 11)))
+            super::check_disk(Some(back), seen(1, 7, 11), false, true),
+            DiskCheck::Changed(anew(seen(1, 7, 11)))
         );
     }
 
     #[test]
     fn one_directory_goes_on() {
-        let first = life(1, 1, 10);
+        let first = seen(1, 1, 10);
         assert_eq!(check_disk(None, first), DiskCheck::Changed(first));
         assert_eq!(check_disk(Some(first), first), DiskCheck::Unchanged);
-        assert_eq!(check_disk(Some(first), life(1, 2, 10)), DiskCheck::Changed(life(1, 2, 10)));
-        let later_life = life(1, 2, 30);
-        assert_eq!(check_disk(Some(first), later_life), DiskCheck::Changed(later_life));
+        assert_eq!(check_disk(Some(first), seen(1, 2, 10)), DiskCheck::Changed(seen(1, 2, 10)));
+        let later = seen(1, 2, 30);
+        assert_eq!(check_disk(Some(first), later), DiskCheck::Changed(later));
     }
 
     /// F12: two copies of one directory differ in the number of starts, or in the random number of a start.
     #[test]
     fn f12_a_copy_is_found_out() {
-        let known = life(1, 5, 10);
-        assert_eq!(check_disk(Some(known), life(1, 4, 10)), DiskCheck::Copy);
-        assert_eq!(check_disk(Some(known), KnownLife { nonce: 1, ..known }), DiskCheck::Copy);
+        let known = seen(1, 5, 10);
+        assert_eq!(check_disk(Some(known), seen(1, 4, 10)), DiskCheck::Copy);
+        assert_eq!(check_disk(Some(known), KnownDisk { nonce: 1, ..known }), DiskCheck::Copy);
     }
 
     #[test]
     fn a_later_directory_takes_the_place_of_an_earlier_one_for_good() {
-        let lost = life(1, 5, 10);
-        let new = life(2, 1, 20);
+        let lost = seen(1, 5, 10);
+        let new = seen(2, 1, 20);
         assert_eq!(check_disk(Some(lost), new), DiskCheck::Changed(anew(new)));
         // This is repeated at each greeting, because the other node may not have received it.
         assert_eq!(check_disk(Some(anew(new)), new), DiskCheck::Unchanged);
-        assert_eq!(check_disk(Some(anew(new)), life(2, 2, 20)), DiskCheck::Changed(anew(life(2, 2, 20))));
-        for old in [lost, life(1, 6, 10), life(1, 9, 20), life(3, 1, 20)] {
+        assert_eq!(check_disk(Some(anew(new)), seen(2, 2, 20)), DiskCheck::Changed(anew(seen(2, 2, 20))));
+        for old in [lost, seen(1, 6, 10), seen(1, 9, 20), seen(3, 1, 20)] {
             assert_eq!(check_disk(Some(anew(new)), old), DiskCheck::Retired, "{old:?}");
         }
-        assert_eq!(check_disk(Some(anew(new)), life(3, 1, 21)), DiskCheck::Changed(anew(life(3, 1, 21))));
+        assert_eq!(check_disk(Some(anew(new)), seen(3, 1, 21)), DiskCheck::Changed(anew(seen(3, 1, 21))));
     }
 
     #[test]
     fn what_was_written_before_there_were_incarnations_is_read() {
-        let old = postcard::to_extend(&OldLife { disk: DiskId(7), starts: 300, nonce: 9 }, Vec::new());
-        let known = KnownLife::decode(&old.expect("encoded")).expect("read");
-        assert_eq!(known, KnownLife { nonce: 9, ..life(7, 300, 0) });
+        let old = postcard::to_extend(&OldKnownDisk { disk: DiskId(7), starts: 300, nonce: 9 }, Vec::new());
+        let known = KnownDisk::decode(&old.expect("encoded")).expect("read");
+        assert_eq!(known, KnownDisk { nonce: 9, ..seen(7, 300, 0) });
         let new = postcard::to_extend(&known, Vec::new()).expect("encoded");
-        assert_eq!(KnownLife::decode(&new), Ok(known));
-        assert!(KnownLife::decode(&[1]).is_err());
+        assert_eq!(KnownDisk::decode(&new), Ok(known));
+        assert!(KnownDisk::decode(&[1]).is_err());
     }
 }

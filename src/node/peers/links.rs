@@ -44,21 +44,21 @@ pub struct Me {
     pub disk: DiskId,
     /// How often the node has been started on this data directory.
     pub starts: u64,
-    /// The life of its data when this process started. [`Links::life`] has the current one.
-    pub life: Life,
+    /// The incarnation of its data when this process started. [`Links::incarnation`] has the current one.
+    pub incarnation: OwnIncarnation,
     /// A random number for this start of the process.
     pub nonce: Nonce,
     /// The bound of the clock that was on the disk when this process started. It is 0 if there is none.
     pub durable_clock: Stamp,
 }
 
-/// One life of a node's data. A life begins when the data directory is new, and another one begins when some
+/// One incarnation of a node's data. An incarnation begins when the data directory is new, and another one begins when some
 /// of the data was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Life {
-    /// Later lives have greater numbers.
-    pub incarnation: Incarnation,
-    /// Whether the other nodes have not accepted this life yet. Then nothing in it has been acknowledged to
+pub struct OwnIncarnation {
+    /// Later incarnations have greater numbers.
+    pub number: Incarnation,
+    /// Whether the other nodes have not accepted this incarnation yet. Then nothing in it has been acknowledged to
     /// anybody.
     pub is_new: bool,
 }
@@ -135,7 +135,7 @@ pub struct LinksParts {
 /// The links to all other nodes.
 pub struct Links {
     me: Me,
-    life: Mutex<Life>,
+    incarnation: Mutex<OwnIncarnation>,
     env: Env,
     clock: Arc<ClusterClock>,
     committer: Committer,
@@ -203,7 +203,7 @@ impl Links {
         let LinksParts { me, env, clock, committer, metrics, map, listed, founder, refill } = parts;
         Arc::new(Links {
             me,
-            life: Mutex::new(me.life),
+            incarnation: Mutex::new(me.incarnation),
             env,
             clock,
             committer,
@@ -340,21 +340,25 @@ impl Links {
         self.founder.lock()
     }
 
-    /// The current life of this node's data.
-    pub fn life(&self) -> Life {
-        *self.life.lock()
+    /// The current incarnation of this node's data.
+    pub fn incarnation(&self) -> OwnIncarnation {
+        *self.incarnation.lock()
     }
 
     /// The name under which readers know the journals of this node.
     pub fn journal(&self) -> JournalId {
-        JournalId { node: self.me.node, life: self.life().incarnation }
+        JournalId { node: self.me.node, incarnation: self.incarnation().number }
     }
 
-    /// Sets the life of this node's data that later greetings name.
-    pub fn begin_life(&self, life: Life) {
-        let before = self.life().incarnation;
-        assert!(life.incarnation > before, "the peers would refuse life {} after {before}", life.incarnation);
-        *self.life.lock() = life;
+    /// Sets the incarnation of this node's data that later greetings name.
+    pub fn begin_incarnation(&self, incarnation: OwnIncarnation) {
+        let before = self.incarnation().number;
+        assert!(
+            incarnation.number > before,
+            "the peers would refuse life {} after {before}",
+            incarnation.number
+        );
+        *self.incarnation.lock() = incarnation;
     }
 
     /// The result of the last attempt to connect to each other node. The receiver sees each change.
@@ -405,18 +409,18 @@ impl Links {
     }
 
     fn hello(&self, peer: NodeId) -> Hello {
-        let life = self.life();
+        let incarnation = self.incarnation();
         Hello {
             cluster: self.me.cluster,
             founding: self.map.borrow().founding(),
             node: self.me.node,
             disk: self.me.disk,
             nonce: self.me.nonce,
-            incarnation: life.incarnation,
+            incarnation: incarnation.number,
             starts: self.me.starts,
             expected: peer,
             durable_clock: self.me.durable_clock,
-            is_new: life.is_new,
+            is_new: incarnation.is_new,
             spoken: Spoken::OWN,
         }
     }

@@ -1,7 +1,7 @@
-//! The other nodes of the cluster: connections to them, the greeting, and questions.
+//! The other nodes of the cluster: connections to them, the greeting, and peer requests.
 //!
 //! Each node opens one connection to each other node, so there are two between each pair. A node sends its
-//! questions on its own connection, and gets the answers on the same one. Two nodes connect like this:
+//! requests on its own connection, and gets the answers on the same one. Two nodes connect like this:
 //!
 //! 1. [`links`] keeps the connection of this node to each other one. It connects to an address that
 //!    [`addresses`] knows, and sends a greeting
@@ -9,11 +9,11 @@
 //!    for one.
 //! 2. [`hello`] is the other side of that. It checks the greeting of another node, and accepts or refuses it.
 //!    The other node may have a copy of an old disk, or a second process may use its id.
-//! 3. [`ask`] sends a question on a connection that is up, and returns the answer. Requests of clients and
+//! 3. [`ask`] sends a request on a connection that is up, and returns the answer. Requests of clients and
 //!    all background jobs use it.
 //!
 //! Caveats:
-//! - A connection that is up proves little: the other node may be too slow to answer. Each question has a
+//! - A connection that is up proves little: the other node may be too slow to answer. Each request has a
 //!   time limit.
 //! - If there is no answer, the other node may still have done what it was asked to do. [`ask::AskError`]
 //!   says in which cases it surely has not.

@@ -2,8 +2,8 @@
 //!
 //! 1. Only the node that has opened a connection closes it, and it waits until that link is up again before it takes the next.
 //!    So a coordinator lacks at most one replica for this reason.
-//! 2. The link first takes no new questions, and gets the answers to its open ones. Otherwise the outcome of a forwarded write
-//!    would be unknown.
+//! 2. The link first takes no new requests, and gets the answers to its open ones. Otherwise the outcome of a forwarded
+//!    write would be unknown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +37,7 @@ pub async fn run(tls: Arc<Tls>, links: Arc<Links>) {
         link.set_paused(true);
         until(|| link.in_flight() == 0).await;
         tls.close_outdated(&address);
-        // The link needs a moment to notice that it is closed, and must take no question until then.
+        // The link needs a moment to notice that it is closed, and must take no request until then.
         tokio::time::sleep(TEND_EVERY).await;
         link.set_paused(false);
         until(|| link.is_up()).await;

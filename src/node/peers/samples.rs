@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::addresses::ListedAddresses;
-use super::links::{Life, Links, LinksParts, Me};
+use super::links::{Links, LinksParts, Me, OwnIncarnation};
 use crate::net::transport::TcpNetwork;
 use crate::node::host::env::{ClusterClock, CommitMode, Env};
 use crate::node::host::tasks::Tasks;
@@ -40,7 +40,7 @@ pub fn node(storage: Arc<dyn Storage>, map: &watch::Sender<Arc<ClusterMap>>) -> 
         node: NodeId(1),
         disk: DiskId(1),
         starts: 1,
-        life: Life { incarnation: Incarnation(1), is_new: false },
+        incarnation: OwnIncarnation { number: Incarnation(1), is_new: false },
         nonce: Nonce(1),
         durable_clock: Stamp(0),
     };

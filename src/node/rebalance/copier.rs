@@ -1,10 +1,10 @@
-//! Does what the places of this node want when the owners of partitions change (`src/ring/transition/place.rs`): takes
-//! their records in pages, compares them with those of the owners, hands on what only this node has, and deletes what
-//! is not its own any more.
+//! Does what the partition copies of this node want when the owners of partitions change
+//! (`src/ring/transition/partition_copy.rs`): takes their records in pages, compares them with those of the owners,
+//! hands on what only this node has, and deletes what is not its own any more.
 //!
-//! `src/rebalance/agenda.rs` decides which place has its turn. One rule stands here: a copy is deleted only when every
-//! owner that can be reached has got what this node has written lately, and at least as many owners as acknowledge a
-//! write.
+//! `src/rebalance/agenda.rs` decides which partition copy has its turn. One rule stands here: a copy is deleted only
+//! when every owner that can be reached has got what this node has written lately, and at least as many owners as
+//! acknowledge a write.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 
-use super::receiver::{PageQuestion, PlaceQuestion, ReceiverParts};
+use super::receiver::{CopyRequest, ReceiverParts, TransferRequest};
 use crate::antientropy::progress::{Progress, Purpose};
 use crate::antientropy::shared::SharedTree;
 use crate::antientropy::tree::Salt;
@@ -23,7 +23,7 @@ use crate::node::peers::links::Contact;
 use crate::rebalance::agenda::{self, Agenda};
 use crate::replica::sweep;
 use crate::ring::preflist::homes;
-use crate::ring::transition::place::{Effect, Event, TakePage};
+use crate::ring::transition::partition_copy::{Effect, Event, TakePage};
 use crate::ring::transition::stake::Ticket;
 use crate::rpc::messages::owners::{AskCopies, BasedOn};
 use crate::storage::Batch;
@@ -52,7 +52,7 @@ pub struct CopierParts {
     pub hint_window: Duration,
 }
 
-/// The task that serves the places.
+/// The task that serves the partition copies.
 pub struct Copier {
     /// What it uses of its node.
     pub parts: Arc<CopierParts>,
@@ -61,7 +61,7 @@ pub struct Copier {
 }
 
 impl Copier {
-    /// Serves the places for as long as the node runs.
+    /// Serves the partition copies for as long as the node runs.
     pub async fn run(mut self) {
         if self.admitted.wait_for(|admitted| *admitted).await.is_err() {
             return;
@@ -87,7 +87,7 @@ impl Copier {
                     committer.note_reachable(accepted.map(|(node, _)| *node).collect::<BTreeSet<_>>());
                     None
                 }
-                () = committer.places_due() => None,
+                () = committer.copies_due() => None,
                 Some(ended) = works.join_next() => match ended.map_err(JoinError::try_into_panic) {
                     Ok((work, again)) => Some(agenda::Event::Ended(work, again)),
                     // Then this task panics too, and the node stops.
@@ -102,7 +102,8 @@ impl Copier {
             };
             let is_crowded = self.parts.receiver.disk.is_crowded();
             agenda.step(clock.mono(), agenda::Event::Disk { is_crowded }, &mut effects);
-            // A place whose work has ended may want the next page already. So this comes before the end of its work.
+            // A partition copy whose work has ended may want the next page already. So this comes before the end of its
+            // work.
             agenda.step(clock.mono(), agenda::Event::Wanted(committer.take_effects()), &mut effects);
             if let Some(event) = event {
                 agenda.step(clock.mono(), event, &mut effects);
@@ -110,14 +111,14 @@ impl Copier {
             self.parts.receiver.disk.note_waiting(agenda.waits_for_room());
             for effect in effects.drain(..) {
                 match effect {
-                    agenda::Effect::Begin(work, (tree, wish)) => {
+                    agenda::Effect::Begin(work, (tree, task)) => {
                         let parts = self.parts.clone();
                         works.spawn(async move {
-                            let again = parts.carry_out(tree, wish).await;
-                            (work, again.map(|wish| (tree, wish)))
+                            let again = parts.carry_out(tree, task).await;
+                            (work, again.map(|task| (tree, task)))
                         });
                     }
-                    agenda::Effect::Ring(tree) => drop(committer.tell_place(tree, Event::Alarm).await),
+                    agenda::Effect::Ring(tree) => drop(committer.tell_copy(tree, Event::Alarm).await),
                     agenda::Effect::Arm(at) => alarm = Some(at),
                 }
             }
@@ -138,7 +139,7 @@ impl Copier {
 }
 
 impl CopierParts {
-    /// Does one thing that a place wants, and tells the place how it ended. Returns what must be tried again later.
+    /// Does one thing that a partition copy wants, and tells it how it ended. Returns what must be tried again later.
     async fn carry_out(&self, tree: TreeId, effect: Effect) -> Option<Effect> {
         if let Effect::Take(TakePage { ticket, .. }) | Effect::Compare(ticket) = &effect {
             // The commit thread gets each cluster map first, and the rest of the node a moment later.
@@ -148,7 +149,7 @@ impl CopierParts {
         let event = match effect {
             Effect::Take(TakePage { ticket, after, .. }) => {
                 match self.take(tree, ticket, after.unwrap_or_default()).await {
-                    // The commit thread has told the place of the page, together with its records.
+                    // The commit thread has told the partition copy of the page, together with its records.
                     true => return None,
                     false => Event::Failed(ticket),
                 }
@@ -179,7 +180,7 @@ impl CopierParts {
             }
             Effect::Arm(_) => return None,
         };
-        if let Err(cause) = self.receiver.committer.tell_place(tree, event).await {
+        if let Err(cause) = self.receiver.committer.tell_copy(tree, event).await {
             tracing::warn!(?tree, ?cause, "the state of a copy can't be stored");
         }
         None
@@ -187,13 +188,13 @@ impl CopierParts {
 
     async fn take(&self, tree: TreeId, ticket: Ticket, after: bytes::Bytes) -> bool {
         let Some(owners) = self.receiver.map.borrow().owners_of(tree) else { return false };
-        let question = PageQuestion {
+        let request = TransferRequest {
             tree,
             source: ticket.source.node,
             after: after.to_vec(),
-            place: Some(PlaceQuestion { ticket, owners }),
+            copy: Some(CopyRequest { ticket, owners }),
         };
-        self.receiver.take(question).await.is_stored()
+        self.receiver.take(request).await.is_stored()
     }
 
     /// Makes a tree equal on this node and an owner. Returns whether the owner's copy was complete before.
@@ -202,8 +203,8 @@ impl CopierParts {
         let map = self.receiver.map.borrow().clone();
         let owners = map.owners_of(tree).ok_or("there is no such tree")?;
         let keyspace = map.keyspace_by_id(tree.keyspace).ok_or("the keyspace was dropped")?;
-        let question = BasedOn { owners, question: AskCopies(vec![tree]) };
-        let copies = self.receiver.links.ask(source, question, ANSWER_WITHIN).await;
+        let request = BasedOn { owners, request: AskCopies(vec![tree]) };
+        let copies = self.receiver.links.ask(source, request, ANSWER_WITHIN).await;
         let was_complete = copies.map_err(|error| error.to_string())?.reports[0].is_complete;
         let progress = watch::Sender::new(Progress::default());
         let talk = Talk {
@@ -294,7 +295,7 @@ impl CopierParts {
             let is_small = found.as_ref().is_ok_and(|found| found.next.is_none());
             // An index must see each record go. Only if they can't be read are its entries left behind.
             let is_indexed =
-                committer.with_places(|places| places.map().modes.indexes.contains_key(&tree.keyspace));
+                committer.with_copies(|copies| copies.map().modes.indexes.contains_key(&tree.keyspace));
             if !is_small
                 && (!is_indexed || found.is_err())
                 && std::mem::take(&mut may_drop)

@@ -11,12 +11,12 @@
 //!
 //! [`own_disk`] says whether this node's disk has room for more partitions.
 //!
-//! [`source`] answers the questions of other nodes for pages.
+//! [`source`] answers the requests of other nodes for pages.
 //!
 //! # A change of the owners
 //!
-//! 1. `src/ring/transition/wishes.rs` turns what is wanted into a cluster map that names the new owners.
-//! 2. On each node `src/ring/transition/place.rs` decides what its copies need: take records, compare them, or hand
+//! 1. `src/ring/transition/staging.rs` turns what is wanted into a cluster map that names the new owners.
+//! 2. On each node `src/ring/transition/partition_copy.rs` decides what its copies need: take records, compare them, or hand
 //!    them on and delete them. `src/node/rebalance/copier.rs` does it.
 //! 3. `src/node/rebalance/stepper.rs` asks all nodes how complete their copies are. `src/ring/transition/steps.rs`
 //!    says which map comes next.

@@ -22,12 +22,12 @@ use crate::node::store::job::{Incoming, IncomingPage, Origin, PagePosition};
 use crate::rebalance::pace::{self, Pace};
 use crate::rebalance::position::{self, Position};
 use crate::rebalance::transfers::{Effect, Event, Outcome, Transfers, Wanted};
-use crate::replica::places::Condition;
+use crate::replica::partition_copies::Condition;
 use crate::replica::refill::Refill;
 use crate::replica::transfer::TransferPage;
 use crate::ring::layout::ClusterMap;
 use crate::ring::transition::owners_version::OwnersVersion;
-use crate::ring::transition::place;
+use crate::ring::transition::partition_copy;
 use crate::ring::transition::stake::Ticket;
 use crate::rpc::messages::Reason;
 use crate::rpc::messages::owners::BasedOn;
@@ -71,22 +71,22 @@ pub struct ReceiverParts {
     pub disk: Arc<OwnDisk>,
 }
 
-/// A question for a page.
-pub struct PageQuestion {
+/// A peer request for a page.
+pub struct TransferRequest {
     /// The tree whose records are wanted.
     pub tree: TreeId,
     /// The node that is asked.
     pub source: NodeId,
     /// The page begins after this key.
     pub after: Vec<u8>,
-    /// Given if a place of this node asks, because the owners of the partition change.
-    pub place: Option<PlaceQuestion>,
+    /// Given if a partition copy of this node asks, because the owners of the partition change.
+    pub copy: Option<CopyRequest>,
 }
 
-/// The question of a place.
+/// The peer request of a partition copy.
 #[derive(Debug, Clone, Copy)]
-pub struct PlaceQuestion {
-    /// The page is stored only if the place still waits for the answer to this.
+pub struct CopyRequest {
+    /// The page is stored only if the copy still waits for the answer to this.
     pub ticket: Ticket,
     /// The version of the owners that both nodes must know.
     pub owners: OwnersVersion,
@@ -94,18 +94,18 @@ pub struct PlaceQuestion {
 
 impl ReceiverParts {
     /// Asks for a page and stores it, and then rests.
-    pub async fn take(&self, question: PageQuestion) -> Outcome {
+    pub async fn take(&self, request: TransferRequest) -> Outcome {
         self.disk.begin_page(self.clock.mono());
-        let (outcome, bytes) = self.take_page(question).await;
+        let (outcome, bytes) = self.take_page(request).await;
         self.disk.end_page(self.clock.mono(), bytes);
         outcome
     }
 
     /// Does the same as [`ReceiverParts::take`]. Returns also how many bytes the page had.
-    async fn take_page(&self, question: PageQuestion) -> (Outcome, u64) {
-        let PageQuestion { tree, source, after, place } = question;
-        let condition = match (place, self.map.borrow().owners_of(tree)) {
-            (Some(place), _) => Condition::Accepts(tree, place.ticket),
+    async fn take_page(&self, request: TransferRequest) -> (Outcome, u64) {
+        let TransferRequest { tree, source, after, copy } = request;
+        let condition = match (copy, self.map.borrow().owners_of(tree)) {
+            (Some(copy), _) => Condition::Accepts(tree, copy.ticket),
             // This node may give the partition away and delete its copy before the page comes. Nothing would delete those records.
             (None, Some(owners)) => Condition::Agrees(tree, owners),
             (None, None) => return (Outcome::Failed, 0),
@@ -114,13 +114,13 @@ impl ReceiverParts {
         let began = self.clock.mono();
         // The age of the page counts from here, before any record in it is read.
         let until = began + self.message_age;
-        let question = TransferRecords { tree, after, records: TRANSFER_RECORDS, bytes };
-        let sent = match place.map(|place| place.owners) {
+        let request = TransferRecords { tree, after, records: TRANSFER_RECORDS, bytes };
+        let sent = match copy.map(|copy| copy.owners) {
             Some(owners) => {
-                let question = BasedOn { owners, question };
-                self.links.ask_patiently(source, question, until, ANSWER_WITHIN).await
+                let request = BasedOn { owners, request };
+                self.links.ask_patiently(source, request, until, ANSWER_WITHIN).await
             }
-            None => self.links.ask_patiently(source, question, until, ANSWER_WITHIN).await,
+            None => self.links.ask_patiently(source, request, until, ANSWER_WITHIN).await,
         };
         let (answer, bytes) = match sent {
             Ok(sent) => sent.with_bytes().await,
@@ -141,7 +141,7 @@ impl ReceiverParts {
         let is_busy = answer.is_busy || self.admission.is_busy();
         let turn = if is_busy { TRANSFER_TURN.1 } else { TRANSFER_TURN.0 };
         let (last, more) = (answer.page.last.clone(), answer.page.more);
-        let (outcome, stored_in) = match self.store(tree, answer, until, turn, place, condition).await {
+        let (outcome, stored_in) = match self.store(tree, answer, until, turn, copy, condition).await {
             Ok(stored_in) => (Outcome::Stored(last, more), stored_in),
             Err(problem) => {
                 tracing::debug!(%source, problem, ?tree, "a page of records can't be stored");
@@ -154,7 +154,7 @@ impl ReceiverParts {
             answered_in: Duration::from_micros(answered.micros_since(began)),
             stored_in,
             is_busy,
-            is_planned: place.is_some(),
+            is_planned: copy.is_some(),
         };
         self.metrics.repair.bytes.inc_by(bytes);
         let mut effects = Vec::new();
@@ -178,11 +178,11 @@ impl ReceiverParts {
         answer: Transferred,
         until: Mono,
         turn: Duration,
-        place: Option<PlaceQuestion>,
+        copy: Option<CopyRequest>,
         condition: Condition,
     ) -> Result<Duration, String> {
         let TransferPage { entries, last, more } = answer.page;
-        if last.is_empty() && place.is_none() && answer.pointer.is_none() {
+        if last.is_empty() && copy.is_none() && answer.pointer.is_none() {
             // The source has no more records. If that is forgotten at a restart, it is asked once more.
             return Ok(Duration::ZERO);
         }
@@ -205,10 +205,10 @@ impl ReceiverParts {
             })
         };
         let records = entries.into_iter().map(incoming).collect::<Result<Vec<_>, String>>()?;
-        let position = match place {
-            Some(PlaceQuestion { ticket, .. }) => {
+        let position = match copy {
+            Some(CopyRequest { ticket, .. }) => {
                 let last = more.then(|| last.clone().into());
-                PagePosition::Place(place::Event::Page(ticket, last))
+                PagePosition::PartitionCopy(partition_copy::Event::Page(ticket, last))
             }
             None => {
                 let position = if more { Position::After(last.clone()) } else { Position::End };
@@ -278,8 +278,8 @@ struct Run {
     machine: Transfers,
     /// How far each transfer is.
     positions: BTreeMap<TreeId, Position>,
-    /// The questions in progress.
-    questions: JoinSet<(TreeId, Outcome)>,
+    /// The peer requests in progress.
+    requests: JoinSet<(TreeId, Outcome)>,
     wake: Option<Mono>,
 }
 
@@ -290,7 +290,7 @@ impl Run {
             tracing::warn!(%error, "the positions of transfers can't be read: they begin again");
             BTreeMap::new()
         });
-        Run { parts, machine: Transfers::default(), positions, questions: JoinSet::new(), wake: None }
+        Run { parts, machine: Transfers::default(), positions, requests: JoinSet::new(), wake: None }
     }
 
     /// Receives trees until the refill has ended.
@@ -316,9 +316,9 @@ impl Run {
                     Ok(()) => Event::Wanted(self.wanted(&maps.borrow_and_update().clone())),
                     Err(_) => return,
                 },
-                Some(ended) = self.questions.join_next() => match ended {
+                Some(ended) = self.requests.join_next() => match ended {
                     Ok((tree, outcome)) => Event::Asked(tree, outcome),
-                    // A question panicked, so this task panics too, and the node stops.
+                    // A peer request panicked, so this task panics too, and the node stops.
                     Err(error) => match error.try_into_panic() {
                         Ok(panic) => std::panic::resume_unwind(panic),
                         Err(_) => return,
@@ -356,8 +356,8 @@ impl Run {
             match effect {
                 Effect::Ask(tree, source, after) => {
                     let parts = self.parts.clone();
-                    let question = PageQuestion { tree, source, after, place: None };
-                    self.questions.spawn(async move { (tree, parts.take(question).await) });
+                    let request = TransferRequest { tree, source, after, copy: None };
+                    self.requests.spawn(async move { (tree, parts.take(request).await) });
                 }
                 Effect::Compare(tree) => self.parts.refill.hold_back(tree, false),
                 Effect::HoldBack(tree) => self.parts.refill.hold_back(tree, true),

@@ -5,7 +5,7 @@
 //!    refuses, so that the other node asks a better source. Only for a lost range does it give a partial page
 //!    (`src/replica/salvage.rs`).
 //! 2. A page is sent when everything in it is durable here.
-//! 3. Only a few pages are read at a time, because reading them slows down clients. Other questions wait.
+//! 3. Only a few pages are read at a time, because reading them slows down clients. Other peer requests wait.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::node::host::env::CommitMode;
 use crate::node::host::tasks::spawn_boxed;
 use crate::node::peers::links::Links;
 use crate::node::store::Committer;
-use crate::replica::places::Condition;
+use crate::replica::partition_copies::Condition;
 use crate::replica::refill::{REFILLING, Refill};
 use crate::replica::salvage::{self, SalvagePage};
 use crate::replica::transfer;
@@ -51,47 +51,47 @@ impl Source {
         Arc::new(Source { links, committer, refill, admission, mode, turns })
     }
 
-    /// Answers a question for a page.
+    /// Answers a peer request for a page.
     pub fn answer(
         self: &Arc<Source>,
         map: &ClusterMap,
-        question: TransferRecords,
+        request: TransferRecords,
         reply: Reply<TransferRecords>,
     ) {
-        if let Err(refusal) = check_tree(map, self.links.journal().node, question.tree) {
+        if let Err(refusal) = check_tree(map, self.links.journal().node, request.tree) {
             return reply.refuse(refusal);
         }
-        if self.refill.lacks(question.tree) {
+        if self.refill.lacks(request.tree) {
             return reply.refuse(PeerRefusal::new(Reason::Refilling, REFILLING));
         }
         let source = self.clone();
-        spawn_boxed(async move { reply.finish(source.read(question).await) });
+        spawn_boxed(async move { reply.finish(source.read(request).await) });
     }
 
-    /// Answers a question for a page of a lost range.
+    /// Answers a peer request for a page of a lost range.
     pub fn salvage(
         self: &Arc<Source>,
         owners: Option<OwnersVersion>,
-        question: Salvage,
+        request: Salvage,
         reply: Reply<Salvage>,
     ) {
         let Some(owners) = owners else {
             return reply.refuse(PeerRefusal::bad_request("owners: a salvage must name them"));
         };
         let source = self.clone();
-        spawn_boxed(async move { reply.finish(source.read_salvage(owners, question).await) });
+        spawn_boxed(async move { reply.finish(source.read_salvage(owners, request).await) });
     }
 
     async fn read_salvage(
         &self,
         owners: OwnersVersion,
-        question: Salvage,
+        request: Salvage,
     ) -> Result<SalvagePage, PeerRefusal> {
-        let Salvage { tree, span } = question;
+        let Salvage { tree, span } = request;
         let storage_failed = || PeerRefusal::storage("the records can't be read");
         let is_complete = || {
-            let checked = self.committer.with_places(|places| {
-                places.check(Condition::Agrees(tree, owners)).map(|()| places.report(tree).is_complete)
+            let checked = self.committer.with_copies(|copies| {
+                copies.check(Condition::Agrees(tree, owners)).map(|()| copies.report(tree).is_complete)
             });
             checked
                 .map(|is_complete| is_complete && !self.refill.lacks(tree))
@@ -108,13 +108,13 @@ impl Source {
         self.committer.once_all_synced(page).wait().await.map_err(|_| storage_failed())
     }
 
-    async fn read(&self, question: TransferRecords) -> Result<Transferred, PeerRefusal> {
+    async fn read(&self, request: TransferRecords) -> Result<Transferred, PeerRefusal> {
         let storage_failed = || PeerRefusal::storage("the records can't be read");
         let _turn = self.turns.acquire().await.map_err(|_| storage_failed())?;
         let committer = self.committer.clone();
-        let keyspace = question.tree.keyspace;
+        let keyspace = request.tree.keyspace;
         let read = self.mode.run_apart(move || {
-            let TransferRecords { tree, after, records, bytes } = question;
+            let TransferRecords { tree, after, records, bytes } = request;
             transfer::page(committer.storage(), tree, &after, records, bytes)
         });
         let read = read.await.ok_or_else(storage_failed)?;

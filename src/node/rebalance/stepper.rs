@@ -14,7 +14,7 @@ use super::copies::copies;
 use crate::node::cluster::maps::Maps;
 use crate::node::peers::ask::AskError;
 use crate::node::peers::links::Links;
-use crate::replica::places::CopyReport;
+use crate::replica::partition_copies::CopyReport;
 use crate::replica::refill::Refill;
 use crate::ring::layout::ClusterMap;
 use crate::ring::transition::conditions::Report;
@@ -180,7 +180,7 @@ impl Stepper {
                 Err(own) => Ok(own),
                 Ok(answer) => answer.await,
             };
-            // A node that the others can't admit yet refuses all questions, perhaps until this change has ended.
+            // A node that the others can't admit yet refuses all peer requests, perhaps until this change has ended.
             if matches!(&answer, Err(AskError::Refused(refusal)) if refusal.reason == Reason::NotServing) {
                 gathered.up.remove(&node);
             }

@@ -63,11 +63,11 @@ impl Coordinator {
             let idempotency = Idempotency { id_span, ..request.idempotency };
             let request =
                 WriteRequest { timeout, idempotency, ..request.clone() }.validate(VALUE_BYTES_MAX)?;
-            let question = messages::Forward { keyspace: route.keyspace.id, request };
+            let forward = messages::Forward { keyspace: route.keyspace.id, request };
             trace.begin(Stage::Coordinator(to), self.clock.mono());
             let answer = match is_repeatable {
-                true => self.links.ask_unless_silent(to, question, wait).await,
-                false => self.links.ask(to, question, wait).await,
+                true => self.links.ask_unless_silent(to, forward, wait).await,
+                false => self.links.ask(to, forward, wait).await,
             };
             trace.end(Stage::Coordinator(to), self.clock.mono(), answer.is_ok());
             event = match answer {

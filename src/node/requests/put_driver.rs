@@ -20,7 +20,7 @@ use crate::node::store::open_puts::OpenPut;
 use crate::node::store::withheld::OwnVersions;
 use crate::quorum::put::{self, Answer, Effect, Event};
 use crate::replica::mint::{Mint, Minted};
-use crate::replica::places::Condition;
+use crate::replica::partition_copies::Condition;
 use crate::ring::route::Route;
 use crate::rpc::link::NoAnswer;
 use crate::rpc::messages::Reason;
@@ -381,9 +381,9 @@ impl PutTask {
     /// Sends a new version to another node. Returns an event if it could not be sent.
     fn send(&self, minted: &Minted, to: NodeId, reason: StoreReason, round: u8) -> Option<Event> {
         let answered = move |answer| Event::Answered { from: to, round, answer };
-        let mut question = Store::new(&self.key, minted.record.clone(), reason);
-        question.remember = minted.entry;
-        let store = BasedOn { owners: self.route.owners(), question };
+        let mut request = Store::new(&self.key, minted.record.clone(), reason);
+        request.remember = minted.entry;
+        let store = BasedOn { owners: self.route.owners(), request };
         let events = self.events.clone();
         let refusals = self.refusals.clone();
         let disks = self.coordinator.disks.clone();

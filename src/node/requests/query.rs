@@ -84,9 +84,9 @@ fn needs(
     }
 }
 
-/// A node that gets a question with this version first fetches that map, if its own is older.
-pub fn based_on<Q>(map: MapVersion, question: Q) -> BasedOn<Q> {
-    BasedOn { owners: OwnersVersion { epoch: map, last_added: map }, question }
+/// A node that gets a peer request with this version first fetches that map, if its own is older.
+pub fn based_on<Q>(map: MapVersion, request: Q) -> BasedOn<Q> {
+    BasedOn { owners: OwnersVersion { epoch: map, last_added: map }, request }
 }
 
 impl Coordinator {
@@ -113,7 +113,7 @@ impl Coordinator {
             let limit = request.limit.unwrap_or(u64::MAX).clamp(1, SCAN_PAGE_ITEMS as u64) as usize;
             let reverse = request.reverse;
             // Some candidates may be stale.
-            let question = ListEntries {
+            let entries = ListEntries {
                 keyspace,
                 id,
                 range: range.clone(),
@@ -125,7 +125,7 @@ impl Coordinator {
             let row_bytes = self.admission.usual_get();
             let plan =
                 Plan { index: index.clone(), bounds, range, reverse, limit, row_bytes, map, needs, reply_at };
-            let list = |node| self.list_on(node, map, question.clone(), deadline);
+            let list = |node| self.list_on(node, map, entries.clone(), deadline);
             let get = |key| self.get_candidate(&request, permit, key, deadline);
             let (ahead, failure) = match self.drive(Query::new(plan), list, get).await {
                 Ok(QueryPage { rows, cursor }) => {
@@ -186,12 +186,12 @@ impl Coordinator {
         }
     }
 
-    async fn list_on(&self, node: NodeId, map: MapVersion, question: ListEntries, deadline: Mono) -> Event {
+    async fn list_on(&self, node: NodeId, map: MapVersion, request: ListEntries, deadline: Mono) -> Event {
         let within = self.left(deadline);
         let answer = match node == self.me {
-            true => self.list_entries(question, within).await,
+            true => self.list_entries(request, within).await,
             false => {
-                self.links.ask(node, based_on(map, question), within).await.map_err(|error| error.to_string())
+                self.links.ask(node, based_on(map, request), within).await.map_err(|error| error.to_string())
             }
         };
         Event::Listed(node, answer)
@@ -215,16 +215,16 @@ impl Coordinator {
 
     /// Lists this node's entries, or says why not. It waits for no sync: an entry that a crash can still change belongs to an
     /// unfinished write.
-    pub async fn list_entries(&self, question: ListEntries, within: Duration) -> Result<Listing, String> {
+    pub async fn list_entries(&self, request: ListEntries, within: Duration) -> Result<Listing, String> {
         self.admission.note_served();
         let refill = self.refill.clone();
-        let keyspace = question.keyspace;
+        let keyspace = request.keyspace;
         let read = self.committer.read_disk(within, move |committer, storage| {
             let mut incomplete = BTreeSet::new();
             let mut look = || {
-                let map = committer.with_places(|places| {
-                    incomplete.extend(places.gaps_in(keyspace));
-                    places.map().clone()
+                let map = committer.with_copies(|copies| {
+                    incomplete.extend(copies.gaps_in(keyspace));
+                    copies.map().clone()
                 });
                 if refill.is_filling() {
                     incomplete.extend(
@@ -236,9 +236,9 @@ impl Coordinator {
             loop {
                 let map = look();
                 map.modes
-                    .index_by_id(keyspace, question.id)
+                    .index_by_id(keyspace, request.id)
                     .ok_or("its cluster map does not have the index")?;
-                let listed = question.read(storage, map.partitions);
+                let listed = request.read(storage, map.partitions);
                 // Under a newer map the node may have deleted entries while it read.
                 if look().version == map.version {
                     let (entries, more) = listed.map_err(|why| why.to_string())?;

@@ -22,13 +22,13 @@ use crate::node::store::shown::Shown;
 use crate::quorum::choice::Choice;
 use crate::quorum::read::{self, Effect, Event};
 use crate::replica::apply::ApplyOutcome;
-use crate::replica::places::Condition;
+use crate::replica::partition_copies::Condition;
 use crate::ring::transition::owners_version::OwnersVersion;
 use crate::ring::transition::stake::Refusal;
 use crate::rpc::link::NoAnswer;
 use crate::rpc::messages::owners::BasedOn;
 use crate::rpc::messages::records::{Store, StoreAnswer, StoreReason};
-use crate::rpc::messages::{Question, Reason};
+use crate::rpc::messages::{PeerRequest, Reason};
 use crate::storage::Storage;
 use crate::storage::schema::StoredKey;
 use crate::telemetry::top::timeline::Stage;
@@ -48,22 +48,22 @@ pub trait Reading: Send + Sync + 'static {
     /// What replicas answer.
     type Answer: read::Readable + Send + 'static;
     /// What other replicas are asked.
-    type Question: Question;
+    type Request: PeerRequest;
 
     /// The tree that is read, and the version of its owners.
-    fn place(&self) -> (TreeId, OwnersVersion);
+    fn tree_and_owners(&self) -> (TreeId, OwnersVersion);
     /// Whether this node answers as a fallback, with the hints that it keeps.
     fn reads_own_hints(&self) -> bool {
         false
     }
     /// Reads the own copy. It may be called a second time, on another thread (`src/node/store/reads.rs`).
     fn read_own(&self, committer: &Committer, storage: &dyn Storage) -> Result<Shown<Self::Answer>, Cause>;
-    /// The question to another replica. It need not send again what is in `own`.
-    fn question(&self, node: NodeId, own: Option<&Self::Answer>) -> Self::Question;
+    /// The request to another replica. It need not send again what is in `own`.
+    fn request(&self, node: NodeId, own: Option<&Self::Answer>) -> Self::Request;
     /// The answer of another replica; `None` if it can't be used.
     fn accept(
         &self,
-        answer: <Self::Question as Question>::Answer,
+        answer: <Self::Request as PeerRequest>::Answer,
         own: Option<Self::Answer>,
     ) -> Option<Self::Answer>;
     /// The records that a repair stores, with their keys.
@@ -306,7 +306,7 @@ impl<R: Reading> ReadTask<R> {
     /// Returns the function that tells the read why it does not get the own copy.
     fn own_failure(&self) -> impl FnOnce(Cause) + Send + use<R> {
         let coordinator = self.coordinator.clone();
-        let (tree, owners) = self.reading.place();
+        let (tree, owners) = self.reading.tree_and_owners();
         let knows_newer_map = self.knows_newer_map.clone();
         let refusals = self.refusals.clone();
         let events = self.events.clone();
@@ -314,7 +314,7 @@ impl<R: Reading> ReadTask<R> {
             let Coordinator { me, committer, metrics, .. } = &*coordinator;
             match cause {
                 Cause::OwnersChanged(_) => {
-                    let checked = committer.with_places(|places| places.check_read(tree, owners.epoch));
+                    let checked = committer.with_copies(|copies| copies.check_read(tree, owners.epoch));
                     if checked == Err(Refusal::AskerIsBehind) {
                         let _ = knows_newer_map.set(*me);
                     }
@@ -334,7 +334,7 @@ impl<R: Reading> ReadTask<R> {
     /// Asks another replica for its copy.
     fn fetch(&self, node: NodeId, own: Option<R::Answer>) {
         let coordinator = &self.coordinator;
-        let question = self.reading.question(node, own.as_ref());
+        let request = self.reading.request(node, own.as_ref());
         let reading = self.reading.clone();
         let refusals = self.refusals.clone();
         let events = self.events.clone();
@@ -342,7 +342,7 @@ impl<R: Reading> ReadTask<R> {
         let clock = coordinator.clock.clone();
         let knows_newer_map = self.knows_newer_map.clone();
         let asked = R::IS_TIMED.then(|| AskedReplica::new(coordinator, node));
-        let sent = coordinator.links.ask_then(node, question, None, move |heard| {
+        let sent = coordinator.links.ask_then(node, request, None, move |heard| {
             drop(asked);
             refusals.note(node, &heard.answer);
             if matches!(&heard.answer, Err(NoAnswer::Refused(refusal)) if refusal.reason == Reason::Refilling)
@@ -382,7 +382,7 @@ impl<R: Reading> ReadTask<R> {
             node,
             number,
         };
-        let (tree, owners) = self.reading.place();
+        let (tree, owners) = self.reading.tree_and_owners();
         for (key, record) in stores {
             let bytes = codec::encode_record(&record).into();
             let refusals = self.refusals.clone();
@@ -409,8 +409,8 @@ impl<R: Reading> ReadTask<R> {
                 coordinator.committer.submit_if(Condition::Counts(tree, owners.epoch), job);
                 continue;
             }
-            let question = Store::new(&key, bytes, R::REPAIRS);
-            let store = BasedOn { owners, question };
+            let request = Store::new(&key, bytes, R::REPAIRS);
+            let store = BasedOn { owners, request };
             let sent = coordinator.links.ask_then(node, store, Some(self.until), move |heard| {
                 refusals.note(node, &heard.answer);
                 if has_newer_map(&heard.answer) {
@@ -439,9 +439,9 @@ fn read_own<R: Reading>(
     if reading.reads_own_hints() {
         return reading.read_own(committer, storage);
     }
-    let (tree, owners) = reading.place();
+    let (tree, owners) = reading.tree_and_owners();
     let check = || {
-        let checked = committer.with_places(|places| places.check_read(tree, owners.epoch));
+        let checked = committer.with_copies(|copies| copies.check_read(tree, owners.epoch));
         checked.map_err(|refusal| Cause::OwnersChanged(refusal.to_string()))
     };
     check()?;
@@ -455,7 +455,7 @@ fn send_own<A: Send + 'static>(me: NodeId, answer: Shown<A>, events: InboxSender
     answer.then(move |own| events.send(own.map_or(Event::Failed(me), |own| Event::Answered(me, own))));
 }
 
-/// Whether a replica has refused a question because it has a newer cluster map, in which the partition has other owners.
+/// Whether a replica has refused a peer request because it has a newer cluster map, in which the partition has other owners.
 fn has_newer_map<T>(answer: &Result<T, NoAnswer>) -> bool {
     matches!(answer, Err(NoAnswer::Refused(refusal)) if refusal.reason == Reason::OwnersChanged)
 }

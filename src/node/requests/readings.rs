@@ -47,9 +47,9 @@ impl Reading for KeyReading {
     const IS_TIMED: bool = true;
     const REPAIRS: StoreReason = StoreReason::Read;
     type Answer = Single;
-    type Question = BasedOn<Fetch>;
+    type Request = BasedOn<Fetch>;
 
-    fn place(&self) -> (TreeId, OwnersVersion) {
+    fn tree_and_owners(&self) -> (TreeId, OwnersVersion) {
         (self.tree, self.owners)
     }
 
@@ -75,12 +75,12 @@ impl Reading for KeyReading {
         Ok(copy.map(|copy| copy.map(|copy| copy.record)))
     }
 
-    fn question(&self, node: NodeId, own: Option<&Single>) -> BasedOn<Fetch> {
+    fn request(&self, node: NodeId, own: Option<&Single>) -> BasedOn<Fetch> {
         let is_home = self.homes.contains(&node);
         let reason = if is_home { FetchReason::Read } else { FetchReason::ReadHints };
         let have = own.and_then(|own| own.as_ref()).map(|record| record.digest());
-        let question = Fetch { have, ..Fetch::new(&self.key, reason) };
-        BasedOn { owners: self.owners, question }
+        let request = Fetch { have, ..Fetch::new(&self.key, reason) };
+        BasedOn { owners: self.owners, request }
     }
 
     fn accept(&self, answer: FetchAnswer, own: Option<Single>) -> Option<Single> {
@@ -114,7 +114,7 @@ impl PageReading {
     fn around_damage(&self, storage: &dyn Storage, bad: BadPage) -> Result<PageBytes, BadPage> {
         let is_damage = matches!(bad.error, LoadError::Damaged(_) | LoadError::Storage(StorageError::Lost));
         let Some(noted) = self.skipped.as_ref().filter(|_| is_damage) else { return Err(bad) };
-        let mut span = span_of(self.place().0);
+        let mut span = span_of(self.tree_and_owners().0);
         if let Bound::Excluded(after) = &self.request.from {
             span.from.extend(successor(after));
         }
@@ -141,9 +141,9 @@ impl Reading for PageReading {
     // Keys of the page may be written all the time. The read must not begin again because of each of them.
     const REPAIRS: StoreReason = StoreReason::Repair;
     type Answer = RecordPage;
-    type Question = BasedOn<PageRequest>;
+    type Request = BasedOn<PageRequest>;
 
-    fn place(&self) -> (TreeId, OwnersVersion) {
+    fn tree_and_owners(&self) -> (TreeId, OwnersVersion) {
         let PageRequest { partition, keyspace, .. } = self.request;
         (TreeId { partition, keyspace }, self.owners)
     }
@@ -159,8 +159,8 @@ impl Reading for PageReading {
         Ok(committer.once_all_synced(page))
     }
 
-    fn question(&self, _node: NodeId, _own: Option<&RecordPage>) -> BasedOn<PageRequest> {
-        BasedOn { owners: self.owners, question: self.request.clone() }
+    fn request(&self, _node: NodeId, _own: Option<&RecordPage>) -> BasedOn<PageRequest> {
+        BasedOn { owners: self.owners, request: self.request.clone() }
     }
 
     fn accept(&self, answer: PageBytes, _own: Option<RecordPage>) -> Option<RecordPage> {

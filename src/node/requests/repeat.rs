@@ -29,7 +29,7 @@ use crate::node::peers::refusals::Refusals;
 use crate::node::store::withheld::OwnVersions;
 use crate::quorum::inquiry::{self, Fate, Inquiry};
 use crate::quorum::recall::{Effect, Event, Memory, Plan, Recall};
-use crate::replica::requests::{Print, WriteOutcome};
+use crate::replica::requests::{Fingerprint, WriteOutcome};
 use crate::ring::route::Route;
 use crate::ring::transition::replicas::OwnerList;
 use crate::rpc::link::NoAnswer;
@@ -56,7 +56,7 @@ pub struct IdentifiedWrite<'a> {
     /// The request id.
     pub id: RequestId,
     /// The fingerprint of the request.
-    pub print: Print,
+    pub fingerprint: Fingerprint,
     /// Whether it is sloppy.
     pub is_sloppy: bool,
     /// The fallbacks that may take it, if it is sloppy.
@@ -90,13 +90,13 @@ pub struct Earlier {
 
 impl IdentifiedWrite<'_> {
     /// Asks whether a replica remembers this write.
-    fn question(
+    fn request(
         &self,
         as_witness: bool,
         own_winner: Option<Stamp>,
         age: Option<Duration>,
     ) -> BasedOn<FindRequest> {
-        let question = FindRequest {
+        let request = FindRequest {
             keyspace: self.key.keyspace,
             key: self.key.key.clone(),
             id: self.id,
@@ -104,7 +104,7 @@ impl IdentifiedWrite<'_> {
             own_winner,
             age,
         };
-        BasedOn { owners: self.route.owners(), question }
+        BasedOn { owners: self.route.owners(), request }
     }
 }
 
@@ -153,8 +153,8 @@ impl Coordinator {
                 found?
             }
         };
-        let print = found.as_ref().and_then(|earlier| earlier.outcome.print);
-        if print.is_some_and(|print| print != named.print) {
+        let fingerprint = found.as_ref().and_then(|earlier| earlier.outcome.fingerprint);
+        if fingerprint.is_some_and(|fingerprint| fingerprint != named.fingerprint) {
             let problem = "is the id of another write, of another key or value";
             return Err(Invalid::new("request_id", problem).into());
         }
@@ -176,7 +176,7 @@ impl Coordinator {
         for node in replicas.filter(|node| *node != self.me) {
             let heard = heard.clone();
             let refusals = refusals.clone();
-            let sent = self.links.ask_then(node, named.question(false, None, age), None, move |answer| {
+            let sent = self.links.ask_then(node, named.request(false, None, age), None, move |answer| {
                 refusals.note(node, &answer.answer);
                 let _ = heard.send((node, answer.answer));
             });
@@ -241,7 +241,7 @@ impl Coordinator {
         }
     }
 
-    /// Prepares a state machine for each list of owners. `asked` are the nodes that got the question.
+    /// Prepares a state machine for each list of owners. `asked` are the nodes that got the peer request.
     fn recalls(
         &self,
         named: &IdentifiedWrite<'_>,
@@ -276,7 +276,7 @@ impl Coordinator {
     }
 
     fn is_old_owner(&self, route: &Route) -> bool {
-        self.committer.with_places(|places| places.remembers_requests(route.tree(), self.clock.wall()))
+        self.committer.with_copies(|copies| copies.remembers_requests(route.tree(), self.clock.wall()))
     }
 
     /// Finds out whether an `lww` write took effect before another version won (`src/quorum/inquiry.rs`).
@@ -290,9 +290,9 @@ impl Coordinator {
         let within = self.left(named.deadline) / 2;
         let mut answers = JoinSet::new();
         for node in owners.iter().copied().filter(|node| *node != self.me) {
-            let (links, question) = (self.links.clone(), named.question(true, own_winner(node), None));
+            let (links, request) = (self.links.clone(), named.request(true, own_winner(node), None));
             answers.spawn(async move {
-                match links.ask_unless_silent(node, question, within).await {
+                match links.ask_unless_silent(node, request, within).await {
                     Ok(None) => inquiry::Event::Unaware,
                     Ok(Some(entry)) => inquiry::Event::Witness(entry.outcome.stamp),
                     Err(_) => inquiry::Event::Failed,

@@ -21,7 +21,7 @@ use crate::quorum::lease::Lease;
 use crate::quorum::{put, recall};
 use crate::replica::mint::Mint;
 use crate::replica::refill::{self, Fresh};
-use crate::replica::requests::{Print, WriteOutcome};
+use crate::replica::requests::{Fingerprint, WriteOutcome};
 use crate::ring::layout::ClusterMap;
 use crate::ring::route::Route;
 use crate::ring::transition::replicas::OwnerList;
@@ -233,7 +233,7 @@ impl Coordinator {
         let mut lease_end = None;
         let mut drawn = None;
         if let Some(id) = request.idempotency.request_id {
-            let print = Print::of(&key.storage_key, &payload);
+            let fingerprint = Fingerprint::of(&key.storage_key, &payload);
             let fallbacks = &plan.fallbacks;
             let level = request.w;
             let deadline = plan.deadline;
@@ -242,7 +242,7 @@ impl Coordinator {
                 route,
                 key: &key,
                 id,
-                print,
+                fingerprint,
                 is_sloppy,
                 fallbacks,
                 level,
@@ -271,7 +271,7 @@ impl Coordinator {
                 }
             }
             self.check_new(id, &seen)?;
-            named = Some((id, print));
+            named = Some((id, fingerprint));
         }
         let ttl_ms = match payload {
             Payload::Value(_) => request.ttl_ms.or(route.keyspace.ttl_ms),
@@ -298,7 +298,7 @@ impl Coordinator {
             "a write succeeds with fewer copies than its client has asked for"
         );
         let id = request.idempotency.request_id;
-        let outcome = WriteOutcome { print: None, stamp: minted.stamp, dot: minted.dot };
+        let outcome = WriteOutcome { fingerprint: None, stamp: minted.stamp, dot: minted.dot };
         let session = token.map(|token| {
             // If fallbacks took a part of the write, it is unknown how many home replicas have it.
             // The same is true while there are two lists of owners.
@@ -319,8 +319,8 @@ impl Coordinator {
         })
     }
 
-    /// How long the answers about a request id are valid, from the time of the question. Distant nodes need more time for
-    /// them.
+    /// How long the answers about a request id are valid, from the time when it was asked for. Distant nodes need more
+    /// time for them.
     fn recall_valid(&self, route: &Route) -> Duration {
         let others = route.homes.iter().filter(|node| **node != self.me);
         let slowest = others.filter_map(|node| self.links.usual_answer_time(*node)).max();

@@ -1,4 +1,4 @@
-//! Answers the questions of other nodes about `cas` keyspaces, by passing them to `src/node/consensus`.
+//! Answers the requests of other nodes about `cas` keyspaces, by passing them to `src/node/consensus`.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -27,19 +27,19 @@ impl Peers {
         }
     }
 
-    pub(super) fn ask_acceptor(&self, from: &Sender, question: AskAcceptor, reply: Reply<AskAcceptor>) {
-        let storage_key = match self.own_cas_key(from, question.keyspace, question.key) {
+    pub(super) fn ask_acceptor(&self, from: &Sender, request: AskAcceptor, reply: Reply<AskAcceptor>) {
+        let storage_key = match self.own_cas_key(from, request.keyspace, request.key) {
             Ok(key) => key.storage_key,
             Err(refusal) => return self.refuse(reply, refusal),
         };
         let tree = tree_of(&storage_key).expect("the storage key of a record begins with its tree");
         self.coordinator.admission.note_served();
         let done = Box::new(|answer: Result<_, _>| reply.finish(answer.map_err(refusal_of)));
-        self.coordinator.consensus.acceptor.answer(tree, storage_key, question.motion, done);
+        self.coordinator.consensus.acceptor.answer(tree, storage_key, request.motion, done);
     }
 
-    pub(super) fn propose(&self, from: &Sender, question: Propose, reply: Reply<Propose>) {
-        let Propose { keyspace, key, command, timeout } = question;
+    pub(super) fn propose(&self, from: &Sender, request: Propose, reply: Reply<Propose>) {
+        let Propose { keyspace, key, command, timeout } = request;
         let key = match self.own_cas_key(from, keyspace, key) {
             Ok(key) => key,
             Err(refusal) => return self.refuse(reply, refusal),

@@ -5,7 +5,7 @@ use crate::ring::keyspaces::KeyspaceChange;
 use crate::ring::layout::ClusterMap;
 use crate::ring::modes::IndexChange;
 use crate::ring::sites::SiteChange;
-use crate::ring::transition::wishes::ClusterEdit;
+use crate::ring::transition::staging::ClusterEdit;
 use crate::types::error::quoted;
 
 fn setting(name: &str, value: Option<impl ToString>) -> Option<String> {
@@ -56,12 +56,12 @@ pub fn describe_keyspace_change(change: &KeyspaceChange) -> (&str, Option<String
 /// A commit is described by what `map` has staged.
 pub fn describe_edit(map: &ClusterMap, edit: &ClusterEdit) -> String {
     match edit {
-        ClusterEdit::Stage(wish) => staged(map, wish),
+        ClusterEdit::Stage(change) => staged(map, change),
         ClusterEdit::Clear => "clear".into(),
         ClusterEdit::Abort => "abort".into(),
         ClusterEdit::Commit(_) => {
-            let wishes: Vec<String> = map.plans.staged.iter().map(|wish| staged(map, wish)).collect();
-            format!("commit: {}", wishes.join(", "))
+            let changes: Vec<String> = map.plans.staged.iter().map(|change| staged(map, change)).collect();
+            format!("commit: {}", changes.join(", "))
         }
     }
 }

@@ -147,18 +147,18 @@ impl FeedHandler for NodeService {
 }
 
 impl Peers {
-    pub(super) fn list_journal(&self, question: ListJournal, reply: Reply<ListJournal>) {
+    pub(super) fn list_journal(&self, request: ListJournal, reply: Reply<ListJournal>) {
         let node = self.coordinator.clone();
-        spawn_boxed(async move { reply.finish(node.list_journal(question).await.map_err(refusal_of)) });
+        spawn_boxed(async move { reply.finish(node.list_journal(request).await.map_err(refusal_of)) });
     }
 
-    pub(super) fn fetch_listed(&self, from: &Sender, question: FetchListed, reply: Reply<FetchListed>) {
+    pub(super) fn fetch_listed(&self, from: &Sender, request: FetchListed, reply: Reply<FetchListed>) {
         let Some(owners) = from.owners else {
             return self.refuse(reply, PeerRefusal::bad_request("epoch: is missing"));
         };
         let node = self.coordinator.clone();
         spawn_boxed(
-            async move { reply.finish(node.fetch_listed(owners, question).await.map_err(refusal_of)) },
+            async move { reply.finish(node.fetch_listed(owners, request).await.map_err(refusal_of)) },
         );
     }
 

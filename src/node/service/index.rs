@@ -62,7 +62,7 @@ impl NodeService {
             (member.name.clone(), builds.map_err(|error| error.to_string()))
         };
         let mut asked = Vec::new();
-        // Nodes of an older release don't know the question.
+        // Nodes of an older release don't know the peer request.
         if map.level.brings().indexes {
             map.layout.members.iter().for_each(|member| asked.push(ask(member)));
         }
@@ -144,11 +144,11 @@ impl IndexHandler for NodeService {
 }
 
 impl Peers {
-    pub(super) fn list_entries(&self, from: &Sender, question: ListEntries, reply: Reply<ListEntries>) {
+    pub(super) fn list_entries(&self, from: &Sender, request: ListEntries, reply: Reply<ListEntries>) {
         let node = self.coordinator.clone();
         let within = from.patience().unwrap_or(TIMEOUT_MAX);
         spawn_boxed(async move {
-            let listing = node.list_entries(question, within).await;
+            let listing = node.list_entries(request, within).await;
             reply.finish(listing.map_err(|why| PeerRefusal::new(Reason::NotServing, why)));
         });
     }

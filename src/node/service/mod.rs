@@ -5,17 +5,17 @@
 //!
 //! - [`clients`] serves the requests of clients. It asks `src/node/admission` whether there is room for a
 //!   request, lets `src/node/requests` run it, and counts the result in the metrics.
-//! - [`operators`] answers the questions of operators, for example for `quoral status`, and changes
+//! - [`operators`] answers the requests of operators, for example for `quoral status`, and changes
 //!   keyspaces.
 //! - [`users`] changes users and their rights.
 //! - [`repair`] repairs the whole cluster for an operator. It asks each node to do its part.
 //! - [`standing`] finds out how well the replicas agree, and which problems the nodes have.
 //! - [`workers`] says what the background jobs do, and why they wait.
-//! - [`peers`] answers the questions of other nodes. It checks that the node may ask, and that this node owns
+//! - [`peers`] answers the requests of other nodes. It checks that the node may ask, and that this node owns
 //!   the key. [`replica`] then reads or writes the record.
 //!
 //! Caveats:
-//! - An operator's question waits only a short time for each other node. A node that does not answer is shown
+//! - An operator's request waits only a short time for each other node. A node that does not answer is shown
 //!   as such, so the answer may have gaps.
 //! - A write that another node has forwarded counts like the write of a client. So it can be refused because
 //!   of too much load on this node.

@@ -1,4 +1,4 @@
-//! Answers the questions of operators: the state of the cluster, its hints, and the replicas of a key. Also
+//! Answers the requests of operators: the state of the cluster, its hints, and the replicas of a key. Also
 //! changes keyspaces and starts repairs.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +36,7 @@ use crate::ring::layout::{ClusterMap, KeyspaceError, Member, NewKeyspace};
 use crate::ring::preflist::{is_home, preference_list, with_same_homes};
 use crate::ring::served::Working;
 use crate::ring::transition::room::KnownDisks;
-use crate::ring::transition::wishes::{ClusterEdit, EditError};
+use crate::ring::transition::staging::{ClusterEdit, EditError};
 use crate::ring::upgrade::Outlook;
 use crate::rpc::messages::hello::Release;
 use crate::rpc::messages::status::{AskHints, AskWorkers, RunRepair};
@@ -49,7 +49,7 @@ use crate::types::ids::{MapVersion, NodeId};
 use crate::types::policy::Keyspace;
 use crate::types::time::{Mono, WallMs};
 
-/// How long an operator's question waits for another node.
+/// How long an operator's request waits for another node.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 impl NodeService {
@@ -439,7 +439,7 @@ impl ClusterHandler for NodeService {
             runs: self.runs.clone(),
             links: self.coordinator.links.clone(),
             map,
-            question: RunRepair { run: self.env.random(), selection },
+            request: RunRepair { run: self.env.random(), selection },
         };
         spawn_boxed(repair.run(send));
         Ok(receive)

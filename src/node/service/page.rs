@@ -12,7 +12,7 @@ use crate::gossip::membership::Liveness;
 use crate::net::transport::BoxFuture;
 use crate::ring::layout::ClusterMap;
 use crate::rpc::messages::history::AskHistory;
-use crate::telemetry::history::{ClusterHistory, Slot};
+use crate::telemetry::history::{ClusterHistory, HistorySlot};
 use crate::types::disk::DiskSpace;
 use crate::types::ids::NodeId;
 
@@ -27,7 +27,7 @@ impl NodeService {
         self.standing.history.record(coordinator.clock.wall(), || {
             let members = self.gossip.members();
             let states = map.layout.members.iter().filter_map(|member| members.liveness(member.id));
-            Slot {
+            HistorySlot {
                 finished: coordinator.metrics.finished.counts(),
                 hints: coordinator.hints.count(),
                 away: states.filter(|state| matches!(state, Liveness::Down | Liveness::Left)).count() as u64,
@@ -48,8 +48,8 @@ impl PageHandler for NodeService {
                 if node == self.coordinator.me {
                     return (node, self.standing.history.since(missing.start));
                 }
-                let question = AskHistory { from: missing.start };
-                (node, self.coordinator.links.ask(node, question, ANSWER_WITHIN).await.unwrap_or_default())
+                let request = AskHistory { from: missing.start };
+                (node, self.coordinator.links.ask(node, request, ANSWER_WITHIN).await.unwrap_or_default())
             });
             let mut answers = asked.buffer_unordered(ASKED_AT_ONCE);
             while let Some((node, slots)) = answers.next().await {

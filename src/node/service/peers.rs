@@ -1,13 +1,13 @@
-//! Answers the questions of other nodes.
+//! Answers the requests of other nodes.
 //!
 //! Rules:
 //! 1. Only a node that has greeted this one and was accepted may ask (`src/node/peers/hello.rs`).
 //! 2. Until this node is admitted itself, it answers nothing. It may have lost data, so a missing record
 //!    would prove nothing.
-//! 3. A question is refused if its sender no longer waits for the answer, or if it was on its way for too
+//! 3. A peer request is refused if its sender no longer waits for the answer, or if it was on its way for too
 //!    long. The sender's monotonic clock decides that, as far as this node knows it. So a wrong wall clock
-//!    makes no question late.
-//! 4. A question about a key is refused if this node does not own the key (`src/node/cluster/ownership.rs`),
+//!    makes no peer request late.
+//! 4. A peer request about a key is refused if this node does not own the key (`src/node/cluster/ownership.rs`),
 //!    or if its keyspace was dropped. If a keyspace is made again under the same name, it has another id. So
 //!    it is never mistaken for the old one.
 
@@ -39,12 +39,12 @@ use crate::ring::decree;
 use crate::ring::history::staged;
 use crate::ring::layout::ClusterMap;
 use crate::ring::release::{Disagreement, ReleaseLevel, check_reads};
-use crate::ring::transition::plans::Wish;
-use crate::ring::transition::wishes::ClusterEdit;
+use crate::ring::transition::plans::StagedChange;
+use crate::ring::transition::staging::ClusterEdit;
 use crate::rpc::messages::forward::Forward;
 use crate::rpc::messages::hello::{Hello, HelloRefusal, PeerClocks, Welcome};
 use crate::rpc::messages::maps::{Decree, Newcomer};
-use crate::rpc::messages::{Asked, PeerRefusal, Question, Reason, Reply};
+use crate::rpc::messages::{Asked, PeerRefusal, PeerRequest, Reason, Reply};
 use crate::rpc::service::{PeerHandler, Sender};
 use crate::types::ids::{KeyspaceId, MapVersion, NodeId, Nonce, TreeId};
 use crate::types::key::Key;
@@ -81,27 +81,27 @@ pub struct Peers {
     pub workers: Arc<OwnWorkers>,
     /// Whether this node is admitted.
     pub is_admitted: Arc<AtomicBool>,
-    /// The questions that are based on a newer cluster map than the one here.
+    /// The peer requests that are based on a newer cluster map than the one here.
     pub ahead: mpsc::UnboundedSender<(Sender, Asked)>,
 }
 
-/// Answers the questions that are based on a newer cluster map, for as long as the node runs. Before each answer it
+/// Answers the peer requests that are based on a newer cluster map, for as long as the node runs. Before each answer it
 /// fetches that map from the asking node.
 pub async fn answer_ahead(peers: Arc<Peers>, mut ahead: mpsc::UnboundedReceiver<(Sender, Asked)>) {
-    while let Some((from, question)) = ahead.recv().await {
+    while let Some((from, request)) = ahead.recv().await {
         if peers.is_ahead(&from)
             && let Err(problem) = peers.maps.pull(&peers.replica.links, from.node).await
         {
             tracing::debug!(from = %from.node, problem, "the newer cluster map can't be fetched now");
         }
-        // If that has failed, the question is refused.
-        peers.answer_now(&from, question);
+        // If that has failed, the peer request is refused.
+        peers.answer_now(&from, request);
     }
 }
 
 impl Peers {
-    /// Answers a question about a key if this node owns it, and refuses it otherwise.
-    fn on_key<Q: Question>(
+    /// Answers a peer request about a key if this node owns it, and refuses it otherwise.
+    fn on_key<Q: PeerRequest>(
         &self,
         from: &Sender,
         keyspace: KeyspaceId,
@@ -116,16 +116,16 @@ impl Peers {
         }
     }
 
-    pub(super) fn refuse<Q: Question>(&self, reply: Reply<Q>, refusal: PeerRefusal) {
+    pub(super) fn refuse<Q: PeerRequest>(&self, reply: Reply<Q>, refusal: PeerRefusal) {
         self.coordinator.metrics.peer_refusals.inc();
         reply.refuse(refusal);
     }
 
-    /// Answers a question about trees, outside the threads of the async runtime. The answer is sent when
+    /// Answers a peer request about trees, outside the threads of the async runtime. The answer is sent when
     /// everything that was read for it is durable.
-    fn on_trees<Q: Question + Sync>(
+    fn on_trees<Q: PeerRequest + Sync>(
         &self,
-        question: Q,
+        request: Q,
         reply: Reply<Q>,
         answer: impl FnOnce(&OwnTrees, &ClusterMap, &Q) -> Result<Q::Answer, PeerRefusal> + Send + 'static,
     ) {
@@ -134,7 +134,7 @@ impl Peers {
         let mode = self.replica.links.mode();
         spawn_boxed(async move {
             let committer = trees.committer.clone();
-            let answer = mode.run_apart(move || answer(&trees, &map, &question)).await;
+            let answer = mode.run_apart(move || answer(&trees, &map, &request)).await;
             let is_synced = match committer.any_unsynced_group() {
                 Some(group) => committer.wait_synced(group).await,
                 None => true,
@@ -147,30 +147,30 @@ impl Peers {
         });
     }
 
-    /// Does the same as [`Peers::on_trees`] for one tree. Refuses the question if it is based on other owners of that
+    /// Does the same as [`Peers::on_trees`] for one tree. Refuses the peer request if it is based on other owners of that
     /// tree than those that are known here.
-    fn on_agreed_tree<Q: Question + Sync>(
+    fn on_agreed_tree<Q: PeerRequest + Sync>(
         &self,
         from: &Sender,
         tree: TreeId,
-        question: Q,
+        request: Q,
         reply: Reply<Q>,
         answer: impl FnOnce(&OwnTrees, &ClusterMap, &Q) -> Result<Q::Answer, PeerRefusal> + Send + 'static,
     ) {
         match self.replica.agrees(from, tree) {
-            Ok(()) => self.on_trees(question, reply, answer),
+            Ok(()) => self.on_trees(request, reply, answer),
             Err(refusal) => self.refuse(reply, refusal),
         }
     }
 
-    /// Whether a question is based on a newer cluster map than the one here.
+    /// Whether a peer request is based on a newer cluster map than the one here.
     fn is_ahead(&self, from: &Sender) -> bool {
         from.owners.is_some_and(|owners| owners.known_since() > self.maps.current().version)
     }
 
-    fn answer_now(&self, from: &Sender, question: Asked) {
+    fn answer_now(&self, from: &Sender, request: Asked) {
         let replica = &self.replica;
-        match question {
+        match request {
             Asked::Store(store, reply) => {
                 let key = store.key.clone();
                 self.on_key(from, store.keyspace, &key, role_of_store(store.reason), reply, |key, reply| {
@@ -198,52 +198,52 @@ impl Peers {
                 }
             }
             Asked::Forward(forward, reply) => self.forward(from, *forward, reply),
-            Asked::CompareRoots(question, reply) => {
+            Asked::CompareRoots(request, reply) => {
                 let node = from.node;
-                self.on_trees(question, reply, move |trees, map, q| Ok(trees.compare_roots(node, map, q)));
+                self.on_trees(request, reply, move |trees, map, q| Ok(trees.compare_roots(node, map, q)));
             }
-            Asked::CompareNodes(question, reply) => {
+            Asked::CompareNodes(request, reply) => {
                 let node = from.node;
-                self.on_agreed_tree(from, question.tree, question, reply, move |trees, map, q| {
+                self.on_agreed_tree(from, request.tree, request, reply, move |trees, map, q| {
                     trees.compare_nodes(node, map, q)
                 });
             }
-            Asked::CompareLists(question, reply) => {
+            Asked::CompareLists(request, reply) => {
                 let node = from.node;
                 let compare =
                     move |trees: &OwnTrees, map: &ClusterMap, q: &_| -> Result<Vec<ItemsCompared>, _> {
                         trees.compare_lists(node, map, q)
                     };
-                self.on_agreed_tree(from, question.tree, question, reply, compare);
+                self.on_agreed_tree(from, request.tree, request, reply, compare);
             }
-            Asked::FetchRecords(question, reply) => {
+            Asked::FetchRecords(request, reply) => {
                 let node = from.node;
-                self.on_agreed_tree(from, question.tree, question, reply, move |trees, map, q| {
+                self.on_agreed_tree(from, request.tree, request, reply, move |trees, map, q| {
                     trees.fetch_records(node, map, q)
                 });
             }
-            Asked::TransferRecords(question, reply) => match replica.agrees(from, question.tree) {
-                Ok(()) => self.source.answer(&self.maps.current(), question, reply),
+            Asked::TransferRecords(request, reply) => match replica.agrees(from, request.tree) {
+                Ok(()) => self.source.answer(&self.maps.current(), request, reply),
                 Err(refusal) => self.refuse(reply, refusal),
             },
-            Asked::Salvage(question, reply) => self.source.salvage(from.owners, question, reply),
-            Asked::Copies(question, reply) => reply.send(replica.copies(&question)),
-            Asked::HoldDead(question, reply) => replica.hold_dead(from, question, reply),
-            Asked::PurgeDead(question, reply) => replica.purge_dead(from, question, reply),
+            Asked::Salvage(request, reply) => self.source.salvage(from.owners, request, reply),
+            Asked::Copies(request, reply) => reply.send(replica.copies(&request)),
+            Asked::HoldDead(request, reply) => replica.hold_dead(from, request, reply),
+            Asked::PurgeDead(request, reply) => replica.purge_dead(from, request, reply),
             Asked::Hints(reply) => reply.send(replica.hints.kept()),
             Asked::RunRepair(run, reply) => reply.finish(self.runs.answer(&run)),
             Asked::Standing(reply) => reply.send(self.standing.report(&self.maps.current())),
-            Asked::History(question, reply) => reply.send(self.standing.history.since(question.from)),
+            Asked::History(request, reply) => reply.send(self.standing.history.since(request.from)),
             Asked::Disk(reply) => reply.send(self.standing.disk.report()),
-            Asked::Workers(question, reply) => reply.finish(self.workers.answer(&question)),
-            Asked::Acceptor(question, reply) => self.ask_acceptor(from, question, reply),
-            Asked::Propose(question, reply) => self.propose(from, *question, reply),
-            Asked::Fence(question, reply) => self.fence(question, reply),
-            Asked::ListJournal(question, reply) => self.list_journal(question, reply),
-            Asked::FetchListed(question, reply) => self.fetch_listed(from, question, reply),
+            Asked::Workers(request, reply) => reply.finish(self.workers.answer(&request)),
+            Asked::Acceptor(request, reply) => self.ask_acceptor(from, request, reply),
+            Asked::Propose(request, reply) => self.propose(from, *request, reply),
+            Asked::Fence(request, reply) => self.fence(request, reply),
+            Asked::ListJournal(request, reply) => self.list_journal(request, reply),
+            Asked::FetchListed(request, reply) => self.fetch_listed(from, request, reply),
             Asked::BackupMarks(marks, reply) => self.merge_backups(marks, reply),
             Asked::SiteMarks(marks, reply) => reply.send(self.standing.sites.merge(marks)),
-            Asked::ListEntries(question, reply) => self.list_entries(from, question, reply),
+            Asked::ListEntries(request, reply) => self.list_entries(from, request, reply),
             Asked::ListBuilds(_, reply) => self.list_builds(reply),
             Asked::Top(reply) => reply.send(self.coordinator.top.report(self.coordinator.clock.mono())),
             Asked::Ping(reply) => reply.send(()),
@@ -315,11 +315,11 @@ impl PeerHandler for Peers {
         Ok(())
     }
 
-    fn answer(&self, from: Sender, question: Asked) {
+    fn answer(&self, from: Sender, request: Asked) {
         match self.is_ahead(&from) {
             // If the task has ended, the node stops.
-            true => drop(self.ahead.send((from, question))),
-            false => self.answer_now(&from, question),
+            true => drop(self.ahead.send((from, request))),
+            false => self.answer_now(&from, request),
         }
     }
 
@@ -344,7 +344,7 @@ impl PeerHandler for Peers {
             (!self.is_admitted.load(Ordering::Acquire), "is starting"),
             (self.maps.refill.is_filling(), "is being refilled"),
             (!self.maps.votes(), "has a new disk and does not vote yet"),
-            (committer.with_places(|places| places.has_gaps()), "has missed a change of owners"),
+            (committer.with_copies(|copies| copies.has_gaps()), "has missed a change of owners"),
             (has_lost || is_unreadable || committer.has_failed(), "has damaged files"),
             (committer.damaged().0 > 0, "has damaged records"),
         ];
@@ -375,13 +375,13 @@ impl PeerHandler for Peers {
                 return Ok(());
             }
             let id = member.id;
-            let wish = Wish::Add(member);
+            let change = StagedChange::Add(member);
             // A node that waits for an operator asks again and again.
-            let detail = (!map.plans.staged.contains(&wish)).then(|| staged(&map, &wish));
+            let detail = (!map.plans.staged.contains(&change)).then(|| staged(&map, &change));
             // An operator can plan with the new node before the edit of the map returns, so the size of its disk is stored first.
             // Another joining node may remove that entry meanwhile, so it is stored again after the edit.
             self.standing.disk.note_newcomer(&map, id, disk);
-            match self.maps.edit_cluster(&self.replica.links, &ClusterEdit::Stage(wish), None).await {
+            match self.maps.edit_cluster(&self.replica.links, &ClusterEdit::Stage(change), None).await {
                 Ok(map) => {
                     if detail.is_some() {
                         self.maps.env.audit.by_node("change nodes", detail);

@@ -66,15 +66,15 @@ pub struct ClusterRepair {
     pub links: Arc<Links>,
     /// The cluster map by which nodes are asked.
     pub map: Arc<ClusterMap>,
-    /// The question to all nodes, which starts their part or asks for its progress.
-    pub question: RunRepair,
+    /// The request to all nodes, which starts their part or asks for its progress.
+    pub request: RunRepair,
 }
 
 impl ClusterRepair {
     /// Whether a node must compare any trees with a node of a higher id, or has trees whose damage no comparison would show.
     fn has_part(&self, member: &Member) -> bool {
         let mut peers = self.map.layout.members.iter().filter(|peer| peer.id > member.id);
-        let selection = self.question.selection;
+        let selection = self.request.selection;
         peers.any(|peer| !shared_trees(&self.map, member.id, peer.id, selection).is_empty())
             || unshared_trees(&self.map, member.id, selection).next().is_some()
     }
@@ -107,8 +107,8 @@ impl ClusterRepair {
         let mut asked = Vec::new();
         for (node, _) in parts.iter().filter(|(_, part)| !part.report.over) {
             let answer = match *node == self.me {
-                true => Err(self.runs.answer(&self.question)),
-                false => Ok(self.links.ask(*node, self.question, ANSWER_WITHIN)),
+                true => Err(self.runs.answer(&self.request)),
+                false => Ok(self.links.ask(*node, self.request, ANSWER_WITHIN)),
             };
             asked.push((*node, answer));
         }

@@ -3,8 +3,8 @@
 //! With `durability = "always"`, an answer is sent only when everything that was read for it is on stable
 //! storage. So another node never learns of a write that this node can still lose.
 //!
-//! A question that needs the disk does not hold up the later ones of its link. Their order promises nothing: each answer
-//! has the id of its question, and records are merged in any order.
+//! A peer request that needs the disk does not hold up the later ones of its link. Their order promises nothing: each answer
+//! has the id of its request, and records are merged in any order.
 
 use std::sync::Arc;
 
@@ -25,19 +25,19 @@ use crate::node::store::shown::Shown;
 use crate::quorum::recall::Memory;
 use crate::replica::apply::ApplyOutcome;
 use crate::replica::fetch;
-use crate::replica::places::Condition;
+use crate::replica::partition_copies::Condition;
 use crate::replica::refill::{NOT_HEARD, REFILLING, Refill};
 use crate::replica::requests::RememberedRequest;
 use crate::replica::scan::{self, PageBytes, PageRequest};
 use crate::ring::layout::ClusterMap;
 use crate::ring::transition::owners_version::OwnersVersion;
-use crate::ring::transition::stake as place;
+use crate::ring::transition::stake;
 use crate::rpc::messages::owners::{AskCopies, Copies};
 use crate::rpc::messages::records::{
     Fetch, FetchAnswer, FetchReason, FindRequest, Store, StoreAnswer, StoreReason,
 };
 use crate::rpc::messages::tombstones::{DeadRecords, HoldDead, PurgeDead};
-use crate::rpc::messages::{PeerRefusal, Question, Reason, Reply};
+use crate::rpc::messages::{PeerRefusal, PeerRequest, Reason, Reply};
 use crate::rpc::service::Sender;
 use crate::storage::Storage;
 use crate::storage::schema::{self, StoredKey};
@@ -105,7 +105,7 @@ fn disk_full() -> PeerRefusal {
     PeerRefusal::new(Reason::DiskFull, "the disk is full")
 }
 
-/// The refusal of a question whose read has not come back from the disk.
+/// The refusal of a peer request whose read has not come back from the disk.
 fn refusal_of_read(cause: Cause) -> PeerRefusal {
     match cause {
         Cause::Overloaded(_) => {
@@ -126,31 +126,31 @@ pub(super) fn refusal_of(cause: Cause) -> PeerRefusal {
     }
 }
 
-/// The refusal of a node that may not use its copy of a place for a question.
-fn refusal_of_place(refusal: place::Refusal) -> PeerRefusal {
+/// The refusal of a node that may not use its copy of a partition for a peer request.
+fn refusal_of_copy(refusal: stake::Refusal) -> PeerRefusal {
     let reason = match refusal {
-        place::Refusal::AskerIsBehind => Reason::OwnersChanged,
-        place::Refusal::IsBehind => Reason::NotServing,
-        place::Refusal::NoOwner => Reason::StaleLayout,
-        place::Refusal::NotReady | place::Refusal::Incomplete => Reason::Refilling,
+        stake::Refusal::AskerIsBehind => Reason::OwnersChanged,
+        stake::Refusal::IsBehind => Reason::NotServing,
+        stake::Refusal::NoOwner => Reason::StaleLayout,
+        stake::Refusal::NotReady | stake::Refusal::Incomplete => Reason::Refilling,
     };
     PeerRefusal::new(reason, refusal.to_string())
 }
 
 impl Replica {
-    /// Refuses a question of another replica if it is based on other owners of the tree than those that are known
+    /// Refuses a peer request of another replica if it is based on other owners of the tree than those that are known
     /// here.
     pub fn agrees(&self, from: &Sender, tree: TreeId) -> Result<(), PeerRefusal> {
         let Some(owners) = from.owners else { return Ok(()) };
-        let checked = self.committer.with_places(|places| places.check(Condition::Agrees(tree, owners)));
-        checked.map_err(refusal_of_place)
+        let checked = self.committer.with_copies(|copies| copies.check(Condition::Agrees(tree, owners)));
+        checked.map_err(refusal_of_copy)
     }
 
     /// Refuses the read of a client if this node may not answer it.
     fn check_read(&self, from: &Sender, tree: Option<TreeId>) -> Result<(), PeerRefusal> {
         let Some((owners, tree)) = from.owners.zip(tree) else { return Ok(()) };
-        let checked = self.committer.with_places(|places| places.check_read(tree, owners.epoch));
-        checked.map_err(refusal_of_place)
+        let checked = self.committer.with_copies(|copies| copies.check_read(tree, owners.epoch));
+        checked.map_err(refusal_of_copy)
     }
 
     /// Says how complete the copies of some trees are.
@@ -279,7 +279,7 @@ impl Replica {
     }
 
     /// Answers with what `read` finds: at once if the caches are enough, and otherwise when the disk has answered.
-    fn answer_with<Q: Question>(
+    fn answer_with<Q: PeerRequest>(
         self: &Arc<Self>,
         from: &Sender,
         reply: Reply<Q>,
@@ -301,7 +301,7 @@ impl Replica {
     }
 
     /// Sends an answer as soon as it may be shown.
-    fn send<Q: Question>(&self, found: Found<Q::Answer>, reply: Reply<Q>) {
+    fn send<Q: PeerRequest>(&self, found: Found<Q::Answer>, reply: Reply<Q>) {
         match found {
             Ok(answer) => answer.then(|answer| match answer {
                 Some(answer) => reply.send(answer),
@@ -436,7 +436,7 @@ impl Replica {
     /// Whether this node became an owner of a key so lately that it can't know all recent requests for it.
     fn has_joined_lately(&self, storage_key: &[u8]) -> bool {
         let now = self.trees.clock.wall();
-        let knows = |tree| self.committer.with_places(|places| places.remembers_requests(tree, now));
+        let knows = |tree| self.committer.with_copies(|copies| copies.remembers_requests(tree, now));
         // A fallback owns nothing. It remembers the writes that it has taken itself.
         let is_home = |tree: &TreeId| check_tree(&self.map.borrow(), self.trees.me, *tree).is_ok();
         tree_of(storage_key).filter(is_home).is_some_and(|tree| !knows(tree))
@@ -466,10 +466,10 @@ impl Replica {
 
     fn may_purge(&self, tree: TreeId, owners: OwnersVersion) -> Result<(), PeerRefusal> {
         let condition = Condition::MayPurge(tree, owners.last_added);
-        self.committer.with_places(|places| places.check(condition)).map_err(refusal_of_place)
+        self.committer.with_copies(|copies| copies.check(condition)).map_err(refusal_of_copy)
     }
 
-    /// Refuses a question about dead records of a tree that this node does not own, or has not got back.
+    /// Refuses a peer request about dead records of a tree that this node does not own, or has not got back.
     fn check_dead(&self, from: &Sender, dead: &DeadRecords) -> Result<(), PeerRefusal> {
         let map = self.map.borrow().clone();
         match from.owners {
@@ -481,27 +481,27 @@ impl Replica {
     }
 
     /// Says which dead records this node holds.
-    pub fn hold_dead(&self, from: &Sender, question: HoldDead, reply: Reply<HoldDead>) {
-        if let Err(refusal) = self.check_dead(from, &question.0) {
+    pub fn hold_dead(&self, from: &Sender, request: HoldDead, reply: Reply<HoldDead>) {
+        if let Err(refusal) = self.check_dead(from, &request.0) {
             return reply.refuse(refusal);
         }
         let committer = self.committer.clone();
         spawn_boxed(async move {
-            let held = held(&committer, question.0.records).await;
+            let held = held(&committer, request.0.records).await;
             reply.finish(held.map_err(refusal_of));
         });
     }
 
     /// Purges dead records.
-    pub fn purge_dead(&self, from: &Sender, question: PurgeDead, reply: Reply<PurgeDead>) {
-        if let Err(refusal) = self.check_dead(from, &question.0) {
+    pub fn purge_dead(&self, from: &Sender, request: PurgeDead, reply: Reply<PurgeDead>) {
+        if let Err(refusal) = self.check_dead(from, &request.0) {
             return reply.refuse(refusal);
         }
         let committer = self.committer.clone();
-        let tree = question.0.tree;
+        let tree = request.0.tree;
         let condition = from.owners.map(|owners| Condition::MayPurge(tree, owners.last_added));
         spawn_boxed(async move {
-            reply.finish(committer.purge(question.0.records, condition).await.map_err(refusal_of));
+            reply.finish(committer.purge(request.0.records, condition).await.map_err(refusal_of));
         });
     }
 }

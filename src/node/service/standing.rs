@@ -120,7 +120,7 @@ impl OwnStanding {
     pub fn report(&self, map: &ClusterMap) -> Standing {
         let parts = &self.repairs.parts;
         let mut gaps = self.maps.refill.gaps(map, parts.trees.me);
-        parts.trees.committer.with_places(|places| places.add_gaps(&mut gaps));
+        parts.trees.committer.with_copies(|copies| copies.add_gaps(&mut gaps));
         let mut damaged = Gaps::new();
         for tree in parts.trees.committer.damaged_trees() {
             Arc::make_mut(damaged.entry(tree.keyspace).or_default()).unreadable.insert(tree.partition);

@@ -10,7 +10,7 @@ use crate::types::ids::NodeId;
 use crate::version::codec;
 use crate::version::record::{Payload, Record, Sibling};
 
-/// How long an operator's question waits for another node.
+/// How long an operator's request waits for another node.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 impl NodeService {
@@ -18,8 +18,8 @@ impl NodeService {
     pub(super) async fn version_on(&self, node: NodeId, as_fallback: bool, key: &StoredKey) -> String {
         let coordinator = &self.coordinator;
         let record: Result<Option<Record>, ()> = if node != coordinator.me {
-            let question = Fetch::new(key, FetchReason::Inspect { as_fallback });
-            match coordinator.links.ask(node, question, ANSWER_WITHIN).await {
+            let request = Fetch::new(key, FetchReason::Inspect { as_fallback });
+            match coordinator.links.ask(node, request, ANSWER_WITHIN).await {
                 Ok(FetchAnswer::Record(bytes)) => codec::decode_record(&bytes).map(Some).map_err(|_| ()),
                 Ok(FetchAnswer::Damaged(_)) => Err(()),
                 Ok(FetchAnswer::Nothing | FetchAnswer::Same) => Ok(None),
@@ -53,7 +53,7 @@ fn describe(record: &Record) -> String {
         Record::Siblings(set) => {
             let one = |s: &Sibling| {
                 let actor = s.dot.actor;
-                format!("{}:{}.{}{}", actor.node, actor.birth, s.dot.counter, mark(&s.payload))
+                format!("{}:{}.{}{}", actor.node, actor.epoch, s.dot.counter, mark(&s.payload))
             };
             set.iter().map(one).collect::<Vec<_>>().join(", ")
         }

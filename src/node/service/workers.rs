@@ -32,9 +32,9 @@ pub struct OwnWorkers {
 
 impl OwnWorkers {
     /// Begins the work that is asked for, and says what all jobs do.
-    pub fn answer(&self, question: &AskWorkers) -> Result<Vec<WorkReport>, PeerRefusal> {
+    pub fn answer(&self, request: &AskWorkers) -> Result<Vec<WorkReport>, PeerRefusal> {
         let refused = |why| PeerRefusal::new(Reason::NotServing, why);
-        match question.begin {
+        match request.begin {
             None => {}
             Some(Work::Scrub) => self.scrubber.begin().map_err(refused)?,
             Some(other) => return Err(refused(format!("{} can't be begun", other.name()))),
@@ -107,20 +107,20 @@ impl OwnWorkers {
         map: &ClusterMap,
         down: &BTreeSet<NodeId>,
         node: Option<NodeId>,
-        question: AskWorkers,
+        request: AskWorkers,
     ) -> Vec<NodeWorkersView> {
         // All nodes are asked before the first answer is awaited.
         let members = map.layout.members.iter().filter(|member| node.is_none_or(|node| node == member.id));
         let ask = |member: &Member| {
             let is_other = member.id != self.coordinator.me;
-            is_other.then(|| self.coordinator.links.ask(member.id, question.clone(), ANSWER_WITHIN))
+            is_other.then(|| self.coordinator.links.ask(member.id, request.clone(), ANSWER_WITHIN))
         };
         let asked: Vec<_> = members.map(|member| (member, ask(member))).collect();
         let mut views = Vec::with_capacity(asked.len());
         for (member, answer) in asked {
             let answer = match answer {
                 Some(answer) => answer.await,
-                None => self.answer(&question).map_err(AskError::Refused),
+                None => self.answer(&request).map_err(AskError::Refused),
             };
             let (workers, problem) = match answer {
                 Ok(workers) => (workers, String::new()),

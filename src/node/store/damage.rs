@@ -23,7 +23,7 @@ use super::writer::{Writer, load_cause, mint_cause};
 use crate::replica::lost;
 use crate::replica::mint::{self, Mint, Minted};
 use crate::replica::quarantine::{self, Healing};
-use crate::replica::stored::{self, LoadError, Slot};
+use crate::replica::stored::{self, LoadError, RecordState};
 use crate::storage::{Batch, Write, schema};
 use crate::text::escape::escape;
 use crate::types::error::Cause;
@@ -166,7 +166,7 @@ impl Writer {
         self.set_aside(&write.storage_key, wrote)?;
         let place = stored::place(&*self.storage, &write.storage_key).map_err(|error| load_cause(&error))?;
         // The record may have a format of a newer release. Then it is not damaged, and must not be replaced.
-        let Slot::Damaged(damage) = place else { return Err(refused) };
+        let RecordState::Damaged(damage) = place else { return Err(refused) };
         let since = damage.since.map(|since| since.stamp()).unwrap_or_default();
         let write = Mint { above: write.above.max(since), ..write.clone() };
         let minted = {
@@ -244,7 +244,7 @@ impl Writer {
 
     pub(super) fn set_aside(&self, storage_key: &[u8], wrote: &mut bool) -> Result<bool, Cause> {
         let place = stored::place(&*self.storage, storage_key).map_err(|error| load_cause(&error))?;
-        let Slot::Damaged(damage) = place else { return Ok(false) };
+        let RecordState::Damaged(damage) = place else { return Ok(false) };
         if let Some(found) = &damage.found {
             let mark = vec![quarantine::mark(storage_key, None)];
             self.quarantine(storage_key, &damage.why, found, mark, wrote)?;
@@ -262,7 +262,7 @@ impl Writer {
         wrote: &mut bool,
     ) -> Result<Restored, Cause> {
         let place = stored::place(&*self.storage, storage_key).map_err(|error| load_cause(&error))?;
-        if matches!(&place, Slot::Damaged(damage) if damage.found.is_some()) {
+        if matches!(&place, RecordState::Damaged(damage) if damage.found.is_some()) {
             // The damage mark itself was damaged in the meantime. The answers of the replicas are too old for
             // that, so they must be asked again.
             self.set_aside(storage_key, wrote)?;

@@ -1,7 +1,8 @@
 //! Writes the entries of indexes (`src/replica/index.rs`).
 //!
 //! Every write of the node passes [`Writer::write`], and gets its entries there. So transfers, repairs, purges and sweeps need not
-//! know of indexes. The map of the places decides which indexes there are, because the commit thread follows it in the order of its jobs.
+//! know of indexes. The map of the partition copies decides which indexes there are, because the commit thread follows
+//! it in the order of its jobs.
 
 use super::Committer;
 use super::job::Job;
@@ -21,13 +22,13 @@ impl Writer {
     /// The batch with its entries. `None` if it needs none.
     pub(super) fn with_entries(&self, batch: &Batch) -> Option<Batch> {
         batch.writes.iter().find_map(|write| schema::split_range(write.key()))?;
-        let modes = Some(&self.places.lock().map().modes).filter(|modes| !modes.indexes.is_empty())?.clone();
+        let modes = Some(&self.copies.lock().map().modes).filter(|modes| !modes.indexes.is_empty())?.clone();
         let entries = self.counted(index::changes(&*self.storage, &modes, batch));
         (!entries.is_empty()).then(|| Batch { writes: batch.writes.iter().cloned().chain(entries).collect() })
     }
 
     pub(super) fn build_index(&self, step: &BuildStep, wrote: &mut bool) -> Result<(), Cause> {
-        let modes = self.places.lock().map().modes.clone();
+        let modes = self.copies.lock().map().modes.clone();
         let Some(index) = modes.index_by_id(step.keyspace, step.id) else { return Ok(()) };
         let changes = step.changes(&*self.storage, index).map_err(|error| load_cause(&error))?;
         self.write(&Batch { writes: self.counted(changes) }, wrote)

@@ -15,11 +15,11 @@ use crate::quorum::cas::messages::Response;
 use crate::replica::apply::ApplyOutcome;
 use crate::replica::index::BuildStep;
 use crate::replica::mint::{Mint, Minted};
-use crate::replica::places::Condition;
+use crate::replica::partition_copies::Condition;
 use crate::replica::promises::Promises;
 use crate::replica::requests::RememberedRequest;
 use crate::ring::layout::ClusterMap;
-use crate::ring::transition::place;
+use crate::ring::transition::partition_copy;
 use crate::ring::transition::stake::Refusal;
 use crate::storage::span::Span;
 use crate::storage::{Batch, Write, schema};
@@ -92,8 +92,8 @@ pub enum Job {
     /// Follow a newer cluster map, which the batch stores. All jobs before this one were checked against the older
     /// map.
     Follow(Arc<ClusterMap>, Batch, Done<()>),
-    /// Pass an event to the state machine of a place, and store its new state.
-    Place(TreeId, place::Event, Done<()>),
+    /// Pass an event to the state machine of a partition copy, and store its new state.
+    PartitionCopy(TreeId, partition_copy::Event, Done<()>),
     /// Carry out the job if the condition holds when its turn comes. Otherwise its result is [`Cause::OwnersChanged`] if
     /// the asking node has an older cluster map, and [`Cause::NotServing`] if this node can't do the job now.
     If(Condition, Box<Job>),
@@ -169,8 +169,8 @@ pub struct Vote {
 pub enum PagePosition {
     /// The refill of a lost disk stores its position like this.
     Refill(Write),
-    /// The place of the page gets this event, and its new state is stored.
-    Place(place::Event),
+    /// The partition copy of the page gets this event, and its new state is stored.
+    PartitionCopy(partition_copy::Event),
 }
 
 /// What was stored of a page in one turn.
@@ -233,13 +233,13 @@ pub fn refuse(job: Job, cause: Cause) {
         Job::Mend(_, done) => done(Err(cause)),
         Job::Restore(_, _, done) => done(Err(cause)),
         Job::Follow(_, _, done) => done(Err(cause)),
-        Job::Place(_, _, done) => done(Err(cause)),
+        Job::PartitionCopy(_, _, done) => done(Err(cause)),
         Job::If(_, job) => refuse(*job, cause),
     }
 }
 
 /// The cause for a node that may not use its copy. Only if the asking node is behind is there a newer map that it could wait for.
-pub fn place_cause(refusal: Refusal) -> Cause {
+pub fn copy_cause(refusal: Refusal) -> Cause {
     match refusal {
         Refusal::AskerIsBehind => Cause::OwnersChanged(refusal.to_string()),
         _ => Cause::NotServing(refusal.to_string()),
@@ -282,7 +282,7 @@ pub fn check(job: &Job) {
         Job::If(_, job) => check(job),
         Job::Tend(..)
         | Job::Follow(..)
-        | Job::Place(..)
+        | Job::PartitionCopy(..)
         | Job::Forget(..)
         | Job::BoundPromises(..)
         | Job::Gap(..)
@@ -301,7 +301,7 @@ pub fn stamp_of(job: &Job) -> Option<Stamp> {
         Job::If(_, job) => stamp_of(job),
         Job::Mint(..) | Job::Write(..) | Job::Tend(..) | Job::Purge(..) | Job::SetAside(..) => None,
         Job::Follow(..)
-        | Job::Place(..)
+        | Job::PartitionCopy(..)
         | Job::Forget(..)
         | Job::BoundPromises(..)
         | Job::Gap(..)
@@ -322,7 +322,7 @@ pub fn dropped_keyspace(job: &Job, map: &ClusterMap) -> Option<KeyspaceId> {
         Job::SetAside(..) | Job::Restore(..) | Job::Mend(..) => return None,
         Job::Write(..) | Job::Tend(..) | Job::Purge(..) => return None,
         Job::Follow(..)
-        | Job::Place(..)
+        | Job::PartitionCopy(..)
         | Job::Forget(..)
         | Job::BoundPromises(..)
         | Job::Gap(..)

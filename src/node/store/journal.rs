@@ -1,7 +1,7 @@
 //! Writes the entries of journals (rules 1, 5 and 6 of `src/feed/mod.rs`).
 //!
-//! The places keep the heads, because a feed begins and ends with the map that the commit thread follows. A head moves only after its
-//! row is written, so a listing finds all rows up to it.
+//! The partition copies keep the heads, because a feed begins and ends with the map that the commit thread follows. A
+//! head moves only after its row is written, so a listing finds all rows up to it.
 
 use bytes::Bytes;
 
@@ -23,7 +23,7 @@ impl Committer {
         let Some(feed) = self.writer().feed_of(keyspace) else { return Ok(None) };
         // A record can be read a moment before the head moves.
         self.write_patiently(Batch::new()).await?;
-        let end = self.with_places(|places| places.journal_end(keyspace, feed));
+        let end = self.with_copies(|copies| copies.journal_end(keyspace, feed));
         Ok(end.map(|position| Pointer { feed, journal, position }))
     }
 
@@ -35,7 +35,7 @@ impl Committer {
 
 impl Writer {
     fn feed_of(&self, keyspace: KeyspaceId) -> Option<MapVersion> {
-        self.places.lock().map().modes.feeds.get(&keyspace).copied()
+        self.copies.lock().map().modes.feeds.get(&keyspace).copied()
     }
 
     /// Adds the entry to the batch, and calls `write` with that.
@@ -49,13 +49,13 @@ impl Writer {
         // The hybrid clock has heard of the start of each reader, even if the wall clock here is behind.
         let now = Stamp::at(self.clock.wall()).max(self.minter.lock().clock().last());
         let (head, map) = {
-            let places = self.places.lock();
-            (places.journals.get(&feed).copied().unwrap_or_default(), places.map().version)
+            let copies = self.copies.lock();
+            (copies.journals.get(&feed).copied().unwrap_or_default(), copies.map().version)
         };
         let (row, head) = head.append(feed, now, map, entry);
         batch.writes.push(row);
         write(batch)?;
-        self.places.lock().journals.insert(feed, head);
+        self.copies.lock().journals.insert(feed, head);
         Ok(())
     }
 
@@ -98,7 +98,7 @@ impl Writer {
 
     /// A journal begins with a gap if the node has stored records of the keyspace before. It may hear of the feed after a reader.
     pub(super) fn begin_journals(&self, next: &ClusterMap, wrote: &mut bool) -> Result<(), Cause> {
-        let known = self.places.lock().map().version;
+        let known = self.copies.lock().map().version;
         for (keyspace, feed) in next.modes.feeds.iter().filter(|(_, feed)| **feed > known) {
             let has_records = self.forest.lock().tree_ids().iter().any(|tree| tree.keyspace == *keyspace);
             if has_records {

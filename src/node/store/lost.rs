@@ -16,7 +16,7 @@ use super::Committer;
 use super::job::{Job, Mending};
 use super::writer::Writer;
 use crate::node::host::env::CommitMode;
-use crate::replica::places::Condition;
+use crate::replica::partition_copies::Condition;
 use crate::replica::{lost, stored};
 use crate::storage::span::Span;
 use crate::storage::upkeep::LostRange;

@@ -18,7 +18,7 @@
 //! - [`journal`] lists the changes of keyspaces with a feed.
 //! - [`index`] adds the entries of indexes to each write.
 //! - [`page`] stores many records that another node has sent together.
-//! - [`places`] follows the cluster map, and knows of which partitions this node may use its copy.
+//! - [`partition_copies`] follows the cluster map, and knows of which partitions this node may use its copy.
 //! - [`requests`] remembers the outcomes of writes with a request id, and forgets old ones.
 //! - [`warm_up`] fills the stamp cache after a start, unless [`stamp_file`] has kept it.
 //! - [`drops`] removes whole trees.
@@ -46,7 +46,7 @@ pub mod journal;
 pub mod lost;
 pub mod open_puts;
 pub mod page;
-pub mod places;
+pub mod partition_copies;
 mod prefetch;
 mod prefetched;
 mod readers;
@@ -80,7 +80,7 @@ use crate::antientropy::forest::{Forest, Health};
 use crate::canary::{self, Canary};
 use crate::replica::apply::ApplyOutcome;
 use crate::replica::mint::Minter;
-use crate::replica::places::Condition;
+use crate::replica::partition_copies::Condition;
 use crate::storage::{Batch, Storage};
 use crate::tombstone::due::DeadRecord;
 use crate::types::error::Cause;

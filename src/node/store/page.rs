@@ -20,7 +20,7 @@ use super::Committer;
 use super::job::{IncomingPage, Job, PagePart, PagePosition, StoredPage};
 use super::writer::Writer;
 use crate::replica::apply::ApplyOutcome;
-use crate::replica::places::Condition;
+use crate::replica::partition_copies::Condition;
 use crate::storage::Batch;
 use crate::types::error::Cause;
 
@@ -85,7 +85,7 @@ impl Writer {
             PagePosition::Refill(position) => {
                 self.write(&Batch { writes: vec![position.clone()] }, wrote)?;
             }
-            PagePosition::Place(event) => self.step_place(page.tree, event.clone(), wrote)?,
+            PagePosition::PartitionCopy(event) => self.step_copy(page.tree, event.clone(), wrote)?,
         }
         Ok(PagePart { new, next: None, took: took() })
     }

@@ -60,7 +60,7 @@ impl Prefetcher {
     pub fn begin_group(&mut self, writer: &Writer, jobs: &[Job]) {
         let mut keys = Vec::new();
         let mut values = Values::default();
-        let modes = writer.places.lock().map().modes.clone();
+        let modes = writer.copies.lock().map().modes.clone();
         let is_indexed = |key: &[u8]| {
             schema::split_range(key).is_some_and(|(_, keyspace)| modes.indexes.contains_key(&keyspace))
         };
@@ -197,6 +197,10 @@ fn add_keys<'a>(
         }
         Job::If(_, job) => add_keys(job, stamps, is_indexed, keys),
         Job::SetAside(..) | Job::Restore(..) | Job::Mend(..) | Job::Tend(..) => {}
-        Job::Follow(..) | Job::Place(..) | Job::Forget(..) | Job::BoundPromises(..) | Job::Gap(..) => {}
+        Job::Follow(..)
+        | Job::PartitionCopy(..)
+        | Job::Forget(..)
+        | Job::BoundPromises(..)
+        | Job::Gap(..) => {}
     }
 }

@@ -49,7 +49,10 @@ impl Committer {
         id: RequestId,
     ) -> Result<Option<WriteOutcome>, LoadError> {
         let outcomes = self.locate_request(id).outcomes(storage);
-        match outcomes.into_iter().find(|outcome| !matches!(outcome, Ok(WriteOutcome { print: None, .. }))) {
+        match outcomes
+            .into_iter()
+            .find(|outcome| !matches!(outcome, Ok(WriteOutcome { fingerprint: None, .. })))
+        {
             Some(latest) => latest.map(Some),
             None => requests::find_in_record(storage, storage_key, id),
         }
@@ -136,7 +139,7 @@ impl Writer {
     /// would think that it has made the only copy, and make it the newest again.
     pub(super) fn remembers(&self, request: &RememberedRequest) -> bool {
         let outcomes = self.read_requests().locate(request.id).outcomes(&*self.storage);
-        let rank = |outcome: &WriteOutcome| (outcome.stamp, outcome.print.is_some());
+        let rank = |outcome: &WriteOutcome| (outcome.stamp, outcome.fingerprint.is_some());
         // Of two attempts of a sibling the first one stays, because its dot shows whether the write was replaced.
         outcomes.iter().flatten().any(|known| known.dot.is_some() || rank(known) >= rank(&request.outcome))
     }

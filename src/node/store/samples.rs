@@ -8,7 +8,7 @@ use super::writer::Parts;
 use crate::antientropy::forest::Forest;
 use crate::node::host::env::SystemClock;
 use crate::replica::mint::Minter;
-use crate::replica::places::Places;
+use crate::replica::partition_copies::PartitionCopies;
 use crate::replica::quarantine::Quarantine;
 use crate::replica::stamp_cache::StampCache;
 use crate::ring::layout::ClusterMap;
@@ -25,13 +25,13 @@ pub fn parts(storage: Arc<dyn Storage>, map: watch::Receiver<Arc<ClusterMap>>) -
     let clock = Hlc::new(Stamp(0), CLOCK_SKEW_DEFAULT);
     let me = NodeId(1);
     let known = map.borrow().clone();
-    let places = Places::load(&*storage, me, known, WallMs(0)).expect("readable");
+    let copies = PartitionCopies::load(&*storage, me, known, WallMs(0)).expect("readable");
     Parts {
         storage,
         minter: Minter::new(me, Incarnation(1), clock, 0),
         forest: Forest::default(),
         quarantine: Quarantine::default(),
-        places,
+        copies,
         stamps: StampCache::new(1 << 20),
         durability: Durability::Always,
         clock: Arc::new(SystemClock::default()),

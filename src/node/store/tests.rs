@@ -132,7 +132,7 @@ fn a_damaged_record_leaves_the_tree_and_comes_back_with_its_healing() {
         writer.forest.lock().root(tree_id)
     };
     let tree_of = |record: &Record| {
-        let item = crate::antientropy::tree::RecordPrint::of(&storage_key, record.digest());
+        let item = crate::antientropy::tree::RecordFingerprint::of(&storage_key, record.digest());
         Some((crate::antientropy::tree::Sum::default().plus(item), 1))
     };
     apply(lww(5), true).expect("applied");

@@ -17,7 +17,7 @@
 //!    after the job was taken from the queue. So nothing is written after the last sweep of a dropped
 //!    keyspace.
 //! 6. While the owners of partitions change, a write is made only if this node still counts as an owner when its turn
-//!    comes (`src/node/store/places.rs`). So nothing is acknowledged that another node has not copied.
+//!    comes (`src/node/store/partition_copies.rs`). So nothing is acknowledged that another node has not copied.
 
 use std::collections::{BTreeSet, HashSet};
 use std::hash::BuildHasher as _;
@@ -29,7 +29,7 @@ use tokio::sync::{Notify, watch};
 
 use super::disks::{CHECKED_TWICE_BYTES, has_room_for};
 use super::job::{
-    Done, EarlyVersions, Incoming, Job, Origin, dropped_keyspace, place_cause, refuse, stamp_of,
+    Done, EarlyVersions, Incoming, Job, Origin, copy_cause, dropped_keyspace, refuse, stamp_of,
 };
 use super::withheld::Withheld;
 use crate::antientropy::forest::Forest;
@@ -39,7 +39,7 @@ use crate::replica::apply::{self, ApplyOutcome, ApplyResult};
 use crate::replica::copied::Copied;
 use crate::replica::last_purge;
 use crate::replica::mint::{MintError, Minter};
-use crate::replica::places::Places;
+use crate::replica::partition_copies::PartitionCopies;
 use crate::replica::quarantine::Quarantine;
 use crate::replica::request_memory::RequestMemory;
 use crate::replica::request_packs::Maker;
@@ -67,8 +67,8 @@ pub struct Parts {
     pub forest: Forest,
     /// The damaged records.
     pub quarantine: Quarantine,
-    /// The copies of all places.
-    pub places: Places,
+    /// All partition copies of this node.
+    pub copies: PartitionCopies,
     /// The stamp cache. It must be empty.
     pub stamps: StampCache,
     /// Whether writes are synced before they are acknowledged.
@@ -98,10 +98,10 @@ pub struct Writer {
     pub(super) minter: Mutex<Minter>,
     pub(super) forest: Mutex<Forest>,
     pub(super) quarantine: Mutex<Quarantine>,
-    pub(super) places: Mutex<Places>,
+    pub(super) copies: Mutex<PartitionCopies>,
     pub(super) stamps: Mutex<StampCache>,
-    /// Wakes the task that does what the places want.
-    pub(super) places_due: Notify,
+    /// Wakes the task that does what the partition copies want.
+    pub(super) copies_due: Notify,
     /// Records that can't be read and are not yet set aside.
     pub(super) suspects: Mutex<BTreeSet<Vec<u8>>>,
     pub(super) suspected: Notify,
@@ -193,7 +193,7 @@ impl Writer {
             minter,
             forest,
             quarantine,
-            places,
+            copies,
             stamps,
             durability,
             clock,
@@ -209,9 +209,9 @@ impl Writer {
             minter: Mutex::new(minter),
             forest: Mutex::new(forest),
             quarantine: Mutex::new(quarantine),
-            places: Mutex::new(places),
+            copies: Mutex::new(copies),
             stamps: Mutex::new(stamps),
-            places_due: Notify::new(),
+            copies_due: Notify::new(),
             suspects: Mutex::default(),
             suspected: Notify::new(),
             renewed: Mutex::default(),
@@ -343,13 +343,13 @@ impl Writer {
             Job::Restore(key, held, done) => once_synced(self.restore(&key, &held, wrote), done),
             Job::Mend(mending, done) => once_synced(self.mend(&mending, wrote), done),
             Job::Follow(map, batch, done) => once_synced(self.follow_map(map, batch, wrote), done),
-            Job::Place(tree, event, done) => once_synced(self.step_place(tree, event, wrote), done),
+            Job::PartitionCopy(tree, event, done) => once_synced(self.step_copy(tree, event, wrote), done),
             Job::If(condition, job) => {
-                let checked = self.places.lock().check(condition);
+                let checked = self.copies.lock().check(condition);
                 match checked {
                     Ok(()) => self.run_job(*job, early, wrote),
                     Err(refusal) => {
-                        refuse(*job, place_cause(refusal));
+                        refuse(*job, copy_cause(refusal));
                         None
                     }
                 }

@@ -234,7 +234,7 @@ mod tests {
     use super::*;
     use crate::storage::Batch;
     use crate::storage::memory::MemoryStorage;
-    use crate::types::ids::{Birth, Incarnation, NodeId};
+    use crate::types::ids::{ActorEpoch, Incarnation, NodeId};
     use crate::version::codec::encode_record;
     use crate::version::dvv::{Actor, Context, Dot};
     use crate::version::hlc::Stamp;
@@ -248,7 +248,7 @@ mod tests {
     }
 
     fn sibling(counter: u64, payload: Payload) -> Sibling {
-        let actor = Actor { node: NodeId(1), incarnation: Incarnation(1), birth: Birth(1) };
+        let actor = Actor { node: NodeId(1), incarnation: Incarnation(1), epoch: ActorEpoch(1) };
         let dot = Dot { actor, counter };
         Sibling { dot, past: Context::new(), request: None, stamp: Stamp(1), payload, expires_at: None }
     }

@@ -142,7 +142,7 @@ impl View<'_> {
             Ok(Stored { line, record }) => {
                 set("conflicts", record.conflicts().to_string().into());
                 let line = line.map(
-                    |l| json!({ "incarnation": l.incarnation.0, "birth": l.birth.0, "counter": l.counter }),
+                    |l| json!({ "incarnation": l.incarnation.0, "birth": l.epoch.0, "counter": l.counter }),
                 );
                 set("line", line.into());
                 set("versions", versions(record).iter().map(|v| version_json(v, self.now)).collect());
@@ -205,7 +205,7 @@ fn dot_json(actor: &Actor, counter: u64) -> Value {
     json!({
         "node": actor.node.to_string(),
         "incarnation": actor.incarnation.0,
-        "birth": actor.birth.0,
+        "birth": actor.epoch.0,
         "counter": counter,
     })
 }
@@ -273,7 +273,7 @@ fn version_text(version: &Version<'_>, now: WallMs) -> String {
 
 /// A dot as `explain` prints it, with the incarnation added.
 fn dot_text(actor: &Actor, counter: &str) -> String {
-    format!("{}:{}.{counter} (incarnation {})", actor.node, actor.birth, actor.incarnation)
+    format!("{}:{}.{counter} (incarnation {})", actor.node, actor.epoch, actor.incarnation)
 }
 
 fn past_text(past: &Context) -> String {
@@ -291,8 +291,8 @@ fn past_text(past: &Context) -> String {
 fn line_text(line: Option<Line>) -> String {
     match line {
         None => "none".to_string(),
-        Some(Line { incarnation, birth, counter }) => {
-            format!("birth {birth}, counter {counter} (incarnation {incarnation})")
+        Some(Line { incarnation, epoch, counter }) => {
+            format!("birth {epoch}, counter {counter} (incarnation {incarnation})")
         }
     }
 }
@@ -300,11 +300,11 @@ fn line_text(line: Option<Line>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::ids::{Birth, Incarnation};
+    use crate::types::ids::{ActorEpoch, Incarnation};
     use crate::version::record::Sibling;
 
     fn dot(node: u64, counter: u64) -> Dot {
-        let actor = Actor { node: NodeId(node), incarnation: Incarnation(9), birth: Birth(4) };
+        let actor = Actor { node: NodeId(node), incarnation: Incarnation(9), epoch: ActorEpoch(4) };
         Dot { actor, counter }
     }
 

@@ -16,7 +16,7 @@ use crate::version::cas::version::{BallotNumber, CasBallot, CasVersion};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CommandId(pub u64);
 
-/// Counts the questions of one machine, so that it can ignore late answers.
+/// Counts the peer requests of one machine, so that it can ignore late answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Poll(pub u64);
 
@@ -79,7 +79,7 @@ pub struct Decision {
     pub ballot: Option<CasBallot>,
 }
 
-/// What the machine asks its driver to do. Questions go to all voters of the last plan.
+/// What the machine asks its driver to do. Peer requests go to all voters of the last plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Ask for promises.

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! 1. A ballot is sent with one version at most.
-//! 2. A command is answered only from replies to questions that were sent after it had arrived.
+//! 2. A command is answered only from replies to peer requests that were sent after it had arrived.
 //! 3. A command fails as [`Applied::No`] only if no version with its effect was sent.
 
 use std::collections::VecDeque;

@@ -26,9 +26,9 @@ pub struct Report {
     /// Whether the node has lost its disk, and lacks the partition.
     pub is_refilled: bool,
     /// Since when the node has owned or copied the partition, if all its copies are filled (see
-    /// `Place::filled_since`).
+    /// `PartitionCopy::filled_since`).
     pub filled_since: Option<MapVersion>,
-    /// The joint phase in which all its copies were synced (see `Place::synced_in`).
+    /// The joint phase in which all its copies were synced (see `PartitionCopy::synced_in`).
     pub synced_in: Option<MapVersion>,
 }
 

@@ -58,7 +58,7 @@
 //!    would be alive again.
 //! 9. **A tombstone is purged only if the nodes that copy agree too. In the joint phase nothing is purged.** Without
 //!    this rule, a node could copy a value, and never hear that it was deleted.
-//! 10. **An answer to a question that was asked in an earlier epoch is not stored.** It may bring a value that was
+//! 10. **An answer to a peer request that was sent in an earlier epoch is not stored.** It may bring a value that was
 //!     deleted and purged since.
 //! 11. **A hint belongs to the owners of its key, not to one node.** If the node that missed the write is no owner
 //!     any more, the hint goes to those who are. Without this rule, a sloppy write would be lost with its hint.
@@ -91,13 +91,13 @@
 //! | [`assignment`] | the owners of one partition, and what each step does to them |
 //! | [`conditions`] | when a partition may take a step (rules 6 and 16) |
 //! | [`steps`] | finds the next map of a change that is going on (rule 14) |
-//! | [`place`] | the machine of one copy at one node: what it copies, compares and deletes, and what it may answer (rules 1, 5, 7, 8, 10, 12, 13 and 15) |
+//! | [`partition_copy`] | the machine of one copy at one node: what it copies, compares and deletes, and what it may answer (rules 1, 5, 7, 8, 10, 12, 13 and 15) |
 //! | [`stake`] | what the map says about one node and one copy |
 //! | [`replicas`] | which nodes a request needs, and who must agree to a purge (rules 4 and 9) |
 //! | [`quorum`] | how many owners are enough |
 //! | [`tables`] | the owners of all partitions |
 //! | `creation.rs` | the owners of a new keyspace, also while nodes join |
-//! | [`plans`], [`wishes`] | what operators want, and the map that begins the change |
+//! | [`plans`], [`staging`] | what operators want, and the map that begins the change |
 //! | [`obstacles`] | the nodes and keyspaces that a change waits for |
 //! | [`preview`] | what a change would move, and which node an operator means |
 //! | [`room`] | how much each node copies, how long that takes, and whether its disk has room |
@@ -123,17 +123,17 @@ mod creation;
 mod follow;
 pub mod obstacles;
 pub mod owners_version;
-pub mod place;
+pub mod partition_copy;
 pub mod plans;
 pub mod preview;
 pub mod quorum;
 pub mod replicas;
 pub mod room;
+pub mod staging;
 pub mod stake;
 pub mod steps;
 pub mod tables;
 mod warnings;
-pub mod wishes;
 
 #[cfg(test)]
 mod tests;

@@ -145,8 +145,8 @@ mod tests {
     use crate::ring::layout::NewKeyspace;
     use crate::ring::samples;
     use crate::ring::served::Handicaps;
-    use crate::ring::transition::plans::{Departure, Wish};
-    use crate::ring::transition::wishes::ClusterEdit;
+    use crate::ring::transition::plans::{Departure, StagedChange};
+    use crate::ring::transition::staging::ClusterEdit;
     use crate::types::ids::MapVersion;
     use crate::types::policy::Conflicts;
 
@@ -206,7 +206,7 @@ mod tests {
             };
             map = samples::changed(&map, KeyspaceChange::Create(new));
         }
-        let remove = ClusterEdit::Stage(Wish::Leave(NodeId(4), Departure::IsBanned));
+        let remove = ClusterEdit::Stage(StagedChange::Leave(NodeId(4), Departure::IsBanned));
         let staged = map.edited(&remove, None).expect("possible").expect("it is new");
         let next = staged.preview().expect("possible");
         let obstacles = next.obstacles(&(1..=3).map(|id| (NodeId(id), Handicaps::default())).collect());

@@ -1,7 +1,7 @@
-//! Names the owners of a partition that a question between two nodes is based on.
+//! Names the owners of a partition that a request between two nodes is based on.
 //!
-//! Two nodes may have different cluster maps for a moment. That does no harm to a question about a partition whose
-//! owners are the same in both maps. So a question does not name the version of the map, but that of the owners.
+//! Two nodes may have different cluster maps for a moment. That does no harm to a peer request about a partition whose
+//! owners are the same in both maps. So a peer request does not name the version of the map, but that of the owners.
 
 use crate::ring::layout::ClusterMap;
 use crate::types::ids::{MapVersion, PartitionId, TreeId};

@@ -18,9 +18,9 @@ pub enum Departure {
     IsBanned,
 }
 
-/// Something that an operator wants. Wishes are staged in the cluster map, and one commit makes them all.
+/// A change of the nodes that an operator wants. Changes are staged in the cluster map, and one commit makes them all.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Wish {
+pub enum StagedChange {
     /// A node joins the cluster.
     Add(Member),
     /// A member gives all its data to others and leaves, in one of two ways.
@@ -40,35 +40,36 @@ pub enum Wish {
     Replicas(KeyspaceId, Quorum),
 }
 
-impl Wish {
-    /// The nodes that this wish is about.
+impl StagedChange {
+    /// The nodes that this change is about.
     fn nodes(&self) -> Vec<NodeId> {
         match self {
-            Wish::Add(member) => vec![member.id],
-            Wish::Leave(node, _) | Wish::Weight(node, _) | Wish::Zone(node, _) => vec![*node],
-            Wish::Replace { old, new } => vec![*old, *new],
-            Wish::Replicas(..) => Vec::new(),
+            StagedChange::Add(member) => vec![member.id],
+            StagedChange::Leave(node, _) | StagedChange::Weight(node, _) | StagedChange::Zone(node, _) => {
+                vec![*node]
+            }
+            StagedChange::Replace { old, new } => vec![*old, *new],
+            StagedChange::Replicas(..) => Vec::new(),
         }
     }
 
-    /// The member that leaves if this wish is made.
+    /// The member that leaves if this change is made.
     pub fn leaver(&self) -> Option<NodeId> {
         match self {
-            Wish::Leave(node, _) | Wish::Replace { old: node, .. } => Some(*node),
+            StagedChange::Leave(node, _) | StagedChange::Replace { old: node, .. } => Some(*node),
             _ => None,
         }
     }
 
-    /// Whether this wish takes the place of an earlier one, because both are about the same thing.
-    pub fn replaces(&self, earlier: &Wish) -> bool {
+    /// Whether this change takes the place of an earlier one, because both are about the same thing.
+    pub fn replaces(&self, earlier: &StagedChange) -> bool {
         match (self, earlier) {
-            (Wish::Add(new), Wish::Add(old)) => new.id == old.id,
-            (Wish::Weight(new, _), Wish::Weight(old, _)) | (Wish::Zone(new, _), Wish::Zone(old, _)) => {
-                new == old
-            }
-            (Wish::Replicas(new, _), Wish::Replicas(old, _)) => new == old,
-            (Wish::Leave(new, _) | Wish::Replace { old: new, .. }, earlier) => {
-                matches!(earlier, Wish::Leave(old, _) | Wish::Replace { old, .. } if old == new)
+            (StagedChange::Add(new), StagedChange::Add(old)) => new.id == old.id,
+            (StagedChange::Weight(new, _), StagedChange::Weight(old, _))
+            | (StagedChange::Zone(new, _), StagedChange::Zone(old, _)) => new == old,
+            (StagedChange::Replicas(new, _), StagedChange::Replicas(old, _)) => new == old,
+            (StagedChange::Leave(new, _) | StagedChange::Replace { old: new, .. }, earlier) => {
+                matches!(earlier, StagedChange::Leave(old, _) | StagedChange::Replace { old, .. } if old == new)
             }
             _ => false,
         }
@@ -120,8 +121,8 @@ impl Former {
 /// What the cluster map says about changes of its nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Plans {
-    /// The wishes that wait for a commit.
-    pub staged: Vec<Wish>,
+    /// The staged changes that wait for a commit.
+    pub staged: Vec<StagedChange>,
     /// The change that is going on, if there is one.
     pub change: Option<Change>,
     /// The members that do not vote on cluster maps: those that are joining, and those above the greatest number of
@@ -133,8 +134,8 @@ impl Plans {
     /// Takes over the new `r` and `w` of a keyspace that is about to get another number of replicas. Otherwise the change
     /// would undo them when it ends.
     pub fn keep_quorums(&mut self, old: &Keyspace, new: &Keyspace) {
-        let staged = self.staged.iter_mut().filter_map(|wish| match wish {
-            Wish::Replicas(keyspace, quorum) if *keyspace == new.id => Some(quorum),
+        let staged = self.staged.iter_mut().filter_map(|change| match change {
+            StagedChange::Replicas(keyspace, quorum) if *keyspace == new.id => Some(quorum),
             _ => None,
         });
         let begun = self.change.iter_mut().filter_map(|change| change.quorums.get_mut(&new.id));
@@ -150,16 +151,16 @@ impl Plans {
 
     /// The nodes that are staged to join.
     pub fn newcomers(&self) -> impl Iterator<Item = &Member> {
-        self.staged.iter().filter_map(|wish| match wish {
-            Wish::Add(member) => Some(member),
+        self.staged.iter().filter_map(|change| match change {
+            StagedChange::Add(member) => Some(member),
             _ => None,
         })
     }
 
-    /// Forgets the wishes about nodes that are neither members nor staged. Otherwise they would prevent each commit.
+    /// Forgets the staged changes about nodes that are neither members nor staged. Otherwise they would prevent each commit.
     pub fn forget_unknown(&mut self, members: &[Member]) {
         let all = members.iter().chain(self.newcomers());
         let known: BTreeSet<NodeId> = all.map(|member| member.id).collect();
-        self.staged.retain(|wish| wish.nodes().iter().all(|node| known.contains(node)));
+        self.staged.retain(|change| change.nodes().iter().all(|node| known.contains(node)));
     }
 }

@@ -1,11 +1,11 @@
-//! Answers the questions of operators about a cluster map: which node a text means, what a commit of the staged wishes
+//! Answers the questions of operators about a cluster map: which node a text means, what a commit of the staged changes
 //! would move, and what moves now.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::assignment::{Assignment, Owner};
+use super::staging::{ClusterEdit, EditError};
 use super::tables::{Owners, Table};
-use super::wishes::{ClusterEdit, EditError};
 use crate::ring::layout::ClusterMap;
 use crate::ring::member::Member;
 use crate::types::error::{Invalid, quoted};
@@ -53,7 +53,7 @@ impl ClusterMap {
         known.map_or_else(|| node.to_string(), |known| known.name.clone())
     }
 
-    /// The map that a commit of the staged wishes would make. Fails if they can't be committed now.
+    /// The map that a commit of the staged changes would make. Fails if they can't be committed now.
     pub fn preview(&self) -> Result<ClusterMap, EditError> {
         // No commit has the number 0, so this one is never taken for the change that goes on.
         let next = self.edited(&ClusterEdit::Commit(0), None)?;

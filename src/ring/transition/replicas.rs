@@ -4,7 +4,7 @@
 //! node that stands in both lists counts in both. This file takes the lists from the cluster map, in the form in which
 //! `src/quorum/put.rs` and `src/quorum/read.rs` need them.
 //!
-//! Each question between nodes carries the version of the owners (see [`Replicas::version`]). If the epochs of two
+//! Each request between nodes carries the version of the owners (see [`Replicas::version`]). If the epochs of two
 //! nodes differ, the one that is behind takes the newer map first.
 
 use super::owners_version::OwnersVersion;
@@ -86,7 +86,7 @@ impl Replicas {
 pub struct PurgeVoters {
     /// All nodes that own or copy the partition.
     pub nodes: Vec<NodeId>,
-    /// The version of the owners. `Place::check_purge` compares it on each of these nodes.
+    /// The version of the owners. `PartitionCopy::check_purge` compares it on each of these nodes.
     pub version: OwnersVersion,
 }
 

@@ -113,8 +113,8 @@ impl ClusterMap {
 mod tests {
     use super::*;
     use crate::ring::samples::map;
-    use crate::ring::transition::plans::Wish;
-    use crate::ring::transition::wishes::ClusterEdit;
+    use crate::ring::transition::plans::StagedChange;
+    use crate::ring::transition::staging::ClusterEdit;
 
     #[test]
     fn the_slowest_node_decides_how_long_a_change_takes() {
@@ -133,7 +133,7 @@ mod tests {
     #[test]
     fn a_change_needs_room_on_the_disks_that_get_data() {
         let map = map(4);
-        let heavier = ClusterEdit::Stage(Wish::Weight(NodeId(2), 2));
+        let heavier = ClusterEdit::Stage(StagedChange::Weight(NodeId(2), 2));
         let staged = map.edited(&heavier, None).expect("possible").expect("it is new");
         let next = staged.preview().expect("possible");
         let ids = || map.layout.members.iter().map(|member| member.id);

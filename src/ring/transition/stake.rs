@@ -1,13 +1,13 @@
-//! What the cluster map says about one node and one *place*: a keyspace in one partition.
+//! What the cluster map says about one node and one keyspace in one partition.
 
 use super::assignment::{Assignment, Owner, Phase};
 use super::quorum::Quorum;
 use crate::types::ids::{MapVersion, NodeId};
 
-/// What a node has to do with a place, by its cluster map.
+/// What a node has to do with a partition, by its cluster map.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Part {
-    /// Nothing: the node neither owns nor copies the place.
+    /// Nothing: the node neither owns nor copies the partition.
     Nothing,
     /// The node copies, and counts for no request.
     Copies,
@@ -28,7 +28,7 @@ pub struct Source {
     pub since: MapVersion,
 }
 
-/// What the cluster map says about one node and one place.
+/// What the cluster map says about one node and one keyspace in one partition.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Stake {
     /// The version of the map.
@@ -41,9 +41,9 @@ pub struct Stake {
     pub last_added: MapVersion,
     /// Whether the partition is in the joint phase.
     pub is_joint: bool,
-    /// What the node has to do with the place.
+    /// What the node has to do with the partition.
     pub part: Part,
-    /// Since which version the node has owned or copied the place. `None` if it does neither.
+    /// Since which version the node has owned or copied the partition. `None` if it does neither.
     pub since: Option<MapVersion>,
     /// The owners without this node. In a joint phase: the old owners.
     pub sources: Vec<Source>,
@@ -101,18 +101,18 @@ impl Stake {
     }
 }
 
-/// A question to an owner about its data. Its answer is stored only if [`super::place::Place::accepts`] it.
+/// A request to an owner about its data. Its answer is stored only if [`super::partition_copy::PartitionCopy::accepts`] it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket {
     /// The owner that is asked.
     pub source: Source,
     /// The epoch of the node that asks.
     pub epoch: MapVersion,
-    /// The version since which the node that asks has owned or copied the place.
+    /// The version since which the node that asks has owned or copied the partition.
     pub since: MapVersion,
 }
 
-/// Why a node does not answer a question about a place.
+/// Why a node does not answer a peer request about a partition copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The node that asks has an older map. It must take the newer one, and begin its request again.
@@ -121,7 +121,7 @@ pub enum Refusal {
     /// This node has an older map. It must take the newer one before it answers.
     #[error("this node has an older cluster map")]
     IsBehind,
-    /// This node does not count for requests of the place.
+    /// This node does not count for requests of the partition.
     #[error("this node is no owner of the partition")]
     NoOwner,
     /// This node must first hand on and delete an outdated copy, or wait for a newer map after the loss of its

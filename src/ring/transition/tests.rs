@@ -1,14 +1,14 @@
-//! Tests of whole changes: from staged wishes to the map that ends the change.
+//! Tests of whole changes: from staging to the map that ends the change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::conditions::Report;
-use super::plans::{Departure, Wish};
+use super::plans::{Departure, StagedChange};
 use super::preview::Moves;
 use super::quorum::Quorum;
+use super::staging::{ClusterEdit, EditError};
 use super::stake::Part;
 use super::steps::{Reports, Steps, choose_voters};
-use super::wishes::{ClusterEdit, EditError};
 use crate::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate};
 use crate::ring::layout::{ClusterMap, NewKeyspace};
 use crate::ring::member::Member;
@@ -78,8 +78,8 @@ fn edit(map: &ClusterMap, edit: ClusterEdit) -> ClusterMap {
     next
 }
 
-fn stage(map: &ClusterMap, wishes: impl IntoIterator<Item = Wish>) -> ClusterMap {
-    wishes.into_iter().fold(map.clone(), |map, wish| edit(&map, ClusterEdit::Stage(wish)))
+fn stage(map: &ClusterMap, changes: impl IntoIterator<Item = StagedChange>) -> ClusterMap {
+    changes.into_iter().fold(map.clone(), |map, change| edit(&map, ClusterEdit::Stage(change)))
 }
 
 /// Takes steps until there is nothing to do. Returns the last map and all steps.
@@ -110,7 +110,7 @@ fn loads(map: &ClusterMap, keyspace: &str) -> BTreeMap<u64, usize> {
 
 #[test]
 fn three_nodes_join_in_one_change() {
-    let staged = stage(&boot(3), (4..=6).map(member).map(Wish::Add));
+    let staged = stage(&boot(3), (4..=6).map(member).map(StagedChange::Add));
     assert_eq!((ids(&staged), staged.plans.staged.len()), (vec![1, 2, 3], 3));
     let copying = edit(&staged, ClusterEdit::Commit(7));
     assert_eq!(copying.voters().count(), 3, "new members do not vote yet");
@@ -129,7 +129,7 @@ fn three_nodes_join_in_one_change() {
 
 #[test]
 fn nodes_that_never_start_do_not_stop_the_cluster() {
-    let staged = stage(&boot(3), (4..=6).map(member).map(Wish::Add));
+    let staged = stage(&boot(3), (4..=6).map(member).map(StagedChange::Add));
     let copying = edit(&staged, ClusterEdit::Commit(1));
     let (stuck, steps) = run(copying, &[4, 5, 6]);
     let joining = stuck.plans.change.as_ref().expect("goes on").added.len();
@@ -140,7 +140,7 @@ fn nodes_that_never_start_do_not_stop_the_cluster() {
 
 #[test]
 fn the_new_members_vote_only_when_more_than_half_of_the_voters_are_up() {
-    let staged = stage(&boot(3), (4..=6).map(member).map(Wish::Add));
+    let staged = stage(&boot(3), (4..=6).map(member).map(StagedChange::Add));
     let (end, _) = run(edit(&staged, ClusterEdit::Commit(1)), &[]);
     let down = World { map: &end, down: [1, 2, 3].map(NodeId).into() };
     assert_eq!(end.next_step(&down), Ok(None));
@@ -157,13 +157,13 @@ fn the_new_members_vote_only_when_more_than_half_of_the_voters_are_up() {
 #[test]
 fn a_node_leaves_and_its_id_is_banned_if_wanted() {
     for (how, banned) in [(Departure::Leaves, 0), (Departure::IsBanned, 1)] {
-        let staged = stage(&boot(4), [Wish::Leave(NodeId(2), how)]);
+        let staged = stage(&boot(4), [StagedChange::Leave(NodeId(2), how)]);
         let (end, _) = run(edit(&staged, ClusterEdit::Commit(1)), &[]);
         assert_eq!((ids(&end), end.banned.len()), (vec![1, 3, 4], banned));
-        let back = end.edited(&ClusterEdit::Stage(Wish::Add(member(2))), None);
+        let back = end.edited(&ClusterEdit::Stage(StagedChange::Add(member(2))), None);
         assert_eq!(back.is_err(), banned > 0);
     }
-    let staged = stage(&boot(3), [Wish::Leave(NodeId(2), Departure::Leaves)]);
+    let staged = stage(&boot(3), [StagedChange::Leave(NodeId(2), Departure::Leaves)]);
     let refused = staged.edited(&ClusterEdit::Commit(1), None).expect_err("too few nodes").to_string();
     assert!(
         refused.contains("2 would stay, but each key of keyspace \"default\" has 3 replicas"),
@@ -175,8 +175,8 @@ fn a_node_leaves_and_its_id_is_banned_if_wanted() {
 fn a_new_node_takes_the_place_of_a_dead_one() {
     let before = boot(5);
     let spare = Member { zone: "z2".into(), ..member(9) };
-    let wishes = [Wish::Add(spare), Wish::Replace { old: NodeId(2), new: NodeId(9) }];
-    let copying = edit(&stage(&before, wishes), ClusterEdit::Commit(1));
+    let changes = [StagedChange::Add(spare), StagedChange::Replace { old: NodeId(2), new: NodeId(9) }];
+    let copying = edit(&stage(&before, changes), ClusterEdit::Commit(1));
     let lost = loads(&before, "default")[&2];
     let moves = BTreeMap::from([
         (NodeId(2), Moves { gains: 0, gives: lost }),
@@ -189,8 +189,8 @@ fn a_new_node_takes_the_place_of_a_dead_one() {
 
 #[test]
 fn a_node_that_takes_a_place_does_not_leave() {
-    let take = |old: u64, new: u64| Wish::Replace { old: NodeId(old), new: NodeId(new) };
-    let leave = |node: u64| Wish::Leave(NodeId(node), Departure::Leaves);
+    let take = |old: u64, new: u64| StagedChange::Replace { old: NodeId(old), new: NodeId(new) };
+    let leave = |node: u64| StagedChange::Leave(NodeId(node), Departure::Leaves);
     // What is staged, what is staged after that, and whether it is possible.
     let cases = [
         (take(1, 2), take(2, 1), false),
@@ -216,9 +216,9 @@ fn a_node_that_takes_a_place_does_not_leave() {
 fn one_node_grows_to_three_and_shrinks_again() {
     let mut map = boot(1);
     let default = map.keyspace("default").expect("there").id;
-    let three = Wish::Replicas(default, Quorum { n: 3, r: 2, w: 2 });
-    let wishes = [Wish::Add(member(2)), Wish::Add(member(3)), three];
-    map = edit(&stage(&map, wishes), ClusterEdit::Commit(1));
+    let three = StagedChange::Replicas(default, Quorum { n: 3, r: 2, w: 2 });
+    let changes = [StagedChange::Add(member(2)), StagedChange::Add(member(3)), three];
+    map = edit(&stage(&map, changes), ClusterEdit::Commit(1));
     let replicas = |map: &ClusterMap| {
         map.replicas(map.keyspace("default").expect("there"), PartitionId(0)).expect("there")
     };
@@ -232,8 +232,8 @@ fn one_node_grows_to_three_and_shrinks_again() {
     let grown = run(joint, &[]).0;
     let keyspace = grown.keyspace("default").expect("there");
     assert_eq!((keyspace.n, keyspace.r, keyspace.w), (3, 2, 2));
-    let one = Wish::Replicas(default, Quorum { n: 1, r: 1, w: 1 });
-    let away = [2, 3].map(|id| Wish::Leave(NodeId(id), Departure::Leaves));
+    let one = StagedChange::Replicas(default, Quorum { n: 1, r: 1, w: 1 });
+    let away = [2, 3].map(|id| StagedChange::Leave(NodeId(id), Departure::Leaves));
     let shrinks = edit(&stage(&grown, away.into_iter().chain([one])), ClusterEdit::Commit(2));
     assert_eq!(ids(&run(shrinks, &[]).0), [1]);
 }
@@ -249,7 +249,7 @@ fn a_new_number_of_replicas_does_not_undo_an_update_of_the_keyspace() {
     for (n, planned, expected) in [(5, (3, 4), (1, 3)), (1, (1, 1), (1, 1))] {
         let map = boot(5);
         let default = map.keyspace("default").expect("there").id;
-        let staged = stage(&map, [Wish::Replicas(default, Quorum { n, r: planned.0, w: planned.1 })]);
+        let staged = stage(&map, [StagedChange::Replicas(default, Quorum { n, r: planned.0, w: planned.1 })]);
         let staged = update(&staged, Some(1), None);
         let copying = edit(&staged, ClusterEdit::Commit(1));
         let (end, _) = run(update(&copying, None, Some(3)), &[]);
@@ -261,7 +261,7 @@ fn a_new_number_of_replicas_does_not_undo_an_update_of_the_keyspace() {
 #[test]
 fn an_aborted_change_goes_back_and_keeps_the_old_owners() {
     let before = boot(4);
-    let staged = stage(&before, [Wish::Add(member(5))]);
+    let staged = stage(&before, [StagedChange::Add(member(5))]);
     let copying = edit(&staged, ClusterEdit::Commit(1));
     let world = World { map: &copying, down: BTreeSet::new() };
     let joint = copying.next_step(&world).expect("possible").expect("joins").1;
@@ -276,7 +276,7 @@ fn an_aborted_change_goes_back_and_keeps_the_old_owners() {
 fn an_abort_takes_back_replicas_that_some_partitions_have_already() {
     let before = boot(6);
     let default = before.keyspace("default").expect("there").id;
-    let replicas = |n| Wish::Replicas(default, Quorum { n, r: n / 2 + 1, w: n / 2 + 1 });
+    let replicas = |n| StagedChange::Replicas(default, Quorum { n, r: n / 2 + 1, w: n / 2 + 1 });
     let copying = edit(&stage(&before, [replicas(5)]), ClusterEdit::Commit(1));
     let sizes = |map: &ClusterMap| {
         let keyspace = map.keyspace("default").expect("there");
@@ -306,10 +306,10 @@ fn an_abort_takes_back_replicas_that_some_partitions_have_already() {
 
 #[test]
 fn an_abort_restores_weights_and_zones() {
-    let wishes = [Wish::Weight(NodeId(1), 3), Wish::Zone(NodeId(2), "new".into())];
+    let changes = [StagedChange::Weight(NodeId(1), 3), StagedChange::Zone(NodeId(2), "new".into())];
     for (level, restores) in [(ReleaseLevel::FIRST, false), (ReleaseLevel::NEWEST, true)] {
         let before = ClusterMap { level, ..boot(4) };
-        let copying = edit(&stage(&before, wishes.clone()), ClusterEdit::Commit(1));
+        let copying = edit(&stage(&before, changes.clone()), ClusterEdit::Commit(1));
         let is_changed = |map: &ClusterMap| map.layout.members != before.layout.members;
         assert!(is_changed(&copying) && is_changed(&run(copying.clone(), &[]).0));
         let (end, _) = run(edit(&copying, ClusterEdit::Abort), &[]);
@@ -319,7 +319,7 @@ fn an_abort_restores_weights_and_zones() {
 
 #[test]
 fn the_cluster_goes_back_by_itself_if_the_new_owners_die() {
-    let staged = stage(&boot(3), (4..=6).map(member).map(Wish::Add));
+    let staged = stage(&boot(3), (4..=6).map(member).map(StagedChange::Add));
     let copying = edit(&staged, ClusterEdit::Commit(1));
     let world = World { map: &copying, down: BTreeSet::new() };
     let joint = copying.next_step(&world).expect("possible").expect("joins").1;
@@ -339,7 +339,7 @@ fn the_cluster_goes_back_by_itself_if_the_new_owners_die() {
 
 #[test]
 fn keyspaces_come_and_go_during_a_change() {
-    let staged = stage(&boot(4), [Wish::Add(member(5))]);
+    let staged = stage(&boot(4), [StagedChange::Add(member(5))]);
     let copying = edit(&staged, ClusterEdit::Commit(1));
     let new = copying.with_keyspace(NewKeyspace::with_defaults("carts", Conflicts::Lww)).expect("valid");
     follow(&copying, &new);
@@ -372,14 +372,14 @@ fn keyspaces_come_and_go_during_a_change() {
 #[test]
 fn an_edit_names_the_map_that_it_was_planned_on() {
     let map = boot(3);
-    let wish = ClusterEdit::Stage(Wish::Weight(NodeId(1), 2));
+    let change = ClusterEdit::Stage(StagedChange::Weight(NodeId(1), 2));
     let wanted = MapVersion(9);
-    assert_eq!(map.edited(&wish, Some(wanted)), Err(EditError::Moved { wanted, now: MapVersion(1) }));
+    assert_eq!(map.edited(&change, Some(wanted)), Err(EditError::Moved { wanted, now: MapVersion(1) }));
     assert_eq!(map.edited(&ClusterEdit::Commit(1), None), Err(EditError::NothingStaged));
-    let staged = edit(&map, wish.clone());
-    assert_eq!(staged.edited(&wish, None), Ok(None), "it is staged already");
-    let other = edit(&staged, ClusterEdit::Stage(Wish::Weight(NodeId(1), 3)));
-    assert_eq!(other.plans.staged, [Wish::Weight(NodeId(1), 3)]);
+    let staged = edit(&map, change.clone());
+    assert_eq!(staged.edited(&change, None), Ok(None), "it is staged already");
+    let other = edit(&staged, ClusterEdit::Stage(StagedChange::Weight(NodeId(1), 3)));
+    assert_eq!(other.plans.staged, [StagedChange::Weight(NodeId(1), 3)]);
     assert!(edit(&other, ClusterEdit::Clear).plans.staged.is_empty());
 }
 
@@ -395,7 +395,7 @@ fn voters_are_spread_over_the_zones() {
 
 #[test]
 fn a_voter_refuses_a_map_that_skips_a_phase() {
-    let staged = stage(&boot(3), [Wish::Add(member(4))]);
+    let staged = stage(&boot(3), [StagedChange::Add(member(4))]);
     let copying = edit(&staged, ClusterEdit::Commit(1));
     let world = World { map: &copying, down: BTreeSet::new() };
     let joint = copying.next_step(&world).expect("possible").expect("joins").1;
@@ -405,7 +405,8 @@ fn a_voter_refuses_a_map_that_skips_a_phase() {
 
 #[test]
 fn operators_name_nodes_by_name_id_or_the_beginning_of_an_id() {
-    let stage = ClusterEdit::Stage(Wish::Add(Member { name: "new".into(), ..member(0xab00_0000_0000_0000) }));
+    let stage =
+        ClusterEdit::Stage(StagedChange::Add(Member { name: "new".into(), ..member(0xab00_0000_0000_0000) }));
     let map = boot(3).edited(&stage, None).expect("valid").expect("it is new");
     assert_eq!(map.find_node("leave", "n2"), Ok(NodeId(2)));
     assert_eq!(map.find_node("leave", "0000000000000003"), Ok(NodeId(3)));
@@ -417,7 +418,7 @@ fn operators_name_nodes_by_name_id_or_the_beginning_of_an_id() {
         let refused = map.find_node("leave", text).expect_err(text).to_string();
         assert!(refused.starts_with("leave: ") && refused.contains(problem), "{refused}");
     }
-    let taken = ClusterEdit::Stage(Wish::Add(Member { name: "n1".into(), ..member(9) }));
+    let taken = ClusterEdit::Stage(StagedChange::Add(Member { name: "n1".into(), ..member(9) }));
     assert!(
         map.edited(&taken, None)
             .expect_err("the name is taken")

@@ -54,13 +54,13 @@ impl ClusterMap {
 mod tests {
     use super::*;
     use crate::ring::samples::map;
-    use crate::ring::transition::plans::{Departure, Wish};
-    use crate::ring::transition::wishes::ClusterEdit;
+    use crate::ring::transition::plans::{Departure, StagedChange};
+    use crate::ring::transition::staging::ClusterEdit;
 
     #[test]
     fn a_plan_warns_when_replicas_lose_their_zones() {
         let warning = |map: &ClusterMap, node: u64| {
-            let leave = ClusterEdit::Stage(Wish::Leave(NodeId(node), Departure::IsBanned));
+            let leave = ClusterEdit::Stage(StagedChange::Leave(NodeId(node), Departure::IsBanned));
             let staged = map.edited(&leave, None).expect("possible").expect("it is new");
             assert_eq!(staged.zone_warning(&staged), None, "no change");
             staged.zone_warning(&staged.preview().expect("possible"))
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn a_plan_warns_when_every_replica_must_answer() {
         let warnings = |n, r, w| {
-            let stage = ClusterEdit::Stage(Wish::Replicas(KeyspaceId(1), Quorum { n, r, w }));
+            let stage = ClusterEdit::Stage(StagedChange::Replicas(KeyspaceId(1), Quorum { n, r, w }));
             let staged = map(5).edited(&stage, None).expect("possible").expect("it is new");
             staged.preview().expect("possible").quorum_warnings().len()
         };

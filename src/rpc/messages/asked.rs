@@ -1,4 +1,4 @@
-//! Decodes the questions of other nodes.
+//! Decodes the requests of other nodes.
 
 use super::cas::{AskAcceptor, Fence, Motion, Propose};
 use super::disk::AskDisk;
@@ -7,7 +7,7 @@ use super::forward::{self, Forward};
 use super::history::AskHistory;
 use super::index::ListBuilds;
 use super::owners::AskCopies;
-use super::question::{AnswerSlot, PeerRefusal, Question, Reply};
+use super::peer_request::{AnswerSlot, PeerRefusal, PeerRequest, Reply};
 use super::records::{self, Fetch, FindRequest, Store};
 use super::salvage::Salvage;
 use super::status::{AskHints, AskStanding, AskWorkers, Ping, RunRepair};
@@ -22,7 +22,7 @@ use crate::types::ids::KeyspaceId;
 use crate::types::key::Key;
 use crate::version::cas::version::BallotNumber;
 
-/// A question of another node, with an object that sends the answer back.
+/// A request of another node, with an object that sends the answer back.
 #[allow(missing_docs)]
 pub enum Asked {
     Store(Store, Reply<Store>),
@@ -58,17 +58,17 @@ pub enum Asked {
     ListBuilds(ListBuilds, Reply<ListBuilds>),
 }
 
-/// Combines a decoded question with the object that sends its answer. If the question could not be decoded,
+/// Combines a decoded request with the object that sends its answer. If the request could not be decoded,
 /// refuses it.
-fn accept<Q: Question>(
-    question: Result<Q, PeerRefusal>,
+fn accept<Q: PeerRequest>(
+    request: Result<Q, PeerRefusal>,
     slot: AnswerSlot,
     asked: impl FnOnce(Q, Reply<Q>) -> Asked,
 ) -> Option<Asked> {
-    match question {
-        Ok(question) => {
-            let reply = Reply::new(&question, slot);
-            Some(asked(question, reply))
+    match request {
+        Ok(request) => {
+            let reply = Reply::new(&request, slot);
+            Some(asked(request, reply))
         }
         Err(refusal) => {
             slot.refuse(refusal);
@@ -78,7 +78,7 @@ fn accept<Q: Question>(
 }
 
 impl Asked {
-    /// Decodes a question. If the question is not valid, this function refuses it and returns `None`. A
+    /// Decodes a request. If the request is not valid, this function refuses it and returns `None`. A
     /// forwarded value may have at most `value_limit` bytes.
     pub fn read(operation: proto::Operation, slot: AnswerSlot, value_limit: usize) -> Option<Asked> {
         let proto::Operation { keyspace_id, key, sort, kind, .. } = operation;

@@ -1,4 +1,4 @@
-//! The questions of `cas` keyspaces (`src/quorum/cas/mod.rs`).
+//! The peer requests of `cas` keyspaces (`src/quorum/cas/mod.rs`).
 //!
 //! Each body is one field of bytes: a record, or a `postcard` encoding of the types that the machines use. So the checksum of a
 //! message covers all of it, and no field can be left out.
@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::forward;
-use super::question::{PeerRefusal, Question, on_key, on_keyspace};
+use super::peer_request::{PeerRefusal, PeerRequest, on_key, on_keyspace};
 use crate::proto::{self, answer, forwarded, operation};
 use crate::quorum::cas::messages::{Decision, Response};
 use crate::types::error::{Failure, Invalid};
@@ -60,7 +60,7 @@ impl Motion {
     }
 }
 
-/// The question of a coordinator to a home replica.
+/// The request of a coordinator to a home replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct AskAcceptor {
@@ -69,7 +69,7 @@ pub struct AskAcceptor {
     pub motion: Motion,
 }
 
-impl Question for AskAcceptor {
+impl PeerRequest for AskAcceptor {
     type Answer = Response;
     type Context = ();
 
@@ -112,7 +112,7 @@ impl Propose {
     }
 }
 
-impl Question for Propose {
+impl PeerRequest for Propose {
     type Answer = Result<Decision, Failure>;
     type Context = ();
 
@@ -143,7 +143,7 @@ impl Question for Propose {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fence(pub BallotNumber);
 
-impl Question for Fence {
+impl PeerRequest for Fence {
     type Answer = BallotNumber;
     type Context = ();
 

@@ -1,8 +1,9 @@
-//! The question how much space a node's disk has. Operators need the answer when the nodes of a cluster change.
+//! The peer request that asks how much space a node's disk has. Operators need the answer when the nodes of a cluster
+//! change.
 
 use std::collections::BTreeMap;
 
-use super::question::{Question, on_keyspace};
+use super::peer_request::{PeerRequest, on_keyspace};
 use crate::proto::{self, answer, operation};
 use crate::types::disk::DiskSpace;
 use crate::types::ids::{KeyspaceId, NodeId};
@@ -29,7 +30,7 @@ pub(super) fn space_of(size: u64, free: u64) -> Option<DiskSpace> {
     (size > 0).then_some(DiskSpace { size, free })
 }
 
-impl Question for AskDisk {
+impl PeerRequest for AskDisk {
     type Answer = DiskReport;
     type Context = ();
 

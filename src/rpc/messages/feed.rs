@@ -1,4 +1,5 @@
-//! The questions of feeds and backups (`src/feed/mod.rs`). Each body is one `postcard` encoding, which the checksum covers whole.
+//! The peer requests of feeds and backups (`src/feed/mod.rs`). Each body is one `postcard` encoding, which the checksum
+//! covers whole.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::cas::encode;
-use super::question::{PeerRefusal, Question, on_keyspace};
+use super::peer_request::{PeerRefusal, PeerRequest, on_keyspace};
 use crate::api::feed::Marks;
 use crate::feed::entry::{After, FeedKey, JournalId, Listing};
 use crate::proto::{self, answer, operation};
@@ -38,7 +39,7 @@ pub struct ListJournal {
     pub only: Option<FeedKey>,
 }
 
-/// Asks a witness for its encoded record. Unlike the question of a get, this is answered from an incomplete copy too.
+/// Asks a witness for its encoded record. Unlike the request of a get, this is answered from an incomplete copy too.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs)]
 pub struct FetchListed {
@@ -50,20 +51,20 @@ pub struct FetchListed {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct BackupMarks(pub BTreeMap<KeyspaceId, WallMs>);
 
-/// The marks of mirrors that a node knows. The question and its answer both carry them.
+/// The marks of mirrors that a node knows. The request and its answer both carry them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SiteMarks(pub BTreeMap<LinkId, Marks>);
 
-macro_rules! question {
-    ($question:ident, $answer:ty, $answer_bytes:expr) => {
-        impl Question for $question {
+macro_rules! postcard_request {
+    ($request:ident, $answer:ty, $answer_bytes:expr) => {
+        impl PeerRequest for $request {
             type Answer = $answer;
             type Context = ();
 
             fn context(&self) {}
 
             fn into_wire(self) -> proto::Operation {
-                on_keyspace(KeyspaceId(0), operation::Kind::$question(encode(&self)))
+                on_keyspace(KeyspaceId(0), operation::Kind::$request(encode(&self)))
             }
 
             fn write_answer((): (), answer: $answer) -> answer::Kind {
@@ -78,9 +79,9 @@ macro_rules! question {
     };
 }
 
-pub(super) use question;
+pub(super) use postcard_request;
 
-question!(ListJournal, Listing, 4 * FEED_LISTED_BYTES);
-question!(FetchListed, (JournalId, Option<Bytes>), MESSAGE_BYTES_MAX);
-question!(BackupMarks, BackupMarks, FEED_CURSOR_BYTES);
-question!(SiteMarks, SiteMarks, FEED_CURSOR_BYTES);
+postcard_request!(ListJournal, Listing, 4 * FEED_LISTED_BYTES);
+postcard_request!(FetchListed, (JournalId, Option<Bytes>), MESSAGE_BYTES_MAX);
+postcard_request!(BackupMarks, BackupMarks, FEED_CURSOR_BYTES);
+postcard_request!(SiteMarks, SiteMarks, FEED_CURSOR_BYTES);

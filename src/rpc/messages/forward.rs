@@ -1,6 +1,6 @@
 //! Sends the write of a client to the node that must coordinate it.
 
-use super::question::{Question, on_keyspace};
+use super::peer_request::{PeerRequest, on_keyspace};
 use crate::api::valid::Valid;
 use crate::api::{Idempotency, WriteDone, WriteRequest};
 use crate::proto::{self, answer, forward, forwarded, operation};
@@ -12,7 +12,7 @@ use crate::version::record::Payload;
 use crate::wire::failure::{failure_of_forward, forward_failed};
 use crate::wire::kv;
 
-/// The question that sends a client's write to another node, which must coordinate it. That node never
+/// The request that sends a client's write to another node, which must coordinate it. That node never
 /// forwards the write again. It does not learn when the client has sent the write, so it asks the other replicas about
 /// the request id.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,7 +61,7 @@ pub(super) fn failed(failure: &Failure) -> answer::Kind {
     answer::Kind::Forwarded(proto::Forwarded { kind: Some(kind) })
 }
 
-impl Question for Forward {
+impl PeerRequest for Forward {
     type Answer = Result<WriteDone, Failure>;
     /// Whether the write is a put or a delete. It is needed to decode the answer, because the two have
     /// different answers.

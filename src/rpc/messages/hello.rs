@@ -225,14 +225,14 @@ impl Welcome {
     }
 }
 
-/// What a node says about itself in each message with questions.
+/// What a node says about itself in each message with requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Preamble {
     /// The id of the node that sends the message.
     pub node: NodeId,
     /// A random number that names this run of the node's process.
     pub nonce: Nonce,
-    /// The version of the layout that the node's questions are based on.
+    /// The version of the layout that the node's requests are based on.
     pub layout: LayoutVersion,
     /// The founding id in the node's cluster map.
     pub founding: Option<FoundingId>,
@@ -253,7 +253,7 @@ pub struct PeerClocks {
 }
 
 impl Preamble {
-    /// Makes a message that has this preamble and these questions.
+    /// Makes a message that has this preamble and these requests.
     pub fn to_wire(self, operations: Vec<proto::Operation>) -> proto::Operations {
         let PeerClocks { hlc, durable, clocks } = self.clocks;
         proto::Operations {
@@ -275,7 +275,7 @@ impl Preamble {
 }
 
 impl PeerClocks {
-    /// Decodes the clocks in a message with questions.
+    /// Decodes the clocks in a message with requests.
     pub fn read(message: &proto::Operations) -> PeerClocks {
         let clocks = Clocks {
             wall: WallMs(message.wall_ms),
@@ -292,7 +292,7 @@ pub fn founding_of(wire: u64) -> Option<FoundingId> {
     (wire > 0).then_some(FoundingId(wire))
 }
 
-/// The node that sends a message of questions, and the start of its process; `None` if the message does not
+/// The node that sends a message of requests, and the start of its process; `None` if the message does not
 /// say it.
 pub fn sender_of(message: &proto::Operations) -> Option<(NodeId, Nonce)> {
     Some((message.node_id.parse().ok()?, message.nonce.parse().ok()?))

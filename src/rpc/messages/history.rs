@@ -1,9 +1,9 @@
-//! The question about a node's requests of the last hour. The answer is one `postcard` encoding.
+//! The peer request for a node's history: its clients' requests of the last hour. The answer is one `postcard` encoding.
 
 use super::cas::encode;
-use super::question::{Question, on_keyspace};
+use super::peer_request::{PeerRequest, on_keyspace};
 use crate::proto::{self, answer, operation};
-use crate::telemetry::history::Slots;
+use crate::telemetry::history::HistorySlots;
 use crate::types::ids::KeyspaceId;
 
 /// An hour fits, even with two million requests in each step of each histogram.
@@ -16,8 +16,8 @@ pub struct AskHistory {
     pub from: u64,
 }
 
-impl Question for AskHistory {
-    type Answer = Slots;
+impl PeerRequest for AskHistory {
+    type Answer = HistorySlots;
     type Context = ();
 
     fn context(&self) {}
@@ -26,11 +26,11 @@ impl Question for AskHistory {
         on_keyspace(KeyspaceId(0), operation::Kind::History(self.from))
     }
 
-    fn write_answer((): (), answer: Slots) -> answer::Kind {
+    fn write_answer((): (), answer: HistorySlots) -> answer::Kind {
         answer::Kind::History(encode(&answer))
     }
 
-    fn read_answer((): (), answer: answer::Kind) -> Option<Slots> {
+    fn read_answer((): (), answer: answer::Kind) -> Option<HistorySlots> {
         let answer::Kind::History(body) = answer else { return None };
         postcard::from_bytes(&Some(body).filter(|body| body.len() <= ANSWER_BYTES)?).ok()
     }

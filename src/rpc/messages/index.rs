@@ -1,12 +1,12 @@
-//! The questions of indexes (`src/quorum/query.rs`). They are encoded like those of feeds.
+//! The peer requests of indexes (`src/quorum/query.rs`). They are encoded like those of feeds.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use super::cas::encode;
-use super::feed::{decode, question};
-use super::question::{Question, on_keyspace};
+use super::feed::{decode, postcard_request};
+use super::peer_request::{PeerRequest, on_keyspace};
 use crate::proto::{self, answer, operation};
 use crate::quorum::query::Listing;
 use crate::replica::index::ListEntries;
@@ -18,5 +18,5 @@ use crate::types::limits::QUERY_LISTED_BYTES;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListBuilds;
 
-question!(ListEntries, Listing, 4 * QUERY_LISTED_BYTES);
-question!(ListBuilds, BTreeMap<MapVersion, Build>, 4 * QUERY_LISTED_BYTES);
+postcard_request!(ListEntries, Listing, 4 * QUERY_LISTED_BYTES);
+postcard_request!(ListBuilds, BTreeMap<MapVersion, Build>, 4 * QUERY_LISTED_BYTES);

@@ -1,13 +1,13 @@
-//! The questions that nodes ask each other, as typed values.
+//! The peer requests that nodes send each other, as typed values.
 //!
-//! Each question is a struct that implements [`Question`], which names the type of its answer. The generated
-//! protobuf messages are used only here and in the files beside this one: [`Asked`] decodes a question of
-//! another node, and [`Question::read_answer`] decodes an answer. So the rest of the program only gets valid
-//! questions and answers.
+//! Each request is a struct that implements [`PeerRequest`], which names the type of its answer. The generated
+//! protobuf messages are used only here and in the files beside this one: [`Asked`] decodes a request of
+//! another node, and [`PeerRequest::read_answer`] decodes an answer. So the rest of the program only gets valid
+//! requests and answers.
 //!
 //! - [`records`]: store and read records, find the outcome of a request.
 //! - [`trees`]: compare Merkle trees, fetch records by their fingerprints.
-//! - [`owners`]: the version of the owners that a question is based on, and how complete the copies of a node are.
+//! - [`owners`]: the version of the owners that a request is based on, and how complete the copies of a node are.
 //! - [`transfer`]: copy all records of a tree, page by page.
 //! - [`salvage`]: get back the records of a lost range.
 //! - [`tombstones`]: confirm and purge dead records.
@@ -16,7 +16,7 @@
 //! - [`history`]: the requests of the last hour.
 //! - [`index`]: the entries of an index, and how far it is built.
 //! - [`status`]: hints, repairs, and the state of a node.
-//! - [`hello`]: greet another node; this is not a question, but the first message on a connection.
+//! - [`hello`]: greet another node; this is not a request, but the first message on a connection.
 //! - [`maps`]: the cluster map, and votes on the next one.
 
 pub mod asked;
@@ -29,7 +29,7 @@ pub mod history;
 pub mod index;
 pub mod maps;
 pub mod owners;
-pub mod question;
+pub mod peer_request;
 pub mod records;
 pub mod salvage;
 pub mod status;
@@ -39,7 +39,7 @@ pub mod transfer;
 pub mod trees;
 
 pub use self::asked::Asked;
-pub use self::question::{AnswerSlot, PeerRefusal, Question, Reason, Reply};
+pub use self::peer_request::{AnswerSlot, PeerRefusal, PeerRequest, Reason, Reply};
 
 #[cfg(test)]
 mod tests;

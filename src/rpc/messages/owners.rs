@@ -1,33 +1,33 @@
-//! Questions about the owners of partitions, and the version of the owners that other questions are based on.
+//! Peer requests about the owners of partitions, and the version of the owners that other requests are based on.
 
-use super::question::{PeerRefusal, Question, on_keyspace};
+use super::peer_request::{PeerRefusal, PeerRequest, on_keyspace};
 use super::records::partition;
 use crate::proto::{self, answer, operation};
-use crate::replica::places::CopyReport;
+use crate::replica::partition_copies::CopyReport;
 use crate::ring::transition::owners_version::OwnersVersion;
 use crate::types::ids::{KeyspaceId, MapVersion, TreeId};
 use crate::types::limits::COPIES_ASKED;
 
-/// A question that another node must answer only if it has the same version of the owners.
+/// A request that another node must answer only if it has the same version of the owners.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BasedOn<Q> {
     /// The version of the owners by the cluster map with which the request began.
     pub owners: OwnersVersion,
-    /// The question.
-    pub question: Q,
+    /// The request.
+    pub request: Q,
 }
 
-impl<Q: Question> Question for BasedOn<Q> {
+impl<Q: PeerRequest> PeerRequest for BasedOn<Q> {
     type Answer = Q::Answer;
     type Context = Q::Context;
 
     fn context(&self) -> Q::Context {
-        self.question.context()
+        self.request.context()
     }
 
     fn into_wire(self) -> proto::Operation {
         let OwnersVersion { epoch, last_added } = self.owners;
-        proto::Operation { epoch: epoch.0, last_added: last_added.0, ..self.question.into_wire() }
+        proto::Operation { epoch: epoch.0, last_added: last_added.0, ..self.request.into_wire() }
     }
 
     fn write_answer(context: Q::Context, answer: Q::Answer) -> answer::Kind {
@@ -39,7 +39,7 @@ impl<Q: Question> Question for BasedOn<Q> {
     }
 }
 
-/// The version of the owners that a question is based on. `None` if it does not say one.
+/// The version of the owners that a request is based on. `None` if it does not say one.
 pub(crate) fn owners_of(operation: &proto::Operation) -> Option<OwnersVersion> {
     let owners =
         OwnersVersion { epoch: MapVersion(operation.epoch), last_added: MapVersion(operation.last_added) };
@@ -53,7 +53,7 @@ pub struct AskCopies(pub Vec<TreeId>);
 /// The answer to [`AskCopies`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Copies {
-    /// A report for each tree of the question, in the same order.
+    /// A report for each tree of the request, in the same order.
     pub reports: Vec<CopyReport>,
     /// The number of copies that the node must still hand on or delete, because it is no owner any more.
     pub outdated: u64,
@@ -77,9 +77,9 @@ fn version_of(number: u64) -> Option<MapVersion> {
     (number > 0).then_some(MapVersion(number))
 }
 
-impl Question for AskCopies {
+impl PeerRequest for AskCopies {
     type Answer = Copies;
-    /// The number of trees in the question.
+    /// The number of trees in the request.
     type Context = usize;
 
     fn context(&self) -> usize {
@@ -87,7 +87,7 @@ impl Question for AskCopies {
     }
 
     fn into_wire(self) -> proto::Operation {
-        assert!(self.0.len() <= COPIES_ASKED, "every node refuses a question about so many trees");
+        assert!(self.0.len() <= COPIES_ASKED, "every node refuses a request about so many trees");
         let tree =
             |tree: TreeId| proto::Tree { partition: tree.partition.0.into(), keyspace_id: tree.keyspace.0 };
         let trees = self.0.into_iter().map(tree).collect();
@@ -95,7 +95,7 @@ impl Question for AskCopies {
     }
 
     fn write_answer(count: usize, answer: Copies) -> answer::Kind {
-        assert_eq!(answer.reports.len(), count, "one report for each tree of the question");
+        assert_eq!(answer.reports.len(), count, "one report for each tree of the request");
         let number = |version: Option<MapVersion>| version.map_or(0, |version| version.0);
         let report = |report: CopyReport| proto::CopyReport {
             filled_since: number(report.filled_since),

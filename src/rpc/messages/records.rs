@@ -1,11 +1,11 @@
-//! Questions about records: store one, read one, read a page of them, find the outcome of a request.
+//! Peer requests about records: store one, read one, read a page of them, find the outcome of a request.
 
 use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::question::{PeerRefusal, Question, on_key, on_keyspace};
+use super::peer_request::{PeerRefusal, PeerRequest, on_key, on_keyspace};
 use crate::proto::{self, answer, fetched, operation};
 use crate::replica::requests::RememberedRequest;
 use crate::replica::scan::{PageBytes, PageRequest};
@@ -71,7 +71,7 @@ pub enum StoreAnswer {
 }
 
 impl Store {
-    /// Makes the question that asks a node to store `record` under the key `at`.
+    /// Makes the request for a node to store `record` under the key `at`.
     pub fn new(at: &StoredKey, record: Bytes, reason: StoreReason) -> Store {
         assert_eq!(record.first(), Some(&codec::RECORD_MARKER), "only encoded records are stored");
         Store { keyspace: at.keyspace, key: at.key.clone(), record, reason, remember: None }
@@ -108,7 +108,7 @@ impl Store {
     }
 }
 
-impl Question for Store {
+impl PeerRequest for Store {
     type Answer = StoreAnswer;
     type Context = ();
 
@@ -202,7 +202,7 @@ pub enum FetchAnswer {
 }
 
 impl Fetch {
-    /// Makes the question that asks a node for its record of the key `at`.
+    /// Makes the request that asks a node for its record of the key `at`.
     pub fn new(at: &StoredKey, reason: FetchReason) -> Fetch {
         Fetch { keyspace: at.keyspace, key: at.key.clone(), have: None, reason }
     }
@@ -219,7 +219,7 @@ impl Fetch {
     }
 }
 
-impl Question for Fetch {
+impl PeerRequest for Fetch {
     type Answer = FetchAnswer;
     type Context = ();
 
@@ -303,7 +303,7 @@ impl FindRequest {
     }
 }
 
-impl Question for FindRequest {
+impl PeerRequest for FindRequest {
     type Answer = Option<RememberedRequest>;
     type Context = ();
 
@@ -332,7 +332,7 @@ impl Question for FindRequest {
     }
 }
 
-/// Decodes the question for a page of records.
+/// Decodes the request for a page of records.
 pub fn read_page(keyspace: KeyspaceId, page: proto::FetchPage) -> Result<PageRequest, PeerRefusal> {
     let bound = |suffix: Option<Bytes>, is_excluded: bool| match suffix.map(|s| s.to_vec()) {
         None => Bound::Unbounded,
@@ -376,7 +376,7 @@ pub(super) fn page_of_wire(page: proto::Page) -> PageBytes {
     PageBytes { entries: entries_of_wire(page.entries), more: page.more }
 }
 
-impl Question for PageRequest {
+impl PeerRequest for PageRequest {
     type Answer = PageBytes;
     type Context = ();
 

@@ -1,8 +1,8 @@
-//! The question for the records of a lost range (`src/replica/salvage.rs`).
+//! The peer request for the records of a lost range (`src/replica/salvage.rs`).
 //!
 //! On the wire it is a transfer with one more field. So an older release answers it too, with an ordinary page.
 
-use super::question::{PeerRefusal, Question, on_keyspace};
+use super::peer_request::{PeerRefusal, PeerRequest, on_keyspace};
 use super::records::{entries_of_wire, entries_to_wire, partition};
 use crate::proto::{self, answer, operation};
 use crate::replica::lost::span_of;
@@ -54,7 +54,7 @@ impl Salvage {
     }
 }
 
-impl Question for Salvage {
+impl PeerRequest for Salvage {
     type Answer = SalvagePage;
     type Context = Salvage;
 

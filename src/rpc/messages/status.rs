@@ -1,10 +1,10 @@
-//! Questions for operators: which hints a node keeps, how far its repair is, what its background jobs do, and whether
+//! Requests for operators: which hints a node keeps, how far its repair is, what its background jobs do, and whether
 //! its data is equal to that of other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::question::{PeerRefusal, Question, on_keyspace};
+use super::peer_request::{PeerRefusal, PeerRequest, on_keyspace};
 use super::records::partition;
 use crate::antientropy::progress::{NodeRepair, RepairProblem};
 use crate::antientropy::shared::Selection;
@@ -30,7 +30,7 @@ fn general(kind: operation::Kind) -> proto::Operation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ping;
 
-impl Question for Ping {
+impl PeerRequest for Ping {
     type Answer = ();
     type Context = ();
 
@@ -53,7 +53,7 @@ impl Question for Ping {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AskHints;
 
-impl Question for AskHints {
+impl PeerRequest for AskHints {
     type Answer = Vec<KeptHints>;
     type Context = ();
 
@@ -116,7 +116,7 @@ impl RunRepair {
     }
 }
 
-impl Question for RunRepair {
+impl PeerRequest for RunRepair {
     type Answer = NodeRepair;
     type Context = ();
 
@@ -173,7 +173,7 @@ impl AskWorkers {
     }
 }
 
-impl Question for AskWorkers {
+impl PeerRequest for AskWorkers {
     type Answer = Vec<WorkReport>;
     type Context = ();
 
@@ -263,7 +263,7 @@ fn read_gaps(told: proto::Gaps) -> Gaps {
     gaps
 }
 
-impl Question for AskStanding {
+impl PeerRequest for AskStanding {
     type Answer = Standing;
     type Context = ();
 

@@ -1,4 +1,4 @@
-//! Tests that each question and each answer is the same after it was encoded and decoded.
+//! Tests that each peer request and each answer is the same after it was encoded and decoded.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -13,7 +13,7 @@ use super::asked::Asked;
 use super::disk::{AskDisk, DiskReport};
 use super::forward::Forward;
 use super::hello::{Hello, HelloRefusal, Release, Welcome};
-use super::question::{AnswerSlot, Question, Reason, Reply, on_key};
+use super::peer_request::{AnswerSlot, PeerRequest, Reason, Reply, on_key};
 use super::records::{Fetch, FetchAnswer, FetchReason, FindRequest, Store, StoreAnswer, StoreReason};
 use super::status::{AskHints, AskStanding, AskWorkers, RunRepair, Standing};
 use super::tombstones::{DeadRecords, HoldDead, PurgeDead};
@@ -57,39 +57,40 @@ fn key() -> Key {
     Key::new(&b"partition"[..], &b"sort"[..]).expect("a valid key")
 }
 
-/// Encodes and decodes a question and its answer, as two nodes do. `take` returns the question that [`Asked`]
+/// Encodes and decodes a request and its answer, as two nodes do. `take` returns the request that [`Asked`]
 /// contains.
-fn travels<Q: Question + Clone + PartialEq + Debug>(
-    question: Q,
+fn travels<Q: PeerRequest + Clone + PartialEq + Debug>(
+    request: Q,
     answer: Q::Answer,
     take: impl Fn(Asked) -> Option<(Q, Reply<Q>)>,
 ) -> Q::Answer {
     let (answers, mut sent) = mpsc::unbounded_channel();
     let slot = AnswerSlot::new(1, answers, Arc::new(AtomicUsize::new(1)));
-    let asked = Asked::read(question.clone().into_wire(), slot, 1_000).expect("a valid question");
-    let (arrived, reply) = take(asked).expect("the same kind of question");
-    assert_eq!(arrived, question);
+    let asked = Asked::read(request.clone().into_wire(), slot, 1_000).expect("a valid request");
+    let (arrived, reply) = take(asked).expect("the same kind of request");
+    assert_eq!(arrived, request);
     reply.send(answer);
     let kind = sent.try_recv().expect("an answer").kind.expect("of a known kind");
-    Q::read_answer(question.context(), kind).expect("an answer to this question")
+    Q::read_answer(request.context(), kind).expect("an answer to this request")
 }
 
 /// Does the same, and checks that the decoded answer is equal to the original one.
 macro_rules! assert_travels {
-    ($variant:ident, $question:expr, $answer:expr) => {{
+    ($variant:ident, $request:expr, $answer:expr) => {{
         let answer = $answer;
         let take = |asked| match asked {
-            Asked::$variant(question, reply) => Some((question, reply)),
+            Asked::$variant(request, reply) => Some((request, reply)),
             _ => None,
         };
-        assert_eq!(travels($question, answer.clone(), take), answer);
+        assert_eq!(travels($request, answer.clone(), take), answer);
     }};
 }
 
 #[test]
-fn questions_about_records_arrive() {
+fn requests_about_records_arrive() {
     let id = RequestId(9);
-    let entry = RememberedRequest { id, outcome: WriteOutcome { print: None, stamp: Stamp(5), dot: None } };
+    let entry =
+        RememberedRequest { id, outcome: WriteOutcome { fingerprint: None, stamp: Stamp(5), dot: None } };
     for reason in [
         StoreReason::Write,
         StoreReason::FinalWrite,
@@ -162,7 +163,7 @@ fn questions_about_records_arrive() {
 }
 
 #[test]
-fn questions_about_trees_arrive() {
+fn requests_about_trees_arrive() {
     let roots = [Sum::default(), Sum(7)].map(|sum| TreeRoot { tree: TREE, sum, items: 2 });
     let verdicts = vec![(0, RootVerdict::Differs(9)), (1, RootVerdict::NotReady), (2, RootVerdict::NotMine)];
     let damaged = BTreeSet::from([1]);
@@ -195,16 +196,16 @@ fn questions_about_trees_arrive() {
 }
 
 #[test]
-fn questions_of_transfers_arrive() {
+fn requests_of_transfers_arrive() {
     let page = TransferPage { entries: vec![(b"k".to_vec(), "r".into())], last: b"l".to_vec(), more: true };
     for (after, page) in [(vec![], TransferPage::default()), (b"a".to_vec(), page)] {
-        let question = TransferRecords { tree: TREE, after, records: 9, bytes: 5_000 };
-        assert_travels!(TransferRecords, question, Transferred { page, is_busy: true, pointer: None });
+        let request = TransferRecords { tree: TREE, after, records: 9, bytes: 5_000 };
+        assert_travels!(TransferRecords, request, Transferred { page, is_busy: true, pointer: None });
     }
 }
 
 #[test]
-fn questions_about_dead_records_arrive() {
+fn requests_about_dead_records_arrive() {
     let storage_key = schema::record_key(TREE.partition, TREE.keyspace, &key());
     let doomed = DeadRecord { storage_key, digest: Digest([1; 16]) };
     let dead = DeadRecords { tree: TREE, records: vec![doomed; 10] };
@@ -256,7 +257,7 @@ fn a_forwarded_write_arrives() {
 }
 
 #[test]
-fn questions_for_operators_arrive() {
+fn requests_for_operators_arrive() {
     let kept = KeptHints {
         target: NodeId(2),
         hints: 1,
@@ -269,11 +270,11 @@ fn questions_for_operators_arrive() {
         refused: 8,
         refusal: "full".into(),
     };
-    let without_question = |asked| match asked {
+    let without_request = |asked| match asked {
         Asked::Hints(reply) => Some((AskHints, reply)),
         _ => None,
     };
-    assert_eq!(travels(AskHints, vec![kept.clone()], without_question), [kept]);
+    assert_eq!(travels(AskHints, vec![kept.clone()], without_request), [kept]);
     let selection = Selection { keyspace: Some(KEYSPACE), partition: Some(PartitionId(1)) };
     let problem = |peer| RepairProblem { peer, problem: "away".into() };
     let repair = NodeRepair {
@@ -394,7 +395,7 @@ fn a_greeting_arrives_and_one_that_makes_no_sense_is_refused() {
 }
 
 #[test]
-fn a_question_that_makes_no_sense_is_refused_with_its_field() {
+fn a_request_that_makes_no_sense_is_refused_with_its_field() {
     let refusal = |kind: operation::Kind| {
         let (answers, mut sent) = mpsc::unbounded_channel();
         let slot = AnswerSlot::new(1, answers, Arc::new(AtomicUsize::new(1)));
@@ -407,7 +408,7 @@ fn a_question_that_makes_no_sense_is_refused_with_its_field() {
     let bad_home = proto::Store { stand_in_for: "x".into(), ..Default::default() };
     let bad_entry = proto::Store { remember: "x".into(), ..Default::default() };
     let bad_node = proto::TreeNode { bits: 99, ..Default::default() };
-    let bad_prints = proto::TreeNode { prints: vec![1].into(), ..Default::default() };
+    let bad_fingerprints = proto::TreeNode { prints: vec![1].into(), ..Default::default() };
     let nodes = |nodes| proto::CompareNodes { partition: 1, nodes, salt: 1 };
     for (kind, field) in [
         (operation::Kind::Store(bad_home), "stand_in_for: "),
@@ -423,7 +424,7 @@ fn a_question_that_makes_no_sense_is_refused_with_its_field() {
         ),
         (operation::Kind::Page(proto::FetchPage { partition: 1 << 16, ..Default::default() }), "partition: "),
         (operation::Kind::CompareNodes(nodes(vec![bad_node])), "nodes: "),
-        (operation::Kind::CompareNodes(nodes(vec![bad_prints])), "prints: "),
+        (operation::Kind::CompareNodes(nodes(vec![bad_fingerprints])), "prints: "),
         (operation::Kind::CompareNodes(nodes(vec![proto::TreeNode::default(); 65])), "nodes: "),
     ] {
         let (reason, message) = refusal(kind);

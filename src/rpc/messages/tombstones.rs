@@ -1,9 +1,9 @@
-//! Questions about dead records (see `src/tombstone/mod.rs`): one asks which of them a node has, the other
+//! Peer requests about dead records (see `src/tombstone/mod.rs`): one asks which of them a node has, the other
 //! asks the node to purge them.
 
 use std::collections::BTreeSet;
 
-use super::question::{PeerRefusal, Question, is_in_mask, mask, on_keyspace};
+use super::peer_request::{PeerRefusal, PeerRequest, is_in_mask, mask, on_keyspace};
 use super::records::partition;
 use crate::proto::{self, answer, operation};
 use crate::storage::schema;
@@ -44,10 +44,10 @@ impl DeadRecords {
         let prefix = schema::range_prefix(self.tree.partition, self.tree.keyspace);
         let record = |doomed: &DeadRecord| {
             let suffix = doomed.storage_key.strip_prefix(&prefix[..]);
-            let suffix = suffix.expect("the records of a question are of one tree");
+            let suffix = suffix.expect("the records of a request are of one tree");
             proto::DeadRecord { suffix: suffix.to_vec().into(), digest: doomed.digest.0.to_vec().into() }
         };
-        assert!(self.records.len() <= REAP_RECORDS, "every node refuses a question about so many records");
+        assert!(self.records.len() <= REAP_RECORDS, "every node refuses a request about so many records");
         proto::DeadRecords {
             partition: self.tree.partition.0.into(),
             records: self.records.iter().map(record).collect(),
@@ -59,10 +59,10 @@ impl DeadRecords {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HoldDead(pub DeadRecords);
 
-impl Question for HoldDead {
-    /// The records that the node has, by their positions in the question.
+impl PeerRequest for HoldDead {
+    /// The records that the node has, by their positions in the request.
     type Answer = BTreeSet<usize>;
-    /// The number of records in the question.
+    /// The number of records in the request.
     type Context = usize;
 
     fn context(&self) -> usize {
@@ -91,7 +91,7 @@ impl Question for HoldDead {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PurgeDead(pub DeadRecords);
 
-impl Question for PurgeDead {
+impl PeerRequest for PurgeDead {
     /// How many records the node has deleted.
     type Answer = usize;
     type Context = ();

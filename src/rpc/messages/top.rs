@@ -1,8 +1,8 @@
-//! The question for the busiest keys and slowest requests of a node. The answer is one `postcard` encoding.
+//! The peer request for the busiest keys and slowest requests of a node. The answer is one `postcard` encoding.
 
 use super::cas::encode;
 use super::feed::decode;
-use super::question::{Question, on_keyspace};
+use super::peer_request::{PeerRequest, on_keyspace};
 use crate::proto::{self, answer, operation};
 use crate::telemetry::top::report::Report;
 use crate::types::ids::KeyspaceId;
@@ -12,7 +12,7 @@ use crate::types::limits::TOP_REPORT_BYTES;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AskTop;
 
-impl Question for AskTop {
+impl PeerRequest for AskTop {
     type Answer = Report;
     type Context = ();
 

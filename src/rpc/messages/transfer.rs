@@ -1,6 +1,6 @@
-//! The question for the next records of a tree, for a node that copies all of them (`src/rebalance/mod.rs`).
+//! The peer request for the next records of a tree, for a node that copies all of them (`src/rebalance/mod.rs`).
 
-use super::question::{PeerRefusal, Question, on_keyspace};
+use super::peer_request::{PeerRefusal, PeerRequest, on_keyspace};
 use super::records::{entries_of_wire, entries_to_wire, partition};
 use crate::feed::entry::Pointer;
 use crate::proto::{self, answer, operation};
@@ -46,7 +46,7 @@ impl TransferRecords {
     }
 }
 
-impl Question for TransferRecords {
+impl PeerRequest for TransferRecords {
     type Answer = Transferred;
     type Context = ();
 
@@ -81,7 +81,7 @@ impl Question for TransferRecords {
         else {
             return None;
         };
-        // Without a last key the next question would be the same again, forever.
+        // Without a last key the next request would be the same again, forever.
         let is_sound = !(last.is_empty() && (more || !entries.is_empty()));
         let page = TransferPage { entries: entries_of_wire(entries), last: last.to_vec(), more };
         is_sound.then_some(Transferred { page, is_busy: busy, pointer: super::feed::read(&journal_end).ok() })

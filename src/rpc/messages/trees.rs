@@ -1,4 +1,4 @@
-//! Questions about Merkle trees: compare roots, nodes and lists of records, and fetch the records that
+//! Peer requests about Merkle trees: compare roots, nodes and lists of records, and fetch the records that
 //! differ.
 //!
 //! Sums and fingerprints are sent in their short forms, see [`Salt`].
@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::question::{PeerRefusal, Question, is_in_mask, mask, on_keyspace};
+use super::peer_request::{PeerRefusal, PeerRequest, is_in_mask, mask, on_keyspace};
 use super::records::{page_of_wire, page_to_wire, partition};
 use crate::antientropy::exchange::{ItemsCompared, NODES, UnlistedRecord};
 use crate::antientropy::tree::{Salt, Sum, TreeNode};
@@ -42,7 +42,7 @@ pub enum RootVerdict {
     NotMine,
 }
 
-/// The answer to [`CompareRoots`]. The numbers are positions in the question.
+/// The answer to [`CompareRoots`]. The numbers are positions in the request.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RootsCompared {
     /// The roots that were not found equal. All others are equal.
@@ -77,7 +77,7 @@ fn root_sum(bytes: &[u8]) -> Option<Sum> {
     }
 }
 
-impl Question for CompareRoots {
+impl PeerRequest for CompareRoots {
     type Answer = RootsCompared;
     type Context = ();
 
@@ -133,10 +133,10 @@ impl Question for CompareRoots {
 
 /// Encodes the short forms of sums or fingerprints. The salt of the exchange says how many bytes each one
 /// has.
-fn prints_to_wire(prints: impl IntoIterator<Item = u64>, salt: Salt) -> Vec<u8> {
+fn fingerprints_to_wire(fingerprints: impl IntoIterator<Item = u64>, salt: Salt) -> Vec<u8> {
     let mut out = Vec::new();
-    for print in prints {
-        let bytes = print.to_be_bytes();
+    for fingerprint in fingerprints {
+        let bytes = fingerprint.to_be_bytes();
         let (cut, kept) = bytes.split_at(8 - salt.width());
         assert!(cut.iter().all(|byte| *byte == 0), "a fingerprint that is cut short equals no other one");
         out.extend_from_slice(kept);
@@ -144,14 +144,14 @@ fn prints_to_wire(prints: impl IntoIterator<Item = u64>, salt: Salt) -> Vec<u8> 
     out
 }
 
-fn print_of(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0, |print, byte| print << 8 | u64::from(*byte))
+fn fingerprint_of(bytes: &[u8]) -> u64 {
+    bytes.iter().fold(0, |fingerprint, byte| fingerprint << 8 | u64::from(*byte))
 }
 
-/// Decodes what [`prints_to_wire`] has encoded; `None` if some bytes are left over.
-fn prints_of_wire(bytes: &[u8], salt: Salt) -> Option<Vec<u64>> {
-    let prints = bytes.chunks_exact(salt.width());
-    prints.remainder().is_empty().then(|| prints.map(print_of).collect())
+/// Decodes what [`fingerprints_to_wire`] has encoded; `None` if some bytes are left over.
+fn fingerprints_of_wire(bytes: &[u8], salt: Salt) -> Option<Vec<u64>> {
+    let fingerprints = bytes.chunks_exact(salt.width());
+    fingerprints.remainder().is_empty().then(|| fingerprints.map(fingerprint_of).collect())
 }
 
 /// Encodes the sums of the children of a tree node: a bit for each child that has records, then the sums of
@@ -159,37 +159,37 @@ fn prints_of_wire(bytes: &[u8], salt: Salt) -> Option<Vec<u64>> {
 fn sums_to_wire(node: TreeNode, sums: &[u64], salt: Salt) -> Vec<u8> {
     assert_eq!(sums.len(), node.fan_out(), "a sum would be compared with that of another child");
     let mut out = mask(sums.len(), |at| sums[at] != 0).to_vec();
-    out.extend(prints_to_wire(sums.iter().copied().filter(|sum| *sum != 0), salt));
+    out.extend(fingerprints_to_wire(sums.iter().copied().filter(|sum| *sum != 0), salt));
     out
 }
 
 /// Decodes what [`sums_to_wire`] has encoded for this node; `None` if the bytes do not fit this tree node.
 fn sums_of_wire(node: TreeNode, bytes: &[u8], salt: Salt) -> Option<Vec<u64>> {
     let (mask, sums) = bytes.split_at_checked(node.fan_out().div_ceil(8))?;
-    let mut sums = prints_of_wire(sums, salt)?.into_iter();
+    let mut sums = fingerprints_of_wire(sums, salt)?.into_iter();
     let all = (0..node.fan_out()).map(|at| if is_in_mask(mask, at) { sums.next() } else { Some(0) });
     let all: Option<Vec<u64>> = all.collect();
     all.filter(|_| sums.next().is_none())
 }
 
 /// Some tree nodes, each with a list of short forms of sums or fingerprints. Which ones depends on the
-/// question.
+/// request.
 type Nodes = Vec<(TreeNode, Vec<u64>)>;
 
-/// Encodes the tree nodes of a question. `prints` encodes the list that is sent with each of them.
-fn write_nodes(nodes: &Nodes, prints: impl Fn(TreeNode, &[u64]) -> Vec<u8>) -> Vec<proto::TreeNode> {
-    assert!(nodes.len() <= NODES, "every node refuses a question about so many tree nodes");
+/// Encodes the tree nodes of a request. `fingerprints` encodes the list that is sent with each of them.
+fn write_nodes(nodes: &Nodes, fingerprints: impl Fn(TreeNode, &[u64]) -> Vec<u8>) -> Vec<proto::TreeNode> {
+    assert!(nodes.len() <= NODES, "every node refuses a request about so many tree nodes");
     let node = |(node, list): &(TreeNode, Vec<u64>)| {
-        let prints = prints(*node, list).into();
-        proto::TreeNode { bits: node.bits().into(), path: node.path(), prints }
+        let fingerprints = fingerprints(*node, list).into();
+        proto::TreeNode { bits: node.bits().into(), path: node.path(), prints: fingerprints }
     };
     nodes.iter().map(node).collect()
 }
 
-/// Decodes the tree nodes of a question. `prints` decodes the list that is sent with each of them.
+/// Decodes the tree nodes of a request. `fingerprints` decodes the list that is sent with each of them.
 fn read_nodes(
     nodes: &[proto::TreeNode],
-    prints: impl Fn(TreeNode, &[u8]) -> Option<Vec<u64>>,
+    fingerprints: impl Fn(TreeNode, &[u8]) -> Option<Vec<u64>>,
 ) -> Result<Nodes, PeerRefusal> {
     let bad = PeerRefusal::bad_request;
     if nodes.len() > NODES {
@@ -198,8 +198,8 @@ fn read_nodes(
     let node = |node: &proto::TreeNode| {
         let known = u8::try_from(node.bits).ok().and_then(|bits| TreeNode::new(bits, node.path));
         let known = known.ok_or_else(|| bad("nodes: has a node that no tree has".into()))?;
-        let prints = prints(known, &node.prints);
-        Ok((known, prints.ok_or_else(|| bad("prints: does not fit to its node".into()))?))
+        let fingerprints = fingerprints(known, &node.prints);
+        Ok((known, fingerprints.ok_or_else(|| bad("prints: does not fit to its node".into()))?))
     };
     nodes.iter().map(node).collect()
 }
@@ -218,17 +218,17 @@ pub struct CompareNodes {
 impl CompareNodes {
     pub(super) fn read(
         keyspace: KeyspaceId,
-        question: &proto::CompareNodes,
+        request: &proto::CompareNodes,
     ) -> Result<CompareNodes, PeerRefusal> {
-        let salt = Salt::told(question.salt);
-        let tree = TreeId { partition: partition(question.partition)?, keyspace };
-        let nodes = read_nodes(&question.nodes, |node, bytes| sums_of_wire(node, bytes, salt))?;
+        let salt = Salt::told(request.salt);
+        let tree = TreeId { partition: partition(request.partition)?, keyspace };
+        let nodes = read_nodes(&request.nodes, |node, bytes| sums_of_wire(node, bytes, salt))?;
         Ok(CompareNodes { tree, salt, nodes })
     }
 }
 
-impl Question for CompareNodes {
-    /// For each tree node of the question, the children that differ.
+impl PeerRequest for CompareNodes {
+    /// For each tree node of the request, the children that differ.
     type Answer = Vec<Vec<TreeNode>>;
     type Context = Vec<TreeNode>;
 
@@ -237,16 +237,16 @@ impl Question for CompareNodes {
     }
 
     fn into_wire(self) -> proto::Operation {
-        let question = proto::CompareNodes {
+        let request = proto::CompareNodes {
             partition: self.tree.partition.0.into(),
             nodes: write_nodes(&self.nodes, |node, sums| sums_to_wire(node, sums, self.salt)),
             salt: self.salt.number(),
         };
-        on_keyspace(self.tree.keyspace, operation::Kind::CompareNodes(question))
+        on_keyspace(self.tree.keyspace, operation::Kind::CompareNodes(request))
     }
 
     fn write_answer(nodes: Vec<TreeNode>, answer: Vec<Vec<TreeNode>>) -> answer::Kind {
-        assert_eq!(nodes.len(), answer.len(), "one result for each node of the question");
+        assert_eq!(nodes.len(), answer.len(), "one result for each node of the request");
         let children = |(node, differ): (&TreeNode, &Vec<TreeNode>)| {
             let all: Vec<TreeNode> = node.children().collect();
             mask(all.len(), |at| differ.contains(&all[at]))
@@ -283,17 +283,17 @@ pub struct CompareLists {
 impl CompareLists {
     pub(super) fn read(
         keyspace: KeyspaceId,
-        question: &proto::CompareItems,
+        request: &proto::CompareItems,
     ) -> Result<CompareLists, PeerRefusal> {
-        let salt = Salt::told(question.salt);
-        let tree = TreeId { partition: partition(question.partition)?, keyspace };
-        let lists = read_nodes(&question.nodes, |_, bytes| prints_of_wire(bytes, salt))?;
+        let salt = Salt::told(request.salt);
+        let tree = TreeId { partition: partition(request.partition)?, keyspace };
+        let lists = read_nodes(&request.nodes, |_, bytes| fingerprints_of_wire(bytes, salt))?;
         Ok(CompareLists { tree, salt, lists })
     }
 }
 
-impl Question for CompareLists {
-    /// The results for the first lists of the question: for as many as fit into one answer.
+impl PeerRequest for CompareLists {
+    /// The results for the first lists of the request: for as many as fit into one answer.
     type Answer = Vec<ItemsCompared>;
     type Context = Salt;
 
@@ -303,19 +303,21 @@ impl Question for CompareLists {
 
     fn into_wire(self) -> proto::Operation {
         let salt = self.salt;
-        let question = proto::CompareItems {
+        let request = proto::CompareItems {
             partition: self.tree.partition.0.into(),
-            nodes: write_nodes(&self.lists, |_, prints| prints_to_wire(prints.iter().copied(), salt)),
+            nodes: write_nodes(&self.lists, |_, fingerprints| {
+                fingerprints_to_wire(fingerprints.iter().copied(), salt)
+            }),
             salt: salt.number(),
         };
-        on_keyspace(self.tree.keyspace, operation::Kind::CompareItems(question))
+        on_keyspace(self.tree.keyspace, operation::Kind::CompareItems(request))
     }
 
     fn write_answer(salt: Salt, answer: Vec<ItemsCompared>) -> answer::Kind {
         let list = |compared: &ItemsCompared| {
             let mut extra = Vec::with_capacity(compared.extra.len() * (salt.width() + 8));
             for one in &compared.extra {
-                extra.extend(prints_to_wire([one.key], salt));
+                extra.extend(fingerprints_to_wire([one.key], salt));
                 extra.extend(one.stamp.0.to_be_bytes());
             }
             assert!(compared.lacking.is_sorted(), "the search below would not find each missing record");
@@ -333,7 +335,7 @@ impl Question for CompareLists {
             let is_even = extra.remainder().is_empty();
             let extra = extra.map(|one| {
                 let (key, stamp) = one.split_at(salt.width());
-                UnlistedRecord { key: print_of(key), stamp: Stamp(print_of(stamp)) }
+                UnlistedRecord { key: fingerprint_of(key), stamp: Stamp(fingerprint_of(stamp)) }
             });
             let lacking = (0..list.lacking.len() * 8).filter(|at| is_in_mask(&list.lacking, *at)).collect();
             is_even.then(|| ItemsCompared { extra: extra.collect(), lacking, whole: list.whole })
@@ -357,16 +359,16 @@ pub struct FetchRecords {
 impl FetchRecords {
     pub(super) fn read(
         keyspace: KeyspaceId,
-        question: &proto::FetchItems,
+        request: &proto::FetchItems,
     ) -> Result<FetchRecords, PeerRefusal> {
-        let salt = Salt::told(question.salt);
-        let tree = TreeId { partition: partition(question.partition)?, keyspace };
-        let nodes = read_nodes(&question.nodes, |_, bytes| prints_of_wire(bytes, salt))?;
+        let salt = Salt::told(request.salt);
+        let tree = TreeId { partition: partition(request.partition)?, keyspace };
+        let nodes = read_nodes(&request.nodes, |_, bytes| fingerprints_of_wire(bytes, salt))?;
         Ok(FetchRecords { tree, salt, nodes })
     }
 }
 
-impl Question for FetchRecords {
+impl PeerRequest for FetchRecords {
     type Answer = PageBytes;
     type Context = ();
 
@@ -374,12 +376,14 @@ impl Question for FetchRecords {
 
     fn into_wire(self) -> proto::Operation {
         let salt = self.salt;
-        let question = proto::FetchItems {
+        let request = proto::FetchItems {
             partition: self.tree.partition.0.into(),
-            nodes: write_nodes(&self.nodes, |_, prints| prints_to_wire(prints.iter().copied(), salt)),
+            nodes: write_nodes(&self.nodes, |_, fingerprints| {
+                fingerprints_to_wire(fingerprints.iter().copied(), salt)
+            }),
             salt: salt.number(),
         };
-        on_keyspace(self.tree.keyspace, operation::Kind::FetchItems(question))
+        on_keyspace(self.tree.keyspace, operation::Kind::FetchItems(request))
     }
 
     fn write_answer((): (), answer: PageBytes) -> answer::Kind {

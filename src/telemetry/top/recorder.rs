@@ -33,7 +33,7 @@ struct Counts {
 }
 
 #[derive(Debug, Default)]
-struct Slot {
+struct TopSlot {
     number: u64,
     counts: Counts,
     /// The slowest first, each with the time of its end.
@@ -44,7 +44,7 @@ struct Slot {
 #[derive(Debug, Default)]
 pub struct Recorder {
     /// The oldest first.
-    slots: Mutex<VecDeque<Slot>>,
+    slots: Mutex<VecDeque<TopSlot>>,
     /// When the newest slot ends, by the monotonic clock.
     slot_end: AtomicU64,
     /// How many requests the newest slot has seen.
@@ -68,7 +68,7 @@ impl Recorder {
         for slot in slots.iter_mut().filter(|slot| slot.number + BUSY_SLOTS <= number) {
             slot.counts = Counts::default();
         }
-        slots.push_back(Slot { number, ..Slot::default() });
+        slots.push_back(TopSlot { number, ..TopSlot::default() });
         self.requests.store(0, Relaxed);
         self.slow_micros.store(0, Relaxed);
         self.slot_end.store((number + 1) * SLOT_MICROS, Relaxed);
@@ -86,7 +86,7 @@ impl Recorder {
         let Some(subject) = subject() else { return };
         let load =
             if is_write { Load { reads: 0, writes: weight } } else { Load { reads: weight, writes: 0 } };
-        if let Some(Slot { counts, .. }) = self.slots.lock().back_mut() {
+        if let Some(TopSlot { counts, .. }) = self.slots.lock().back_mut() {
             counts.keyspaces.add(subject.keyspace, load);
             if !subject.partition_key.is_empty() {
                 counts.keys.add(subject, load);
@@ -99,7 +99,7 @@ impl Recorder {
         self.advance(now);
         if micros >= self.slow_micros.load(Relaxed)
             && let Some(request) = request()
-            && let Some(Slot { slowest, .. }) = self.slots.lock().back_mut()
+            && let Some(TopSlot { slowest, .. }) = self.slots.lock().back_mut()
         {
             slowest.insert(slowest.partition_point(|(_, other)| other.micros >= micros), (now, request));
             slowest.truncate(TOP_ROWS);
@@ -118,7 +118,7 @@ impl Recorder {
             writes: load.writes as f64 / seconds,
         };
         let mut report = Report::default();
-        for Slot { counts, slowest, .. } in self.slots.lock().iter() {
+        for TopSlot { counts, slowest, .. } in self.slots.lock().iter() {
             let keyspaces = counts.keyspaces.counts();
             report.keyspaces.extend(keyspaces.map(|(id, load)| busy(Subject::new(*id, &[], &[]), load)));
             report.keys.extend(counts.keys.counts().map(|(key, load)| busy(key.clone(), load)));

@@ -1,7 +1,7 @@
 //! What a node reports about its requests, and how the reports of all nodes become one.
 //!
-//! Nodes send each other these types in `postcard`, so a change of them needs a new question. A report has rates and ages, not
-//! times of day, so it does not depend on wall clocks.
+//! Nodes send each other these types in `postcard`, so a change of them needs a new peer request. A report has rates
+//! and ages, not times of day, so it does not depend on wall clocks.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

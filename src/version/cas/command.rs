@@ -84,7 +84,7 @@ pub struct CasWrite {
 
 impl CasWrite {
     /// A hash that shows when a request id is used for another write. It leaves out the time to live, which a retry may compute anew.
-    pub fn print(&self) -> [u8; 4] {
+    pub fn fingerprint(&self) -> [u8; 4] {
         // The cluster may reach level 8 between two attempts.
         let mutation = if self.mutation == Mutation::GetAndTouch { &Mutation::Touch } else { &self.mutation };
         let hasher = postcard::to_io(&(mutation, &self.condition), blake3::Hasher::new());

@@ -101,12 +101,12 @@ impl Draft {
     }
 
     fn write_once(&mut self, write: &CasWrite, sent_in: Option<Serial>) -> Result<Outcome, Obstacle> {
-        let print = write.print();
-        if let Some(earlier) = self.receipts.find(write.attempt, print, sent_in)? {
+        let fingerprint = write.fingerprint();
+        if let Some(earlier) = self.receipts.find(write.attempt, fingerprint, sent_in)? {
             return Ok(earlier);
         }
         let outcome = self.write(write);
-        self.is_changed |= self.receipts.add(write.attempt, print, outcome);
+        self.is_changed |= self.receipts.add(write.attempt, fingerprint, outcome);
         Ok(outcome)
     }
 

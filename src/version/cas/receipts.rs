@@ -148,7 +148,7 @@ struct Origin {
 struct Receipt {
     #[serde(with = "postcard::fixint::be")]
     id: u128,
-    print: [u8; 4],
+    fingerprint: [u8; 4],
     outcome: Outcome,
     origin: Origin,
 }
@@ -210,11 +210,15 @@ impl Receipts {
     pub fn find(
         &self,
         attempt: Attempt,
-        print: [u8; 4],
+        fingerprint: [u8; 4],
         sent_in: Option<Serial>,
     ) -> Result<Option<Outcome>, Obstacle> {
         if let Some(receipt) = self.kept.iter().find(|receipt| receipt.id == attempt.id.0) {
-            return if receipt.print == print { Ok(Some(receipt.outcome)) } else { Err(Obstacle::IdTaken) };
+            return if receipt.fingerprint == fingerprint {
+                Ok(Some(receipt.outcome))
+            } else {
+                Err(Obstacle::IdTaken)
+            };
         }
         let may_be_dropped = |dropped: Origin| match attempt.droppable() {
             Some(_) => sent_in.is_some_and(|serial| serial <= dropped.serial),
@@ -230,12 +234,12 @@ impl Receipts {
     }
 
     /// Returns false if the outcome needs no receipt.
-    pub fn add(&mut self, attempt: Attempt, print: [u8; 4], outcome: Outcome) -> bool {
+    pub fn add(&mut self, attempt: Attempt, fingerprint: [u8; 4], outcome: Outcome) -> bool {
         let id_time = attempt.droppable();
         let is_needed = id_time.is_none() || outcome.has_effect();
         if is_needed {
             let origin = Origin { id_time, serial: self.serial, age_ms: self.age_ms };
-            self.kept.push(Receipt { id: attempt.id.0, print, outcome, origin });
+            self.kept.push(Receipt { id: attempt.id.0, fingerprint, outcome, origin });
         }
         is_needed
     }

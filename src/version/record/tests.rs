@@ -2,7 +2,7 @@
 
 use super::super::dvv::Actor;
 use super::*;
-use crate::types::ids::{Birth, Incarnation};
+use crate::types::ids::{ActorEpoch, Incarnation};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
@@ -35,7 +35,7 @@ fn any_step() -> impl Strategy<Value = Step> {
 }
 
 fn dot(node: usize, counter: u64) -> Dot {
-    let actor = Actor { node: NodeId(node as u64), incarnation: Incarnation(1), birth: Birth(9) };
+    let actor = Actor { node: NodeId(node as u64), incarnation: Incarnation(1), epoch: ActorEpoch(9) };
     Dot { actor, counter }
 }
 

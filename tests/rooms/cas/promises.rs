@@ -1,4 +1,5 @@
-//! Promises against a replica that forgets nothing. All ballots are of one epoch, because the place refuses the others (rule 9).
+//! Promises against a replica that forgets nothing. All ballots are of one epoch, because the partition copy refuses
+//! the others (rule 9).
 
 use quoral::replica::promises::{KeyHash, Promised, Promises};
 use quoral::types::limits::{CAS_PROMISE_LIFE, CAS_PROMISES};

@@ -12,7 +12,7 @@ use quoral::version::hlc::Stamp;
 
 use super::*;
 
-const PRINT: [u8; 4] = [0; 4];
+const FINGERPRINT: [u8; 4] = [0; 4];
 const MEMORY_MS: u64 = REQUEST_MEMORY.as_secs() * 1_000;
 
 /// The monotonic clocks of two processes are a day apart.
@@ -52,7 +52,7 @@ fn no_write_is_judged_again_within_ten_minutes() {
         for (now, attempt) in arrivals(&mut random) {
             receipts = receipts.next(clock(random.random_bool(rival).into(), now));
             let is_timed_first = attempt.is_first && attempt.id_time.is_some();
-            let Ok(found) = receipts.find(attempt, PRINT, None) else {
+            let Ok(found) = receipts.find(attempt, FINGERPRINT, None) else {
                 assert!(
                     !attempt.is_first && attempt.id_time.is_some(),
                     "seed {seed}: {attempt:?} is refused"
@@ -67,7 +67,7 @@ fn no_write_is_judged_again_within_ten_minutes() {
                 continue;
             }
             let outcome = pick(&mut random, &[applied(now), applied(now), Outcome::Unchanged]);
-            receipts.add(attempt, PRINT, outcome);
+            receipts.add(attempt, FINGERPRINT, outcome);
             receipts.trim_to(kept, random.random_range(0..=CAS_RECEIPT_VERSIONS));
             // Whoever repeats a write does not believe the "unchanged" of its first attempt.
             if outcome != Outcome::Unchanged || !is_timed_first {
@@ -88,9 +88,11 @@ fn a_busy_key_keeps_a_bounded_number_of_receipts_and_none_after_ten_minutes() {
             for _ in 0..CAS_BATCH {
                 let id_time = random.random_bool(0.4).then_some(WallMs(1));
                 let attempt = Attempt { id: RequestId(random.random()), id_time, is_first: true };
-                match receipts.find(attempt, PRINT, None) {
+                match receipts.find(attempt, FINGERPRINT, None) {
                     Ok(None) => taken.extend(
-                        receipts.add(attempt, PRINT, applied(1)).then_some((attempt, receipts.serial())),
+                        receipts
+                            .add(attempt, FINGERPRINT, applied(1))
+                            .then_some((attempt, receipts.serial())),
                     ),
                     other => {
                         assert_eq!((other, id_time), (Err(Obstacle::TooManyPinned), None), "seed {seed}")
@@ -99,15 +101,19 @@ fn a_busy_key_keeps_a_bounded_number_of_receipts_and_none_after_ten_minutes() {
             }
             receipts.trim();
         }
-        let found: Vec<_> =
-            taken.iter().map(|(attempt, serial)| receipts.find(*attempt, PRINT, Some(*serial))).collect();
+        let found: Vec<_> = taken
+            .iter()
+            .map(|(attempt, serial)| receipts.find(*attempt, FINGERPRINT, Some(*serial)))
+            .collect();
         assert!(!found.contains(&Ok(None)), "seed {seed}: the retry of a coordinator would count twice");
         let most = CAS_PINNED_RECEIPTS + CAS_RECEIPTS.max(CAS_BATCH * CAS_RECEIPT_VERSIONS as usize);
         assert!(taken.len() > most && found.iter().flatten().count() <= most, "seed {seed}");
         assert_eq!(receipts.next(clock(0, MEMORY_MS)).pinned(), CAS_PINNED_RECEIPTS, "seed {seed}");
         let later = receipts.next(clock(0, MEMORY_MS + 1));
         assert!(
-            taken.iter().all(|(attempt, serial)| later.find(*attempt, PRINT, Some(*serial)) == Ok(None)),
+            taken
+                .iter()
+                .all(|(attempt, serial)| later.find(*attempt, FINGERPRINT, Some(*serial)) == Ok(None)),
             "seed {seed}"
         );
     }

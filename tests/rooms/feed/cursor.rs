@@ -14,7 +14,7 @@ use super::{SUBJECT, hex, key};
 use crate::cas::{pick, seeds};
 
 fn sample(scan: Scan) -> Cursor {
-    let journal = JournalId { node: NodeId(2), life: Incarnation(3) };
+    let journal = JournalId { node: NodeId(2), incarnation: Incarnation(3) };
     let bookmarks = [(journal, Bookmark { position: Stamp(300), relies_on_scan: true })].into();
     Cursor { subject: SUBJECT, began: WallMs(17), floor: Stamp(16), scan, bookmarks, has_changes: true }
 }
@@ -28,7 +28,7 @@ fn cursor(random: &mut StdRng, journals: usize) -> Cursor {
         ..sample(pick(random, &scans))
     };
     for _ in 0..journals {
-        let journal = JournalId { node: NodeId(random.random()), life: Incarnation(random.random()) };
+        let journal = JournalId { node: NodeId(random.random()), incarnation: Incarnation(random.random()) };
         cursor
             .bookmarks
             .insert(journal, Bookmark { position: Stamp(random.random()), relies_on_scan: random.random() });

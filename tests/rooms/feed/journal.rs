@@ -14,8 +14,11 @@ use super::{FEED, PARTITION, hex, key};
 use crate::canaries;
 use crate::cas::{pick, seeds};
 
-const SOURCE: Pointer =
-    Pointer { feed: FEED, journal: JournalId { node: NodeId(2), life: Incarnation(3) }, position: Stamp(4) };
+const SOURCE: Pointer = Pointer {
+    feed: FEED,
+    journal: JournalId { node: NodeId(2), incarnation: Incarnation(3) },
+    position: Stamp(4),
+};
 
 fn changed(suffix: &str) -> Entry {
     Entry::Changed(key(suffix), ShortDigest(*b"12345678"))

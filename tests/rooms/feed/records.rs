@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quoral::types::ids::{Birth, Incarnation, NodeId, Nonce, RequestId};
+use quoral::types::ids::{ActorEpoch, Incarnation, NodeId, Nonce, RequestId};
 use quoral::types::policy::Conflicts;
 use quoral::types::time::{ClockReading, Mono, WallMs};
 use quoral::version::cas::receipts::{Attempt, Outcome, Receipts};
@@ -30,7 +30,7 @@ fn record(random: &mut StdRng, conflicts: Conflicts, stamp: Stamp) -> Record {
         }
         Conflicts::Siblings => {
             let sibling = |node: u64| {
-                let actor = Actor { node: NodeId(node), incarnation: Incarnation(1), birth: Birth(1) };
+                let actor = Actor { node: NodeId(node), incarnation: Incarnation(1), epoch: ActorEpoch(1) };
                 let mut past = Context::new();
                 past.insert(Dot { actor, counter: 1 });
                 let request = Some(RequestId(node.into()));

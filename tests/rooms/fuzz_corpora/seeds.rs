@@ -16,14 +16,14 @@ use quoral::gossip::packet::{Hello, Packet, seal};
 use quoral::hinted::queue::{Book, Limits};
 use quoral::node::config::Checked;
 use quoral::proto;
-use quoral::replica::requests::{Print, RememberedRequest, WriteOutcome};
+use quoral::replica::requests::{Fingerprint, RememberedRequest, WriteOutcome};
 use quoral::replica::stored::Line;
 use quoral::ring::access::{Access, Audited, Right, Scope, Token, TokenHash};
 use quoral::ring::decree::{Acceptor, Ballot};
 use quoral::ring::layout::{ClusterMap, Member, NewKeyspace};
 use quoral::ring::partition::Partitions;
 use quoral::ring::release::ReleaseLevel;
-use quoral::rpc::messages::Question;
+use quoral::rpc::messages::PeerRequest;
 use quoral::rpc::messages::cas::Propose;
 use quoral::rpc::messages::owners::AskCopies;
 use quoral::rpc::messages::trees::{CompareLists, CompareNodes, CompareRoots, FetchRecords, TreeRoot};
@@ -32,8 +32,8 @@ use quoral::storage::memory::MemoryStorage;
 use quoral::storage::schema::{self, open, record_key};
 use quoral::types::error::{Cause, Failure};
 use quoral::types::ids::{
-    Birth, ClusterId, Incarnation, KeyspaceId, MapVersion, NodeId, Nonce, PartitionId, RequestId, TokenId,
-    TreeId,
+    ActorEpoch, ClusterId, Incarnation, KeyspaceId, MapVersion, NodeId, Nonce, PartitionId, RequestId,
+    TokenId, TreeId,
 };
 use quoral::types::key::Key;
 use quoral::types::policy::Conflicts;
@@ -93,9 +93,9 @@ fn redis() -> Seeds {
     types.map(seed).into()
 }
 
-fn dot(node: u64, birth: u64, counter: u64) -> Dot {
+fn dot(node: u64, epoch: u64, counter: u64) -> Dot {
     let incarnation = if NodeId(node) == MINTER.0 { MINTER.1 } else { Incarnation(1) };
-    Dot { actor: Actor { node: NodeId(node), incarnation, birth: Birth(birth) }, counter }
+    Dot { actor: Actor { node: NodeId(node), incarnation, epoch: ActorEpoch(epoch) }, counter }
 }
 
 fn context(dots: &[Dot]) -> Context {
@@ -148,7 +148,7 @@ fn add() -> Command {
 }
 
 fn records() -> Seeds {
-    let line = Line { incarnation: MINTER.1, birth: Birth(1), counter: 2 };
+    let line = Line { incarnation: MINTER.1, epoch: ActorEpoch(1), counter: 2 };
     let pair = |line, own: &Record, other: &Record| joined(&[&body(line, own)], &encode_record(other));
     vec![
         ("lww", pair(None, &lww(5 << 16, "old"), &lww(6 << 16, ""))),
@@ -312,8 +312,8 @@ fn map_with_users() -> ClusterMap {
     map.with_access(access).expect("valid")
 }
 
-fn kind_of(question: impl Question) -> proto::operation::Kind {
-    question.into_wire().kind.expect("each question has a kind")
+fn kind_of(request: impl PeerRequest) -> proto::operation::Kind {
+    request.into_wire().kind.expect("each request has a kind")
 }
 
 fn operations() -> proto::Operations {
@@ -347,7 +347,7 @@ fn operations() -> proto::Operations {
     let tree = TreeId { partition: PartitionId(3), keyspace: KeyspaceId(1) };
     let salt = Salt::told(7);
     let sums = vec![(TreeNode::ROOT, (0..16).map(|child| child % 3).collect())];
-    let prints = vec![(TreeNode::ROOT, vec![5, 6])];
+    let fingerprints = vec![(TreeNode::ROOT, vec![5, 6])];
     let forward = |request| proto::Forward { timeout_ms: 100, request: Some(request) };
     let kinds = vec![
         Kind::Store(proto::Store {
@@ -389,8 +389,8 @@ fn operations() -> proto::Operations {
         Kind::Ping(true),
         kind_of(CompareRoots(vec![TreeRoot { tree, sum: Sum(5), items: 1 }])),
         kind_of(CompareNodes { tree, salt, nodes: sums }),
-        kind_of(CompareLists { tree, salt, lists: prints.clone() }),
-        kind_of(FetchRecords { tree, salt, nodes: prints }),
+        kind_of(CompareLists { tree, salt, lists: fingerprints.clone() }),
+        kind_of(FetchRecords { tree, salt, nodes: fingerprints }),
         kind_of(AskCopies(vec![tree])),
         Kind::HoldDead(dead()),
         Kind::PurgeDead(dead()),
@@ -424,10 +424,10 @@ fn operations() -> proto::Operations {
 
 /// What a node remembers of a write with a request id.
 fn entry() -> RememberedRequest {
-    let print = Some(Print::of(b"key", &Payload::Tombstone));
+    let fingerprint = Some(Fingerprint::of(b"key", &Payload::Tombstone));
     RememberedRequest {
         id: RequestId(7),
-        outcome: WriteOutcome { print, stamp: Stamp(5 << 16), dot: Some(dot(1, 1, 2)) },
+        outcome: WriteOutcome { fingerprint, stamp: Stamp(5 << 16), dot: Some(dot(1, 1, 2)) },
     }
 }
 

@@ -1,9 +1,9 @@
-//! The words of the scripts for a replica of a `cas` key: the real promises, place and merge, joined as the node joins them.
-//! `cas.rs` explains ballots and versions. The node is n2, of the owners n1, n2 and n3 in epoch 1.
+//! The words of the scripts for a replica of a `cas` key: the real promises, partition copy and merge, joined as the
+//! node joins them. `cas.rs` explains ballots and versions. The node is n2, of the owners n1, n2 and n3 in epoch 1.
 
 use quoral::replica::promises::{KeyHash, Promised, Promises};
 use quoral::ring::transition::assignment::Assignment;
-use quoral::ring::transition::place::{Event, Place};
+use quoral::ring::transition::partition_copy::{Event, PartitionCopy};
 use quoral::ring::transition::quorum::Quorum;
 use quoral::ring::transition::stake::Stake;
 use quoral::types::ids::MapVersion;
@@ -15,7 +15,7 @@ use super::*;
 struct Acceptor {
     key: KeyHash,
     promises: Promises,
-    place: Place,
+    copy: PartitionCopy,
     stored: Option<Arc<CasVersion>>,
     stored_bound: BallotNumber,
     writing: Option<Arc<CasVersion>>,
@@ -30,7 +30,7 @@ pub fn acceptor(_: &[&str]) -> Box<dyn Scripted> {
     let mut acceptor = Acceptor {
         key: KeyHash::of(b"key"),
         promises: Promises::default(),
-        place: Place::new(None, None),
+        copy: PartitionCopy::new(None, None),
         stored: None,
         stored_bound: BallotNumber(0),
         writing: None,
@@ -48,7 +48,7 @@ impl Acceptor {
     fn follow(&mut self, owners: &Assignment) {
         let quorum = Quorum { n: 3, r: 2, w: 2 };
         let stake = Stake::of(owners.epoch, owners, quorum, 2, MapVersion(1), |node| NodeId(node.into()));
-        self.place.step(Mono(0), Event::Map(stake, WallMs(0)), &mut Vec::new());
+        self.copy.step(Mono(0), Event::Map(stake, WallMs(0)), &mut Vec::new());
     }
 
     fn show_stored(&mut self, verb: &str) {
@@ -75,12 +75,12 @@ impl Acceptor {
         if self.promises.promise(now, key, ballot).map_err(outbid)? == Promised::AfterCommit {
             self.wait_for_commit();
         }
-        self.place.check_read(ballot.epoch).map_err(|refusal| format!("refused {refusal:?}"))
+        self.copy.check_read(ballot.epoch).map_err(|refusal| format!("refused {refusal:?}"))
     }
 
     fn check(&mut self, text: &str) -> Result<(), String> {
         let version = version(text).expect("a version");
-        self.place.check_write(version.ballot.epoch).map_err(|refusal| format!("refused {refusal:?}"))?;
+        self.copy.check_write(version.ballot.epoch).map_err(|refusal| format!("refused {refusal:?}"))?;
         let stored = self.stored.as_ref().map(|stored| stored.ballot);
         self.promises.begin_accept(self.key, version.ballot, stored).map_err(outbid)?;
         self.writing = Some(version);

@@ -1,8 +1,8 @@
 //! The words of the scripts for `src/feed`.
 //!
 //! A `feed` has a reader and the real journals of the nodes n1 to n4, of which the first three are the owners. `n1.2` is the second
-//! life of n1. `a=v7` is a version of the key `a`. The script says what lookups find: `a=v7+n1` was also witnessed by n1. A mark is
-//! shown as the number of its round.
+//! incarnation of n1. `a=v7` is a version of the key `a`. The script says what lookups find: `a=v7+n1` was also
+//! witnessed by n1. A mark is shown as the number of its round.
 
 use quoral::canary::Canary;
 use quoral::feed::cursor::{Cursor, Scan, Start};
@@ -22,8 +22,8 @@ use super::*;
 use crate::feed::{FEED, PARTITION, SUBJECT, key, topology};
 
 fn journal_id(text: &str) -> JournalId {
-    let (name, life) = text.split_once('.').unwrap_or((text, "1"));
-    JournalId { node: node(name), life: Incarnation(life.parse().expect("a number")) }
+    let (name, incarnation) = text.split_once('.').unwrap_or((text, "1"));
+    JournalId { node: node(name), incarnation: Incarnation(incarnation.parse().expect("a number")) }
 }
 
 fn digest(text: &str) -> ShortDigest {
@@ -81,7 +81,7 @@ impl Feed {
         let after = self.reader.as_ref().map_or(After::END, |reader| reader.cursor().after(journal.node));
         let end = self.head(name).position;
         let (entries, reached) =
-            journal::answer(self.disk(name), FEED, &after, journal.life, end, None).expect("readable");
+            journal::answer(self.disk(name), FEED, &after, journal.incarnation, end, None).expect("readable");
         let incomplete = (state == "incomplete").then_some(PARTITION).into_iter().collect();
         Listing {
             journal,
@@ -251,7 +251,7 @@ fn each_canary_of_the_feed_fails_the_script_of_its_rule() {
         ("4_marks", &[MarkOfTooFew, MarkOfIncomplete, MarkOfOtherEpoch]),
         ("5_pointers", &[PointerIgnored]),
         ("6_gaps", &[TrimUnnoticed]),
-        ("7_lives", &[LifeIgnored]),
+        ("7_incarnations", &[IncarnationIgnored]),
         ("8_scan", &[EndsNotedLate]),
         ("9_look_back", &[MissedPageIgnored, LookBackOff]),
     ];

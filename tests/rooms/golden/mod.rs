@@ -149,7 +149,7 @@ const MACHINES: [(&str, Begin); 29] = [
     ("range", range::range),
     ("scrub", background::scrub),
     ("reap", background::reap),
-    ("place", owners::place),
+    ("partition-copy", owners::partition_copy),
     ("partition", owners::partition),
     ("transfers", rebalance::transfers),
     ("pace", rebalance::pace),

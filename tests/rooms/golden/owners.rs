@@ -1,4 +1,4 @@
-//! The words of the scripts for changing owners: the copy that a node has of a place, and the conditions under which
+//! The words of the scripts for changing owners: the copy that a node has of a partition, and the conditions under which
 //! a partition takes its next step.
 //!
 //! Both kinds of scripts begin with the owners of a partition. The events `commit`, `join`, `retire`, `back` and
@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use quoral::ring::transition::assignment::Assignment;
 use quoral::ring::transition::conditions::{Report, may_join, may_retire, must_go_back};
-use quoral::ring::transition::place::{Effect, Event, Filled, Loss, Place, TakePage};
+use quoral::ring::transition::partition_copy::{Effect, Event, Filled, Loss, PartitionCopy, TakePage};
 use quoral::ring::transition::quorum::Quorum;
 use quoral::ring::transition::stake::{Source, Stake, Ticket};
 use quoral::types::ids::MapVersion;
@@ -57,26 +57,27 @@ impl Partition {
     }
 }
 
-/// A node's copy of a place.
-struct PlaceScript {
+/// A node's copy of a partition.
+struct CopyScript {
     me: u16,
     partition: Partition,
-    place: Place,
+    copy: PartitionCopy,
 }
 
-pub fn place(words: &[&str]) -> Box<dyn Scripted> {
+pub fn partition_copy(words: &[&str]) -> Box<dyn Scripted> {
     let o = options(words);
     let loss = o
         .get("lost-disk-until")
         .map(|barrier| Loss { barrier: MapVersion(barrier.parse().expect("a number")), settled: Mono(100) });
     let me = index(&o["me"]);
-    let mut script = PlaceScript { me, partition: Partition::new(words), place: Place::new(None, loss) };
-    script.place.step(Mono(0), script.map(0), &mut Vec::new());
+    let mut script =
+        CopyScript { me, partition: Partition::new(words), copy: PartitionCopy::new(None, loss) };
+    script.copy.step(Mono(0), script.map(0), &mut Vec::new());
     Box::new(script)
 }
 
-impl PlaceScript {
-    /// The event that tells the place of the newest map.
+impl CopyScript {
+    /// The event that tells the partition copy of the newest map.
     fn map(&self, now: u64) -> Event {
         let Partition { assignment, version, quorum } = &self.partition;
         let id = |node: u16| NodeId(node.into());
@@ -84,7 +85,7 @@ impl PlaceScript {
         Event::Map(stake, WallMs(now))
     }
 
-    /// The question to this source under the newest map.
+    /// The peer request to this source under the newest map.
     fn ticket(&self, source: &str) -> Ticket {
         let assignment = &self.partition.assignment;
         let since = |node: u16| assignment.since(node).unwrap_or(MapVersion(0));
@@ -99,19 +100,19 @@ impl PlaceScript {
             Ok(()) => "yes".to_owned(),
             Err(refusal) => format!("{refusal:?}"),
         };
-        let reads = word(self.place.check_read(epoch));
-        let writes = word(self.place.check_write(epoch));
+        let reads = word(self.copy.check_read(epoch));
+        let writes = word(self.copy.check_write(epoch));
         let since = |version: Option<MapVersion>| version.map_or("no".into(), |version| version.to_string());
-        let filled = since(self.place.filled_since());
-        let synced = since(self.place.synced_in());
-        let remembers = if self.place.remembers_requests(WallMs(now)) { "yes" } else { "no" };
+        let filled = since(self.copy.filled_since());
+        let synced = since(self.copy.synced_in());
+        let remembers = if self.copy.remembers_requests(WallMs(now)) { "yes" } else { "no" };
         vec![format!(
             "reads={reads} writes={writes} filled={filled} synced={synced} remembers-requests={remembers}"
         )]
     }
 }
 
-fn place_effect(effect: &Effect) -> String {
+fn copy_effect(effect: &Effect) -> String {
     match effect {
         Effect::Take(TakePage { ticket, after, .. }) => {
             let after = after.as_ref().map_or("start".into(), |key| String::from_utf8_lossy(key));
@@ -124,13 +125,13 @@ fn place_effect(effect: &Effect) -> String {
     }
 }
 
-impl Scripted for PlaceScript {
+impl Scripted for CopyScript {
     fn feed(&mut self, now: Mono, words: &[&str]) -> Vec<String> {
         let event = match words {
             ["show"] => return self.show(now.0),
             ["ten-minutes-later"] => return self.show(now.0 + 600_001),
             ["restart"] => {
-                self.place = Place::new(self.place.copied().cloned(), None);
+                self.copy = PartitionCopy::new(self.copy.copied().cloned(), None);
                 self.map(now.0)
             }
             ["up", up] => Event::Up(nodes(up).into_iter().collect::<BTreeSet<_>>()),
@@ -138,7 +139,7 @@ impl Scripted for PlaceScript {
             ["page", from, key] => Event::Page(self.ticket(from), Some(key.to_string().into())),
             ["compared", from] => Event::Compared(self.ticket(from), true),
             ["compared", from, "incomplete"] => Event::Compared(self.ticket(from), false),
-            // The answer to a question that was asked under the first map.
+            // The answer to a peer request that was sent under the first map.
             ["compared", from, "late"] => {
                 Event::Compared(Ticket { epoch: MapVersion(1), ..self.ticket(from) }, true)
             }
@@ -155,11 +156,11 @@ impl Scripted for PlaceScript {
             other => panic!("no event of a place: {other:?}"),
         };
         let mut effects = Vec::new();
-        self.place.step(now, event, &mut effects);
-        self.place.check_invariants();
+        self.copy.step(now, event, &mut effects);
+        self.copy.check_invariants();
         let whole = |filled: &Filled| *filled == Filled::Whole;
-        assert!(self.place.copied().is_none_or(|copied| copied.complete_in.0 == 0 || whole(&copied.filled)));
-        effects.iter().map(place_effect).collect()
+        assert!(self.copy.copied().is_none_or(|copied| copied.complete_in.0 == 0 || whole(&copied.filled)));
+        effects.iter().map(copy_effect).collect()
     }
 }
 

@@ -4,7 +4,7 @@ use quoral::rebalance::agenda::{self, Agenda, Work};
 use quoral::rebalance::pace;
 use quoral::rebalance::position::Position;
 use quoral::rebalance::transfers::{Effect, Event, Outcome, Transfers, Wanted};
-use quoral::ring::transition::place::{self, TakePage};
+use quoral::ring::transition::partition_copy::{self, TakePage};
 use quoral::ring::transition::stake::{Source, Ticket};
 use quoral::types::ids::MapVersion;
 
@@ -85,33 +85,33 @@ pub fn agenda(_: &[&str]) -> Box<dyn Scripted> {
 
 /// `3:take` is what the copy 3 wants: to take its first page. `3:take@k` means the page after the key `k`, and `take-later`
 /// a page that may wait.
-fn wish(text: &str) -> agenda::Wish {
-    let (number, what) = text.split_once(':').expect("copy:wish");
+fn task(text: &str) -> agenda::Task {
+    let (number, what) = text.split_once(':').expect("copy:task");
     let version = MapVersion(1);
     let ticket =
         Ticket { source: Source { node: NodeId(1), since: version }, epoch: version, since: version };
     let take = |what: &str, after: Option<&str>| {
         let after = after.map(|key| key.to_owned().into());
-        place::Effect::Take(TakePage { ticket, after, may_wait: what == "take-later" })
+        partition_copy::Effect::Take(TakePage { ticket, after, may_wait: what == "take-later" })
     };
-    let wish = match what.split_once('@') {
+    let task = match what.split_once('@') {
         Some((what @ ("take" | "take-later"), key)) => take(what, Some(key)),
-        Some(("arm", at)) => place::Effect::Arm(Mono(at.parse().expect("a number"))),
+        Some(("arm", at)) => partition_copy::Effect::Arm(Mono(at.parse().expect("a number"))),
         _ => match what {
             "take" | "take-later" => take(what, None),
-            "compare" => place::Effect::Compare(ticket),
-            "hand-on" => place::Effect::HandOn,
-            "delete" => place::Effect::Delete,
+            "compare" => partition_copy::Effect::Compare(ticket),
+            "hand-on" => partition_copy::Effect::HandOn,
+            "delete" => partition_copy::Effect::Delete,
             other => panic!("no copy wants {other:?}"),
         },
     };
-    (tree(number), wish)
+    (tree(number), task)
 }
 
 fn agenda_event(words: &[&str]) -> agenda::Event {
-    let again = || words.get(2).map(|text| wish(text));
+    let again = || words.get(2).map(|text| task(text));
     match words {
-        ["wanted", wishes @ ..] => agenda::Event::Wanted(wishes.iter().map(|text| wish(text)).collect()),
+        ["wanted", tasks @ ..] => agenda::Event::Wanted(tasks.iter().map(|text| task(text)).collect()),
         ["ended", "copying", ..] => agenda::Event::Ended(Work::Copying, again()),
         ["ended", "leaving", ..] => agenda::Event::Ended(Work::Leaving, again()),
         ["disk", how] => agenda::Event::Disk { is_crowded: *how == "crowded" },
@@ -122,17 +122,17 @@ fn agenda_event(words: &[&str]) -> agenda::Event {
 
 fn agenda_effect(effect: &agenda::Effect) -> String {
     match effect {
-        agenda::Effect::Begin(_, (tree, wish)) => {
-            let what = match wish {
-                place::Effect::Take(TakePage { after, may_wait, .. }) => {
+        agenda::Effect::Begin(_, (tree, task)) => {
+            let what = match task {
+                partition_copy::Effect::Take(TakePage { after, may_wait, .. }) => {
                     let after = after.as_ref().map(|key| format!(" after={}", String::from_utf8_lossy(key)));
                     let take = if *may_wait { "take-later" } else { "take" };
                     take.to_owned() + &after.unwrap_or_default()
                 }
-                place::Effect::Compare(_) => "compare".to_owned(),
-                place::Effect::HandOn => "hand-on".to_owned(),
-                place::Effect::Delete => "delete".to_owned(),
-                place::Effect::Arm(_) => panic!("an alarm is no work"),
+                partition_copy::Effect::Compare(_) => "compare".to_owned(),
+                partition_copy::Effect::HandOn => "hand-on".to_owned(),
+                partition_copy::Effect::Delete => "delete".to_owned(),
+                partition_copy::Effect::Arm(_) => panic!("an alarm is no work"),
             };
             format!("begin {} {what}", tree.partition)
         }

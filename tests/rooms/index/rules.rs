@@ -5,7 +5,7 @@ use quoral::replica::{index, stored};
 use quoral::ring::modes::IndexChange;
 use quoral::storage::span::Span;
 use quoral::storage::{Batch, Storage};
-use quoral::types::ids::{Birth, Incarnation, MapVersion, NodeId};
+use quoral::types::ids::{ActorEpoch, Incarnation, MapVersion, NodeId};
 use quoral::version::dvv::{Actor, Context, Dot};
 use quoral::version::hlc::Stamp;
 use quoral::version::record::{Payload, Record, Sibling};
@@ -62,7 +62,7 @@ fn rule_1_entries_follow_their_record() {
 fn siblings(values: &[&'static str]) -> Record {
     let sibling = |(value, node): (&&'static str, u64)| Sibling {
         dot: Dot {
-            actor: Actor { node: NodeId(node), incarnation: Incarnation(1), birth: Birth(1) },
+            actor: Actor { node: NodeId(node), incarnation: Incarnation(1), epoch: ActorEpoch(1) },
             counter: 1,
         },
         past: Context::new(),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use quoral::machine::Machine;
 use quoral::quorum::query::{Effect, Event, Found, Listing, Need, Plan, Query};
 use quoral::replica::index::{self, BuildStep, ListEntries};
-use quoral::replica::stored::{self, Slot};
+use quoral::replica::stored::{self, RecordState};
 use quoral::ring::layout::ClusterMap;
 use quoral::ring::modes::IndexChange;
 use quoral::ring::release::ReleaseLevel;
@@ -143,7 +143,7 @@ impl World {
     /// Asks the last two nodes.
     fn get(&self, key: &Key) -> Found {
         let copies = self.nodes[1..].iter().filter_map(|node| match stored::place(node, &storage_key(key)) {
-            Ok(Slot::Sound(stored)) => Some(stored.record),
+            Ok(RecordState::Sound(stored)) => Some(stored.record),
             _ => None,
         });
         let merged = copies.reduce(|mut one, other| one.merge(&other).map(|_| one).expect("one policy"));
@@ -156,10 +156,10 @@ impl World {
     /// A node lists one entry for each page.
     pub fn list(&self, node: usize, plan: &Plan) -> Result<Listing, String> {
         let id = self.index().0;
-        let question =
+        let request =
             ListEntries { keyspace: KEYSPACE, id, range: plan.range.clone(), reverse: plan.reverse, most: 1 };
         let (entries, more) =
-            question.read(&self.nodes[node], self.map.partitions).map_err(|why| why.to_string())?;
+            request.read(&self.nodes[node], self.map.partitions).map_err(|why| why.to_string())?;
         let mut listing = Listing { entries, more, map: self.map.version, incomplete: BTreeSet::new() };
         if node == 0 {
             (self.first_says)(&mut listing);

@@ -24,7 +24,7 @@ enum Rule {
     Listen,
     Survivor,
     CompareMaps,
-    CompareQuestions,
+    CompareRequests,
     RememberClaimant,
 }
 
@@ -190,7 +190,7 @@ impl Cluster {
             }
         }));
         // The connection may be older than the founding id of either node.
-        let is_refused = own.is_foreign(founding) && self.follows(Rule::CompareQuestions);
+        let is_refused = own.is_foreign(founding) && self.follows(Rule::CompareRequests);
         if sender.serves && self.nodes[to].serves && caller.is_member && !is_refused {
             next.push(self.with(to, |node| node.records |= sender.records));
         }
@@ -276,7 +276,7 @@ fn each_rule_is_needed() {
         (Rule::Listen, 1, true, Flaw::FoundedTwice),
         (Rule::Survivor, 1, true, Flaw::FoundedTwice),
         (Rule::CompareMaps, 1, false, Flaw::Mixed),
-        (Rule::CompareQuestions, 3, false, Flaw::Mixed),
+        (Rule::CompareRequests, 3, false, Flaw::Mixed),
         (Rule::RememberClaimant, 1, false, Flaw::ServesAgain),
     ] {
         assert_found(Setup { without: Some(rule), ..setup(founders, 0, is_timely) }, 8, flaw);

@@ -3,7 +3,8 @@
 //! The lease and the judgement of silence are the real ones. Time passes in ticks, and in each the coordinator runs or stands still. Its
 //! commit thread may come to the job at any time, also just after a pause and before the alarm of the lease.
 //!
-//! Left out: messages take no time and are not lost, so a coordinator that runs is heard, and its question finds a write that was taken over.
+//! Left out: messages take no time and are not lost, so a coordinator that runs is heard, and its peer request finds a
+//! write that was taken over.
 
 use std::time::Duration;
 

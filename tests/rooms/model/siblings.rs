@@ -10,7 +10,7 @@ use std::hash::{Hash, Hasher};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use quoral::types::ids::{Birth, Incarnation, NodeId};
+use quoral::types::ids::{ActorEpoch, Incarnation, NodeId};
 use quoral::version::dvv::{Actor, Context, Dot};
 use quoral::version::hlc::Stamp;
 use quoral::version::record::{Payload, Record, Sibling};
@@ -40,7 +40,7 @@ struct Setup {
     /// it should.
     marks: bool,
     /// Whether a node takes a new incarnation after a crash and with an empty data directory, as it should.
-    new_lives: bool,
+    new_incarnations: bool,
     /// Whether a repeated dot and a broken record count as faults themselves. If not, the search shows what
     /// they lead to.
     judge_causes: bool,
@@ -58,7 +58,7 @@ const SOUND: Setup = Setup {
     losses: 0,
     crashes: 0,
     marks: true,
-    new_lives: true,
+    new_incarnations: true,
     judge_causes: true,
     bound: usize::MAX,
 };
@@ -77,20 +77,20 @@ enum Flaw {
     Problem(&'static str),
 }
 
-/// A series of dots: its birth, and the counter of its last dot.
+/// A series of dots: its actor epoch, and the counter of its last dot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Line {
-    birth: u64,
+    epoch: u64,
     counter: u64,
 }
 
 #[derive(Debug, Clone)]
 struct Replica {
     /// The incarnation of the data directory.
-    life: u64,
-    /// The births that were used in this life. They are stored separately, so they survive the loss of a
+    incarnation: u64,
+    /// The actor epochs that were used in this incarnation. They are stored separately, so they survive the loss of a
     /// record.
-    births: u64,
+    epochs: u64,
     /// The local mark: the series of dots that the replica may continue.
     line: Option<Line>,
     /// States with the same record share it.
@@ -134,25 +134,25 @@ fn versions(record: &Record) -> &[Sibling] {
 /// Makes a new version, as `src/replica/mint.rs` does with stored records.
 fn mint(setup: Setup, node: usize, replica: &mut Replica, past: Context, payload: Payload) -> Dot {
     let known = replica.record.context();
-    let actor = |birth: u64| Actor {
+    let actor = |epoch: u64| Actor {
         node: NodeId(node as u64),
-        incarnation: Incarnation(replica.life),
-        birth: Birth(birth),
+        incarnation: Incarnation(replica.incarnation),
+        epoch: ActorEpoch(epoch),
     };
-    let top = |birth: u64| known.top(&actor(birth)).max(past.top(&actor(birth)));
+    let top = |epoch: u64| known.top(&actor(epoch)).max(past.top(&actor(epoch)));
     let own = if setup.marks {
-        replica.line.filter(|line| top(line.birth) <= line.counter)
+        replica.line.filter(|line| top(line.epoch) <= line.counter)
     } else {
         // Without the rule, the node continues any series in the record that has its name.
-        let found = (1..=replica.births).rev().find(|birth| known.top(&actor(*birth)) > 0);
-        found.map(|birth| Line { birth, counter: top(birth) })
+        let found = (1..=replica.epochs).rev().find(|epoch| known.top(&actor(*epoch)) > 0);
+        found.map(|epoch| Line { epoch, counter: top(epoch) })
     };
     let line = match own {
         Some(line) => Line { counter: line.counter + 1, ..line },
-        None => Line { birth: replica.births + 1, counter: 1 },
+        None => Line { epoch: replica.epochs + 1, counter: 1 },
     };
-    let dot = Dot { actor: actor(line.birth), counter: line.counter };
-    replica.births = replica.births.max(line.birth);
+    let dot = Dot { actor: actor(line.epoch), counter: line.counter };
+    replica.epochs = replica.epochs.max(line.epoch);
     replica.line = Some(line);
     let sibling = Sibling { dot, past, request: None, stamp: Stamp(0), payload, expires_at: None };
     Rc::make_mut(&mut replica.record).replace(sibling).expect("one policy");
@@ -161,7 +161,7 @@ fn mint(setup: Setup, node: usize, replica: &mut Replica, past: Context, payload
 
 impl Cluster {
     fn new(setup: Setup) -> Cluster {
-        let replica = Replica { life: 1, births: 0, line: None, record: empty(), heard: 0 };
+        let replica = Replica { incarnation: 1, epochs: 0, line: None, record: empty(), heard: 0 };
         Cluster {
             setup,
             replicas: vec![replica; setup.replicas],
@@ -202,9 +202,9 @@ impl Cluster {
         world.crashes += 1;
         let replica = &mut world.replicas[at];
         *replica = self.replicas[at].clone();
-        if self.setup.new_lives {
-            // The local mark names its incarnation, so a mark of the last life does not count.
-            replica.life += 1;
+        if self.setup.new_incarnations {
+            // The local mark names its incarnation, so a mark of the last incarnation does not count.
+            replica.incarnation += 1;
             replica.line = None;
         }
         world
@@ -244,8 +244,8 @@ impl Cluster {
         replica.line = None;
         replica.heard = 0;
         if directory {
-            replica.births = 0;
-            replica.life += u64::from(self.setup.new_lives);
+            replica.epochs = 0;
+            replica.incarnation += u64::from(self.setup.new_incarnations);
         }
         world
     }
@@ -270,7 +270,7 @@ fn held(record: &Record) -> Writes {
 
 impl Hash for Replica {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (self.life, self.births, self.line, self.heard).hash(state);
+        (self.incarnation, self.epochs, self.line, self.heard).hash(state);
         for s in versions(&self.record) {
             (s.dot, &s.past, &s.payload).hash(state);
         }
@@ -392,8 +392,8 @@ fn f11_canary_without_the_local_mark_a_write_is_lost() {
 
 #[test]
 fn f10_canary_without_a_new_incarnation_a_write_is_lost() {
-    assert_found(Setup { new_lives: false, ..CANARY }, 8, Flaw::DotTwice);
-    assert_found(Setup { new_lives: false, judge_causes: false, ..CANARY }, 8, Flaw::Lost);
+    assert_found(Setup { new_incarnations: false, ..CANARY }, 8, Flaw::DotTwice);
+    assert_found(Setup { new_incarnations: false, judge_causes: false, ..CANARY }, 8, Flaw::Lost);
 }
 
 #[test]
@@ -403,7 +403,7 @@ fn a_version_that_was_sent_before_a_crash_keeps_its_dot_for_itself() {
 
 #[test]
 fn canary_without_a_new_incarnation_after_a_crash_a_write_is_lost() {
-    assert_found(Setup { crashes: 1, new_lives: false, judge_causes: false, ..SOUND }, 4, Flaw::Lost);
+    assert_found(Setup { crashes: 1, new_incarnations: false, judge_causes: false, ..SOUND }, 4, Flaw::Lost);
 }
 
 /// F14: if clients send their contexts, there is at most one sibling for each client.

@@ -6,7 +6,7 @@ use quoral::canary::Canary;
 use quoral::types::limits::REAP_MARGIN;
 
 use crate::check::lives;
-use crate::history::Wish;
+use crate::history::ChangeKind;
 use crate::script::Request::{BlindPut, Delete, Get, Put};
 use crate::script::Role::{A, B, C, D};
 use crate::script::Step::{
@@ -110,7 +110,7 @@ pub fn script(canary: Canary) -> Script {
         ]),
         // C misses the drop, so it still has the record when the keyspace is created again.
         Canary::KeyspaceIdReused => ("G8", World { name: lives::NAME, ..World::LWW }, &[
-            Done(Put(A, 3)), Stop(&[C]), Change(A, Wish::Drop), Change(A, Wish::Create),
+            Done(Put(A, 3)), Stop(&[C]), Change(A, ChangeKind::Drop), Change(A, ChangeKind::Create),
         ]),
         Canary::SessionForgotten => ("G3", World::NO_HINTS, &[
             Session, Stop(&[C]), Done(Put(A, 1)), Done(Get(A, 1)), Start(&[C]), Done(Get(C, 1)),

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::Ordering;
 
-use quoral::ring::transition::plans::{Departure, Wish};
+use quoral::ring::transition::plans::{Departure, StagedChange};
 use quoral::ring::transition::quorum::Quorum;
-use quoral::ring::transition::wishes::ClusterEdit;
+use quoral::ring::transition::staging::ClusterEdit;
 
 use super::history::{Action, Answer, Request};
 use super::scenario::{Change, Scenario};
@@ -160,26 +160,26 @@ impl Run<'_> {
     fn change(&mut self, change: Change) {
         let cluster = &mut self.stage.cluster;
         cluster.recorder.note(cluster.now_ms(), &format!("{change:?}"));
-        let wish = match change {
+        let staged = match change {
             Change::Join => {
                 self.totals.add("change.join", 1);
                 let newcomer = member(cluster.hosts.len() as u64);
-                let map = commit(cluster, &[Wish::Add(newcomer)], 1);
+                let map = commit(cluster, &[StagedChange::Add(newcomer)], 1);
                 cluster.add_node(&map);
                 return;
             }
             Change::Leave(node) => {
                 self.totals.add("change.leave", 1);
                 cluster.hosts[node].leaves.store(true, Ordering::Relaxed);
-                Wish::Leave(cluster.hosts[node].id, Departure::Leaves)
+                StagedChange::Leave(cluster.hosts[node].id, Departure::Leaves)
             }
             Change::Replicas(n) => {
                 self.totals.add("change.replicas", 1);
                 let keyspace = cluster.first_map.keyspaces.last().expect("a map has keyspaces");
-                Wish::Replicas(keyspace.id, Quorum { n, r: n / 2 + 1, w: n / 2 + 1 })
+                StagedChange::Replicas(keyspace.id, Quorum { n, r: n / 2 + 1, w: n / 2 + 1 })
             }
         };
-        cluster.hosts[0].edit(ClusterEdit::Stage(wish));
+        cluster.hosts[0].edit(ClusterEdit::Stage(staged));
         cluster.hosts[0].edit(ClusterEdit::Commit(cluster.now_ms()));
     }
 

@@ -13,7 +13,7 @@ use quoral::ring::layout::ClusterMap;
 use quoral::types::ids::{KeyspaceId, MapVersion};
 
 use super::{Finding, check_with};
-use crate::history::{Change, Op, Outcome, Seq, Space, Wish};
+use crate::history::{Change, ChangeKind, Op, Outcome, Seq, Space};
 use crate::upkeep::Upkeep;
 
 /// The name of this keyspace.
@@ -123,9 +123,13 @@ pub fn f23_changes(map: &ClusterMap, changes: &[Change], space: &Space) -> Vec<F
     };
     for change in changes {
         let Some(id) = change.done.map(KeyspaceId) else { continue };
-        match change.wish {
-            Wish::Drop if !map.has_dropped(id) => find("a dropped keyspace is still in the map", change),
-            Wish::Create | Wish::Update(..) if map.keyspace_by_id(id).is_none() && !map.has_dropped(id) => {
+        match change.kind {
+            ChangeKind::Drop if !map.has_dropped(id) => {
+                find("a dropped keyspace is still in the map", change)
+            }
+            ChangeKind::Create | ChangeKind::Update(..)
+                if map.keyspace_by_id(id).is_none() && !map.has_dropped(id) =>
+            {
                 find("a created keyspace is not in the map", change);
             }
             _ => {}
@@ -135,20 +139,20 @@ pub fn f23_changes(map: &ClusterMap, changes: &[Change], space: &Space) -> Vec<F
     // The changes of the present life that succeeded.
     let of_this = |change: &&Change| change.done == Some(now.id.0);
     let said: Vec<&Change> = changes.iter().filter(of_this).collect();
-    let quorums = |change: &Change| match change.wish {
-        Wish::Update(r, w) => Some((r, w)),
-        Wish::Create => Some((space.r, space.w)),
-        Wish::Drop => None,
+    let quorums = |change: &Change| match change.kind {
+        ChangeKind::Update(r, w) => Some((r, w)),
+        ChangeKind::Create => Some((space.r, space.w)),
+        ChangeKind::Drop => None,
     };
     let replaced = |change: &Change| {
-        said.iter().any(|later| matches!(later.wish, Wish::Update(..)) && change.end < later.begin)
+        said.iter().any(|later| matches!(later.kind, ChangeKind::Update(..)) && change.end < later.begin)
     };
     let may_stand = |change: &&Change| {
         let unknown = change.end == Seq::MAX;
         (unknown || of_this(change)) && !replaced(change) && quorums(change) == Some((now.r, now.w))
     };
     // The client that created the keyspace may not have got an answer.
-    let untold = !said.iter().any(|change| matches!(change.wish, Wish::Update(..)))
+    let untold = !said.iter().any(|change| matches!(change.kind, ChangeKind::Update(..)))
         && (now.r, now.w) == (space.r, space.w);
     if !untold && !changes.iter().any(|change| may_stand(&change)) {
         let text = format!("no client asked for {NAME} as the map has it: {now:?}");

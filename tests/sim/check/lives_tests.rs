@@ -8,7 +8,7 @@ use quoral::types::policy::Conflicts;
 
 use super::lives::{LifeWatch, NAME, f23_changes};
 use super::tests::{get, map, nothing, put, space};
-use crate::history::{Change, Op, Seq, Space, Wish};
+use crate::history::{Change, ChangeKind, Op, Seq, Space};
 use crate::upkeep::Upkeep;
 
 /// Node 0 knows life 2 from event 10 on, and life 3 from event 30 on. Node 1 learns of life 3 at event 50.
@@ -67,15 +67,16 @@ fn f23_finds_changes_that_are_not_in_the_map() {
     let (id, asked): (u32, Arc<Space>) =
         (made.keyspace(NAME).expect("there").id.0, space(Conflicts::Lww, 2, 2));
     let gone = ClusterMap { keyspaces: first.keyspaces.clone(), ..made.clone() };
-    let change = |wish, begin, done| Change { wish, begin, end: begin + 1, done };
-    let create = change(Wish::Create, 1, Some(id));
-    let drop = change(Wish::Drop, 3, Some(id));
+    let change = |kind, begin, done| Change { kind, begin, end: begin + 1, done };
+    let create = change(ChangeKind::Create, 1, Some(id));
+    let drop = change(ChangeKind::Drop, 3, Some(id));
     let count = |map: &ClusterMap, changes: &[Change]| f23_changes(map, changes, &asked).len();
     assert_eq!(count(&made, std::slice::from_ref(&create)), 0);
     assert_eq!(count(&gone, &[create.clone(), drop.clone()]), 0);
     assert_eq!(count(&first, std::slice::from_ref(&create)), 1, "it was never made");
     assert_eq!(count(&made, &[create.clone(), drop]), 1, "it was dropped, and is still in the map");
-    let updates = [change(Wish::Update(1, 3), 3, Some(id)), change(Wish::Update(3, 1), 5, Some(id))];
+    let updates =
+        [change(ChangeKind::Update(1, 3), 3, Some(id)), change(ChangeKind::Update(3, 1), 5, Some(id))];
     let all = [create, updates[0].clone(), updates[1].clone()];
     assert_eq!(count(&made, &all), 1, "the updates are lost");
     let quorums = |map: &mut ClusterMap, r, w| {

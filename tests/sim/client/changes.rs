@@ -10,16 +10,16 @@ use tonic::Status;
 
 use super::Client;
 use crate::clock::now_ms;
-use crate::history::{Space, Wish};
+use crate::history::{ChangeKind, Space};
 
 /// How long a client waits for a change.
 const PATIENCE: Duration = Duration::from_secs(3);
 
 impl Client {
     /// Asks for a change of a keyspace, and records the result.
-    pub async fn change(&self, node: usize, space: &Space, wish: Wish) {
-        let number = self.recorder.change(now_ms(), wish);
-        let answer = tokio::time::timeout(PATIENCE, self.ask_for(node, space, wish)).await;
+    pub async fn change(&self, node: usize, space: &Space, kind: ChangeKind) {
+        let number = self.recorder.change(now_ms(), kind);
+        let answer = tokio::time::timeout(PATIENCE, self.ask_for(node, space, kind)).await;
         match answer {
             Ok(Ok(keyspace)) => {
                 let id = keyspace.expect("an answer has the keyspace").id;
@@ -55,12 +55,12 @@ impl Client {
         &self,
         node: usize,
         space: &Space,
-        wish: Wish,
+        kind: ChangeKind,
     ) -> Result<Option<proto::KeyspaceInfo>, Status> {
         let mut cluster = ClusterClient::new(self.channels[node].clone());
         let name = space.name.clone();
-        match wish {
-            Wish::Create => {
+        match kind {
+            ChangeKind::Create => {
                 let request = proto::CreateKeyspaceRequest {
                     name,
                     conflicts: space.conflicts.to_string(),
@@ -72,13 +72,13 @@ impl Client {
                 };
                 Ok(cluster.create_keyspace(request).await?.into_inner().keyspace)
             }
-            Wish::Update(r, w) => {
+            ChangeKind::Update(r, w) => {
                 let r = Some(r.into());
                 let w = Some(w.into());
                 let request = proto::UpdateKeyspaceRequest { name, r, w, ..Default::default() };
                 Ok(cluster.update_keyspace(request).await?.into_inner().keyspace)
             }
-            Wish::Drop => {
+            ChangeKind::Drop => {
                 let request = proto::DropKeyspaceRequest { name, if_version: None };
                 Ok(cluster.drop_keyspace(request).await?.into_inner().keyspace)
             }

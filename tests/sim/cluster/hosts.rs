@@ -21,7 +21,7 @@ use quoral::node::lifecycle::{bootstrap_map, starting_map};
 use quoral::node::service::clients::NodeService;
 use quoral::ring::layout::{ClusterMap, NewKeyspace};
 use quoral::ring::modes::ModesUpdate;
-use quoral::ring::transition::wishes::ClusterEdit;
+use quoral::ring::transition::staging::ClusterEdit;
 use quoral::storage::Storage;
 use quoral::storage::memory::MemoryStorage;
 use quoral::types::ids::{DiskId, Incarnation, NodeId};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quoral::canary::Canary;
 use quoral::feed::entry::Gap;
-use quoral::ring::transition::plans::{Departure, Wish};
+use quoral::ring::transition::plans::{Departure, StagedChange};
 
 use super::audience::Audience;
 use super::watcher::{Shared, Watcher};
@@ -141,14 +141,15 @@ fn an_operators_work_ends_no_stream_and_repeats_under_one_percent() {
         scene.stage.cluster.lose_disk(2);
         scene.start(2)?;
         scene.work_until_whole();
-        let doubled = commit(&mut scene.stage.cluster, &[3, 4, 5].map(|index| Wish::Add(member(index))), 1);
+        let doubled =
+            commit(&mut scene.stage.cluster, &[3, 4, 5].map(|index| StagedChange::Add(member(index))), 1);
         for _ in 0..3 {
             scene.stage.cluster.add_node(&doubled);
         }
         scene.work_until_whole();
         let leaving = scene.stage.cluster.hosts[1].clone();
         leaving.leaves.store(true, Ordering::Relaxed);
-        commit(&mut scene.stage.cluster, &[Wish::Leave(leaving.id, Departure::Leaves)], 2);
+        commit(&mut scene.stage.cluster, &[StagedChange::Leave(leaving.id, Departure::Leaves)], 2);
         scene.work_until_whole();
         scene.judge()?;
         let watcher = watcher.borrow();

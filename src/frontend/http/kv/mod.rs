@@ -35,7 +35,7 @@ use super::problem::Problem;
 use super::query::{Query, percent_decoded};
 use crate::api::IndexHandler;
 use crate::frontend::admission::CallAdmission;
-use crate::net::place::ConnectionPlace;
+use crate::net::permit::ConnectionPermit;
 use crate::security::login::Caller;
 use crate::types::limits::BATCH_BYTES;
 use crate::types::policy::check_name;
@@ -50,47 +50,47 @@ pub struct KvApi {
     node: Arc<dyn IndexHandler>,
     admission: Arc<CallAdmission>,
     hosts: OwnHosts,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
-/// The place of a connection at the port. From the first request for keys on, no new connection replaces it.
-pub(super) struct ClientPlace {
-    at_port: Option<ConnectionPlace>,
+/// The permit of a connection at the port. From the first request for keys on, no new connection replaces it.
+pub(super) struct ClientPermit {
+    at_port: Option<ConnectionPermit>,
     kept: OnceLock<OwnedSemaphorePermit>,
 }
 
-impl ClientPlace {
-    pub fn new(at_port: Option<ConnectionPlace>) -> ClientPlace {
-        ClientPlace { at_port, kept: OnceLock::new() }
+impl ClientPermit {
+    pub fn new(at_port: Option<ConnectionPermit>) -> ClientPermit {
+        ClientPermit { at_port, kept: OnceLock::new() }
     }
 
     pub fn is_kept(&self) -> bool {
         self.kept.get().is_some()
     }
 
-    fn keep(&self, places: &Arc<Semaphore>) -> Result<(), Problem> {
+    fn keep(&self, permits: &Arc<Semaphore>) -> Result<(), Problem> {
         if !self.is_kept() {
             let why = "this node has as many connections of HTTP clients as it may have; nothing was applied";
-            let permit = places
+            let permit = permits
                 .clone()
                 .try_acquire_owned()
                 .map_err(|_| Problem::new(StatusCode::SERVICE_UNAVAILABLE, why))?;
             self.kept.get_or_init(|| permit);
-            self.at_port.iter().for_each(ConnectionPlace::keep);
+            self.at_port.iter().for_each(ConnectionPermit::keep);
         }
         Ok(())
     }
 }
 
 impl KvApi {
-    /// At most `places` connections use these routes at a time.
+    /// At most `permits` connections use these routes at a time.
     pub fn new(
         node: Arc<dyn IndexHandler>,
         admission: Arc<CallAdmission>,
         hosts: OwnHosts,
-        places: usize,
+        permits: usize,
     ) -> KvApi {
-        KvApi { node, admission, hosts, places: Arc::new(Semaphore::new(places)) }
+        KvApi { node, admission, hosts, permits: Arc::new(Semaphore::new(permits)) }
     }
 
     pub(super) fn has_path(path: &str) -> bool {
@@ -99,16 +99,16 @@ impl KvApi {
 
     pub(super) async fn answer(
         &self,
-        place: &ClientPlace,
+        permit: &ClientPermit,
         caller: Caller,
         request: Request<Incoming>,
     ) -> Response {
         let (head, body) = request.into_parts();
         let mut body = RequestBody::new(body);
-        let mut response = self.route(place, caller, head, &mut body).await.into_response();
+        let mut response = self.route(permit, caller, head, &mut body).await.into_response();
         // Without this header, a cache may answer with an old value, or with an old 404.
         response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-cache"));
-        if !body.is_read() || !place.is_kept() {
+        if !body.is_read() || !permit.is_kept() {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         response
@@ -116,7 +116,7 @@ impl KvApi {
 
     async fn route(
         &self,
-        place: &ClientPlace,
+        permit: &ClientPermit,
         caller: Caller,
         head: Parts,
         body: &mut RequestBody,
@@ -131,7 +131,7 @@ impl KvApi {
             });
         };
         self.hosts.check(self.node.guard(), &caller, &headers)?;
-        place.keep(&self.places)?;
+        permit.keep(&self.permits)?;
         let (keyspace, key) =
             path.split_once('/').map_or((path, None), |(keyspace, key)| (keyspace, Some(key)));
         let of_indexes = keyspace.strip_suffix(indexes::SUFFIX);

@@ -1,4 +1,4 @@
-//! One answer for all viewers, so that more viewers cause no more questions between the nodes.
+//! One answer for all viewers, so that more viewers cause no more requests between the nodes.
 
 use std::time::Duration;
 

@@ -16,7 +16,7 @@ use crate::report::status::{notes, verdict};
 use crate::ring::layout::{ClusterMap, DEFAULT_KEYSPACE, Member};
 use crate::ring::preflist::homes;
 use crate::telemetry::finished::quantile;
-use crate::telemetry::history::{ClusterHistory, SLOT_MS, Slot};
+use crate::telemetry::history::{ClusterHistory, HistorySlot, SLOT_MS};
 use crate::telemetry::workers::WorkReport;
 use crate::types::ids::NodeId;
 use crate::types::policy::Keyspace;
@@ -45,7 +45,7 @@ pub async fn gather(
         });
         (view.node.to_string(), details)
     };
-    let staged = map.plans.staged.iter().map(|wish| staged_change(&map, wish));
+    let staged = map.plans.staged.iter().map(|change| staged_change(&map, change));
     let notes = notes::by_topic(&status).into_iter().filter(|(_, lines)| !lines.is_empty());
     let proofs = || status.proved_ms.iter().filter_map(|at_ms| proved(*at_ms));
     let unproved = status.proved_ms.iter().filter(|at_ms| **at_ms == 1).count();
@@ -88,7 +88,7 @@ fn policy(map: &ClusterMap, keyspace: &Keyspace) -> Value {
 }
 
 /// Rates are per second, and latencies are in microseconds.
-fn point(Slot { finished, hints, away }: &Slot) -> Value {
+fn point(HistorySlot { finished, hints, away }: &HistorySlot) -> Value {
     let rate =
         |counts: &[u64]| counts.iter().fold(0.0, |sum, count| sum + *count as f64) * 1e3 / SLOT_MS as f64;
     let time = |counts: &[u64], share| quantile(counts, share).map(f64::round);

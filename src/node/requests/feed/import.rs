@@ -16,7 +16,7 @@ use crate::node::peers::refusals::Refusals;
 use crate::node::requests::Coordinator;
 use crate::node::requests::cas::check_level;
 use crate::node::store::job::{Incoming, Job, Origin};
-use crate::replica::places::Condition;
+use crate::replica::partition_copies::Condition;
 use crate::ring::route::Route;
 use crate::ring::transition::quorum::Quorum;
 use crate::rpc::messages::owners::BasedOn;
@@ -150,10 +150,9 @@ impl Coordinator {
     ) {
         let Outgoing { route, key, record, ref bytes, reason, until } = *copy;
         if node != self.me {
-            let question =
-                BasedOn { owners: route.owners(), question: Store::new(key, bytes.clone(), reason) };
+            let request = BasedOn { owners: route.owners(), request: Store::new(key, bytes.clone(), reason) };
             let heard = done.clone();
-            let sent = self.links.ask_then(node, question, Some(until), move |answer| {
+            let sent = self.links.ask_then(node, request, Some(until), move |answer| {
                 heard(answer.answer.map(drop).map_err(|why| AskError::from(why).to_string()));
             });
             return sent.unwrap_or_else(|error| done(Err(error.to_string())));

@@ -17,7 +17,7 @@ use crate::ring::route::Route;
 use crate::rpc::messages::feed::FetchListed;
 use crate::rpc::messages::owners::BasedOn;
 use crate::rpc::messages::records::StoreReason;
-use crate::rpc::messages::{Question, Reason};
+use crate::rpc::messages::{PeerRequest, Reason};
 use crate::storage::schema::{self, StoredKey};
 use crate::types::error::{Cause, Failure};
 use crate::types::ids::NodeId;
@@ -33,17 +33,17 @@ use crate::version::record::Record;
 /// How many keys are read at once: at first, and when their values have proved small.
 const WIDTH: (usize, usize) = (2, 128);
 
-/// The question for one node.
+/// The request for one node.
 pub(super) struct Inquiry<Q> {
     pub node: NodeId,
-    pub question: BasedOn<Q>,
+    pub request: BasedOn<Q>,
     /// Whether the answer is worth waiting for when the node seems to stand still.
     pub is_patient: bool,
 }
 
 impl Coordinator {
     /// Returns the answer of each node, or why there is none. `own` answers for this node.
-    pub(super) async fn ask_each<Q: Question, F>(
+    pub(super) async fn ask_each<Q: PeerRequest, F>(
         self: &Arc<Self>,
         inquiries: Vec<Inquiry<Q>>,
         own: fn(Arc<Coordinator>, BasedOn<Q>) -> F,
@@ -52,18 +52,18 @@ impl Coordinator {
         F: Future<Output = Result<Q::Answer, Cause>> + Send + 'static,
     {
         let mut asked = JoinSet::new();
-        for Inquiry { node, question, is_patient } in inquiries {
+        for Inquiry { node, request, is_patient } in inquiries {
             let this = self.clone();
             asked.spawn(async move {
                 let answer = if node == this.me {
-                    match tokio::time::timeout(FEED_ANSWER_WITHIN, own(this.clone(), question)).await {
+                    match tokio::time::timeout(FEED_ANSWER_WITHIN, own(this.clone(), request)).await {
                         Ok(answer) => return (node, answer.map_err(|cause| Failure::early(cause).problem())),
                         Err(_) => Err(AskError::Late),
                     }
                 } else if is_patient {
-                    this.links.ask(node, question, FEED_ANSWER_WITHIN).await
+                    this.links.ask(node, request, FEED_ANSWER_WITHIN).await
                 } else {
-                    this.links.ask_unless_silent(node, question, FEED_ANSWER_WITHIN).await
+                    this.links.ask_unless_silent(node, request, FEED_ANSWER_WITHIN).await
                 };
                 if matches!(&answer, Err(AskError::Refused(refusal)) if refusal.reason == Reason::OwnersChanged) {
                     this.maps.suspect_stale();
@@ -158,14 +158,14 @@ impl Coordinator {
         key: &FeedKey,
         nodes: impl IntoIterator<Item = NodeId>,
     ) -> Vec<(JournalId, Single)> {
-        let question = || BasedOn {
+        let request = || BasedOn {
             owners: route.owners(),
-            question: FetchListed { keyspace: route.keyspace.id, key: key.clone() },
+            request: FetchListed { keyspace: route.keyspace.id, key: key.clone() },
         };
         let inquiries =
-            nodes.into_iter().map(|node| Inquiry { node, question: question(), is_patient: false }).collect();
+            nodes.into_iter().map(|node| Inquiry { node, request: request(), is_patient: false }).collect();
         let answers = self.ask_each(inquiries, |this, asked| async move {
-            this.fetch_listed(asked.owners, asked.question).await
+            this.fetch_listed(asked.owners, asked.request).await
         });
         let copies = answers.await.into_values().flatten();
         copies

@@ -6,9 +6,9 @@ use bytes::Bytes;
 
 use crate::feed::entry::{JournalId, Listing};
 use crate::node::requests::Coordinator;
-use crate::node::store::job::place_cause;
+use crate::node::store::job::copy_cause;
 use crate::replica::journal;
-use crate::replica::places::Condition;
+use crate::replica::partition_copies::Condition;
 use crate::replica::refill::REFILLING;
 use crate::replica::scan::{self, PageBytes, PageRequest};
 use crate::ring::transition::owners_version::OwnersVersion;
@@ -20,8 +20,8 @@ use crate::types::limits::FEED_ANSWER_WITHIN;
 
 impl Coordinator {
     /// Fails if the map here does not have this feed.
-    pub async fn list_journal(&self, question: ListJournal) -> Result<Listing, Cause> {
-        let ListJournal { keyspace, feed, after, only } = question;
+    pub async fn list_journal(&self, request: ListJournal) -> Result<Listing, Cause> {
+        let ListJournal { keyspace, feed, after, only } = request;
         let mut incomplete = BTreeSet::new();
         if self.refill.is_filling() {
             let all = self.maps.current().partitions.all();
@@ -29,15 +29,15 @@ impl Coordinator {
                 all.filter(|partition| self.refill.lacks(TreeId { partition: *partition, keyspace })),
             );
         }
-        let (map, end) = self.committer.with_places(|places| {
-            incomplete.extend(places.gaps_in(keyspace));
-            (places.map().version, places.journal_end(keyspace, feed))
+        let (map, end) = self.committer.with_copies(|copies| {
+            incomplete.extend(copies.gaps_in(keyspace));
+            (copies.map().version, copies.journal_end(keyspace, feed))
         });
         let end = end.ok_or_else(|| Cause::NotServing("without this feed".into()))?;
         let end = self.committer.once_all_synced(end).wait().await?;
         let journal = self.links.journal();
         let read = self.committer.read(FEED_ANSWER_WITHIN, move |_, storage| {
-            journal::answer(storage, feed, &after, journal.life, end, only.as_ref())
+            journal::answer(storage, feed, &after, journal.incarnation, end, only.as_ref())
         });
         let (entries, reached) = read.await?.map_err(|error| Cause::Storage(error.to_string()))?;
         Ok(Listing { journal, entries, reached, end, map, incomplete })
@@ -47,13 +47,13 @@ impl Coordinator {
     pub async fn fetch_listed(
         &self,
         owners: OwnersVersion,
-        question: FetchListed,
+        request: FetchListed,
     ) -> Result<(JournalId, Option<Bytes>), Cause> {
-        let FetchListed { keyspace, key } = question;
+        let FetchListed { keyspace, key } = request;
         let condition = Condition::Agrees(TreeId { partition: key.partition, keyspace }, owners);
         let storage_key = [&schema::range_prefix(key.partition, keyspace)[..], &key.suffix].concat();
         let read = self.committer.read(FEED_ANSWER_WITHIN, move |committer, storage| {
-            let check = || committer.with_places(|places| places.check(condition)).map_err(place_cause);
+            let check = || committer.with_copies(|copies| copies.check(condition)).map_err(copy_cause);
             check()?;
             let copy = committer
                 .fetch_final(storage, &storage_key)
@@ -75,7 +75,7 @@ impl Coordinator {
         }
         let read = self.committer.read_disk(FEED_ANSWER_WITHIN, move |committer, storage| {
             let check =
-                || committer.with_places(|places| places.check_read(tree, owners.epoch)).map_err(place_cause);
+                || committer.with_copies(|copies| copies.check_read(tree, owners.epoch)).map_err(copy_cause);
             check()?;
             let page = scan::page(storage, &request).map_err(|bad| {
                 bad.storage_key.iter().for_each(|key| committer.suspect(key, &bad.error));

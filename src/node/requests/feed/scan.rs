@@ -38,7 +38,7 @@ pub(super) struct ScannedPage {
     pub more_after: Option<Bytes>,
 }
 
-/// The question for the page after `at`. It stays within `only`, whatever a forged cursor says.
+/// The peer request for the page after `at`. It stays within `only`, whatever a forged cursor says.
 pub(super) fn page_after(route: &Route, at: &FeedKey, only: Option<&FeedKey>, items: usize) -> PageRequest {
     let prefix = only.map_or(&[][..], |only| &only.suffix);
     let is_first = at.suffix.is_empty() || at.suffix[..] < *prefix;
@@ -56,13 +56,13 @@ impl Coordinator {
     ) -> Result<BTreeMap<NodeId, PageBytes>, Failure> {
         let inquiry = |node: &NodeId| Inquiry {
             node: *node,
-            question: BasedOn { owners: route.owners(), question: request.clone() },
+            request: BasedOn { owners: route.owners(), request: request.clone() },
             is_patient: cursor.relies_on_scan(*node),
         };
         let inquiries = route.homes.iter().map(inquiry).collect();
         let answers =
             self.ask_each(inquiries, |this, asked| async move {
-                this.own_page(asked.owners, asked.question).await
+                this.own_page(asked.owners, asked.request).await
             })
             .await;
         let refusals = Refusals::default();

@@ -72,9 +72,9 @@ impl Scope {
         let inquiry = |(node, after)| Inquiry {
             node,
             is_patient: after == After::END,
-            question: BasedOn {
+            request: BasedOn {
                 owners,
-                question: ListJournal {
+                request: ListJournal {
                     keyspace: self.route.keyspace.id,
                     feed,
                     after,
@@ -83,7 +83,7 @@ impl Scope {
             },
         };
         let answers = node.ask_each(asked.into_iter().map(inquiry).collect(), |node, asked| async move {
-            node.list_journal(asked.question).await
+            node.list_journal(asked.request).await
         });
         let is_sound = |entry: &Entry| !matches!(entry, Entry::Changed(key, _) if u32::from(key.partition.0) >= map.partitions.count());
         answers

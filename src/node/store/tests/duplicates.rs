@@ -7,7 +7,7 @@ use std::ops::Bound;
 use super::*;
 use crate::node::store::writer::load_requests;
 use crate::replica::mint::Minted;
-use crate::replica::requests::{Print, RememberedRequest};
+use crate::replica::requests::{Fingerprint, RememberedRequest};
 use crate::ring::release::ReleaseLevel;
 use crate::storage::StorageError;
 use crate::types::ids::{Incarnation, RequestId};
@@ -53,7 +53,7 @@ impl Replica {
 
     /// Coordinates a write that replaces what its client has seen.
     fn put(&self, request: u128, payload: Payload, seen: Context) -> Minted {
-        let print = Print::of(&storage_key(), &payload);
+        let fingerprint = Fingerprint::of(&storage_key(), &payload);
         let write = Mint {
             storage_key: storage_key(),
             conflicts: Conflicts::Siblings,
@@ -61,7 +61,7 @@ impl Replica {
             seen,
             above: Stamp(0),
             ttl_ms: None,
-            request: Some((RequestId(request), print)),
+            request: Some((RequestId(request), fingerprint)),
             stands_in: false,
             lease: None,
             drawn: None,

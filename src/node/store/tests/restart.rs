@@ -17,7 +17,7 @@ use crate::node::store::{Committer, samples};
 use crate::replica::mint::put_number;
 use crate::replica::stamp_cache::StampCache;
 use crate::replica::sweep;
-use crate::ring::transition::place::Event;
+use crate::ring::transition::partition_copy::Event;
 use crate::storage::memory::MemoryStorage;
 use crate::storage::{Batch, Storage, disk, schema};
 use crate::tombstone::due::DeadRecord;
@@ -134,7 +134,7 @@ async fn a_dropped_partition_comes_back_empty_also_after_a_restart_in_between() 
         if restarts {
             node = start(storage.clone(), 2);
         }
-        node.tell_place(TREE, Event::Deleted(WallMs(0))).await.expect("told");
+        node.tell_copy(TREE, Event::Deleted(WallMs(0))).await.expect("told");
         assert_eq!(node.writer().cached_version(&key(kept, 0)).is_some(), !restarts);
         write(node.writer(), key(TREE, 0), 6);
         assert_tree_has_the_records(node.writer());

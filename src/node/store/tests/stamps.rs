@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use tokio::sync::watch;
 
 use super::{halted, jobs, map};
-use crate::antientropy::tree::{RecordPrint, Sum};
+use crate::antientropy::tree::{RecordFingerprint, Sum};
 use crate::node::host::env::CommitMode;
 use crate::node::host::tasks::Tasks;
 use crate::node::store::job::{Incoming, Job, Origin};
@@ -96,8 +96,9 @@ impl Node {
     /// Checks that the Merkle tree has exactly the stored record.
     fn check_tree(&self) {
         super::rebuild(&self.writer);
-        let print = self.record().map(|record| RecordPrint::of(&self.key, record.digest()));
-        let expected = print.map_or((Sum::default(), 0), |print| (Sum::default().plus(print), 1));
+        let fingerprint = self.record().map(|record| RecordFingerprint::of(&self.key, record.digest()));
+        let expected =
+            fingerprint.map_or((Sum::default(), 0), |fingerprint| (Sum::default().plus(fingerprint), 1));
         assert_eq!(self.writer.forest.lock().root(TREE), Some(expected));
     }
 }

@@ -5,7 +5,7 @@ use futures_util::FutureExt as _;
 use super::*;
 use crate::node::store::shown::Shown;
 use crate::replica::mint::Minted;
-use crate::replica::requests::{Print, RememberedRequest, WriteOutcome};
+use crate::replica::requests::{Fingerprint, RememberedRequest, WriteOutcome};
 use crate::types::ids::RequestId;
 
 const ID: RequestId = RequestId(1);
@@ -30,7 +30,7 @@ impl Node {
             readers,
             open_puts: Arc::default(),
         };
-        let request = Some((ID, Print::of(&write.storage_key, &write.payload)));
+        let request = Some((ID, Fingerprint::of(&write.storage_key, &write.payload)));
         Node { committer, write: Mint { conflicts: Conflicts::Lww, request, ..write } }
     }
 
@@ -99,8 +99,11 @@ fn a_replica_with_a_newer_version_remembers_the_request_of_a_final_write() {
     let node = Node::new();
     let [older, newer] = [(); 2].map(|()| node.mint(&OwnVersions::default()));
     let Mint { storage_key, payload, .. } = &node.write;
-    let outcome =
-        WriteOutcome { print: Some(Print::of(storage_key, payload)), stamp: older.stamp, dot: None };
+    let outcome = WriteOutcome {
+        fingerprint: Some(Fingerprint::of(storage_key, payload)),
+        stamp: older.stamp,
+        dot: None,
+    };
     let entry = RememberedRequest { id: RequestId(7), outcome };
     for (origin, remembered) in [(Origin::Write, None), (Origin::FinalWrite, Some(outcome))] {
         node.receive(&older, origin, Some(entry));

@@ -1,7 +1,7 @@
 //! Drives the real `Proposer`, as `src/node/consensus/driver.rs` does, and gives its answers to the history.
 //!
-//! A question and its answer are one step. A slow answer would only delay what the coordinator sends next, and the search delays
-//! that anyway. A lost vote is a round that is given up, and whose version arrives late.
+//! A peer request and its answer are one step. A slow answer would only delay what the coordinator sends next, and the
+//! search delays that anyway. A lost vote is a round that is given up, and whose version arrives late.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub const FAST_CLOCK: WallMs = WallMs(100);
 const DEADLINE: Mono = Mono(1);
 
 #[derive(Clone, Copy, Hash)]
-struct Question {
+struct PeerRequest {
     poll: Poll,
     ballot: CasBallot,
     is_accept: bool,
@@ -41,7 +41,7 @@ struct Question {
 pub struct Coordinator {
     pub machine: Proposer,
     pub process: Nonce,
-    question: Option<Question>,
+    request: Option<PeerRequest>,
     /// That of the last plan.
     epoch: usize,
     requests: Vec<usize>,
@@ -52,14 +52,14 @@ impl Coordinator {
         Coordinator {
             machine: Proposer::default(),
             process: Nonce(process),
-            question: None,
+            request: None,
             epoch: 0,
             requests: Vec::new(),
         }
     }
 
     pub fn awaits_votes_for(&self, ballot: CasBallot) -> bool {
-        self.question.is_some_and(|question| question.is_accept && question.ballot == ballot)
+        self.request.is_some_and(|request| request.is_accept && request.ballot == ballot)
     }
 }
 
@@ -94,10 +94,10 @@ fn submission(setup: &Setup, request: usize) -> Event {
 impl Cluster<'_> {
     pub fn coordinator_steps(&self, steps: &mut Vec<Step>) {
         for (node, coordinator) in self.coordinators.iter().enumerate() {
-            if let Some(question) = coordinator.question {
-                let silent = self.reached(node, coordinator.epoch) & !question.answered;
+            if let Some(request) = coordinator.request {
+                let silent = self.reached(node, coordinator.epoch) & !request.answered;
                 steps.extend(members(silent).map(|replica| Step::Ask(node, replica)));
-                steps.extend(question.is_accept.then_some(Step::GiveUp(node)));
+                steps.extend(request.is_accept.then_some(Step::GiveUp(node)));
             } else if coordinator.machine.wants_plan() {
                 steps.push(Step::Begin(node));
             }
@@ -156,7 +156,7 @@ impl Cluster<'_> {
     }
 
     pub fn ask(&mut self, node: usize, replica: usize) -> Option<()> {
-        let Question { ballot, is_accept, .. } = self.coordinators[node].question?;
+        let PeerRequest { ballot, is_accept, .. } = self.coordinators[node].request?;
         if !is_accept {
             let response = self.promise(replica, self.coordinators[node].epoch, ballot)?;
             self.hear(node, replica, response);
@@ -171,9 +171,9 @@ impl Cluster<'_> {
     }
 
     pub fn hear(&mut self, node: usize, replica: usize, response: Response) {
-        let Some(question) = &mut self.coordinator(node).question else { return };
-        question.answered |= 1 << replica;
-        let question = *question;
+        let Some(request) = &mut self.coordinator(node).request else { return };
+        request.answered |= 1 << replica;
+        let request = *request;
         match &response {
             Response::Outbid(number) => self.replica(node).promises.edit().observe(*number),
             Response::Promised(Some(version)) => {
@@ -181,11 +181,11 @@ impl Cluster<'_> {
             }
             Response::Promised(None) | Response::Accepted => {}
         }
-        self.feed(node, Mono(0), Event::Heard(question.poll, NodeId(replica as u64), Some(response)));
+        self.feed(node, Mono(0), Event::Heard(request.poll, NodeId(replica as u64), Some(response)));
         if self.coordinators[node].machine.alarm() == Some(Mono(0)) {
             self.feed(node, Mono(0), Event::Alarm);
         }
-        if self.coordinators[node].machine.wants_plan() && self.coordinator(node).question.take().is_some() {
+        if self.coordinators[node].machine.wants_plan() && self.coordinator(node).request.take().is_some() {
             self.lose(node);
         }
     }
@@ -213,13 +213,14 @@ impl Cluster<'_> {
         machine.step(now, event, &mut effects);
         machine.check_invariants();
         for effect in effects {
-            let question = |poll, ballot, is_accept| Some(Question { poll, ballot, is_accept, answered: 0 });
+            let request =
+                |poll, ballot, is_accept| Some(PeerRequest { poll, ballot, is_accept, answered: 0 });
             match effect {
                 Effect::Prepare(poll, ballot) => {
-                    self.coordinator(node).question = question(poll, ballot, false)
+                    self.coordinator(node).request = request(poll, ballot, false)
                 }
                 Effect::Accept(poll, version) => {
-                    self.coordinator(node).question = question(poll, version.ballot, true);
+                    self.coordinator(node).request = request(poll, version.ballot, true);
                     self.send(node, version);
                 }
                 Effect::Decided => {}
@@ -264,7 +265,7 @@ impl Cluster<'_> {
 
     fn answer(&mut self, node: usize, request: usize, answer: Result<Decision, Applied>) {
         let coordinator = self.coordinator(node);
-        coordinator.question = None;
+        coordinator.request = None;
         coordinator.requests.retain(|other| *other != request);
         if self.setup.requests[request].kind == Kind::Purge {
             return self.settle_purge(answer.ok().and_then(|decision| decision.ballot));

@@ -70,8 +70,7 @@ impl Cluster<'_> {
             for majority in
                 self.context.epochs[epoch].majorities.iter().filter(|set| members(**set).all(serves))
             {
-                merged
-                    .push((epoch, merge(members(*majority).map(|node| &self.replicas[node].place.version))));
+                merged.push((epoch, merge(members(*majority).map(|node| &self.replicas[node].copy.version))));
             }
         }
         merged
@@ -79,7 +78,7 @@ impl Cluster<'_> {
 
     fn memo_key(&self) -> u64 {
         let first = hash_of(&(&self.history, self.newest_epoch()));
-        self.replicas.iter().fold(first, |hash, replica| hash_of(&(hash, replica.epoch, &replica.place)))
+        self.replicas.iter().fold(first, |hash, replica| hash_of(&(hash, replica.epoch, &replica.copy)))
     }
 
     pub fn get_from_all_majorities(&mut self) {
@@ -121,7 +120,7 @@ impl Cluster<'_> {
         let mut get = self.progress.edit().slow_get.take().filter(|get| !get.answers.contains_key(&node))?;
         self.learn(node, get.epoch);
         (self.replicas[node].epoch == get.epoch && self.may_read(node, get.epoch)).then_some(())?;
-        get.answers.insert(node, self.replicas[node].place.version.clone());
+        get.answers.insert(node, self.replicas[node].copy.version.clone());
         let asked = set_of(get.answers.keys());
         if self.context.epochs[get.epoch].majorities.iter().all(|majority| majority & !asked != 0) {
             self.progress.edit().slow_get = Some(get);

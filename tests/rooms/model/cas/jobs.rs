@@ -45,7 +45,7 @@ impl Cluster<'_> {
 
     fn is_confirmed(&self, job: &Job) -> bool {
         let holds = |node: usize| {
-            self.replicas[node].ballot() == job.tombstone && !self.replicas[node].place.is_refilling
+            self.replicas[node].ballot() == job.tombstone && !self.replicas[node].copy.is_refilling
         };
         members(self.context.epochs[job.epoch].homes).all(holds) || !self.setup.keeps(Rule::PurgeNeedsAll)
     }
@@ -54,7 +54,7 @@ impl Cluster<'_> {
     /// the skew of the clocks, and the requests whose receipts the tombstone may have. Other rounds and all sent versions survive it.
     pub fn begin_purge(&mut self, node: usize) -> Option<()> {
         let tombstone =
-            self.replicas[node].place.version.clone().filter(|held| held.register.value().is_none())?;
+            self.replicas[node].copy.version.clone().filter(|held| held.register.value().is_none())?;
         let job = Some(self.job(node, Some(tombstone.ballot))).filter(|job| self.is_confirmed(job))?;
         for at in 0..=self.position_of(tombstone.ballot) {
             let sent = &mut self.sent.edit()[at];
@@ -137,7 +137,7 @@ impl Cluster<'_> {
             Phase::Raise => _ = self.fence(node, job.greatest),
             Phase::Copy if self.setup.keeps(Rule::RefillCopies) => self.copy_from(job.node, node),
             Phase::Delete if self.replicas[node].ballot() == job.tombstone => {
-                self.replica(node).place.edit().version = None;
+                self.replica(node).copy.edit().version = None;
                 self.has_news = true;
             }
             Phase::Settle | Phase::Copy | Phase::Delete => {}
@@ -150,7 +150,7 @@ impl Cluster<'_> {
                 self.enter(job, if job.tombstone.is_some() { Phase::Delete } else { Phase::Copy })
             }
             Phase::Copy => {
-                self.replica(job.node).place.edit().is_refilling = false;
+                self.replica(job.node).copy.edit().is_refilling = false;
                 self.complete(job.node, job.epoch);
             }
             Phase::Settle | Phase::Delete => {}

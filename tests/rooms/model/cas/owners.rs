@@ -77,23 +77,23 @@ impl Cluster<'_> {
         MapVersion(if self.setup.keeps(Rule::EpochIsFirst) { epoch as u64 } else { 0 })
     }
 
-    /// The replicas that get the questions of a coordinator.
+    /// The replicas that get the requests of a coordinator.
     pub fn reached(&self, node: usize, epoch: usize) -> NodeSet {
         let cut = self.setup.cut.iter().filter(|(from, _)| *from == node);
         self.context.epochs[epoch].homes & !set_of(cut.map(|(_, to)| to))
     }
 
     fn is_complete(&self, node: usize, epoch: usize) -> bool {
-        let place = &self.replicas[node].place;
+        let copy = &self.replicas[node].copy;
         let taken_over = (epoch / 2 * 2).saturating_sub(1);
-        !place.is_refilling && place.complete_in >= taken_over
+        !copy.is_refilling && copy.complete_in >= taken_over
     }
 
     pub fn may_read(&self, node: usize, epoch: usize) -> bool {
         let Epoch { old, homes, .. } = self.context.epochs[epoch];
         let may_lack = old & (1 << node) == 0 || !self.setup.keeps(Rule::IncompleteIsSilent);
         homes & (1 << node) != 0
-            && !self.replicas[node].place.is_refilling
+            && !self.replicas[node].copy.is_refilling
             && (may_lack || self.is_complete(node, epoch))
     }
 
@@ -104,7 +104,7 @@ impl Cluster<'_> {
         self.replica(node).epoch = epoch;
         self.has_news = true;
         if !self.setup.keeps(Rule::EpochIsFirst)
-            && let Some(version) = self.replica(node).place.edit().version.take()
+            && let Some(version) = self.replica(node).copy.edit().version.take()
         {
             // Rule 11 must still hold, although the ballot no longer shows that this vote is old.
             self.store_copy(node, &version);
@@ -124,13 +124,13 @@ impl Cluster<'_> {
                 Step::Begin(coordinator) => *coordinator == node,
                 _ => false,
             };
-            if replica.epoch < newest && (replica.place.is_refilling || steps.iter().any(is_due)) {
+            if replica.epoch < newest && (replica.copy.is_refilling || steps.iter().any(is_due)) {
                 steps.push(Step::Learn(node));
             }
             if old & (1 << node) != 0 && !self.is_complete(node, newest) {
                 steps.extend(members(old).map(|source| Step::Compare(node, 1 << source)));
             }
-            if old != new && new & (1 << node) != 0 && replica.place.complete_in < newest {
+            if old != new && new & (1 << node) != 0 && replica.copy.complete_in < newest {
                 steps.extend(
                     self.context.epochs[newest - 1].majorities.iter().map(|set| Step::Compare(node, *set)),
                 );
@@ -143,7 +143,7 @@ impl Cluster<'_> {
         let is_joint = sources.count_ones() > 1;
         let epoch = if is_joint { self.newest_epoch() } else { self.newest_epoch() / 2 * 2 };
         let are_ready = members(sources).all(|source| self.is_complete(source, epoch));
-        (are_ready && !self.replicas[node].place.is_refilling).then_some(())?;
+        (are_ready && !self.replicas[node].copy.is_refilling).then_some(())?;
         self.learn(node, epoch);
         for source in members(sources) {
             self.learn(source, epoch);
@@ -155,7 +155,7 @@ impl Cluster<'_> {
 
     pub fn complete(&mut self, node: usize, epoch: usize) {
         let Epoch { old, new, .. } = self.context.epochs[epoch];
-        self.replica(node).place.edit().complete_in = epoch;
+        self.replica(node).copy.edit().complete_in = epoch;
         self.has_news = true;
         if old != new {
             *self.progress.edit().synced.entry(epoch).or_default() |= new & (1 << node);

@@ -20,7 +20,7 @@ pub type Version = Shared<Arc<CasVersion>>;
 
 /// All that a get depends on, besides the epoch.
 #[derive(Clone, Hash, Default)]
-pub struct Place {
+pub struct PartitionCopy {
     pub version: Option<Version>,
     /// The last epoch in which the node has compared with enough owners.
     pub complete_in: usize,
@@ -29,7 +29,7 @@ pub struct Place {
 
 #[derive(Clone, Hash, Default)]
 pub struct Replica {
-    pub place: Shared<Place>,
+    pub copy: Shared<PartitionCopy>,
     pub promises: Shared<Promises>,
     pub epoch: usize,
     stored_bound: BallotNumber,
@@ -47,7 +47,7 @@ impl Replica {
     }
 
     pub fn ballot(&self) -> Option<CasBallot> {
-        self.place.version.as_ref().map(|version| version.ballot)
+        self.copy.version.as_ref().map(|version| version.ballot)
     }
 
     pub fn store_bound(&mut self) {
@@ -65,7 +65,7 @@ impl Cluster<'_> {
             let ballot = sent.version.ballot;
             let is_late = !self.coordinators[sent.from].awaits_votes_for(ballot);
             for node in members(if is_late { self.reached(sent.from, sent.epoch) } else { 0 }) {
-                let held = self.replicas[node].place.version.as_ref();
+                let held = self.replicas[node].copy.version.as_ref();
                 if held.is_none_or(|held| held.ballot != ballot || !held.is_vote) {
                     steps.push(Step::LateAccept(at, node));
                 }
@@ -100,13 +100,13 @@ impl Cluster<'_> {
             }
             Ok(Promised::AfterCommit | Promised::Now) => {}
         }
-        Some(Response::Promised(self.replicas[node].place.version.as_deref().cloned()))
+        Some(Response::Promised(self.replicas[node].copy.version.as_deref().cloned()))
     }
 
     /// `None` if the replica takes no part, or its commit thread is busy.
     pub fn accept(&mut self, node: usize, sent: &Sent) -> Option<Result<(), BallotNumber>> {
         let setup = self.setup;
-        (!self.replicas[node].place.is_refilling && self.replicas[node].writing.is_none()).then_some(())?;
+        (!self.replicas[node].copy.is_refilling && self.replicas[node].writing.is_none()).then_some(())?;
         Some(self.check_epoch(node, sent.epoch).and_then(|()| {
             let replica = self.replica(node);
             let stored = replica.ballot().filter(|_| setup.keeps(Rule::VersionIsKept));
@@ -126,7 +126,7 @@ impl Cluster<'_> {
         let replica = self.replica(node);
         let Some(version) = replica.writing.take() else { return };
         let ballot = version.ballot;
-        replica.place.edit().version = Some(version);
+        replica.copy.edit().version = Some(version);
         replica.promises.edit().end_accept(Some(ballot));
         self.has_news = true;
         let at = self.position_of(ballot);
@@ -149,7 +149,7 @@ impl Cluster<'_> {
         let incoming = Record::Cas(Arc::clone(version));
         let incoming =
             incoming.without_vote().filter(|_| self.setup.keeps(Rule::CopyIsNoVote)).unwrap_or(incoming);
-        let held = &mut self.replica(node).place.edit().version;
+        let held = &mut self.replica(node).copy.edit().version;
         let mut record = held.as_deref().cloned().map_or(incoming.clone(), Record::Cas);
         record.merge(&incoming).expect("both have one policy");
         *held = record.cas().ok().cloned().map(Shared::new);
@@ -157,7 +157,7 @@ impl Cluster<'_> {
     }
 
     pub fn copy_from(&mut self, node: usize, source: usize) {
-        if let Some(version) = self.replicas[source].place.version.clone() {
+        if let Some(version) = self.replicas[source].copy.version.clone() {
             self.store_copy(node, &version);
         }
     }
@@ -182,7 +182,7 @@ impl Cluster<'_> {
             Fault::LostDisk => {
                 // The epoch stays, by rule 15 of `src/ring/transition/mod.rs`.
                 *replica = Replica { epoch: replica.epoch, ..Replica::new(setup, node) };
-                replica.place.edit().is_refilling = true;
+                replica.copy.edit().is_refilling = true;
                 self.begin_refill(node);
             }
         }

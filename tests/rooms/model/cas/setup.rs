@@ -56,7 +56,7 @@ pub enum Step {
     Submit(usize),
     /// This coordinator gets a plan.
     Begin(usize),
-    /// The present question of a coordinator reaches a replica, and the answer comes back.
+    /// The present request of a coordinator reaches a replica, and the answer comes back.
     Ask(usize, usize),
     /// This coordinator stops waiting for votes. Its version stays on its way.
     GiveUp(usize),
@@ -125,7 +125,7 @@ pub struct Setup {
     /// How many times a replica may store a copy.
     pub copies: u8,
     pub faults: &'static [(usize, Fault)],
-    /// Pairs of a coordinator and a replica that its questions don't reach after the prefix.
+    /// Pairs of a coordinator and a replica that its peer requests don't reach after the prefix.
     pub cut: &'static [(usize, usize)],
     pub has_head_starts: bool,
     /// Whether requests may arrive at a busy coordinator, and so share a version.

@@ -78,8 +78,8 @@ pub struct Node {
 }
 
 impl Node {
-    pub fn empty(node: usize, life: u64, map: Shared<Map>) -> Node {
-        let journal = JournalId { node: NodeId(node as u64), life: Incarnation(life) };
+    pub fn empty(node: usize, incarnation: u64, map: Shared<Map>) -> Node {
+        let journal = JournalId { node: NodeId(node as u64), incarnation: Incarnation(incarnation) };
         Node {
             journal,
             head: Head::default(),

@@ -215,7 +215,7 @@ fn canaries_in_the_real_code_are_found() {
             WitnessBelieved => CAS,
             MarkOfIncomplete | PointerIgnored => LOST_DISK,
             MarkOfOtherEpoch => MOVED,
-            TrimUnnoticed | LifeIgnored => REFILL,
+            TrimUnnoticed | IncarnationIgnored => REFILL,
             EndsNotedLate => TURNS,
             MissedPageIgnored | LookBackOff => START,
             // The random runs find it.

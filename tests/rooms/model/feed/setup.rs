@@ -60,7 +60,7 @@ pub struct Setup {
     pub writes: &'static [Kind],
     /// For each page of the scan, whether the key is in its range. Without pages the reader begins "now".
     pub pages: &'static [bool],
-    /// So many nodes may miss one question or one map.
+    /// So many nodes may miss one peer request or one map.
     pub silent: u32,
     pub budget: Budget,
     /// The search begins after these steps.

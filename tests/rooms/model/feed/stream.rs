@@ -93,7 +93,8 @@ impl Cluster {
         let node = &*self.nodes[at];
         let end = node.head.position;
         let (entries, reached) =
-            journal::answer(&*node.disk.rows, FEED, after, node.journal.life, end, None).expect("readable");
+            journal::answer(&*node.disk.rows, FEED, after, node.journal.incarnation, end, None)
+                .expect("readable");
         let lacks = node.is_refilled || (has(node.map.owners, at) && !node.is_complete());
         let incomplete = lacks.then_some(PARTITION).into_iter().collect();
         Listing { journal: node.journal, entries, reached, end, map: node.map.version, incomplete }

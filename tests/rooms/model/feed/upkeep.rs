@@ -32,7 +32,7 @@ impl Cluster {
     pub fn lose_disk(&mut self, node: usize) {
         self.left.lost_disks -= 1;
         self.note_loss(node, Gap::Gone, self.nodes[node].head.position);
-        let empty = Node::empty(node, self.nodes[node].journal.life.0 + 1, self.map.clone());
+        let empty = Node::empty(node, self.nodes[node].journal.incarnation.0 + 1, self.map.clone());
         self.nodes[node] = Shared::new(Node { is_refilled: has(self.map.holders(), node), ..empty });
     }
 

@@ -3,8 +3,9 @@
 //!
 //! There is one key. Writes and gets run one after the other, while the owners of the key change once or twice. Nodes
 //! learn of the new cluster maps late, seem to be dead, lose their disks, or compare their copies slowly. The machines
-//! of requests (`src/quorum`) and of places (`src/ring/transition/place.rs`), the steps of the map and their conditions
-//! are the real ones. The decisions of the nodes' drivers are repeated in `steps.rs` and `requests.rs`.
+//! of requests (`src/quorum`) and of partition copies (`src/ring/transition/partition_copy.rs`), the steps of the map
+//! and their conditions are the real ones. The decisions of the nodes' drivers are repeated in `steps.rs` and
+//! `requests.rs`.
 //!
 //! What is checked in every state: a node or a hint still has the newest version that a client has seen, and no get
 //! that could run now would return something older, whichever cluster map its coordinator has.

@@ -109,7 +109,7 @@ fn rule_9_nodes_that_copy_must_agree_to_a_purge() {
 }
 
 #[test]
-fn rule_10_an_answer_to_a_question_of_an_earlier_epoch_is_not_stored() {
+fn rule_10_an_answer_to_a_request_of_an_earlier_epoch_is_not_stored() {
     let setup = Setup { backs: 1, sleepers: &[], ..ONE_OWNER_AND_A_DELETE };
     assert_needed(Canary::LateAnswers, setup, Flaw::Revived);
 }

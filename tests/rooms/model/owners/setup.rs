@@ -31,7 +31,7 @@ pub enum Canary {
     OldCopyUsed,
     /// Rule 9: nodes that copy are not asked before a purge.
     CopyingNotAsked,
-    /// Rule 10: an answer to a question under an older map is stored.
+    /// Rule 10: an answer to a peer request under an older map is stored.
     LateAnswers,
     /// Rule 11: a hint is for one node. If that node is no owner any more, the hint stays where it is.
     HintsForOneNode,

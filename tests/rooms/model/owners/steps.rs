@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use quoral::ring::transition::assignment::{Assignment, Phase};
 use quoral::ring::transition::conditions::{Report, may_join, may_retire};
-use quoral::ring::transition::place::Event;
+use quoral::ring::transition::partition_copy::Event;
 use quoral::ring::transition::stake::Refusal;
 use quoral::types::ids::MapVersion;
 
@@ -150,9 +150,9 @@ fn decisions(world: &World, setup: &Setup) -> Vec<(Action, Assignment, (usize, u
     let (owners, next) = world.lists[world.lists.len() - 1];
     let quorum = [setup.quorum(next)];
     let report = |node: u16| {
-        let place = &world.nodes[usize::from(node)].place;
+        let copy = &world.nodes[usize::from(node)].copy;
         let is_up = !world.down.contains(&node);
-        Report { is_up, is_refilled: false, filled_since: place.filled_since(), synced_in: place.synced_in() }
+        Report { is_up, is_refilled: false, filled_since: copy.filled_since(), synced_in: copy.synced_in() }
     };
     let mut all = Vec::new();
     let mut add = |action, assignment: Option<Assignment>, lists| {
@@ -198,7 +198,7 @@ fn is_meant(setup: &Setup, hint: Hint, node: u16) -> bool {
 /// Whether a node gets this hint. Whoever keeps it sends it with the epoch of the newest map.
 fn is_deliverable(world: &World, setup: &Setup, hint: Hint, node: u16) -> bool {
     is_meant(setup, hint, node)
-        && world.nodes[usize::from(node)].place.check_write(world.newest().epoch).is_ok()
+        && world.nodes[usize::from(node)].copy.check_write(world.newest().epoch).is_ok()
 }
 
 fn suspect(world: &mut World, node: u16, is_down: bool) {
@@ -239,7 +239,7 @@ fn ask_source(world: &mut World, setup: &Setup, to: u16) {
     let check = |world: &World| {
         let source = &world.nodes[usize::from(from)];
         let since = world.map(source.map).since(to);
-        source.place.check_source(ticket, since)
+        source.copy.check_source(ticket, since)
     };
     let mut checked = check(world);
     if checked == Err(Refusal::IsBehind) {
@@ -257,7 +257,7 @@ fn ask_source(world: &mut World, setup: &Setup, to: u16) {
             }
         }
         Err(Refusal::AskerIsBehind) => world.learn(setup, to, world.nodes[usize::from(from)].map),
-        // The source is not ready. The question stays open.
+        // The source is not ready. The peer request stays open.
         Err(_) => {}
     }
 }
@@ -265,7 +265,7 @@ fn ask_source(world: &mut World, setup: &Setup, to: u16) {
 fn arrive(world: &mut World, setup: &Setup, answer: Flying) {
     world.flying.remove(&answer);
     let Flying { to, ticket, is_complete, value } = answer;
-    let accepts = world.nodes[usize::from(to)].place.accepts(ticket);
+    let accepts = world.nodes[usize::from(to)].copy.accepts(ticket);
     if accepts || setup.canary == Canary::LateAnswers {
         let state = world.node(to);
         state.value = state.value.max(value);
@@ -289,7 +289,7 @@ fn hand_on(world: &mut World, setup: &Setup, node: u16) {
 fn end_messages(world: &mut World) {
     let waiting: Vec<Flying> = world.flying.iter().copied().collect();
     for Flying { to, ticket, .. } in waiting {
-        if world.nodes[usize::from(to)].place.accepts(ticket) {
+        if world.nodes[usize::from(to)].copy.accepts(ticket) {
             world.flying.retain(|answer| answer.ticket != ticket || answer.to != to);
             world.feed(to, Event::Failed(ticket));
             world.feed(to, Event::Alarm);
@@ -306,7 +306,7 @@ fn purge(world: &mut World, setup: &Setup, version: usize) {
     };
     let agrees = |node: &u16| {
         let state = &world.nodes[usize::from(*node)];
-        state.value == TOMBSTONE && state.place.check_purge(assignment.last_added()).is_ok()
+        state.value == TOMBSTONE && state.copy.check_purge(assignment.last_added()).is_ok()
     };
     if nodes.iter().all(agrees) {
         // Between the first confirmation and the purge, all earlier messages end.

@@ -8,7 +8,7 @@ use quoral::quorum::put::Put;
 use quoral::quorum::read::{Read, Readable};
 use quoral::quorum::recall::{self, Plan, Recall};
 use quoral::ring::transition::assignment::Assignment;
-use quoral::ring::transition::place::{Copied, Effect, Event, Loss, Place};
+use quoral::ring::transition::partition_copy::{Copied, Effect, Event, Loss, PartitionCopy};
 use quoral::ring::transition::quorum::Quorum;
 use quoral::ring::transition::stake::{Refusal, Stake, Ticket};
 use quoral::types::ids::{MapVersion, NodeId};
@@ -62,8 +62,8 @@ pub struct Node {
     /// The version of the node's map.
     pub map: usize,
     pub value: u8,
-    pub place: Place,
-    /// The question that the place wants to ask.
+    pub copy: PartitionCopy,
+    /// The peer request that the partition copy wants to send.
     pub asks: Option<Ticket>,
     /// Whether the node must hand on and delete its copy.
     pub leaves: bool,
@@ -168,7 +168,7 @@ impl World {
         let node = Node {
             map: 0,
             value: NOTHING,
-            place: Place::new(None, None),
+            copy: PartitionCopy::new(None, None),
             asks: None,
             leaves: false,
             remembers: false,
@@ -228,8 +228,8 @@ impl World {
         let mut effects = Vec::new();
         let now = Mono(u64::from(self.settling != Some(node)));
         let state = self.node(node);
-        state.place.step(now, event, &mut effects);
-        state.place.check_invariants();
+        state.copy.step(now, event, &mut effects);
+        state.copy.check_invariants();
         for effect in effects {
             match effect {
                 // The first pages bring nothing here. The comparisons after them bring everything.
@@ -259,7 +259,7 @@ impl World {
             stake.sources.retain(|source| Some(source.node) == last);
             stake.needed = 1;
         }
-        if let Some(copied) = self.node(node).place.copied().cloned()
+        if let Some(copied) = self.node(node).copy.copied().cloned()
             && let Some(since) = stake.since
         {
             let changed = match setup.canary {
@@ -270,7 +270,7 @@ impl World {
                 _ => copied.clone(),
             };
             if changed != copied {
-                self.node(node).place = Place::new(Some(changed), None);
+                self.node(node).copy = PartitionCopy::new(Some(changed), None);
                 self.feed(node, Event::Up(self.up()));
             }
         }
@@ -278,16 +278,16 @@ impl World {
         self.feed(node, Event::Map(stake, WallMs(0)));
         if setup.canary != Canary::LateAnswers {
             let nodes = &self.nodes;
-            self.flying.retain(|answer| nodes[usize::from(answer.to)].place.accepts(answer.ticket));
+            self.flying.retain(|answer| nodes[usize::from(answer.to)].copy.accepts(answer.ticket));
         }
     }
 
     /// Whether a node may serve a request of this epoch.
     pub fn check(&self, setup: &Setup, node: u16, epoch: MapVersion, reads: bool) -> Result<(), Refusal> {
-        let place = &self.nodes[usize::from(node)].place;
-        let own = place.stake().map_or(epoch, |stake| stake.epoch);
+        let copy = &self.nodes[usize::from(node)].copy;
+        let own = copy.stake().map_or(epoch, |stake| stake.epoch);
         let epoch = if setup.canary == Canary::AnyEpoch { own } else { epoch };
-        let checked = if reads { place.check_read(epoch) } else { place.check_write(epoch) };
+        let checked = if reads { copy.check_read(epoch) } else { copy.check_write(epoch) };
         match checked {
             Err(Refusal::Incomplete) if setup.canary == Canary::UnsyncedAnswers => Ok(()),
             checked => checked,
@@ -303,10 +303,10 @@ impl World {
         let loss = Loss { barrier: MapVersion(barrier), settled };
         self.settling = Some(node);
         self.request.take_if(|request| request.coordinator == node);
-        let place = Place::new(None, Some(loss));
+        let copy = PartitionCopy::new(None, Some(loss));
         let remembers = false;
         *self.node(node) =
-            Node { map: 0, value: NOTHING, place, asks: None, leaves: false, remembers, queued: false };
+            Node { map: 0, value: NOTHING, copy, asks: None, leaves: false, remembers, queued: false };
         self.feed(node, Event::Up(self.up()));
         self.learn(setup, node, version);
     }
@@ -320,7 +320,7 @@ impl World {
         let says_new = |node: u16| {
             let state = &self.nodes[usize::from(node)];
             let can_tell =
-                state.place.remembers_requests(WallMs(0)) || setup.canary == Canary::NewOwnersSayNew;
+                state.copy.remembers_requests(WallMs(0)) || setup.canary == Canary::NewOwnersSayNew;
             can_tell && !remembers(state) && self.check(setup, node, assignment.epoch, false).is_ok()
         };
         if remembers(&self.nodes[usize::from(me)]) {

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quoral::tombstone::due::{Confirmed, DeadRecord, Mirrored};
-use quoral::types::ids::{Birth, Incarnation, LinkId, NodeId};
+use quoral::types::ids::{ActorEpoch, Incarnation, LinkId, NodeId};
 use quoral::types::policy::Conflicts;
 use quoral::types::time::{Mono, WallMs};
 use quoral::version::codec::encode_record;
@@ -91,7 +91,7 @@ impl Site {
     pub fn write(&mut self, node: NodeId, conflicts: Conflicts, payload: Payload) {
         self.writes += 1;
         let stamp = Stamp::at(self.wall).max(self.record().map(Record::stamp).unwrap_or_default().next());
-        let actor = Actor { node, incarnation: Incarnation(1), birth: Birth(self.writes) };
+        let actor = Actor { node, incarnation: Incarnation(1), epoch: ActorEpoch(self.writes) };
         let dot = Dot { actor, counter: 1 };
         let past = self.record().map(Record::context).unwrap_or_default();
         self.store(&match conflicts {

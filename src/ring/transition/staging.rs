@@ -1,9 +1,9 @@
 //! Changes that operators make to the nodes of a cluster: computes which map to propose.
 //!
-//! Wishes are staged in the cluster map, so every node shows the same plan. A *commit* makes all of them at once, so
+//! Changes are staged in the cluster map, so every node shows the same plan. A *commit* makes all of them at once, so
 //! that data moves only once. Then `src/ring/transition/steps.rs` carries the change through.
 //!
-//! An edit can be tried again on a newer map if another proposal has won: staging the same wish twice has no further
+//! An edit can be tried again on a newer map if another proposal has won: staging the same change twice has no further
 //! effect, and a commit is recognised by its number.
 //!
 //! The caller must make sure that all members can read maps with plans (see `src/ring/format.rs`).
@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use super::assignment::Assignment;
-use super::plans::{Change, Departure, Former, Wish};
+use super::plans::{Change, Departure, Former, StagedChange};
 use super::quorum::Quorum;
 use super::tables::{Owners, Table};
 use crate::ring::layout::{BadMap, ClusterMap};
@@ -25,11 +25,11 @@ use crate::types::policy::check_name;
 /// What an operator does.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClusterEdit {
-    /// Stages a wish. It takes the place of an earlier wish about the same thing.
-    Stage(Wish),
-    /// Forgets all staged wishes.
+    /// Stages a change. It takes the place of an earlier one about the same thing.
+    Stage(StagedChange),
+    /// Forgets all staged changes.
     Clear,
-    /// Makes all staged wishes. The number is chosen at random, and distinguishes this commit from others.
+    /// Makes all staged changes. The number is chosen at random, and distinguishes this commit from others.
     Commit(u64),
     /// Ends the change that is going on. The old owners stay, except where the new ones serve already. Members get their
     /// old weights and zones back, and keyspaces their old numbers of replicas.
@@ -53,7 +53,7 @@ pub enum EditError {
     /// No change is going on that could be aborted.
     #[error("no change is going on")]
     Idle,
-    /// No wish is staged.
+    /// No change is staged.
     #[error("nothing is staged")]
     NothingStaged,
     /// Some partitions have given up replicas already.
@@ -95,11 +95,11 @@ impl ClusterMap {
         }
         let mut next = self.next_version()?;
         match edit {
-            ClusterEdit::Stage(wish) => {
-                self.check_wish(wish)?;
-                next.plans.staged.retain(|earlier| !wish.replaces(earlier) && earlier != wish);
-                next.plans.staged.push(wish.clone());
-                if self.plans.staged.contains(wish) {
+            ClusterEdit::Stage(staged) => {
+                self.check_staged_change(staged)?;
+                next.plans.staged.retain(|earlier| !staged.replaces(earlier) && earlier != staged);
+                next.plans.staged.push(staged.clone());
+                if self.plans.staged.contains(staged) {
                     return Ok(None);
                 }
             }
@@ -148,7 +148,7 @@ impl ClusterMap {
         })
     }
 
-    fn check_wish(&self, wish: &Wish) -> Result<(), Invalid> {
+    fn check_staged_change(&self, staged: &StagedChange) -> Result<(), Invalid> {
         let must_be_member =
             |id: &NodeId| match (self.member(*id), self.known_nodes().find(|node| node.id == *id)) {
                 (Some(_), _) => Ok(()),
@@ -161,9 +161,9 @@ impl ClusterMap {
                 }
                 (None, None) => Err(unknown(*id)),
             };
-        self.check_heirs(wish)?;
-        match wish {
-            Wish::Add(member) => {
+        self.check_heirs(staged)?;
+        match staged {
+            StagedChange::Add(member) => {
                 member.check()?;
                 if self.banned.contains(&member.id) {
                     return Err(Invalid::new("node", format!("{} is banned from this cluster", member.id)));
@@ -172,7 +172,7 @@ impl ClusterMap {
                 if is_known {
                     return Err(Invalid::new("node", format!("{} is a member already", member.id)));
                 }
-                // Otherwise the commit would fail, with all other wishes.
+                // Otherwise the commit would fail, with all other staged changes.
                 if let Some(other) =
                     self.known_nodes().find(|node| node.address == member.address && node.id != member.id)
                 {
@@ -185,24 +185,25 @@ impl ClusterMap {
                 }
                 Ok(())
             }
-            Wish::Leave(id, _) => must_be_member(id),
-            Wish::Weight(id, weight) => {
+            StagedChange::Leave(id, _) => must_be_member(id),
+            StagedChange::Weight(id, weight) => {
                 check_weight("weight", *weight)?;
                 must_be_member(id)
             }
-            Wish::Zone(id, zone) => {
+            StagedChange::Zone(id, zone) => {
                 check_name("zone", zone)?;
                 must_be_member(id)
             }
-            Wish::Replace { old, new } if old == new => {
+            StagedChange::Replace { old, new } if old == new => {
                 Err(Invalid::new("node", "a node can't take its own place"))
             }
-            Wish::Replace { old, new } => {
-                let is_staged = |wish: &Wish| matches!(wish, Wish::Add(member) if member.id == *new);
+            StagedChange::Replace { old, new } => {
+                let is_staged =
+                    |other: &StagedChange| matches!(other, StagedChange::Add(member) if member.id == *new);
                 must_be_member(old)?;
                 if self.plans.staged.iter().any(is_staged) { Ok(()) } else { must_be_member(new) }
             }
-            Wish::Replicas(id, quorum) => {
+            StagedChange::Replicas(id, quorum) => {
                 let known = self.keyspace_by_id(*id);
                 let known =
                     known.ok_or_else(|| Invalid::new("keyspace", format!("there is no keyspace {id}")))?;
@@ -214,10 +215,10 @@ impl ClusterMap {
     }
 
     /// Checks that no node takes the place of another one and leaves at the same time.
-    fn check_heirs(&self, wish: &Wish) -> Result<(), Invalid> {
-        let others = self.plans.staged.iter().filter(|staged| !wish.replaces(staged));
-        for (takes, leaves) in others.flat_map(|staged| [(staged, wish), (wish, staged)]) {
-            if let Wish::Replace { old, new } = takes
+    fn check_heirs(&self, staged: &StagedChange) -> Result<(), Invalid> {
+        let others = self.plans.staged.iter().filter(|other| !staged.replaces(other));
+        for (takes, leaves) in others.flat_map(|other| [(other, staged), (staged, other)]) {
+            if let StagedChange::Replace { old, new } = takes
                 && leaves.leaver() == Some(*new)
             {
                 let problem = format!(
@@ -232,7 +233,7 @@ impl ClusterMap {
         Ok(())
     }
 
-    /// Makes all staged wishes: new members join, and all partitions that get other owners begin to copy.
+    /// Makes all staged changes: new members join, and all partitions that get other owners begin to copy.
     fn commit(&self, id: u64) -> Result<ClusterMap, EditError> {
         if self.plans.change.is_some() {
             return Err(EditError::Busy);
@@ -245,20 +246,22 @@ impl ClusterMap {
             self.layout.members.iter().map(|member| (member.id, member.clone())).collect();
         let mut change = Change { id, ..Change::default() };
         let mut heirs = BTreeMap::new();
-        for wish in std::mem::take(&mut next.plans.staged) {
-            match wish {
-                Wish::Add(member) => {
+        for staged in std::mem::take(&mut next.plans.staged) {
+            match staged {
+                StagedChange::Add(member) => {
                     change.added.insert(member.id);
                     members.insert(member.id, member);
                 }
-                Wish::Leave(id, how) => drop(change.leaving.insert(id, how)),
-                Wish::Replace { old, new } => {
+                StagedChange::Leave(id, how) => drop(change.leaving.insert(id, how)),
+                StagedChange::Replace { old, new } => {
                     change.leaving.insert(old, Departure::IsBanned);
                     heirs.insert(old, new);
                 }
-                Wish::Weight(id, weight) => members.get_mut(&id).ok_or_else(|| unknown(id))?.weight = weight,
-                Wish::Zone(id, zone) => members.get_mut(&id).ok_or_else(|| unknown(id))?.zone = zone,
-                Wish::Replicas(keyspace, quorum) => drop(change.quorums.insert(keyspace, quorum)),
+                StagedChange::Weight(id, weight) => {
+                    members.get_mut(&id).ok_or_else(|| unknown(id))?.weight = weight
+                }
+                StagedChange::Zone(id, zone) => members.get_mut(&id).ok_or_else(|| unknown(id))?.zone = zone,
+                StagedChange::Replicas(keyspace, quorum) => drop(change.quorums.insert(keyspace, quorum)),
             }
         }
         let members: Vec<Member> = members.into_values().collect();

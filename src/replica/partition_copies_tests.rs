@@ -1,12 +1,12 @@
-//! Tests of all places of a node together: what is stored, and what a restart finds.
+//! Tests of all partition copies of a node together: what is stored, and what a restart finds.
 
 use super::*;
 use crate::ring::member::Member;
 use crate::ring::samples;
 use crate::ring::transition::conditions::Report;
-use crate::ring::transition::plans::{Departure, Wish};
+use crate::ring::transition::plans::{Departure, StagedChange};
+use crate::ring::transition::staging::ClusterEdit;
 use crate::ring::transition::steps::Reports;
-use crate::ring::transition::wishes::ClusterEdit;
 use crate::storage::Batch;
 use crate::storage::memory::MemoryStorage;
 
@@ -34,7 +34,7 @@ fn edited(map: &ClusterMap, edit: &ClusterEdit) -> Arc<ClusterMap> {
 /// The maps of a change in which this node gives everything away, without the last one.
 fn leaving() -> Vec<Arc<ClusterMap>> {
     let first = Arc::new(samples::map(4));
-    let staged = edited(&first, &ClusterEdit::Stage(Wish::Leave(ME, Departure::Leaves)));
+    let staged = edited(&first, &ClusterEdit::Stage(StagedChange::Leave(ME, Departure::Leaves)));
     let copying = edited(&staged, &ClusterEdit::Commit(7));
     let mut maps = vec![first, staged, copying];
     loop {
@@ -47,9 +47,9 @@ fn leaving() -> Vec<Arc<ClusterMap>> {
     }
 }
 
-fn store(places: &mut Places, storage: &MemoryStorage) {
-    storage.write(&Batch { writes: places.unstored() }).expect("written");
-    places.stored();
+fn store(copies: &mut PartitionCopies, storage: &MemoryStorage) {
+    storage.write(&Batch { writes: copies.unstored() }).expect("written");
+    copies.stored();
 }
 
 fn own_tree(map: &ClusterMap) -> TreeId {
@@ -63,33 +63,33 @@ fn an_owner_serves_its_epoch_until_it_has_given_everything_away() {
     let storage = MemoryStorage::default();
     let maps = leaving();
     let tree = own_tree(&maps[0]);
-    let mut places = Places::load(&storage, ME, maps[0].clone(), NOW).expect("readable");
-    let serves = |places: &Places, map: &ClusterMap| {
-        places.check(Condition::Counts(tree, map.owners_of(tree).expect("there").epoch))
+    let mut copies = PartitionCopies::load(&storage, ME, maps[0].clone(), NOW).expect("readable");
+    let serves = |copies: &PartitionCopies, map: &ClusterMap| {
+        copies.check(Condition::Counts(tree, map.owners_of(tree).expect("there").epoch))
     };
-    assert_eq!(serves(&places, &maps[0]), Ok(()));
-    assert_eq!(places.unstored(), [], "nothing is stored before the first change");
+    assert_eq!(serves(&copies, &maps[0]), Ok(()));
+    assert_eq!(copies.unstored(), [], "nothing is stored before the first change");
     for map in &maps[1..] {
-        places.follow(map.clone(), Mono(1), NOW);
-        store(&mut places, &storage);
+        copies.follow(map.clone(), Mono(1), NOW);
+        store(&mut copies, &storage);
         let is_owner = homes(map, map.keyspace("default").expect("there"), tree.partition).contains(&ME);
         let expected = if is_owner { Ok(()) } else { Err(Refusal::NoOwner) };
-        assert_eq!(serves(&places, map), expected, "map {}", map.version);
-        assert!(places.check(Condition::Counts(tree, MapVersion(99))) == Err(Refusal::IsBehind));
+        assert_eq!(serves(&copies, map), expected, "map {}", map.version);
+        assert!(copies.check(Condition::Counts(tree, MapVersion(99))) == Err(Refusal::IsBehind));
     }
-    assert_eq!(serves(&places, &maps[0]), Err(Refusal::AskerIsBehind));
+    assert_eq!(serves(&copies, &maps[0]), Err(Refusal::AskerIsBehind));
     // The node must hand on what it has, also after a restart.
     let last = maps.last().expect("there").clone();
-    for mut places in [places, Places::load(&storage, ME, last, NOW).expect("readable")] {
-        let outdated = places.outdated();
+    for mut copies in [copies, PartitionCopies::load(&storage, ME, last, NOW).expect("readable")] {
+        let outdated = copies.outdated();
         assert!(outdated > 0, "it owned some partitions");
-        let effects = places.take_effects();
+        let effects = copies.take_effects();
         assert_eq!(effects.iter().filter(|(_, effect)| *effect == Effect::HandOn).count(), outdated);
         for (tree, _) in effects {
-            places.step(tree, Event::HandedOn, Mono(2));
-            places.step(tree, Event::Deleted(NOW), Mono(3));
+            copies.step(tree, Event::HandedOn, Mono(2));
+            copies.step(tree, Event::Deleted(NOW), Mono(3));
         }
-        assert_eq!((places.outdated(), places.all.len()), (0, 0));
+        assert_eq!((copies.outdated(), copies.all.len()), (0, 0));
     }
 }
 
@@ -97,11 +97,11 @@ fn an_owner_serves_its_epoch_until_it_has_given_everything_away() {
 fn a_node_that_slept_through_the_whole_change_hands_on_its_copies() {
     let storage = MemoryStorage::default();
     let maps = leaving();
-    let mut places = Places::load(&storage, ME, maps[0].clone(), NOW).expect("readable");
-    places.follow(maps.last().expect("there").clone(), Mono(1), NOW);
-    assert!(places.outdated() > 0);
-    let stored = places.unstored().len();
-    assert_eq!(stored, places.outdated(), "a crash must not make it forget that");
+    let mut copies = PartitionCopies::load(&storage, ME, maps[0].clone(), NOW).expect("readable");
+    copies.follow(maps.last().expect("there").clone(), Mono(1), NOW);
+    assert!(copies.outdated() > 0);
+    let stored = copies.unstored().len();
+    assert_eq!(stored, copies.outdated(), "a crash must not make it forget that");
 }
 
 #[test]
@@ -110,11 +110,11 @@ fn a_new_member_copies_before_it_counts() {
     let first = samples::map(3);
     let member =
         Member { id: NodeId(4), name: "n4".into(), zone: "z4".into(), weight: 1, address: "n4:7401".into() };
-    let staged = edited(&first, &ClusterEdit::Stage(Wish::Add(member)));
+    let staged = edited(&first, &ClusterEdit::Stage(StagedChange::Add(member)));
     let copying = edited(&staged, &ClusterEdit::Commit(7));
-    let mut places = Places::load(&storage, NodeId(4), copying.clone(), NOW).expect("readable");
-    places.reachable([1, 2, 3].map(NodeId).into(), Mono(1));
-    let effects = places.take_effects();
+    let mut copies = PartitionCopies::load(&storage, NodeId(4), copying.clone(), NOW).expect("readable");
+    copies.reachable([1, 2, 3].map(NodeId).into(), Mono(1));
+    let effects = copies.take_effects();
     let (tree, ticket) = effects
         .iter()
         .find_map(|(tree, effect)| match effect {
@@ -123,11 +123,11 @@ fn a_new_member_copies_before_it_counts() {
         })
         .expect("it takes pages");
     let version = copying.owners_of(tree).expect("there");
-    assert_eq!(places.check(Condition::Counts(tree, version.epoch)), Err(Refusal::NoOwner));
-    assert_eq!(places.check(Condition::Agrees(tree, version)), Ok(()), "it may exchange records");
-    assert_eq!(places.check(Condition::Accepts(tree, ticket)), Ok(()));
-    assert_eq!(places.check(Condition::MayPurge(tree, version.last_added)), Ok(()), "it is asked");
-    places.step(tree, Event::Page(ticket, None), Mono(2));
-    assert_eq!(places.check(Condition::Accepts(tree, ticket)), Ok(()), "the same source is compared with");
-    assert!(!places.report(tree).is_complete && places.report(tree).filled_since.is_none());
+    assert_eq!(copies.check(Condition::Counts(tree, version.epoch)), Err(Refusal::NoOwner));
+    assert_eq!(copies.check(Condition::Agrees(tree, version)), Ok(()), "it may exchange records");
+    assert_eq!(copies.check(Condition::Accepts(tree, ticket)), Ok(()));
+    assert_eq!(copies.check(Condition::MayPurge(tree, version.last_added)), Ok(()), "it is asked");
+    copies.step(tree, Event::Page(ticket, None), Mono(2));
+    assert_eq!(copies.check(Condition::Accepts(tree, ticket)), Ok(()), "the same source is compared with");
+    assert!(!copies.report(tree).is_complete && copies.report(tree).filled_since.is_none());
 }

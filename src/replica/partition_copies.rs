@@ -1,15 +1,16 @@
-//! The copies that a node has of all its *places* (a place is a keyspace in one partition), and what the node may do
+//! All *partition copies* of a node (each is what it has of one keyspace in one partition), and what the node may do
 //! with them.
 //!
 //! Until the nodes of a cluster first change, its owners never change either, and the cluster map alone says what a
-//! node may do. From then on each place has a state machine of its own (`src/ring/transition/place.rs`). This file
-//! keeps these machines, gives them each new map, and says what must be stored of them.
+//! node may do. From then on each partition copy has a state machine of its own
+//! (`src/ring/transition/partition_copy.rs`). This file keeps these machines, gives them each new map, and says what
+//! must be stored of them.
 //!
 //! Invariants:
 //! 1. Only the commit thread changes this object, in the order in which it writes. So a write that was checked under
 //!    one map is stored before anything is done under the next one.
-//! 2. The state of a place is stored with or after the records that it speaks of. If a crash loses it, the place is a
-//!    little further than its state says, which does no harm.
+//! 2. The state of a partition copy is stored with or after the records that it speaks of. If a crash loses it, the
+//!    copy is a little further than its state says, which does no harm.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -21,7 +22,7 @@ use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::homes;
 use crate::ring::served::Gaps;
 use crate::ring::transition::owners_version::OwnersVersion;
-use crate::ring::transition::place::{Copied, Effect, Event, Place};
+use crate::ring::transition::partition_copy::{Copied, Effect, Event, PartitionCopy};
 use crate::ring::transition::stake::{Refusal, Stake, Ticket};
 use crate::ring::transition::tables::Owners;
 use crate::storage::{Storage, StorageError, Write, schema};
@@ -37,16 +38,16 @@ pub enum Condition {
     Counts(TreeId, MapVersion),
     /// A record of another replica: both nodes agree on the owners.
     Agrees(TreeId, OwnersVersion),
-    /// The answer to a question of this place: it was not asked under an older map.
+    /// The answer to a peer request of this partition copy: it was not sent under an older map.
     Accepts(TreeId, Ticket),
-    /// A purge of tombstones: all nodes were asked that own or copy the place now.
+    /// A purge of tombstones: all nodes were asked that own or copy the partition now.
     MayPurge(TreeId, MapVersion),
 }
 
-/// How complete a node's copy of a place is. The nodes report this to the one that carries the change through.
+/// How complete a node's copy of a partition is. The nodes report this to the one that carries the change through.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct CopyReport {
-    /// Since when the node has owned or copied the place, if the copy is filled.
+    /// Since when the node has owned or copied the partition, if the copy is filled.
     pub filled_since: Option<MapVersion>,
     /// The joint phase in which the copy was synced.
     pub synced_in: Option<MapVersion>,
@@ -56,37 +57,37 @@ pub struct CopyReport {
     pub is_refilled: bool,
 }
 
-/// All places of a node.
-pub struct Places {
+/// All partition copies of a node.
+pub struct PartitionCopies {
     me: NodeId,
     map: Arc<ClusterMap>,
     /// Empty until the nodes of the cluster first change.
-    all: BTreeMap<TreeId, Place>,
+    all: BTreeMap<TreeId, PartitionCopy>,
     up: BTreeSet<NodeId>,
-    /// The places in which the node should count for reads, but refuses them.
+    /// The partition copies in which the node should count for reads, but refuses them.
     gaps: BTreeSet<TreeId>,
-    /// The places whose state has changed since it was last stored.
+    /// The partition copies whose state has changed since it was last stored.
     changed: BTreeSet<TreeId>,
-    /// What the places want to be done.
+    /// What the partition copies want to be done.
     effects: Vec<(TreeId, Effect)>,
     /// The ends of the journals. A reader must see them together with the map and the gaps.
     pub journals: Heads,
 }
 
 fn key_of(tree: TreeId) -> Vec<u8> {
-    schema::meta_key(&format!("{}{}/{}", schema::META_PLACES, tree.partition, tree.keyspace))
+    schema::meta_key(&format!("{}{}/{}", schema::META_PARTITION_COPIES, tree.partition, tree.keyspace))
 }
 
 fn split_key(key: &[u8]) -> Option<TreeId> {
-    let rest = key.strip_prefix(&schema::meta_key(schema::META_PLACES)[..])?;
+    let rest = key.strip_prefix(&schema::meta_key(schema::META_PARTITION_COPIES)[..])?;
     let (partition, keyspace) = std::str::from_utf8(rest).ok()?.split_once('/')?;
     let partition = PartitionId(partition.parse().ok()?);
     Some(TreeId { partition, keyspace: KeyspaceId(keyspace.parse().ok()?) })
 }
 
-/// Reads the stored state of all places. One that can't be read is left out, and its records are taken again.
+/// Reads the stored state of all partition copies. One that can't be read is left out, and its records are taken again.
 fn load(storage: &dyn Storage) -> Result<BTreeMap<TreeId, Copied>, StorageError> {
-    let from = schema::meta_key(schema::META_PLACES);
+    let from = schema::meta_key(schema::META_PARTITION_COPIES);
     let to = schema::prefix_end(&from);
     let to = to.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
     let mut all = BTreeMap::new();
@@ -98,17 +99,18 @@ fn load(storage: &dyn Storage) -> Result<BTreeMap<TreeId, Copied>, StorageError>
     Ok(all)
 }
 
-impl Places {
-    /// The places of the node `me` when it starts. `map` is the stored cluster map.
+impl PartitionCopies {
+    /// The partition copies of the node `me` when it starts. `map` is the stored cluster map.
     pub fn load(
         storage: &dyn Storage,
         me: NodeId,
         map: Arc<ClusterMap>,
         wall: WallMs,
-    ) -> Result<Places, StorageError> {
+    ) -> Result<PartitionCopies, StorageError> {
         let stored = load(storage)?;
-        let all = stored.into_iter().map(|(tree, copied)| (tree, Place::new(Some(copied), None))).collect();
-        let mut places = Places {
+        let all =
+            stored.into_iter().map(|(tree, copied)| (tree, PartitionCopy::new(Some(copied), None))).collect();
+        let mut copies = PartitionCopies {
             me,
             map: map.clone(),
             all,
@@ -118,8 +120,8 @@ impl Places {
             effects: Vec::new(),
             journals: journal::load(storage)?,
         };
-        places.tell_all(&map, Mono(0), wall);
-        Ok(places)
+        copies.tell_all(&map, Mono(0), wall);
+        Ok(copies)
     }
 
     /// Follows a newer cluster map.
@@ -130,13 +132,13 @@ impl Places {
         let before = std::mem::replace(&mut self.map, map.clone());
         if matches!(before.layout.owners, Owners::First(_)) && matches!(map.layout.owners, Owners::Tables(_))
         {
-            // From now on the places have states of their own. They begin with what was true until now.
+            // From now on the partition copies have states of their own. They begin with what was true until now.
             self.tell_all(&before, now, wall);
         }
         self.tell_all(&map, now, wall);
     }
 
-    /// Tells all places what a map says about them.
+    /// Tells all partition copies what a map says about them.
     fn tell_all(&mut self, map: &ClusterMap, now: Mono, wall: WallMs) {
         let is_first = matches!(self.map.layout.owners, Owners::First(_));
         // A node that is no member any more keeps its copies until an operator deletes them.
@@ -162,27 +164,27 @@ impl Places {
 
     fn tell(&mut self, tree: TreeId, stake: Stake, now: Mono, wall: WallMs) {
         if !self.all.contains_key(&tree) {
-            let mut place = Place::new(None, None);
-            place.step(now, Event::Up(self.up.clone()), &mut Vec::new());
-            self.all.insert(tree, place);
+            let mut copy = PartitionCopy::new(None, None);
+            copy.step(now, Event::Up(self.up.clone()), &mut Vec::new());
+            self.all.insert(tree, copy);
         }
         self.step(tree, Event::Map(stake, wall), now);
     }
 
-    /// Passes an event to a place.
+    /// Passes an event to a partition copy.
     pub fn step(&mut self, tree: TreeId, event: Event, now: Mono) {
-        let Some(place) = self.all.get_mut(&tree) else { return };
-        let before = place.copied().cloned();
+        let Some(copy) = self.all.get_mut(&tree) else { return };
+        let before = copy.copied().cloned();
         let mut effects = Vec::new();
-        place.checked_step(now, event, &mut effects);
-        if place.copied() != before.as_ref() {
+        copy.checked_step(now, event, &mut effects);
+        if copy.copied() != before.as_ref() {
             self.changed.insert(tree);
         }
-        match place.stake().is_some_and(|stake| stake.counts() && place.check_read(stake.epoch).is_err()) {
+        match copy.stake().is_some_and(|stake| stake.counts() && copy.check_read(stake.epoch).is_err()) {
             true => self.gaps.insert(tree),
             false => self.gaps.remove(&tree),
         };
-        let is_nothing = place.copied().is_none() && place.stake().is_some_and(|stake| stake.since.is_none());
+        let is_nothing = copy.copied().is_none() && copy.stake().is_some_and(|stake| stake.since.is_none());
         if is_nothing {
             self.all.remove(&tree);
         }
@@ -199,11 +201,11 @@ impl Places {
         trees.into_iter().for_each(|tree| self.step(tree, Event::Up(up.clone()), now));
     }
 
-    /// What must be stored now. After that was written, [`Places::stored`] must be called.
+    /// What must be stored now. After that was written, [`PartitionCopies::stored`] must be called.
     pub fn unstored(&self) -> Vec<Write> {
         let write = |tree: &TreeId| {
             let key = key_of(*tree);
-            match self.all.get(tree).and_then(Place::copied) {
+            match self.all.get(tree).and_then(PartitionCopy::copied) {
                 None => Write::Delete(key),
                 Some(copied) => {
                     // Encoding can't fail: a Vec grows as needed, and serializing this never returns an error.
@@ -216,12 +218,12 @@ impl Places {
         self.changed.iter().map(write).collect()
     }
 
-    /// Notes that everything of [`Places::unstored`] was written.
+    /// Notes that everything of [`PartitionCopies::unstored`] was written.
     pub fn stored(&mut self) {
         self.changed.clear();
     }
 
-    /// Takes what the places want to be done since the last call.
+    /// Takes what the partition copies want to be done since the last call.
     pub fn take_effects(&mut self) -> Vec<(TreeId, Effect)> {
         std::mem::take(&mut self.effects)
     }
@@ -247,15 +249,15 @@ impl Places {
         }
     }
 
-    fn check_place(
+    fn check_copy(
         &self,
         tree: TreeId,
         epoch: MapVersion,
-        check: impl FnOnce(&Place) -> Result<(), Refusal>,
+        check: impl FnOnce(&PartitionCopy) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
         match (&self.map.layout.owners, self.all.get(&tree)) {
             (Owners::First(_), _) => self.check_by_map(tree, epoch),
-            (Owners::Tables(_), Some(place)) => check(place),
+            (Owners::Tables(_), Some(copy)) => check(copy),
             (Owners::Tables(_), None) => {
                 let known = self.map.owners_of(tree).ok_or(Refusal::IsBehind)?;
                 Err(match epoch.cmp(&known.epoch) {
@@ -269,20 +271,20 @@ impl Places {
 
     /// Checks whether the node may answer a read of a client whose coordinator has this epoch.
     pub fn check_read(&self, tree: TreeId, epoch: MapVersion) -> Result<(), Refusal> {
-        self.check_place(tree, epoch, |place| place.check_read(epoch))
+        self.check_copy(tree, epoch, |copy| copy.check_read(epoch))
     }
 
     /// Checks a condition of a write.
     pub fn check(&self, condition: Condition) -> Result<(), Refusal> {
         match condition {
-            Condition::Counts(tree, epoch) => self.check_place(tree, epoch, |place| place.check_write(epoch)),
+            Condition::Counts(tree, epoch) => self.check_copy(tree, epoch, |copy| copy.check_write(epoch)),
             Condition::Agrees(tree, version) => self.check_agrees(tree, version),
             Condition::Accepts(tree, ticket) => {
-                let accepts = self.all.get(&tree).is_some_and(|place| place.accepts(ticket));
+                let accepts = self.all.get(&tree).is_some_and(|copy| copy.accepts(ticket));
                 if accepts { Ok(()) } else { Err(Refusal::AskerIsBehind) }
             }
             Condition::MayPurge(tree, last_added) => {
-                self.check_place(tree, last_added, |place| place.check_purge(last_added))
+                self.check_copy(tree, last_added, |copy| copy.check_purge(last_added))
             }
         }
     }
@@ -293,26 +295,26 @@ impl Places {
             let is_behind = version.known_since() > self.map.version;
             return Err(if is_behind { Refusal::IsBehind } else { Refusal::AskerIsBehind });
         }
-        self.check_place(tree, version.epoch, Place::check_usable)
+        self.check_copy(tree, version.epoch, PartitionCopy::check_usable)
     }
 
     /// Whether this node can say that it does not remember a request id, so that the request is new.
     pub fn remembers_requests(&self, tree: TreeId, now: WallMs) -> bool {
         match &self.map.layout.owners {
             Owners::First(_) => true,
-            Owners::Tables(_) => self.all.get(&tree).is_some_and(|place| place.remembers_requests(now)),
+            Owners::Tables(_) => self.all.get(&tree).is_some_and(|copy| copy.remembers_requests(now)),
         }
     }
 
-    /// What the node reports about its copy of a place.
+    /// What the node reports about its copy of a partition.
     pub fn report(&self, tree: TreeId) -> CopyReport {
         match (&self.map.layout.owners, self.all.get(&tree)) {
             (Owners::First(_), _) => CopyReport { is_complete: true, ..CopyReport::default() },
             (Owners::Tables(_), None) => CopyReport::default(),
-            (Owners::Tables(_), Some(place)) => CopyReport {
-                filled_since: place.filled_since(),
-                synced_in: place.synced_in(),
-                is_complete: place.is_complete(),
+            (Owners::Tables(_), Some(copy)) => CopyReport {
+                filled_since: copy.filled_since(),
+                synced_in: copy.synced_in(),
+                is_complete: copy.is_complete(),
                 is_refilled: false,
             },
         }
@@ -334,28 +336,28 @@ impl Places {
         self.gaps.iter().filter(move |tree| tree.keyspace == keyspace).map(|tree| tree.partition)
     }
 
-    /// Whether the node refuses reads in a place that it owns.
+    /// Whether the node refuses reads in a partition that it owns.
     pub fn has_gaps(&self) -> bool {
         !self.gaps.is_empty()
     }
 
-    /// Adds the places in which the node refuses requests to the gaps of their keyspaces.
+    /// Adds the partition copies in which the node refuses requests to the gaps of their keyspaces.
     pub fn add_gaps(&self, gaps: &mut Gaps) {
         for tree in &self.gaps {
             let gap = Arc::make_mut(gaps.entry(tree.keyspace).or_default());
             gap.unreadable.insert(tree.partition);
-            if self.all.get(tree).is_some_and(|place| place.check_usable().is_err()) {
+            if self.all.get(tree).is_some_and(|copy| copy.check_usable().is_err()) {
                 gap.unwritable.insert(tree.partition);
             }
         }
     }
 
-    /// The number of places that the node must still hand on or delete, because it is no owner any more.
+    /// The number of partition copies that the node must still hand on or delete, because it is no owner any more.
     pub fn outdated(&self) -> usize {
-        self.all.values().filter(|place| place.is_leaving()).count()
+        self.all.values().filter(|copy| copy.is_leaving()).count()
     }
 }
 
 #[cfg(test)]
-#[path = "places_tests.rs"]
+#[path = "partition_copies_tests.rs"]
 mod tests;

@@ -1,4 +1,4 @@
-//! What all questions between nodes have in common: the type of the answer, an object that sends it back, and
+//! What all requests between nodes have in common: the type of the answer, an object that sends it back, and
 //! refusals.
 
 use std::sync::Arc;
@@ -12,25 +12,25 @@ use crate::proto::{self, answer, operation};
 use crate::types::ids::KeyspaceId;
 use crate::types::key::Key;
 
-/// A question to another node.
-pub trait Question: Sized + Send + 'static {
+/// A request to another node.
+pub trait PeerRequest: Sized + Send + 'static {
     /// The type of the answer.
     type Answer: Send + 'static;
-    /// What is needed to encode and decode the answer. Some answers leave out everything that the question
+    /// What is needed to encode and decode the answer. Some answers leave out everything that the request
     /// already says.
     type Context: Send + 'static;
 
-    /// Returns the parts of the question that are needed to encode and decode the answer.
+    /// Returns the parts of the request that are needed to encode and decode the answer.
     fn context(&self) -> Self::Context;
-    /// Encodes the question. The link fills in the id and the deadline.
+    /// Encodes the request. The link fills in the id and the deadline.
     fn into_wire(self) -> proto::Operation;
     /// Encodes the answer.
     fn write_answer(context: Self::Context, answer: Self::Answer) -> answer::Kind;
-    /// Decodes the answer; `None` if it does not fit this question.
+    /// Decodes the answer; `None` if it does not fit this request.
     fn read_answer(context: Self::Context, answer: answer::Kind) -> Option<Self::Answer>;
 }
 
-/// The answer of a node that refuses the question of another one.
+/// The answer of a node that refuses the request of another one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct PeerRefusal {
@@ -46,23 +46,23 @@ impl PeerRefusal {
         PeerRefusal { reason, message: message.into() }
     }
 
-    /// Makes the refusal of a question that breaks a rule. The message names the field.
+    /// Makes the refusal of a request that breaks a rule. The message names the field.
     pub fn bad_request(message: impl Into<String>) -> PeerRefusal {
         PeerRefusal::new(Reason::BadRequest, message)
     }
 
-    /// Makes the refusal of a question that is based on another cluster map than the one of this node.
+    /// Makes the refusal of a request that is based on another cluster map than the one of this node.
     pub fn stale_layout(message: impl Into<String>) -> PeerRefusal {
         PeerRefusal::new(Reason::StaleLayout, message)
     }
 
-    /// Makes the refusal of a question that this node could not answer because its storage failed.
+    /// Makes the refusal of a request that this node could not answer because its storage failed.
     pub fn storage(message: impl Into<String>) -> PeerRefusal {
         PeerRefusal::new(Reason::Storage, message)
     }
 }
 
-/// Sends the answer to one question, which may not be decoded yet. If this object is dropped without an
+/// Sends the answer to one request, which may not be decoded yet. If this object is dropped without an
 /// answer, the asking node waits until its time is over or the connection ends.
 pub struct AnswerSlot {
     id: u64,
@@ -81,7 +81,7 @@ impl AnswerSlot {
         AnswerSlot { id, answers, under_way }
     }
 
-    /// Makes an object whose answers go nowhere, for tests that only decode questions.
+    /// Makes an object whose answers go nowhere, for tests that only decode requests.
     pub fn to_nobody() -> AnswerSlot {
         AnswerSlot::new(0, mpsc::unbounded_channel().0, Arc::new(AtomicUsize::new(1)))
     }
@@ -91,7 +91,7 @@ impl AnswerSlot {
         let _ = self.answers.send(proto::Answer { id: self.id, kind: Some(kind) });
     }
 
-    /// Refuses the question.
+    /// Refuses the request.
     pub fn refuse(self, refusal: PeerRefusal) {
         let PeerRefusal { reason, message } = refusal;
         self.send(answer::Kind::Refused(proto::Refusal { reason: reason.into(), message }));
@@ -104,16 +104,16 @@ impl Drop for AnswerSlot {
     }
 }
 
-/// Sends the answer to one decoded question. It can be used only once.
-pub struct Reply<Q: Question> {
+/// Sends the answer to one decoded request. It can be used only once.
+pub struct Reply<Q: PeerRequest> {
     slot: AnswerSlot,
     context: Q::Context,
 }
 
-impl<Q: Question> Reply<Q> {
-    /// Makes the object that sends the answer to `question`.
-    pub fn new(question: &Q, slot: AnswerSlot) -> Reply<Q> {
-        Reply { slot, context: question.context() }
+impl<Q: PeerRequest> Reply<Q> {
+    /// Makes the object that sends the answer to `request`.
+    pub fn new(request: &Q, slot: AnswerSlot) -> Reply<Q> {
+        Reply { slot, context: request.context() }
     }
 
     /// Sends the answer.
@@ -121,12 +121,12 @@ impl<Q: Question> Reply<Q> {
         self.slot.send(Q::write_answer(self.context, answer));
     }
 
-    /// Refuses the question.
+    /// Refuses the request.
     pub fn refuse(self, refusal: PeerRefusal) {
         self.slot.refuse(refusal);
     }
 
-    /// Sends the answer, or refuses the question.
+    /// Sends the answer, or refuses the request.
     pub fn finish(self, result: Result<Q::Answer, PeerRefusal>) {
         match result {
             Ok(answer) => self.send(answer),

@@ -1,4 +1,4 @@
-//! The place that a connection has at its port.
+//! The permit that a connection has at its port.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,9 +16,9 @@ pub struct Trials {
     pub waiting: BTreeMap<u64, (Instant, oneshot::Sender<()>)>,
 }
 
-/// The place that a connection has at its port.
+/// The permit that a connection has at its port.
 #[derive(Clone)]
-pub struct ConnectionPlace {
+pub struct ConnectionPermit {
     /// The number of the connection.
     pub number: u64,
     /// When it was accepted.
@@ -27,7 +27,7 @@ pub struct ConnectionPlace {
     pub trials: Arc<Mutex<Trials>>,
 }
 
-impl ConnectionPlace {
+impl ConnectionPermit {
     /// Keeps the connection, because the other end speaks the protocol of the port. From now on it is not
     /// closed for a new one.
     pub fn keep(&self) {

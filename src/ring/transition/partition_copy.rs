@@ -1,10 +1,10 @@
-//! The copy that one node has of one *place*: a keyspace in one partition.
+//! A *partition copy*: what one node has of one keyspace in one partition.
 //!
-//! A place is a state machine. It gets each new cluster map, and decides what the node must do with its copy:
+//! A partition copy is a state machine. It gets each new cluster map, and decides what the node must do with the data:
 //! take the data from other nodes, compare it with theirs, or hand it on and delete it. It also says which
-//! questions about the place the node may answer.
+//! peer requests about the partition the node may answer.
 //!
-//! Rules, each with a script in `scripts/place_*.txt`:
+//! Rules, each with a script in `scripts/copy_*.txt`:
 //! 1. A node that copies takes the data page by page from one source, in the order of the keys. The last key is
 //!    stored with each page, so the node goes on there after a restart, or with another source.
 //! 2. Then the node *compares*: it takes from each source what it lacks.
@@ -27,7 +27,7 @@
 //!    goes on with an empty copy.
 //!
 //! Invariants:
-//! 1. A place has at most one question to another node at a time.
+//! 1. A partition copy has at most one request to another node at a time.
 //! 2. A copy is used only if it was made since the version that the map names.
 //!
 //! The driver stores [`Copied`] after each event that changes it, together with the records of that event.
@@ -45,7 +45,7 @@ use crate::types::ids::{MapVersion, NodeId};
 use crate::types::limits::REQUEST_MEMORY;
 use crate::types::time::{Mono, WallMs};
 
-/// How long a place waits before it asks sources again that have failed.
+/// How long a partition copy waits before it asks sources again that have failed.
 pub const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// How much of the range a copy has.
@@ -57,7 +57,7 @@ pub enum Filled {
     Whole,
 }
 
-/// The stored state of a place.
+/// The stored state of a partition copy.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Copied {
     /// Under which version (see [`Stake::since`]) the copy was made.
@@ -91,10 +91,10 @@ impl Copied {
     }
 }
 
-/// What can happen to a place.
+/// What can happen to a partition copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// The node has a cluster map that says this about the place. Comes at the start and with each new map. The
+    /// The node has a cluster map that says this about the partition. Comes at the start and with each new map. The
     /// time is that of the node's clock.
     Map(Stake, WallMs),
     /// These other nodes can be reached.
@@ -102,7 +102,7 @@ pub enum Event {
     /// A page was taken and stored. It ends with this key, or at the end of the range if there is none.
     Page(Ticket, Option<Bytes>),
     /// The node has taken everything that it lacked from this source. The flag says whether the source was complete
-    /// (see [`Place::is_complete`]).
+    /// (see [`PartitionCopy::is_complete`]).
     Compared(Ticket, bool),
     /// The source did not answer, or refused.
     Failed(Ticket),
@@ -114,10 +114,10 @@ pub enum Event {
     Alarm,
 }
 
-/// The page that a place wants next.
+/// The page that a partition copy wants next.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TakePage {
-    /// The question that the page answers.
+    /// The peer request that the page answers.
     pub ticket: Ticket,
     /// The page begins after this key. `None` means the first page.
     pub after: Option<Bytes>,
@@ -125,7 +125,7 @@ pub struct TakePage {
     pub may_wait: bool,
 }
 
-/// What a place asks its driver to do.
+/// What a partition copy asks its driver to do.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Effect {
     /// Take a page of records.
@@ -135,7 +135,7 @@ pub enum Effect {
     /// Store a hint for each owner, for all versions that are younger than the hint window. Older versions must
     /// not be handed on: a tombstone that replaced them may be purged already.
     HandOn,
-    /// Delete all records of the place.
+    /// Delete all records of the partition copy.
     Delete,
     /// Send the event `Alarm` at this time. An earlier alarm is replaced.
     Arm(Mono),
@@ -150,9 +150,9 @@ pub struct Loss {
     pub settled: Mono,
 }
 
-/// The state machine of one place at one node.
+/// The state machine of one partition copy at one node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Place {
+pub struct PartitionCopy {
     copied: Option<Copied>,
     loss: Option<Loss>,
     stake: Option<Stake>,
@@ -164,13 +164,13 @@ pub struct Place {
     is_leaving: bool,
 }
 
-impl Place {
-    /// The place at a node that starts with this stored state. `loss` is given after the loss of a disk, until the
-    /// place is complete again.
-    pub fn new(copied: Option<Copied>, loss: Option<Loss>) -> Place {
+impl PartitionCopy {
+    /// The partition copy at a node that starts with this stored state. `loss` is given after the loss of a disk, until the
+    /// partition copy is complete again.
+    pub fn new(copied: Option<Copied>, loss: Option<Loss>) -> PartitionCopy {
         let up = BTreeSet::new();
         let failed = BTreeSet::new();
-        Place { copied, loss, stake: None, up, asked: None, failed, is_leaving: false }
+        PartitionCopy { copied, loss, stake: None, up, asked: None, failed, is_leaving: false }
     }
 
     /// What must be stored.
@@ -178,12 +178,12 @@ impl Place {
         self.copied.as_ref()
     }
 
-    /// What the newest map of this node says about the place.
+    /// What the newest map of this node says about the partition.
     pub fn stake(&self) -> Option<&Stake> {
         self.stake.as_ref()
     }
 
-    /// The map's word on this place, and the copy, if the copy may be used (invariant 2 and rule 7).
+    /// The map's word on this partition, and the copy, if the copy may be used (invariant 2 and rule 7).
     fn usable(&self) -> Option<(&Stake, &Copied)> {
         let stake = self.stake.as_ref()?;
         let copied = self.copied.as_ref().filter(|copied| Some(copied.since) == stake.since)?;
@@ -197,7 +197,7 @@ impl Place {
     }
 
     /// If the node has copied the whole range and compared it, so that the partition may join: since when it has
-    /// owned or copied the place.
+    /// owned or copied the partition.
     pub fn filled_since(&self) -> Option<MapVersion> {
         let (stake, copied) = self.usable()?;
         let is_filled = match stake.part {
@@ -237,7 +237,7 @@ impl Place {
     }
 
     /// Checks whether this node may give its data to another one. `asker` says since when the other node has owned
-    /// or copied the place, by the map of this node. Returns whether the copy here is complete.
+    /// or copied the partition, by the map of this node. Returns whether the copy here is complete.
     pub fn check_source(&self, ticket: Ticket, asker: Option<MapVersion>) -> Result<bool, Refusal> {
         let Some(stake) = &self.stake else { return Err(Refusal::IsBehind) };
         let theirs = (ticket.epoch, Some(ticket.source.since), Some(ticket.since));
@@ -273,7 +273,7 @@ impl Place {
         self.is_leaving
     }
 
-    /// Whether the answer to this question may be stored (rule 6).
+    /// Whether the answer to this peer request may be stored (rule 6).
     pub fn accepts(&self, ticket: Ticket) -> bool {
         self.asked == Some(ticket)
     }
@@ -391,7 +391,7 @@ impl Place {
         }
     }
 
-    /// Notes the answer to the open question. Returns the copy, unless this is the answer to another question.
+    /// Notes the answer to the open peer request. Returns the copy, unless this is the answer to another one.
     fn answered(&mut self, ticket: Ticket) -> Option<&mut Copied> {
         if !self.accepts(ticket) {
             return None;
@@ -411,7 +411,7 @@ impl Place {
     }
 }
 
-impl Machine for Place {
+impl Machine for PartitionCopy {
     type Event = Event;
     type Effect = Effect;
 
