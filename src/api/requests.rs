@@ -9,6 +9,7 @@ use crate::types::ids::{PartitionId, RequestId};
 use crate::types::key::Key;
 use crate::types::policy::Level;
 use crate::types::time::{ClockReading, WallMs};
+use crate::version::cas::program_reply::ProgramReply;
 use crate::version::cas::receipts::time_of;
 use crate::version::hlc::Stamp;
 use crate::version::record::Live;
@@ -95,9 +96,11 @@ pub struct WriteDone {
 }
 
 impl WriteDone {
-    /// The length of the value that a failed condition has found.
+    /// The length of the value that a failed condition has found, or that of the reply of a Redis program.
     pub fn bytes(&self) -> usize {
-        self.conditional.as_ref().and_then(|done| done.current.as_ref()).map_or(0, |live| live.value.len())
+        let Some(done) = &self.conditional else { return 0 };
+        let value_bytes = done.current.as_ref().map_or(0, |live| live.value.len());
+        value_bytes + done.reply.as_ref().map_or(0, ProgramReply::bytes)
     }
 }
 
@@ -106,10 +109,12 @@ impl WriteDone {
 pub struct ConditionalDone {
     /// If false, the write has changed nothing, and never will.
     pub applied: bool,
-    /// What is there, if the write was not applied or was a get and touch. For a Redis program, the value is its reply.
+    /// What is there, if the write was not applied or was a get and touch.
     pub current: Option<Live>,
     /// The sum of an `add`, or the number that is there.
     pub number: i64,
+    /// Set exactly if the operation was a Redis program. If its reply is lost, the write fails.
+    pub reply: Option<ProgramReply>,
 }
 
 /// The request of a client to read a key.

@@ -135,6 +135,6 @@ impl ConditionalMessage {
 
 /// Encodes the result of a conditional write as a message.
 pub fn conditional_response(done: WriteDone) -> proto::ConditionalResponse {
-    let ConditionalDone { applied, current, number } = *done.conditional.unwrap_or_default();
+    let ConditionalDone { applied, current, number, reply: _ } = *done.conditional.unwrap_or_default();
     proto::ConditionalResponse { applied, stamp: done.stamp, current: current.map(kv::sibling), number }
 }

@@ -3,6 +3,7 @@
 use bytes::BytesMut;
 use quoral::frontend::redis::parser::{Frame, Limits, Parser};
 use quoral::types::time::WallMs;
+use quoral::version::cas::program_reply::ProgramReply;
 use quoral::version::cas::redis::program::{Framing, Interpreter, Program, Step, weight};
 use quoral::version::cas::redis::reply::Protocol;
 use quoral::version::cas::redis::value::is_valid;
@@ -39,7 +40,7 @@ pub fn run(data: &[u8]) {
         let program =
             Program { steps, framing: Framing::Pipeline, protocol: Protocol::Resp3, value_limit: 500 };
         let ran = program.run(&register, WallMs(1_000), 1, Interpreter::default());
-        assert!(ran.reply.ends_with(b"\r\n"));
+        assert!(matches!(&ran.reply, ProgramReply::Encoded(reply) if reply.ends_with(b"\r\n")));
         register = match ran.change {
             Some(Some(new)) => {
                 assert!(is_valid(new.kind, &new.bytes) && new.bytes.len() <= 500);

@@ -18,6 +18,7 @@ use crate::types::ids::RequestId;
 use crate::types::key::Key;
 use crate::types::limits::TIMEOUT_DEFAULT;
 use crate::types::policy::Conflicts;
+use crate::version::cas::program_reply::ProgramReply;
 use crate::version::cas::redis::program::{Framing, Program, Ran, Step};
 use crate::version::cas::redis::reply::{Protocol, Reply};
 use crate::version::cas::version::Register;
@@ -63,6 +64,15 @@ pub fn error_of(failure: &Failure) -> Reply {
         (_, Cause::Denied(_)) => format!("NOPERM {failure}"),
         _ => format!("NOREPLICAS {failure}"),
     })
+}
+
+/// The bytes of a reply, for a program that can't be split. The node has reported a lost reply as a failure already, so only the
+/// wrong answer of another node causes this error.
+pub fn encoded(reply: ProgramReply) -> Result<Bytes, Failure> {
+    match reply {
+        ProgramReply::Encoded(reply) => Ok(reply),
+        ProgramReply::MustSplit | ProgramReply::Lost => Err(Failure::early(Cause::TooFewAcks).in_doubt()),
+    }
 }
 
 /// Repeats a request that an overloaded node has refused. Quoral's own clients do so, but those of Redis would fail. `request` gets
@@ -172,13 +182,16 @@ impl Scope {
             .map_or(ConditionalDone { applied: true, ..ConditionalDone::default() }, |done| *done))
     }
 
-    /// Runs a program, and returns its encoded reply. One that only reads is a get, and runs on this node.
-    pub async fn run(&self, key: Option<&Bytes>, program: Arc<Program>) -> Result<Bytes, Failure> {
+    /// Runs a program at the coordinator of its key.
+    pub async fn write_program(&self, key: Key, program: Arc<Program>) -> Result<ProgramReply, Failure> {
+        let done = self.write(self.request(key, Operation::Redis(program))).await?;
+        Ok(done.reply.unwrap_or(ProgramReply::Lost))
+    }
+
+    /// Runs a program, and returns its reply. One that only reads is a get, and runs on this node.
+    pub async fn run(&self, key: Option<&Bytes>, program: Arc<Program>) -> Result<ProgramReply, Failure> {
         let (register, refusal) = match key.map(|key| Key::new(key.clone(), Bytes::new())).transpose() {
-            Ok(Some(key)) if program.writes() => {
-                let done = Box::pin(self.write(self.request(key, Operation::Redis(program)))).await?;
-                return Ok(done.current.map(|reply| reply.value).unwrap_or_default());
-            }
+            Ok(Some(key)) if program.writes() => return Box::pin(self.write_program(key, program)).await,
             Ok(Some(key)) => (self.get(key).await?, None),
             Ok(None) => (Register::ABSENT, None),
             // An empty or too long key reads as absent, because keys often come from user input. Only creating it is an error.

@@ -6,14 +6,13 @@
 use bytes::Bytes;
 
 use super::catalog::{text, unsupported};
-use super::scope::Scope;
-use crate::api::Operation;
+use super::scope::{Scope, encoded};
 use crate::lua;
 use crate::types::error::Failure;
 use crate::types::key::Key;
 use crate::version::cas::redis::args::wrong_arity;
 use crate::version::cas::redis::program::{Program, Source, Step};
-use crate::version::cas::redis::reply::{Protocol, Reply};
+use crate::version::cas::redis::reply::{Outline, Protocol, Reply};
 
 /// The partition key and the sort key of the record.
 const RECORD: [&str; 2] = ["quoral", "scripts"];
@@ -25,8 +24,7 @@ async fn on_record(scope: &Scope, name: &'static str, args: &[Bytes]) -> Result<
     let scope = Scope { database: 0, protocol: Protocol::Resp2, ..scope.clone() };
     let program = scope.program(Step::Command([&[name.into(), Bytes::new()], args].concat()));
     let key = Key::new(RECORD[0], RECORD[1])?;
-    let done = scope.write(scope.request(key, Operation::Redis(program.into()))).await?;
-    Ok(done.current.map(|reply| reply.value).unwrap_or_default())
+    encoded(scope.write_program(key, program.into()).await?)
 }
 
 async fn find(scope: &Scope, hash: &[u8]) -> Result<Option<Bytes>, Failure> {
@@ -35,9 +33,8 @@ async fn find(scope: &Scope, hash: &[u8]) -> Result<Option<Bytes>, Failure> {
     if hash.len() == HASH_BYTES && cache.get(&hash).is_none() {
         let reply = Box::pin(on_record(scope, "hget", &[hash.clone().into()])).await?;
         // The cache computes the hash itself. So a user who may write the record by gRPC can't change what others run.
-        if let Some(start) = reply.iter().position(|byte| *byte == b'\n').filter(|end| end + 3 <= reply.len())
-        {
-            cache.add(&Bytes::copy_from_slice(&reply[start + 1..reply.len() - 2]));
+        if let Outline::Bulk(source) = Outline::of(&reply) {
+            cache.add(&Bytes::copy_from_slice(source));
         }
     }
     Ok(cache.get(&hash))
@@ -70,7 +67,8 @@ pub async fn script(scope: &Scope, args: &[Bytes]) -> Result<Reply, Failure> {
                 return Ok(error);
             }
             let hash = scope.server.scripts.add(source);
-            if on_record(scope, "hsetnx", &[hash.clone(), source.clone()]).await?.starts_with(b":") {
+            let reply = on_record(scope, "hsetnx", &[hash.clone(), source.clone()]).await?;
+            if matches!(Outline::of(&reply), Outline::Integer(_)) {
                 text(hash)
             } else {
                 Reply::error(

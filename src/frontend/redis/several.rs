@@ -8,14 +8,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::join_all;
 
-use super::scope::Scope;
+use super::scope::{Scope, encoded};
 use crate::api::{Operation, WriteRequest};
 use crate::types::error::{Applied, Failure, Invalid};
 use crate::types::key::Key;
 use crate::types::limits::BATCH_ANSWER_BYTES;
 use crate::version::cas::command::Precondition;
 use crate::version::cas::redis::program::Step;
-use crate::version::cas::redis::reply::{Reply, head};
+use crate::version::cas::redis::reply::{Outline, Reply, head};
 use crate::version::cas::redis::table::{Access, Keys, Spec};
 use crate::version::cas::version::ValueKind;
 use crate::version::record::Payload;
@@ -57,13 +57,15 @@ pub async fn each_key(scope: &Scope, spec: &Spec, args: &[Bytes]) -> Result<Byte
                 .iter()
                 .any(|result| !result.as_ref().is_err_and(|failure| failure.applied == Applied::No));
         for result in results {
-            let reply =
-                result.map_err(|failure| if writes && has_changed { failure.in_doubt() } else { failure })?;
-            if reply.starts_with(b"-") {
-                return Ok(reply);
+            let reply = result
+                .and_then(encoded)
+                .map_err(|failure| if writes && has_changed { failure.in_doubt() } else { failure })?;
+            match Outline::of(&reply) {
+                Outline::Error => return Ok(reply),
+                Outline::Integer(1) => count += 1,
+                Outline::Array { length: 1, items } => values.extend_from_slice(items),
+                Outline::Integer(_) | Outline::Array { .. } | Outline::Bulk(_) | Outline::Other => {}
             }
-            count += i64::from(reply == ":1\r\n");
-            values.extend_from_slice(reply.strip_prefix(b"*1\r\n").unwrap_or_default());
             Invalid::check_max("reply", values.len(), BATCH_ANSWER_BYTES, "bytes")?;
         }
     }

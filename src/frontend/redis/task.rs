@@ -6,12 +6,13 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use futures_util::future::join_all;
 
-use super::scope::{Scope, error_of};
+use super::scope::{Scope, encoded, error_of};
 use super::{scan, scripts, several};
 use crate::net::transport::BoxFuture;
 use crate::types::error::Failure;
 use crate::types::key::Key;
 use crate::types::limits::BATCH_ANSWER_BYTES;
+use crate::version::cas::program_reply::ProgramReply;
 use crate::version::cas::redis::args::{integer, wrong_arity};
 use crate::version::cas::redis::program::{Framing, Program, Script, Source, Step};
 use crate::version::cas::redis::reply::{Reply, head};
@@ -216,8 +217,8 @@ async fn run_program(
     }
     let program = Arc::new(program);
     let reply = scope.run(key.as_ref(), program.clone()).await?;
-    if !reply.is_empty() || program.steps.len() == 1 {
-        return Ok(reply);
+    if reply != ProgramReply::MustSplit || program.steps.len() == 1 {
+        return encoded(reply);
     }
     // One of several merged commands has exceeded a limit, and nothing was changed.
     let single =

@@ -19,6 +19,7 @@ use crate::types::limits::{CAS_PINNED_RECEIPTS, RETRY_DELAY};
 use crate::types::policy::{Level, check_cas_quorum};
 use crate::types::time::Mono;
 use crate::version::cas::command::{CasWrite, Command, CommandResult, Mutation, number_in};
+use crate::version::cas::program_reply::ProgramReply;
 use crate::version::cas::receipts::{Attempt, Obstacle, Outcome};
 use crate::version::cas::version::Register;
 use crate::version::hlc::Stamp;
@@ -120,18 +121,18 @@ impl Coordinator {
         let write = self.cas_write(&request, route)?;
         let is_add = matches!(write.mutation, Mutation::Add(_));
         let decision = self.consensus.run(route, &request.key, Command::Write(write), deadline).await?;
-        let CommandResult { outcome, mut found } = decision.result;
+        let CommandResult { outcome, mut found, reply } = decision.result;
         let effect = effect_of(outcome)?;
         let tells_value = match &request.operation {
             // If the first attempt found the key absent, a retry must not return a later value, because it has not touched that.
             Operation::Touch { gets_value: true, condition } => effect.is_some() || condition.is_some(),
-            Operation::Redis(_) if found == Register::ABSENT => {
+            Operation::Redis(_) if reply == Some(ProgramReply::Lost) => {
                 let text = "an earlier attempt was carried out, but its reply is lost".into();
                 return Err(
                     Failure::early(Cause::Forwarded { like: Box::new(Cause::TooFewAcks), text }).in_doubt()
                 );
             }
-            Operation::Redis(_) => true,
+            Operation::Redis(_) => false,
             _ => effect.is_none(),
         };
         // Below level 8 a coordinator does not return the value that it has touched, so this node reads the key.
@@ -142,7 +143,7 @@ impl Coordinator {
         let current = live(&found).filter(|_| tells_value);
         let there = || if is_add { number_in(found.value()).unwrap_or(0) } else { 0 };
         let (stamp, number) = effect.unwrap_or_else(|| (Stamp::default(), there()));
-        let done = || Box::new(ConditionalDone { applied: effect.is_some(), current, number });
+        let done = || Box::new(ConditionalDone { applied: effect.is_some(), current, number, reply });
         let conditional = if request.operation.is_plain() { None } else { Some(done()) };
         let context =
             if conditional.is_some() { Bytes::new() } else { context_of_stamp(stamp, route, &request.key) };

@@ -70,8 +70,8 @@ pub enum Event {
     Alarm,
 }
 
-/// The answer to a command. Nodes send this type to each other.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+/// The answer to a command. `src/rpc/messages/cas.rs` has the form in which nodes send it to each other.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Decision {
     /// For the client.
     pub result: CommandResult,

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::forward;
 use super::peer_request::{PeerRefusal, PeerRequest, on_key, on_keyspace};
@@ -18,9 +18,12 @@ use crate::types::error::{Failure, Invalid};
 use crate::types::ids::KeyspaceId;
 use crate::types::key::Key;
 use crate::types::limits::{TIMEOUT_MAX, VALUE_BYTES_MAX};
-use crate::version::cas::command::Command;
-use crate::version::cas::version::{BallotNumber, CasBallot, CasVersion};
+use crate::version::cas::command::{Command, CommandResult};
+use crate::version::cas::program_reply::ProgramReply;
+use crate::version::cas::receipts::{Obstacle, Outcome};
+use crate::version::cas::version::{BallotNumber, CasBallot, CasVersion, Register};
 use crate::version::codec;
+use crate::version::record::Payload;
 use crate::wire::failure::failure_of_forward;
 
 pub(super) fn encode(body: &impl Serialize) -> Bytes {
@@ -112,29 +115,68 @@ impl Propose {
     }
 }
 
+/// A [`Decision`] as nodes send it.
+#[derive(Serialize, Deserialize)]
+struct SentDecision {
+    outcome: Result<Outcome, Obstacle>,
+    /// For a Redis program, the value here is its reply. It is empty if the program must be split, and a tombstone if the reply
+    /// is lost.
+    found: Register,
+    ballot: Option<CasBallot>,
+}
+
+impl SentDecision {
+    fn of(Decision { result, ballot }: Decision) -> SentDecision {
+        let with_value = |value| Register { payload: Payload::Value(value), ..Register::ABSENT };
+        let found = match result.reply {
+            None => result.found,
+            Some(ProgramReply::Encoded(reply)) => with_value(reply),
+            Some(ProgramReply::MustSplit) => with_value(Bytes::new()),
+            Some(ProgramReply::Lost) => Register::ABSENT,
+        };
+        SentDecision { outcome: result.outcome, found, ballot }
+    }
+
+    fn into_decision(self, is_program: bool) -> Decision {
+        let SentDecision { outcome, found, ballot } = self;
+        if !is_program {
+            return Decision { result: CommandResult { outcome, found, reply: None }, ballot };
+        }
+        let reply = match found.payload {
+            Payload::Value(reply) if reply.is_empty() => ProgramReply::MustSplit,
+            Payload::Value(reply) => ProgramReply::Encoded(reply),
+            Payload::Tombstone => ProgramReply::Lost,
+        };
+        Decision { result: CommandResult { outcome, found: Register::ABSENT, reply: Some(reply) }, ballot }
+    }
+}
+
 impl PeerRequest for Propose {
     type Answer = Result<Decision, Failure>;
-    type Context = ();
+    /// Whether the command is a Redis program. The bytes of the answer don't show that.
+    type Context = bool;
 
-    fn context(&self) {}
+    fn context(&self) -> bool {
+        self.command.program().is_some()
+    }
 
     fn into_wire(self) -> proto::Operation {
         on_key(self.keyspace, &self.key, operation::Kind::Propose(encode(&(self.command, self.timeout))))
     }
 
-    fn write_answer((): (), answer: Self::Answer) -> answer::Kind {
+    fn write_answer(_: bool, answer: Self::Answer) -> answer::Kind {
         match answer {
-            Ok(decision) => answer::Kind::Cas(encode(&decision)),
+            Ok(decision) => answer::Kind::Cas(encode(&SentDecision::of(decision))),
             Err(failure) => forward::failed(&failure),
         }
     }
 
-    fn read_answer((): (), answer: answer::Kind) -> Option<Self::Answer> {
+    fn read_answer(is_program: bool, answer: answer::Kind) -> Option<Self::Answer> {
         match answer {
             answer::Kind::Forwarded(proto::Forwarded { kind: Some(forwarded::Kind::Failed(failed)) }) => {
                 Some(Err(failure_of_forward(failed)))
             }
-            answer => read_answer(answer).map(Ok),
+            answer => read_answer(answer).map(|sent: SentDecision| Ok(sent.into_decision(is_program))),
         }
     }
 }
@@ -161,3 +203,7 @@ impl PeerRequest for Fence {
         read_answer(answer)
     }
 }
+
+#[cfg(test)]
+#[path = "cas_tests.rs"]
+mod tests;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::program_reply::ProgramReply;
 use super::receipts::{Attempt, Obstacle, Outcome};
 use super::redis::program::Program;
 use super::version::{Register, ValueKind};
@@ -133,13 +134,15 @@ impl Command {
 }
 
 /// The result of a command. It may be told only when its version is decided.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct CommandResult {
     /// A read has [`Outcome::Unchanged`].
     pub outcome: Result<Outcome, Obstacle>,
     /// What the key holds after the command, if that is a get and touch, or its outcome is [`Outcome::Unchanged`].
-    /// For a Redis program, the value here is its encoded reply. It is absent if a retry finds only the reply's digest.
+    /// Otherwise, and for each Redis program, it is [`Register::ABSENT`].
     pub found: Register,
+    /// Set exactly if the command is a Redis program.
+    pub reply: Option<ProgramReply>,
 }
 
 /// The number in a value, or 0 for an absent key. Blanks, line ends and a byte order mark are allowed, as `echo` and editors add them.

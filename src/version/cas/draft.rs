@@ -4,9 +4,8 @@
 //! 1. Each write that takes effect gets a greater stamp than the one before.
 //! 2. No command sees a value that has expired.
 
-use bytes::Bytes;
-
 use super::command::{Addition, CasWrite, Command, CommandResult, Mutation, number_in};
+use super::program_reply::ProgramReply;
 use super::receipts::{Attempt, Obstacle, Outcome, Receipts, ReplyNote, Serial};
 use super::redis::program::{Interpreter, Program};
 use super::version::{CasBallot, CasVersion, Register, ValueKind};
@@ -34,8 +33,8 @@ pub struct Draft {
     is_aging: bool,
     is_changed: bool,
     interpreter: Interpreter,
-    /// The encoded reply of the Redis program that has just run.
-    reply: Option<Bytes>,
+    /// The reply of the Redis program that has just run.
+    reply: Option<ProgramReply>,
 }
 
 impl Draft {
@@ -72,17 +71,17 @@ impl Draft {
         // Without a version of this process, the pinned receipts would never grow old.
         self.is_changed |= outcome == Err(Obstacle::TooManyPinned) && !self.is_aging;
         if command.program().is_some() {
-            let noted = || match outcome {
-                Ok(Outcome::Replied(note)) => note.reply().map(Bytes::copy_from_slice),
-                _ => None,
+            let reply = match (self.reply.take(), outcome) {
+                (Some(reply), _) => reply,
+                (None, Ok(Outcome::Replied(note))) => note.reply(),
+                (None, _) => ProgramReply::Lost,
             };
-            let payload = self.reply.take().or_else(noted).map_or(Payload::Tombstone, Payload::Value);
-            return CommandResult { outcome, found: Register { payload, ..Register::ABSENT } };
+            return CommandResult { outcome, found: Register::ABSENT, reply: Some(reply) };
         }
         let gets = matches!(command, Command::Write(CasWrite { mutation: Mutation::GetAndTouch, .. }));
         let found =
             if gets || outcome == Ok(Outcome::Unchanged) { self.register.clone() } else { Register::ABSENT };
-        CommandResult { outcome, found }
+        CommandResult { outcome, found, reply: None }
     }
 
     /// Whether the results are true only if this version is decided.
@@ -139,7 +138,8 @@ impl Draft {
         let ran = program.run(&self.register, self.now.wall, seed, self.interpreter);
         // A retry leaves a receipt even if it changes nothing. A later attempt that finds this receipt needs the reply.
         let is_noted = ran.change.is_some() || attempt.droppable().is_none();
-        let outcome = if is_noted { Outcome::Replied(ReplyNote::of(&ran.reply)) } else { Outcome::Unchanged };
+        let outcome =
+            if is_noted { Outcome::Replied(ReplyNote::of_program(&ran.reply)) } else { Outcome::Unchanged };
         self.reply = Some(ran.reply);
         match ran.change {
             Some(Some(new)) => {

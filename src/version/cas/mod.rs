@@ -10,6 +10,7 @@
 
 pub mod command;
 pub mod draft;
+pub mod program_reply;
 pub mod receipts;
 pub mod redis;
 pub mod version;

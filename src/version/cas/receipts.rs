@@ -15,9 +15,11 @@
 //! Caveat: after an id from a clock that is far ahead, rule 1 refuses all repeats without a receipt, until the key has dropped
 //! nothing for ten minutes. First attempts are not affected.
 
+use bytes::Bytes;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::program_reply::ProgramReply;
 use crate::types::ids::{Nonce, RequestId};
 use crate::types::limits::{CAS_PINNED_RECEIPTS, CAS_RECEIPT_VERSIONS, CAS_RECEIPTS, REQUEST_MEMORY};
 use crate::types::time::{ClockReading, WallMs};
@@ -75,7 +77,8 @@ pub enum Outcome {
 /// With this many bytes, a [`ReplyNote`] takes no more memory than the other outcomes. That is enough for any number.
 const NOTE_BYTES: usize = 22;
 
-/// A short reply of a Redis program, or a zero byte and the digest of a longer one. No reply begins with that byte.
+/// A short reply of a Redis program, or a zero byte and the digest of a longer one. No reply begins with that byte. The note
+/// of a program that must be split is empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ReplyNote {
     length: u8,
@@ -93,9 +96,22 @@ impl ReplyNote {
         ReplyNote { length: reply.len().min(NOTE_BYTES) as u8, bytes }
     }
 
-    /// `None` if the reply was too long.
-    pub fn reply(&self) -> Option<&[u8]> {
-        Some(&self.bytes[..self.length.into()]).filter(|reply| reply.first() != Some(&0))
+    /// The note of a program that has just run, so its reply is not lost.
+    pub fn of_program(reply: &ProgramReply) -> ReplyNote {
+        match reply {
+            ProgramReply::Encoded(reply) => ReplyNote::of(reply),
+            ProgramReply::MustSplit => ReplyNote::of(&[]),
+            ProgramReply::Lost => unreachable!("a program that has run has a reply"),
+        }
+    }
+
+    /// What a repeat of the program is told.
+    pub fn reply(&self) -> ProgramReply {
+        match &self.bytes[..self.length.into()] {
+            [] => ProgramReply::MustSplit,
+            [0, ..] => ProgramReply::Lost,
+            reply => ProgramReply::Encoded(Bytes::copy_from_slice(reply)),
+        }
     }
 }
 

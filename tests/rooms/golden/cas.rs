@@ -13,6 +13,7 @@ use quoral::types::ids::{MapVersion, Nonce, RequestId};
 use quoral::types::time::ClockReading;
 use quoral::version::cas::command::{Addition, CasWrite, Command, CommandResult, Mutation, Precondition};
 use quoral::version::cas::draft::{Draft, Moment};
+use quoral::version::cas::program_reply::ProgramReply;
 use quoral::version::cas::receipts::{Attempt, Outcome, Receipts};
 use quoral::version::cas::redis::program::{Framing, Program, Step};
 use quoral::version::cas::version::{BallotNumber, CasBallot, CasVersion, Register};
@@ -94,12 +95,24 @@ pub fn show_version(version: &CasVersion) -> String {
     format!("{}:{}{copy}", show_ballot(version.ballot), show_value(&version.register))
 }
 
+fn show_reply(result: &CommandResult) -> Option<String> {
+    match result.reply.as_ref()? {
+        ProgramReply::Encoded(reply) => Some(reply.escape_ascii().to_string()),
+        ProgramReply::MustSplit => Some("must split".into()),
+        ProgramReply::Lost => None,
+    }
+}
+
 fn show_result(result: &CommandResult) -> String {
     match result.outcome {
         Ok(Outcome::Applied { stamp, sum }) => format!("applied stamp={} sum={sum}", stamp.0),
-        Ok(Outcome::Unchanged) => format!("unchanged found={}", show_value(&result.found)),
-        Ok(Outcome::Replied(_)) if result.found.value().is_none() => "applied, reply lost".into(),
-        Ok(Outcome::Replied(_)) => format!("replied {}", show_value(&result.found)),
+        Ok(Outcome::Unchanged) => {
+            format!("unchanged found={}", show_reply(result).unwrap_or_else(|| show_value(&result.found)))
+        }
+        Ok(Outcome::Replied(_)) => match show_reply(result) {
+            Some(reply) => format!("replied {reply}"),
+            None => "applied, reply lost".into(),
+        },
         Ok(other) => format!("{other:?}"),
         Err(obstacle) => format!("refused {obstacle:?}"),
     }

@@ -57,7 +57,7 @@ pub async fn run(call: HttpCall, key: Key, has_body: bool) -> Result<Response, P
     let admitted = call.admit(None)?;
     let done = call.node.write(&call.caller, request).await?;
     let held = hold_written(&*call.node, &admitted, &done)?;
-    let ConditionalDone { applied, current, number } = *done.conditional.unwrap_or_default();
+    let ConditionalDone { applied, current, number, reply: _ } = *done.conditional.unwrap_or_default();
     let tag = |stamp| etag::of(Some(Conflicts::Cas), stamp, &[]);
     let written = [(header::ETAG, tag(Stamp(done.stamp)))];
     Ok(match (operation, applied, current) {

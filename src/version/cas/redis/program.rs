@@ -13,6 +13,7 @@ use super::slot::{Slot, Stored};
 use super::table::{self, Access};
 use crate::types::limits::BATCH_ANSWER_BYTES;
 use crate::types::time::WallMs;
+use crate::version::cas::program_reply::ProgramReply;
 use crate::version::cas::version::Register;
 use crate::version::hlc::Stamp;
 
@@ -53,8 +54,8 @@ pub enum Step {
 /// How the client sent the steps of a program, which decides the form of the reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Framing {
-    /// Pipelined commands. If one of several exceeds a limit, nothing is changed and the reply is empty. Then they must
-    /// be sent one by one.
+    /// Pipelined commands. If one of several exceeds a limit, nothing is changed, and the reply is
+    /// [`ProgramReply::MustSplit`].
     Pipeline,
     /// `MULTI` to `EXEC`, with the stamp that `WATCH` has seen.
     Transaction(Option<Stamp>),
@@ -98,8 +99,8 @@ pub struct Program {
 /// The result of a program.
 #[derive(Debug)]
 pub struct Ran {
-    /// Encoded, as the client gets it.
-    pub reply: Bytes,
+    /// It is never [`ProgramReply::Lost`].
+    pub reply: ProgramReply,
     /// `None` if nothing has changed, and `Some(None)` if the key was deleted.
     pub change: Option<Option<Stored>>,
 }
@@ -185,7 +186,8 @@ impl Program {
 
     /// `register` must not have expired. `seed` decides the choices of commands such as `SPOP`.
     pub fn run(&self, register: &Register, now: WallMs, seed: u64, interpreter: Interpreter) -> Ran {
-        let unchanged = |reply: Reply| Ran { reply: reply.to_bytes(self.protocol), change: None };
+        let unchanged =
+            |reply: Reply| Ran { reply: ProgramReply::Encoded(reply.to_bytes(self.protocol)), change: None };
         if matches!(self.framing, Framing::Transaction(Some(watched)) if watched != register.stamp) {
             return unchanged(Reply::NullArray);
         }
@@ -193,9 +195,9 @@ impl Program {
         let stored = register.value().map(|bytes| Stored { kind, bytes: bytes.clone(), expires_at });
         let mut slot = Slot::new(stored, now, seed, self.value_limit);
         match self.replies(&mut slot, interpreter) {
-            Ok(reply) => Ran { reply: reply.into(), change: slot.into_change() },
+            Ok(reply) => Ran { reply: ProgramReply::Encoded(reply.into()), change: slot.into_change() },
             Err(_) if self.framing == Framing::Pipeline && self.steps.len() > 1 => {
-                Ran { reply: Bytes::new(), change: None }
+                Ran { reply: ProgramReply::MustSplit, change: None }
             }
             Err(error) => unchanged(error),
         }

@@ -95,6 +95,42 @@ impl Reply {
     }
 }
 
+/// The outermost part of one encoded reply, for the commands that build on the replies of others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outline<'a> {
+    Error,
+    Integer(i64),
+    Bulk(&'a [u8]),
+    /// The items are still encoded.
+    Array {
+        length: usize,
+        items: &'a [u8],
+    },
+    /// Any other type, a null, or bytes that are no reply.
+    Other,
+}
+
+impl<'a> Outline<'a> {
+    /// Reads what [`Reply::encode`] has written, in either protocol.
+    pub fn of(encoded: &'a [u8]) -> Outline<'a> {
+        Outline::read(encoded).unwrap_or(Outline::Other)
+    }
+
+    fn read(encoded: &'a [u8]) -> Option<Outline<'a>> {
+        let (marker, encoded) = encoded.split_first()?;
+        let line_end = encoded.windows(2).position(|pair| pair == b"\r\n")?;
+        let line = std::str::from_utf8(&encoded[..line_end]).ok();
+        let rest = &encoded[line_end + 2..];
+        Some(match marker {
+            b'-' => Outline::Error,
+            b':' => Outline::Integer(line?.parse().ok()?),
+            b'$' => Outline::Bulk(rest.get(..line?.parse::<usize>().ok()?)?),
+            b'*' => Outline::Array { length: line?.parse().ok()?, items: rest },
+            _ => Outline::Other,
+        })
+    }
+}
+
 /// Appends the first line of a reply, such as the length of an array.
 pub fn head(out: &mut Vec<u8>, marker: char, text: impl std::fmt::Display) {
     write!(out, "{marker}{text}\r\n").expect("a Vec takes any bytes");

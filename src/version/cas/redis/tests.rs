@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::glob;
-use super::reply::{Protocol, Reply, double_text};
+use super::reply::{Outline, Protocol, Reply, double_text};
 use super::slot::{Slot, Stored};
 use super::table::{self, Access, COMMANDS};
 use super::value::is_valid;
@@ -37,6 +37,27 @@ fn stored(commands: &str) -> Option<Stored> {
 
 fn after(commands: &str) -> Slot {
     Slot::new(stored(commands), NOW, 0, LIMIT)
+}
+
+#[test]
+fn an_outline_shows_what_was_encoded() {
+    for protocol in [Protocol::Resp2, Protocol::Resp3] {
+        for (reply, outline) in [
+            (Reply::error(&b"ERR \xff\r\n"[..]), Outline::Error),
+            (Reply::Integer(-1), Outline::Integer(-1)),
+            (Reply::Bulk("a\r\nb".into()), Outline::Bulk(b"a\r\nb")),
+            (Reply::Bulk("".into()), Outline::Bulk(b"")),
+            (Reply::Array(vec![Reply::Integer(1)]), Outline::Array { length: 1, items: b":1\r\n" }),
+            (Reply::Null, Outline::Other),
+            (Reply::NullArray, Outline::Other),
+            (Reply::OK, Outline::Other),
+        ] {
+            assert_eq!(Outline::of(&reply.to_bytes(protocol)), outline, "{reply:?}");
+        }
+    }
+    for cut in ["", ":1", "$3\r\nab"] {
+        assert_eq!(Outline::of(cut.as_bytes()), Outline::Other, "{cut:?}");
+    }
 }
 
 #[test]

@@ -1,0 +1,85 @@
+//! Pins the bytes that nodes of different releases must agree on: the answer to a `Propose`, and the fingerprint of a write in its receipt.
+
+use super::*;
+use crate::types::ids::{MapVersion, Nonce, RequestId};
+use crate::types::time::{ClockReading, Mono, WallMs};
+use crate::version::cas::command::{Addition, CasWrite, Mutation, Precondition};
+use crate::version::cas::draft::{Draft, Moment};
+use crate::version::cas::receipts::Attempt;
+use crate::version::cas::redis::program::{Framing, Program, Step};
+use crate::version::cas::redis::reply::Protocol;
+use crate::version::cas::version::ValueKind;
+use crate::version::hlc::Stamp;
+
+fn write(mutation: Mutation, id: u128) -> CasWrite {
+    let attempt = Attempt { id: RequestId(id), id_time: None, is_first: false };
+    CasWrite { mutation, condition: None, ttl_ms: None, attempt }
+}
+
+fn redis(commands: &[&str]) -> Mutation {
+    let step =
+        |command: &&str| Step::Command(command.split(' ').map(|word| word.to_owned().into()).collect());
+    let steps = commands.iter().map(step).collect();
+    let program =
+        Program { steps, framing: Framing::Pipeline, protocol: Protocol::Resp2, value_limit: 100_000 };
+    Mutation::Redis(Arc::new(program))
+}
+
+#[test]
+fn the_bytes_of_a_decision_stay() {
+    let command = |mutation, id| Command::Write(write(mutation, id));
+    let long_reply = command(redis(&["GETSET k a-value-that-is-too-long"]), 2);
+    let short_reply = command(redis(&["DEL k"]), 3);
+    let too_large = command(redis(&[&["SETRANGE k 99999 x"][..], &["GET k"; 11]].concat()), 4);
+    let digest: &[u8] = b"\x00\x04\x16\x00\tW\\\xb9vNE\xaek\x9e\xafV\x98Y\xc2\xff\xd2k\x0c\xb5>";
+    let whole = [digest, b"\x00\x00\x1f$24\r\na-value-that-is-too-long\r\n\x00\x00"].concat();
+    let lost = [digest, b"\x00\x01\x00\x00"].concat();
+    // The commands run one after the other on one key. The second attempt of a command finds its receipt.
+    let cases: [(&str, Command, &[u8]); 10] = [
+        (
+            "a put",
+            command(Mutation::Put("a-value-that-is-too-long".into()), 1),
+            b"\x00\x00\x07\x00\x00\x01\x00\x00",
+        ),
+        ("a value", Command::Read, b"\x00\x01\x07\x00\x18a-value-that-is-too-long\x00\x00"),
+        ("a long reply", long_reply.clone(), &whole),
+        ("a lost reply", long_reply, &lost),
+        ("a short reply", short_reply.clone(), b"\x00\x04\x04:1\r\n\x00\x00\x04:1\r\n\x00\x00"),
+        ("a short reply again", short_reply, b"\x00\x04\x04:1\r\n\x00\x00\x04:1\r\n\x00\x00"),
+        ("a split", too_large.clone(), b"\x00\x04\x00\x00\x00\x00\x00\x00"),
+        ("a split again", too_large, b"\x00\x04\x00\x00\x00\x00\x00\x00"),
+        ("a taken id", command(redis(&["DEL k"]), 1), b"\x01\x01\x00\x01\x00\x00"),
+        ("a tombstone", Command::Read, b"\x00\x01\x09\x01\x00\x00"),
+    ];
+    let ballot = CasBallot { epoch: MapVersion(1), number: BallotNumber(2), process: Nonce(3), sequel: 4 };
+    let ballot_bytes = b"\x01\x01\x02\x03\x04";
+    let mono = ClockReading { process: Nonce(3), at: Mono(0) };
+    let mut draft = Draft::new(None, Moment { wall: WallMs(1), stamp: Stamp(7), mono });
+    for (name, command, result_bytes) in cases {
+        let decision = Decision { result: draft.run(&command, None), ballot: Some(ballot) };
+        let key = Key::new("k", "").expect("a key");
+        let request = Propose { keyspace: KeyspaceId(1), key, command, timeout: Duration::ZERO };
+        let sent = Propose::write_answer(request.context(), Ok(decision.clone()));
+        assert_eq!(sent, answer::Kind::Cas([result_bytes, ballot_bytes].concat().into()), "{name}");
+        assert_eq!(Propose::read_answer(request.context(), sent), Some(Ok(decision)), "{name}");
+    }
+}
+
+#[test]
+fn the_fingerprint_of_a_write_stays() {
+    for (mutation, plain, with_condition) in [
+        (Mutation::Put("v".into()), 0x154b_e95e, 0xcd19_c3ac),
+        (Mutation::Update("v".into()), 0xea0c_e5b2, 0x6af8_1156),
+        (Mutation::Delete, 0xcd60_d752, 0xaae1_b8ed),
+        (Mutation::Add(Addition { amount: 1, min: None, max: Some(9) }), 0xca53_b282, 0xd1cc_54fd),
+        (Mutation::Touch, 0x2677_4de0, 0x307b_840f),
+        (Mutation::GetAndTouch, 0x2677_4de0, 0x307b_840f),
+        (Mutation::PutTyped(ValueKind::Set, "v".into()), 0x8b0f_d039, 0x4aea_8119),
+        (redis(&["DEL k"]), 0xf6df_9660, 0x9036_f2f2),
+    ] {
+        let mut write = write(mutation, 1);
+        assert_eq!(u32::from_be_bytes(write.fingerprint()), plain, "{write:?}");
+        write.condition = Some(Precondition::Stamp(Stamp(7)));
+        assert_eq!(u32::from_be_bytes(write.fingerprint()), with_condition, "{write:?}");
+    }
+}
