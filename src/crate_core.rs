@@ -10,6 +10,7 @@ pub mod feed;
 pub mod gossip;
 pub mod machine;
 pub mod quorum;
+pub mod redis;
 pub mod ring;
 pub mod security;
 pub mod telemetry;

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::redis::value::is_valid;
 use crate::types::error::Invalid;
 use crate::types::limits::BATCH_BYTES;
+use crate::types::value_kind::ValueKind;
 use crate::version::cas::command::{Addition, Precondition};
-use crate::version::cas::redis::program::Program;
-use crate::version::cas::redis::value::is_valid;
-use crate::version::cas::version::ValueKind;
+use crate::version::cas::program::Program;
 use crate::version::record::Payload;
 
 /// What a write does to its key.

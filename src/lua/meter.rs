@@ -10,8 +10,8 @@ use std::time::Duration;
 use mlua::{Error, HookTriggers, Lua, Result, VmState};
 
 use crate::clock::{Clock, SystemClock, thread_time};
+use crate::redis::reply::Reply;
 use crate::types::time::Mono;
-use crate::version::cas::redis::reply::Reply;
 
 /// Other commands on the key wait for a script. Locks and rate limits need a few hundred instructions.
 const MAX_INSTRUCTIONS: usize = 1_000_000;

@@ -38,9 +38,9 @@ use self::library::SCRIPT_NAME;
 use self::meter::Stop;
 pub use self::redis::sha1_hex;
 use crate::clock::thread_time;
-use crate::version::cas::redis::program::{Interpreter, Script, Source};
-use crate::version::cas::redis::reply::{Protocol, Reply};
-use crate::version::cas::redis::slot::Slot;
+use crate::redis::reply::{Protocol, Reply};
+use crate::redis::slot::Slot;
+use crate::version::cas::program::{Interpreter, Script, Source};
 
 /// No limit can interrupt the compiler, and its time grows with the square of the length of a chain of `or`.
 const MAX_SOURCE_BYTES: usize = 64 << 10;

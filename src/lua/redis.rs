@@ -9,9 +9,9 @@ use mlua::{Error, Lua, MultiValue, Result, Scope, Table, Value};
 
 use super::meter::{Stop, spend, stop};
 use super::values;
-use crate::version::cas::redis::reply::{Protocol, Reply, double_text};
-use crate::version::cas::redis::slot::Slot;
-use crate::version::cas::redis::table::{self, Access};
+use crate::redis::reply::{Protocol, Reply, double_text};
+use crate::redis::slot::Slot;
+use crate::redis::table::{self, Access};
 
 /// Most commands don't touch each byte of the value, so a command is charged for only this fraction of them.
 const STORED_BYTES_PER_PAID_BYTE: usize = 8;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use mlua::{IntoLua, Lua, Result, Table, Value};
 
 use super::meter::{MAX_DEPTH, Stop, spend, stop};
-use crate::version::cas::redis::reply::{Protocol, Reply, double_text};
+use crate::redis::reply::{Protocol, Reply, double_text};
 
 /// Copies bytes into Lua.
 pub fn string(lua: &Lua, bytes: &[u8]) -> Result<Value> {

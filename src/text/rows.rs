@@ -31,7 +31,7 @@ use super::escape::{excerpt, write_json};
 use crate::types::error::Invalid;
 use crate::types::key::Key;
 use crate::types::limits;
-use crate::version::cas::version::ValueKind;
+use crate::types::value_kind::ValueKind;
 
 /// A row: one key with one of its values.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -14,3 +14,4 @@ pub mod limits;
 pub mod policy;
 pub mod time;
 pub mod units;
+pub mod value_kind;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::cas::version::{CasBallot, CasVersion, Register, ValueKind};
+use super::cas::version::{CasBallot, CasVersion, Register};
 use super::dvv::{Context, Dot};
 use super::hlc::Stamp;
 pub use super::payload::Payload;
@@ -19,6 +19,7 @@ use crate::canary::{self, Canary};
 use crate::types::ids::{NodeId, RequestId};
 use crate::types::policy::Conflicts;
 use crate::types::time::WallMs;
+use crate::types::value_kind::ValueKind;
 
 /// The only version of an `lww` record.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

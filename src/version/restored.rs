@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use super::cas::receipts::Receipts;
-use super::cas::redis::value::is_valid;
 use super::cas::version::{BallotNumber, CasBallot};
 use super::codec::{self, BadBytes};
 use super::hlc::Stamp;
 use super::record::{Payload, PolicyMismatch, Record};
+use crate::redis::value::is_valid;
 use crate::types::ids::{MapVersion, Nonce};
 use crate::types::policy::Conflicts;
 use crate::types::time::WallMs;

@@ -7,8 +7,8 @@ use crate::api::valid::Valid;
 use crate::api::{ConditionalDone, Operation, WriteDone, WriteRequest};
 use crate::proto::{self, precondition};
 use crate::types::error::Invalid;
+use crate::types::value_kind::ValueKind;
 use crate::version::cas::command::{Addition, Precondition};
-use crate::version::cas::version::ValueKind;
 use crate::version::hlc::Stamp;
 use crate::version::record::Payload;
 

@@ -2,11 +2,11 @@
 
 use bytes::BytesMut;
 use quoral::frontend::redis::parser::{Frame, Limits, Parser};
+use quoral::redis::reply::Protocol;
+use quoral::redis::value::is_valid;
 use quoral::types::time::WallMs;
+use quoral::version::cas::program::{Framing, Interpreter, Program, Step, weight};
 use quoral::version::cas::program_reply::ProgramReply;
-use quoral::version::cas::redis::program::{Framing, Interpreter, Program, Step, weight};
-use quoral::version::cas::redis::reply::Protocol;
-use quoral::version::cas::redis::value::is_valid;
 use quoral::version::cas::version::Register;
 use quoral::version::record::Payload;
 

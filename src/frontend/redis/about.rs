@@ -9,10 +9,10 @@ use bytes::Bytes;
 
 use super::catalog::{text, unsupported};
 use super::scope::Scope;
+use crate::redis::glob::matches;
+use crate::redis::reply::{Protocol, Reply};
 use crate::ring::release::RELEASE;
-use crate::version::cas::redis::glob::matches;
-use crate::version::cas::redis::program::weight;
-use crate::version::cas::redis::reply::{Protocol, Reply};
+use crate::version::cas::program::weight;
 
 /// The version of Redis whose commands these are. Clients choose their commands by it.
 const VERSION: &str = "7.2.0";

@@ -1,11 +1,11 @@
-//! The names of all commands: those on one key (`src/version/cas/redis/table.rs`), those that the front end carries out, and those
+//! The names of all commands: those on one key (`src/redis/table.rs`), those that the front end carries out, and those
 //! that are refused. `COMMAND` and the lists in docs/redis.md come from here.
 
 use bytes::Bytes;
 
-use crate::version::cas::redis::args::wrong_arity;
-use crate::version::cas::redis::reply::Reply;
-use crate::version::cas::redis::table::{Access, COMMANDS, Keys};
+use crate::redis::args::wrong_arity;
+use crate::redis::reply::Reply;
+use crate::redis::table::{Access, COMMANDS, Keys};
 
 /// A command as `COMMAND` describes it.
 #[derive(Debug, Clone, Copy)]

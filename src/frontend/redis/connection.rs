@@ -25,9 +25,9 @@ use crate::frontend::admission::{AdmittedCall, ClientBytes, hold, overloaded};
 use crate::frontend::grpc::goaway::GoAway;
 use crate::net::permit::ConnectionPermit;
 use crate::net::transport::Connection;
+use crate::redis::reply::Reply;
 use crate::types::limits::{LOGIN_WITHIN, TAKEN_WITHIN, TIMEOUT_MAX};
-use crate::version::cas::redis::program::weight;
-use crate::version::cas::redis::reply::Reply;
+use crate::version::cas::program::weight;
 
 /// The minimum free space in the input buffer before a read, in bytes.
 const READ_BYTES: usize = 4 << 10;

@@ -7,7 +7,7 @@
 //!    collects those of a transaction. All others become a [`task`].
 //! 3. [`pipeline`] lets the task wait for earlier ones with the same key.
 //! 4. [`scope`] makes a request of `api` from it, so rights, admission, metrics, `top` and the audit log are those of gRPC. A command
-//!    that only reads is a get, and runs here. Any other runs at the coordinator of its key (`src/version/cas/redis/mod.rs`), which
+//!    that only reads is a get, and runs here. Any other runs at the coordinator of its key (`src/redis/mod.rs`), which
 //!    also encodes its reply.
 //!
 //! [`several`] and [`scan`] split the commands on many keys, and [`scripts`] lets all nodes know a loaded script.

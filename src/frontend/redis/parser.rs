@@ -8,7 +8,7 @@
 
 use bytes::{Buf as _, Bytes, BytesMut};
 
-use crate::version::cas::redis::program::{ARGUMENT_BYTES, weight};
+use crate::version::cas::program::{ARGUMENT_BYTES, weight};
 
 /// The longest inline command, and the longest bulk string that is skipped without closing the connection. Both are Redis's.
 const LINE_BYTES: usize = 64 << 10;

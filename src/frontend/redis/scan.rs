@@ -10,15 +10,15 @@ use super::scope::{Scope, patiently};
 use super::several::each_key;
 use crate::api::ScanRequest;
 use crate::api::requests::POSITION_CURSOR;
+use crate::redis::args::parse_integer;
+use crate::redis::glob::matches_within;
+use crate::redis::reply::Reply;
+use crate::redis::table;
 use crate::storage::schema::slot;
 use crate::types::error::{Failure, Invalid};
 use crate::types::key::Position;
 use crate::types::limits::GLOB_STEPS_MAX;
-use crate::version::cas::redis::args::parse_integer;
-use crate::version::cas::redis::glob::matches_within;
-use crate::version::cas::redis::reply::Reply;
-use crate::version::cas::redis::table;
-use crate::version::cas::version::ValueKind;
+use crate::types::value_kind::ValueKind;
 
 /// `KEYS` and `DBSIZE` fail in a larger database. They read each value, and a count that stops early would be wrong.
 const COUNTED_KEYS: usize = 100_000;

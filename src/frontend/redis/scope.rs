@@ -12,15 +12,15 @@ use crate::api::valid::Valid;
 use crate::api::{ConditionalDone, GetRequest, Idempotency, Operation, RedisHandler, WriteRequest};
 use crate::frontend::admission::CallAdmission;
 use crate::lua;
+use crate::redis::reply::{Protocol, Reply};
 use crate::security::login::Caller;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::ids::RequestId;
 use crate::types::key::Key;
 use crate::types::limits::TIMEOUT_DEFAULT;
 use crate::types::policy::Conflicts;
+use crate::version::cas::program::{Framing, Program, Ran, Step};
 use crate::version::cas::program_reply::ProgramReply;
-use crate::version::cas::redis::program::{Framing, Program, Ran, Step};
-use crate::version::cas::redis::reply::{Protocol, Reply};
 use crate::version::cas::version::Register;
 use crate::version::record::{Live, Payload};
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::lua::sha1_hex;
-use crate::version::cas::redis::program::weight;
+use crate::version::cas::program::weight;
 
 /// When the cache is this large, it is emptied. A client then gets `NOSCRIPT`, and sends its script again.
 const CACHE_BYTES: usize = 16 << 20;

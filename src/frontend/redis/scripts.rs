@@ -8,11 +8,11 @@ use bytes::Bytes;
 use super::catalog::{text, unsupported};
 use super::scope::{Scope, encoded};
 use crate::lua;
+use crate::redis::args::wrong_arity;
+use crate::redis::reply::{Outline, Protocol, Reply};
 use crate::types::error::Failure;
 use crate::types::key::Key;
-use crate::version::cas::redis::args::wrong_arity;
-use crate::version::cas::redis::program::{Program, Source, Step};
-use crate::version::cas::redis::reply::{Outline, Protocol, Reply};
+use crate::version::cas::program::{Program, Source, Step};
 
 /// The partition key and the sort key of the record.
 const RECORD: [&str; 2] = ["quoral", "scripts"];

@@ -10,13 +10,13 @@ use super::catalog::{self, text, unsupported};
 use super::parser::{Frame, Limits};
 use super::scope::{Scope, error_of};
 use super::task::{Task, Watched, cross_slot};
+use crate::redis::args::integer;
+use crate::redis::reply::{Protocol, Reply};
+use crate::redis::table;
 use crate::security::login::{Caller, Mode, NoLogin};
 use crate::types::error::Cause;
 use crate::types::limits::{BATCH_BYTES, NAME_BYTES};
-use crate::version::cas::redis::args::integer;
-use crate::version::cas::redis::program::{Framing, Program, weight};
-use crate::version::cas::redis::reply::{Protocol, Reply};
-use crate::version::cas::redis::table;
+use crate::version::cas::program::{Framing, Program, weight};
 
 /// The size limit of a command before the login, in bytes. It is enough for `AUTH` and `HELLO`.
 const STRANGER_BYTES: usize = 4 << 10;

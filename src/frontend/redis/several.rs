@@ -10,14 +10,14 @@ use futures_util::future::join_all;
 
 use super::scope::{Scope, encoded};
 use crate::api::{Operation, WriteRequest};
+use crate::redis::reply::{Outline, Reply, head};
+use crate::redis::table::{Access, Keys, Spec};
 use crate::types::error::{Applied, Failure, Invalid};
 use crate::types::key::Key;
 use crate::types::limits::BATCH_ANSWER_BYTES;
+use crate::types::value_kind::ValueKind;
 use crate::version::cas::command::Precondition;
-use crate::version::cas::redis::program::Step;
-use crate::version::cas::redis::reply::{Outline, Reply, head};
-use crate::version::cas::redis::table::{Access, Keys, Spec};
-use crate::version::cas::version::ValueKind;
+use crate::version::cas::program::Step;
 use crate::version::record::Payload;
 
 /// How many keys of one command are in progress at a time.

@@ -9,14 +9,14 @@ use futures_util::future::join_all;
 use super::scope::{Scope, encoded, error_of};
 use super::{scan, scripts, several};
 use crate::net::transport::BoxFuture;
+use crate::redis::args::{integer, wrong_arity};
+use crate::redis::reply::{Reply, head};
+use crate::redis::table::{Access, Keys, Spec};
 use crate::types::error::Failure;
 use crate::types::key::Key;
 use crate::types::limits::BATCH_ANSWER_BYTES;
+use crate::version::cas::program::{Framing, Program, Script, Source, Step};
 use crate::version::cas::program_reply::ProgramReply;
-use crate::version::cas::redis::args::{integer, wrong_arity};
-use crate::version::cas::redis::program::{Framing, Program, Script, Source, Step};
-use crate::version::cas::redis::reply::{Reply, head};
-use crate::version::cas::redis::table::{Access, Keys, Spec};
 use crate::version::hlc::Stamp;
 
 /// The most commands of a pipeline, and the most bytes, that are merged into one request.
@@ -266,7 +266,7 @@ fn append(scope: &Scope, replies: &mut Vec<u8>, reply: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::version::cas::redis::table;
+    use crate::redis::table;
 
     #[test]
     fn a_wave_has_each_key_once_and_not_many_keys() {

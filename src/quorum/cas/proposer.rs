@@ -18,8 +18,8 @@ use crate::types::limits::{CAS_BATCH, CAS_PROMISE_LIFE};
 use crate::types::time::Mono;
 use crate::version::cas::command::{Command, CommandResult};
 use crate::version::cas::draft::Draft;
+use crate::version::cas::program::{Interpreter, Program};
 use crate::version::cas::receipts::{Outcome, Serial};
-use crate::version::cas::redis::program::{Interpreter, Program};
 use crate::version::cas::version::{CasBallot, CasVersion};
 
 /// The longest pause after the first lost ballot, in microseconds. A rival needs about this long for a round on a fast disk.

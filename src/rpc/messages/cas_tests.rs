@@ -1,14 +1,14 @@
 //! Pins the bytes that nodes of different releases must agree on: the answer to a `Propose`, and the fingerprint of a write in its receipt.
 
 use super::*;
+use crate::redis::reply::Protocol;
 use crate::types::ids::{MapVersion, Nonce, RequestId};
 use crate::types::time::{ClockReading, Mono, WallMs};
+use crate::types::value_kind::ValueKind;
 use crate::version::cas::command::{Addition, CasWrite, Mutation, Precondition};
 use crate::version::cas::draft::{Draft, Moment};
+use crate::version::cas::program::{Framing, Program, Step};
 use crate::version::cas::receipts::Attempt;
-use crate::version::cas::redis::program::{Framing, Program, Step};
-use crate::version::cas::redis::reply::Protocol;
-use crate::version::cas::version::ValueKind;
 use crate::version::hlc::Stamp;
 
 fn write(mutation: Mutation, id: u128) -> CasWrite {

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::program::Program;
 use super::program_reply::ProgramReply;
 use super::receipts::{Attempt, Obstacle, Outcome};
-use super::redis::program::Program;
-use super::version::{Register, ValueKind};
+use super::version::Register;
+use crate::types::value_kind::ValueKind;
 use crate::version::hlc::Stamp;
 
 /// What a key must hold for a command to take effect.

@@ -5,11 +5,12 @@
 //! 2. No command sees a value that has expired.
 
 use super::command::{Addition, CasWrite, Command, CommandResult, Mutation, number_in};
+use super::program::{Interpreter, Program};
 use super::program_reply::ProgramReply;
 use super::receipts::{Attempt, Obstacle, Outcome, Receipts, ReplyNote, Serial};
-use super::redis::program::{Interpreter, Program};
-use super::version::{CasBallot, CasVersion, Register, ValueKind};
+use super::version::{CasBallot, CasVersion, Register};
 use crate::types::time::{ClockReading, WallMs};
+use crate::types::value_kind::ValueKind;
 use crate::version::hlc::Stamp;
 use crate::version::payload::Payload;
 

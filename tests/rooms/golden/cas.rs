@@ -13,9 +13,9 @@ use quoral::types::ids::{MapVersion, Nonce, RequestId};
 use quoral::types::time::ClockReading;
 use quoral::version::cas::command::{Addition, CasWrite, Command, CommandResult, Mutation, Precondition};
 use quoral::version::cas::draft::{Draft, Moment};
+use quoral::version::cas::program::{Framing, Program, Step};
 use quoral::version::cas::program_reply::ProgramReply;
 use quoral::version::cas::receipts::{Attempt, Outcome, Receipts};
-use quoral::version::cas::redis::program::{Framing, Program, Step};
 use quoral::version::cas::version::{BallotNumber, CasBallot, CasVersion, Register};
 
 use super::*;

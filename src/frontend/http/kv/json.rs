@@ -142,7 +142,7 @@ mod tests {
     use super::*;
     use crate::text::rows;
     use crate::types::time::WallMs;
-    use crate::version::cas::version::ValueKind;
+    use crate::types::value_kind::ValueKind;
     use crate::version::hlc::Stamp;
 
     #[test]

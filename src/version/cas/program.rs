@@ -8,13 +8,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::reply::{Protocol, Reply, head};
-use super::slot::{Slot, Stored};
-use super::table::{self, Access};
+use super::program_reply::ProgramReply;
+use super::version::Register;
+use crate::redis::reply::{Protocol, Reply, head};
+use crate::redis::slot::{Slot, Stored};
+use crate::redis::table::{self, Access};
 use crate::types::limits::BATCH_ANSWER_BYTES;
 use crate::types::time::WallMs;
-use crate::version::cas::program_reply::ProgramReply;
-use crate::version::cas::version::Register;
 use crate::version::hlc::Stamp;
 
 /// The memory overhead of an argument, in bytes. All limits count it, or a million empty arguments would count as nothing.

@@ -12,7 +12,7 @@ use super::slot::{Slot, Stored};
 use super::table::{self, Access, COMMANDS};
 use super::value::is_valid;
 use crate::types::time::WallMs;
-use crate::version::cas::version::ValueKind;
+use crate::types::value_kind::ValueKind;
 
 const NOW: WallMs = WallMs(1_000_000);
 const LIMIT: usize = 40;

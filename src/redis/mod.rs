@@ -1,8 +1,9 @@
 //! The commands of Redis 7.2 on one key, as pure functions from a value to a new value and a reply.
 //!
-//! A [`program`] has the commands of one request. The coordinator of the key runs it like any other write (`src/version/cas/draft.rs`),
-//! so programs that wait for a busy key share one version. Each command is found in [`table`], works on a [`slot`], and gives a
-//! [`reply`]. [`value`] has the stored format of collections.
+//! Each command is found in [`table`], works on a [`slot`], and gives a [`reply`]. [`value`] has the stored format of collections.
+//!
+//! This room knows nothing of versions and replicas. A *program* (`src/version/cas/program.rs`) has the commands of one request. The
+//! coordinator of the key runs it like any other write (`src/version/cas/draft.rs`), so programs that wait for a busy key share one version.
 //!
 //! Caveats:
 //! - A collection is one record, so each change of it stores and sends all of it.
@@ -16,7 +17,6 @@ mod hashes;
 mod keys;
 mod lists;
 mod members;
-pub mod program;
 pub mod reply;
 mod sets;
 pub mod slot;

@@ -19,7 +19,7 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 
-use crate::version::cas::version::ValueKind;
+use crate::types::value_kind::ValueKind;
 
 const FORMAT: u8 = 1;
 

@@ -14,7 +14,7 @@ use rand::rngs::StdRng;
 use super::reply::Reply;
 use super::value::{self, Collection, Encode, HEAD_BYTES};
 use crate::types::time::WallMs;
-use crate::version::cas::version::ValueKind;
+use crate::types::value_kind::ValueKind;
 
 /// A value as its record holds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
