@@ -157,7 +157,7 @@ impl Client {
         };
         let updated = match self.call(Op::Write, send).await {
             // An older node does not see the only field of this update.
-            Err(error) if error.message.starts_with("update: is empty") => None,
+            Err(error) if Error::is_text_of_empty_update(&error.message) => None,
             answer => answer?.keyspace,
         };
         updated.filter(|info| info.feed == feed).ok_or_else(Error::without_feeds)

@@ -22,10 +22,10 @@ use crate::proto;
 pub(crate) const CLUSTER_KEY: &str = "quoral-cluster";
 
 /// With these words the servers end the error message of a request that was surely not applied.
-const NOTHING_APPLIED: &str = "; nothing was applied";
+pub(crate) const NOTHING_APPLIED: &str = "; nothing was applied";
 /// This text is added to the error message of a write that may have been applied. The servers use the same
 /// words.
-const MAY_BE_APPLIED: &str = "; the write may have been applied, or may still be applied later";
+pub(crate) const MAY_BE_APPLIED: &str = "; the write may have been applied, or may still be applied later";
 
 /// Whether a failed request changed anything.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -89,7 +89,7 @@ pub(crate) enum Cause {
 }
 
 impl Error {
-    fn new(code: Code, message: impl Into<String>) -> Error {
+    pub(crate) fn new(code: Code, message: impl Into<String>) -> Error {
         Error {
             code,
             message: message.into(),
@@ -262,43 +262,6 @@ impl Error {
         let what = self.message.strip_suffix(NOTHING_APPLIED).unwrap_or(&self.message);
         let message = format!("{what}; some rows may have been changed, and it can be run again");
         Error { applied: Applied::Maybe, message, ..self }
-    }
-
-    /// Explains how an older node refuses a conditional write: it lacks the call, or sees an empty item in a batch or a stream.
-    pub(crate) fn of_conditional(self) -> Error {
-        // Only the text tells this refusal of an older node from its others.
-        let is_empty_item =
-            self.code == Code::InvalidArgument && self.message.starts_with("request: is missing");
-        if self.code != Code::Unimplemented && !is_empty_item {
-            return self;
-        }
-        let effect = if self.surely_not_applied() { NOTHING_APPLIED } else { MAY_BE_APPLIED };
-        let message =
-            format!("the node runs a release without conditional writes, and must be upgraded{effect}");
-        Error { code: Code::Unimplemented, message, cause: Some(Cause::OlderNode), ..self }
-    }
-
-    /// Makes the error for a node that has no service `Feed`, or has ignored the setting `feed`.
-    pub(crate) fn without_feeds() -> Error {
-        let message = "the node runs a release without feeds and backups, and must be upgraded";
-        let cause = Some(Cause::OlderNode);
-        Error { reached: Reached::Node, attempts: 1, cause, ..Error::new(Code::Unimplemented, message) }
-    }
-
-    /// Explains how an older node refuses a call of the service `Feed`: with a code, but without words.
-    pub(crate) fn of_feed(self) -> Error {
-        self.if_unknown_call(Error::without_feeds().message)
-    }
-
-    pub(crate) fn of_indexes(self) -> Error {
-        self.if_unknown_call("the node runs a release without indexes, and must be upgraded".into())
-    }
-
-    fn if_unknown_call(self, message: String) -> Error {
-        if self.code != Code::Unimplemented || self.message != format!("{:?}", self.code) {
-            return self;
-        }
-        Error { message, cause: Some(Cause::OlderNode), ..self }
     }
 
     /// Whether a watch can't go on, because the changes after its cursor are no longer known. Deletes may be among them. So forget

@@ -127,6 +127,7 @@ mod item;
 mod keyspace;
 mod lock;
 mod modify;
+mod older;
 mod op;
 mod pipeline;
 pub mod proto;

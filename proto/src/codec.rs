@@ -75,6 +75,41 @@ impl<U: Message + Default + 'static> Decoder for BoundedDecoder<U> {
     }
 }
 
+/// A list of a request that has more than [`BATCH_ITEMS`] items.
+///
+/// tonic turns the error of a decoder into headers before the server sees it. So the fields travel in the metadata of the status.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LongList {
+    /// The name by which errors call the list.
+    pub field: String,
+    /// How many items it has.
+    pub items: usize,
+}
+
+impl LongList {
+    const FIELD_KEY: &str = "quoral-list";
+    const ITEMS_KEY: &str = "quoral-list-items";
+
+    /// Returns the list if the decoder has made this status because of it.
+    pub fn of_status(status: &Status) -> Option<LongList> {
+        let value = |key: &str| status.metadata().get(key)?.to_str().ok();
+        Some(LongList { field: value(Self::FIELD_KEY)?.into(), items: value(Self::ITEMS_KEY)?.parse().ok()? })
+    }
+
+    /// What is wrong with the list, without its name.
+    pub fn problem(&self) -> String {
+        format!("is {} items, over the limit of {BATCH_ITEMS} items", self.items)
+    }
+
+    fn into_status(self) -> Status {
+        let mut status = Status::out_of_range(format!("{}: {}", self.field, self.problem()));
+        let field = self.field.parse().expect("the names of the lists are ASCII");
+        status.metadata_mut().insert(Self::FIELD_KEY, field);
+        status.metadata_mut().insert(Self::ITEMS_KEY, self.items.into());
+        status
+    }
+}
+
 fn decode<U: Message + Default + 'static>(mut bytes: Bytes) -> Result<U, Status> {
     let malformed = |error: DecodeError| Status::internal(error.to_string());
     let lists: [(TypeId, &str, &[u32]); 6] = [
@@ -88,8 +123,7 @@ fn decode<U: Message + Default + 'static>(mut bytes: Bytes) -> Result<U, Status>
     if let Some((_, field, path)) = lists.iter().find(|(request, ..)| *request == TypeId::of::<U>()) {
         let items = count_items(&bytes, path).map_err(malformed)?;
         if items > BATCH_ITEMS {
-            let problem = format!("{field}: is {items} items, over the limit of {BATCH_ITEMS} items");
-            return Err(Status::out_of_range(problem));
+            return Err(LongList { field: (*field).into(), items }.into_status());
         }
     } else if TypeId::of::<U>() == TypeId::of::<SessionRequest>() {
         bytes = Bytes::copy_from_slice(&bytes);
@@ -136,6 +170,8 @@ mod tests {
         let over = [malformed_item, full.encode_to_vec()].concat();
         let refusal = decode::<BatchRequest>(over.into()).expect_err("one item too many");
         assert_eq!(refusal.message(), "items: is 1001 items, over the limit of 1000 items");
+        let sent = Status::from_header_map(refusal.into_http::<()>().headers()).expect("a status");
+        assert_eq!(LongList::of_status(&sent), Some(LongList { field: "items".into(), items: 1001 }));
     }
 
     #[test]

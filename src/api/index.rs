@@ -5,7 +5,6 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::quorum::query::Row;
-use crate::types::error::{Cause, Failure};
 use crate::types::index::{Build, Index};
 use crate::types::policy::Level;
 use crate::version::entries::Filter;
@@ -41,10 +40,4 @@ pub struct IndexView {
     pub index: Index,
     pub partitions: u32,
     pub builds: Vec<(String, Result<Build, String>)>,
-}
-
-/// The error for a missing index, with the code `NOT_FOUND`. Its text begins with `keyspace`, such as "the keyspace".
-pub fn unknown_index(keyspace: &str, name: &str) -> Failure {
-    let text = format!("index: {keyspace} has no index {name:?}");
-    Failure::early(Cause::Forwarded { like: Box::new(Cause::UnknownKeyspace(String::new())), text })
 }

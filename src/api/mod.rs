@@ -24,7 +24,7 @@ use tokio::sync::mpsc;
 use self::batch::{BatchRequest, ItemOutcome};
 use self::feed::{ImportRequest, Marks, SiteImport, SiteStatus, WatchPage, WatchRequest};
 use self::guard::{AsAdmin, AsBackup, AsMirror, AsMonitor, AsUserAdmin, Guard};
-use self::index::{IndexView, QueryPage, QueryRequest, unknown_index};
+use self::index::{IndexView, QueryPage, QueryRequest};
 pub use self::operation::Operation;
 pub use self::requests::{
     ConditionalDone, ExplainRequest, GetDone, GetRequest, Idempotency, LeftOut, ScanEntry, ScanPage,
@@ -52,7 +52,7 @@ use crate::telemetry::finished::FinishedRequests;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::workers::{Work, WorkReport};
 use crate::tombstone::due::DueTombstones;
-use crate::types::error::{Failure, Invalid};
+use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::ids::{LinkId, MapVersion, NodeId};
 use crate::types::policy::{Conflicts, Keyspace};
 use crate::types::time::WallMs;
@@ -400,7 +400,10 @@ impl From<IndexError> for ChangeKeyspaceError {
     fn from(error: IndexError) -> ChangeKeyspaceError {
         match &error {
             IndexError::Exists(_) => ChangeKeyspaceError::Conflict(error.to_string()),
-            IndexError::Unknown(name) => ChangeKeyspaceError::Failed(unknown_index("the keyspace", name)),
+            IndexError::Unknown(name) => ChangeKeyspaceError::Failed(Failure::early(Cause::UnknownIndex {
+                keyspace: None,
+                name: name.clone(),
+            })),
         }
     }
 }

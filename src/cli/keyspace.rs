@@ -278,9 +278,9 @@ fn in_answer(keyspace: Option<proto::KeyspaceInfo>) -> Result<proto::KeyspaceInf
     keyspace.ok_or_else(|| CliError::error("the answer has no keyspace"))
 }
 
-/// An update is never empty here. An older node that says so has ignored all its fields, and only its text shows that.
+/// An update is never empty here. An older node that says so has ignored all its fields.
 fn of_older_node(error: CliError) -> CliError {
-    if !error.message.starts_with("update: is empty") {
+    if !quoral_client::Error::is_text_of_empty_update(&error.message) {
         return error;
     }
     let message = "the node runs a release that does not know this setting, and must be upgraded".into();

@@ -58,11 +58,11 @@ impl Arrival {
     /// The other node may have applied the write. Coordinating it again is safe then: the request id finds
     /// the earlier result, or the two versions merge.
     pub fn is_taken_over(self, failure: &Failure, is_any_home_up: bool) -> bool {
-        let is_silent = failure.cause == Cause::TooFewAcks;
+        let is_silent = failure.own_cause() == Some(&Cause::TooFewAcks);
         if self.is_home && (is_silent || failure.another_home_may()) {
             return true;
         }
-        let is_alone = failure.cause == Cause::Unavailable && !is_any_home_up;
+        let is_alone = failure.own_cause() == Some(&Cause::Unavailable) && !is_any_home_up;
         let stands_in = is_alone || (is_silent && self.has_request_id);
         self.is_from_client && self.is_sloppy && stands_in
     }

@@ -249,6 +249,7 @@ impl Put {
         let applied = if canary::is_on(Canary::FailureSaidNo) { Applied::No } else { applied };
         Failure {
             cause,
+            text: None,
             applied,
             required: self.plan.w.into(),
             received: count(self.tally.acks()),

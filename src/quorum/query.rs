@@ -258,18 +258,13 @@ impl Query {
             .retain(|need| need.counted + u8::from(canary::is_on(Canary::ListingsTooFew)) < need.r);
         let need = self.plan.needs.iter().find(|need| need.is_impossible())?;
         let refusals = self.refusals.iter().filter(|refusal| need.owners.contains(&refusal.node));
-        let cause = Cause::Forwarded {
-            like: Box::new(Cause::Unavailable),
-            text: format!(
-                "too few replicas can answer from index {:?}: {} needed",
-                self.plan.index.name, need.r
-            ),
-        };
+        let text =
+            format!("too few replicas can answer from index {:?}: {} needed", self.plan.index.name, need.r);
         let failure = Failure {
             required: need.r.into(),
             received: need.counted.into(),
             refusals: refusals.cloned().collect(),
-            ..Failure::early(cause)
+            ..Failure::with_text(Cause::Unavailable, text)
         };
         Some(match self.ahead {
             Some(node) => Effect::Outdated(node, failure),

@@ -225,6 +225,7 @@ impl<A: Readable> Read<A> {
         let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
         Failure {
             cause,
+            text: None,
             applied: Applied::No,
             required: self.plan.r.into(),
             received: count(self.answers.len()),

@@ -60,6 +60,13 @@ pub enum Cause {
     Invalid(Invalid),
     /// There is no keyspace of this name.
     UnknownKeyspace(String),
+    /// The keyspace has no index of this name.
+    UnknownIndex {
+        /// The name of the keyspace, if the text is to name it.
+        keyspace: Option<String>,
+        /// The name of the index.
+        name: String,
+    },
     /// Too few replicas could be asked: some can't be reached, or refused before the request began.
     Unavailable,
     /// The replicas that answered have older data than the client's session has already seen.
@@ -96,26 +103,8 @@ pub enum Cause {
     Denied(String),
     /// The changes after a cursor are no longer known. The text says why.
     FeedGap(String),
-    /// The requested feature does not exist yet.
-    Unbuilt(String),
-    /// Another node ran the request, or an earlier attempt of it failed. This is the failure that was
-    /// reported then.
-    Forwarded {
-        /// The cause of the original failure. Code that decides about a retry uses it.
-        like: Box<Cause>,
-        /// The text of the original failure.
-        text: String,
-    },
-}
-
-impl Cause {
-    /// The original cause of a failure that another node reported. Any other cause is returned as it is.
-    pub fn kind(&self) -> &Cause {
-        match self {
-            Cause::Forwarded { like, .. } => like.kind(),
-            own => own,
-        }
-    }
+    /// The node does not offer the requested feature.
+    Unsupported(String),
 }
 
 /// The answer of a replica that refused its part of a request.
@@ -132,6 +121,9 @@ pub struct Refusal {
 pub struct Failure {
     /// Why the request failed.
     pub cause: Cause,
+    /// Describes the problem instead of the usual text of the cause. It is the text of the node that ran a forwarded request, or
+    /// of an earlier attempt, or of a problem that has no cause of its own. Then `cause` only says how to treat the failure.
+    pub text: Option<String>,
     /// Whether the request changed anything. It is always `No` for reads.
     pub applied: Applied,
     /// How many replicas had to answer (for a write: had to acknowledge it).
@@ -154,6 +146,7 @@ impl Failure {
     pub fn early(cause: Cause) -> Failure {
         Failure {
             cause,
+            text: None,
             applied: Applied::No,
             required: 0,
             received: 0,
@@ -164,10 +157,21 @@ impl Failure {
         }
     }
 
+    /// Like [`Failure::early`], for a problem that is treated like `cause`, but is described by `text`.
+    pub fn with_text(cause: Cause, text: impl Into<String>) -> Failure {
+        Failure { text: Some(text.into()), ..Failure::early(cause) }
+    }
+
+    /// The cause, if this node has met exactly that problem: `None` if the failure has a [`Failure::text`]. For example, a node that
+    /// reports too few acknowledgements has answered, and must not be taken for one that is silent.
+    pub fn own_cause(&self) -> Option<&Cause> {
+        if self.text.is_some() { None } else { Some(&self.cause) }
+    }
+
     /// Whether another home replica may carry out the request that failed at this one. That is so if the
     /// request surely changed nothing, and if the reason for the failure concerns only this node.
     pub fn another_home_may(&self) -> bool {
-        let concerns_this_node = match self.cause.kind() {
+        let concerns_this_node = match &self.cause {
             Cause::Storage(_) | Cause::NotServing(_) | Cause::Unavailable | Cause::DiskFull(_) => true,
             Cause::OwnersChanged(_) => true,
             // An overloaded node does not forward the request, because that would only move the load to other
@@ -176,9 +180,10 @@ impl Failure {
             Cause::BehindSession | Cause::TooFewAcks | Cause::InDoubt(_) | Cause::TooManySiblings(_) => false,
             Cause::NotBegun | Cause::NotArrived | Cause::AnswerFull(_) => false,
             Cause::FeedGap(_) | Cause::NoLogin(_) | Cause::Denied(_) => false,
-            Cause::Invalid(_) | Cause::UnknownKeyspace(_) | Cause::Unbuilt(_) | Cause::Forwarded { .. } => {
-                false
-            }
+            Cause::Invalid(_)
+            | Cause::UnknownKeyspace(_)
+            | Cause::UnknownIndex { .. }
+            | Cause::Unsupported(_) => false,
         };
         concerns_this_node && self.applied == Applied::No
     }
@@ -186,24 +191,40 @@ impl Failure {
     /// Must be called if an earlier attempt of the same request may have been applied. Returns the failure of
     /// the whole request, with [`Applied::Maybe`].
     pub fn in_doubt(self) -> Failure {
-        let cause = match self.cause {
+        match self.own_cause() {
             // The cause of this attempt says that nothing was applied. That is not certain for the whole
             // request, because an earlier attempt may have been applied. So the request is reported as one
             // that too few replicas acknowledged, together with the error text of this attempt.
-            Cause::Unavailable | Cause::BehindSession => {
-                Cause::Forwarded { like: Box::new(Cause::TooFewAcks), text: self.problem() }
-            }
-            other => return Failure { applied: Applied::Maybe, cause: other, ..self },
-        };
-        Failure { applied: Applied::Maybe, cause, refusals: Box::default(), ..self }
+            Some(Cause::Unavailable | Cause::BehindSession) => Failure {
+                cause: Cause::TooFewAcks,
+                text: Some(self.problem()),
+                applied: Applied::Maybe,
+                refusals: Box::default(),
+                ..self
+            },
+            _ => Failure { applied: Applied::Maybe, ..self },
+        }
     }
 
     /// The description of the problem, without what it means for the request.
     pub fn problem(&self) -> String {
+        let problem = self.text.clone().unwrap_or_else(|| self.usual_text());
+        let refusals =
+            self.refusals.iter().map(|refusal| format!("; node {}: {}", refusal.node, refusal.why));
+        problem + &refusals.collect::<String>()
+    }
+
+    fn usual_text(&self) -> String {
         let Failure { required, received, alive, .. } = self;
-        let problem = match &self.cause {
+        match &self.cause {
             Cause::Invalid(invalid) | Cause::AnswerFull(invalid) => invalid.to_string(),
             Cause::UnknownKeyspace(name) => format!("keyspace: there is no keyspace {name:?}"),
+            Cause::UnknownIndex { keyspace: Some(keyspace), name } => {
+                format!("index: keyspace {keyspace:?} has no index {name:?}")
+            }
+            Cause::UnknownIndex { keyspace: None, name } => {
+                format!("index: the keyspace has no index {name:?}")
+            }
             Cause::Unavailable if alive < required => {
                 format!(
                     "too few replicas reachable: {required} needed, {alive} alive \
@@ -244,23 +265,20 @@ impl Failure {
             Cause::FeedGap(why) => {
                 format!("the stream of changes has a gap, and must begin again from the start: {why}")
             }
-            Cause::Unbuilt(what) => format!("{what} is not built yet"),
-            Cause::Forwarded { text, .. } => text.clone(),
-        };
-        let refusals =
-            self.refusals.iter().map(|refusal| format!("; node {}: {}", refusal.node, refusal.why));
-        problem + &refusals.collect::<String>()
+            Cause::Unsupported(what) => format!("{what} is not built yet"),
+        }
     }
 
     /// What the failure means for the request: for example, that nothing was written. Empty if the problem
     /// itself makes that clear.
     fn consequence(&self) -> &'static str {
-        match (self.applied, self.cause.kind()) {
+        match (self.applied, &self.cause) {
             (Applied::Maybe, _) => "; the write may have been applied, or may still be applied later",
             // The client must change the request before it can succeed, so it is clear that nothing was
             // applied.
             (_, Cause::Invalid(_) | Cause::AnswerFull(_) | Cause::TooManySiblings(_)) => "",
-            (_, Cause::UnknownKeyspace(_) | Cause::Unbuilt(_) | Cause::NoLogin(_) | Cause::Denied(_)) => "",
+            (_, Cause::UnknownKeyspace(_) | Cause::UnknownIndex { .. }) => "",
+            (_, Cause::Unsupported(_) | Cause::NoLogin(_) | Cause::Denied(_)) => "",
             // If `applied` is `No`, these causes are failures of reads, and reads never change anything.
             (_, Cause::TooFewAcks | Cause::BehindSession | Cause::FeedGap(_)) => "",
             (Applied::No, _) => "; nothing was applied",
@@ -347,11 +365,25 @@ mod tests {
             ),
             (Cause::Overloaded(DELAY), No, [0; 3], "overloaded; try again in 100 ms; nothing was applied"),
             (Cause::UnknownKeyspace("carts".into()), No, [0; 3], "keyspace: there is no keyspace \"carts\""),
+            (
+                Cause::UnknownIndex { keyspace: Some("carts".into()), name: "age".into() },
+                No,
+                [0; 3],
+                "index: keyspace \"carts\" has no index \"age\"",
+            ),
         ] {
             assert_eq!(failure(cause, applied, numbers).to_string(), text);
         }
         let early = failure(Cause::Unavailable, No, [2, 0, 1]).in_doubt().to_string();
         assert!(early.ends_with(may_be) && !early.contains("nothing was applied"), "{early}");
+    }
+
+    #[test]
+    fn a_text_replaces_the_usual_one_and_survives_a_doubt() {
+        let reported = Failure::with_text(Cause::Unavailable, "n2 is alone");
+        assert_eq!(reported.to_string(), "n2 is alone; nothing was applied");
+        assert!(reported.another_home_may() && reported.own_cause().is_none());
+        assert_eq!(reported.clone().in_doubt(), Failure { applied: Applied::Maybe, ..reported });
     }
 
     #[test]

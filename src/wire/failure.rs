@@ -9,9 +9,9 @@ use crate::types::limits;
 
 /// The gRPC status code for a failure.
 pub fn code(failure: &Failure) -> Code {
-    match failure.cause.kind() {
+    match &failure.cause {
         Cause::Invalid(_) => Code::InvalidArgument,
-        Cause::UnknownKeyspace(_) => Code::NotFound,
+        Cause::UnknownKeyspace(_) | Cause::UnknownIndex { .. } => Code::NotFound,
         Cause::TooFewAcks | Cause::DiskFull(_) if failure.applied == Applied::Maybe => Code::DeadlineExceeded,
         Cause::Unavailable
         | Cause::BehindSession
@@ -26,8 +26,7 @@ pub fn code(failure: &Failure) -> Code {
         Cause::NoLogin(_) => Code::Unauthenticated,
         Cause::Denied(_) => Code::PermissionDenied,
         Cause::FeedGap(_) => Code::OutOfRange,
-        Cause::Unbuilt(_) => Code::Unimplemented,
-        Cause::Forwarded { .. } => Code::Internal,
+        Cause::Unsupported(_) => Code::Unimplemented,
     }
 }
 
@@ -85,18 +84,19 @@ pub fn forward_failed(failure: &Failure) -> proto::ForwardFailed {
 /// Turns the report about a forwarded request back into a failure with the same code and text.
 pub fn failure_of_forward(failed: proto::ForwardFailed) -> Failure {
     let detail = failed.failure.unwrap_or_default();
-    let like = match Code::from_i32(i32::try_from(failed.code).unwrap_or(0)) {
+    let cause = match Code::from_i32(i32::try_from(failed.code).unwrap_or(0)) {
         Code::InvalidArgument => Cause::Invalid(Invalid::new("request", failed.message.as_str())),
         Code::NotFound => Cause::UnknownKeyspace(String::new()),
         Code::DeadlineExceeded => Cause::TooFewAcks,
         Code::Unavailable => Cause::Unavailable,
         Code::ResourceExhausted => Cause::Overloaded(limits::RETRY_DELAY),
         Code::FailedPrecondition => Cause::TooManySiblings(limits::SIBLINGS_MAX),
-        Code::Unimplemented => Cause::Unbuilt(String::new()),
+        Code::Unimplemented => Cause::Unsupported(String::new()),
         _ => Cause::Storage(String::new()),
     };
     Failure {
-        cause: Cause::Forwarded { like: Box::new(like), text: failed.message },
+        cause,
+        text: Some(failed.message),
         applied: if detail.applied == proto::Applied::No as i32 { Applied::No } else { Applied::Maybe },
         required: detail.required,
         received: detail.received,
@@ -117,6 +117,7 @@ mod tests {
         let causes = [
             Cause::Invalid(Invalid::new("w", "is 4, over n = 3")),
             Cause::UnknownKeyspace("carts".into()),
+            Cause::UnknownIndex { keyspace: None, name: "age".into() },
             Cause::Unavailable,
             Cause::TooFewAcks,
             Cause::Overloaded(limits::RETRY_DELAY),
@@ -124,7 +125,7 @@ mod tests {
             Cause::Storage("is full".into()),
             Cause::InDoubt("is full".into()),
             Cause::NotServing("stopping".into()),
-            Cause::Unbuilt("that".into()),
+            Cause::Unsupported("that".into()),
         ];
         let all = causes.into_iter().flat_map(|c| [(c.clone(), Applied::No), (c, Applied::Maybe)]);
         // Only a read can end with `TooFewAcks` and `applied = NO`, and reads are not forwarded.

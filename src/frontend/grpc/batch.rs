@@ -116,7 +116,7 @@ pub fn session_item(
 
 /// Encodes a failure as a message, with the same contents as the status of a call.
 pub fn request_error(failure: &Failure) -> proto::RequestError {
-    let retry_delay_ms = match failure.cause.kind() {
+    let retry_delay_ms = match &failure.cause {
         Cause::Overloaded(delay) => u64::try_from(delay.as_millis()).unwrap_or(u64::MAX),
         _ => 0,
     };

@@ -162,7 +162,7 @@ pub fn repair_response(progress: RepairProgress) -> proto::RepairResponse {
 /// Makes the gRPC status for a failure. The details of the status contain the failure and, if the node is
 /// overloaded, the retry delay.
 pub fn status(failure: &Failure) -> Status {
-    let delay = match failure.cause.kind() {
+    let delay = match &failure.cause {
         Cause::Overloaded(delay) => Some(*delay),
         _ => None,
     };

@@ -14,6 +14,7 @@ use tonic::codegen::http::{HeaderValue, Method, Request, Response, StatusCode};
 use tonic::{Code, Status};
 
 use super::convert;
+use crate::proto::LongList;
 use crate::types::error::{Failure, Invalid};
 
 /// The answer to a request that is no gRPC call. Returns `None` if it is one.
@@ -48,11 +49,9 @@ pub fn as_invalid(response: Response<Body>) -> Response<Body> {
 /// Makes the error for a message on a stream that can't be decoded: `INVALID_ARGUMENT` with `applied = NO`.
 /// For streams, tonic itself sends no answer.
 pub fn refusal(status: &Status) -> Status {
-    // The decoder names the field if a batch has too many items (`proto/src/codec.rs`). No typed cause is left here,
-    // because tonic has turned the status into headers.
-    let invalid = match status.message().strip_prefix("items: ") {
-        Some(problem) => Invalid::new("items", problem),
-        None => Invalid::new("message", format!("can't be decoded: {}", status.message())),
+    let invalid = match LongList::of_status(status) {
+        Some(list) if list.field == "items" => Invalid::new("items", list.problem()),
+        _ => Invalid::new("message", format!("can't be decoded: {}", status.message())),
     };
     convert::status(&Failure::from(invalid))
 }

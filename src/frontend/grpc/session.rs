@@ -327,7 +327,7 @@ async fn while_overloaded<T, F: Future<Output = Result<T, Failure>>>(
     let began = tokio::time::Instant::now();
     loop {
         match run(timeout.saturating_sub(began.elapsed())).await {
-            Err(Failure { cause: Cause::Overloaded(delay), applied: Applied::No, .. })
+            Err(Failure { cause: Cause::Overloaded(delay), text: None, applied: Applied::No, .. })
                 if began.elapsed() + delay < timeout =>
             {
                 tokio::time::sleep(delay).await;

@@ -62,12 +62,12 @@ impl Problem {
 impl From<Failure> for Problem {
     fn from(failure: Failure) -> Problem {
         let Failure { applied, required, received, alive, .. } = failure;
-        let status = match (applied, failure.cause.kind()) {
+        let status = match (applied, &failure.cause) {
             (Applied::Maybe, _) => StatusCode::GATEWAY_TIMEOUT,
             (_, Cause::Invalid(_) | Cause::AnswerFull(_)) => StatusCode::BAD_REQUEST,
             (_, Cause::NoLogin(_)) => StatusCode::UNAUTHORIZED,
             (_, Cause::Denied(_)) => StatusCode::FORBIDDEN,
-            (_, Cause::UnknownKeyspace(_)) => StatusCode::NOT_FOUND,
+            (_, Cause::UnknownKeyspace(_) | Cause::UnknownIndex { .. }) => StatusCode::NOT_FOUND,
             (_, Cause::TooManySiblings(_)) => StatusCode::CONFLICT,
             (Applied::No, _) => StatusCode::SERVICE_UNAVAILABLE,
         };

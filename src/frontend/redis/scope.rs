@@ -52,7 +52,7 @@ fn random() -> u64 {
 
 /// The error that a client gets for a failure. Its code says whether the command may be sent again.
 pub fn error_of(failure: &Failure) -> Reply {
-    Reply::error(match (failure.applied, failure.cause.kind()) {
+    Reply::error(match (failure.applied, &failure.cause) {
         (Applied::Maybe, _) => format!("UNKNOWN {failure}"),
         (_, Cause::UnknownKeyspace(name)) => {
             format!(
@@ -90,7 +90,7 @@ pub async fn patiently<T, F: Future<Output = Result<T, Failure>>>(
             Err(failure) => failure,
         };
         is_in_doubt = failure.applied == Applied::Maybe;
-        let Cause::Overloaded(delay) = *failure.cause.kind() else { return Err(failure) };
+        let Cause::Overloaded(delay) = failure.cause else { return Err(failure) };
         sleep(delay).await;
         left = deadline.saturating_duration_since(Instant::now());
         // A write with very little time would end as "may have been applied".

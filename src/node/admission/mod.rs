@@ -253,7 +253,7 @@ impl Admission {
 
     /// Learns how a request has ended. `took` is the time that it needed, and `timeout` the time that it had.
     pub fn finished<T>(&self, took: Duration, timeout: Duration, result: &Result<T, Failure>) {
-        if matches!(result, Err(failure) if matches!(failure.cause, Cause::Overloaded(_))) {
+        if matches!(result, Err(failure) if matches!(failure.own_cause(), Some(Cause::Overloaded(_)))) {
             return;
         }
         self.finished.fetch_add(1, Ordering::Relaxed);

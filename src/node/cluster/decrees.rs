@@ -452,6 +452,7 @@ fn too_few_votes(
     let why = "too few nodes vote on the cluster map, and `quoral status` says why";
     Failure {
         cause: if applied == Applied::No { Cause::Unavailable } else { Cause::TooFewAcks },
+        text: None,
         applied,
         required: count(voters / 2 + 1),
         received: 0,

@@ -76,7 +76,6 @@ fn live(register: &Register) -> Option<Live> {
 
 /// The stamp and the sum of a write that took effect, or `None` if its condition failed.
 fn effect_of(outcome: Result<Outcome, Obstacle>) -> Result<Option<(Stamp, i64)>, Failure> {
-    let like = |cause, text| Failure::early(Cause::Forwarded { like: Box::new(cause), text });
     let range = || format!("from {} to {}", i64::MIN, i64::MAX);
     Err(match outcome {
         Ok(Outcome::Applied { stamp, sum }) => return Ok(Some((stamp, sum))),
@@ -91,14 +90,14 @@ fn effect_of(outcome: Result<Outcome, Obstacle>) -> Result<Option<(Stamp, i64)>,
         Err(Obstacle::IdTaken) => Invalid::new("request_id", "was used for another write of this key").into(),
         Err(Obstacle::Forgotten) => {
             let text = "the key was written so often since an earlier attempt that its outcome is forgotten";
-            like(Cause::TooFewAcks, text.into()).in_doubt()
+            Failure::with_text(Cause::TooFewAcks, text).in_doubt()
         }
         Err(Obstacle::TooManyPinned) => {
             let text = format!(
                 "this key already remembers {CAS_PINNED_RECEIPTS} request ids for ten minutes: let the client choose the \
                  id, or send a timed id with `first_attempt` (see docs/conditional.md)"
             );
-            like(Cause::Overloaded(RETRY_DELAY), text)
+            Failure::with_text(Cause::Overloaded(RETRY_DELAY), text)
         }
     })
 }
@@ -127,10 +126,8 @@ impl Coordinator {
             // If the first attempt found the key absent, a retry must not return a later value, because it has not touched that.
             Operation::Touch { gets_value: true, condition } => effect.is_some() || condition.is_some(),
             Operation::Redis(_) if reply == Some(ProgramReply::Lost) => {
-                let text = "an earlier attempt was carried out, but its reply is lost".into();
-                return Err(
-                    Failure::early(Cause::Forwarded { like: Box::new(Cause::TooFewAcks), text }).in_doubt()
-                );
+                let text = "an earlier attempt was carried out, but its reply is lost";
+                return Err(Failure::with_text(Cause::TooFewAcks, text).in_doubt());
             }
             Operation::Redis(_) => false,
             _ => effect.is_none(),

@@ -161,8 +161,7 @@ impl Coordinator {
 
     /// Whether a failed request can be run again under a newer cluster map.
     pub(super) fn may_run_again(failure: &Failure, has_request_id: bool) -> bool {
-        matches!(failure.cause.kind(), Cause::OwnersChanged(_))
-            && (failure.applied == Applied::No || has_request_id)
+        matches!(failure.cause, Cause::OwnersChanged(_)) && (failure.applied == Applied::No || has_request_id)
     }
 
     /// Whether a node seems reachable: it is this one, or its link is up.
@@ -233,6 +232,7 @@ impl Coordinator {
         let alive = route.homes.iter().filter(|node| self.is_reachable(**node)).count();
         Failure {
             cause,
+            text: None,
             applied,
             required: required.into(),
             received: 0,

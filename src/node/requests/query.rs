@@ -15,7 +15,7 @@ use super::cas::majority;
 use super::needs::{KnownNeeds, of_partition};
 use crate::api::GetRequest;
 use crate::api::guard::{Permit, Permitted};
-use crate::api::index::{QueryPage, QueryRequest, unknown_index};
+use crate::api::index::{QueryPage, QueryRequest};
 use crate::machine::Machine;
 use crate::quorum::query::{Effect, Event, Found, Listing, Need, Plan, Query};
 use crate::replica::index::ListEntries;
@@ -23,7 +23,7 @@ use crate::ring::route::Route;
 use crate::ring::transition::owners_version::OwnersVersion;
 use crate::rpc::messages::owners::BasedOn;
 use crate::storage::span::successor;
-use crate::types::error::{Failure, Invalid};
+use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::ids::{MapVersion, NodeId, TreeId};
 use crate::types::index::Index;
 use crate::types::key::Key;
@@ -101,10 +101,10 @@ impl Coordinator {
             let route =
                 self.route(permit, &request.keyspace, request.partition_key.as_deref().unwrap_or_default())?;
             let keyspace = route.keyspace.id;
-            let (id, index) =
-                route.map.modes.index(keyspace, &request.index).ok_or_else(|| {
-                    unknown_index(&format!("keyspace {:?}", request.keyspace), &request.index)
-                })?;
+            let (id, index) = route.map.modes.index(keyspace, &request.index).ok_or_else(|| {
+                let keyspace = Some(request.keyspace.clone());
+                Failure::early(Cause::UnknownIndex { keyspace, name: request.index.clone() })
+            })?;
             let needs = needs(&self.known_needs, &request, &route, index)?;
             let bounds = Bounds::of(index, &request.filter)?;
             let range = bounds.entries(request.partition_key.as_deref());

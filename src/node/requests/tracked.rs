@@ -151,8 +151,8 @@ impl Drop for Tracked<'_> {
 
 fn outcome_of<T>(result: &Result<T, Failure>) -> RequestOutcome {
     let Err(failure) = result else { return RequestOutcome::Ok };
-    match failure.cause.kind() {
-        Cause::Invalid(_) | Cause::UnknownKeyspace(_) => RequestOutcome::Invalid,
+    match &failure.cause {
+        Cause::Invalid(_) | Cause::UnknownKeyspace(_) | Cause::UnknownIndex { .. } => RequestOutcome::Invalid,
         Cause::Unavailable | Cause::NotServing(_) | Cause::DiskFull(_) | Cause::OwnersChanged(_) => {
             RequestOutcome::Unavailable
         }

@@ -196,7 +196,9 @@ impl Coordinator {
                 let forwarded =
                     Box::pin(self.forward(WriteRequest { timeout, ..request }, route, w, true)).await;
                 // If no other node could be asked, the first failure says more.
-                forwarded.map_err(|other| if other.cause == Cause::Unavailable { failure } else { other })
+                forwarded.map_err(|other| {
+                    if other.own_cause() == Some(&Cause::Unavailable) { failure } else { other }
+                })
             }
             (done, _) => done,
         }
@@ -410,7 +412,7 @@ impl Coordinator {
         let now = self.clock.mono();
         let has_refused = |node: &&NodeId| self.disks.has_refused(**node, now);
         let full: Vec<NodeId> = failure.silent.iter().filter(has_refused).copied().collect();
-        if failure.cause != Cause::TooFewAcks || full.is_empty() {
+        if failure.own_cause() != Some(&Cause::TooFewAcks) || full.is_empty() {
             return failure;
         }
         Failure { cause: Cause::DiskFull(names(&route.map, &full)), ..failure }

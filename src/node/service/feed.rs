@@ -34,7 +34,7 @@ impl Seat {
             return Ok(seat);
         }
         let text = format!("this node already serves {WATCHERS} watchers, which is the limit");
-        Err(Failure::early(Cause::Forwarded { like: Box::new(Cause::Overloaded(RETRY_DELAY)), text }))
+        Err(Failure::with_text(Cause::Overloaded(RETRY_DELAY), text))
     }
 }
 

@@ -89,9 +89,8 @@ impl SiteHandler for NodeService {
                 Duration::from_millis(node.committer.with_minter(|minter| minter.clock().max_skew_ms()));
             let now = node.clock.mono();
             let Some(left) = time_for_import(node.clock.wall(), read_at, node.message_age, skew) else {
-                let text =
-                    "the records were read over repair.message_age_ms ago, and must be read again".into();
-                return Err(Failure::early(Cause::Forwarded { like: Box::new(Cause::Unavailable), text }));
+                let text = "the records were read over repair.message_age_ms ago, and must be read again";
+                return Err(Failure::with_text(Cause::Unavailable, text));
             };
             let latest = Stamp::at(WallMs(node.clock.wall().0 + AHEAD_MS_MAX));
             let check = |bytes: &[u8], conflicts| match mirrored(bytes, conflicts)? {

@@ -39,7 +39,7 @@ pub async fn run(call: Arc<HttpCall>, json: Bytes) -> Result<Response, Problem> 
     let mut outcomes = call.node.batch(&call.caller, request).await?;
     // A mistyped keyspace must not look like a success.
     if let Some(Err(failure)) = outcomes.first()
-        && matches!(failure.cause, Cause::UnknownKeyspace(_))
+        && matches!(failure.own_cause(), Some(Cause::UnknownKeyspace(_)))
         && outcomes.iter().all(|outcome| outcome.as_ref().err() == Some(failure))
     {
         return Err(failure.clone().into());

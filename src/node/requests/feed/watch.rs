@@ -248,7 +248,7 @@ impl Watch {
             failure.problem()
         });
         let text = format!("the changes of {:?} can't be read now: {why}", self.request.keyspace);
-        Err(Failure::early(Cause::Forwarded { like: Box::new(Cause::TooFewAcks), text }))
+        Err(Failure::with_text(Cause::TooFewAcks, text))
     }
 
     async fn round(&mut self, feed: MapVersion) -> Result<WatchPage, Failure> {
