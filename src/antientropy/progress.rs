@@ -131,7 +131,6 @@ impl Progress {
 
 /// The part of one node in a repair of the cluster. The numbers mean the same as in [`Progress`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct NodeRepair {
     pub node: NodeId,
     /// The name of the node. It stays empty until the node that reports to the operator fills it in.

@@ -13,7 +13,6 @@ use crate::types::time::WallMs;
 
 /// Opens a stream of changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct WatchRequest {
     pub keyspace: String,
     pub partition_key: Option<Bytes>,
@@ -45,7 +44,6 @@ impl KeyChange {
 
 /// One message of the stream.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[allow(missing_docs)]
 pub struct WatchPage {
     pub changes: Vec<KeyChange>,
     pub cursor: Bytes,
@@ -57,7 +55,6 @@ pub struct WatchPage {
 
 /// Stores encoded records in a keyspace that is closed for a restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct ImportRequest {
     pub keyspace: String,
     pub restoring: String,
@@ -67,7 +64,6 @@ pub struct ImportRequest {
 
 /// Stores the encoded records of another site.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct SiteImport {
     pub link: LinkId,
     pub records: Vec<(Key, Bytes)>,
@@ -86,7 +82,6 @@ pub struct Marks {
 
 /// A linked site of one keyspace, with its marks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct SiteStatus {
     pub keyspace: String,
     pub link: LinkId,

@@ -11,7 +11,6 @@ use crate::version::entries::Filter;
 
 /// Asks for one page.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct QueryRequest {
     pub keyspace: String,
     pub index: String,
@@ -26,7 +25,6 @@ pub struct QueryRequest {
 
 /// It can have a cursor and no rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct QueryPage {
     pub rows: Vec<Row>,
     pub cursor: Option<Bytes>,
@@ -34,7 +32,6 @@ pub struct QueryPage {
 
 /// An index, with the name of each member and its build, or why it has not answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct IndexView {
     pub keyspace: String,
     pub index: Index,

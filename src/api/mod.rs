@@ -189,7 +189,6 @@ pub trait RedisHandler: KvHandler {
 
 /// What the command `status` shows about one node.
 #[derive(Debug, Clone, PartialEq)]
-#[allow(missing_docs)]
 pub struct NodeView {
     pub node_id: String,
     pub name: String,
@@ -237,7 +236,6 @@ pub struct NodeView {
 
 /// What the command `status` shows about the cluster.
 #[derive(Debug, Clone, PartialEq)]
-#[allow(missing_docs)]
 pub struct StatusView {
     pub cluster_id: String,
     pub layout_version: u64,
@@ -280,7 +278,6 @@ pub struct Observed {
 
 /// The hints that one node (the holder) stores for another one (the target).
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct HintLogView {
     pub holder: NodeId,
     pub holder_name: String,
@@ -291,7 +288,6 @@ pub struct HintLogView {
 
 /// All hints that wait for delivery in the cluster. Nodes that did not answer are listed in `silent`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[allow(missing_docs)]
 pub struct HintsView {
     pub logs: Vec<HintLogView>,
     pub silent: Vec<NodeId>,
@@ -330,7 +326,6 @@ pub struct RepairProgress {
 
 /// What the command `explain` shows about one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct ReplicaView {
     pub node_id: String,
     pub name: String,
@@ -342,7 +337,6 @@ pub struct ReplicaView {
 
 /// What the command `explain` shows about a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct ExplainView {
     pub keyspace: String,
     pub partition: u32,
@@ -353,7 +347,6 @@ pub struct ExplainView {
 
 /// The request to create a keyspace. A setting that is not given gets its default.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct NewKeyspaceRequest {
     pub name: String,
     pub conflicts: Conflicts,
@@ -424,7 +417,6 @@ pub enum ChangeNodesError {
 
 /// The request to change a user.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct UserRequest {
     pub name: String,
     pub change: UserChange,

@@ -137,7 +137,6 @@ pub struct GetRequest {
 
 /// The request to show where a key is stored, and which versions its replicas have.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct ExplainRequest {
     pub keyspace: String,
     pub key: Key,
@@ -232,7 +231,6 @@ pub struct ScanPage {
 
 /// Damaged data that a scan has skipped.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct LeftOut {
     pub partition: PartitionId,
     /// `None` for a lost range, whose keys are not known.

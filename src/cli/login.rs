@@ -15,7 +15,6 @@ use super::output::CliError;
 const HEADING: &str = "TLS and login";
 
 // A doc comment here would replace the description of the program in its help.
-#[allow(missing_docs)]
 #[derive(Debug, Clone, Args)]
 pub struct LoginArgs {
     /// Use TLS, and trust this ca.pem. [env: QUORAL_CA_FILE]

@@ -22,7 +22,6 @@ const _: () = assert!(LOOK_BACK.as_secs() > REQUEST_MEMORY.as_secs() + 2 * TIMEO
 
 /// What is read. A cursor is good for nothing else.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Subject {
     pub cluster: ClusterId,
     /// A cluster that is founded again after the loss of all disks has the same id, but another founding id.
@@ -45,7 +44,6 @@ pub enum Scan {
 
 /// A reader's place in one journal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Bookmark {
     pub position: Stamp,
     /// Whether earlier entries were skipped because the scan brings their records.
@@ -54,7 +52,6 @@ pub struct Bookmark {
 
 /// All that another node needs to go on.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Cursor {
     pub subject: Subject,
     pub began: WallMs,

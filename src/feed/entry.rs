@@ -14,7 +14,6 @@ use crate::version::record::Digest;
 
 /// Names a journal of one feed. A node that may have lost data begins a greater incarnation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct JournalId {
     pub node: NodeId,
     pub incarnation: Incarnation,
@@ -22,7 +21,6 @@ pub struct JournalId {
 
 /// The end of a source's journal after it has read a page of a transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Pointer {
     /// The map version that switched the feed on. The two nodes of a transfer may have different maps.
     pub feed: MapVersion,
@@ -42,7 +40,6 @@ impl From<Digest> for ShortDigest {
 
 /// A storage key without its keyspace, or the beginning of such keys.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct FeedKey {
     pub partition: PartitionId,
     pub suffix: Bytes,
@@ -61,7 +58,6 @@ pub enum Entry {
 
 /// Why a reader can't go on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
-#[allow(missing_docs)]
 pub enum Gap {
     #[error("no longer has all changes since then (storage.journal_bytes says how many it keeps)")]
     Trimmed,
@@ -79,7 +75,6 @@ pub enum Gap {
 
 /// An entry as a reader gets it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Listed {
     pub position: Stamp,
     /// The node's map at that time. It shows whether the node has given the partition away since.
@@ -116,7 +111,6 @@ impl After {
 
 /// The answer of one node in a round.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Listing {
     pub journal: JournalId,
     /// All that concern the reader, up to `reached`.

@@ -17,7 +17,6 @@ use crate::version::record::Record;
 
 /// A key that a reader must get.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-#[allow(missing_docs)]
 pub struct Wanted {
     pub key: FeedKey,
     /// Each node is a witness, unless the get finds this digest.

@@ -14,7 +14,6 @@ use crate::version::hlc::Stamp;
 
 /// A moment before the peer requests of a round were sent. The wall clock may go back, so the other one gives the order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[allow(missing_docs)]
 pub struct Moment {
     pub mono: Mono,
     pub wall: WallMs,

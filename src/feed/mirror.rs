@@ -47,7 +47,6 @@ const BROUGHT_FOR: Duration = Duration::from_secs(20);
 
 /// One of the two sites of a mirror. As an index, `Here` is 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[allow(missing_docs)]
 pub enum Side {
     Here,
     There,
@@ -62,7 +61,6 @@ impl Side {
 
 /// One message of a site's feed.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-#[allow(missing_docs)]
 pub struct Page {
     /// The record is empty if the key's tombstone was purged.
     pub records: Vec<(Key, Bytes)>,
@@ -87,7 +85,6 @@ pub enum Event {
 
 /// What the mirror asks its driver to do.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-#[allow(missing_docs)]
 pub enum Effect {
     /// `read_at` is by the clock of the other site, which gets the records.
     Import { from: Side, page: u64, records: Vec<(Key, Bytes)>, read_at: WallMs },

@@ -12,7 +12,6 @@ use crate::version::record::Record;
 
 /// What one cluster says about itself and about one keyspace.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct SiteView {
     /// The site name that the operator has given.
     pub name: String,
@@ -28,7 +27,6 @@ pub struct SiteView {
 
 /// Why two clusters can't be sites of a keyspace.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs)]
 pub enum Mismatch {
     #[error("both addresses lead to the same cluster")]
     SameCluster,

@@ -19,7 +19,6 @@ pub struct Holders {
 
 /// The members, and the holders of the partitions that a reader wants.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-#[allow(missing_docs)]
 pub struct Topology {
     pub map: MapVersion,
     pub members: BTreeSet<NodeId>,

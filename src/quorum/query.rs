@@ -116,7 +116,6 @@ impl Need {
 
 /// All that is known before the first peer request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct Plan {
     pub index: Index,
     pub bounds: Bounds,
@@ -136,7 +135,6 @@ pub struct Plan {
 
 /// What a get has returned.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct Found {
     pub siblings: Vec<Live>,
     pub context: Bytes,
@@ -144,7 +142,6 @@ pub struct Found {
 
 /// At least one of the siblings has the term.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct Row {
     pub term: String,
     pub key: Key,

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 /// The version of RESP that a client has chosen with `HELLO`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub enum Protocol {
     #[default]
     Resp2,
@@ -16,7 +15,6 @@ pub enum Protocol {
 
 /// A reply before it is encoded. RESP2 has fewer types, so several variants look alike there.
 #[derive(Debug, Clone, PartialEq)]
-#[allow(missing_docs)]
 pub enum Reply {
     Status(Bytes),
     /// The text begins with its code, such as `ERR`.

@@ -18,7 +18,6 @@ use crate::types::value_kind::ValueKind;
 
 /// A value as its record holds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct Stored {
     pub kind: ValueKind,
     pub bytes: Bytes,

@@ -35,7 +35,6 @@ type Function = fn(&mut Slot, &[Bytes]) -> Outcome;
 
 /// Which of the arguments after the name are keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Keys {
     None,
     First,

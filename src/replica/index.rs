@@ -43,7 +43,6 @@ pub fn span(id: MapVersion) -> Span {
 
 /// Writes of entries, and how many of their values an index could not use in full.
 #[derive(Debug, Default)]
-#[allow(missing_docs)]
 pub struct Changes {
     pub writes: Vec<Write>,
     pub broken_values: u64,
@@ -159,7 +158,6 @@ impl Progress {
 
 /// The next records of a build. Only their keys are kept, because they may change before the commit thread comes to them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct BuildStep {
     pub keyspace: KeyspaceId,
     pub id: MapVersion,
@@ -241,7 +239,6 @@ pub fn after_loss(modes: &Modes, lost: &Span) -> Batch {
 
 /// Why a node lists no entries.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs)]
 pub enum Unlisted {
     #[error("it is still building the index, and has done {done} of {all} partitions")]
     Building { done: u32, all: u32 },
@@ -251,7 +248,6 @@ pub enum Unlisted {
 
 /// Asks for the first entries of a range.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct ListEntries {
     pub keyspace: KeyspaceId,
     pub id: MapVersion,

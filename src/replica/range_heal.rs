@@ -17,7 +17,6 @@ use crate::types::time::Mono;
 
 /// What can happen while a stretch is healed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Event {
     Start,
     Page {

@@ -110,7 +110,6 @@ impl fmt::Debug for TokenHash {
 
 /// What the cluster knows about a token, besides its hash.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Token {
     pub id: TokenId,
     pub user: String,

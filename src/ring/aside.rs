@@ -22,7 +22,6 @@ pub type Completeness = Result<(), String>;
 
 /// Why the storage must stay where it is.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs)]
 pub enum Obstacle {
     #[error("it knows no other node. If it has none, restore a backup on an empty data directory")]
     Alone,

@@ -41,7 +41,6 @@ pub enum IndexChange {
 
 /// Why the indexes of a keyspace were not changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs)]
 pub enum IndexError {
     #[error("name: the keyspace has another index of this name: {0}")]
     Exists(Index),
@@ -51,7 +50,6 @@ pub enum IndexError {
 
 /// What is `None` stays as it is.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[allow(missing_docs)]
 pub struct ModesUpdate {
     pub feed: Option<bool>,
     /// The empty name opens the keyspace.

@@ -78,7 +78,6 @@ pub enum Credential {
 
 /// Where a request comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct Caller {
     pub address: SocketAddr,
     pub transport: Transport,
@@ -103,7 +102,6 @@ impl Caller {
 
 /// Why a caller is not logged in. Each text says what to do.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs)]
 pub enum NoLogin {
     #[error(
         "this node requires TLS, but the connection is in plain text: give the cluster's ca.pem (--ca-file, or \
@@ -133,7 +131,6 @@ pub enum NoLogin {
 
 /// Who a caller is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Identity<'a> {
     /// A caller without a login, on a node that does not require one.
     Anonymous,
@@ -186,7 +183,6 @@ pub struct Target<'a> {
 
 /// What a request needs.
 #[derive(Debug, Clone, Copy)]
-#[allow(missing_docs)]
 pub enum Need<'a> {
     Read(Target<'a>),
     Write(Target<'a>),

@@ -39,7 +39,6 @@ pub struct Header {
 
 /// What happens to the machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Event {
     /// Gossip wants to send something.
     Send { to: SocketAddr, payload: Vec<u8> },
@@ -49,7 +48,6 @@ pub enum Event {
 
 /// What the driver must do.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Effect {
     /// Encrypt and send a datagram.
     Seal { to: SocketAddr, header: Header, payload: Vec<u8> },

@@ -50,7 +50,6 @@ fn listed(rights: &[Right<String>]) -> String {
 
 /// A change on its way into the cluster map.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct UserEdit {
     pub name: String,
     pub change: UserChange,
@@ -60,7 +59,6 @@ pub struct UserEdit {
 
 /// Why a user was not changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs)]
 pub enum UserError {
     #[error("name: there is a user {0:?} already")]
     Exists(String),

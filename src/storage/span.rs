@@ -8,7 +8,6 @@ use super::schema::prefix_end;
 
 /// The keys from `from` up to, but without, `to`. It is empty unless `from < to`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Span {
     pub from: Vec<u8>,
     pub to: Vec<u8>,
@@ -30,7 +29,6 @@ impl Span {
         Span { from: prefix.to_vec(), to: prefix_end(prefix).expect("no tag is 0xff") }
     }
 
-    #[allow(missing_docs)]
     pub fn contains(&self, key: &[u8]) -> bool {
         *self.from <= *key && *key < *self.to
     }

@@ -18,7 +18,6 @@ use super::span::Span;
 pub struct LostRange {
     /// Names the loss, also after a restart. One loss can have several ranges.
     pub id: u64,
-    #[allow(missing_docs)]
     pub span: Span,
 }
 

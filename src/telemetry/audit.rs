@@ -31,7 +31,6 @@ pub struct Event {
     pub from: Option<SocketAddr>,
     /// One of a fixed set of words, such as `put` or `change user`.
     pub what: &'static str,
-    #[allow(missing_docs)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keyspace: Option<String>,
     /// The partition key. Bytes that are not printable ASCII are escaped, as in `\xff`.

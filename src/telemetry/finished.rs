@@ -13,7 +13,6 @@ use serde::{Deserialize, Serialize};
 
 /// The kind of a client's request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
-#[allow(missing_docs)]
 pub enum Verb {
     Put,
     Get,
@@ -24,7 +23,6 @@ pub enum Verb {
 
 /// How a client's request ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
-#[allow(missing_docs)]
 pub enum RequestOutcome {
     Ok,
     Invalid,

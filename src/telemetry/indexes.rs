@@ -12,7 +12,6 @@ use crate::types::index::Build;
 
 /// [`IndexMetrics::new`] has their help texts.
 #[derive(Debug)]
-#[allow(missing_docs)]
 pub struct IndexMetrics {
     pub candidates: Counter,
     pub rows: Counter,

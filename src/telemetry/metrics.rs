@@ -34,7 +34,6 @@ static OF_PROCESS: LazyLock<Registry> = LazyLock::new(|| {
 
 /// Labels of the metric that counts requests.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-#[allow(missing_docs)]
 pub struct RequestLabels {
     pub verb: Verb,
     pub outcome: RequestOutcome,
@@ -42,14 +41,12 @@ pub struct RequestLabels {
 
 /// Labels of the metric that measures latency.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-#[allow(missing_docs)]
 pub struct VerbLabels {
     pub verb: Verb,
 }
 
 /// Why a hint was not stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
-#[allow(missing_docs)]
 pub enum NotKept {
     Window,
     TargetBytes,
@@ -61,7 +58,6 @@ pub enum NotKept {
 
 /// Labels of the metric that counts hints that were not stored.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-#[allow(missing_docs)]
 pub struct NotKeptLabels {
     pub reason: NotKept,
 }

@@ -15,7 +15,6 @@ pub static PANICS: LazyLock<Counter> = LazyLock::new(Counter::default);
 
 /// The kind of port that a connection belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
-#[allow(missing_docs)]
 pub enum Port {
     Client,
     Peer,
@@ -25,7 +24,6 @@ pub enum Port {
 
 /// Labels of the metrics about connections.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-#[allow(missing_docs)]
 pub struct PortLabels {
     pub port: Port,
 }

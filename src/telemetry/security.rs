@@ -14,7 +14,6 @@ pub static SECURITY: LazyLock<SecurityMetrics> = LazyLock::new(SecurityMetrics::
 
 /// What a node in the mode "optional" accepts, and one in the mode "required" would refuse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
-#[allow(missing_docs)]
 pub enum Unprotected {
     RequestWithoutTls,
     RequestWithoutLogin,
@@ -29,7 +28,6 @@ struct UnprotectedLabels {
 
 /// `register` has the meaning of each.
 #[derive(Debug, Default)]
-#[allow(missing_docs)]
 pub struct SecurityMetrics {
     unprotected: Family<UnprotectedLabels, Counter>,
     pub refusals: Counter,

@@ -53,7 +53,6 @@ impl DueTombstones {
 
 /// The time up to which all other sites have the writes of a keyspace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Mirrored {
     NoSites,
     /// The oldest mark of any site, or 0 if one has none. It comes from another node, whose clock may differ by `skew`.

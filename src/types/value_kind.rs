@@ -6,7 +6,6 @@ use super::error::Invalid;
 
 /// How the bytes of a value are read. Only Redis commands look into a collection, and all four kinds of them need level 9.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub enum ValueKind {
     #[default]
     Bytes,

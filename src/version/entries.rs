@@ -53,7 +53,6 @@ pub fn key_of(index: &Index, entry: &[u8]) -> Option<Key> {
 
 /// What a client asks of a term. All that is given must hold.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[allow(missing_docs)]
 pub struct Filter {
     pub eq: Option<String>,
     pub prefix: Option<String>,

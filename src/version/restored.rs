@@ -17,7 +17,6 @@ use crate::types::time::WallMs;
 
 /// Why a record can't be restored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs)]
 pub enum Unfit {
     #[error(transparent)]
     Bytes(#[from] BadBytes),

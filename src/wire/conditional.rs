@@ -14,7 +14,6 @@ use crate::version::record::Payload;
 
 /// The message of any of these calls.
 #[derive(Debug, Clone, PartialEq)]
-#[allow(missing_docs)]
 pub enum ConditionalMessage {
     PutIf(proto::PutIfRequest),
     DeleteIf(proto::DeleteIfRequest),

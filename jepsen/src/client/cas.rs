@@ -15,7 +15,6 @@ pub enum Mutation {
     /// `DeleteIf`, or a plain `Delete` if there is no condition.
     Delete,
     /// The bounds are those of the sum.
-    #[allow(missing_docs)]
     Add { amount: i64, min: Option<i64>, max: Option<i64> },
     /// Needs a time to live.
     Touch,
@@ -23,7 +22,6 @@ pub enum Mutation {
 
 /// What all attempts of a write have in common.
 #[derive(Debug, Clone)]
-#[allow(missing_docs)]
 pub struct CasRequest {
     pub params: Params,
     pub mutation: Mutation,

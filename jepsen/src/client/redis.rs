@@ -28,7 +28,6 @@ const MOST_SURPRISES: usize = 10;
 
 /// A reply of RESP2.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Reply {
     Nil,
     Int(i64),

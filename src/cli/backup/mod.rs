@@ -87,7 +87,6 @@ use super::signals::Signals;
 
 Each command works on all keyspaces, unless --keyspace names one. S3 takes
 AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL.")]
-#[allow(missing_docs, reason = "the help of each verb comes from its arguments")]
 pub enum BackupVerb {
     Create(create::CreateArgs),
     List(list::ListArgs),

@@ -93,7 +93,6 @@ pub struct End {
 }
 
 /// A snapshot of a cluster's status, keyspaces and id.
-#[allow(missing_docs)]
 pub struct Survey {
     pub status: proto::StatusResponse,
     pub keyspaces: Vec<proto::KeyspaceInfo>,

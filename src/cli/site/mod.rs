@@ -31,7 +31,6 @@ use crate::types::key::Key;
   quoral mirror us
   quoral site compare us")]
 pub enum SiteVerb {
-    #[allow(missing_docs)]
     Add(AddArgs),
     /// Show the sites of all keyspaces, and up to which time each has everything.
     #[command(after_help = "Examples:

@@ -12,7 +12,6 @@ use crate::text::escape::escape;
 use crate::types::time::WallMs;
 
 // A doc comment here would replace the description of each verb that has these options.
-#[allow(missing_docs)]
 #[derive(Debug, Args)]
 pub struct RightsArgs {
     /// Get, scan, explain and dump in a keyspace, or in all with '*'.

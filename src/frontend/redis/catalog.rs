@@ -9,7 +9,6 @@ use crate::redis::table::{Access, COMMANDS, Keys};
 
 /// A command as `COMMAND` describes it.
 #[derive(Debug, Clone, Copy)]
-#[allow(missing_docs)]
 pub struct Entry {
     pub name: &'static str,
     pub group: &'static str,

@@ -18,7 +18,6 @@ const HEAD_BYTES: usize = 32;
 
 /// The largest command, in bytes.
 #[derive(Debug, Clone, Copy)]
-#[allow(missing_docs)]
 pub struct Limits {
     pub argument: usize,
     /// The limit for all arguments together. Each counts as its length plus [`ARGUMENT_BYTES`].

@@ -32,7 +32,6 @@ const SLOW_TASKS: usize = 8;
 const COUNTED_BYTES: usize = 4 << 10;
 
 /// The encoded replies of one task.
-#[allow(missing_docs)]
 pub struct Done {
     pub replies: Bytes,
     pub held: Option<HeldBytes>,

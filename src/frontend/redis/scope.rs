@@ -25,7 +25,6 @@ use crate::version::cas::version::Register;
 use crate::version::record::{Live, Payload};
 
 /// What all connections of the port share.
-#[allow(missing_docs)]
 pub struct Server {
     pub node: Arc<dyn RedisHandler>,
     pub admission: Arc<CallAdmission>,
@@ -37,7 +36,6 @@ pub struct Server {
 
 /// The settings of a connection when a command arrived. Later commands may change them while it runs.
 #[derive(Clone)]
-#[allow(missing_docs)]
 pub struct Scope {
     pub server: Arc<Server>,
     pub caller: Caller,

@@ -26,7 +26,6 @@ const ARGUMENT_BYTES_MIN: usize = 64 << 10;
 const NEEDS_TLS: &str = "NOAUTH this node requires TLS: use rediss:// or redis-cli --tls, trust its ca.pem, and give a token as the password";
 
 /// What the connection must do for a command.
-#[allow(missing_docs)]
 pub enum Work {
     Reply(Reply),
     /// The connection is closed after this reply.

@@ -34,7 +34,6 @@ pub type Watched = Arc<OnceLock<Stamp>>;
 
 /// One command, or one transaction.
 #[derive(Clone)]
-#[allow(missing_docs)]
 pub enum Task {
     Program {
         key: Option<Bytes>,

@@ -39,7 +39,6 @@ pub struct Names {
 
 /// Why some clients refuse a chain. The text continues a sentence that begins with the file. Certificates are counted from 1.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs)]
 pub enum Flaw {
     #[error("has expired: its certificate number {number} was valid until {}", .at.utc())]
     Expired { number: usize, at: WallMs },

@@ -24,7 +24,6 @@ use crate::types::time::WallMs;
 
 /// The settings of a node that has a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct Settings {
     pub mode: Mode,
     pub key_file: PathBuf,

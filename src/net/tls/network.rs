@@ -20,7 +20,6 @@ use crate::types::limits::GOSSIP_MEMBERS_MAX;
 use crate::types::time::Mono;
 
 /// Another network, with encryption.
-#[allow(missing_docs)]
 pub struct SecureNetwork {
     pub plain: Arc<dyn Network>,
     pub tls: Arc<Tls>,

@@ -314,7 +314,6 @@ pub struct LogConfig {
 
 /// The form of the log's lines.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum LogFormat {
     #[default]
     Text,

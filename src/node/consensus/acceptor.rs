@@ -26,7 +26,6 @@ use crate::types::limits::TIMEOUT_DEFAULT;
 use crate::version::cas::version::{BallotNumber, CasBallot};
 
 /// This node as a replica of `cas` keys.
-#[allow(missing_docs)]
 pub struct Acceptor {
     pub promises: Arc<Mutex<Promises>>,
     pub committer: Committer,

@@ -43,7 +43,6 @@ use crate::types::ids::NodeId;
 use crate::version::cas::version::BallotNumber;
 
 /// What the protocol uses of its node.
-#[allow(missing_docs)]
 pub struct Consensus {
     me: NodeId,
     pub acceptor: Arc<Acceptor>,

@@ -13,7 +13,6 @@ use crate::types::ids::{Incarnation, NodeId};
 
 /// Why a node did not start, or stopped by itself.
 #[derive(Debug, thiserror::Error)]
-#[allow(missing_docs)]
 pub enum StartError {
     #[error("bootstrap: {0}")]
     Bootstrap(#[from] Invalid),

@@ -24,7 +24,6 @@ use crate::types::index::Build;
 use crate::types::limits::SWEEP_REST_MAX;
 
 /// The job, with what it uses of the node.
-#[allow(missing_docs)]
 pub struct Indexer {
     pub map: watch::Receiver<Arc<ClusterMap>>,
     pub committer: Committer,

@@ -19,7 +19,6 @@ use crate::types::ids::{ClusterId, DiskId, Incarnation, NodeId, Nonce};
 use crate::version::hlc::Stamp;
 
 /// The links, and the parts that they share with the rest of the node.
-#[allow(missing_docs)]
 pub struct SampleNode {
     pub links: Arc<Links>,
     pub committer: Committer,

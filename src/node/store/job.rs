@@ -156,7 +156,6 @@ pub struct Incoming {
 }
 
 /// A version for which a coordinator asks this node's vote.
-#[allow(missing_docs)]
 pub struct Vote {
     pub promises: Arc<Mutex<Promises>>,
     pub storage_key: Vec<u8>,

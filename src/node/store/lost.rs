@@ -31,7 +31,6 @@ const KEYS_OF_JOB: usize = 64;
 
 /// A part of one loss, and what must hold when it is written.
 pub struct Stretch {
-    #[allow(missing_docs)]
     pub range: LostRange,
     /// The ids of all losses that the storage had before the replicas were asked.
     pub known: BTreeSet<u64>,

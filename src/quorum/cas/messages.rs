@@ -33,7 +33,6 @@ pub enum Response {
 
 /// A ballot that a majority has promised and that is still unused (rule 13). It must go to one machine only.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-#[allow(missing_docs)]
 pub struct HeadStart {
     pub ballot: CasBallot,
     /// The decided version that the majority had then.

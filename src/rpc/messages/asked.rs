@@ -23,7 +23,6 @@ use crate::types::key::Key;
 use crate::version::cas::version::BallotNumber;
 
 /// A request of another node, with an object that sends the answer back.
-#[allow(missing_docs)]
 pub enum Asked {
     Store(Store, Reply<Store>),
     Fetch(Fetch, Reply<Fetch>),

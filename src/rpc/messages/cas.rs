@@ -65,7 +65,6 @@ impl Motion {
 
 /// The request of a coordinator to a home replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct AskAcceptor {
     pub keyspace: KeyspaceId,
     pub key: Key,
@@ -97,7 +96,6 @@ impl PeerRequest for AskAcceptor {
 
 /// Sends a command to the coordinator of its key, which never sends it on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct Propose {
     pub keyspace: KeyspaceId,
     pub key: Key,

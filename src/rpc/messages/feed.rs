@@ -30,7 +30,6 @@ pub(super) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, PeerRefusal> {
 
 /// Asks for the next entries of a node's journal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct ListJournal {
     pub keyspace: KeyspaceId,
     pub feed: MapVersion,
@@ -41,7 +40,6 @@ pub struct ListJournal {
 
 /// Asks a witness for its encoded record. Unlike the request of a get, this is answered from an incomplete copy too.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct FetchListed {
     pub keyspace: KeyspaceId,
     pub key: FeedKey,

@@ -17,7 +17,6 @@ const SUFFIX_BYTES: usize = 2 + 2 * PARTITION_KEY_BYTES + 2 + SORT_KEY_BYTES;
 
 /// Asks for the first page of some storage keys, which lie in the tree.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct Salvage {
     pub tree: TreeId,
     pub span: Span,

@@ -16,7 +16,6 @@ pub const OK: &str = "ok";
 
 /// A key as far as its viewer may see it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Subject {
     pub keyspace: KeyspaceId,
     /// Empty for the whole keyspace.
@@ -35,7 +34,6 @@ impl Subject {
 
 /// The requests in a second for a partition key or a keyspace.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Busy {
     pub subject: Subject,
     pub reads: f64,
@@ -44,7 +42,6 @@ pub struct Busy {
 
 /// One of the slowest requests. `proto/quoral/v1/cluster.proto` explains the fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct SlowRequest {
     pub verb: String,
     pub subject: Subject,
@@ -67,7 +64,6 @@ impl SlowRequest {
 
 /// The report of one node, or of several.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Report {
     pub keyspaces: Vec<Busy>,
     pub keys: Vec<Busy>,

@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 
 /// Numbers of requests.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Load {
     pub reads: u64,
     pub writes: u64,

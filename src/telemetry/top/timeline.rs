@@ -31,7 +31,6 @@ impl Stage {
 
 /// All time that a request has spent in one stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Wait {
     pub stage: Stage,
     pub micros: u64,

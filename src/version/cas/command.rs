@@ -45,7 +45,6 @@ impl Precondition {
 
 /// What an `add` adds. The bounds are those of the sum, and are included.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Addition {
     pub amount: i64,
     pub min: Option<i64>,
@@ -75,7 +74,6 @@ pub enum Mutation {
 
 /// One attempt of a client's write.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct CasWrite {
     pub mutation: Mutation,
     pub condition: Option<Precondition>,

@@ -26,7 +26,6 @@ const WORK_BYTES: u64 = 2 << 30;
 
 /// The text of a script, or only its SHA-1 while the text was not found.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub enum Source {
     Text(Bytes),
     Hash(Bytes),
@@ -34,7 +33,6 @@ pub enum Source {
 
 /// One `EVAL`. All of its keys are the same one.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Script {
     pub source: Source,
     pub keys: Vec<Bytes>,
@@ -44,7 +42,6 @@ pub struct Script {
 
 /// The part of a program that gives one reply.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub enum Step {
     /// The name of a command in the table, and its arguments.
     Command(Vec<Bytes>),
@@ -87,7 +84,6 @@ impl Hash for Interpreter {
 
 /// Steps that run atomically on one key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Program {
     pub steps: Vec<Step>,
     pub framing: Framing,

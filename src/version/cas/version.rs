@@ -45,7 +45,6 @@ impl fmt::Display for CasBallot {
 
 /// The part of a version that clients see.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Register {
     /// That of the last write. It stays when the version is written again under another ballot.
     pub stamp: Stamp,
@@ -76,7 +75,6 @@ impl Register {
 
 /// Two versions with the same ballot differ at most in `is_vote`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct CasVersion {
     pub ballot: CasBallot,
     /// Whether this replica has accepted the version from its coordinator. False for a copy from a hint, a repair or a transfer,
