@@ -4,4 +4,5 @@
 
 use quoral_api::*;
 
+mod backup;
 pub mod cli;

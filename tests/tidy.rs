@@ -20,7 +20,7 @@ mod manual;
 mod reader;
 
 /// Rooms and their layers. A room imports itself and rooms of a lower number.
-const LAYERS: [(&str, u8); 31] = [
+const LAYERS: [(&str, u8); 32] = [
     ("effort", 0),
     ("canary", 0),
     ("machine", 0),
@@ -49,6 +49,7 @@ const LAYERS: [(&str, u8); 31] = [
     ("report", 7),
     ("frontend", 8),
     ("rpc", 8),
+    ("backup", 8),
     ("node", 9),
     ("cli", 9),
     ("program", 10),
@@ -58,12 +59,16 @@ const LAYERS: [(&str, u8); 31] = [
 const WITHIN_A_LAYER: [(&str, &str); 1] = [("machine", "types")];
 
 /// Names that one place alone may use: the start of the resolved path, and where it is allowed.
-const CONFINED: [(&str, &[&str]); 8] = [
+const CONFINED: [(&str, &[&str]); 9] = [
     ("lsm_tree", &["src/storage/lsm/format/"]),
     ("sled", &["src/storage/sled/"]),
     ("tokio::net", &["src/net/transport.rs"]),
     ("foca", &["src/gossip/", "src/node/cluster/gossip"]),
-    ("crate::proto", &["src/wire/", "src/rpc/", "src/frontend/", "src/report/", "src/cli/", "src/program/"]),
+    (
+        "crate::proto",
+        &["src/wire/", "src/rpc/", "src/frontend/", "src/report/", "src/backup/", "src/cli/", "src/program/"],
+    ),
+    ("clap", &["src/cli/", "src/program/"]),
     ("quoral_proto", &["src/proto.rs"]),
     ("std::time::Instant::now", &["src/clock.rs", "src/cli/", "src/program/"]),
     ("std::time::SystemTime::now", &["src/clock.rs"]),
@@ -429,6 +434,7 @@ fn the_layer_check_refuses_bad_imports() {
     assert_eq!(bad("src/quorum/a.rs", "fn f() { let x = crate::node::run(); }"), 1, "in code");
     assert_eq!(bad("src/quorum/a.rs", "use quoral::proto;"), 1, "by the crate's name");
     assert_eq!(bad("src/quorum/a.rs", "use super::super::node::env;"), 1, "by super");
+    assert_eq!(bad("src/backup/a.rs", "use crate::cli::output::note;"), 1, "the command line");
     assert_eq!(bad("src/attic/a.rs", ""), 1, "a room without a layer");
     assert_eq!(bad("src/quorum/a.rs", "use crate::attic::x;"), 1, "into a room without a layer");
     assert_eq!(
@@ -463,6 +469,7 @@ fn the_confinement_check_refuses_bad_names() {
     assert_eq!(bad("src/node/a.rs", "use tokio::{net::TcpStream, time};"), 1);
     assert_eq!(bad("src/node/a.rs", "use tokio::net;"), 1);
     assert_eq!(bad("src/node/a.rs", "use std::net::SocketAddr; use tokio::time;"), 0);
+    assert_eq!(bad("src/backup/a.rs", "use clap::Args;"), 1);
     assert_eq!(bad("src/replica/a.rs", "let f: foca::Foca = x;"), 1);
     assert_eq!(bad("src/gossip/a.rs", "let f: foca::Foca = x;"), 0);
     assert_eq!(bad("src/node/a.rs", "use std::time::{Duration, Instant};\nlet t = Instant::now();"), 1);

@@ -7,7 +7,7 @@ use quoral_client::Code;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::manifest::Settings;
+use crate::backup::manifest::Settings;
 use crate::cli::client::{self, Access, Client};
 use crate::cli::global::Global;
 use crate::cli::index::new_index;

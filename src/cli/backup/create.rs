@@ -6,13 +6,14 @@ use clap::Args;
 
 use super::cluster::Cluster;
 use super::every::repeat;
-use super::history::some_names;
 use super::list;
-use super::manifest::Manifest;
-use super::prune::Pruned;
 use super::round::{Made, Round, Wanted};
-use super::store::{Store, StoreArgs};
+use super::store_args::StoreArgs;
 use super::times::parse_keep;
+use crate::backup::history::some_names;
+use crate::backup::manifest::Manifest;
+use crate::backup::prune::Pruned;
+use crate::backup::store::Store;
 use crate::cli::columns::table;
 use crate::cli::global::{Global, parse_ttl};
 use crate::cli::output::{self, CliError, CliResult, Exit, note};

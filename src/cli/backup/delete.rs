@@ -9,14 +9,16 @@ use clap::Args;
 use futures_util::StreamExt as _;
 use serde_json::json;
 
-use super::history::{History, backup_of};
-use super::hold::release_all;
-use super::manifest::{MANIFEST_BYTES, Manifest};
-use super::names::ManifestName;
-use super::prune::{Pruned, Pruner};
-use super::retention::{Scope, Verdict, Wish};
-use super::store::{Store, StoreArgs};
-use super::times::{parse_keep, parse_moment};
+use super::store_args::StoreArgs;
+use super::terminal::Terminal;
+use super::times::{now, parse_keep, parse_moment};
+use crate::backup::history::{History, backup_of};
+use crate::backup::hold::release_all;
+use crate::backup::manifest::{MANIFEST_BYTES, Manifest};
+use crate::backup::names::ManifestName;
+use crate::backup::prune::{Pruned, Pruner};
+use crate::backup::retention::{Scope, Verdict, Wish};
+use crate::backup::store::Store;
 use crate::cli::columns::{count, show_size, table};
 use crate::cli::global::Global;
 use crate::cli::output::{self, CliError, CliResult, Exit, note};
@@ -82,6 +84,8 @@ fn pruner(store: &Store, wish: Wish, is_dry: bool) -> Pruner<'_> {
     Pruner {
         store,
         wish,
+        observer: &Terminal,
+        own_time: now,
         cluster_time: None,
         restores: BTreeSet::new(),
         fresh: BTreeSet::new(),
@@ -101,7 +105,7 @@ impl PruneArgs {
         let has_none =
             history.manifests().all(|(_, manifest)| ready(manifest.is_ok_and(|it| !may_have(it)))).await;
         if has_none && !self.stopped {
-            return Err(store.lacks(&backup_of(only)));
+            return Err(store.lacks(&backup_of(only)).into());
         }
         if self.stopped && !self.dry_run {
             release_all(&store).await?;
@@ -125,10 +129,12 @@ impl DeleteArgs {
             });
             let found: Vec<_> = found.collect();
             if found.is_empty() {
-                return Err(store.lacks(&match named {
-                    Named::Ended(ended) => format!("backup that ended at {}", ended.utc()),
-                    Named::File(file) => file.path(),
-                }));
+                return Err(store
+                    .lacks(&match named {
+                        Named::Ended(ended) => format!("backup that ended at {}", ended.utc()),
+                        Named::File(file) => file.path(),
+                    })
+                    .into());
             }
             names.extend(found);
         }

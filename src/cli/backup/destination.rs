@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use super::cluster::Cluster;
 use super::fill::Source;
-use super::last_events::key_hash;
-use super::manifest::{Saved, Settings};
+use crate::backup::last_events::key_hash;
+use crate::backup::manifest::{Saved, Settings};
 use crate::cli::columns::count;
 use crate::cli::output::{CliError, Exit, note};
 use crate::proto::{CreateKeyspaceRequest, KeyspaceInfo, UpdateKeyspaceRequest};

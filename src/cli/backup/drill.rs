@@ -17,10 +17,10 @@ use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
 use super::cluster::{ASK_EVERY, Cluster};
-use super::history::History;
 use super::restore::Restore;
-use super::store::StoreArgs;
+use super::store_args::StoreArgs;
 use super::times::parse_moment;
+use crate::backup::history::History;
 use crate::cli::client::Access;
 use crate::cli::global::Global;
 use crate::cli::key::{self, KEY_FILE};

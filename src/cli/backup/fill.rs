@@ -10,13 +10,15 @@ use bytes::Bytes;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use super::chain::{Chain, Checked};
 use super::cluster::Cluster;
-use super::last_events::{KEYS_IN_A_PASS, LastEvents};
-use super::manifest::Saved;
-use super::segment::Event;
-use super::store::{Store, joined};
-use super::sums::Sums;
+use super::terminal::Terminal;
+use crate::backup::chain::{Chain, Checked};
+use crate::backup::error::BackupError;
+use crate::backup::last_events::{KEYS_IN_A_PASS, LastEvents};
+use crate::backup::manifest::Saved;
+use crate::backup::segment::Event;
+use crate::backup::store::{Store, joined};
+use crate::backup::sums::Sums;
 use crate::cli::output::{CliError, Exit, note};
 use crate::cli::progress::{Progress, thousands};
 use crate::cli::request::millis;
@@ -44,9 +46,9 @@ pub struct Source {
 }
 
 impl Source {
-    pub async fn verify(store: &Store, saved: &Saved) -> Result<Source, CliError> {
+    pub async fn verify(store: &Store, saved: &Saved) -> Result<Source, BackupError> {
         let chain = Chain::list(store, &saved.chain).await?;
-        Ok(Source { files: chain.check(saved).await?, chain, keyspace: saved.name.clone() })
+        Ok(Source { files: chain.check(saved, &Terminal).await?, chain, keyspace: saved.name.clone() })
     }
 
     pub fn has_collection(&self) -> bool {

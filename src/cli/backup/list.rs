@@ -4,10 +4,10 @@ use clap::Args;
 use futures_util::StreamExt as _;
 use serde_json::{Value, json};
 
-use super::history::{History, backup_of};
-use super::manifest::{Manifest, Saved};
-use super::names::ManifestName;
-use super::store::StoreArgs;
+use super::store_args::StoreArgs;
+use crate::backup::history::{History, backup_of};
+use crate::backup::manifest::{Manifest, Saved};
+use crate::backup::names::ManifestName;
 use crate::cli::columns::{show_size, table};
 use crate::cli::global::Global;
 use crate::cli::output::{self, CliResult, Exit};
@@ -35,7 +35,7 @@ impl ListArgs {
         let only = global.keyspace.as_deref();
         let mut history = History::list(&self.store.open()?).await?;
         history.names.reverse();
-        let mut result = Err(history.store.lacks(&backup_of(only)));
+        let mut result = Err(history.store.lacks(&backup_of(only)).into());
         let mut damage = None;
         let mut waiting = Vec::new();
         let mut progress = Progress::new("list", 0.0);
@@ -43,7 +43,7 @@ impl ListArgs {
         while let Some((done, (name, manifest))) = manifests.next().await {
             let mut manifest = match manifest {
                 Ok(manifest) => manifest,
-                Err(error) if error.exit == Exit::Unavailable => return Err(error),
+                Err(error) if error.is_unreachable() => return Err(error.into()),
                 Err(error) => {
                     if let Some(earlier) = damage.replace(error) {
                         progress.note(&format!("list: {earlier}"));
@@ -71,7 +71,7 @@ impl ListArgs {
         if !waiting.is_empty() {
             output::print(table(&HEAD, &waiting))?;
         }
-        damage.map_or(result, Err)
+        damage.map_or(result, |error| Err(error.into()))
     }
 }
 

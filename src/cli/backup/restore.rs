@@ -9,14 +9,16 @@ use tokio::time::Instant;
 use super::cluster::Cluster;
 use super::destination::{Destination, State};
 use super::fill::Source;
-use super::history::{History, suggest_earlier};
-use super::hold::RestoreHold;
-use super::manifest::Saved;
-use super::names::ManifestName;
-use super::store::{Store, StoreArgs};
-use super::sums::Sums;
+use super::store_args::StoreArgs;
+use super::terminal::Terminal;
 use super::times::{now, parse_moment, show_span};
 use super::users;
+use crate::backup::history::{History, suggest_earlier};
+use crate::backup::hold::Hold;
+use crate::backup::manifest::Saved;
+use crate::backup::names::ManifestName;
+use crate::backup::store::Store;
+use crate::backup::sums::Sums;
 use crate::cli::columns::{count, table};
 use crate::cli::global::Global;
 use crate::cli::output::{self, CliError, CliResult, Exit, note};
@@ -115,6 +117,22 @@ pub struct Report {
     took_ms: u64,
 }
 
+/// The hold of a restore, with the name of that restore in the cluster map.
+struct RestoreHold {
+    hold: Hold,
+    restoring: String,
+}
+
+impl RestoreHold {
+    /// The hold stays if a keyspace may still be closed for the restore.
+    async fn end(self, cluster: &Cluster, is_complete: bool) {
+        let is_ours = |info: &KeyspaceInfo| info.restoring.starts_with(&self.restoring);
+        if is_complete || cluster.keyspaces().await.is_ok_and(|all| !all.iter().any(is_ours)) {
+            self.hold.release().await;
+        }
+    }
+}
+
 fn stopped(destination: &Destination, error: CliError) -> CliError {
     let name = &destination.name;
     let message =
@@ -141,19 +159,25 @@ async fn unfinished(cluster: &Cluster, destination: &Destination, error: CliErro
 
 impl Restore<'_> {
     pub async fn run(&self) -> Result<Report, CliError> {
-        let mut hold = RestoreHold::default();
+        let mut hold = None;
         let report = self.run_with(&mut hold).await;
-        hold.end(self.cluster, report.is_ok() && self.with_data).await;
+        if let Some(hold) = hold {
+            hold.end(self.cluster, report.is_ok() && self.with_data).await;
+        }
         report
     }
 
-    async fn run_with(&self, hold: &mut RestoreHold) -> Result<Report, CliError> {
+    async fn run_with(&self, hold: &mut Option<RestoreHold>) -> Result<Report, CliError> {
         let Restore { cluster, store, .. } = *self;
         let clock = Instant::now();
         let began = now();
         let existing = cluster.keyspaces().await?;
         let (manifest, selection) = self.history(&existing).await?.select(self.only, self.at).await?;
-        *hold = RestoreHold::take(store, cluster, self.name(manifest), manifest, &selection).await?;
+        let restoring = self.name(manifest);
+        let owner = format!("{restoring} {}", cluster.id);
+        let taken =
+            Hold::take_for_restore(store, &owner, cluster.clock(), manifest, &selection, &Terminal).await?;
+        *hold = taken.map(|hold| RestoreHold { hold, restoring });
         if let Some(lack) = selection.lack().filter(|_| self.new_name.is_none()) {
             note(format!("restore: {lack}"));
         }

@@ -6,20 +6,21 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::base::Base;
-use super::chain::Chain;
 use super::cluster::Cluster;
 use super::delete::note_kept;
-use super::folder::check_size;
-use super::history::History;
-use super::manifest::{FORMAT, Job, JobName, MANIFEST_BYTES, Manifest};
-use super::names::{ChainName, ManifestName};
-use super::prune::{Pruned, Pruner};
-use super::retention::{Scope, Wish};
 use super::save::Saver;
-use super::store::Store;
+use super::terminal::Terminal;
 use super::times::now;
 use super::users;
+use crate::backup::base::Base;
+use crate::backup::chain::Chain;
+use crate::backup::folder::check_size;
+use crate::backup::history::History;
+use crate::backup::manifest::{FORMAT, Job, JobName, MANIFEST_BYTES, Manifest};
+use crate::backup::names::{ChainName, ManifestName};
+use crate::backup::prune::{Pruned, Pruner};
+use crate::backup::retention::{Scope, Wish};
+use crate::backup::store::Store;
 use crate::cli::columns::count;
 use crate::cli::output::{CliError, Exit, note};
 use crate::cli::request::{self, millis, not_found, who_am_i};
@@ -113,7 +114,7 @@ impl Round<'_> {
 
     pub async fn back_up(&self) -> Result<Made, CliError> {
         let Round { cluster, store, .. } = *self;
-        let mut base = Base::find(store, &self.wanted.keyspaces, &self.wanted.job).await?;
+        let mut base = Base::find(store, &self.wanted.keyspaces, &self.wanted.job, &Terminal).await?;
         if base.cluster.as_ref().is_some_and(|id| *id != cluster.id) && !self.may_replace_cluster {
             // A timer may run while the cluster is empty after a disaster. A restore would then take that empty backup.
             let problem = "has the backups of another cluster, or of this one before it lost all its disks. Restore what you need, and \
@@ -152,7 +153,9 @@ impl Round<'_> {
         // The hold does not bind older releases, and `prune --stopped`.
         for saved in manifest.keyspaces.iter().filter(|saved| saved.tip.segment.is_some()) {
             if !Chain::list(store, &saved.chain).await?.seems_whole(&saved.tip) {
-                return Err(store.error(&saved.chain.path(), "has lost a file while the backup was made"));
+                return Err(store
+                    .error(&saved.chain.path(), "has lost a file while the backup was made")
+                    .into());
             }
         }
         manifest.complete &= failure.is_none();
@@ -232,6 +235,8 @@ impl Round<'_> {
         let pruner = Pruner {
             store: self.store,
             wish: Wish::Old { keep_ms: millis(keep), scope },
+            observer: &Terminal,
+            own_time: now,
             cluster_time: self.cluster.time(),
             restores: self.cluster.keyspaces().await?.iter().filter_map(hash).collect(),
             fresh,

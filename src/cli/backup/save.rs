@@ -6,13 +6,13 @@ use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::Instant;
 
-use super::base::Base;
-use super::chain::Chain;
 use super::cluster::Cluster;
-use super::manifest::{Saved, Settings, Tip};
-use super::names::{ChainName, SegmentName};
-use super::segment::{Draft, Event};
-use super::store::{Store, joined};
+use crate::backup::base::Base;
+use crate::backup::chain::Chain;
+use crate::backup::manifest::{Saved, Settings, Tip};
+use crate::backup::names::{ChainName, SegmentName};
+use crate::backup::segment::{Draft, Event};
+use crate::backup::store::{Store, joined};
 use crate::cli::output::{CliError, Exit, context_text, note, parse_base64};
 use crate::cli::progress::{Progress, thousands};
 use crate::cli::request::{conflicts, millis};
@@ -308,5 +308,6 @@ async fn upload(
     let (name, bytes) =
         encoded.map_err(|error| store.error(&chain.path(), format!("the next file: {error}")))?;
     let size = bytes.len() as u64;
-    store.write(&chain.path_of(name), bytes).await.map(|()| (name, size))
+    store.write(&chain.path_of(name), bytes).await?;
+    Ok((name, size))
 }

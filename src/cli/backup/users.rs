@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tonic::Code;
 
 use super::cluster::Cluster;
-use super::manifest::{SavedRight, SavedUser};
+use crate::backup::manifest::{SavedRight, SavedUser};
 use crate::cli::client::Users;
 use crate::cli::output::{CliError, Exit, Op, Reached, note};
 use crate::cli::request::who_am_i;

@@ -6,11 +6,14 @@ use clap::Args;
 use futures_util::StreamExt as _;
 use serde_json::json;
 
-use super::chain::Chain;
-use super::history::{History, backup_of};
-use super::manifest::{Manifest, Saved};
-use super::names::{ChainName, SegmentName};
-use super::store::{Store, StoreArgs, is_damage};
+use super::store_args::StoreArgs;
+use super::terminal::Terminal;
+use crate::backup::chain::Chain;
+use crate::backup::error::BackupError;
+use crate::backup::history::{History, backup_of};
+use crate::backup::manifest::{Manifest, Saved};
+use crate::backup::names::{ChainName, SegmentName};
+use crate::backup::store::Store;
 use crate::cli::columns::count;
 use crate::cli::global::Global;
 use crate::cli::output::{self, CliError, CliResult, Exit, note};
@@ -44,7 +47,7 @@ struct Findings {
 
 impl Findings {
     /// Takes the newest backup of a chain first, because its files include those of the others.
-    async fn check(&mut self, store: &Store, saved: &Saved) -> Result<(), CliError> {
+    async fn check(&mut self, store: &Store, saved: &Saved) -> Result<(), BackupError> {
         let Some(last) = saved.tip.segment else { return Ok(()) };
         let good = self.good.entry(saved.chain.clone()).or_default();
         if good.contains(&last) {
@@ -62,15 +65,15 @@ impl Findings {
                 )
             ));
         }
-        let files = chain.check(saved).await?;
+        let files = chain.check(saved, &Terminal).await?;
         let new = files.iter().filter(|file| good.insert(file.name));
         self.records += new.map(|file| file.scanned + file.changed).sum::<u64>();
         Ok(())
     }
 
-    fn add(&mut self, error: CliError) {
-        self.is_away |= error.exit == Exit::Unavailable;
-        if is_damage(&error) {
+    fn add(&mut self, error: BackupError) {
+        self.is_away |= error.is_unreachable();
+        if error.is_damage() {
             self.damage.push(error.message);
         } else if self.unread.len() < PROBLEMS_MAX {
             self.unread.push(error.message);
@@ -124,7 +127,7 @@ impl VerifyArgs {
                 }
                 // Another command may have deleted the backup meanwhile.
                 if let Err(error) = findings.check(&store, &saved).await
-                    && !(is_damage(&error) && history.is_gone(name).await)
+                    && !(error.is_damage() && history.is_gone(name).await)
                 {
                     findings.add(error);
                     break;
@@ -147,7 +150,7 @@ impl VerifyArgs {
             );
             return Err(CliError::new(Exit::Unavailable, text));
         } else if backups == 0 {
-            return Err(store.lacks(&backup_of(only)));
+            return Err(store.lacks(&backup_of(only)).into());
         } else if global.json() {
             output::print_json(&json!({ "backups": backups, "files": files, "records": records }))?;
         } else {

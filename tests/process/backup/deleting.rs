@@ -1,4 +1,4 @@
-//! `--keep`, `prune` and `delete` on real files. The rule itself has property tests (`src/cli/backup/retention.rs`).
+//! `--keep`, `prune` and `delete` on real files. The rule itself has property tests (`src/backup/retention.rs`).
 
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};

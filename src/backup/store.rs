@@ -2,57 +2,23 @@
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use clap::Args;
 use tokio::task::{JoinHandle, spawn_blocking};
 
+use super::error::{BackupError, BackupErrorKind};
 use super::folder::{self, Listing};
 use super::s3::Bucket;
-use crate::cli::output::{CliError, Exit};
 use crate::text::escape::one_line;
 
 /// So many small files are read at a time, which hides the latency of S3.
 pub const READS_IN_FLIGHT: usize = 16;
-/// The code of an error that says nothing about the content of a file, such as a missing right.
-const NO_ACCESS: &str = "UNKNOWN";
-
-// A doc comment here would replace the description of each verb that has these options.
-#[derive(Debug, Args)]
-pub struct StoreArgs {
-    /// Place of the backups: a folder, or s3://BUCKET/PREFIX.
-    #[arg(value_name = "PLACE")]
-    place: PathBuf,
-    /// Without S3 keys, use the role of this machine or pod.
-    ///
-    /// This sends requests to the metadata address of the cloud.
-    #[arg(long)]
-    cloud_credentials: bool,
-}
 
 #[derive(Clone)]
 pub struct Store {
     place: PathBuf,
     bucket: Option<Bucket>,
-}
-
-impl StoreArgs {
-    pub fn open(&self) -> Result<Store, CliError> {
-        let text = self.place.to_string_lossy();
-        let bucket = match text.strip_prefix("s3://") {
-            Some(place) => Bucket::open(place, self.cloud_credentials).map(Some),
-            // A mistyped address must not become a local folder, in which nobody would look for the backups.
-            None if text.contains("://") || text.starts_with("s3:") => {
-                Err("must be a folder or s3://BUCKET/PREFIX".into())
-            }
-            None => Ok(None),
-        };
-        Ok(Store {
-            place: self.place.clone(),
-            bucket: bucket.map_err(|why| CliError::usage(one_line(&format!("{text}: {why}"))))?,
-        })
-    }
 }
 
 /// The result of a task that nobody aborts. Its panic is passed on.
@@ -65,34 +31,49 @@ pub async fn joined<T>(task: JoinHandle<T>) -> T {
     }
 }
 
-/// Whether an error of a read shows that the file is missing or wrong.
-pub fn is_damage(error: &CliError) -> bool {
-    error.exit == Exit::Error && error.code != NO_ACCESS
-}
-
 impl Store {
+    /// `place` is a folder, or `s3://BUCKET/PREFIX`. With `may_ask_cloud`, S3 without keys uses the role of this machine.
+    pub fn open(place: &Path, may_ask_cloud: bool) -> Result<Store, BackupError> {
+        let text = place.to_string_lossy();
+        let bucket = match text.strip_prefix("s3://") {
+            Some(place) => Bucket::open(place, may_ask_cloud).map(Some),
+            // A mistyped address must not become a local folder, in which nobody would look for the backups.
+            None if text.contains("://") || text.starts_with("s3:") => {
+                Err("must be a folder or s3://BUCKET/PREFIX".into())
+            }
+            None => Ok(None),
+        };
+        let bad_place = |why: String| BackupError {
+            kind: BackupErrorKind::BadPlace,
+            message: one_line(&format!("{text}: {why}")),
+        };
+        Ok(Store { place: place.to_owned(), bucket: bucket.map_err(bad_place)? })
+    }
+
     /// `path` is relative to the store. The empty one means the store itself.
-    pub fn error(&self, path: &str, problem: impl Display) -> CliError {
-        CliError::error(one_line(&format!("{}: {problem}", self.place.join(path).display())))
+    pub fn error(&self, path: &str, problem: impl Display) -> BackupError {
+        let message = one_line(&format!("{}: {problem}", self.place.join(path).display()));
+        BackupError { kind: BackupErrorKind::BadFile, message }
     }
 
-    pub fn lacks(&self, what: &str) -> CliError {
-        CliError::new(Exit::NotFound, one_line(&format!("{} has no {what}", self.place.display())))
+    pub fn lacks(&self, what: &str) -> BackupError {
+        let message = one_line(&format!("{} has no {what}", self.place.display()));
+        BackupError { kind: BackupErrorKind::NoBackup, message }
     }
 
-    fn named<T>(&self, path: &str, result: io::Result<T>) -> Result<T, CliError> {
+    fn named<T>(&self, path: &str, result: io::Result<T>) -> Result<T, BackupError> {
         result.map_err(|error| {
-            let named = self.error(path, &error);
-            match error.kind() {
-                ErrorKind::NotFound | ErrorKind::FileTooLarge => named,
+            let kind = match error.kind() {
+                ErrorKind::NotFound | ErrorKind::FileTooLarge => BackupErrorKind::BadFile,
                 // A folder on the network has such errors too.
                 ErrorKind::ResourceBusy
                 | ErrorKind::TimedOut
                 | ErrorKind::StaleNetworkFileHandle
                 | ErrorKind::NotConnected
-                | ErrorKind::HostUnreachable => CliError::new(Exit::Unavailable, named.message),
-                _ => CliError { code: NO_ACCESS, ..named },
-            }
+                | ErrorKind::HostUnreachable => BackupErrorKind::Unreachable,
+                _ => BackupErrorKind::NoAccess,
+            };
+            BackupError { kind, ..self.error(path, &error) }
         })
     }
 
@@ -105,7 +86,7 @@ impl Store {
         joined(spawn_blocking(move || work(path))).await
     }
 
-    pub async fn write(&self, path: &str, bytes: Vec<u8>) -> Result<(), CliError> {
+    pub async fn write(&self, path: &str, bytes: Vec<u8>) -> Result<(), BackupError> {
         let result = match &self.bucket {
             Some(bucket) => bucket.write(path, bytes).await,
             None => self.locally(path, move |path| folder::write(&path, &bytes)).await,
@@ -114,7 +95,7 @@ impl Store {
     }
 
     /// A file with more than `limit` bytes is refused unread.
-    pub async fn read(&self, path: &str, limit: usize) -> Result<Bytes, CliError> {
+    pub async fn read(&self, path: &str, limit: usize) -> Result<Bytes, BackupError> {
         let result = match &self.bucket {
             Some(bucket) => bucket.read(path, limit).await,
             None => self.locally(path, move |path| folder::read(&path, limit)).await.map(Bytes::from),
@@ -122,7 +103,7 @@ impl Store {
         self.named(path, result)
     }
 
-    pub async fn list(&self, path: &str) -> Result<Listing, CliError> {
+    pub async fn list(&self, path: &str) -> Result<Listing, BackupError> {
         let result = match &self.bucket {
             Some(bucket) => bucket.list(path).await,
             None => self.locally(path, |path| folder::list(&path)).await,
@@ -131,7 +112,7 @@ impl Store {
     }
 
     /// Deletes these files of a folder. One that is gone already is no error.
-    pub async fn remove(&self, path: &str, names: Vec<String>) -> Result<(), CliError> {
+    pub async fn remove(&self, path: &str, names: Vec<String>) -> Result<(), BackupError> {
         let result = match &self.bucket {
             Some(bucket) => bucket.remove(path, &names).await,
             None => self.locally(path, move |path| folder::remove(&path, &names)).await,

@@ -6,12 +6,12 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::sync::mpsc;
 
+use super::error::BackupError;
 use super::manifest::{Saved, Tip};
 use super::names::{CHAINS, ChainName, SegmentName};
+use super::observer::Observer;
 use super::segment::{SEGMENT_BYTES, Segment};
 use super::store::{READS_IN_FLIGHT, Store};
-use crate::cli::output::CliError;
-use crate::cli::progress::Progress;
 use crate::types::policy::Conflicts;
 use crate::version::restored::restored;
 
@@ -19,7 +19,7 @@ use crate::version::restored::restored;
 const READ_AHEAD_BYTES: u64 = 8 << 20;
 
 /// The chains of a store, the oldest first.
-pub async fn chains(store: &Store) -> Result<BTreeSet<ChainName>, CliError> {
+pub async fn chains(store: &Store) -> Result<BTreeSet<ChainName>, BackupError> {
     Ok(store.list(CHAINS).await?.folders.iter().filter_map(|name| ChainName::parse(name)).collect())
 }
 
@@ -42,7 +42,7 @@ pub struct Checked {
 }
 
 impl Chain {
-    pub async fn list(store: &Store, name: &ChainName) -> Result<Chain, CliError> {
+    pub async fn list(store: &Store, name: &ChainName) -> Result<Chain, BackupError> {
         let files = store.list(&name.path()).await?.files;
         let sizes =
             files.iter().filter_map(|(name, size)| Some((SegmentName::parse(name)?, *size))).collect();
@@ -53,7 +53,7 @@ impl Chain {
         self.sizes.keys().rev().copied()
     }
 
-    pub fn error(&self, segment: SegmentName, problem: String) -> CliError {
+    pub fn error(&self, segment: SegmentName, problem: String) -> BackupError {
         self.store.error(&self.name.path_of(segment), problem)
     }
 
@@ -69,7 +69,7 @@ impl Chain {
     pub fn read(
         &self,
         names: impl Iterator<Item = SegmentName>,
-    ) -> mpsc::Receiver<(SegmentName, Result<Bytes, CliError>)> {
+    ) -> mpsc::Receiver<(SegmentName, Result<Bytes, BackupError>)> {
         let files: Vec<_> = names.map(|name| (name, self.sizes.get(&name).copied().unwrap_or(0))).collect();
         let (send, receive) = mpsc::channel(1);
         let store = self.store.clone();
@@ -98,19 +98,28 @@ impl Chain {
         receive
     }
 
-    pub fn decode(&self, name: SegmentName, file: Result<Bytes, CliError>) -> Result<Segment, CliError> {
+    pub fn decode(
+        &self,
+        name: SegmentName,
+        file: Result<Bytes, BackupError>,
+    ) -> Result<Segment, BackupError> {
         Segment::decode(name, &file?).map_err(|why| self.error(name, why))
     }
 
     /// Reads each file and each record that a restore of `saved` needs. Returns the files, the newest first.
-    pub async fn check(&self, saved: &Saved) -> Result<Vec<Checked>, CliError> {
-        self.check_behind(saved, 0).await.map_err(|(_, error)| error)
+    pub async fn check(&self, saved: &Saved, observer: &dyn Observer) -> Result<Vec<Checked>, BackupError> {
+        self.check_behind(saved, 0, observer).await.map_err(|(_, error)| error)
     }
 
     /// Leaves out the files up to the number `known`. An error has the number of its file.
-    pub async fn check_behind(&self, saved: &Saved, known: u32) -> Result<Vec<Checked>, (u32, CliError)> {
+    pub async fn check_behind(
+        &self,
+        saved: &Saved,
+        known: u32,
+        observer: &dyn Observer,
+    ) -> Result<Vec<Checked>, (u32, BackupError)> {
         let Some(last) = saved.tip.segment else { return Ok(Vec::new()) };
-        let mut progress = Progress::new("verify", 0.0);
+        let mut progress = observer.begin("verify");
         let mut checked = Vec::new();
         let mut wanted = last;
         let mut files = self.read(self.newest_first().filter(|name| *name <= last && name.number > known));
@@ -130,8 +139,7 @@ impl Chain {
             };
             wanted = previous;
             let share = 1.0 - segment.tip.stored_bytes as f64 / saved.tip.stored_bytes as f64;
-            progress
-                .tell(&format!("{}, {} of {} files", saved.name, checked.len(), last.number), Some(share));
+            progress.advance(&format!("{}, {} of {} files", saved.name, checked.len(), last.number), share);
         }
         Err((wanted.number, self.error(wanted, "is missing".into())))
     }

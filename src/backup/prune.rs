@@ -7,17 +7,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::StreamExt as _;
 
 use super::chain::{Chain, chains};
+use super::error::{BackupError, BackupErrorKind};
 use super::folder::DRAFT;
 use super::history::History;
 use super::hold::{BACKUP_WITHIN, Hold, Needs, holds};
 use super::manifest::{MANIFEST_BYTES, Manifest};
 use super::names::{ChainName, MANIFESTS, ManifestName, SegmentName, hash};
+use super::observer::Observer;
 use super::retention::{self, Backup, Part, Verdict, Wish};
 use super::store::Store;
-use super::times::now;
-use crate::cli::output::{CliError, Exit, note};
-use crate::cli::request::millis;
-use crate::types::time::WallMs;
+use crate::types::time::{WallMs, millis};
 
 /// Without a cluster to ask, the clock of this machine is believed only up to this long after the newest backup.
 const BELIEVED_MS: u64 = 60_000;
@@ -25,6 +24,9 @@ const BELIEVED_MS: u64 = 60_000;
 pub struct Pruner<'a> {
     pub store: &'a Store,
     pub wish: Wish,
+    pub observer: &'a dyn Observer,
+    /// Reads the clock of this machine.
+    pub own_time: fn() -> WallMs,
     pub cluster_time: Option<WallMs>,
     /// The hashes of the manifests for which keyspaces are closed. A restore may have been unable to write its hold.
     pub restores: BTreeSet<u128>,
@@ -42,7 +44,7 @@ pub struct Pruned {
     /// The size of the deleted chains.
     pub bytes: u64,
     /// The backups that should have replaced older ones, but can't be read.
-    pub damage: Vec<(ManifestName, CliError)>,
+    pub damage: Vec<(ManifestName, BackupError)>,
 }
 
 struct Plan {
@@ -59,7 +61,7 @@ impl Pruned {
 
 impl Pruner<'_> {
     /// If the rule refuses a backup that the wish names, nothing is deleted.
-    pub async fn run(&self, history: History) -> Result<Pruned, CliError> {
+    pub async fn run(&self, history: History) -> Result<Pruned, BackupError> {
         let listed = chains(self.store).await?;
         let mut pruned = Pruned::default();
         let (backups, broken) = self.read(&history).await?;
@@ -92,9 +94,9 @@ impl Pruner<'_> {
             // A bucket may protect its files for as long as they are kept, and so also those of a backup that was stopped.
             let age_ms = plan.now.0.saturating_sub(chain.began.0);
             match (removed, &self.wish) {
-                (Err(error), Wish::Old { keep_ms, .. }) if age_ms < *keep_ms => {
-                    note(format!("backup: the files of a stopped backup stay for now: {error}"))
-                }
+                (Err(error), Wish::Old { keep_ms, .. }) if age_ms < *keep_ms => self
+                    .observer
+                    .note(&format!("backup: the files of a stopped backup stay for now: {error}")),
                 (removed, _) => pruned.bytes += removed.map(|()| bytes)?,
             }
         }
@@ -107,7 +109,7 @@ impl Pruner<'_> {
     }
 
     /// Also returns the damaged manifests that the wish names. Any other one is an error, because it may name any chain.
-    async fn read(&self, history: &History) -> Result<(Vec<Backup>, Vec<ManifestName>), CliError> {
+    async fn read(&self, history: &History) -> Result<(Vec<Backup>, Vec<ManifestName>), BackupError> {
         let mut backups = Vec::new();
         let mut broken = Vec::new();
         let mut chains = BTreeSet::new();
@@ -122,7 +124,7 @@ impl Pruner<'_> {
                 }
                 Err(error) => {
                     let advice = "Nothing is deleted until `quoral backup delete` is given this file";
-                    return Err(CliError::error(format!("{error}. {advice}")));
+                    return Err(error.with_advice(advice));
                 }
             }
         }
@@ -130,7 +132,7 @@ impl Pruner<'_> {
         Ok((backups, broken))
     }
 
-    async fn needs(&self, now: WallMs) -> Result<Vec<Needs>, CliError> {
+    async fn needs(&self, now: WallMs) -> Result<Vec<Needs>, BackupError> {
         if self.with_stopped { Ok(Vec::new()) } else { holds(self.store, now, !self.is_dry).await }
     }
 
@@ -139,10 +141,11 @@ impl Pruner<'_> {
         &self,
         history: &History,
         mut backups: Vec<Backup>,
-        damage: &mut Vec<(ManifestName, CliError)>,
-    ) -> Result<Plan, CliError> {
+        damage: &mut Vec<(ManifestName, BackupError)>,
+    ) -> Result<Plan, BackupError> {
         let newest = backups.first().map_or(0, |backup| backup.mark.0);
-        let now = now().min(self.cluster_time.unwrap_or(WallMs(newest.saturating_add(BELIEVED_MS))));
+        let now =
+            (self.own_time)().min(self.cluster_time.unwrap_or(WallMs(newest.saturating_add(BELIEVED_MS))));
         let mut checked = BTreeMap::new();
         loop {
             let held = self.needs(now).await?.into_iter().filter_map(|needs| needs.restore);
@@ -159,7 +162,7 @@ impl Pruner<'_> {
             for (name, part, shared) in unchecked {
                 checked.insert((name, part.chain.clone()), shared);
                 let Err((number, error)) = self.check(history, name, &part, shared).await else { continue };
-                if error.exit == Exit::Unavailable {
+                if error.is_unreachable() {
                     return Err(error);
                 }
                 let parts = backups.iter_mut().flat_map(|backup| &mut backup.parts);
@@ -170,7 +173,7 @@ impl Pruner<'_> {
         }
     }
 
-    async fn manifest(&self, history: &History, name: ManifestName) -> Result<Manifest, CliError> {
+    async fn manifest(&self, history: &History, name: ManifestName) -> Result<Manifest, BackupError> {
         history.decode(name, &self.store.read(&name.path(), MANIFEST_BYTES).await?)
     }
 
@@ -181,11 +184,11 @@ impl Pruner<'_> {
         name: ManifestName,
         part: &Part,
         shared: u32,
-    ) -> Result<(), (u32, CliError)> {
+    ) -> Result<(), (u32, BackupError)> {
         let manifest = self.manifest(history, name).await.map_err(|error| (part.files, error))?;
         let chain = Chain::list(self.store, &part.chain).await.map_err(|error| (0, error))?;
         for saved in manifest.keyspaces.iter().filter(|saved| saved.chain == *part.chain) {
-            chain.check_behind(saved, shared).await?;
+            chain.check_behind(saved, shared, self.observer).await?;
         }
         Ok(())
     }
@@ -197,7 +200,7 @@ impl Pruner<'_> {
         name: ManifestName,
         kept: &BTreeSet<String>,
         now: WallMs,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), BackupError> {
         let rest = self.manifest(history, name).await?.with_only(kept);
         let chains = rest.keyspaces.iter().map(|saved| saved.chain.clone()).collect();
         let hold = Hold::take(self.store, "shrink", &Needs::of_backup(now, rand::random(), chains)).await?;
@@ -218,7 +221,7 @@ impl Pruner<'_> {
         listed: BTreeSet<ChainName>,
         plan: &Plan,
         known: History,
-    ) -> Result<BTreeSet<ChainName>, CliError> {
+    ) -> Result<BTreeSet<ChainName>, BackupError> {
         let is_abandoned = |chain: &ChainName| match &self.wish {
             Wish::Old { keep_ms, scope } => {
                 let until = chain.began.0.saturating_add(millis(BACKUP_WITHIN).max(*keep_ms));
@@ -249,7 +252,7 @@ impl Pruner<'_> {
     }
 }
 
-fn refusal(name: ManifestName, verdict: &Verdict) -> Result<(), CliError> {
+fn refusal(name: ManifestName, verdict: &Verdict) -> Result<(), BackupError> {
     let why = match verdict {
         Verdict::Newest(keyspace) => {
             format!("no newer good backup of keyspace {keyspace:?} would be left. --newest deletes it anyway")
@@ -260,6 +263,6 @@ fn refusal(name: ManifestName, verdict: &Verdict) -> Result<(), CliError> {
         }
         Verdict::Stays | Verdict::Shrinks(_) | Verdict::Goes => return Ok(()),
     };
-    let text = format!("nothing is deleted: the backup of {} is needed, because {why}", name.ended.utc());
-    Err(CliError::new(Exit::Conflict, text))
+    let message = format!("nothing is deleted: the backup of {} is needed, because {why}", name.ended.utc());
+    Err(BackupError { kind: BackupErrorKind::Needed, message })
 }

@@ -10,14 +10,13 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 
-use super::cluster::Cluster;
+use super::error::BackupError;
 use super::history::{History, Selection};
 use super::manifest::{FORMAT, MANIFEST_BYTES, from_json};
 use super::names::{CHAINS, ChainName, HOLD, ManifestName, hash};
+use super::observer::Observer;
 use super::store::{READS_IN_FLIGHT, Store};
-use crate::cli::output::{CliError, note};
-use crate::cli::request::millis;
-use crate::types::time::WallMs;
+use crate::types::time::{WallMs, millis};
 
 /// No backup runs for this long.
 pub const BACKUP_WITHIN: Duration = Duration::from_secs(7 * 86_400);
@@ -58,14 +57,14 @@ pub struct Hold {
 }
 
 /// The holds of a store, with their sizes.
-async fn files(store: &Store) -> Result<Vec<(Hold, u64)>, CliError> {
+async fn files(store: &Store) -> Result<Vec<(Hold, u64)>, BackupError> {
     let is_hold = |name: &str| name.strip_prefix(HOLD).is_some_and(|id| u64::from_str_radix(id, 16).is_ok());
     let files = store.list(CHAINS).await?.files.into_iter().filter(|(name, _)| is_hold(name));
     Ok(files.map(|(name, size)| (Hold { store: store.clone(), name }, size)).collect())
 }
 
 /// The holds that count at the time `now`. One that can't be read is an error, because it may be about anything.
-pub async fn holds(store: &Store, now: WallMs, releases_expired: bool) -> Result<Vec<Needs>, CliError> {
+pub async fn holds(store: &Store, now: WallMs, releases_expired: bool) -> Result<Vec<Needs>, BackupError> {
     let listed = files(store).await?.into_iter().filter(|(_, size)| *size > 0);
     let reads = stream::iter(listed).map(|(hold, _)| async move { (hold.read().await, hold) });
     let mut holds = Vec::new();
@@ -78,7 +77,7 @@ pub async fn holds(store: &Store, now: WallMs, releases_expired: bool) -> Result
             Err(error) => {
                 let advice =
                     "If no backup or restore runs, `quoral backup prune --stopped` removes this hold";
-                return Err(CliError { message: format!("{error}. {advice}"), ..error });
+                return Err(error.with_advice(advice));
             }
         }
     }
@@ -86,14 +85,14 @@ pub async fn holds(store: &Store, now: WallMs, releases_expired: bool) -> Result
 }
 
 /// Also releases holds that can't be read.
-pub async fn release_all(store: &Store) -> Result<(), CliError> {
+pub async fn release_all(store: &Store) -> Result<(), BackupError> {
     store.remove(CHAINS, files(store).await?.into_iter().map(|(hold, _)| hold.name).collect()).await
 }
 
 impl Hold {
     /// Afterwards the caller must check that what it needs is still there. Two jobs that begin at the same moment never choose the same
     /// empty file, because each has its own names.
-    pub async fn take(store: &Store, job: &str, needs: &Needs) -> Result<Hold, CliError> {
+    pub async fn take(store: &Store, job: &str, needs: &Needs) -> Result<Hold, BackupError> {
         let own = format!("{HOLD}{:08x}", crc32fast::hash(job.as_bytes()));
         let mut names = files(store).await?.into_iter().map(|(hold, size)| (hold.name, size));
         let empty = names.find(|(name, size)| *size == 0 && name.starts_with(&own));
@@ -101,7 +100,41 @@ impl Hold {
         Hold::write(store, name, needs).await
     }
 
-    async fn write(store: &Store, name: String, needs: &Needs) -> Result<Hold, CliError> {
+    /// Takes the hold of a restore. A restore that goes on has the same `owner`, and so the same file. `None` if the place can't be
+    /// written: it is then restored without a hold.
+    pub async fn take_for_restore(
+        store: &Store,
+        owner: &str,
+        now: WallMs,
+        manifest: ManifestName,
+        selection: &Selection,
+        observer: &dyn Observer,
+    ) -> Result<Option<Hold>, BackupError> {
+        let needs = Needs {
+            format: FORMAT,
+            until_ms: WallMs(now.0.saturating_add(millis(RESTORE_WITHIN))),
+            chains: selection.keyspaces.values().map(|(_, saved)| saved.chain.clone()).collect(),
+            nonce: None,
+            restore: Some(manifest.hash),
+        };
+        let id = hash(owner.as_bytes()) as u64;
+        let hold = match Hold::write(store, format!("{HOLD}{id:016x}"), &needs).await {
+            Ok(hold) => hold,
+            Err(error) => {
+                observer.note(&format!(
+                    "restore: it can't keep other commands from deleting this backup: {error}"
+                ));
+                return Ok(None);
+            }
+        };
+        if !History::list(store).await?.names.contains(&manifest) {
+            hold.release().await;
+            return Err(store.error(&manifest.path(), "was deleted a moment ago"));
+        }
+        Ok(Some(hold))
+    }
+
+    async fn write(store: &Store, name: String, needs: &Needs) -> Result<Hold, BackupError> {
         let hold = Hold { store: store.clone(), name };
         let bytes = serde_json::to_vec(needs).expect("JSON can hold each field");
         store.write(&hold.path(), bytes).await.map(|()| hold)
@@ -111,7 +144,7 @@ impl Hold {
         format!("{CHAINS}/{}", self.name)
     }
 
-    async fn read(&self) -> Result<Option<Needs>, CliError> {
+    async fn read(&self) -> Result<Option<Needs>, BackupError> {
         let bytes = self.store.read(&self.path(), MANIFEST_BYTES).await?;
         let needs = (!bytes.is_empty()).then(|| from_json(&bytes, FORMAT));
         needs.transpose().map_err(|why| self.store.error(&self.path(), why))
@@ -125,68 +158,14 @@ impl Hold {
     }
 }
 
-/// The hold of a restore, with its name in the cluster map.
-#[derive(Default)]
-pub struct RestoreHold(Option<(Hold, String)>);
-
-impl RestoreHold {
-    /// A place that can't be written is restored without a hold.
-    pub async fn take(
-        store: &Store,
-        cluster: &Cluster,
-        restoring: String,
-        manifest: ManifestName,
-        selection: &Selection,
-    ) -> Result<RestoreHold, CliError> {
-        let needs = Needs {
-            format: FORMAT,
-            until_ms: WallMs(cluster.clock().0.saturating_add(millis(RESTORE_WITHIN))),
-            chains: selection.keyspaces.values().map(|(_, saved)| saved.chain.clone()).collect(),
-            nonce: None,
-            restore: Some(manifest.hash),
-        };
-        // A restore that goes on has the same file.
-        let id = hash(format!("{restoring} {}", cluster.id).as_bytes()) as u64;
-        let hold = match Hold::write(store, format!("{HOLD}{id:016x}"), &needs).await {
-            Ok(hold) => hold,
-            Err(error) => {
-                note(format!("restore: it can't keep other commands from deleting this backup: {error}"));
-                return Ok(RestoreHold(None));
-            }
-        };
-        if !History::list(store).await?.names.contains(&manifest) {
-            hold.release().await;
-            return Err(store.error(&manifest.path(), "was deleted a moment ago"));
-        }
-        Ok(RestoreHold(Some((hold, restoring))))
-    }
-
-    /// The hold stays if a keyspace may still be closed for the restore.
-    pub async fn end(self, cluster: &Cluster, is_complete: bool) {
-        let Some((hold, restoring)) = self.0 else { return };
-        if is_complete
-            || cluster
-                .keyspaces()
-                .await
-                .is_ok_and(|all| all.iter().all(|info| !info.restoring.starts_with(&restoring)))
-        {
-            hold.release().await;
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use clap::{Args as _, Command, FromArgMatches as _};
-
     use super::*;
-    use crate::cli::backup::store::StoreArgs;
 
     #[tokio::test]
-    async fn an_emptied_hold_serves_its_job_again_and_a_forgotten_one_expires() -> Result<(), CliError> {
+    async fn an_emptied_hold_serves_its_job_again_and_a_forgotten_one_expires() -> Result<(), BackupError> {
         let dir = tempfile::tempdir().expect("a directory");
-        let matches = StoreArgs::augment_args(Command::new("")).get_matches_from([dir.path(); 2]);
-        let store = StoreArgs::from_arg_matches(&matches).expect("a place").open()?;
+        let store = Store::open(dir.path(), false)?;
         let needs = Needs::of_backup(WallMs(0), 1, BTreeSet::new());
         let emptied = Hold::take(&store, "a", &needs).await?;
         store.write(&emptied.path(), Vec::new()).await?;

@@ -1,4 +1,4 @@
-//! The manifest of one backup. The names of these fields are a stored format, which `src/cli/backup/mod.rs` describes.
+//! The manifest of one backup. The names of these fields are a stored format, which `src/backup/mod.rs` describes.
 
 use std::collections::BTreeSet;
 

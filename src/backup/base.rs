@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::StreamExt as _;
 
 use super::chain::chains;
+use super::error::BackupError;
 use super::history::{History, Selection};
 use super::hold::{BACKUP_WITHIN, Hold, Needs};
 use super::manifest::{Job, JobName, Saved};
 use super::names::{ChainName, ManifestName, hash};
+use super::observer::Observer;
 use super::store::Store;
-use crate::cli::output::{CliError, note};
-use crate::cli::request::millis;
 use crate::proto::KeyspaceInfo;
-use crate::types::time::WallMs;
+use crate::types::time::{WallMs, millis};
 
 /// The last backup of a job is looked for among so many. If it is not there, `--keep` reads all manifests.
 const JOB_WITHIN: usize = 64;
@@ -35,7 +35,12 @@ pub struct Base {
 
 impl Base {
     /// A damaged manifest must not end all backups. But a whole one that can't be read is of a newer release, which must go on here.
-    pub async fn find(store: &Store, wanted: &[KeyspaceInfo], own: &JobName) -> Result<Base, CliError> {
+    pub async fn find(
+        store: &Store,
+        wanted: &[KeyspaceInfo],
+        own: &JobName,
+        observer: &dyn Observer,
+    ) -> Result<Base, BackupError> {
         let history = History::list(store).await?;
         let mut last = Selection::default();
         let mut job = None;
@@ -44,7 +49,7 @@ impl Base {
         while let Some((read, (name, file))) = files.next().await {
             let file = file?;
             match history.decode(name, &file) {
-                Err(error) if hash(&file) != name.hash => note(format!("backup: {error}")),
+                Err(error) if hash(&file) != name.hash => observer.note(&format!("backup: {error}")),
                 manifest => {
                     let manifest = manifest?;
                     job = job.or(manifest.job.clone().filter(|job| job.name == *own));
@@ -82,7 +87,7 @@ impl Base {
     }
 
     /// Forgets the chains that another command may have chosen to delete before it could see the hold.
-    pub async fn hold(&mut self, store: &Store, job: &JobName, now: WallMs) -> Result<Hold, CliError> {
+    pub async fn hold(&mut self, store: &Store, job: &JobName, now: WallMs) -> Result<Hold, BackupError> {
         // Well before a stopped chain counts as abandoned, no backup goes on with it any more.
         self.stopped.retain(|_, chain| now.0.saturating_sub(chain.began.0) < millis(BACKUP_WITHIN) / 2);
         // Without the right `monitor`, `now` is only the clock of this machine.

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
 use parking_lot::Mutex;
 
+use super::error::BackupError;
 use super::manifest::{MANIFEST_BYTES, Manifest, Saved, SavedUser};
 use super::names::{MANIFESTS, ManifestName};
-use super::store::{READS_IN_FLIGHT, Store, is_damage};
-use crate::cli::output::{CliError, Exit};
+use super::store::{READS_IN_FLIGHT, Store};
 use crate::types::time::WallMs;
 
 const NAMES_SHOWN: usize = 10;
@@ -24,7 +24,7 @@ pub struct History {
 }
 
 impl History {
-    pub async fn list(store: &Store) -> Result<History, CliError> {
+    pub async fn list(store: &Store) -> Result<History, BackupError> {
         let files = store.list(MANIFESTS).await?.files;
         let mut names: Vec<_> = files.iter().filter_map(|(name, _)| ManifestName::parse(name)).collect();
         names.sort_by(|a, b| b.cmp(a));
@@ -34,7 +34,7 @@ impl History {
     }
 
     /// Reads ahead only behind the newest manifest, which is usually the only one that is needed.
-    fn listed_files(&self) -> impl Stream<Item = (ManifestName, Result<Bytes, CliError>)> + Unpin {
+    fn listed_files(&self) -> impl Stream<Item = (ManifestName, Result<Bytes, BackupError>)> + Unpin {
         let read = move |name: ManifestName| async move {
             (name, self.store.read(&name.path(), MANIFEST_BYTES).await)
         };
@@ -43,9 +43,9 @@ impl History {
     }
 
     /// Leaves out the manifests that another command has deleted since the listing.
-    pub fn files(&self) -> impl Stream<Item = (ManifestName, Result<Bytes, CliError>)> + Unpin {
+    pub fn files(&self) -> impl Stream<Item = (ManifestName, Result<Bytes, BackupError>)> + Unpin {
         Box::pin(self.listed_files().filter_map(move |(name, file)| async move {
-            let may_be_gone = file.as_ref().is_err_and(|error| error.exit != Exit::Unavailable);
+            let may_be_gone = file.as_ref().is_err_and(|error| !error.is_unreachable());
             let is_gone = may_be_gone && self.is_gone(name).await;
             (!is_gone).then_some((name, file))
         }))
@@ -61,11 +61,11 @@ impl History {
         is_missing()
     }
 
-    pub fn decode(&self, name: ManifestName, file: &[u8]) -> Result<Manifest, CliError> {
+    pub fn decode(&self, name: ManifestName, file: &[u8]) -> Result<Manifest, BackupError> {
         Manifest::decode(name, file).map_err(|why| self.store.error(&name.path(), why))
     }
 
-    pub fn manifests(&self) -> impl Stream<Item = (ManifestName, Result<Manifest, CliError>)> + Unpin {
+    pub fn manifests(&self) -> impl Stream<Item = (ManifestName, Result<Manifest, BackupError>)> + Unpin {
         self.files().map(|(name, file)| (name, file.and_then(|file| self.decode(name, &file))))
     }
 
@@ -74,7 +74,7 @@ impl History {
         mut self,
         only: Option<&str>,
         at: Option<WallMs>,
-    ) -> Result<(ManifestName, Selection), CliError> {
+    ) -> Result<(ManifestName, Selection), BackupError> {
         let oldest = self
             .names
             .last()
@@ -103,11 +103,11 @@ impl History {
 }
 
 /// An earlier backup may need the same file, so this promises nothing.
-pub fn suggest_earlier(mut error: CliError) -> CliError {
-    if is_damage(&error) {
-        error.message += ". If `quoral backup list` shows an earlier backup, try it with --at";
+pub fn suggest_earlier(error: BackupError) -> BackupError {
+    if !error.is_damage() {
+        return error;
     }
-    error
+    error.with_advice("If `quoral backup list` shows an earlier backup, try it with --at")
 }
 
 pub fn some_names(names: &[String]) -> String {

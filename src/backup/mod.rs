@@ -1,0 +1,62 @@
+//! The files of backups: their formats, the stores that keep them, and the rule that deletes them.
+//!
+//! This room talks to no cluster and prints nothing. `src/cli/backup` has the verbs, which move records between a cluster and these files.
+//!
+//! A *chain* has the events of one keyspace's stream (`src/feed/mod.rs`): a scan, and then a *piece* of the feed for each later backup.
+//! Each of its files names the one before, and has the cursor behind it. So a stopped backup goes on from its last file. A *manifest*
+//! is one backup: the users, and for each keyspace its settings, its mark and the last file of its chain.
+//!
+//! # Rules
+//!
+//! They continue those of the feed.
+//!
+//! 10. Files never change, and the manifest is written last. Each name has the hash of the content. So half a backup never counts,
+//!     and two commands can't overwrite each other's files, even on a server that ignores "only if absent".
+//! 11. A restore takes the last event of each key, and merges none. A merge would bring back a sibling that was deleted and purged.
+//! 12. A restore fills a keyspace that is closed to clients and purges, until a scan has found the keys and values of the backup.
+//! 13. An import names the key and not its partition, so the keyspace may have another name and the cluster another shape.
+//! 14. `cas` values get new ballots (`src/version/restored.rs`).
+//! 15. One rule says what may be deleted (`retention.rs`), and commands need no lock. A backup or a restore writes a *hold*, and then
+//!     checks that its manifest is still there. A deletion removes manifests, and then reads the holds before it removes chains. So
+//!     one of the two sees the other. A restore that begins just as its manifest is deleted can finish, but not go on after a stop.
+//! 16. A chain ends if the cluster may have lost what the chain has: at a gap, when a majority of the replicas has new
+//!     incarnations, and if all nodes were restarted during a scan without a feed. Otherwise a backup would have what a
+//!     return to a snapshot has undone.
+//!
+//! Hashes find damage, but no forgery: whoever can write the files can make a backup with any content.
+//!
+//! # When a new chain begins
+//!
+//! A backup is a new scan when the pieces are as large as the old scan and over 1 MiB, after 10 000 pieces, after a gap in the feed, when
+//! a file is missing, or when the feed makes no progress for a minute. A stopped scan without a feed keeps its mark, so it begins anew
+//! after a pause of two hours.
+//!
+//! # The format
+//!
+//! This is format 1, and `tests/process/backup/format-1` is its fixture. A file of a chain that has a collection of the Redis front end
+//! says format 2, and differs in nothing else. So an older release refuses it by name, before a restore changes anything.
+//!
+//! - `manifests/NUMBER-ENDED-HASH.json` is one backup (`manifest.rs`). If it is lost, the backup looks like one that was stopped, and a
+//!   restore takes the one before. So a restore always prints its marks.
+//! - `chains/NUMBER-BEGAN-RANDOM-KEYSPACE/NUMBER-HASH.zst` is a file of a chain, usually of up to 5 MiB. Its first line has `format`, the
+//!   file before it and the cursor behind it. `segment.rs` describes the events that follow. An empty record is a delete.
+//! - `chains/hold-RANDOM` is a hold (`hold.rs`). Older releases ignore it.
+//!
+//! `HASH` is the first 128 bits of the file's BLAKE3, and times are milliseconds since 1970.
+
+pub mod base;
+pub mod chain;
+pub mod error;
+pub mod folder;
+pub mod history;
+pub mod hold;
+pub mod last_events;
+pub mod manifest;
+pub mod names;
+pub mod observer;
+pub mod prune;
+pub mod retention;
+mod s3;
+pub mod segment;
+pub mod store;
+pub mod sums;
