@@ -6,3 +6,4 @@ use quoral_api::*;
 
 mod backup;
 pub mod cli;
+pub mod mirror;

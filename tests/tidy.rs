@@ -20,7 +20,7 @@ mod manual;
 mod reader;
 
 /// Rooms and their layers. A room imports itself and rooms of a lower number.
-const LAYERS: [(&str, u8); 32] = [
+const LAYERS: [(&str, u8); 33] = [
     ("effort", 0),
     ("canary", 0),
     ("machine", 0),
@@ -50,6 +50,7 @@ const LAYERS: [(&str, u8); 32] = [
     ("frontend", 8),
     ("rpc", 8),
     ("backup", 8),
+    ("mirror", 8),
     ("node", 9),
     ("cli", 9),
     ("program", 10),
@@ -66,7 +67,16 @@ const CONFINED: [(&str, &[&str]); 9] = [
     ("foca", &["src/gossip/", "src/node/cluster/gossip"]),
     (
         "crate::proto",
-        &["src/wire/", "src/rpc/", "src/frontend/", "src/report/", "src/backup/", "src/cli/", "src/program/"],
+        &[
+            "src/wire/",
+            "src/rpc/",
+            "src/frontend/",
+            "src/report/",
+            "src/backup/",
+            "src/mirror/",
+            "src/cli/",
+            "src/program/",
+        ],
     ),
     ("clap", &["src/cli/", "src/program/"]),
     ("quoral_proto", &["src/proto.rs"]),
@@ -435,6 +445,7 @@ fn the_layer_check_refuses_bad_imports() {
     assert_eq!(bad("src/quorum/a.rs", "use quoral::proto;"), 1, "by the crate's name");
     assert_eq!(bad("src/quorum/a.rs", "use super::super::node::env;"), 1, "by super");
     assert_eq!(bad("src/backup/a.rs", "use crate::cli::output::note;"), 1, "the command line");
+    assert_eq!(bad("src/mirror/a.rs", "use crate::cli::output::note;"), 1, "the command line");
     assert_eq!(bad("src/attic/a.rs", ""), 1, "a room without a layer");
     assert_eq!(bad("src/quorum/a.rs", "use crate::attic::x;"), 1, "into a room without a layer");
     assert_eq!(

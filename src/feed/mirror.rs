@@ -16,8 +16,8 @@
 //!     long after it. Otherwise the other site brings the value back.
 //! 18. Imports come only from listed sites. Like messages, they are refused when their records were read over `repair.message_age_ms`
 //!     ago ([`time_for_import`]). Otherwise a mirror that was paused revives a key.
-//! 19. Sites share no node id (`src/feed/sites.rs`). Otherwise two values have one name, and the sites differ for ever.
-//! 20. Two sites are linked only while the new one is empty (`src/feed/sites.rs`). Otherwise a site that was removed brings back the
+//! 19. Sites share no node id (`src/feed/linking.rs`). Otherwise two values have one name, and the sites differ for ever.
+//! 20. Two sites are linked only while the new one is empty (`src/feed/linking.rs`). Otherwise a site that was removed brings back the
 //!     keys that were deleted meanwhile.
 //!
 //! Caveat: the clocks of two sites need not agree for these rules. But in `lww` they decide which of two concurrent writes wins.

@@ -44,9 +44,9 @@
 
 pub mod cursor;
 pub mod entry;
+pub mod linking;
 pub mod lookup;
 pub mod marks;
 pub mod mirror;
 pub mod reader;
-pub mod sites;
 pub mod topology;

@@ -4,10 +4,12 @@
 
 use clap::Args;
 
-use super::end::{End, SiteArgs, Survey};
+use super::end::{ClusterEnd, SiteArgs};
 use crate::cli::global::Global;
 use crate::cli::output::{CliError, Exit, Op, note};
-use crate::feed::sites::{SiteView, check_link, check_new_link, check_pair, link_to, unshared};
+use crate::feed::linking::{SiteView, check_link, check_new_link, check_pair, link_to, unshared};
+use crate::mirror::end::End as _;
+use crate::mirror::survey::Survey;
 use crate::proto::{self, change_sites_request::Change};
 use crate::ring::layout::DEFAULT_KEYSPACE;
 use crate::ring::sites::{OTHER_SITES_MAX, SITE_ENDPOINTS_MAX, check_policy};
@@ -39,16 +41,16 @@ pub struct AddArgs {
 }
 
 /// Adds or removes one link at one site.
-pub async fn change(end: &End, keyspace: &str, link: u64, change: Change) -> Result<(), CliError> {
+pub async fn change(end: &ClusterEnd, keyspace: &str, link: u64, change: Change) -> Result<(), CliError> {
     let request = proto::ChangeSitesRequest { keyspace: keyspace.into(), link, change: Some(change) };
     end.call(request, |mut sites, request| async move { sites.change_sites(request).await }).await.map(drop)
 }
 
 /// A keyspace with tombstones is not empty, because the mirror would copy them and delete keys at the other site.
-async fn is_empty(end: &End, keyspace: &str) -> Result<bool, CliError> {
+async fn is_empty(end: &ClusterEnd, keyspace: &str) -> Result<bool, CliError> {
     let mut scan =
         end.watch(proto::WatchRequest { keyspace: keyspace.into(), scan_only: true, ..Default::default() });
-    while let Some(page) = scan.next().await.map_err(|error| end.blame(error))? {
+    while let Some(page) = end.next_message(&mut scan).await? {
         if !page.changes.is_empty() {
             return Ok(false);
         }
@@ -56,7 +58,7 @@ async fn is_empty(end: &End, keyspace: &str) -> Result<bool, CliError> {
     Ok(true)
 }
 
-async fn erase(end: &End, keyspace: &str) -> Result<(), CliError> {
+async fn erase(end: &ClusterEnd, keyspace: &str) -> Result<(), CliError> {
     let close = async |restoring: &str| {
         let request = &proto::UpdateKeyspaceRequest {
             name: keyspace.into(),
@@ -83,7 +85,7 @@ async fn erase(end: &End, keyspace: &str) -> Result<(), CliError> {
 }
 
 /// Creates the keyspace with the settings of `like`. A cluster with fewer than `n` nodes uses its own `n`, `r` and `w`.
-async fn create(end: &End, like: &proto::KeyspaceInfo, nodes: usize) -> Result<(), CliError> {
+async fn create(end: &ClusterEnd, like: &proto::KeyspaceInfo, nodes: usize) -> Result<(), CliError> {
     let proto::KeyspaceInfo { name, conflicts, n, r, w, sloppy, ttl_ms, .. } = like.clone();
     let [n, r, w] = if n as usize <= nodes { [n, r, w] } else { [0; 3] };
     let request = &proto::CreateKeyspaceRequest {
@@ -114,7 +116,7 @@ impl AddArgs {
     pub async fn run(&self, global: &Global) -> Result<Vec<String>, CliError> {
         let (keyspace, name) = (global.keyspace(), &self.site.name);
         Invalid::check_max("--at", self.site.at.len(), SITE_ENDPOINTS_MAX, "addresses")?;
-        let here = End::here(global)?;
+        let here = ClusterEnd::here(global)?;
         let ours = here.survey().await?;
         let info = ours.keyspace(keyspace);
         let info = info.ok_or_else(|| {

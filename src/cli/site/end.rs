@@ -1,11 +1,10 @@
-//! The connection to one of the two clusters that `site` and `mirror` work on, and the status that this cluster reports.
+//! The connection to one of the two clusters that `site` and `mirror` work on.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bytes::Bytes;
 use clap::Args;
-use quoral_client::Credentials;
+use quoral_client::{Credentials, RawWatch};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -13,12 +12,11 @@ use tonic::{Response, Status};
 use crate::cli::client::{Access, Client, Metadata};
 use crate::cli::global::Global;
 use crate::cli::output::{CliError, Exit, Op};
-use crate::feed::sites::{Mismatch, SiteView};
+use crate::feed::linking::Mismatch;
+use crate::mirror::end::End;
+use crate::mirror::error::{EndError, MirrorError, Recovery};
+use crate::mirror::survey::Survey;
 use crate::proto::{self, sites_client::SitesClient};
-use crate::ring::release::ReleaseLevel;
-use crate::ring::sites::Site;
-use crate::types::ids::LinkId;
-use crate::types::key::Key;
 use crate::types::limits::MESSAGE_BYTES_MAX;
 use crate::types::time::WallMs;
 
@@ -51,7 +49,11 @@ pub struct SiteArgs {
 
 impl SiteArgs {
     /// Connects to the site at `--at`, or else where a keyspace of `here` lists it.
-    pub fn connect(&self, global: &Global, listed: Option<&proto::SiteStatus>) -> Result<End, CliError> {
+    pub fn connect(
+        &self,
+        global: &Global,
+        listed: Option<&proto::SiteStatus>,
+    ) -> Result<ClusterEnd, CliError> {
         let endpoints = if self.at.is_empty() { listed.map(|site| &site.endpoints) } else { Some(&self.at) };
         let endpoints =
             endpoints.ok_or_else(|| CliError::usage("--at: must name nodes of the other site"))?;
@@ -71,7 +73,7 @@ impl SiteArgs {
         let access = Access { credentials: credentials.read()?, ..Access::default() };
         let client = Client::connect(endpoints, global.timeout().max(CALL_WITHIN), &access)
             .map_err(|error| CliError { message: error.message.replace("--endpoints", "--at"), ..error })?;
-        Ok(End { client, label: format!("site {}", self.name) })
+        Ok(ClusterEnd { client, label: format!("site {}", self.name) })
     }
 }
 
@@ -81,41 +83,53 @@ impl From<Mismatch> for CliError {
     }
 }
 
+impl From<MirrorError> for CliError {
+    fn from(error: MirrorError) -> CliError {
+        let exit = match error {
+            MirrorError::UnknownSite { .. } => Exit::NotFound,
+            MirrorError::Invalid(_) => Exit::Usage,
+            MirrorError::Mismatch(_) | MirrorError::BadRecord(_) => Exit::Error,
+        };
+        CliError::new(exit, error.to_string())
+    }
+}
+
+impl EndError for CliError {
+    fn recovery(&self) -> Recovery {
+        match self.exit {
+            Exit::Unavailable | Exit::Unknown => Recovery::Retry,
+            Exit::Gap => Recovery::Rescan,
+            _ => Recovery::Stop,
+        }
+    }
+
+    fn about(self, subject: &str) -> CliError {
+        CliError { message: format!("{subject}: {}", self.message), ..self }
+    }
+}
+
 /// The generated client of the `Sites` service, with a deadline.
 pub type Sites = SitesClient<InterceptedService<Channel, Metadata>>;
 
 /// Connections to one of the two clusters.
 #[derive(Debug, Clone)]
-pub struct End {
-    /// Its errors don't name the cluster, so pass them through [`End::blame`].
+pub struct ClusterEnd {
+    /// Its errors don't name the cluster, so pass them through [`ClusterEnd::blame`].
     pub client: Client,
     label: String,
 }
 
-/// A snapshot of a cluster's status, keyspaces and id.
-pub struct Survey {
-    pub status: proto::StatusResponse,
-    pub keyspaces: Vec<proto::KeyspaceInfo>,
-    cluster: String,
-}
-
-/// The key and the record of a change.
-pub fn keyed(change: proto::Change) -> Result<(Key, Bytes), CliError> {
-    Ok((Key::new(change.key, change.sort)?, change.record))
-}
-
-impl End {
+impl ClusterEnd {
     /// The cluster of `--endpoints`. The client discovers the other nodes, so it survives the loss of the given ones.
-    pub fn here(global: &Global) -> Result<End, CliError> {
+    pub fn here(global: &Global) -> Result<ClusterEnd, CliError> {
         let timeout = global.client()?.timeout().max(CALL_WITHIN);
         let client = Client::connect(&global.endpoints, timeout, &global.access()?)?.with_all_nodes()?;
-        Ok(End { client, label: "this site".into() })
+        Ok(ClusterEnd { client, label: "this site".into() })
     }
 
     /// The same error, with the name of this cluster.
     pub fn blame(&self, error: impl Into<CliError>) -> CliError {
-        let error = error.into();
-        CliError { message: format!("{}: {}", self.label, error.message), ..error }
+        error.into().about(&self.label)
     }
 
     /// Sends one request of the `Sites` service. All of them can be repeated.
@@ -131,9 +145,17 @@ impl End {
             .call(Op::NamedWrite, |channel, metadata| send(sites(channel, metadata), message.clone()));
         answer.await.map_err(|error| self.blame(error))
     }
+}
 
-    /// Asks for the state of the cluster, which needs the right `monitor`.
-    pub async fn survey(&self) -> Result<Survey, CliError> {
+impl End for ClusterEnd {
+    type Error = CliError;
+    type Watch = RawWatch;
+
+    fn label(&self) -> &str {
+        &self.label
+    }
+
+    async fn survey(&self) -> Result<Survey, CliError> {
         let client = &self.client;
         let (status, ids, listed) = tokio::try_join!(
             client
@@ -158,44 +180,22 @@ impl End {
         })
     }
 
-    /// A stream of whole records. With `scan_only` their values are hashes.
-    pub fn watch(&self, request: proto::WatchRequest) -> quoral_client::RawWatch {
+    fn watch(&self, request: proto::WatchRequest) -> RawWatch {
         self.client.watch_raw(proto::WatchRequest { whole: true, hashed: request.scan_only, ..request })
     }
-}
 
-impl Survey {
-    /// The entry of a keyspace for the site with this name.
-    pub fn site(&self, keyspace: &str, name: &str) -> Option<&proto::SiteStatus> {
-        self.status.sites.iter().find(|site| site.keyspace == keyspace && site.name == name)
+    async fn next_message(&self, watch: &mut RawWatch) -> Result<Option<proto::WatchResponse>, CliError> {
+        watch.next().await.map_err(|error| self.blame(error))
     }
 
-    /// Like [`Survey::site`], with the error for a name that is not listed.
-    pub fn listed(&self, keyspace: &str, name: &str) -> Result<&proto::SiteStatus, CliError> {
-        let problem =
-            || format!("keyspace {keyspace:?} has no site {name:?}: `quoral site list` shows the sites");
-        self.site(keyspace, name).ok_or_else(|| CliError::new(Exit::NotFound, problem()))
+    async fn import(&self, request: proto::ImportFromSiteRequest) -> Result<(), CliError> {
+        self.call(request, |mut sites, request| async move { sites.import_from_site(request).await }).await?;
+        Ok(())
     }
 
-    /// `None` if there is no keyspace of this name.
-    pub fn keyspace(&self, name: &str) -> Option<&proto::KeyspaceInfo> {
-        self.keyspaces.iter().find(|info| info.name == name)
-    }
-
-    /// The input for the checks of a link. `name` is the site name of this cluster.
-    pub fn view(&self, keyspace: &str, name: &str) -> SiteView {
-        let site = |of: &proto::SiteStatus| {
-            let proto::SiteStatus { name, own_name, endpoints, added_ms, link, .. } = of.clone();
-            (LinkId(link), Site { name, own_name, endpoints, added: WallMs(added_ms) })
-        };
-        SiteView {
-            name: name.to_owned(),
-            cluster: self.cluster.clone(),
-            level: ReleaseLevel::of_wire(self.status.release_level),
-            partitions: self.status.partitions,
-            nodes: self.status.nodes.iter().filter_map(|node| node.node_id.parse().ok()).collect(),
-            conflicts: self.keyspace(keyspace).and_then(|info| info.conflicts.parse().ok()),
-            sites: self.status.sites.iter().filter(|of| of.keyspace == keyspace).map(site).collect(),
-        }
+    async fn confirm(&self, request: proto::ConfirmSiteRequest) -> Result<WallMs, CliError> {
+        let answer =
+            self.call(request, |mut sites, request| async move { sites.confirm_site(request).await });
+        Ok(WallMs(answer.await?.now_ms))
     }
 }

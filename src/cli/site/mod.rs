@@ -1,24 +1,23 @@
-//! `site add`, `list`, `remove` and `compare`, and `mirror`. `src/feed/mirror.rs` has the rules.
+//! `site add`, `list`, `remove` and `compare`, and `mirror`. `src/feed/mirror.rs` has the rules, and `src/mirror`
+//! carries them out.
 //!
 //! JSON: `{"added", "not_linked_with"}`, `{"sites"}`, `{"removed"}` and `{"keys", "different", "mirror_behind"}`.
 
 mod add;
-mod compare;
-mod cursors;
 mod end;
-mod link;
 pub mod mirror;
 
 use clap::Subcommand;
 use serde_json::{Map, Value, json};
 
 use self::add::AddArgs;
-use self::compare::{Comparison, DIFFERENCES_MAX};
-use self::end::{End, SiteArgs};
+use self::end::{ClusterEnd, SiteArgs};
 use super::columns;
 use super::global::Global;
 use super::output::{self, CliError, CliResult, Exit};
-use super::progress::thousands;
+use super::progress::{Progress, thousands};
+use crate::mirror::compare::{self, Comparison, DIFFERENCES_MAX};
+use crate::mirror::end::End as _;
 use crate::proto::change_sites_request::Change;
 use crate::report::sites;
 use crate::text::escape::escape;
@@ -66,6 +65,22 @@ fn say(global: &Global, json: Value, note: String) -> CliResult {
     Ok(Exit::Done)
 }
 
+/// Compares the keyspace of `global` with its copy at a site.
+async fn compare_with(global: &Global, site: &SiteArgs) -> Result<Comparison, CliError> {
+    let keyspace = global.keyspace();
+    let here = ClusterEnd::here(global)?;
+    let ours = here.survey().await?;
+    let there = site.connect(global, Some(ours.listed(keyspace, &site.name)?))?;
+    let surveys = [ours, there.survey().await?];
+    let mut progress = Progress::new("compare", 0.0);
+    let on_progress = |keys| progress.update(keys, None);
+    let found =
+        compare::run(&[here, there], &surveys, keyspace, &site.name, |text| output::note(text), on_progress)
+            .await?;
+    progress.clear();
+    Ok(found)
+}
+
 fn report(global: &Global, Comparison { keys, different, is_mirror_behind }: Comparison) -> CliResult {
     let as_json = |key: &Key| {
         let mut object = Map::new();
@@ -111,7 +126,7 @@ impl SiteVerb {
                 say(global, json!({ "added": name, "not_linked_with": missing }), note)
             }
             SiteVerb::List => {
-                let status = End::here(global)?.survey().await?.status;
+                let status = ClusterEnd::here(global)?.survey().await?.status;
                 match global.json() {
                     true => output::print_json(&json!({ "sites": sites::to_json(&status) }))?,
                     false => output::print(columns::table(&sites::HEAD, &sites::rows(&status)))?,
@@ -119,7 +134,7 @@ impl SiteVerb {
                 Ok(Exit::Done)
             }
             SiteVerb::Remove { name, yes } => {
-                let here = End::here(global)?;
+                let here = ClusterEnd::here(global)?;
                 let link = here.survey().await?.listed(keyspace, &name)?.link;
                 if !yes {
                     let problem = format!(
@@ -134,7 +149,7 @@ impl SiteVerb {
                     format!("site {name:?} is removed from keyspace {keyspace:?} here"),
                 )
             }
-            SiteVerb::Compare(site) => report(global, compare::run(global, &site).await?),
+            SiteVerb::Compare(site) => report(global, compare_with(global, &site).await?),
         }
     }
 }

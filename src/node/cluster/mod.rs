@@ -36,6 +36,6 @@ pub mod founding;
 pub mod gossip;
 pub mod maps;
 pub mod ownership;
-pub mod sites;
+pub mod site_marks;
 pub mod speaker;
 pub mod upgrades;

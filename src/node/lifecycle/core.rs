@@ -13,7 +13,7 @@ use crate::node::antientropy::exchange::{self, ExchangeParts};
 use crate::node::antientropy::own::OwnTrees;
 use crate::node::antientropy::schedule::Repairs;
 use crate::node::cluster::maps::Maps;
-use crate::node::cluster::sites::KnownMarks;
+use crate::node::cluster::site_marks::KnownMarks;
 use crate::node::cluster::upgrades::Upgrades;
 use crate::node::config::Config;
 use crate::node::consensus::Consensus;

@@ -38,7 +38,7 @@ use crate::node::cluster::founding::catch_up;
 use crate::node::cluster::gossip::{GossipHandle, Standing};
 use crate::node::cluster::maps::{Maps, stored_name};
 use crate::node::cluster::ownership::Ownership;
-use crate::node::cluster::sites::KnownMarks;
+use crate::node::cluster::site_marks::KnownMarks;
 use crate::node::config::Config;
 use crate::node::consensus::Consensus;
 use crate::node::hinted::Hints;

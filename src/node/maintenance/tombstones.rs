@@ -20,7 +20,7 @@ use super::cas_purge::{Candidate, clear_for_purge};
 use crate::canary::{self, Canary};
 use crate::machine::Machine as _;
 use crate::node::admission::Admission;
-use crate::node::cluster::sites::KnownMarks;
+use crate::node::cluster::site_marks::KnownMarks;
 use crate::node::consensus::Consensus;
 use crate::node::host::env::{Clock, CommitMode};
 use crate::node::host::tasks::spawn_boxed;

@@ -10,7 +10,7 @@ use crate::antientropy::proofs::{ALONE, UNPROVED, add};
 use crate::node::antientropy::schedule::Repairs;
 use crate::node::cluster::backups::LastBackups;
 use crate::node::cluster::maps::Maps;
-use crate::node::cluster::sites::KnownMarks;
+use crate::node::cluster::site_marks::KnownMarks;
 use crate::node::maintenance::scrub::damage;
 use crate::node::peers::links::Links;
 use crate::node::rebalance::own_disk::OwnDisk;

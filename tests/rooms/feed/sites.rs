@@ -1,6 +1,6 @@
 //! Sites in the cluster map. Also what the scripts and the model of sites share.
 
-use quoral::feed::sites::SiteView;
+use quoral::feed::linking::SiteView;
 use quoral::ring::keyspaces::{Edit, KeyspaceChange, KeyspaceUpdate};
 use quoral::ring::layout::{ClusterMap, NewKeyspace};
 use quoral::ring::modes::ModesUpdate;

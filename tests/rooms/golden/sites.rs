@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quoral::feed::linking::{SiteView, check_link, check_new_link, check_shared, have_met};
 use quoral::feed::mirror::{Effect, Event, Mirror, Page, Side, time_for_import};
-use quoral::feed::sites::{SiteView, check_link, check_new_link, check_shared, have_met};
 use quoral::tombstone::due::{Confirmed, DeadRecord, Mirrored};
 use quoral::types::ids::LinkId;
 use quoral::types::key::Key;

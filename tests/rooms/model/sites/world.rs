@@ -1,10 +1,10 @@
-//! The sites, the mirrors between them, and the steps that they can take. The steps follow the drivers in `src/cli/site`.
+//! The sites, the mirrors between them, and the steps that they can take. The steps follow the drivers in `src/mirror` and `src/cli/site`.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quoral::feed::linking::{SiteView, check_link, check_new_link, check_shared};
 use quoral::feed::mirror::{Effect, Event, Mirror, Page, Side, time_for_import};
-use quoral::feed::sites::{SiteView, check_link, check_new_link, check_shared};
 use quoral::machine::Machine as _;
 use quoral::tombstone::due::Confirmed;
 use quoral::types::ids::{LinkId, NodeId};

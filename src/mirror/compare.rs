@@ -1,4 +1,4 @@
-//! `site compare`: scans the hashes of both sites side by side, while they serve.
+//! Compares two sites: scans the hashes of both side by side, while they serve.
 //!
 //! A key may differ only because the mirror has not copied it yet. So it is read again when both marks are later than the scan.
 
@@ -8,14 +8,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use quoral_client::RawWatch;
 use tokio::time::{Instant, sleep};
 
-use super::end::{End, SiteArgs, keyed};
-use crate::cli::global::Global;
-use crate::cli::output::{CliError, note};
-use crate::cli::progress::Progress;
-use crate::feed::sites::{Copies, are_equal, check_link, have_met};
+use super::end::{End, Note, keyed};
+use super::error::{EndError as _, MirrorError};
+use super::survey::Survey;
+use crate::feed::linking::{Copies, are_equal, check_link, have_met};
 use crate::proto;
 use crate::ring::partition::Partitions;
 use crate::storage::schema::record_suffix;
@@ -47,14 +45,14 @@ pub struct Comparison {
 }
 
 /// The records of one site in the order of storage, which is the same at both.
-struct Scan<'a> {
-    end: &'a End,
-    stream: RawWatch,
+struct Scan<'a, E: End> {
+    end: &'a E,
+    stream: E::Watch,
     waiting: VecDeque<(Key, Bytes)>,
 }
 
-impl<'a> Scan<'a> {
-    fn new(end: &'a End, keyspace: &str, key: Bytes) -> Scan<'a> {
+impl<'a, E: End> Scan<'a, E> {
+    fn new(end: &'a E, keyspace: &str, key: Bytes) -> Scan<'a, E> {
         let stream = end.watch(proto::WatchRequest {
             keyspace: keyspace.into(),
             key,
@@ -64,9 +62,9 @@ impl<'a> Scan<'a> {
         Scan { end, stream, waiting: VecDeque::new() }
     }
 
-    async fn peek(&mut self) -> Result<Option<&Key>, CliError> {
+    async fn peek(&mut self) -> Result<Option<&Key>, E::Error> {
         while self.waiting.is_empty()
-            && let Some(page) = self.stream.next().await.map_err(|error| self.end.blame(error))?
+            && let Some(page) = self.end.next_message(&mut self.stream).await?
         {
             self.waiting = page.changes.into_iter().map(keyed).collect::<Result<_, _>>()?;
         }
@@ -74,18 +72,19 @@ impl<'a> Scan<'a> {
     }
 
     /// The record of `key`, if that is the next one.
-    fn take(&mut self, key: &Key) -> Result<Option<Record>, CliError> {
+    fn take(&mut self, key: &Key) -> Result<Option<Record>, E::Error> {
         let record =
             self.waiting.pop_front_if(|(next, _)| next == key).filter(|(_, record)| !record.is_empty());
         record
             .map(|(_, record)| decode_record(&record))
             .transpose()
-            .map_err(|bad| self.end.blame(CliError::error(bad.to_string())))
+            .map_err(|bad| E::Error::from(MirrorError::BadRecord(bad)).about(self.end.label()))
     }
 }
 
-struct Comparer<'a> {
-    ends: [End; 2],
+struct Comparer<'a, E> {
+    ends: &'a [E; 2],
+    note: Note,
     keyspace: &'a str,
     link: u64,
     partitions: Partitions,
@@ -94,13 +93,13 @@ struct Comparer<'a> {
     found: Comparison,
 }
 
-impl Comparer<'_> {
+impl<E: End> Comparer<'_, E> {
     fn place(&self, key: &Key) -> (PartitionId, Vec<u8>) {
         (self.partitions.of(Position::of(self.keyspace, key.partition_key())), record_suffix(key))
     }
 
     /// The next key of either scan, with both copies.
-    async fn next(&self, [ours, theirs]: &mut [Scan<'_>; 2]) -> Result<Option<(Key, Copies)>, CliError> {
+    async fn next(&self, [ours, theirs]: &mut [Scan<'_, E>; 2]) -> Result<Option<(Key, Copies)>, E::Error> {
         let order = |one: &&Key, other: &&Key| {
             if one == other { Ordering::Equal } else { self.place(one).cmp(&self.place(other)) }
         };
@@ -111,7 +110,7 @@ impl Comparer<'_> {
     }
 
     /// Waits until each site has all writes that the other one has acknowledged so far.
-    async fn await_marks(&mut self) -> Result<(), CliError> {
+    async fn await_marks(&mut self) -> Result<(), E::Error> {
         let until = Instant::now() + MARKS_WITHIN;
         let (ours, theirs) = tokio::try_join!(self.ends[0].survey(), self.ends[1].survey())?;
         for (end, now_ms) in self.ends.iter().zip([ours.status.now_ms, theirs.status.now_ms]) {
@@ -133,7 +132,7 @@ impl Comparer<'_> {
         &self,
         key: Bytes,
         before: BTreeMap<Key, Copies>,
-    ) -> Result<Vec<(Key, Copies)>, CliError> {
+    ) -> Result<Vec<(Key, Copies)>, E::Error> {
         let mut scans = self.ends.each_ref().map(|end| Scan::new(end, self.keyspace, key.clone()));
         let mut open = Vec::new();
         while let Some((key, after)) = self.next(&mut scans).await? {
@@ -144,9 +143,9 @@ impl Comparer<'_> {
         Ok(open)
     }
 
-    async fn settle(&mut self, mut suspects: Vec<(Key, Copies)>) -> Result<(), CliError> {
+    async fn settle(&mut self, mut suspects: Vec<(Key, Copies)>) -> Result<(), E::Error> {
         if !suspects.is_empty() && !self.found.is_mirror_behind {
-            note("compare: some keys differ for now; waiting for the mirror");
+            (self.note)("compare: some keys differ for now; waiting for the mirror");
         }
         for _ in 0..ROUNDS {
             if suspects.is_empty() {
@@ -175,43 +174,45 @@ impl Comparer<'_> {
     }
 }
 
-/// Compares the keyspace of `global` with its copy at a site.
-pub async fn run(global: &Global, site: &SiteArgs) -> Result<Comparison, CliError> {
-    let (keyspace, here) = (global.keyspace(), End::here(global)?);
-    let ours = here.survey().await?;
-    let listed = ours.listed(keyspace, &site.name)?;
-    let there = site.connect(global, Some(listed))?;
-    let theirs = there.survey().await?;
-    let link = check_link(&ours.view(keyspace, &listed.own_name), &theirs.view(keyspace, &site.name))?.0;
-    let ends = [here, there];
+/// Compares a keyspace with its copy at the site of this name. The first end and the first survey are those of this site. `on_progress`
+/// gets the number of keys so far.
+pub async fn run<E: End>(
+    ends: &[E; 2],
+    [ours, theirs]: &[Survey; 2],
+    keyspace: &str,
+    site: &str,
+    note: Note,
+    mut on_progress: impl FnMut(u64),
+) -> Result<Comparison, E::Error> {
+    let here = ours.view(keyspace, &ours.listed(keyspace, site)?.own_name);
+    let link = check_link(&here, &theirs.view(keyspace, site)).map_err(MirrorError::Mismatch)?.0;
     let mut comparer = Comparer {
-        ends: ends.clone(),
+        ends,
+        note,
         keyspace,
         link,
-        partitions: Partitions::new(ours.status.partitions)?,
+        partitions: Partitions::new(ours.status.partitions).map_err(MirrorError::Invalid)?,
         now: WallMs(ours.status.now_ms.max(theirs.status.now_ms)),
         found: Comparison::default(),
     };
     let mut scans = ends.each_ref().map(|end| Scan::new(end, keyspace, Bytes::new()));
-    let mut progress = Progress::new("compare", 0.0);
     let mut suspects = Vec::new();
     while comparer.found.different.len() < DIFFERENCES_MAX
         && let Some((key, copies)) = comparer.next(&mut scans).await?
     {
         comparer.found.keys +=
             u64::from(copies.iter().flatten().any(|record| !record.live(comparer.now).is_empty()));
-        progress.update(comparer.found.keys, None);
+        on_progress(comparer.found.keys);
         if !are_equal(&copies, comparer.now) {
             // The key shares the buffer of its page. Without a copy, it would keep the whole page in memory.
             let [partition_key, sort_key] =
                 [key.partition_key(), key.sort_key()].map(|part| Bytes::copy_from_slice(part));
-            suspects.push((Key::new(partition_key, sort_key)?, copies));
+            suspects.push((Key::new(partition_key, sort_key).map_err(MirrorError::Invalid)?, copies));
         }
         if suspects.len() == SUSPECTS_MAX {
             comparer.settle(std::mem::take(&mut suspects)).await?;
         }
     }
     comparer.settle(suspects).await?;
-    progress.clear();
     Ok(comparer.found)
 }

@@ -11,9 +11,9 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use super::cursors::Cursors;
-use super::end::{End, keyed};
-use crate::cli::output::{CliError, Exit, note};
-use crate::clock::{Clock as _, SystemClock};
+use super::end::{End, Note, keyed};
+use super::error::{EndError, Recovery};
+use crate::clock::Clock;
 use crate::feed::mirror::{Effect, Event, Mirror, Page, Side};
 use crate::machine::Machine as _;
 use crate::proto;
@@ -30,36 +30,41 @@ const TOLD_EVERY: Duration = Duration::from_secs(60);
 const OPEN_RECORDS: usize = 3_000;
 
 /// What the links of one mirror share. Arrays are indexed by the side.
-pub struct Shared {
-    pub ends: [End; 2],
-    pub cursors: RefCell<Cursors>,
+pub struct Shared<E> {
+    pub(super) ends: [E; 2],
+    pub(super) note: Note,
+    cursors: RefCell<Cursors>,
     room: [Semaphore; 2],
-    clock: SystemClock,
+    clock: Box<dyn Clock>,
 }
 
-impl Shared {
-    pub fn new(ends: [End; 2], cursors: Cursors) -> Shared {
-        Shared {
-            ends,
-            cursors: cursors.into(),
-            room: [OPEN_RECORDS; 2].map(Semaphore::new),
-            clock: SystemClock::default(),
-        }
+impl<E> Shared<E> {
+    /// The first end is this site. `cursors` are those that an earlier run has stored.
+    pub fn new(ends: [E; 2], cursors: Cursors, clock: Box<dyn Clock>, note: Note) -> Shared<E> {
+        Shared { ends, note, cursors: cursors.into(), room: [OPEN_RECORDS; 2].map(Semaphore::new), clock }
+    }
+
+    /// How far the links have come.
+    pub fn cursors(&self) -> Cursors {
+        self.cursors.borrow().clone()
     }
 }
 
 /// Retries `attempt` for as long as it fails with a transient error.
-pub async fn persist<T>(
+pub async fn persist<T, E: EndError>(
     what: &str,
-    mut attempt: impl AsyncFnMut() -> Result<T, CliError>,
-) -> Result<T, CliError> {
+    note: Note,
+    mut attempt: impl AsyncFnMut() -> Result<T, E>,
+) -> Result<T, E> {
     let mut told: Option<Instant> = None;
     loop {
         match attempt().await {
-            Err(error) if passes(&error) => {
-                if told.is_none_or(|told| told.elapsed() >= TOLD_EVERY) || error.exit == Exit::Gap {
+            Err(error) if error.recovery() != Recovery::Stop => {
+                if told.is_none_or(|told| told.elapsed() >= TOLD_EVERY)
+                    || error.recovery() == Recovery::Rescan
+                {
                     told = Some(Instant::now());
-                    note(format!("mirror: {what}: {error}; trying again"));
+                    note(&format!("mirror: {what}: {error}; trying again"));
                 }
                 sleep(RETRY_PAUSE).await;
             }
@@ -68,13 +73,9 @@ pub async fn persist<T>(
     }
 }
 
-fn passes(error: &CliError) -> bool {
-    matches!(error.exit, Exit::Unavailable | Exit::Unknown | Exit::Gap)
-}
-
 /// The mirror of one keyspace.
-pub struct Link<'a> {
-    shared: &'a Shared,
+pub(super) struct Link<'a, E> {
+    shared: &'a Shared<E>,
     listed: proto::SiteStatus,
     machine: RefCell<Mirror>,
     /// The unsent marks, indexed by the receiving site and then by the site whose feed made them. Each is sent only once: a site
@@ -82,8 +83,8 @@ pub struct Link<'a> {
     marks: [[Cell<u64>; 2]; 2],
 }
 
-impl Link<'_> {
-    pub fn new(shared: &Shared, listed: proto::SiteStatus) -> Link<'_> {
+impl<'a, E: End> Link<'a, E> {
+    pub fn new(shared: &'a Shared<E>, listed: proto::SiteStatus) -> Link<'a, E> {
         Link { shared, listed, machine: RefCell::default(), marks: Default::default() }
     }
 
@@ -109,12 +110,12 @@ impl Link<'_> {
     }
 
     /// Copies in both directions. It returns only after an error that an operator must resolve.
-    pub async fn run(&self) -> Result<(), CliError> {
+    pub async fn run(&self) -> Result<(), E::Error> {
         let copy = async |from: Side| {
             let what =
                 format!("{} from {} to {}", self.listed.keyspace, self.name(from), self.name(from.other()));
             loop {
-                persist(&what, async || self.copy(from, &what).await).await?;
+                persist(&what, self.shared.note, async || self.copy(from, &what).await).await?;
             }
         };
         tokio::select! {
@@ -125,7 +126,7 @@ impl Link<'_> {
     }
 
     /// Confirms the marks to the two sites alternately, so that consecutive answers also give the offset of their clocks.
-    async fn confirm(&self) -> Result<(), CliError> {
+    async fn confirm(&self) -> Result<(), E::Error> {
         loop {
             for side in [Side::Here, Side::There, Side::Here] {
                 let call = async || {
@@ -133,17 +134,16 @@ impl Link<'_> {
                         [side, side.other()].map(|from| self.marks[side as usize][from as usize].take());
                     let proto::SiteStatus { keyspace, link, .. } = self.listed.clone();
                     let request = proto::ConfirmSiteRequest { keyspace, link, sent_ms, received_ms };
-                    self.shared.ends[side as usize]
-                        .call(request, |mut sites, request| async move { sites.confirm_site(request).await })
-                        .await
+                    self.shared.ends[side as usize].confirm(request).await
                 };
-                self.step(Event::Time(side, WallMs(persist(&self.listed.keyspace, call).await?.now_ms)));
+                let time = persist(&self.listed.keyspace, self.shared.note, call).await?;
+                self.step(Event::Time(side, time));
             }
             sleep(TICK).await;
         }
     }
 
-    async fn import(&self, from: Side, records: Vec<(Key, Bytes)>, read_at: WallMs) -> Result<(), CliError> {
+    async fn import(&self, from: Side, records: Vec<(Key, Bytes)>, read_at: WallMs) -> Result<(), E::Error> {
         let _room = self.shared.room[from.other() as usize].acquire_many(records.len() as u32).await;
         let whole = |(key, record): (Key, Bytes)| proto::WholeRecord {
             key: key.partition_key().clone(),
@@ -156,36 +156,32 @@ impl Link<'_> {
             records: records.into_iter().map(whole).collect(),
             read_at_ms: read_at.0,
         };
-        let target = &self.shared.ends[from.other() as usize];
-        target
-            .call(request, |mut sites, request| async move { sites.import_from_site(request).await })
-            .await
-            .map(drop)
+        self.shared.ends[from.other() as usize].import(request).await
     }
 
     /// Copies from the last cursor on, until something fails. A transient failure after the mirror has caught up is logged
     /// here and returns `Ok`, so that the caller does not treat it as a repeat of an earlier one.
-    async fn copy(&self, from: Side, what: &str) -> Result<(), CliError> {
+    async fn copy(&self, from: Side, what: &str) -> Result<(), E::Error> {
         let mut has_caught_up = false;
         let error = self.follow(from, || {
             if !std::mem::replace(&mut has_caught_up, true) {
-                note(format!("mirror: {what}: has caught up"));
+                (self.shared.note)(&format!("mirror: {what}: has caught up"));
             }
         });
         let Err(error) = error.await;
         self.step(Event::Broken(from));
-        if error.exit == Exit::Gap {
+        if error.recovery() == Recovery::Rescan {
             self.shared.cursors.borrow_mut().0.remove(&self.cursor_name(from));
         }
-        if !has_caught_up || !passes(&error) {
+        if !has_caught_up || error.recovery() == Recovery::Stop {
             return Err(error);
         }
-        note(format!("mirror: {what}: {error}; trying again"));
+        (self.shared.note)(&format!("mirror: {what}: {error}; trying again"));
         sleep(RETRY_PAUSE).await;
         Ok(())
     }
 
-    async fn follow(&self, from: Side, mut on_mark: impl FnMut()) -> Result<Infallible, CliError> {
+    async fn follow(&self, from: Side, mut on_mark: impl FnMut()) -> Result<Infallible, E::Error> {
         let source = &self.shared.ends[from as usize];
         let cursor = self.shared.cursors.borrow().0.get(&self.cursor_name(from)).cloned().unwrap_or_default();
         let begin = proto::WatchFrom::Start.into();
@@ -201,8 +197,8 @@ impl Link<'_> {
             let event = tokio::select! {
                 biased;
                 Some(stored) = imports.next() => Event::Stored(from, stored?),
-                message = feed.next(), if has_room => {
-                    let message = message.map_err(|error| source.blame(error))?.expect("only a watch with `scan_only` ends");
+                message = source.next_message(&mut feed), if has_room => {
+                    let message = message?.expect("only a watch with `scan_only` ends");
                     Event::Page(from, Page {
                         records: message.changes.into_iter().map(keyed).collect::<Result<_, _>>()?,
                         read_at: WallMs(message.read_at_ms),
