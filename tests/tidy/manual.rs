@@ -1,4 +1,7 @@
-//! Keeps the manual short enough to be read, and checks that whatever names a page or a section finds it.
+//! Limits the length of each page of the manual, and checks that whatever names a page or a section finds it.
+//!
+//! The manual as a whole has no limit, because such a limit is met by squeezing sentences. A page that grows
+//! too long is split by subject.
 //!
 //! Words are counted as `wc -w` counts them, and anchors are made from headings as GitHub makes them.
 
@@ -6,7 +9,6 @@ use std::fs;
 
 use super::{ROOT_DOCS, assert_tidy, files, root, spans, text_of};
 
-const MANUAL_WORDS_MAX: usize = 35_000;
 const PAGE_WORDS_MAX: usize = 3_000;
 
 /// The folders whose files may send a reader to the manual.
@@ -23,16 +25,11 @@ fn read(file: &str) -> Option<String> {
 
 fn check_length(pages: &[(String, String)]) -> Vec<String> {
     let mut findings = Vec::new();
-    let mut total = 0;
     for (file, text) in pages {
         let words = text.split_whitespace().count();
-        total += words;
         if words > PAGE_WORDS_MAX {
             findings.push(format!("{file}: {words} words, over {PAGE_WORDS_MAX}"));
         }
-    }
-    if total > MANUAL_WORDS_MAX {
-        findings.push(format!("docs: {total} words, over {MANUAL_WORDS_MAX}"));
     }
     findings
 }
@@ -81,7 +78,7 @@ fn check_mentions(file: &str, text: &str, read: Reader) -> Vec<String> {
 }
 
 #[test]
-fn the_manual_stays_short() {
+fn each_page_stays_short() {
     let pages: Vec<_> = files("docs", ".md").into_iter().map(|f| (f.clone(), text_of(&f))).collect();
     assert!(pages.len() > 10, "the pages were found");
     assert_tidy(check_length(&pages));
@@ -108,7 +105,7 @@ fn the_checks_of_the_manual_refuse_bad_samples() {
     let long = |pages, words| check_length(&vec![(String::new(), "a ".repeat(words)); pages]).len();
     assert_eq!(long(1, PAGE_WORDS_MAX), 0);
     assert_eq!(long(1, PAGE_WORDS_MAX + 1), 1);
-    assert_eq!(long(MANUAL_WORDS_MAX / PAGE_WORDS_MAX + 1, PAGE_WORDS_MAX), 1);
+    assert_eq!(long(100, PAGE_WORDS_MAX), 0);
 
     let read: Reader =
         |file| (file == "docs/a.md").then(|| "# A\n```sh\n# code\n```\n## Can't `get`?".to_owned());
