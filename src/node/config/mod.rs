@@ -67,8 +67,15 @@ const KEYS: [Key; 55] = {
     }
     [
         key("node", "id", "id of the node, 16 hex digits; required", |c| quote(c.node.id)),
-        key("node", "name", "name for people; required", |c| quote(&c.node.name)),
-        key("node", "zone", "machines that can fail together have the same zone", |c| quote(&c.node.zone)),
+        key("node", "name", "name of the node in commands and status output; required", |c| {
+            quote(&c.node.name)
+        }),
+        key(
+            "node",
+            "zone",
+            "failure domain, such as a rack; give machines that can fail together the same zone",
+            |c| quote(&c.node.zone),
+        ),
         key("node", "data_dir", "folder for the data of the node; required", |c| {
             quote(c.node.data_dir.display())
         }),
@@ -78,22 +85,28 @@ const KEYS: [Key; 55] = {
             "\"always\": sync before a write is acknowledged; \"interval\": sync every 200 ms",
             |c| quote(c.node.durability),
         ),
-        key("listen", "client", "gRPC for clients", |c| quote(c.listen.client)),
-        key("listen", "peer", "gRPC (TCP) and gossip (UDP) between nodes", |c| quote(c.listen.peer)),
-        key("listen", "http", "/healthz, /readyz, /metrics", |c| quote(c.listen.http)),
+        key("listen", "client", "address on which the node serves gRPC to clients", |c| {
+            quote(c.listen.client)
+        }),
+        key("listen", "peer", "address for traffic between nodes: gRPC (TCP) and gossip (UDP)", |c| {
+            quote(c.listen.peer)
+        }),
+        key("listen", "http", "address for HTTP: the status page, /healthz, /readyz and /metrics", |c| {
+            quote(c.listen.http)
+        }),
         key("listen", "advertise_client", "host:port at which clients reach this node", |c| {
             quote(c.listen.advertised_client())
         }),
         key("listen", "advertise_peer", "host:port at which other nodes reach this one", |c| {
             quote(c.listen.advertised_peer())
         }),
-        key("http", "api", "whether listen.http also reads and writes keys, below /v1", |c| {
+        key("http", "api", "whether listen.http also serves the HTTP API for keys, below /v1", |c| {
             c.http.api.to_string()
         }),
         key(
             "http",
             "hosts",
-            "further host names by which callers without a login may reach the page and /v1",
+            "additional host names by which callers without a login may reach the status page and /v1",
             |c| toml::Value::from(c.http.hosts.clone()).to_string(),
         ),
         key("redis", "listen", "address for Redis clients, such as 127.0.0.1:6379; off if empty", |c| {
@@ -102,13 +115,13 @@ const KEYS: [Key; 55] = {
         key("redis", "advertise", "host:port at which Redis Cluster clients reach this node", |c| {
             quote(&c.redis.advertise)
         }),
-        key("redis", "databases", "the cas keyspace of each database number", |c| {
+        key("redis", "databases", "the cas keyspaces that hold the Redis databases 0, 1, 2 and so on", |c| {
             toml::Value::from(c.redis.databases.clone()).to_string()
         }),
         key(
             "redis",
             "loose_transactions",
-            "whether MULTI and RENAME may name several keys, and are then not atomic",
+            "whether to allow MULTI and RENAME over several keys, although they are not atomic",
             |c| c.redis.loose_transactions.to_string(),
         ),
         key("bootstrap", "cluster", "name of the cluster", |c| quote(&c.bootstrap.cluster)),
@@ -118,140 +131,170 @@ const KEYS: [Key; 55] = {
         key(
             "bootstrap",
             "cluster_id",
-            "id of the cluster, as `status` shows it; for a new data_dir after `nodes` was corrected; such a node founds no cluster",
+            "id of the existing cluster, from `status --wide`; a node with an empty data_dir needs it if `nodes` was edited after the first start; with it, a node never creates a new cluster",
             |c| quote(c.bootstrap.cluster_id.map_or_else(String::new, |id| id.to_string())),
         ),
         key(
             "bootstrap",
             "nodes",
-            "the first nodes, the same list on all of them; later only its addresses are used; required",
+            "the initial nodes of the cluster, the same list on each; after the first start only the addresses are used; required",
             |c| show_nodes(&c.bootstrap.nodes),
         ),
         key(
             "bootstrap",
             "join",
-            "instead of `nodes`: nodes of a running cluster that this node joins, as host:port",
+            "peer addresses (host:port) of a running cluster that this node is to join; use it instead of `nodes`",
             |c| toml::Value::from(c.bootstrap.join.clone()).to_string(),
         ),
         key(
             "bootstrap",
             "rejoin",
-            "for pods: with an empty data_dir, ask these nodes first; be the member with this name and address, or join",
+            "for Kubernetes: peers that a node with an empty data_dir asks first; it resumes as the member with its name and address, or else asks to join",
             |c| toml::Value::from(c.bootstrap.rejoin.clone()).to_string(),
         ),
         key(
             "bootstrap",
             "founding_wait_ms",
-            "how long a node with an empty data_dir listens for members of its cluster before it founds a new one",
+            "how long a node with an empty data_dir looks for its existing cluster before it creates a new one",
             |c| c.bootstrap.founding_wait_ms.to_string(),
         ),
-        key("limits", "value_bytes", "bytes of the largest value; at most 16 MiB", |c| {
+        key("limits", "value_bytes", "maximum size of a value; at most 16 MiB", |c| {
             c.limits.value_bytes.to_string()
         }),
         key(
             "limits",
             "requests_in_flight",
-            "client requests at a time; clients below their share may exceed it, up to twice as many",
+            "maximum of concurrent client requests; clients that use less than their fair share are still admitted, up to twice this number",
             |c| c.limits.requests_in_flight.to_string(),
         ),
-        key("limits", "bytes_in_flight", "bytes of values that client requests may hold at a time", |c| {
-            c.limits.bytes_in_flight.to_string()
+        key(
+            "limits",
+            "bytes_in_flight",
+            "maximum total size of the values in concurrent client requests",
+            |c| c.limits.bytes_in_flight.to_string(),
+        ),
+        key(
+            "clock",
+            "max_skew_ms",
+            "maximum expected difference between the wall clocks of the nodes",
+            |c| c.clock.max_skew_ms.to_string(),
+        ),
+        key(
+            "hints",
+            "window_ms",
+            "how long hints are kept for an unreachable node; 0 turns hints off",
+            |c| c.hints.window_ms.to_string(),
+        ),
+        key(
+            "hints",
+            "target_bytes",
+            "maximum size of the hints that this node keeps for one other node",
+            |c| c.hints.target_bytes.to_string(),
+        ),
+        key("hints", "total_bytes", "maximum size of all hints on this node", |c| {
+            c.hints.total_bytes.to_string()
         }),
-        key("clock", "max_skew_ms", "greatest difference between the wall clocks of the nodes", |c| {
-            c.clock.max_skew_ms.to_string()
-        }),
-        key("hints", "window_ms", "how long hints are kept for a node that is away; 0: no hints", |c| {
-            c.hints.window_ms.to_string()
-        }),
-        key("hints", "target_bytes", "limit for the hints for one node, in bytes", |c| {
-            c.hints.target_bytes.to_string()
-        }),
-        key("hints", "total_bytes", "limit for all hints, in bytes", |c| c.hints.total_bytes.to_string()),
         key(
             "hints",
             "disk_percent",
-            "limit for all hints, in percent of the disk that data_dir is on",
+            "maximum size of all hints, in percent of the disk that data_dir is on",
             |c| c.hints.disk_percent.to_string(),
         ),
-        key("hints", "rate_bytes", "bytes of hints that are sent to one node in a second", |c| {
+        key("hints", "rate_bytes", "rate limit for delivering hints to one node, per second", |c| {
             c.hints.rate_bytes.to_string()
         }),
         key(
             "repair",
             "interval_ms",
-            "time between two comparisons of data with a peer (anti-entropy); 0: only when asked",
+            "time between two anti-entropy comparisons with a peer; with 0 they run only on request",
             |c| c.repair.interval_ms.to_string(),
         ),
-        key("repair", "rate_bytes", "bytes of anti-entropy messages in a second", |c| {
+        key("repair", "rate_bytes", "rate limit for anti-entropy traffic, per second", |c| {
             c.repair.rate_bytes.to_string()
-        }),
-        key("repair", "tombstone_grace_ms", "least age of a tombstone when it is purged", |c| {
-            c.repair.tombstone_grace_ms.to_string()
         }),
         key(
             "repair",
+            "tombstone_grace_ms",
+            "grace period: the minimum time for which a tombstone is kept",
+            |c| c.repair.tombstone_grace_ms.to_string(),
+        ),
+        key(
+            "repair",
             "message_age_ms",
-            "greatest age of a message between nodes; older ones are refused",
+            "maximum age of a message between nodes; older messages are refused",
             |c| c.repair.message_age_ms.to_string(),
         ),
         key(
             "repair",
             "scrub_interval_ms",
-            "time between two scrubs, which read everything on the disk to find damage; 0: never",
+            "time between two scrubs, which read all data to find corruption; 0 turns scrubs off",
             |c| c.repair.scrub_interval_ms.to_string(),
         ),
-        key("repair", "scrub_rate_bytes", "bytes that a scrub reads in a second", |c| {
+        key("repair", "scrub_rate_bytes", "rate limit for the disk reads of a scrub, per second", |c| {
             c.repair.scrub_rate_bytes.to_string()
         }),
         key(
             "repair",
             "read_repair",
-            "false only in tests: a later read may then return an older value",
+            "whether gets repair stale replicas; turn it off only in tests, because reads can then go back to older values",
             |c| c.repair.read_repair.to_string(),
         ),
-        key("storage", "engine", "\"lsm\" or \"sled\"; a data directory keeps its first engine", |c| {
-            quote(c.storage.engine)
-        }),
+        key(
+            "storage",
+            "engine",
+            "storage engine, \"lsm\" or \"sled\"; an existing data directory keeps its engine",
+            |c| quote(c.storage.engine),
+        ),
         key("storage", "cache_bytes", "memory for cached data", |c| c.storage.cache_bytes.to_string()),
-        key("storage", "stamp_cache_bytes", "memory for stamps, so that a put needs no read; 0: off", |c| {
-            c.storage.stamp_cache_bytes.to_string()
-        }),
-        key("storage", "journal_bytes", "disk for the changes that watchers and backups read", |c| {
-            c.storage.journal_bytes.to_string()
-        }),
+        key(
+            "storage",
+            "stamp_cache_bytes",
+            "memory for cached timestamps, which spare overwrites a disk read; 0 turns this cache off",
+            |c| c.storage.stamp_cache_bytes.to_string(),
+        ),
+        key(
+            "storage",
+            "journal_bytes",
+            "disk space for the journals of changes, which watchers and backups read",
+            |c| c.storage.journal_bytes.to_string(),
+        ),
         key(
             "storage",
             "compact_bytes",
-            "bytes of data from which the space of deleted data is freed; 0: only on a full disk",
+            "minimum size of the data at which compaction frees the space of deleted data; with 0 it does so only on a full disk",
             |c| c.storage.compact_bytes.to_string(),
         ),
-        key("runtime", "threads", "worker threads of the async runtime", |c| c.runtime.threads.to_string()),
+        key("runtime", "threads", "number of threads that serve connections and coordinate requests", |c| {
+            c.runtime.threads.to_string()
+        }),
         key(
             "log",
             "level",
-            "error, warn, info, debug, trace or off; or several target=level, separated by commas",
+            "error, warn, info, debug, trace or off; or a comma-separated list of target=level",
             |c| quote(&c.log.level),
         ),
-        key("log", "format", "\"text\", or \"json\" for one object a line", |c| quote(c.log.format.name())),
+        key("log", "format", "\"text\", or \"json\" for one JSON object per line", |c| {
+            quote(c.log.format.name())
+        }),
         key(
             "upgrade",
             "settle_ms",
-            "how long all nodes must run a newer release before its formats are used; until then each can go back",
+            "how long all nodes must run a newer release before the format level rises; until then you can roll back",
             |c| c.upgrade.settle_ms.to_string(),
         ),
         key(
             "security",
             "key_file",
-            "the cluster key, which `quoral key init` makes; turns on TLS and logins",
+            "file with the cluster key from `quoral key init`; setting it turns on TLS and logins",
             |c| quote_path(&c.security.key_file),
         ),
         key(
             "security",
             "mode",
-            "with a key: \"required\", or \"optional\" on the way there, which is not secure; without one: \"off\"",
+            "whether TLS and logins are \"required\", or \"optional\" (not secure, for migrating a running cluster); \"off\" without a key",
             |c| quote(c.security.mode),
         ),
-        key("security", "names", "further host names or IP addresses for the node's certificate", |c| {
+        key("security", "names", "additional host names or IP addresses for the node's certificate", |c| {
             toml::Value::from(c.security.names.clone()).to_string()
         }),
         key(
@@ -263,10 +306,13 @@ const KEYS: [Key; 55] = {
         key("security", "cert_key_file", "the private key of cert_file", |c| {
             quote_path(&c.security.cert_key_file)
         }),
-        key("security", "client_ca_file", "authorities whose client certificates name users", |c| {
-            quote_path(&c.security.client_ca_file)
-        }),
-        key("security", "audit_file", "file for the audit log; empty: stderr", |c| {
+        key(
+            "security",
+            "client_ca_file",
+            "file with the CAs whose client certificates can log users in",
+            |c| quote_path(&c.security.client_ca_file),
+        ),
+        key("security", "audit_file", "file for the audit log; if empty, it goes to stderr", |c| {
             quote_path(&c.security.audit_file)
         }),
     ]
