@@ -221,7 +221,7 @@ fn is_about_certificate(alert: AlertDescription) -> bool {
     )
 }
 
-#[allow(deprecated, reason = "docs/security.md says why the provider is ring")]
+#[allow(deprecated, reason = "src/net/tls/mod.rs says why the provider is ring")]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -176,7 +176,7 @@ impl Bucket {
 
     fn with(settings: AmazonS3Builder, prefix: Path) -> Result<Bucket, String> {
         // This fails only if an earlier command of a shell has installed it.
-        #[allow(deprecated, reason = "docs/security.md says why the provider is ring")]
+        #[allow(deprecated, reason = "src/net/tls/mod.rs says why the provider is ring")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = settings.clone().build().map_err(|error| Fault::of(&error).text)?;
         let link = Link { settings, client, has_worked: false, patience: PATIENCE_AT_FIRST };

@@ -129,7 +129,7 @@ impl Servers {
         // The file is read for each connection, because the nemesis `key` replaces it.
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&std::fs::read(ca_file)?).flatten());
-        #[allow(deprecated, reason = "docs/security.md says why the provider is ring")]
+        #[allow(deprecated, reason = "src/net/tls/mod.rs says why the provider is ring")]
         let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let config = config.with_safe_default_protocol_versions().map_err(io::Error::other)?;
         let config = config.with_root_certificates(roots).with_no_client_auth();

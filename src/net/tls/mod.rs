@@ -10,6 +10,9 @@
 //! 4. While a key is replaced, each node opens its connections to the others again, one at a time
 //!    (`src/node/peers/rekey.rs`). So when the old key is dropped, no connection between nodes needs it any more.
 //!
+//! The provider of rustls is `ring`, although rustls has deprecated it for its lack of a post-quantum key
+//! exchange. It builds in about a third of the time of `aws-lc-rs`, and a first build is long already.
+//!
 //! Caveat: the mode "optional" is not secure, because it accepts plain text from anyone.
 
 mod certificates;

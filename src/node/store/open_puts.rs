@@ -5,7 +5,10 @@
 //! others may not have stored the write yet. Healed from their older records, the coordinator would count a copy that it does not have.
 //! So it first waits until its earlier puts have an outcome. One that has succeeded is on `w - 1` other replicas then.
 //!
-//! Caveat: only this node's puts are known here. `docs/storage.md` says which requests can still count a copy that is gone.
+//! Caveat: only this node's puts are known here. So a copy that is damaged and healed can still be counted,
+//! although it lacks the version, by a request that the healing does not wait for: a get or a repeated write
+//! that is still spreading that version, or a put whose key changes owners. Until the next repair, a get can
+//! then return the older version.
 
 use std::sync::Arc;
 
