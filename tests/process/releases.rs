@@ -15,6 +15,7 @@ pub const LEVEL_1: &str = "9e8b8580f3ed17f87df74f736979a50b5b18c7af";
 /// The release 0.1.0, which has level 3.
 pub const RELEASE_0_1: &str = "6ffc4d008ad192766f6cbd45cafba3020df93d2a";
 /// The last commit before the release 0.2.0 got its number. It has level 7, and calls itself 0.1.0.
+/// It counts as a release, so the promises of `docs/upgrading.md` hold for it too.
 pub const LEVEL_7: &str = "27f012a52f0b8265bcef31653b30303d7a821b56";
 
 /// Runs a command, which must succeed. If it does not, returns the last lines of what it has said.
