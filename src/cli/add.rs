@@ -37,7 +37,7 @@ pub struct AddArgs {
     /// Write nothing if the sum would be greater than this.
     #[arg(long, allow_negative_numbers = true, value_parser = signed)]
     max: Option<i64>,
-    /// Time to live if the key is absent; a number keeps its expiry.
+    /// TTL if the key is new; an existing number keeps its expiry time.
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
     ttl: Option<Duration>,
     /// Id of this write, 32 hex digits.

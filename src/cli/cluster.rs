@@ -24,7 +24,7 @@ const FAILURES: u32 = 20;
 /// How often `cluster commit` looks at a change before it says which nodes the change waits for.
 const PATIENCE: u32 = 20;
 
-/// Change the nodes and the number of replicas while the cluster serves.
+/// Add, remove or replace nodes, or change the number of replicas, without downtime.
 ///
 /// These commands only stage a change. `cluster plan` shows what is staged and what would move, and `cluster
 /// commit` makes all staged changes at once. NODE is a name, an id, or the beginning of an id.
@@ -43,19 +43,19 @@ pub enum ClusterVerb {
         /// The new node.
         node: String,
     },
-    /// Stage that a node gives its data to the others and leaves.
+    /// Stage decommissioning a node: it hands its data to the others and leaves.
     Leave {
         /// The node that leaves.
         node: String,
     },
-    /// Stage that a node leaves and never comes back.
+    /// Stage the permanent removal of a node.
     ///
     /// The node may be gone already. Its id can't be used again.
     Remove {
         /// The node to remove.
         node: String,
     },
-    /// Stage that a node takes over everything that another one owns.
+    /// Stage the replacement of a node: another node takes over all its partitions.
     ///
     /// The old node is removed, as by `cluster remove`.
     Replace {
@@ -79,30 +79,30 @@ pub enum ClusterVerb {
         /// Its new zone.
         zone: String,
     },
-    /// Stage another number of replicas of each key in a keyspace.
+    /// Stage a new number of replicas (replication factor) for a keyspace.
     Replicas {
         /// The keyspace.
         keyspace: String,
         /// The new number of replicas.
         #[arg(value_parser = whole::<u32>(1..=N_MAX.into()))]
         n: u32,
-        /// Replicas that must answer a get. [default: more than half of n]
+        /// Consistency level: replicas that must answer a get. [default: more than half of n]
         #[arg(long, value_parser = whole::<u32>(1..=N_MAX.into()))]
         r: Option<u32>,
-        /// Replicas that must acknowledge a put. [default: more than half of n]
+        /// Consistency level: replicas that must acknowledge a put. [default: more than half of n]
         #[arg(long, value_parser = whole::<u32>(1..=N_MAX.into()))]
         w: Option<u32>,
     },
     /// Show what is staged, and what a commit would move.
     Plan,
-    /// Make all staged changes, and wait until all data has moved.
+    /// Apply all staged changes, and wait until all data has moved.
     ///
     /// Exits 4 if the cluster map was changed since the plan, and says what has changed. When this command is
-    /// interrupted, the change goes on: see `quoral transfers`.
+    /// interrupted, the change continues: see `quoral transfers`.
     Commit(CommitArgs),
-    /// Forget all staged changes.
+    /// Discard all staged changes.
     Clear,
-    /// End the change that goes on.
+    /// Abort the change that is in progress.
     ///
     /// Partitions that are still being copied stay with their old owners. Those that have moved already stay
     /// with the new ones. Weights, zones and numbers of replicas become what they were before.
@@ -115,12 +115,12 @@ pub struct CommitArgs {
     /// The version of the cluster map that `cluster plan` has shown.
     #[arg(long, value_parser = whole::<u64>(0..=u64::MAX))]
     version: u64,
-    /// Confirm that nodes may be removed for good.
+    /// Confirm that nodes may be removed permanently.
     #[arg(long)]
     yes: bool,
 }
 
-/// Show which data moves because the nodes of the cluster change.
+/// Show the data that is moving between nodes after a change of the cluster.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   quoral transfers
@@ -221,7 +221,9 @@ impl CommitArgs {
         let gone: Vec<&str> = gone.map(|staged| staged.name.as_str()).collect();
         if !gone.is_empty() && !self.yes && before.map_version == self.version {
             let gone = gone.join(", ");
-            return Err(CliError::usage(format!("{gone} would be removed for good; add --yes to confirm")));
+            return Err(CliError::usage(format!(
+                "{gone} would be removed permanently; add --yes to confirm"
+            )));
         }
         let commit = Change::Commit(rand::random_range(1..=u64::MAX));
         let begun = make(client, commit, Some(self.version)).await.map_err(|error| match error.exit {

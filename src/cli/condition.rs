@@ -21,7 +21,7 @@ use crate::types::key::Key;
 /// The conditions on a value that is there.
 #[derive(Debug, Clone, Args)]
 pub struct ConditionArgs {
-    /// In a cas keyspace: only if the value has this stamp, else exit 4.
+    /// In a cas keyspace: only if the value has this timestamp, else exit 4.
     ///
     /// `quoral get KEY --stamp` prints it.
     #[arg(long, value_name = "STAMP", value_parser = parse_stamp, group = "condition")]
@@ -84,10 +84,14 @@ pub fn report(global: &Global, key: &Key, verdict: &Verdict) -> CliResult {
     } else if !verdict.applied {
         let there = match current(verdict) {
             Some(current) if !current.r#type.is_empty() => {
-                format!("the value is a {}, with stamp {}", excerpt(current.r#type.as_bytes()), current.stamp)
+                format!(
+                    "the value is a {}, with timestamp {}",
+                    excerpt(current.r#type.as_bytes()),
+                    current.stamp
+                )
             }
             Some(current) => {
-                format!("the value is \"{}\", with stamp {}", excerpt(&current.value), current.stamp)
+                format!("the value is \"{}\", with timestamp {}", excerpt(&current.value), current.stamp)
             }
             None => "the key has no value".to_owned(),
         };

@@ -48,7 +48,7 @@ const CHECKPOINT_EVERY: Duration = Duration::from_secs(1);
 Each line is {\"key\": text, \"sort\": text, \"value\": text}, as `quoral load`
 reads it. Bytes that are not text are in base64, as key_b64, sort_b64 or
 value_b64. A key with siblings has one line for each sibling. A value with a
-time to live has \"expires_at_ms\": milliseconds since 1970. A hash, list, set or
+TTL has \"expires_at_ms\": milliseconds since 1970. A hash, list, set or
 zset of Redis has \"type\", and its value is encoded.")]
 pub struct DumpArgs {
     /// Write to this file instead of stdout.
@@ -59,10 +59,10 @@ pub struct DumpArgs {
     /// Begin at the start, even if an earlier dump was stopped.
     #[arg(long)]
     restart: bool,
-    /// How long to wait for the next rows before the dump gives up.
+    /// How long to wait for the next rows before the dump fails.
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = super::global::parse_duration)]
     page_timeout: Duration,
-    /// Replicas that must answer. [default: the keyspace's r]
+    /// Consistency level: replicas that must answer. [default: the keyspace's r]
     ///
     /// A number, one, quorum or all.
     #[arg(long, value_name = "R")]
@@ -180,7 +180,7 @@ impl DumpArgs {
         file.set_len(point.bytes).map_err(bad)?;
         file.seek(SeekFrom::Start(point.bytes)).map_err(bad)?;
         if point.rows > 0 {
-            output::note(format!("dump: going on behind row {} (--restart begins at the start)", point.rows));
+            output::note(format!("dump: resuming after row {} (--restart begins at the start)", point.rows));
         }
         Ok((Sink::Draft { out: BufWriter::new(file), draft, checkpoint }, point))
     }

@@ -17,12 +17,12 @@ use crate::ring::layout::DEFAULT_KEYSPACE;
 use crate::types::limits::TIMEOUT_DEFAULT;
 use crate::types::units;
 
-const HEADING: &str = "Options of every verb";
+const HEADING: &str = "Options of every subcommand";
 
 /// The longest time that can be given, in days. That is 2 700 years. Sums of such times and the present don't overflow.
 const DURATION_MAX_DAYS: u64 = 999_999;
 
-/// Options of every verb.
+/// Options of every subcommand.
 #[derive(Debug, Clone, Args)]
 pub struct Global {
     /// Nodes to ask, `host:port`, tried in this order.
@@ -32,7 +32,7 @@ pub struct Global {
     /// Keyspace of the keys. [default: default]
     #[arg(long, global = true, help_heading = HEADING, env = "QUORAL_KEYSPACE", hide_env_values = true, value_name = "NAME")]
     pub keyspace: Option<String>,
-    /// Longest time for a request, such as 500ms, 5s or 1m. [default: 5s]
+    /// Timeout of a request, such as 500ms, 5s or 1m. [default: 5s]
     #[arg(long, global = true, help_heading = HEADING, env = "QUORAL_TIMEOUT", hide_env_values = true, value_parser = parse_duration)]
     #[arg(value_name = "TIME")]
     pub timeout: Option<Duration>,

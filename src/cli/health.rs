@@ -24,7 +24,7 @@ const IS_READY: &str = "";
 /// The time between two checks with `--wait`.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// Check that a node takes requests, or that all nodes are ready.
+/// Check that a node accepts requests, or that all nodes are ready.
 ///
 /// The exit code is 0 if that is so, and 5 if not. A node with a key needs TLS, and --all and --may-stop need a login too.
 #[derive(Debug, Args)]

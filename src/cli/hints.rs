@@ -19,7 +19,7 @@ const EVERY: Duration = Duration::from_millis(200);
 
 /// Show hints, or wait until they are delivered.
 ///
-/// A hint is a write that a node keeps for another one that is away.
+/// A hint is a write that a node keeps for another node that is unreachable.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
   quoral hints list

@@ -35,7 +35,7 @@ pub enum IndexVerb {
         /// Name of the index: letters, digits, '.', '_' and '-'.
         #[arg(value_name = "NAME")]
         name: String,
-        /// Names with dots between them. Each element of an array counts.
+        /// Path of the field, such as contact.email. Each element of an array is indexed.
         #[arg(long, value_name = "PATH")]
         field: String,
         /// Index only numbers, and order them by their values.
@@ -44,7 +44,7 @@ pub enum IndexVerb {
         /// Each query looks into one partition key, and asks only its replicas.
         #[arg(long)]
         per_key: bool,
-        /// Return only when all nodes have built it. To stop waiting does not stop them.
+        /// Return only when all nodes have built it. Interrupting the command does not stop the build.
         #[arg(long)]
         wait: bool,
     },

@@ -48,7 +48,7 @@ pub enum KeyVerb {
         #[arg(value_name = "DIR|FILE")]
         path: PathBuf,
     },
-    /// Make the next of the three steps that replace the key.
+    /// Take the next of the three steps that rotate the cluster key.
     ///
     /// Nodes first accept the new key too, then use it, and at last drop the old one. Copy cluster.key to all nodes after
     /// each step. Before steps 2 and 3 the cluster is asked whether the step is safe. Exits 5 if it is not.
@@ -176,7 +176,7 @@ async fn check_step(global: &Global, file: &Path, keys: &ClusterKeys) -> Result<
         return Ok(());
     }
     let text = format!(
-        "key rotate: the next step is not safe yet, so nothing was changed:\n  {}\nTry again when that is mended. --force \
+        "key rotate: the next step is not safe yet, so nothing was changed:\n  {}\nTry again when that is fixed. --force \
          makes the step nevertheless.",
         obstacles.join("\n  ")
     );

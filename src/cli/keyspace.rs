@@ -55,16 +55,16 @@ pub struct UpdateArgs {
     /// Exists only to name the command that changes `n`.
     #[arg(long, hide = true)]
     n: Option<u32>,
-    /// Replicas that must answer a get.
+    /// Consistency level: replicas that must answer a get.
     #[arg(long, value_parser = whole::<u32>(1..=N_MAX.into()))]
     r: Option<u32>,
-    /// Replicas that must acknowledge a put.
+    /// Consistency level: replicas that must acknowledge a put.
     #[arg(long, value_parser = whole::<u32>(1..=N_MAX.into()))]
     w: Option<u32>,
-    /// Whether fallback nodes may stand in for home replicas that are away.
+    /// Whether to use a sloppy quorum: fallback nodes accept writes for unreachable replicas.
     #[arg(long, value_name = "BOOL")]
     sloppy: Option<bool>,
-    /// Time to live of values written from now on, such as 30m or 7d.
+    /// TTL (time to live) of values written from now on, such as 30m or 7d.
     ///
     /// none means for ever.
     #[arg(long, value_parser = parse_ttl, value_name = "TIME|none")]
@@ -137,16 +137,16 @@ pub struct CreateArgs {
     /// With fewer than 3 nodes, the default is the number of nodes. `quoral cluster replicas` changes it later.
     #[arg(long, value_parser = whole::<u32>(1..=N_MAX.into()))]
     n: Option<u32>,
-    /// Replicas that must answer a get. [default: more than half of n]
+    /// Consistency level: replicas that must answer a get. [default: more than half of n]
     #[arg(long, value_parser = whole::<u32>(1..=N_MAX.into()))]
     r: Option<u32>,
-    /// Replicas that must acknowledge a put. [default: more than half of n]
+    /// Consistency level: replicas that must acknowledge a put. [default: more than half of n]
     #[arg(long, value_parser = whole::<u32>(1..=N_MAX.into()))]
     w: Option<u32>,
-    /// Let fallback nodes stand in for home replicas that are away.
+    /// Use a sloppy quorum: fallback nodes accept writes for unreachable replicas.
     #[arg(long)]
     sloppy: bool,
-    /// Time to live of each value, such as 30m or 7d. [default: for ever]
+    /// Default TTL (time to live) of values, such as 30m or 7d. [default: no expiry]
     #[arg(long, value_parser = parse_duration, value_name = "TIME")]
     ttl: Option<Duration>,
     /// Keep a feed of changes, for watch and incremental backups.
@@ -250,7 +250,7 @@ impl DropArgs {
             // request to confirm the drop.
             find(global, &name).await?;
             return Err(CliError::usage(format!(
-                "keyspace {name:?} and all its keys would be deleted for good; add --yes to confirm"
+                "keyspace {name:?} and all its keys would be deleted permanently; add --yes to confirm"
             )));
         }
         let request = proto::DropKeyspaceRequest { name, if_version };

@@ -63,12 +63,12 @@ pub struct WriteArgs {
     /// In a siblings keyspace: replace nothing, and don't read the key first.
     #[arg(long, conflicts_with = "condition")]
     pub blind: bool,
-    /// Replicas that must acknowledge the write. [default: the keyspace's w]
+    /// Consistency level: replicas that must acknowledge the write. [default: the keyspace's w]
     ///
     /// A number, one, quorum or all.
     #[arg(long, value_name = "W")]
     pub w: Option<Level>,
-    /// Let fallback nodes stand in for home replicas that are away.
+    /// Use a sloppy quorum: fallback nodes accept writes for unreachable replicas.
     ///
     /// Without this option the policy of the keyspace decides.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -124,10 +124,10 @@ pub struct PutArgs {
     /// Read the value from this file.
     #[arg(long, value_name = "FILE", conflicts_with = "value")]
     file: Option<PathBuf>,
-    /// Time to live of the value, such as 10s or 7d.
+    /// TTL (time to live) of the value, such as 10s or 7d.
     #[arg(long, value_name = "TIME", value_parser = super::global::parse_duration)]
     ttl: Option<Duration>,
-    /// With a condition: keep the time of expiry of the old value.
+    /// With a condition: keep the expiry time of the old value.
     #[arg(long, requires = "condition")]
     keep_ttl: bool,
     #[command(flatten)]
@@ -155,16 +155,16 @@ pub struct GetArgs {
     /// Print all siblings, one line each, with the escapes \\ \t \n \r \xHH.
     #[arg(long)]
     all: bool,
-    /// Print the stamp instead of the value, for --if-stamp.
+    /// Print the timestamp instead of the value, for --if-stamp.
     #[arg(long, conflicts_with_all = ["all", "file"])]
     stamp: bool,
     /// Write the value to this file instead of stdout.
     #[arg(long, value_name = "FILE", conflicts_with = "all")]
     file: Option<PathBuf>,
-    /// In a cas keyspace: also give the value this time to live from now.
+    /// In a cas keyspace: also give the value this TTL, counted from now.
     #[arg(long, value_name = "TIME", value_parser = parse_ttl, conflicts_with_all = ["r", "sloppy"])]
     touch: Option<Duration>,
-    /// Replicas that must answer. [default: the keyspace's r]
+    /// Consistency level: replicas that must answer. [default: the keyspace's r]
     ///
     /// A number, one, quorum or all.
     #[arg(long, value_name = "R")]

@@ -59,12 +59,12 @@ const TICK: Duration = Duration::from_millis(100);
 
 Each row is {\"key\": text, \"sort\": text, \"value\": text}; sort may be left
 out. Bytes that are not text are given in base64, as key_b64, sort_b64 or
-value_b64. A value with a time to live has \"expires_at_ms\": milliseconds since
+value_b64. A value with a TTL has \"expires_at_ms\": milliseconds since
 1970. A row that has expired is left out. \"type\" marks a hash, list, set or zset
 of Redis, as `quoral dump` writes it.
 
 Rows are JSON objects (one a line, indented, or in an array), or CSV or TSV with
-these names in its header. The file may be UTF-8 or UTF-16, and packed by gzip.
+these names in its header. The file may be UTF-8 or UTF-16, and gzip-compressed.
 
 If a load is stopped, the same command continues it. Until the load is done,
 FILE.progress remembers how far it is.")]
@@ -78,7 +78,7 @@ pub struct LoadArgs {
     /// Take the sort key from this field or column.
     #[arg(long, value_name = "NAME", requires = "key_field", value_parser = NonEmptyStringValueParser::new())]
     sort_field: Option<String>,
-    /// Take the time of expiry from this field or column, in seconds since 1970.
+    /// Take the expiry time from this field or column, in seconds since 1970.
     #[arg(long, value_name = "NAME", requires = "key_field", value_parser = NonEmptyStringValueParser::new())]
     expiry_field: Option<String>,
     /// Read DynamoDB's typed JSON or its console's CSV, and store plain JSON.
@@ -97,7 +97,7 @@ pub struct LoadArgs {
     /// Begin at the start, even if an earlier load was stopped.
     #[arg(long)]
     restart: bool,
-    /// Replicas that must acknowledge a row. [default: the keyspace's w]
+    /// Consistency level: replicas that must acknowledge a row. [default: the keyspace's w]
     ///
     /// A number, one, quorum or all.
     #[arg(long, value_name = "W")]
@@ -292,10 +292,10 @@ impl LoadArgs {
             Ok(Some(point)) => {
                 let done = reached(&point);
                 if reader.resume(point) {
-                    output::note(format!("load: going on behind {done} (--restart begins at the start)"));
+                    output::note(format!("load: resuming after {done} (--restart begins at the start)"));
                     return Ok(reader);
                 }
-                "the file has changed before that point, or --key-field or a like option has".to_string()
+                "the file has changed before that point, or --key-field or a similar option has".to_string()
             }
             Err(why) => why,
         };
@@ -488,7 +488,7 @@ impl Load {
         if let Some(mut error) = self.failure.take() {
             let done = reached(&self.acknowledged);
             let resumed = match self.save(checkpoint) {
-                true => ", and the same command goes on from there",
+                true => ", and the same command resumes from there",
                 false => "",
             };
             error.message = format!("{}; everything up to {done} is loaded{resumed}", error.message);
@@ -499,7 +499,7 @@ impl Load {
             checkpoint.remove()?;
         }
         if let Some(name) = self.unused_expiry_field.filter(|_| self.rows > 0 && !self.is_resumed) {
-            output::note(format!("load: no row has a time of expiry in the field {name:?}"));
+            output::note(format!("load: no row has an expiry time in the field {name:?}"));
         }
         if self.rows == left_out && !self.is_resumed {
             let why = match (self.bad, left_out) {

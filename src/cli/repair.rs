@@ -17,7 +17,7 @@ use super::output::{self, CliError, CliResult, Exit, Op, note};
 use super::progress::{Progress, thousands};
 use crate::proto::{self, cluster_client::ClusterClient};
 
-/// Compare all replicas now, and make them equal.
+/// Run anti-entropy repair now: compare all replicas, and make them equal.
 ///
 /// Repairs all keyspaces, or only --keyspace. Exits 5 if some replicas still differ.
 #[derive(Debug, Args)]

@@ -58,10 +58,10 @@ pub struct ScanArgs {
     /// Continue where an earlier scan with the same arguments stopped.
     #[arg(long, value_name = "BASE64")]
     cursor: Option<String>,
-    /// Print only the number of rows. They are all read for that.
+    /// Print only the number of rows. Counting reads all of them.
     #[arg(long, conflicts_with_all = ["limit", "cursor", "reverse"])]
     count: bool,
-    /// Replicas that must answer. [default: the keyspace's r]
+    /// Consistency level: replicas that must answer. [default: the keyspace's r]
     ///
     /// A number, one, quorum or all.
     #[arg(long, value_name = "R")]

@@ -207,8 +207,9 @@ impl Sender {
             |attempt: Attempt| async move { attempt.kv().put_typed(attempt.request(request.clone())).await };
         match self.client.call_within(Op::Write, self.within(end), send).await {
             Err(error) if error.code == Code::Unimplemented => {
-                let message =
-                    format!("a {collection} needs a cluster of level 9, but a node runs an older release");
+                let message = format!(
+                    "a {collection} needs a cluster at format level 9, but a node runs an older release"
+                );
                 Err(CliError { message, ..error.into() })
             }
             answer => Ok(answer.map(drop)?),

@@ -28,7 +28,7 @@ use super::output::{CliError, CliResult, Exit, note};
 use super::script::{commands, take_command};
 use crate::types::limits::ROW_FIELDS_MAX;
 
-/// Type many commands, with history and completion.
+/// Start an interactive shell, with history and completion.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   quoral shell

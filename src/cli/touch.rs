@@ -12,24 +12,26 @@ use super::request::client_key;
 use super::rows::{self, RowsArgs};
 use crate::types::ids::RequestId;
 
-/// Give a value in a cas keyspace a new time to live.
+/// Set a new TTL (time to live) on a value in a cas keyspace.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   quoral touch session:7 --ttl 30m --keyspace sessions
   quoral touch leader --ttl 10s --if-value host-a --keyspace locks
   quoral touch cart:42 --all-sorts --ttl 7d --keyspace carts
 
-The value gets a new stamp, too. `quoral get KEY --touch TIME` also prints it.
+The value also gets a new timestamp. To read the value and set its TTL in one
+request, use `quoral get KEY --touch TIME`.
 
---all-sorts needs --ttl, and works in any keyspace. Outside cas it puts the
-values again, which undoes a delete at the same time, and in lww also a put.
+--all-sorts needs --ttl, and works in any keyspace. Outside cas it writes
+the values again, which can undo a concurrent delete, and in lww also a
+concurrent put.
 
 Exit codes: 0 done, 4 the key has no value or the condition does not hold,
 5 unavailable, 6 the outcome is unknown.")]
 pub struct TouchArgs {
     #[command(flatten)]
     key: KeyArgs,
-    /// Time to live from now, such as 30m. [default: the keyspace's]
+    /// New TTL, counted from now, such as 30m. [default: the keyspace's]
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
     ttl: Option<Duration>,
     #[command(flatten)]

@@ -117,7 +117,7 @@ pub enum TokenVerb {
     },
 }
 
-/// Show as whom you are logged in, and your rights.
+/// Show which user you are logged in as, and your rights.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   quoral whoami --ca-file ca.pem --token-file shop.token

@@ -50,12 +50,12 @@ pub struct WatchArgs {
     /// Begin with all that is stored, with the next write, or after a cursor.
     #[arg(long, value_name = "start|now|CURSOR", default_value = "now")]
     from: String,
-    /// Stop at the first mark, when all earlier writes are printed.
+    /// Stop at the first watermark, when all earlier writes have been printed.
     ///
     /// Exits 5 after a minute without progress.
     #[arg(long)]
     until_mark: bool,
-    /// Print cursors and marks too: after changes, and once a second.
+    /// Print cursors and watermarks too: after changes, and once a second.
     #[arg(long)]
     cursors: bool,
     /// KEY is in base64.

@@ -34,9 +34,9 @@ pub struct WorkersArgs {
 
 #[derive(Debug, Subcommand)]
 enum WorkersVerb {
-    /// Begin some work now, on all nodes or on one. Does not wait for its end.
+    /// Start a background job now, on all nodes or on one. Does not wait for it to finish.
     Run {
-        /// The kind of work.
+        /// The background job.
         work: Begun,
     },
 }

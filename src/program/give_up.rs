@@ -45,7 +45,7 @@ use crate::storage::{Batch, StorageError, schema};
 use crate::types::ids::{KeyspaceId, PartitionId};
 use crate::types::key::Key;
 
-/// Give up damaged records that have no other replica.
+/// Abandon damaged records that have no other replica.
 ///
 /// The records are in the data directory of a stopped node.
 #[derive(Debug, Args)]
@@ -62,16 +62,16 @@ pub struct GiveUpArgs {
     /// Sort key of the record.
     #[arg(long, value_name = "SORT", requires = "key")]
     sort: Option<OsString>,
-    /// Give up all damaged records and lost ranges of the node, or of --keyspace.
+    /// Abandon all damaged records and lost ranges of the node, or of --keyspace.
     #[arg(long)]
     all: bool,
-    /// Also give up lost ranges that have other replicas. Use it only if `status` says that none of them is complete.
+    /// Also abandon lost ranges that have other replicas. Use it only if `status` says that none of them is complete.
     #[arg(long, conflicts_with = "key")]
     replicated: bool,
     /// Data directory of the stopped node.
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Give the records up. Without this option nothing is changed.
+    /// Abandon the records. Without this option nothing is changed.
     #[arg(long)]
     yes: bool,
 }
@@ -168,7 +168,7 @@ impl GiveUpArgs {
             (_, false) if global.json() => Ok(Exit::Usage),
             (many, false) => {
                 let what = if ranges > 0 { "records or ranges of keys" } else { "records" };
-                let problem = format!("{many} {what} would be lost for good; add --yes to give them up");
+                let problem = format!("{many} {what} would be lost permanently; add --yes to abandon them");
                 Err(CliError::usage(format!("give-up: {problem}")))
             }
         }
@@ -225,7 +225,7 @@ fn judge(offline: &Offline, storage_key: Vec<u8>) -> Result<Option<Result<Lost, 
         Ok(RecordState::Nothing | RecordState::Sound(_)) => return Ok(None),
         Err(LoadError::Damaged(why)) => return refuse(place, format!("it is not damaged: {why}")),
         Err(LoadError::Storage(StorageError::Lost)) => {
-            return refuse(place, "it lies in a lost range, which only --all gives up".into());
+            return refuse(place, "it lies in a lost range, which only --all abandons".into());
         }
         Err(LoadError::Storage(error)) => return Err(storage_error(&error)),
     };
@@ -316,11 +316,11 @@ fn show(
     parts.iter().for_each(|part| note(format!("give-up: {}", part.line())));
     let ranges = parts.iter().filter(|part| !part.is_refused).count();
     if is_done && ranges > 0 {
-        note(format!("give-up: {ranges} ranges were given up"));
+        note(format!("give-up: {ranges} ranges were abandoned"));
     }
     if is_done && !lost.is_empty() {
         note(format!(
-            "give-up: {} records were given up; `quoral inspect quarantine` shows what is kept of them",
+            "give-up: {} records were abandoned; `quoral inspect quarantine` shows what is kept of them",
             lost.len()
         ));
     }

@@ -63,7 +63,7 @@ pub enum InspectVerb {
     Partition(partition::PartitionArgs),
     /// Show all stored versions of a key.
     Record(RecordArgs),
-    /// Show the damaged records that a stopped node has set aside.
+    /// Show the damaged records in the quarantine of a stopped node.
     ///
     /// It also shows whether they are healed.
     Quarantine(quarantine::QuarantineArgs),

@@ -40,7 +40,7 @@ When it prints `ready`, put and get a value in a second terminal:
 #[command(name = "quoral", version, max_term_width = 100)]
 #[command(about = "A Dynamo-style leaderless quorum key-value database")]
 #[command(after_help = "Start with `quoral dev`. Then try `quoral put greeting hello` and\n\
-    `quoral get greeting`. `quoral help VERB` shows examples.")]
+    `quoral get greeting`. `quoral help SUBCOMMAND` shows examples.")]
 struct Cli {
     #[command(flatten)]
     global: Global,

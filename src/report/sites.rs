@@ -60,7 +60,7 @@ pub fn status_lines(status: &StatusResponse) -> String {
             ms => format!("may lack the writes to {keyspaces} since {}", WallMs(ms).utc()),
         };
         format!(
-            "site {name} {lacks}, and tombstones wait for it: look at its `quoral mirror`. If the site is lost, give it up \
+            "site {name} {lacks}, and tombstones wait for it: look at its `quoral mirror`. If the site is lost, remove it \
              with `quoral site remove {name} --keyspace {keyspace}`\n"
         )
     };
@@ -69,7 +69,7 @@ pub fn status_lines(status: &StatusResponse) -> String {
 
 /// One row for each site of each keyspace.
 pub fn rows(status: &StatusResponse) -> Vec<Vec<String>> {
-    let time = |ms: u64| if ms > 0 { WallMs(ms).utc() } else { "no mark yet".into() };
+    let time = |ms: u64| if ms > 0 { WallMs(ms).utc() } else { "no watermark yet".into() };
     let row = |site: &SiteStatus| {
         let lag = format!("{:.1}s", lag_ms(status, site) as f64 / 1e3);
         vec![

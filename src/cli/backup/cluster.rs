@@ -125,7 +125,7 @@ impl Cluster {
             }
             if asked >= until {
                 let text = format!(
-                    "backups need a cluster of level {LEVEL}, but this one is starting or has nodes of an older release \
+                    "backups need a cluster at format level {LEVEL}, but this one is starting or has nodes of an older release \
                      (`quoral status --wide` says what it waits for)"
                 );
                 return Err(CliError::new(Exit::Unavailable, text));
@@ -259,7 +259,7 @@ impl Cluster {
     /// Fails if the cluster is below level 9, which Redis data needs. `what` begins the error text, and names that data.
     pub async fn check_redis(&self, what: &str) -> Result<(), CliError> {
         let text = format!(
-            "{what}, which needs a cluster of level 9 (`quoral status --wide` says what it waits for)"
+            "{what}, which needs a cluster at format level 9 (`quoral status --wide` says what it waits for)"
         );
         self.check(|view| (!ReleaseLevel(view.release_level).brings().redis).then(|| text.clone())).await
     }
@@ -270,7 +270,7 @@ impl Cluster {
             return Ok(());
         }
         let text = format!(
-            "the backup of {name:?} has indexes, which need a cluster of level 8 (`quoral status --wide` says what it waits for)"
+            "the backup of {name:?} has indexes, which need a cluster at format level 8 (`quoral status --wide` says what it waits for)"
         );
         self.check(|view| (!ReleaseLevel(view.release_level).brings().indexes).then(|| text.clone())).await?;
         let mut own = if is_kept { self.indexes(name).await? } else { Vec::new() };

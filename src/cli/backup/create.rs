@@ -24,18 +24,18 @@ use crate::cli::output::{self, CliError, CliResult, Exit, note};
   quoral backup create /backups/quoral
   quoral backup create s3://bucket/quoral --every 1m --keep 14d
 
-Of a keyspace with a feed, only the changes since the last backup are saved.
-If the command is stopped, the same command goes on where it was.")]
+For a keyspace with a feed, only the changes since the last backup are saved.
+If the command is stopped, the same command resumes it.")]
 pub struct CreateArgs {
     #[command(flatten)]
     store: StoreArgs,
     /// Keep running, and begin a backup this often, such as 1m.
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
     every: Option<Duration>,
-    /// Delete what no restore within this time needs, such as 14d.
+    /// Retention period, such as 14d: delete the backups that it does not need.
     #[arg(long, value_name = "TIME", value_parser = parse_keep)]
     keep: Option<Duration>,
-    /// Save all records anew, and build on no earlier file.
+    /// Make a full backup, which depends on no earlier file.
     #[arg(long)]
     full: bool,
     /// Confirm that this cluster replaces the one of the last backup.
@@ -74,7 +74,7 @@ impl CreateArgs {
         if let Some(failure) = failure.filter(|failure| failure.exit == Exit::Error)
             && round.delete_old([].into()).await.is_ok_and(|pruned| pruned.deleted() > 0 || pruned.bytes > 0)
         {
-            note(format!("backup: it is tried again, after this error: {failure}"));
+            note(format!("backup: retrying after this error: {failure}"));
             made = round.back_up().await;
         }
         let Made { name, manifest, failure, is_pruning_due, fresh } = made?;
@@ -102,7 +102,7 @@ impl CreateArgs {
         };
         match pruned.damage.iter().any(|(damaged, _)| *damaged == name) {
             true => {
-                Err(CliError::error("the backup builds on a file that can't be read; --full begins anew"))
+                Err(CliError::error("the backup builds on a file that can't be read; --full starts over"))
             }
             false => Ok(()),
         }

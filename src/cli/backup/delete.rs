@@ -35,10 +35,10 @@ from the newest backup, so a wrong clock does no harm.")]
 pub struct PruneArgs {
     #[command(flatten)]
     store: StoreArgs,
-    /// Keep what a restore within this time needs, such as 14d.
+    /// Retention period, such as 14d: keep what is needed to restore any backup in it.
     #[arg(long, value_name = "TIME", value_parser = parse_keep)]
     keep: Duration,
-    /// Give up stopped backups and restores. None may be running.
+    /// Abandon interrupted backups and restores. Use it only while none is running.
     #[arg(long)]
     stopped: bool,
     /// Only show what would be deleted.
@@ -159,12 +159,15 @@ impl DeleteArgs {
 pub fn note_kept(pruned: &Pruned) {
     for (name, _) in pruned.verdicts.iter().filter(|(_, verdict)| *verdict == Verdict::Restored) {
         note(format!(
-            "backup: that of {} stays for a restore that is running or was stopped",
+            "backup: the backup of {} stays for a restore that is running or was stopped",
             name.ended.utc()
         ));
     }
     for (name, error) in &pruned.damage {
-        note(format!("backup: that of {} can't be read, so older ones stay: {error}", name.ended.utc()));
+        note(format!(
+            "backup: the backup of {} can't be read, so older ones stay: {error}",
+            name.ended.utc()
+        ));
     }
 }
 

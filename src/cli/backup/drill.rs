@@ -39,7 +39,7 @@ const STARTS: usize = 3;
   quoral backup drill s3://bucket/quoral --dir /var/tmp -o json
 
 It prints how old the data is and how long the restore took. It needs no
-cluster, but room for one copy of the data.")]
+cluster, only disk space for one copy of the data.")]
 pub struct DrillArgs {
     #[command(flatten)]
     store: StoreArgs,

@@ -129,7 +129,7 @@ impl Source {
         let present = if was_begun { stored(cluster, keyspace, now).await?.keys } else { 0 };
         let mut skipped = present.saturating_sub((BATCHES_IN_FLIGHT * BATCH_RECORDS) as u64);
         if was_begun {
-            note(format!("restore: {keyspace} goes on behind key {}", thousands(skipped)));
+            note(format!("restore: {keyspace} resumes after key {}", thousands(skipped)));
         }
         loop {
             let mut imports = Imports {

@@ -60,7 +60,7 @@ impl BackupVerb {
         let stopped = match &self {
             BackupVerb::Create(args) if args.is_endless() => Ok(Exit::Done),
             BackupVerb::Create(_) | BackupVerb::Restore(_) | BackupVerb::Prune(_) => {
-                Err(CliError::error("stopped; the same command goes on from here"))
+                Err(CliError::error("stopped; the same command resumes from here"))
             }
             BackupVerb::List(_) | BackupVerb::Verify(_) | BackupVerb::Drill(_) | BackupVerb::Delete(_) => {
                 Err(CliError::error("stopped"))

@@ -39,7 +39,7 @@ use crate::types::time::WallMs;
 
 It creates the keyspaces, and can fill a `default` that is empty. Each is closed
 to clients until it is complete. If the command is stopped, the same command
-goes on where it was.")]
+resumes it.")]
 pub struct RestoreArgs {
     #[command(flatten)]
     store: StoreArgs,
@@ -54,10 +54,10 @@ pub struct RestoreArgs {
     /// Also restore users and their rights, without tokens.
     #[arg(long)]
     users: bool,
-    /// Change no keys, but add users and rights to a restore that is done.
+    /// Restore only users and rights, after the keys have been restored.
     #[arg(long)]
     users_only: bool,
-    /// Delete all keys of `default` for good, once the backup is checked.
+    /// Permanently delete all keys of `default`, once the backup is checked.
     #[arg(long)]
     replace_default: bool,
 }
@@ -136,7 +136,7 @@ impl RestoreHold {
 fn stopped(destination: &Destination, error: CliError) -> CliError {
     let name = &destination.name;
     let message =
-        format!("the restore of {name:?} is not complete: {error}. The same command goes on from here");
+        format!("the restore of {name:?} is not complete: {error}. The same command resumes from here");
     CliError { message, ..error }
 }
 

@@ -118,7 +118,7 @@ impl Round<'_> {
         if base.cluster.as_ref().is_some_and(|id| *id != cluster.id) && !self.may_replace_cluster {
             // A timer may run while the cluster is empty after a disaster. A restore would then take that empty backup.
             let problem = "has the backups of another cluster, or of this one before it lost all its disks. Restore what you need, and \
-                           then run this command once with --new-cluster. Or use another place";
+                           then run this command once with --new-cluster. Or use another backup target";
             return Err(CliError::new(Exit::Conflict, store.error("", problem).message));
         }
         if self.is_full {

@@ -164,7 +164,7 @@ async fn stopped_at(chain: &Chain, known: &Tip, info: &proto::KeyspaceInfo, now:
         }
         if !segment.tip.cursor.is_empty() {
             note(format!(
-                "backup: {} goes on behind record {} (--full begins anew)",
+                "backup: {} resumes after record {} (--full starts over)",
                 info.name,
                 thousands(segment.tip.records)
             ));
@@ -208,7 +208,7 @@ impl Writer<'_> {
                 Err(error) if error.code == tonic::Code::Unavailable && !self.tip.scan_only => {
                     return Ok(Outcome::Stalled(error.message));
                 }
-                other => other?.ok_or_else(|| CliError::error("the stream has ended without a mark"))?,
+                other => other?.ok_or_else(|| CliError::error("the stream has ended without a watermark"))?,
             };
             if let Some(why) = self.doubt(&message, n).await {
                 return Ok(Outcome::Gap(why.into()));

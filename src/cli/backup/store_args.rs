@@ -10,8 +10,8 @@ use crate::backup::store::Store;
 // A doc comment here would replace the description of each verb that has these options.
 #[derive(Debug, Args)]
 pub struct StoreArgs {
-    /// Place of the backups: a folder, or s3://BUCKET/PREFIX.
-    #[arg(value_name = "PLACE")]
+    /// Backup target: a folder, or s3://BUCKET/PREFIX.
+    #[arg(value_name = "TARGET")]
     place: PathBuf,
     /// Without S3 keys, use the role of this machine or pod.
     ///

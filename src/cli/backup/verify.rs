@@ -28,7 +28,7 @@ const PROBLEMS_MAX: usize = 20;
   quoral backup verify /backups/quoral
 
 It needs no cluster, and exits 5 if it can't read all files. After damage,
-`quoral backup create --full` makes a backup that builds on no earlier file.")]
+`quoral backup create --full` makes a backup that needs no earlier file.")]
 pub struct VerifyArgs {
     #[command(flatten)]
     store: StoreArgs,

@@ -115,12 +115,12 @@ pub struct BenchArgs {
     /// Seed for the choice of keys.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Replicas that must answer a get. [default: the keyspace's r]
+    /// Consistency level: replicas that must answer a get. [default: the keyspace's r]
     ///
     /// A number, one, quorum or all.
     #[arg(long, value_name = "R")]
     r: Option<Level>,
-    /// Replicas that must acknowledge a put. [default: the keyspace's w]
+    /// Consistency level: replicas that must acknowledge a put. [default: the keyspace's w]
     ///
     /// A number, one, quorum or all.
     #[arg(long, value_name = "W")]
@@ -132,7 +132,7 @@ pub struct BenchArgs {
     stream: bool,
     /// Send puts without request ids.
     ///
-    /// The clients for Rust and Python give each put an id, so that it can be sent again safely, and so does this
+    /// The client libraries give each put an id, so that it can be sent again safely, and so does this
     /// command. Puts without ids cost the nodes less.
     #[arg(long)]
     unnamed: bool,

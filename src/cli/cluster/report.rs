@@ -78,7 +78,7 @@ fn keyspaces_text(of: &proto::Obstacle) -> String {
             String::new()
         };
         let why = format!(
-            "The keyspace {name} waits because it has r = {r} and w = {w}. If {node} is gone for good, majorities let it go on.{risk} Run `quoral repair` first, and then:"
+            "The keyspace {name} waits because it has r = {r} and w = {w}. If {node} is gone for good, setting both to a majority lets the change continue.{risk} Run `quoral repair` first, and then:"
         );
         columns::wrap(WIDTH, &why)
             + &format!("  quoral keyspace update {name} --r {majority} --w {majority}\n")
@@ -198,7 +198,7 @@ pub fn to_text(plan: &proto::PlanResponse) -> String {
     let verbs = BTreeMap::from([
         ("join", "joins from"),
         ("leave", "leaves"),
-        ("remove", "is removed for good"),
+        ("remove", "is removed permanently"),
         ("replace", "is replaced by"),
         ("weight", "gets weight"),
         ("zone", "moves to zone"),

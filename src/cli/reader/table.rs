@@ -130,7 +130,7 @@ impl Table {
             }
             if !is_quoted_rightly(written, &cell) {
                 let bad = format!(
-                    "has text behind its closing quote; a quote in a cell is written \"\": {}",
+                    "has text after its closing quote; a quote in a cell is written \"\": {}",
                     excerpt(written)
                 );
                 let bad = Invalid::new(format!("column {}", cells.len() + 1), bad);

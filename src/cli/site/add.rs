@@ -19,7 +19,7 @@ use crate::types::policy::check_name;
 /// The name of this site if `--as` is not given and no link names it yet.
 const FIRST_NAME: &str = "origin";
 
-/// Link the keyspace with another cluster. The copy there must be empty, or is created.
+/// Link the keyspace with another cluster. The keyspace there is created, or must be empty.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   quoral site add us --at us1:7400,us2:7400 --as eu --keyspace carts
@@ -32,7 +32,7 @@ pub struct AddArgs {
     /// Name of this site. [default: as its other sites call it, or origin]
     #[arg(long = "as", value_name = "NAME")]
     own_name: Option<String>,
-    /// First delete all keys of the keyspace at the other site, for good.
+    /// First permanently delete all keys of the keyspace at the other site.
     #[arg(long)]
     erase: bool,
     /// Confirm --erase.
@@ -180,7 +180,9 @@ impl AddArgs {
             there.client.endpoints().join(", ")
         );
         if self.erase && !self.yes {
-            return Err(CliError::usage(format!("{erased} would be deleted for good; add --yes to confirm")));
+            return Err(CliError::usage(format!(
+                "{erased} would be deleted permanently; add --yes to confirm"
+            )));
         }
         // No link has the id 0, so this changes nothing. It checks the right `admin` here before the other site is changed.
         change(&here, keyspace, 0, Change::Remove(true)).await?;

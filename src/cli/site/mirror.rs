@@ -28,11 +28,11 @@ const STORE_EVERY: Duration = Duration::from_secs(1);
 
 It serves each keyspace that lists the site, or only that of --keyspace.
 At both sites it needs the rights monitor, read and write.
-Running two is harmless.")]
+It is safe to run two mirrors for the same sites.")]
 pub struct MirrorArgs {
     #[command(flatten)]
     site: SiteArgs,
-    /// File that keeps the mirror's place. [default: quoral-mirror-SITE.json]
+    /// File in which the mirror saves its progress. [default: quoral-mirror-SITE.json]
     #[arg(long, value_name = "FILE")]
     state: Option<PathBuf>,
     /// Stop when stdin ends. `quoral dev` holds the other end of that pipe.

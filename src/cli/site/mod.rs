@@ -31,11 +31,11 @@ use crate::types::key::Key;
   quoral site compare us")]
 pub enum SiteVerb {
     Add(AddArgs),
-    /// Show the sites of all keyspaces, and up to which time each has everything.
+    /// Show the sites of all keyspaces, with their replication lag and watermarks.
     #[command(after_help = "Examples:
   quoral site list")]
     List,
-    /// Give a site up. Tombstones stop waiting for it, so it can come back only empty.
+    /// Remove a site. Tombstones stop waiting for it, so it must be empty to be added again.
     #[command(after_help = "Examples:
   quoral site remove us --keyspace carts --yes
 
@@ -44,11 +44,11 @@ It changes only this cluster, so it also works when the other site is gone.")]
         /// Name of the other site.
         #[arg(value_name = "SITE")]
         name: String,
-        /// Confirm that the site can't go on with the keys that it has.
+        /// Confirm that the site must erase its keys before it can be added again.
         #[arg(long)]
         yes: bool,
     },
-    /// Prove that two sites are equal while they serve, or print the keys that differ.
+    /// Check that two running sites have the same data, or print the keys that differ.
     #[command(after_help = "Examples:
   quoral site compare us --keyspace carts
 
@@ -138,7 +138,7 @@ impl SiteVerb {
                 let link = here.survey().await?.listed(keyspace, &name)?.link;
                 if !yes {
                     let problem = format!(
-                        "site {name:?} could come back to keyspace {keyspace:?} only empty; add --yes to confirm"
+                        "site {name:?} could come back to keyspace {keyspace:?} only after erasing its keys; add --yes to confirm"
                     );
                     return Err(CliError::usage(problem));
                 }

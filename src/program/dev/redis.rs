@@ -20,7 +20,7 @@ const CREATED_WITHIN: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default, Args)]
 pub(super) struct RedisArgs {
-    /// Serve Redis clients, in the keyspace `redis`. A new DIR keeps these three settings.
+    /// Serve Redis clients, in the keyspace `redis`. A new DIR remembers the Redis options.
     #[arg(long)]
     redis: bool,
     /// Redis port of the first node; the others follow. [default: 6379]

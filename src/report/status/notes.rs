@@ -67,7 +67,7 @@ fn change_lines(status: &proto::StatusResponse) -> String {
             .map(why)
             .reduce(|all, one| format!("{all}, {one}"));
         let waits = waits.map_or(String::new(), |why| format!(" (waits: {why})"));
-        _ = writeln!(text, "the nodes of the cluster change: {move_on}{waits}, see `quoral transfers`");
+        _ = writeln!(text, "a cluster change is in progress: {move_on}{waits}, see `quoral transfers`");
     }
     if status.staged > 0 {
         _ = writeln!(text, "changes of nodes are staged ({}): see `quoral cluster plan`", status.staged);
@@ -90,7 +90,7 @@ fn map_lines(status: &proto::StatusResponse) -> String {
     let text = status.nodes.iter().filter(is_behind).map(one).collect::<String>();
     match status.nodes.iter().any(|node| node.node_id == status.answered_by) {
         true => text,
-        false => text + &format!("the node that answered, {}, is no member any more\n", status.answered_by),
+        false => text + &format!("the node that answered, {}, is no longer a member\n", status.answered_by),
     }
 }
 
@@ -183,7 +183,7 @@ fn damage_lines(node: &proto::NodeStatus) -> String {
     match (damage.quarantined, damage.waiting) {
         (0, 0) => {}
         (all, 0) => {
-            _ = writeln!(text, "{name} had {all} damaged records; all are healed, replaced or given up");
+            _ = writeln!(text, "{name} had {all} damaged records; all are healed, replaced or abandoned");
         }
         (all, wait) => {
             let more = if wait >= QUARANTINE_WAITING as u64 { " (or more)" } else { "" };
@@ -198,7 +198,7 @@ fn damage_lines(node: &proto::NodeStatus) -> String {
     if damage.set_aside {
         _ = writeln!(
             text,
-            "{name} has set a damaged storage aside. Check its disk, and delete storage.damaged in its data directory \
+            "{name} has moved its damaged storage aside. Check its disk, and delete storage.damaged in its data directory \
              when the node is ready"
         );
     }
@@ -330,7 +330,7 @@ mod tests {
         assert_eq!(damage_lines(&node(0, 0, false)), "");
         assert_eq!(
             damage_lines(&node(0, 7, false)),
-            "n3 had 7 damaged records; all are healed, replaced or given up\n"
+            "n3 had 7 damaged records; all are healed, replaced or abandoned\n"
         );
         let nodes = vec![node(2, 7, true), proto::NodeStatus { node_id: "a1".into(), ..Default::default() }];
         let status = proto::StatusResponse { nodes, answered_by: "a1".into(), ..Default::default() };

@@ -85,7 +85,7 @@ pub fn way_out(status: &proto::StatusResponse) -> String {
         names(|node| node.incomplete_partitions > 0).map(|names| format!("wait for the data of {names}")),
     );
     if status.keyspaces.iter().any(|of| of.damaged > 0) {
-        steps.extend(names(is_damaged).map(|names| format!("heal or give up the damaged data on {names}")));
+        steps.extend(names(is_damaged).map(|names| format!("heal or abandon the damaged data on {names}")));
     }
     if !is_refusing(status) || steps.is_empty() {
         return String::new();

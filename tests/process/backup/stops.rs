@@ -18,7 +18,7 @@ fn a_backup_goes_on_behind_its_last_file() {
         assert!(files.len() >= 3, "{files:?}");
         files[1..].iter().for_each(|file| std::fs::remove_file(file).expect("removed"));
         place.exits(3, "backup restore PLACE");
-        place.says(0, "backup create PLACE --keyspace large", "goes on behind record");
+        place.says(0, "backup create PLACE --keyspace large", "resumes after record");
         assert_eq!(
             place.json("backup verify PLACE")["files"],
             place.files("").len(),
@@ -137,7 +137,7 @@ fn a_restore_goes_on_with_its_own_backup_and_opens_only_what_is_equal() {
     place.says(0, "backup create PLACE", "shop is left out");
     place.says(0, "backup create PLACE --keep 1ms", "stays for a restore");
     place.says(4, "backup restore PLACE --keyspace shop", "another restore");
-    place.says(0, "backup restore PLACE", "shop goes on behind key 200");
+    place.says(0, "backup restore PLACE", "shop resumes after key 200");
     assert_same(&content(&place, "shop"), &before);
     place.says(0, "get a", "newer");
 
@@ -163,7 +163,7 @@ fn assert_an_overtaken_restore_says_so(place: &Place) {
             restore.join().expect("the command")
         });
         place.exits(0, "keyspace drop copy --yes");
-        assert!(!ended.said.contains("goes on from here"), "{}", ended.said);
+        assert!(!ended.said.contains("resumes from here"), "{}", ended.said);
         ended.said.contains("no longer closed").then_some(()).ok_or(ended.said)
     });
 }

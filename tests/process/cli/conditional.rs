@@ -94,7 +94,7 @@ fn a_failed_condition_exits_4_and_shows_what_is_there() {
     let shop = Shop::new();
     assert_eq!(shop.run(0, "put k 'a\x1b[2J' --if-absent"), "");
     let stamp = shop.run(0, "get k --stamp");
-    let shown = format!("quoral: k: not applied: the value is \"a\\x1b[2J\", with stamp {stamp}");
+    let shown = format!("quoral: k: not applied: the value is \"a\\x1b[2J\", with timestamp {stamp}");
     for line in ["put k b --if-absent", "del k --if-value b", "touch k --ttl 1h --if-stamp 1"] {
         assert_eq!(shop.run(4, line), shown);
         let current = json!({"value": "a\x1b[2J", "stamp": stamp});

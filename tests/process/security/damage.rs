@@ -11,5 +11,5 @@ fn a_node_with_a_key_replaces_its_damaged_storage() {
     flip(&node.data().join(MANIFEST), 5);
     node.start();
     node.wait_ready();
-    secured.wait_for_status("n3 has set a damaged storage aside");
+    secured.wait_for_status("n3 has moved its damaged storage aside");
 }

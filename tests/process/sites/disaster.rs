@@ -92,7 +92,7 @@ impl Pair {
         let Pair { eu, us, ledger, link } = self;
         ledger.write_all(eu, 20..25, false).await;
         for keyspace in KEYSPACES {
-            eu.shell.says(2, &format!("site remove us --keyspace {keyspace}"), "only empty");
+            eu.shell.says(2, &format!("site remove us --keyspace {keyspace}"), "only after erasing its keys");
             eu.shell.exits(0, &format!("site remove us --keyspace {keyspace} --yes"));
         }
         await_no_tombstones(eu).await;

@@ -153,7 +153,7 @@ async fn a_bad_row_stops_the_load_where_it_can_go_on() {
     write(dir.path(), "rows", &text);
     lock(&world.shared).log.clear();
     let resumed = world.run(&["load", &file]).await.exits(0);
-    assert!(resumed.err.contains("behind line 60"), "{}", resumed.err);
+    assert!(resumed.err.contains("after line 60"), "{}", resumed.err);
     assert_eq!(lock(&world.shared).log.len(), 40, "only what was missing is sent");
     assert!(lines(&world.run(&["dump"]).await.out) == set);
     // After a change before that point, the load begins at the start.
@@ -210,7 +210,7 @@ async fn an_export_of_dynamodb_is_loaded_whole_or_says_what_is_missing() {
 
     world.run(&["load", folder]).await.exits(2);
     let said = world.run(&["load", folder, "--key-field", "pk", "--expiry-field", "tll"]).await.exits(0).err;
-    assert!(said.contains("--sort-field") && said.contains("no row has a time of expiry"), "{said}");
+    assert!(said.contains("--sort-field") && said.contains("no row has an expiry time"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -352,7 +352,7 @@ async fn a_dump_that_was_stopped_goes_on() {
     no_faults(&world.shared);
     lock(&world.shared).log.clear();
     let resumed = world.run(&["dump", "--file", out]).await.exits(0);
-    assert!(resumed.err.contains("behind row 77"), "{}", resumed.err);
+    assert!(resumed.err.contains("after row 77"), "{}", resumed.err);
     assert_eq!(lock(&world.shared).log.iter().filter(|(op, _)| op == "page").count(), 200 / 7 + 1 - 11);
     assert!(lines(&std::fs::read(out).expect("written")) == set);
 }

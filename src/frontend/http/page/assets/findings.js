@@ -79,7 +79,7 @@ function ofNodes(data) {
     },
     notes.hints?.some((line) => line.includes("not kept")) && {
       topic: "hints", level: "note", section: "Writes have no hint",
-      title: "Some writes had no hint", advice: "Anti-entropy brings them. `quoral repair` does it at once.",
+      title: "Some writes had no hint", advice: "Anti-entropy repair delivers them. `quoral repair` does it at once.",
     },
   ];
 }
@@ -90,7 +90,7 @@ function ofDisks(data) {
   const crowded = nodes.filter((node) => !node.disk_full && isCrowded(data, node));
   const damaged = nodes.filter((node) => node.damage?.waiting || node.damage?.unreadable || node.damage?.lost_ranges);
   const heal = damaged.some((node) => node.damage?.ranges_without_copy)
-    ? "No replica has all of these keys. Give them up, and restore them from a backup."
+    ? "No replica has all of these keys. Abandon them with `quoral give-up`, and restore them from a backup."
     : "Start all nodes, and the records heal.";
   const mend = damaged.some((node) => node.damage?.unreadable) ? "Replace the disk." : heal;
   const makeRoom = "Make room: drop a keyspace, delete keys, or remove other files.";
@@ -133,7 +133,7 @@ function ofCluster({ status: { change, restoring, backups, unbuilt_indexes: unbu
     !!change && {
       topic: "change", level: isStuck ? "warn" : "busy", section,
       title: isStuck ? `The change of nodes waits for ${names(change.waits_for) || "a vote"}` : "Partitions move to other nodes",
-      advice: isStuck ? "`quoral transfers` shows the way out." : "Nothing to do. Clients are served meanwhile.",
+      advice: isStuck ? "`quoral transfers` shows what to do." : "Nothing to do. Clients are served meanwhile.",
       why: [...notes.change ?? [], ...change.problem ? [change.problem] : []],
     },
     staged.length > 0 && {
@@ -157,7 +157,7 @@ function ofCluster({ status: { change, restoring, backups, unbuilt_indexes: unbu
       advice: "Check the job that runs `quoral backup create`.",
       why: old.map((backup) => `The last backup of ${backup.keyspace} is ${duration(backup.age_ms)} old`),
     },
-    notes.upgrade && { topic: "upgrade", level: "busy", title: "An upgrade is not finished", advice: "Bring the newer release to all nodes." },
+    notes.upgrade && { topic: "upgrade", level: "busy", title: "An upgrade is not finished", advice: "Upgrade the remaining nodes." },
     notes.security && { topic: "security", level: "warn", title: "Security", advice: notes.security[0] },
     notes.maps && { topic: "maps", level: "note", title: "Cluster maps differ", advice: "If this lasts, open the page of another node." },
     notes.durability && {

@@ -77,7 +77,7 @@ export function nodeTable(data, filter, showsAll) {
 /** @param {Snapshot} data @param {string} id */
 export function nodeDetails(data, id) {
   const node = data.status.nodes.find((node) => node.node_id === id);
-  if (!node) return [h("h2", { id: "dialog-title" }, "This node is no member any more")];
+  if (!node) return [h("h2", { id: "dialog-title" }, "This node is no longer a member")];
   const { requests, jobs = [] } = data.details[id] ?? {};
   const facts = Object.entries({
     "Away since": isAway(node) && `${since(data, node)} (${duration(node.state_for_ms)})`,
