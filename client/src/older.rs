@@ -9,9 +9,7 @@ use crate::error::{Cause, Error, MAY_BE_APPLIED, NOTHING_APPLIED, Reached};
 
 impl Error {
     /// Whether the message says that the node has found no field in an update of a keyspace. If the update has fields, the node does not know them.
-    /// This is public only for the command line.
-    #[doc(hidden)]
-    pub fn is_text_of_empty_update(message: &str) -> bool {
+    pub(crate) fn is_text_of_empty_update(message: &str) -> bool {
         message.starts_with("update: is empty")
     }
 

@@ -332,7 +332,7 @@ async fn follow(
                 continue;
             }
             Err(error) => {
-                let message = format!("{}. The change goes on: see `quoral transfers`", error.message);
+                let message = format!("{}. The change continues: see `quoral transfers`", error.message);
                 return Err(CliError { message, ..error });
             }
         };

@@ -280,7 +280,7 @@ fn in_answer(keyspace: Option<proto::KeyspaceInfo>) -> Result<proto::KeyspaceInf
 
 /// An update is never empty here. An older node that says so has ignored all its fields.
 fn of_older_node(error: CliError) -> CliError {
-    if !quoral_client::Error::is_text_of_empty_update(&error.message) {
+    if !error.message.starts_with("update: is empty") {
         return error;
     }
     let message = "the node runs a release that does not know this setting, and must be upgraded".into();

@@ -35,7 +35,7 @@ from the newest backup, so a wrong clock does no harm.")]
 pub struct PruneArgs {
     #[command(flatten)]
     store: StoreArgs,
-    /// Retention period, such as 14d: keep what is needed to restore any backup in it.
+    /// Retention period, such as 14d: keep what is needed to restore any backup of that period.
     #[arg(long, value_name = "TIME", value_parser = parse_keep)]
     keep: Duration,
     /// Abandon interrupted backups and restores. Use it only while none is running.

@@ -91,7 +91,7 @@ impl Destination {
                 _ if info.name == DEFAULT_KEYSPACE && !is_like_default => return Err(self.other_policy(info)),
                 "" => return Err(self.taken(&format!("exists, with the policy {}", info.conflicts))),
                 _ => return Err(self.taken(
-                    "is closed for another restore, which goes on if you run its command again without --at",
+                    "is closed for another restore, which resumes if you run its command again without --at",
                 )),
             };
         if info.n != self.settings.n {
