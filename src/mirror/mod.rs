@@ -4,7 +4,7 @@
 //! [`compare`] proves that two sites are equal.
 //!
 //! This room opens no connection and no file, and prints nothing. The two clusters ([`end`]), the clock and the place for notes come in
-//! as arguments, so a simulation can run it. `src/cli/site` has those of the command line.
+//! as arguments, so a simulation can run it, if it also controls tokio's time, in which all waits are. `src/cli/site` has those of the command line.
 
 pub mod compare;
 pub mod cursors;

@@ -1,7 +1,7 @@
 //! Removes the records of whole trees without a delete for each. This waits for the compaction, so it is no job of the commit thread.
 //!
 //! The Merkle trees and the stamp cache still have these records afterwards. Nothing is written to a dropped keyspace
-//! again. A partition copy takes no writes until it hears that its copy is deleted, also after a crash, and
+//! again. A partition copy takes no writes until it hears that its records are deleted, also after a crash, and
 //! `partition_copies.rs` then makes both forget the tree.
 
 use super::Committer;
