@@ -23,8 +23,7 @@ pub enum Canary {
     NotFoundWins,
     /// A read replies before the version that it writes back is stored.
     WriteBackOff,
-    /// A replica that holds a greater stamp acknowledges a new write, instead of answering `Superseded`
-    /// (known failure F16).
+    /// A replica that holds a greater stamp consents to the quick offer of a new write (known failure F16).
     SupersededIgnored,
     /// The greatest stamp that the clock may give out is not stored, so stamps can get smaller after a
     /// restart (known failure F13).
@@ -142,6 +141,32 @@ pub enum Canary {
     NodeIdShared,
     /// Rule 20 of sites: two sites with records are linked.
     FilledSiteLinked,
+    /// Rule 1 of offers: one consent is enough to store a stamp.
+    OfferOfMinority,
+    /// Rule 1 of offers: while the owners change, the consent of the new ones is enough.
+    OfferToNewOwnersOnly,
+    /// Rule 3 of offers: a firm offer ignores the stamps that the replicas have named.
+    FirmOfferTooLow,
+    /// Rule 4 of offers: a repeat is acknowledged before a majority has counted its stamp.
+    RepeatUncounted,
+    /// Rule 6 of offers: a replica that may have lost the request id is trusted like any other.
+    NewcomerBelieved,
+    /// Rule 1 of consent: a replica consents to a quick offer although it knows the request id.
+    QuickOfferTwice,
+    /// Rule 2 of consent: a replica consents to a firm offer although it has counted a stamp.
+    FirmOfferAfterCount,
+    /// Rule 2 of consent: a replica consents to a firm offer below an earlier one.
+    FirmOfferBelowOther,
+    /// Rule 3 of consent: a replica acknowledges a stamp below one that it has firmly consented to.
+    OverruledCounted,
+    /// Rule 3 of consent: a replica shows such a version to gets.
+    OverruledShown,
+    /// Rule 5 of consent: after a restart, a replica consents to quick offers of old request ids.
+    QuickOfferAfterRestart,
+    /// Rule 5 of consent: after a restart, a replica consents to a firm offer below the bound of its clock.
+    FirmOfferBelowBound,
+    /// Rule 7 of consent: a version that a withdrawal lets gets see is not counted.
+    WithdrawalUncounted,
 }
 
 impl Canary {
@@ -164,7 +189,7 @@ impl Canary {
         Canary::LookBackOff,
     ];
 
-    /// All canaries but those of [`Canary::FEED`], and those of indexes and sites, which `tests/rooms` plants.
+    /// All canaries but those of [`Canary::FEED`], and those of indexes, sites, offers and consent, which `tests/rooms` plants.
     pub const ALL: [Canary; 26] = [
         Canary::AckBeforeSync,
         Canary::UnsyncedRead,

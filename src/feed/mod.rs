@@ -14,7 +14,7 @@
 //! 1. Each change of a stored record has an entry in the same batch, also one by a hint or a repair. A purge has none. Only synced
 //!    entries are listed, because a crash could let a position be used twice.
 //! 2. An entry only names a key, and a get of a majority says what is there. So the changes of a key never go backwards, and show no
-//!    stamp on trial and no undecided `cas` version. "Nothing" is sent as a delete, because the tombstone may be purged.
+//!    hidden `lww` version and no undecided `cas` version. "Nothing" is sent as a delete, because the tombstone may be purged.
 //! 3. If that get finds another version than the entry names, the node of the entry is asked as a *witness*, even while it copies or
 //!    is refilled. What only a witness has is stored on a majority, and read again. If the node has given the partition away, all
 //!    copies are witnesses. Without this rule the get could come before the write has reached a majority. The reader would

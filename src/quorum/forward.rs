@@ -21,52 +21,9 @@ use std::time::Duration;
 
 use crate::canary::{self, Canary};
 use crate::machine::Machine;
-use crate::types::error::{Cause, Failure};
+use crate::types::error::Failure;
 use crate::types::ids::NodeId;
 use crate::types::time::Mono;
-
-/// What decides whether the node that received a write coordinates it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Arrival {
-    /// Whether the node that received the write is a home replica of the key.
-    pub is_home: bool,
-    /// Whether the node that received the write is the first home replica that can be reached.
-    pub is_first_home: bool,
-    /// Whether the write comes from a client. Otherwise another node has forwarded the write.
-    pub is_from_client: bool,
-    /// Whether the write has a request id.
-    pub has_request_id: bool,
-    /// Whether fallbacks may store the write in place of home replicas.
-    pub is_sloppy: bool,
-}
-
-impl Arrival {
-    /// Whether the node that received the write coordinates it at once, without forwarding it first.
-    ///
-    /// Attempts of one write through several nodes must find each other. So a write with a request id goes to
-    /// the first home replica, wherever it arrives.
-    pub fn is_coordinated_here(self) -> bool {
-        match self.is_from_client && self.has_request_id {
-            true => self.is_first_home,
-            false => self.is_home,
-        }
-    }
-
-    /// Whether the node that received the write coordinates it now, after forwarding it has failed.
-    /// `is_any_home_up` says whether any home replica can be reached.
-    ///
-    /// The other node may have applied the write. Coordinating it again is safe then: the request id finds
-    /// the earlier result, or the two versions merge.
-    pub fn is_taken_over(self, failure: &Failure, is_any_home_up: bool) -> bool {
-        let is_silent = failure.own_cause() == Some(&Cause::TooFewAcks);
-        if self.is_home && (is_silent || failure.another_home_may()) {
-            return true;
-        }
-        let is_alone = failure.own_cause() == Some(&Cause::Unavailable) && !is_any_home_up;
-        let stands_in = is_alone || (is_silent && self.has_request_id);
-        self.is_from_client && self.is_sloppy && stands_in
-    }
-}
 
 /// How long a node may be silent before the next one is asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -246,65 +203,5 @@ impl Machine for Forward {
             self.asked.is_none_or(|asked| !self.left.contains(&asked)),
             "a node gets the write only once"
         );
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::types::error::Applied;
-
-    const NOT_HOME: Arrival = Arrival {
-        is_home: false,
-        is_first_home: false,
-        is_from_client: true,
-        has_request_id: false,
-        is_sloppy: false,
-    };
-
-    #[test]
-    fn a_home_replica_coordinates_and_named_writes_meet_at_the_first_one() {
-        let second = Arrival { is_home: true, ..NOT_HOME };
-        let first = Arrival { is_first_home: true, ..second };
-        let named = |arrival: Arrival| Arrival { has_request_id: true, ..arrival };
-        let forwarded = |arrival: Arrival| Arrival { is_from_client: false, ..arrival };
-        for (arrival, is_coordinated_here) in [
-            (NOT_HOME, false),
-            (second, true),
-            (first, true),
-            (named(second), false),
-            (named(first), true),
-            (forwarded(named(second)), true),
-            (forwarded(NOT_HOME), false),
-        ] {
-            assert_eq!(arrival.is_coordinated_here(), is_coordinated_here, "{arrival:?}");
-        }
-    }
-
-    #[test]
-    fn a_write_is_taken_over_when_no_better_node_is_left() {
-        let failed = |cause, applied| Failure { applied, ..Failure::early(cause) };
-        let silent = failed(Cause::TooFewAcks, Applied::Maybe);
-        let alone = failed(Cause::Unavailable, Applied::No);
-        let refused = failed(Cause::UnknownKeyspace("carts".into()), Applied::No);
-        let home = Arrival { is_home: true, ..NOT_HOME };
-        let sloppy = Arrival { is_sloppy: true, ..NOT_HOME };
-        let named = Arrival { has_request_id: true, ..sloppy };
-        let forwarded = Arrival { is_from_client: false, ..named };
-        for (arrival, failure, is_any_home_up, is_taken_over) in [
-            (home, &silent, true, true),
-            (home, &alone, true, true),
-            (home, &refused, true, false),
-            (NOT_HOME, &alone, false, false),
-            (sloppy, &alone, false, true),
-            (sloppy, &alone, true, false),
-            (sloppy, &silent, true, false),
-            (named, &silent, true, true),
-            (named, &refused, false, false),
-            (forwarded, &silent, false, false),
-        ] {
-            let is_taken = arrival.is_taken_over(failure, is_any_home_up);
-            assert_eq!(is_taken, is_taken_over, "{arrival:?} {failure:?} {is_any_home_up}");
-        }
     }
 }

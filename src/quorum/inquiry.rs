@@ -1,10 +1,11 @@
 //! Finds out whether a repeated `lww` write took effect before another version won against it.
 //!
-//! An earlier attempt may have failed while its stamp was on trial (`put/trial.rs`). Then the stamp may be too low, and the
-//! winner may be a write that was finished before this one began. To acknowledge this write would lose it. So all replicas
-//! are asked. A *witness* is a replica that has stored or acknowledged the write. The coordinator of an attempt is a witness
-//! only if it knows that the stamp was high enough. After a restart it is a witness only if it has made the winner later.
-//! A replica that became an owner lately is no witness, because it may have stored the write before it had copied the winner.
+//! Only a cluster below level 11 needs this. There a node of an older release may have coordinated an earlier attempt, and such a node
+//! stores a stamp before any other replica has seen it. That stamp may be too low, and the winner may be a write that was finished
+//! before this one began. To acknowledge this write would lose it. So all replicas are asked.
+//!
+//! A *witness* is a replica that has stored the write while its copy was complete, and while it was among the owners that serve.
+//! It notes that together with the outcome (`src/replica/request_packs.rs`). The older node that made the stamp is no witness.
 //!
 //! Rules. Each has a script in `scripts/inquiry_*.txt`:
 //! 1. If a majority has never stored or acknowledged the write, no client has seen it. It is made anew.
@@ -13,10 +14,10 @@
 //!
 //! Caveats:
 //! - Rule 2 assumes that the owners of the key are those of the earlier attempt. While they change, only the old ones are asked.
-//! - A new owner becomes a witness ten minutes after it began to count for quorums. A client may repeat a write for ten minutes after
-//!   its first attempt, and that time can end later. So a very late repeat can be acknowledged although its stamp was too low.
-//! - Rule 2 also counts the coordinator of the attempt if that was a new owner. Its stamp can be too low if its read of the newest stamp failed.
-//! - An older build has not stored which stamps it made. So after an upgrade a node is a witness of all its earlier attempts.
+//! - Rule 2 also counts the coordinator of the attempt. If that was a new owner with an older release, its stamp can be too low.
+//! - Outcomes that an older release has stored as copies count as those of witnesses.
+//! - The level rises when all nodes have run this release for `upgrade.settle_ms`. If that is set below the ten minutes for which a write
+//!   can be repeated, a repeat can meet the stamp of an older node after inquiries have ended.
 
 use crate::machine::Machine;
 use crate::types::time::Mono;

@@ -1,4 +1,4 @@
-//! Decides until when the coordinator of a write with a request id may make its version.
+//! Decides until when the coordinator of a write with a request id may make its version. Strict `lww` writes need none of this.
 //!
 //! The coordinator has asked the other replicas whether the write was carried out (`recall.rs`). Their answers become wrong when another
 //! node takes the write over, which it does if the coordinator is silent for [`SILENT_AFTER`] (`silence.rs`). An `lww` version that is
@@ -13,13 +13,10 @@
 //! 4. A write with fallbacks has neither, because it goes on with whichever nodes it reaches.
 //! 5. A try that was too late begins again, with a new peer request. After [`RETRIES_MAX`] retries the write needs no
 //!    lease. Otherwise an overloaded node would never finish it.
-//! 6. A try chooses ("draws") its stamp before it asks about the request id (rule 8 of `recall.rs`), unless it has fallbacks or is a client's
-//!    timely first attempt. If the commit thread refuses that stamp, the write begins again and draws no further one. Refusals are common on
-//!    a hot key, so the refused try does not count for the rules 1 and 5.
 //!
 //! Caveat: because of the rules 4 and 5, a pause can still let such a write take effect twice.
 //!
-//! `tests/rooms/model/lease.rs` tries the rules 1 to 5 with pauses at every moment.
+//! `tests/rooms/model/lease.rs` tries these rules with pauses at every moment.
 
 use std::time::Duration;
 
@@ -49,12 +46,10 @@ pub enum Event {
     },
     /// The time of the last `Arm` has come, or has passed long ago.
     Alarm,
-    /// The version was not made, because it was too late or because its drawn stamp was refused.
+    /// The version was not made, because it was too late.
     Outdated {
         /// When the client must have its answer.
         deadline: Mono,
-        /// Whether a drawn stamp was refused, in this try or an earlier one.
-        was_refused: bool,
     },
 }
 
@@ -65,8 +60,6 @@ pub enum Effect {
     Arm(Mono),
     /// This try may make a version only before this time. It replaces an earlier one. Without any, the try has no limit.
     StoreBefore(Mono),
-    /// Choose the stamp of the `lww` version now, before the other replicas are asked about the request id.
-    Draw,
     /// Begin another try.
     Retry,
 }
@@ -75,7 +68,6 @@ pub enum Effect {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Lease {
     retries: u8,
-    was_refused: bool,
     alone_until: Option<Mono>,
     /// The time limit of rule 1.
     limit: Option<Mono>,
@@ -113,17 +105,12 @@ impl Machine for Lease {
                 self.has_asked = true;
                 self.limit = (self.retries == 0).then(|| self.alone_until.unwrap_or(now + valid));
                 effects.extend(self.store_before());
-                effects.extend((self.alone_until.is_none() && !self.was_refused).then_some(Effect::Draw));
             }
             Event::Alarm if self.ends.is_some_and(|ends| now < ends) => {
                 self.renew(now, effects);
                 effects.extend(self.store_before());
             }
-            Event::Outdated { deadline, was_refused: true } if now < deadline && !self.was_refused => {
-                self.was_refused = true;
-                effects.push(Effect::Retry);
-            }
-            Event::Outdated { deadline, .. } if now < deadline && self.retries < RETRIES_MAX => {
+            Event::Outdated { deadline } if now < deadline && self.retries < RETRIES_MAX => {
                 self.retries += 1;
                 effects.push(Effect::Retry);
             }

@@ -3,8 +3,9 @@
 //! The coordinator is the node that runs a client's request. It starts one state machine for each put or
 //! read, and the machine decides which replicas to ask and when to reply:
 //!
-//! - A [`put`] makes a version at the coordinator, sends it to all reachable home replicas at once, and replies to
-//!   the client after `w` acknowledgements. The coordinator's own copy is one of them.
+//! - A [`put`] gets a version, sends it to all reachable home replicas at once, and replies to the client after `w`
+//!   acknowledgements. The coordinator's own copy is one of them. The stamp of a strict `lww` put needs the [`consent`]
+//!   of a majority before it is stored. [`write`](mod@write) decides on which node a put runs, and [`forward`] brings it there.
 //! - A [`read`] asks `r` replicas and merges their answers. If the answers differ, it stores the merged
 //!   version on the replicas that lack it, until `n − r + 1` replicas have it. Only then does it reply. Hence
 //!   no later read can return something older. A get and a page of a scan are both reads (see [`page`]).
@@ -12,8 +13,8 @@
 //! Both count answers with a [`tally`], which says whether the quorum is met, still possible, or impossible.
 //! [`choice`] decides which replicas a read asks first, and when it asks one more. [`limiter`] limits how
 //! many requests a node accepts at a time. [`silence`] notices a node that stands still, so that writes go to another
-//! one. [`recall`] and [`inquiry`] find out what became of the earlier attempts of a repeated write. [`lease`] says how long
-//! their answers hold. A [`query`] finds keys through an index.
+//! one. [`recall`] and [`inquiry`] find out what became of the earlier attempts of a repeated write without offers.
+//! [`lease`] says how long their answers hold. A [`query`] finds keys through an index.
 //!
 //! The machines are pure. The drivers in `node/requests` pass events to them and carry out their effects in
 //! order. Each rule of a machine has a golden script in `scripts`, whose first line states the rule.
@@ -26,6 +27,7 @@
 
 pub mod cas;
 pub mod choice;
+pub mod consent;
 pub mod forward;
 pub mod inquiry;
 pub mod lease;
@@ -37,3 +39,4 @@ pub mod read;
 pub mod recall;
 pub mod silence;
 pub mod tally;
+pub mod write;

@@ -1,28 +1,27 @@
 //! One put (or delete) at its coordinator. The coordinator is a home replica, or a fallback if no home
 //! replica can be reached.
 //!
+//! A put first gets its version, and then stores it on the replicas. For a strict `lww` put, the usual kind, a majority must agree
+//! on the stamp ([`offers`]). Any other put has a version that its coordinator makes alone.
+//!
 //! Rules, each with a script in `scripts/put_*.txt`:
-//! 1. If fewer than `w` replicas can be reached, the put fails before anything is stored: `applied = NO`.
-//! 2. The other replicas get the version while the coordinator still syncs its own copy (the event `Made`), so a put takes
-//!    the time of one sync, and not of two. If the coordinator could make another version with the same name after a
-//!    crash, they get it only when the own copy is durable (`Stored` alone; see `Writer::may_leave_early`). The own copy is
-//!    an acknowledgement like that of any other replica.
-//! 3. The client gets its answer as soon as there are `w` acknowledgements.
-//! 4. A replica that holds a greater stamp answers `Superseded`. The first stamp of a put is *on trial* until a majority
-//!    has answered, or `w` replicas ([`trial`]). If too few of them have stored the version, the coordinator gives it a new
-//!    stamp above the greater ones, stores it and sends it again. Acknowledgements of the first stamp no longer count.
-//!    While a silent replica could still make that unnecessary, the put first waits for it for `stand_in_after`.
-//!    If the first stamp was drawn, the driver refuses a new one, and the write begins again (rule 8 of `recall.rs`).
-//! 5. After the trial the stamp is final. It is final from the beginning if the coordinator has read the newest stamp of a
-//!    majority. A greater stamp then belongs to a concurrent write, so `Superseded` counts as an acknowledgement.
-//! 6. If a put fails after its own copy may have been stored, the error says `applied = MAYBE`. If storing
-//!    surely failed and nothing was sent, it says `NO`.
+//! 1. If fewer than `w` replicas can be reached, the put fails before anything is stored: `applied = NO`. So does a put that begins
+//!    after its deadline, as on a node that was paused. Its key may have been deleted and purged since.
+//! 2. In a put without offers, the other replicas get the version while the coordinator still syncs its own copy (the event
+//!    `Made`), so it takes the time of one sync, and not of two. If the coordinator could make another version with the same
+//!    name after a crash, they get it only when the own copy is durable (`Stored` alone; see `Writer::may_leave_early`).
+//! 3. The client gets its answer as soon as there are `w` acknowledgements. The own copy is one like any other.
+//! 4. When a stamp is agreed, each replica that has not stored its version with the offer gets it, and is asked to count it.
+//! 5. If a replica refuses that because of another attempt of the same write, the offers begin again.
+//! 6. If a put fails after any copy may have been stored, the error says `applied = MAYBE`. If surely nothing
+//!    was stored, it says `NO`.
 //! 7. When `w` acknowledgements have become impossible, the client gets the error at once, not at the
 //!    deadline.
 //! 8. The machine runs until each replica has answered or the deadline has passed. Then it says `Finished`,
 //!    once.
 //! 9. If a version was made, each home replica that has not acknowledged by then gets a hint, whatever
-//!    the client was told. It gets none from the coordinator if a fallback already keeps one for it.
+//!    the client was told. It gets none from the coordinator if a fallback already keeps one for it. A version that was overruled
+//!    (rule 5) becomes no hint, because the replicas would hide it.
 //! 10. A sloppy put has fallbacks. While it can't get `w` acknowledgements from home replicas, a fallback
 //!     takes the place of a home replica that can't be reached, fails, or is silent for `stand_in_after`. The
 //!     fallback stores a hint for that home replica, and its acknowledgement counts. If the fallback fails,
@@ -32,135 +31,32 @@
 //!     acknowledgements in both. A node that stands in both lists counts in both.
 //! 13. When a replica or the coordinator has a newer map, the put begins a new round with the home replicas of
 //!     that map. It sends the version that it has already made. Acknowledgements under the older map no longer
-//!     count, because the nodes that gave them may have deleted their copies since. A trial goes on with the new home replicas.
-//! 14. A put with `2 w > n` and without fallbacks gets a new stamp only if no get can have returned the first one. While that
-//!     is unknown, it waits. If it can't be found out, the put fails with `applied = MAYBE`.
+//!     count, because the nodes that gave them may have deleted their copies since.
+//! 14. A put with offers ends when it meets a newer map, and its write begins again (`write.rs`). The request id makes that safe.
 //! 15. When the client has its answer, the put no longer waits for a replica that answers nothing at all. So that replica gets
 //!     its hint early. Before the client has its answer, the put keeps waiting, because the replica may only be slow.
 //!
 //! Invariants:
-//! 1. There is one `Reply` and one `Finished`.
-//! 2. Nothing is sent in a round before the version of that round is made.
+//! 1. There is one `Reply` or `Repeated`, and one `Finished`.
+//! 2. Only a version that is made or agreed is sent to be stored, or becomes a hint.
 //! 3. A put succeeds only with `w` acknowledgements of the same round.
 //!
-//! Source: the coordinator of Dynamo (DeCandia et al. 2007) and Riak's `put_fsm`. Rule 4 is Quoral's own.
+//! Source: the coordinator of Dynamo (DeCandia et al. 2007) and Riak's `put_fsm`.
 
+mod events;
+pub mod offers;
 pub mod plan;
-pub mod trial;
 
+pub use self::events::{Answer, Done, Effect, Event};
+use self::offers::{Offers, Outcome, Progress};
 use self::plan::Plan;
-use self::trial::{Ruling, Trial};
+use super::consent::{Kind, Offer, Vote};
 use super::tally::{Tally, Verdict, are_distinct};
 use crate::canary::{self, Canary};
 use crate::machine::Machine;
-use crate::types::error::{Applied, Cause, Failure};
+use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::ids::{NodeId, Nodes};
 use crate::types::time::Mono;
-use crate::version::hlc::Stamp;
-
-/// How a replica answered a version that the coordinator sent.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
-    /// The replica has stored the version durably.
-    Acked,
-    /// The replica holds a version with this greater stamp, and did not store the new one.
-    Superseded(Stamp),
-    /// The replica surely did not store the version.
-    Refused,
-    /// The connection to the replica broke. It is unknown whether the version was stored.
-    Lost,
-}
-
-/// What can happen to a put.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Event {
-    /// Begins the put.
-    Start,
-    /// The coordinator has made the version of this round, and syncs its own copy now. The version may be sent already.
-    Made,
-    /// The coordinator has durably stored its own copy of the version of this round.
-    Stored,
-    /// The coordinator could not store its own copy. If the cause is `InDoubt`, the copy may have been stored
-    /// nevertheless.
-    StoreFailed(Cause),
-    /// A replica answered the version that it was sent in `round`.
-    Answered {
-        /// The replica that answered.
-        from: NodeId,
-        /// The round of the message that the replica answers.
-        round: u8,
-        /// What the replica answered.
-        answer: Answer,
-    },
-    /// The time that the effect `ArmStandIn` has set has come: the put no longer waits for silent home replicas, and
-    /// fallbacks may take their place.
-    StandInDue,
-    /// This replica has answered no peer request at all for a while (`src/quorum/silence.rs`).
-    Silent(NodeId),
-    /// There is a newer map, and these are its home replicas. The driver must not send this event while the
-    /// coordinator stores its own copy. But it sends it if the storing was refused because of the newer map.
-    MapChanged(Box<Plan>),
-    /// The deadline of the put has passed.
-    Deadline,
-}
-
-/// The result of a successful put.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Done {
-    /// The number of acknowledgements at the time of the reply to the client. Those of fallbacks count only if the put
-    /// needed them.
-    pub acks: u32,
-    /// The round whose version was acknowledged.
-    pub round: u8,
-    /// Whether the put needed acknowledgements of fallbacks.
-    pub sloppy: bool,
-    /// Whether the put needed its acknowledgements in two lists of home replicas.
-    pub is_joint: bool,
-}
-
-/// What a put asks its driver to do.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Effect {
-    /// Send the event `Deadline` to the machine at this time.
-    Arm(Mono),
-    /// Send the event `StandInDue` to the machine at this time.
-    ArmStandIn(Mono),
-    /// Give the version a new stamp, and store the coordinator's own copy.
-    Mint {
-        /// The number of the round that begins with the new stamp.
-        round: u8,
-        /// If given, the new stamp must be greater than this one.
-        above: Option<Stamp>,
-    },
-    /// Store the coordinator's own copy of the same version again, as a home replica under the newer map. Then
-    /// send the event `Stored`.
-    StoreAgain {
-        /// The number of the round that begins.
-        round: u8,
-    },
-    /// Send the version of `round` to a home replica.
-    Send {
-        /// The home replica to send the version to.
-        to: NodeId,
-        /// The round whose version is sent.
-        round: u8,
-    },
-    /// Send the version of `round` to a fallback, which stores it as a hint for a home replica.
-    StandIn {
-        /// The fallback to send the version to.
-        to: NodeId,
-        /// The home replica that the hint is for.
-        home: NodeId,
-        /// The round whose version is sent.
-        round: u8,
-    },
-    /// Store a hint for this home replica, with the latest version.
-    Hint(NodeId),
-    /// Send this answer to the client.
-    Reply(Result<Done, Failure>),
-    /// The put is finished: no more effects will come.
-    Finished,
-}
 
 /// A fallback that takes the place of a home replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -177,22 +73,18 @@ pub struct Put {
     homes: Vec<(NodeId, bool)>,
     tally: Tally,
     round: u8,
-    /// The trial of the first stamp. `None` when the stamp is final.
-    trial: Option<Trial>,
-    /// Whether the coordinator is giving the version a new stamp. The trial ends when that version is made.
-    replaces_stamp: bool,
-    /// Whether the new stamp was chosen after too few answers of home replicas. Then the put is sloppy.
-    is_stamp_sloppy: bool,
+    /// `None` if the coordinator makes the version alone.
+    offers: Option<Offers>,
+    /// Whether the version is stored although no majority has consented to its stamp. Then the put is sloppy.
+    is_unagreed: bool,
     /// The fallbacks that were sent the version of the current round.
     stand_ins: Vec<Substitute>,
     /// Whether home replicas that have not answered yet are treated as unreachable, so that fallbacks take
     /// their place.
     gives_up_on_silent: bool,
-    /// Whether the effect `ArmStandIn` has set a time.
-    is_stand_in_armed: bool,
-    /// Whether the version of the current round exists, and was sent.
+    /// Whether the version of the current round is made or agreed, and was sent.
     made: bool,
-    /// Whether the version of any round exists.
+    /// Whether there is a version that replicas may store, from this round or an earlier one.
     ever_made: bool,
     /// Whether the coordinator is still storing its own copy of the current round.
     stores: bool,
@@ -207,14 +99,12 @@ impl Put {
         Put {
             homes: plan.all_homes(),
             tally: plan.tally(),
-            trial: (!plan.has_learned_stamp).then(Trial::default),
+            offers: None,
             plan,
             round: 0,
-            replaces_stamp: false,
-            is_stamp_sloppy: false,
+            is_unagreed: false,
             stand_ins: Vec::new(),
             gives_up_on_silent: false,
-            is_stand_in_armed: false,
             made: false,
             ever_made: false,
             stores: false,
@@ -233,11 +123,6 @@ impl Put {
         self.plan.w
     }
 
-    /// Whether the version may still get another stamp. Until then the coordinator must show its own copy to no get.
-    pub fn is_on_trial(&self) -> bool {
-        self.trial.is_some()
-    }
-
     /// The home replicas that can be reached, including the coordinator itself.
     fn reachable(&self) -> impl Iterator<Item = NodeId> {
         let me = self.plan.me;
@@ -247,15 +132,23 @@ impl Put {
     fn failure(&self, cause: Cause, applied: Applied) -> Failure {
         let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
         let applied = if canary::is_on(Canary::FailureSaidNo) { Applied::No } else { applied };
+        let has_answered = |node: &NodeId| match &self.offers {
+            Some(offers) if !self.made => offers.has_voted(*node),
+            _ => self.tally.has_acked(*node),
+        };
+        let voters = self.homes.iter().filter(|(home, _)| has_answered(home)).count();
+        // The caller fetches the newer map from a node that this list names. But this node has that map already.
+        let is_silent = |node: &NodeId| !has_answered(node) && !matches!(cause, Cause::OwnersChanged(_));
+        let silent = self.homes.iter().map(|h| h.0).filter(is_silent).collect();
         Failure {
             cause,
             text: None,
             applied,
             required: self.plan.w.into(),
-            received: count(self.tally.acks()),
+            received: count(voters.max(self.tally.acks())),
             alive: count(self.reachable().count() + self.plan.fallbacks.len()),
             layout_version: self.plan.layout_version,
-            silent: self.homes.iter().map(|h| h.0).filter(|n| !self.tally.has_acked(*n)).collect(),
+            silent,
             refusals: Box::default(),
         }
     }
@@ -271,19 +164,14 @@ impl Put {
         assert!(self.replied, "a put ends only after its client has an answer");
         if !self.finished {
             self.finished = true;
+            if let Some(offers) = &mut self.offers {
+                offers.withdraw(effects);
+            }
             let kept = |home: &NodeId| {
                 let keeps = |s: &Substitute| s.home == *home && self.tally.has_acked(s.fallback);
                 self.stand_ins.iter().any(keeps)
             };
-            // A replica with a greater stamp gets no hint. It would remember the request id, and the next try would look like a repeat.
-            let has_newer = |home: &NodeId| {
-                self.replaces_stamp && self.trial.as_ref().is_some_and(|trial| trial.is_superseded_by(*home))
-            };
-            let missed = self
-                .homes
-                .iter()
-                .map(|h| h.0)
-                .filter(|n| !self.tally.has_acked(*n) && !kept(n) && !has_newer(n));
+            let missed = self.homes.iter().map(|h| h.0).filter(|n| !self.tally.has_acked(*n) && !kept(n));
             if self.ever_made {
                 effects.extend(missed.filter(|n| *n != self.plan.me).map(Effect::Hint));
             }
@@ -301,8 +189,9 @@ impl Put {
     fn stand_in(&mut self, effects: &mut Vec<Effect>) {
         let tally = &self.tally;
         let may_ack = |node: NodeId| tally.has_acked(node) || !tally.has_answered(node);
-        let counts =
-            |home: NodeId| tally.has_acked(home) || (!self.gives_up_on_silent && !tally.has_answered(home));
+        // After offers, the coordinator may have begun to store its own copy only just now.
+        let is_awaited = |home| !self.gives_up_on_silent || (home == self.plan.me && self.offers.is_some());
+        let counts = |home: NodeId| tally.has_acked(home) || (is_awaited(home) && !tally.has_answered(home));
         let standing = self.stand_ins.iter().filter(|s| may_ack(s.fallback)).count();
         let missing_in = |(homes, w): (&[(NodeId, bool)], u8)| {
             let counting = homes.iter().filter(|(home, _)| counts(*home)).count();
@@ -323,23 +212,114 @@ impl Put {
         }
     }
 
-    fn start(&mut self, effects: &mut Vec<Effect>) {
+    fn start(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+        if now >= self.plan.deadline {
+            return self.give_up(Cause::NotBegun, effects);
+        }
         self.unreachable().into_iter().for_each(|node| self.tally.fail(node));
         if self.tally.verdict() == Verdict::Impossible {
-            let failure = self.failure(Cause::Unavailable, Applied::No);
-            self.reply(Err(failure), effects);
-            self.finish(effects);
-            return;
+            return self.give_up(Cause::Unavailable, effects);
         }
         if !canary::is_on(Canary::DeadlineIgnored) {
             effects.push(Effect::Arm(self.plan.deadline));
         }
-        self.mint(None, effects);
+        if !self.plan.makes_offers {
+            return self.mint(effects);
+        }
+        self.arm_stand_in(now, effects);
+        let offers = Offers::new(self.reachable(), self.plan.silent.clone());
+        self.offers.insert(offers).begin(effects);
     }
 
-    fn mint(&mut self, above: Option<Stamp>, effects: &mut Vec<Effect>) {
+    fn voted(
+        &mut self,
+        now: Mono,
+        from: NodeId,
+        offer: Offer,
+        vote: Option<Vote>,
+        effects: &mut Vec<Effect>,
+    ) {
+        let offers = self.offers.as_mut().expect("only a put with offers gets votes");
+        offers.withdraw_late(from, offer, vote, effects);
+        if !self.made && self.replied {
+            return self.finish_repeat(effects);
+        }
+        if !self.made {
+            offers.voted(&self.plan, from, offer, vote, effects);
+            return self.advance_offers(now, effects);
+        }
+        // An offer without the version needs no answer any more, because the version was sent after it.
+        if offer.stamp != offers.offer().stamp || !offer.has_version {
+            return;
+        }
+        let is_overruled = offer.kind == Kind::Count && vote.is_some_and(|vote| !vote.is_accepted);
+        if is_overruled && !self.replied {
+            let outcome = offers.overruled(now, effects);
+            self.ever_made = false;
+            self.begin_round();
+            return self.end_offers(outcome, effects);
+        }
+        match vote {
+            Some(vote) if vote.has_stored => self.tally.ack(from),
+            Some(_) if offer.kind == Kind::Quick => effects.push(ask_to_count(from, offer)),
+            Some(_) | None => self.tally.fail(from),
+        }
+        self.stand_in(effects);
+        self.judge(effects);
+    }
+
+    fn advance_offers(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+        let outcome = self.offers.as_mut().and_then(|offers| offers.advance(&self.plan, now, effects));
+        self.end_offers(outcome, effects);
+    }
+
+    fn end_offers(&mut self, outcome: Option<Outcome>, effects: &mut Vec<Effect>) {
+        match outcome {
+            None => {}
+            Some(Outcome::Agreed) => self.store_offered(effects),
+            Some(Outcome::Unagreed) => {
+                self.is_unagreed = true;
+                self.store_offered(effects);
+            }
+            Some(Outcome::Repeated { stamp, is_final }) => {
+                self.replied = true;
+                effects.push(Effect::Repeated { stamp, is_final });
+                self.finish_repeat(effects);
+            }
+            Some(Outcome::Failed) if self.may_be_stored() => self.give_up(Cause::TooFewAcks, effects),
+            Some(Outcome::Failed) => self.give_up(Cause::Unavailable, effects),
+        }
+    }
+
+    /// A put that has ended as a repeat stays until it has withdrawn its firm offers. A consent that remained would hide the version.
+    fn finish_repeat(&mut self, effects: &mut Vec<Effect>) {
+        if !self.offers.as_ref().is_some_and(Offers::may_have_to_withdraw) {
+            self.finish(effects);
+        }
+    }
+
+    /// Stores the version of the last offer on the replicas (rule 4).
+    fn store_offered(&mut self, effects: &mut Vec<Effect>) {
+        let offers = self.offers.as_ref().expect("there were offers");
+        let offer = offers.offer();
+        self.made = true;
+        self.ever_made = true;
+        for (node, progress) in offers.replicas() {
+            match progress {
+                Progress::Voted(vote) if vote.has_stored => self.tally.ack(node),
+                Progress::Failed => self.tally.fail(node),
+                // The replica has the version already, and will probably store it.
+                Progress::Awaited if offer.has_version => {}
+                Progress::Awaited | Progress::Voted(_) => effects.push(ask_to_count(node, offer)),
+            }
+        }
+        self.stand_in(effects);
+        self.judge(effects);
+    }
+
+    fn mint(&mut self, effects: &mut Vec<Effect>) {
         self.stores = true;
-        effects.push(Effect::Mint { round: self.round, above });
+        effects.push(Effect::Mint { round: self.round });
     }
 
     fn stored(&mut self, now: Mono, effects: &mut Vec<Effect>) {
@@ -347,7 +327,7 @@ impl Put {
         self.stores = false;
         self.tally.ack(self.plan.me);
         match self.made {
-            true => self.settle(now, effects),
+            true => self.judge(effects),
             false => self.made(now, effects),
         }
     }
@@ -357,9 +337,6 @@ impl Put {
         assert!(!self.made, "a version is made only once");
         self.made = true;
         self.ever_made = true;
-        if std::mem::take(&mut self.replaces_stamp) {
-            self.trial = None;
-        }
         let round = self.round;
         for to in self.reachable().filter(|n| *n != self.plan.me).collect::<Nodes>() {
             effects.push(Effect::Send { to, round });
@@ -369,76 +346,63 @@ impl Put {
             let first_home = self.homes.first();
             self.stand_ins.extend(first_home.map(|(home, _)| Substitute { fallback, home: *home }));
         }
-        self.settle(now, effects);
-        if self.replaces_stamp {
-            return;
-        }
+        self.judge(effects);
         self.stand_in(effects);
-        if !self.plan.fallbacks.is_empty() && !self.replied {
-            self.arm_stand_in(now, effects);
-        }
+        self.arm_stand_in(now, effects);
     }
 
     fn arm_stand_in(&mut self, now: Mono, effects: &mut Vec<Effect>) {
-        self.is_stand_in_armed = true;
-        effects.push(Effect::ArmStandIn(now + self.plan.stand_in_after));
+        if !self.plan.fallbacks.is_empty() && !self.replied {
+            effects.push(Effect::ArmStandIn(now + self.plan.stand_in_after));
+        }
     }
 
-    fn store_failed(&mut self, now: Mono, cause: Cause, effects: &mut Vec<Effect>) {
+    fn stand_in_due(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+        self.gives_up_on_silent = true;
+        if let Some(offers) = &mut self.offers {
+            offers.hurry();
+        }
+        if !self.made {
+            return self.advance_offers(now, effects);
+        }
+        self.stand_in(effects);
+        self.judge(effects);
+    }
+
+    fn store_failed(&mut self, cause: Cause, effects: &mut Vec<Effect>) {
         self.stores = false;
         self.tally.fail(self.plan.me);
         // If the other replicas have the version, there may be enough of them.
         match self.made && self.tally.verdict() != Verdict::Impossible {
-            true => self.settle(now, effects),
+            true => self.judge(effects),
             false => self.give_up(cause, effects),
         }
     }
 
+    fn may_be_stored(&self) -> bool {
+        self.ever_made || self.offers.as_ref().is_some_and(Offers::may_be_stored)
+    }
+
     /// Ends the put with an error.
     fn give_up(&mut self, cause: Cause, effects: &mut Vec<Effect>) {
-        let in_doubt = self.ever_made || matches!(cause, Cause::InDoubt(_));
+        let in_doubt = self.may_be_stored() || matches!(cause, Cause::InDoubt(_));
         let applied = if in_doubt { Applied::Maybe } else { Applied::No };
         let failure = self.failure(cause, applied);
         self.reply(Err(failure), effects);
         self.finish(effects);
     }
 
-    fn answered(&mut self, now: Mono, from: NodeId, round: u8, answer: Answer, effects: &mut Vec<Effect>) {
+    fn answered(&mut self, from: NodeId, round: u8, answer: Answer, effects: &mut Vec<Effect>) {
         assert!(round <= self.round, "{from} answers a version that was never sent to it");
         if round != self.round || !self.made {
-            if let (Some(trial), Answer::Acked) = (&mut self.trial, answer) {
-                trial.stored_earlier(from);
-            }
             return;
         }
         match answer {
-            Answer::Superseded(stamp) => {
-                self.trial.iter_mut().for_each(|trial| trial.superseded(from, stamp));
-                self.tally.ack(from);
-            }
             Answer::Acked => self.tally.ack(from),
             Answer::Refused | Answer::Lost => {
                 self.tally.fail(from);
                 self.stand_in(effects);
             }
-        }
-        self.settle(now, effects);
-    }
-
-    /// Decides whether the stamp stays (rule 4), and whether the put is done.
-    fn settle(&mut self, now: Mono, effects: &mut Vec<Effect>) {
-        let trial = self.trial.as_ref().filter(|_| !self.replied);
-        match trial.map(|trial| trial.rule(&self.plan, &self.tally, !self.gives_up_on_silent)) {
-            Some(Ruling::Keep) => self.trial = None,
-            Some(Ruling::Hopeful) if !self.is_stand_in_armed => self.arm_stand_in(now, effects),
-            // The version gets a new stamp only after its own copy is stored, because a round has one own copy.
-            Some(Ruling::Replace { above, is_unread }) if !self.stores => {
-                self.replaces_stamp = true;
-                self.is_stamp_sloppy = !is_unread && !self.plan.fallbacks.is_empty();
-                self.begin_round();
-                return self.mint(Some(above), effects);
-            }
-            _ => {}
         }
         self.judge(effects);
     }
@@ -458,16 +422,15 @@ impl Put {
             // The replicas that have not answered get hints, which find the owners of the newer map.
             return;
         }
+        if self.offers.is_some() {
+            return self.give_up(Cause::OwnersChanged("there is a newer cluster map".into()), effects);
+        }
         self.stores = false;
         if self.ever_made {
             // If the coordinator was an owner and is none any more, it has a copy that it will hand on and delete. So
             // it can't keep the version in the place of another node.
             plan.fallbacks.retain(|node| *node != plan.me);
         }
-        if let Some(trial) = &mut self.trial {
-            trial.end_round(&self.plan, &self.tally);
-        }
-        self.replaces_stamp = false;
         self.homes = plan.all_homes();
         self.plan = plan;
         self.begin_round();
@@ -479,7 +442,7 @@ impl Put {
                 effects.push(Effect::StoreAgain { round });
             }
             (true, false) => self.made(now, effects),
-            (false, true) => self.mint(None, effects),
+            (false, true) => self.mint(effects),
             // Another node must coordinate the put from the beginning.
             (false, false) => self.give_up(Cause::Unavailable, effects),
         }
@@ -499,9 +462,9 @@ impl Put {
         let mut asked = homes.chain(self.stand_ins.iter().map(|s| &s.fallback));
         let have_all_answered = asked.all(|node| self.tally.has_answered(*node));
         match self.tally.verdict() {
-            Verdict::Met if !self.is_on_trial() => {
+            Verdict::Met => {
                 self.check_success();
-                let sloppy = self.is_stamp_sloppy || self.needs_fallbacks();
+                let sloppy = self.is_unagreed || self.needs_fallbacks();
                 // The session token of the client relies on this number. So a fallback counts only if it was needed.
                 let acks = if sloppy { self.tally.acks() } else { self.acks_of(&self.homes) };
                 let acks = u32::try_from(acks).unwrap_or(u32::MAX);
@@ -509,9 +472,7 @@ impl Put {
                 self.reply(Ok(done), effects);
             }
             Verdict::Pending => {}
-            Verdict::Met if !have_all_answered => {}
-            // With enough answers, this is a trial that can't be decided (rule 14).
-            Verdict::Met | Verdict::Impossible => {
+            Verdict::Impossible => {
                 let failure = self.failure(Cause::TooFewAcks, Applied::Maybe);
                 self.reply(Err(failure), effects);
             }
@@ -533,6 +494,16 @@ impl Put {
     }
 }
 
+/// Asks a replica to store the version of an offer, and to count its stamp.
+fn ask_to_count(to: NodeId, offer: Offer) -> Effect {
+    Effect::Offer { to, offer: Offer { kind: Kind::Count, stamp: offer.stamp, has_version: true } }
+}
+
+/// The error for a request id that was used for another write.
+pub fn id_taken() -> Invalid {
+    Invalid::new("request_id", "is the id of another write, of another key or value")
+}
+
 impl Machine for Put {
     type Event = Event;
     type Effect = Effect;
@@ -542,22 +513,29 @@ impl Machine for Put {
             return;
         }
         match event {
-            Event::Start => self.start(effects),
+            Event::Start => self.start(now, effects),
+            Event::Drawn(stamp) => {
+                self.offers.as_mut().expect("only offers draw stamps").drawn(&self.plan, stamp, effects);
+            }
+            Event::Voted { from, offer, vote } => self.voted(now, from, offer, vote, effects),
+            Event::IdTaken => self.give_up(Cause::Invalid(id_taken()), effects),
+            Event::PatienceOver => {
+                if let Some(offers) = &mut self.offers {
+                    offers.patience_over(effects);
+                }
+                self.advance_offers(now, effects);
+            }
             Event::Made => self.made(now, effects),
             Event::Stored => self.stored(now, effects),
-            Event::StoreFailed(cause) => self.store_failed(now, cause, effects),
-            Event::Answered { from, round, answer } => self.answered(now, from, round, answer, effects),
-            Event::StandInDue => {
-                self.gives_up_on_silent = true;
-                if self.made {
-                    self.stand_in(effects);
-                    self.settle(now, effects);
+            Event::StoreFailed(cause) => self.store_failed(cause, effects),
+            Event::Answered { from, round, answer } => self.answered(from, round, answer, effects),
+            Event::StandInDue => self.stand_in_due(now, effects),
+            Event::Silent(node) if self.replied => self.answered(node, self.round, Answer::Lost, effects),
+            Event::Silent(node) => {
+                if let Some(offers) = &mut self.offers {
+                    offers.silent(node);
                 }
             }
-            Event::Silent(node) if self.replied => {
-                self.answered(now, node, self.round, Answer::Lost, effects)
-            }
-            Event::Silent(_) => {}
             Event::MapChanged(plan) => self.map_changed(now, *plan, effects),
             Event::Deadline => {
                 // Even if the coordinator's own copy is not stored yet, the commit thread may still store it.
@@ -571,7 +549,10 @@ impl Machine for Put {
 
     fn check_invariants(&self) {
         self.tally.check_invariants();
-        assert!(!self.replaces_stamp || self.is_on_trial(), "a final stamp is replaced");
+        assert!(
+            !(self.stores && self.offers.is_some()),
+            "the coordinator stores a stamp that it has not offered"
+        );
         assert!(
             !(self.stores && self.tally.has_acked(self.plan.me)),
             "the own copy counts before it is durable"

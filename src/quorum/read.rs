@@ -28,8 +28,8 @@
 //! 12. While the owners of a partition change, there are two lists of home replicas. The read needs its answers in
 //!     both, and enough replicas of both must hold the result. A node that stands in both lists counts in both.
 //! 13. A replica may receive a newer version between its answer and the write-back. Then it reports this, and the read asks
-//!     it again, because the read must not return a version that too few have stored. Its coordinator may give that
-//!     version a new stamp (`put.rs`, rule 4), and clients would see the write twice.
+//!     it again, because the read must not return a version that too few have stored. Its write may still get a greater
+//!     stamp (`put/offers.rs`), and clients would see the write twice.
 //!
 //! If a replica has a newer map, the driver begins the read again with a new machine and the home replicas of that
 //! map. Answers under the older map no longer count.

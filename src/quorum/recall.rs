@@ -2,8 +2,9 @@
 //!
 //! A client repeats a write if it got no answer, perhaps through another node. So before a coordinator makes
 //! a new version, it asks the other replicas which outcome they remember for the request id. This lookup is the *recall*.
+//! A put with offers needs none, because the votes on its stamp say the same (`put/offers.rs`).
 //!
-//! Rules. The first six each have a script in `scripts/recall_*.txt`, the seventh has a test below, and `lease.rs` decides the last:
+//! Rules. The first six each have a script in `scripts/recall_*.txt`, and the seventh has a test below:
 //! 1. The first outcome that a replica remembers is the answer.
 //! 2. The write is new if enough replicas remember nothing. Enough means: any `w` replicas that acknowledged
 //!    an earlier attempt have one in common with those that answered. More than half of the replicas are
@@ -20,9 +21,6 @@
 //!    for a replica that lost its disk before the request id was made.
 //! 7. The first attempt of a write needs no peer request. The client says when it has sent it, and sends no other attempt
 //!    until [`RECALL_VALID`] is over. So within that time nobody else can have carried out the write.
-//! 8. "New" does not exclude an attempt that still runs at a replica which has not answered. Its client may get that answer, and write
-//!    again. So the coordinator *draws* its `lww` stamp before it asks, and thus before any such write begins. If the version needs a greater
-//!    stamp, or if another attempt's version is stored here meanwhile, the write begins again with a new peer request.
 //!
 //! While the owners of a partition change, there are two lists of home replicas. Then the driver runs one machine for
 //! each list, and the write is new only if both say so. The coordinator may be a home replica of one list only.
@@ -31,15 +29,17 @@
 //! replaced after 100 ms (`silence.rs`). And a coordinator stores a write only within [`RECALL_VALID`] after its peer
 //! request, or asks again (`lease.rs`). These times must be longer than a put normally waits on a busy node.
 //!
-//! Caveats:
-//! - If this coordinator's clock is ahead, its stamp can be greater than that of the client's next write, in spite of rule 8.
-//! - A write begins again only once because of rule 8. Otherwise a write of a hot key might never finish.
-//! - Rule 8 does not protect a write with a small `w` or with fallbacks, nor one that is made again after an inquiry (`inquiry.rs`).
-//! - `inquiry.rs` names the limits for an `lww` attempt that failed while its key changed owners, or just before an upgrade.
+//! Caveat: "new" does not exclude an attempt that still runs at a replica which has not answered. Two such attempts make two versions.
+//! Siblings with one request id merge. A strict `lww` write without offers draws its stamp before it asks, and so before its client can
+//! have an answer and write again. But if the coordinator's clock is ahead, that stamp can still beat the client's next write.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
 
 use crate::machine::Machine;
 use crate::types::ids::{NodeId, Nonce};
-use crate::types::limits::{HEDGE_AFTER, RECALL_VALID};
+use crate::types::limits::{HEDGE_AFTER, RECALL_VALID, REQUEST_MEMORY};
 use crate::types::time::{ClockReading, Mono};
 
 /// Until when the first attempt of a write is the only one (rule 7). `first_sent` is when the client has sent it, by the
@@ -49,8 +49,9 @@ pub fn alone_until(first_sent: ClockReading, process: Nonce, now: Mono) -> Optio
     (first_sent.process == process && first_sent.at <= now && now < until).then_some(until)
 }
 
-/// What it means that a replica does not remember a request id. The variants are in the order of their worth.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// What it means that a replica does not remember a request id. The variants are in the order of their worth, and that order
+/// belongs to the protocol between nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Memory {
     /// Nothing, because the id may have been on a disk that is lost.
     Lost,
@@ -58,6 +59,25 @@ pub enum Memory {
     Short,
     /// The replica has not acknowledged the write.
     Whole,
+}
+
+impl Memory {
+    /// The memory of a replica that has kept all request ids only for the last `kept_for`. `age` is that of the id, if it is known.
+    pub fn after_loss(kept_for: Duration, age: Option<Duration>) -> Memory {
+        match age {
+            _ if kept_for > REQUEST_MEMORY => Memory::Whole,
+            // Not `Whole`, because the age leaves out the time that the request was on its way.
+            Some(age) if age < kept_for => Memory::Short,
+            _ => Memory::Lost,
+        }
+    }
+
+    /// The memory of a replica that has been an owner of the key for `owned_for`. Unlike a lost disk, a change of the owners can
+    /// affect all replicas at once. So an id of unknown age is not refused (rule 6).
+    pub fn of_new_owner(owned_for: Duration, age: Option<Duration>) -> Memory {
+        let memory = Memory::after_loss(owned_for, age);
+        if age.is_none() { memory.max(Memory::Short) } else { memory }
+    }
 }
 
 /// What the coordinator knows when it asks the replicas whether they remember a request id.

@@ -11,6 +11,7 @@
 //!    stamp cache knows that the incoming version is newer, that version replaces the record. Nothing is lost by that.
 
 use super::duplicates;
+use super::fetch::Copy;
 use super::quarantine;
 use super::request_memory::RequestMemory;
 use super::stored::{self, Damage, LoadError, RecordState};
@@ -27,8 +28,7 @@ pub enum ApplyOutcome {
     Unchanged,
     /// Write this batch. Acknowledge it when it is durable.
     Changed(Batch),
-    /// The stored record has a greater stamp, so the new write is not stored. Its coordinator must stamp it
-    /// again.
+    /// The stored record has a greater stamp, so the incoming one is not stored.
     Superseded(Stamp),
     /// Nothing was stored. The record comes from an old hint, and this node has purged dead records since the
     /// hint was written. So the key may have been deleted in the meantime.
@@ -94,9 +94,6 @@ pub fn apply(
     if let (Record::Lww(mine), Record::Lww(theirs), true) = (&old.record, incoming, fresh)
         && mine.order() > theirs.order()
     {
-        if canary::is_on(Canary::SupersededIgnored) {
-            return Ok(ApplyResult::sound(ApplyOutcome::Unchanged, None));
-        }
         return Ok(ApplyResult::sound(ApplyOutcome::Superseded(mine.stamp), None));
     }
     let newer = match (&old.record, incoming) {
@@ -138,6 +135,21 @@ pub fn apply(
         dead_since: old.record.dead_since(),
     });
     Ok(ApplyResult { had_late_copy, newer, ..ApplyResult::sound(outcome, change) })
+}
+
+/// The batch that stores an `lww` version in place of the version `stored`. It is empty if that one is not older.
+pub fn replace_older(key: &[u8], stored: Option<LwwOrder>, new: &Copy) -> (Batch, Option<Change>) {
+    let Record::Lww(version) = &*new.record else { unreachable!("only `lww` versions are offered") };
+    if stored >= Some(version.order()) {
+        return (Batch::new(), None);
+    }
+    let before = stored.map(Digest::of_lww);
+    let change = Change { before, after: Some(new.record.digest()), dead_since: new.record.dead_since() };
+    let mut batch = batch(key, None, &new.bytes);
+    if canary::is_on(Canary::TombstoneDropped) && !new.record.has_value() {
+        batch.delete(key);
+    }
+    (batch, Some(change))
 }
 
 /// Handles an incoming record for a key whose stored record is damaged: merges it into the records that have

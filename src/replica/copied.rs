@@ -1,7 +1,7 @@
 //! Remembers which `lww` versions have lately arrived as copies, and not from their coordinators.
 //!
-//! A coordinator gives its version a new stamp when no majority can store the version with the first one
-//! (`src/quorum/put.rs`, rule 4). For this it must know which replicas have stored the first one. A replica may have got it
+//! A coordinator of a release below level 11 gives its version a new stamp when no majority can store the version with the
+//! first one. For this it must know which replicas have stored the first one. A replica may have got it
 //! from a read before the message of the coordinator arrived, and another write may have replaced it since. Such a
 //! replica has stored the version, although it does not hold it any more.
 //!

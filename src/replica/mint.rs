@@ -198,8 +198,7 @@ pub struct Mint {
     pub payload: Payload,
     /// The versions that the client has seen. The write replaces them.
     pub seen: Context,
-    /// The new stamp must be above this one: the greatest stamp that the client has seen, or the one because
-    /// of which a replica refused the last attempt.
+    /// The new stamp must be above this one, which is at least the greatest stamp that the client has seen.
     pub above: Stamp,
     /// The time to live of the version in milliseconds; `None` if it never expires.
     pub ttl_ms: Option<u64>,
@@ -212,11 +211,20 @@ pub struct Mint {
     pub lease: Option<LeaseEnd>,
     /// The request id and the fingerprint of the request, if the client gave a request id.
     pub request: Option<(RequestId, Fingerprint)>,
-    /// The `lww` stamp that was drawn before the recall of the request id (rule 8 of `src/quorum/recall.rs`).
-    pub drawn: Option<Stamp>,
 }
 
 impl Mint {
+    /// The `lww` version of this write, if `node` gives it this stamp at the time `now`.
+    pub fn lww_version(&self, node: NodeId, stamp: Stamp, now: WallMs) -> Record {
+        Record::Lww(LwwVersion {
+            stamp,
+            node,
+            payload: self.payload.clone(),
+            expires_at: expires_at(now, self.ttl_ms),
+            request: self.request.map(|(id, _)| id),
+        })
+    }
+
     /// Whether it is too late to make the version.
     pub fn is_outdated(&self, now: Mono) -> bool {
         self.until.is_some_and(|until| now >= until)
@@ -346,16 +354,8 @@ fn mint_lww(minter: &mut Minter, now: WallMs, write: &Mint, old: Option<Summary>
     let mut batch = Batch::new();
     let before = old.map(|old| old.digest);
     let floor = old.map_or(Stamp::default(), |old| old.stamp).max(write.above);
-    // Issuing a stamp also adds the clock's new bound to the batch. A drawn stamp needs that bound too.
-    let fresh = minter.stamp(now, floor, &mut batch);
-    let stamp = write.drawn.filter(|drawn| *drawn > floor).unwrap_or(fresh);
-    let record = Record::Lww(LwwVersion {
-        stamp,
-        node: minter.node,
-        payload: write.payload.clone(),
-        expires_at: expires_at(now, write.ttl_ms),
-        request: write.request.map(|(id, _)| id),
-    });
+    let stamp = minter.stamp(now, floor, &mut batch);
+    let record = write.lww_version(minter.node, stamp, now);
     assert!(stamp >= floor, "a new version must not lose against the one that it replaces");
     finish(batch, write, &Made { stamp, dot: None, line: None, before, record: &record })
 }

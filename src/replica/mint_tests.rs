@@ -21,7 +21,6 @@ fn write(conflicts: Conflicts, seen: Context) -> Mint {
         ttl_ms: None,
         stands_in: false,
         lease: None,
-        drawn: None,
         until: None,
         request: None,
     }

@@ -8,7 +8,8 @@
 //! - [`apply`] merges a record that another node sent into the record that is stored here.
 //! - [`stamp_cache`] knows the stamps of stored `lww` versions, so that most writes need not read the old record.
 //!   [`stamp_warm_up`] fills it after a start.
-//! - [`copied`] remembers which copies have arrived lately.
+//! - [`open_offers`] keeps the consents to stamps whose versions are not stored yet.
+//! - [`copied`] remembers which copies have arrived lately, for coordinators of older releases.
 //! - [`fetch`] reads one record, and [`scan`] a page of a partition. [`stored`] is the format in which
 //!   records are stored.
 //! - [`requests`] remembers the outcomes of writes with a request id, so that a repeated request is applied
@@ -49,6 +50,7 @@ pub mod last_purge;
 pub mod lease;
 pub mod lost;
 pub mod mint;
+pub mod open_offers;
 pub mod pace;
 pub mod partition_copies;
 pub mod promises;

@@ -1,4 +1,4 @@
-//! All *partition copies* of a node (each is what it has of one keyspace in one partition), and what the node may do
+//! All *partition copies* of a node (each is what the node has of one keyspace in one partition), and what the node may do
 //! with them.
 //!
 //! Until the nodes of a cluster first change, its owners never change either, and the cluster map alone says what a
@@ -15,9 +15,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::journal::{self, Heads};
 use crate::machine::Machine;
+use crate::quorum::recall::Memory;
 use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::homes;
 use crate::ring::served::Gaps;
@@ -304,6 +306,29 @@ impl PartitionCopies {
             Owners::First(_) => true,
             Owners::Tables(_) => self.all.get(&tree).is_some_and(|copy| copy.remembers_requests(now)),
         }
+    }
+
+    /// What it means if this node, as an owner of the tree, does not remember a request id of this age.
+    pub fn request_memory(&self, tree: TreeId, now: WallMs, age: Option<Duration>) -> Memory {
+        let owned_for = match &self.map.layout.owners {
+            Owners::First(_) => None,
+            Owners::Tables(_) => {
+                self.all.get(&tree).map_or(Some(Duration::ZERO), |copy| copy.counted_for(now))
+            }
+        };
+        owned_for.map_or(Memory::Whole, |owned_for| Memory::of_new_owner(owned_for, age))
+    }
+
+    /// Whether this node is one of the owners that serve the tree, and has each write that these have completed. In the joint phase, those
+    /// are the old owners.
+    pub fn serves_completely(&self, tree: TreeId) -> bool {
+        if matches!(self.map.layout.owners, Owners::First(_)) {
+            return true;
+        }
+        let keyspace = self.map.keyspace_by_id(tree.keyspace);
+        let replicas = keyspace.and_then(|keyspace| self.map.replicas(keyspace, tree.partition));
+        replicas.is_some_and(|replicas| replicas.owners.nodes.contains(&self.me))
+            && self.report(tree).is_complete
     }
 
     /// What the node reports about its copy of a partition.

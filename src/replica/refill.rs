@@ -21,7 +21,7 @@
 //!    failure F05).
 //! 4. A new `lww` write needs a greater stamp than every write that was completed with an acknowledgement
 //!    from the lost disk. The node does not know those stamps. But each replica sets its clock forward to
-//!    every stamp that it stores. So the new write must have a greater stamp than the clocks that all other
+//!    every stamp that it stores or consents to. So the new write must have a greater stamp than the clocks that all other
 //!    home replicas had when they greeted this node. While one of these clocks is not known, the write is
 //!    refused.
 //! 5. The node has forgotten which request ids it has seen. For ten minutes after its admission it can't say
@@ -36,6 +36,8 @@
 //! 7. The refill ends only with a map that has all keyspaces which the lost disk knew. That is certain when
 //!    the map has reached the last version on which the lost disk may have voted, or when it is at least as
 //!    new as the maps of all other members.
+//! 8. A comparison counts only if it began after the open puts of all other home replicas had ended, because such a put may count
+//!    on the lost disk. With the records, the node copies the firm consents of a replica (`src/node/peers/consents.rs`).
 //!
 //! Caveats: data that was on no other disk is lost. Hints that the lost disk kept for other nodes are lost
 //! too, and anti-entropy repairs those writes. The node's new versions get names (dots) with a new
@@ -55,10 +57,8 @@ use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::homes;
 use crate::storage::{Batch, Storage, schema};
 use crate::types::ids::{KeyspaceId, MapVersion, NodeId, PartitionId, TreeId};
-use crate::types::limits::REQUEST_MEMORY;
 use crate::types::time::{Mono, WallMs};
 use crate::version::hlc::Stamp;
-use crate::version::record::Record;
 
 /// After a peer has refused a read because it is refilled, it is asked last for this long.
 const ASKED_LAST: Duration = Duration::from_millis(500);
@@ -275,18 +275,9 @@ impl Refill {
         range.is_some_and(|(partition, keyspace)| self.lacks(TreeId { partition, keyspace }))
     }
 
-    /// The stamp that new records of a tree must exceed, because the lost disk may have acknowledged writes
+    /// The stamp that new `lww` versions in a tree must exceed, because the lost disk may have acknowledged writes
     /// up to it. `None` if this node does not know it yet.
-    pub fn least_stamp(
-        &self,
-        map: &ClusterMap,
-        me: NodeId,
-        storage_key: &[u8],
-        record: &Record,
-    ) -> Option<Stamp> {
-        let range = schema::split_range(storage_key).filter(|_| matches!(record, Record::Lww(_)));
-        let Some((partition, keyspace)) = range else { return Some(Stamp::default()) };
-        let tree_id = TreeId { partition, keyspace };
+    pub fn least_stamp(&self, map: &ClusterMap, me: NodeId, tree_id: TreeId) -> Option<Stamp> {
         match self.judge(tree_id, &homes_of(map, tree_id), me) {
             Fresh::Take => Some(Stamp::default()),
             Fresh::Above(stamp) => Some(stamp),
@@ -319,13 +310,7 @@ impl Refill {
         let Some(stored) = &state.stored else {
             return if state.is_told { Memory::Lost } else { Memory::Whole };
         };
-        let admitted_for = Duration::from_millis(now.0.saturating_sub(stored.since.0));
-        match age {
-            _ if admitted_for > REQUEST_MEMORY => Memory::Whole,
-            // Not `Whole`, because the age leaves out the time that the request was on its way.
-            Some(age) if age < admitted_for => Memory::Short,
-            _ => Memory::Lost,
-        }
+        Memory::after_loss(Duration::from_millis(now.0.saturating_sub(stored.since.0)), age)
     }
 
     /// Says whether this node must not vote on the map version `asked`, because it may have voted on it with
@@ -429,6 +414,11 @@ impl Refill {
         drop(state);
         self.is_filling.store(is_filling, Ordering::Release);
         batch
+    }
+
+    /// Forgets with which peers the incomplete trees were compared (rule 8).
+    pub fn compare_again(&self) {
+        self.state.lock().taken.clear();
     }
 
     /// Counts records that this node has received for its refill.

@@ -3,6 +3,7 @@
 use super::*;
 use crate::ring::samples;
 use crate::storage::memory::MemoryStorage;
+use crate::types::limits::REQUEST_MEMORY;
 
 const ME: NodeId = NodeId(3);
 const NOW: WallMs = WallMs(1_000_000);

@@ -3,10 +3,13 @@
 //! Nearly all outcomes are in packs (`request_packs`). An outcome has a key of its own (`requests`) in two cases: a fallback
 //! has stored it together with a hint, or an older release must still be able to read the data directory.
 
-use super::request_packs::{LikelyPacks, Maker, OldPacks, Packs};
+use std::time::Duration;
+
+use super::request_packs::{LikelyPacks, OldPacks, Packs, Testimony};
 use super::request_periods::Periods;
 use super::requests::{self, RememberedRequest, WriteOutcome};
 use super::stored::LoadError;
+use crate::quorum::recall::Memory;
 use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::types::ids::RequestId;
 use crate::types::limits::REQUEST_MEMORY;
@@ -47,9 +50,14 @@ impl Location {
         outcomes
     }
 
-    /// Whether this node may have made this stamp for the request. Only packs say who has made a stamp.
-    pub fn may_have_made(self, storage: &dyn Storage, stamp: Stamp) -> bool {
-        self.has_loss || self.packs.is_none_or(|packs| packs.may_have_made(storage, stamp))
+    /// Whether the request surely has no outcome. This reads nothing.
+    pub fn is_nowhere(&self) -> bool {
+        self.periods.is_empty() && self.packs.as_ref().is_none_or(LikelyPacks::is_empty)
+    }
+
+    /// Whether the outcome with this stamp may be [`Testimony::Unsure`]. Only packs keep that.
+    pub fn is_unsure(self, storage: &dyn Storage, stamp: Stamp) -> bool {
+        self.has_loss || self.packs.is_none_or(|packs| packs.is_unsure(storage, stamp))
     }
 }
 
@@ -98,6 +106,17 @@ impl RequestMemory {
         self.lost_at.is_some_and(|at| now <= at + REQUEST_MEMORY)
     }
 
+    /// What it means if a request id of this age has no outcome here.
+    pub fn memory(&self, now: Mono, age: Option<Duration>) -> Memory {
+        let Some(lost_at) = self.lost_at else { return Memory::Whole };
+        Memory::after_loss(Duration::from_micros(now.micros_since(lost_at)), age)
+    }
+
+    /// Notes that something else was lost that this node knew about recent requests.
+    pub fn note_loss(&mut self, now: Mono) {
+        self.lost_at = Some(now);
+    }
+
     /// The number of stored outcomes.
     pub fn count(&self) -> u64 {
         self.singles + self.packs.as_ref().map_or(0, Packs::count) as u64
@@ -117,13 +136,13 @@ impl RequestMemory {
     pub fn remember(
         &self,
         request: &RememberedRequest,
-        maker: Maker,
+        testimony: Testimony,
         may_pack: bool,
         now: WallMs,
         batch: &mut Batch,
     ) {
         match self.packs.as_ref().filter(|_| may_pack) {
-            Some(packs) => packs.remember(request, maker, batch),
+            Some(packs) => packs.remember(request, testimony, batch),
             None => request.remember(now, batch),
         }
     }

@@ -9,8 +9,8 @@
 //! them end in the commit log, and never reach the engine.
 //!
 //! The stored body is the number of outcomes (1 byte), their request ids (16 bytes each), and then the outcomes, encoded with
-//! `postcard`. After them comes the position (1 byte) of each outcome whose stamp this node has made. Older builds ignore
-//! these bytes. An outcome of the open pack is stored as a pack of one.
+//! `postcard`. After them comes the position (1 byte) of each outcome that is [`Testimony::Unsure`]. Older builds ignore
+//! these bytes, or are no witness of these outcomes either. An outcome of the open pack is stored as a pack of one.
 //!
 //! Invariants:
 //! 1. Each outcome is stored exactly once: one batch writes a pack, and deletes the outcomes that were stored by position.
@@ -38,13 +38,13 @@ pub const PACK_ENTRIES: u8 = 64;
 const OPEN_FOR: Duration = Duration::from_secs(60);
 const _: () = assert!(8 * REQUESTS_REMEMBERED / (PACK_ENTRIES as u64) < NUMBER_BITS);
 
-/// Which node has made the stamp of an outcome.
+/// What an outcome says about its stamp (`src/quorum/inquiry.rs`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Maker {
-    /// This node has made it, as the coordinator.
-    ThisNode,
-    /// It came from another node.
-    Other,
+pub enum Testimony {
+    /// The stamp was high enough, as far as this node's records show. The node is a witness.
+    Sure,
+    /// This node has made the stamp alone, or has stored it while its copy may have lacked a newer version.
+    Unsure,
 }
 
 /// A request in a pack.
@@ -53,12 +53,12 @@ struct Packed {
     id: RequestId,
     /// `None` if the outcome was found damaged.
     outcome: Option<WriteOutcome>,
-    maker: Maker,
+    testimony: Testimony,
 }
 
 impl Packed {
     fn damaged(id: RequestId) -> Packed {
-        Packed { id, outcome: None, maker: Maker::Other }
+        Packed { id, outcome: None, testimony: Testimony::Sure }
     }
 }
 
@@ -109,13 +109,13 @@ impl Packs {
     }
 
     /// Adds an outcome to the batch that stores its version. A batch takes only one.
-    pub fn remember(&self, request: &RememberedRequest, maker: Maker, batch: &mut Batch) {
+    pub fn remember(&self, request: &RememberedRequest, testimony: Testimony, batch: &mut Batch) {
         let position = u8::try_from(self.open.len()).ok().filter(|position| *position < PACK_ENTRIES);
         if position.is_none() {
             self.close(batch);
         }
         let key = schema::open_pack_key(position.unwrap_or(0));
-        batch.put(key, encode(&key, &[Packed { id: request.id, outcome: Some(request.outcome), maker }]));
+        batch.put(key, encode(&key, &[Packed { id: request.id, outcome: Some(request.outcome), testimony }]));
     }
 
     /// Adds the writes that close the open pack to a batch.
@@ -201,19 +201,24 @@ pub struct LikelyPacks {
 }
 
 impl LikelyPacks {
+    /// Whether the request is surely in no pack.
+    pub fn is_empty(&self) -> bool {
+        self.open.is_none() && self.closed.is_empty()
+    }
+
     fn read(self, storage: &dyn Storage) -> impl Iterator<Item = Result<Vec<Packed>, StorageError>> {
         self.open.map(Ok).into_iter().chain(self.closed.into_iter().map(move |number| read(storage, number)))
     }
 
-    /// Whether this node has made this stamp for the request, or can't find that out because of damage.
-    pub fn may_have_made(self, storage: &dyn Storage, stamp: Stamp) -> bool {
+    /// Whether the outcome with this stamp is [`Testimony::Unsure`], or damage hides that.
+    pub fn is_unsure(self, storage: &dyn Storage, stamp: Stamp) -> bool {
         let id = self.id;
-        let is_own = |entry: &Packed| {
-            entry
-                .outcome
-                .is_none_or(|outcome| (entry.id, outcome.stamp, entry.maker) == (id, stamp, Maker::ThisNode))
+        let is_marked = |entry: &Packed| {
+            entry.outcome.is_none_or(|outcome| {
+                (entry.id, outcome.stamp, entry.testimony) == (id, stamp, Testimony::Unsure)
+            })
         };
-        self.read(storage).any(|pack| pack.map_or(true, |entries| entries.iter().any(is_own)))
+        self.read(storage).any(|pack| pack.map_or(true, |entries| entries.iter().any(is_marked)))
     }
 
     /// All outcomes of the request, the latest first. An error stands for one that can't be read.
@@ -263,8 +268,8 @@ fn encode(key: &[u8], entries: &[Packed]) -> Vec<u8> {
     for entry in entries {
         body = postcard::to_extend(&entry.outcome, body).expect("a Vec takes any outcome");
     }
-    let own = (0..=u8::MAX).zip(entries).filter(|(_, entry)| entry.maker == Maker::ThisNode);
-    body.extend(own.map(|(position, _)| position));
+    let unsure = (0..=u8::MAX).zip(entries).filter(|(_, entry)| entry.testimony == Testimony::Unsure);
+    body.extend(unsure.map(|(position, _)| position));
     schema::seal(key, &body)
 }
 
@@ -283,10 +288,10 @@ fn decode_body(body: &[u8]) -> Option<Vec<Packed>> {
     for id in ids_in(ids) {
         let (outcome, after) = postcard::take_from_bytes(rest).ok()?;
         rest = after;
-        entries.push(Packed { id, outcome, maker: Maker::Other });
+        entries.push(Packed { id, outcome, testimony: Testimony::Sure });
     }
     for position in rest {
-        entries.get_mut(usize::from(*position))?.maker = Maker::ThisNode;
+        entries.get_mut(usize::from(*position))?.testimony = Testimony::Unsure;
     }
     Some(entries)
 }

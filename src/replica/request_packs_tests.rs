@@ -16,8 +16,8 @@ impl Replica {
         let outcome = WriteOutcome { fingerprint: None, stamp: Stamp(stamp), dot: None };
         let mut batch = Batch::new();
         batch.put([b'd', id], []);
-        let maker = if id.is_multiple_of(3) { Maker::ThisNode } else { Maker::Other };
-        self.packs.remember(&RememberedRequest { id: RequestId(id.into()), outcome }, maker, &mut batch);
+        let testimony = if id.is_multiple_of(3) { Testimony::Unsure } else { Testimony::Sure };
+        self.packs.remember(&RememberedRequest { id: RequestId(id.into()), outcome }, testimony, &mut batch);
         self.storage.write(&batch).expect("written");
         self.packs.note(&batch, self.now);
     }
@@ -109,13 +109,12 @@ fn a_request_with_a_damaged_outcome_is_not_taken_for_a_new_one() {
 }
 
 #[test]
-fn after_a_restart_a_node_knows_which_stamps_it_has_made() {
+fn after_a_restart_a_node_knows_of_which_stamps_it_is_unsure() {
     let mut replica = Replica::default();
     (0..100).for_each(|id| replica.write(id, 7));
     replica.restart();
     for id in 0..100 {
-        let has_made =
-            |stamp| replica.packs.locate(RequestId(id)).may_have_made(&replica.storage, Stamp(stamp));
-        assert_eq!([7, 8].map(has_made), [id.is_multiple_of(3), false], "request {id}");
+        let is_unsure = |stamp| replica.packs.locate(RequestId(id)).is_unsure(&replica.storage, Stamp(stamp));
+        assert_eq!([7, 8].map(is_unsure), [id.is_multiple_of(3), false], "request {id}");
     }
 }

@@ -56,13 +56,15 @@ pub struct Brings {
     pub redis: bool,
     /// Whether a keyspace can have sites (`src/feed/mirror.rs`).
     pub sites: bool,
+    /// Whether strict `lww` puts make offers, and replicas store firm consents (`src/quorum/put/offers.rs`).
+    pub offers: bool,
 }
 
 impl ReleaseLevel {
     /// The level of the first releases, and of each first map. It is also the oldest that this release speaks.
     pub const FIRST: ReleaseLevel = ReleaseLevel(1);
     /// The level of this release.
-    pub const NEWEST: ReleaseLevel = ReleaseLevel(10);
+    pub const NEWEST: ReleaseLevel = ReleaseLevel(11);
 
     /// The level that a message names. Releases of the first level do not name it, which is read as 0.
     pub fn of_wire(level: u32) -> ReleaseLevel {
@@ -93,6 +95,7 @@ impl ReleaseLevel {
             get_and_touch: level >= 8,
             redis: level >= 9,
             sites: level >= 10,
+            offers: level >= 11,
         }
     }
 }

@@ -34,6 +34,7 @@ pub fn of_requests(operations: &[proto::Operation]) -> u32 {
         sum.update(&operation.keyspace_id.to_be_bytes());
         add_all(&mut sum, [&operation.key, &operation.sort]);
         match &operation.kind {
+            Some(operation::Kind::Offer(offer)) => add_all(&mut sum, [&offer.terms, &offer.record]),
             Some(operation::Kind::Store(store)) => add_all(&mut sum, [&store.record, &store.remember]),
             Some(operation::Kind::Forward(proto::Forward { request: Some(request), .. })) => match request {
                 forward::Request::Put(put) => {
@@ -55,7 +56,9 @@ pub fn of_requests(operations: &[proto::Operation]) -> u32 {
                 | operation::Kind::BackupMarks(body)
                 | operation::Kind::SiteMarks(body)
                 | operation::Kind::ListEntries(body)
-                | operation::Kind::ListBuilds(body),
+                | operation::Kind::ListBuilds(body)
+                | operation::Kind::ListConsents(body)
+                | operation::Kind::AwaitPuts(body),
             ) => add(&mut sum, body),
             Some(operation::Kind::Fence(number)) => sum.update(&number.to_be_bytes()),
             // These bring nothing that is stored. They are listed, so that a new kind can't be forgotten.
@@ -111,6 +114,7 @@ pub fn of_answers(answers: &[proto::Answer]) -> u32 {
                 answer::Kind::Remembered(outcome)
                 | answer::Kind::HeldDead(outcome)
                 | answer::Kind::Cas(outcome)
+                | answer::Kind::Vote(outcome)
                 | answer::Kind::Feed(outcome),
             ) => {
                 add(&mut sum, outcome);

@@ -191,6 +191,7 @@ pub fn new_link() -> (PeerLink, LinkQueue) {
 /// About how many bytes an operation (a request as a message) has.
 fn operation_bytes(operation: &proto::Operation) -> usize {
     let body = match &operation.kind {
+        Some(operation::Kind::Offer(offer)) => offer.record.len(),
         Some(operation::Kind::Store(store)) => store.record.len(),
         Some(operation::Kind::Accept(body) | operation::Kind::Propose(body)) => body.len(),
         Some(operation::Kind::Forward(forward)) => prost::Message::encoded_len(forward),
@@ -210,6 +211,11 @@ impl PeerLink {
     /// Whether there is a connection to the other node.
     pub fn is_up(&self) -> bool {
         self.shared.up.load(Ordering::Acquire) && !self.shared.is_paused.load(Ordering::Acquire)
+    }
+
+    /// The number of the present connection. It changes when the link connects again.
+    pub fn connection(&self) -> u64 {
+        self.shared.epoch.load(Ordering::Relaxed)
     }
 
     /// A paused link counts as down, but its open requests are still answered. So its connection can end without a loss.

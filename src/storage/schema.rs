@@ -84,6 +84,8 @@ pub const META_BALLOT_BOUND: &str = "ballot_bound";
 /// The name under which the lease of actor epochs is stored: every actor epoch (number of a series of dots) that this
 /// node has used is at most this number. The stored name has the earlier word for an actor epoch.
 pub const META_ACTOR_EPOCH_LEASE: &str = "birth_lease";
+/// The prefix of the names under which firm consents are stored (`src/replica/open_offers.rs`). The request id follows.
+pub const META_CONSENTS: &str = "consents/";
 /// The name under which the current cluster map is stored.
 pub const META_MAP: &str = "map";
 /// The name under which the cluster's name is stored, as the configuration had it when the data directory was

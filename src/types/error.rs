@@ -246,7 +246,7 @@ impl Failure {
             ),
             Cause::TooFewAcks => format!("{received} of {required} needed replicas answered in time"),
             Cause::NotArrived => "the deadline passed before the whole request had arrived".into(),
-            Cause::NotBegun => "the deadline of the batch passed before this request was started".into(),
+            Cause::NotBegun => "the deadline passed before this request was started".into(),
             Cause::Overloaded(delay) => format!("overloaded; try again in {} ms", delay.as_millis()),
             Cause::TooManySiblings(count) => format!(
                 "the key has {count} siblings, the limit is {}: get it and write with its context",

@@ -146,7 +146,7 @@ number_id!(
 );
 
 /// The name of a Merkle tree. There is one tree for each keyspace in each partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TreeId {
     /// The partition that the tree covers.
     pub partition: PartitionId,

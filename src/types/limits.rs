@@ -89,7 +89,7 @@ pub const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// called a *hedge*).
 pub const HEDGE_AFTER: Duration = Duration::from_millis(100);
 /// When no answer at all has come from another node for this long, although peer requests wait, it is asked whether it is
-/// there. A put also waits this long for a replica whose answer could save it a second stamp.
+/// there. A put also waits this long for a replica whose answer could save it a firm offer.
 pub const DOUBT_AFTER: Duration = Duration::from_millis(20);
 /// When a node has not said for this long that it is there, it counts as silent. Then writes with a request id go to
 /// another node.
@@ -229,6 +229,10 @@ pub const CAS_HEAD_START_BYTES: usize = 16 << 20;
 /// request id takes 12 to 24 bytes of memory, and 45 bytes in the storage engine. This is room for 48 000 writes a second,
 /// or half as many in the ten minutes after a restart.
 pub const REQUESTS_REMEMBERED: u64 = 30_000_000;
+/// How many request ids may have an open quick consent on a node, and how many a firm one. Each takes about 150 bytes.
+pub const OPEN_OFFERS: usize = 50_000;
+/// The most open firm consents for one request id. Only a coordinator that dies leaves one behind.
+pub const FIRM_CONSENTS_OF_ID: usize = 16;
 /// How many request ids a version keeps of the writes that it replaced (the latest ones). With them, a late
 /// duplicate of such a write is recognised as replaced.
 pub const PAST_REQUESTS: usize = 32;

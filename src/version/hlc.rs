@@ -131,7 +131,7 @@ impl Hlc {
         Issued { stamp: self.last, new_bound }
     }
 
-    /// Like [`Hlc::issue`], but the stamp may be used only together with the bound of a later one.
+    /// Like [`Hlc::issue`], but returns no bound. The stamp may be stored only when a stored bound is above it.
     pub fn draw(&mut self, now: WallMs, floor: Stamp) -> Stamp {
         self.last = Stamp::at(now).max(self.last.max(floor).next());
         self.last

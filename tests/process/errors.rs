@@ -283,7 +283,7 @@ async fn f30_the_error_of_a_write_that_some_replicas_took_says_maybe() {
         if !send.named && send.sort.starts_with("home") {
             assert_eq!((told.failure.required, told.failure.received), (2, 1), "{send:?}: {told:?}");
             assert!(silent.iter().all(|id| told.failure.silent.contains(id)), "{send:?}: {told:?}");
-            assert!(is_there(left[0].1, &send.sort, 1).await, "{send:?}: the home replica has applied it");
+            assert!(!is_there(left[0].1, &send.sort, 1).await, "{send:?}: it is stored without a majority");
         }
     }
     assert!(

@@ -33,7 +33,9 @@ async fn a_write_that_was_given_up_is_not_applied_later() {
         kv(stranger).put(put(&*key, "before")).await.expect("all nodes run");
         let before: Vec<u64> = cluster.nodes.iter().map(late_operations).collect();
         asleep.freeze();
-        let old = proto::PutRequest { timeout_ms: 300, ..put(&*key, "given up") };
+        // A strict write would get a request id, and go on to the next home replica.
+        let acks = Some(proto::put_request::Acks::W(1));
+        let old = proto::PutRequest { timeout_ms: 300, acks, ..put(&*key, "given up") };
         let given_up = kv(stranger).put(old).await.expect_err("the home replica is stopped");
         assert_eq!(given_up.code(), Code::DeadlineExceeded, "{given_up:?}");
         kv(awake).put(put(&*key, "after")).await.expect("two of three");

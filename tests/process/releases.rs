@@ -17,6 +17,8 @@ pub const RELEASE_0_1: &str = "6ffc4d008ad192766f6cbd45cafba3020df93d2a";
 /// The last commit before the release 0.2.0 got its number. It has level 7, and calls itself 0.1.0.
 /// It counts as a release, so the promises of `docs/upgrading.md` hold for it too.
 pub const LEVEL_7: &str = "27f012a52f0b8265bcef31653b30303d7a821b56";
+/// The last commit with level 10, whose coordinators store a stamp before any other replica has seen it.
+pub const LEVEL_10: &str = "68054dce153c399f0b7cadc89ab4e3c20d8df510";
 
 /// Runs a command, which must succeed. If it does not, returns the last lines of what it has said.
 pub fn run(command: &mut Command) -> Result<(), String> {

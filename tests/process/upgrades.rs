@@ -20,7 +20,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::client::{MARGIN, channel};
 use crate::cluster::{BINARY, Cluster, Node, cli, copy_dir, eventually, free_ports, said};
 use crate::load::{Load, Plan, Report, missing};
-use crate::releases::{LEVEL_1, LEVEL_7, RELEASE_0_1, binary_of, run};
+use crate::releases::{LEVEL_1, LEVEL_7, LEVEL_10, RELEASE_0_1, binary_of, run};
 
 const WITHIN: Duration = Duration::from_secs(60);
 /// How long all nodes must run the newer release before the level rises.
@@ -158,7 +158,7 @@ async fn assert_nothing_is_missing(cluster: &mut Cluster, report: &Report) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: ./check full runs it"]
 async fn a_cluster_of_each_release_is_upgraded_while_it_serves() {
-    for (release, level) in [(RELEASE_0_1, 3), (LEVEL_7, 7)] {
+    for (release, level) in [(RELEASE_0_1, 3), (LEVEL_7, 7), (LEVEL_10, 10)] {
         println!("from {release}");
         let Some(old) = binary_of(release) else { continue };
         let (mut cluster, report) = upgrade(&old, level).await;

@@ -21,9 +21,11 @@ use tokio::time::Instant;
 use tonic::Status;
 use tonic::transport::Channel;
 
+mod attempts;
 mod changes;
 mod many;
 
+pub use attempts::Attempts;
 pub use many::{Deed, Part};
 
 use crate::clock::now_ms;

@@ -224,6 +224,7 @@ pub fn draw(seed: u64, canary: Option<Canary>) -> Draw {
         upkeep,
         canary,
         level: ReleaseLevel::NEWEST,
+        settle_ms: 0,
         mode: Mode::Off,
         journal_bytes: None,
     };

@@ -185,11 +185,15 @@ fn a_copy_that_counts_for_an_open_put_is_not_healed_to_an_older_version() {
             cluster.run_for(100);
         };
         request(&mut cluster, "k", 3, false);
-        let key = records(&cluster, 0).remove(0).0;
+        let (key, first) = records(&cluster, 0).remove(0);
         let slow = Duration::from_secs(2);
         cluster.hosts[damaged + 1..].iter().for_each(|host| host.storage.set_sync_takes(slow));
         request(&mut cluster, "keeps the slow disks busy", 1, false);
         request(&mut cluster, "k", 3, false);
+        // The put may first need the consent of a slow replica.
+        while records(&cluster, damaged).contains(&(key.clone(), first.clone())) {
+            request(&mut cluster, "keeps the slow disks busy", 1, false);
+        }
         let host = &cluster.hosts[damaged];
         let committer = host.service().unwrap().coordinator.committer.clone();
         if damage == "range" {

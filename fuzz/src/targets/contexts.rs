@@ -92,7 +92,6 @@ fn write_with(seen: &codec::ClientContext, held: &[u8]) {
             ttl_ms: Some(seen.stamp.0),
             stands_in: false,
             lease: None,
-            drawn: None,
             until: None,
             request: new_ids.next().map(|id| (id, Fingerprint::of(&storage_key, &payload))),
         };

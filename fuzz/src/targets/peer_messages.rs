@@ -97,6 +97,9 @@ fn operation(operation: proto::Operation) {
             drop(record(&store.record));
             again!(Store, store);
         }
+        Some(Asked::Offer(offer, _)) => again!(Offer, offer),
+        Some(Asked::ListConsents(request, _)) => again!(ListConsents, request),
+        Some(Asked::AwaitPuts(_)) => {}
         Some(Asked::Fetch(fetch, _)) => again!(Fetch, fetch),
         Some(Asked::FindRequest(find, _)) => again!(FindRequest, find),
         Some(Asked::Page(request, _)) => {

@@ -166,7 +166,7 @@ pub struct Operation {
     pub until_us: u64,
     #[prost(
         oneof = "operation::Kind",
-        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 40, 41, 42, 43, 50, 51, 52, 53, 54, 55, 60, 70"
+        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 40, 41, 42, 43, 44, 45, 46, 50, 51, 52, 53, 54, 55, 60, 70"
     )]
     pub kind: ::core::option::Option<operation::Kind>,
 }
@@ -227,6 +227,13 @@ pub mod operation {
         Propose(::prost::bytes::Bytes),
         #[prost(uint64, tag = "43")]
         Fence(u64),
+        /// The requests of strict `lww` puts, from level 11 on. src/rpc/messages/offers.rs encodes the bodies.
+        #[prost(message, tag = "44")]
+        Offer(super::Offer),
+        #[prost(bytes, tag = "45")]
+        ListConsents(::prost::bytes::Bytes),
+        #[prost(bytes, tag = "46")]
+        AwaitPuts(::prost::bytes::Bytes),
         /// From level 6 on. src/rpc/messages/feed.rs encodes the bodies.
         #[prost(bytes, tag = "50")]
         ListJournal(::prost::bytes::Bytes),
@@ -289,6 +296,16 @@ pub struct Store {
     #[prost(bool, tag = "9")]
     pub witnessed: bool,
 }
+/// Asks a home replica to vote on the stamp of a write (see src/quorum/consent.rs).
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Offer {
+    /// The kind of the offer, its stamp and its request id.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub terms: ::prost::bytes::Bytes,
+    /// The version with that stamp, in the format of src/version/codec.rs. Empty if the offer comes without it.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub record: ::prost::bytes::Bytes,
+}
 /// Reads a record.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Fetch {
@@ -305,19 +322,23 @@ pub struct Fetch {
     /// Whether the caller's own record is damaged. If the record here is damaged too, the answer is `damaged`.
     #[prost(bool, tag = "4")]
     pub heal: bool,
+    /// Whether a repeated write reads. Then the node also answers with a version that it hides from gets. Older nodes ignore this
+    /// field.
+    #[prost(bool, tag = "5")]
+    pub repeat: bool,
 }
 /// Asks for the outcome of the write with this request id.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FindRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub request_id: ::prost::bytes::Bytes,
-    /// If this is set, the node refuses to answer about an `lww` write that it has coordinated, unless it knows that the
-    /// stamp was high enough. It also leaves out a write that came as a copy and was not stored.
+    /// If this is set, the node refuses to answer about an `lww` write of which it is no witness (see
+    /// src/quorum/inquiry.rs). It also leaves out a write that came as a copy and was not stored.
     /// Older nodes ignore this field.
     #[prost(bool, tag = "2")]
     pub as_witness: bool,
     /// The stamp of the version that has won against the write, if the asked node has made that version. Otherwise 0.
-    /// The node has made its lower stamps before that one, so it need not doubt them.
+    /// Only nodes below level 11 set and read this field.
     #[prost(uint64, tag = "3")]
     pub own_winner: u64,
     /// The request id is at most so many milliseconds old. Not set if that is not known.
@@ -520,7 +541,7 @@ pub struct Answer {
     pub id: u64,
     #[prost(
         oneof = "answer::Kind",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 22, 23, 30, 31, 40, 50, 60, 70"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 22, 23, 30, 31, 40, 41, 50, 60, 70"
     )]
     pub kind: ::core::option::Option<answer::Kind>,
 }
@@ -579,7 +600,11 @@ pub mod answer {
         /// To `prepare`, `accept`, `propose` and `fence`.
         #[prost(bytes, tag = "40")]
         Cas(::prost::bytes::Bytes),
-        /// The answer to `list_journal`, `fetch_listed`, `backup_marks`, `site_marks`, `list_entries` or `list_builds`.
+        /// To `offer`.
+        #[prost(bytes, tag = "41")]
+        Vote(::prost::bytes::Bytes),
+        /// The answer to `list_journal`, `fetch_listed`, `backup_marks`, `site_marks`, `list_entries`, `list_builds`,
+        /// `list_consents` or `await_puts`.
         #[prost(bytes, tag = "50")]
         Feed(::prost::bytes::Bytes),
         /// src/rpc/messages/top.rs encodes it.

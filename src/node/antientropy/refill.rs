@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -20,6 +21,7 @@ use crate::antientropy::progress::{Progress, Purpose};
 use crate::antientropy::shared::{Selection, SharedTree, shared_trees};
 use crate::node::cluster::maps::Maps;
 use crate::node::consensus::Consensus;
+use crate::node::peers::consents::{await_puts, copy_consents};
 use crate::node::peers::links::Links;
 use crate::node::store::Committer;
 use crate::replica::refill::Refill;
@@ -65,6 +67,7 @@ impl Refiller {
         let mut due = self.links.refill_due();
         let mut could_decide_since = Instant::now();
         let mut fenced = BTreeSet::new();
+        let mut awaited = BTreeSet::new();
         let mut unpaged = Unpaged::default();
         loop {
             // A peer that was away when this node was admitted may say later that the disk replaces a lost
@@ -72,6 +75,7 @@ impl Refiller {
             let now = self.repairs.parts.trees.clock.wall();
             if let Some(batch) = self.refill.begin(now) {
                 fenced.clear();
+                awaited.clear();
                 self.write(batch).await;
             }
             let barrier = self.refill.barrier().filter(|barrier| self.maps.current().version < *barrier);
@@ -95,7 +99,7 @@ impl Refiller {
                 self.refill.give_up_vote();
             }
             if is_filling {
-                self.round(&mut fenced, &mut unpaged).await;
+                self.round(&mut fenced, &mut awaited, &mut unpaged).await;
                 if !self.refill.is_filling() {
                     tracing::info!("the refill of this node is complete: its answers count in reads");
                     let parts = &self.repairs.parts;
@@ -140,13 +144,33 @@ impl Refiller {
         wanted.retain(|tree, _| is_within(tree, fenced));
     }
 
-    /// Takes the missing records from each peer that can be reached.
-    async fn round(&self, fenced: &mut BTreeSet<NodeId>, unpaged: &mut Unpaged) {
+    /// Waits for the open puts of the peers that share a tree with this node and are not in `awaited` yet. Adds those that answer.
+    async fn await_earlier_puts(&self, map: &ClusterMap, awaited: &mut BTreeSet<NodeId>) {
+        let me = self.maps.me;
+        let shares_a_tree = |peer: &NodeId| !shared_trees(map, me, *peer, Selection::default()).is_empty();
+        let members = map.layout.members.iter().map(|member| member.id);
+        let peers = members.filter(|peer| *peer != me && !awaited.contains(peer)).filter(shares_a_tree);
+        let waits = peers.map(async |peer| await_puts(&self.links, map, peer).await.then_some(peer));
+        for peer in join_all(waits).await.into_iter().flatten() {
+            awaited.insert(peer);
+            // The puts of this peer may have reached other peers only after they were compared.
+            self.refill.compare_again();
+        }
+    }
+
+    /// Takes the missing records from each peer that can be reached. `awaited` has the peers whose earlier puts have ended.
+    async fn round(
+        &self,
+        fenced: &mut BTreeSet<NodeId>,
+        awaited: &mut BTreeSet<NodeId>,
+        unpaged: &mut Unpaged,
+    ) {
         let map = self.maps.current();
         let me = self.maps.me;
         if note_lost_trees(&self.maps, &map).await.is_err() {
             return;
         }
+        self.await_earlier_puts(&map, awaited).await;
         let mut stored = Instant::now();
         let mut to_store = None;
         // The trees are refilled one after the other, each from all peers. So the first trees are complete
@@ -168,7 +192,7 @@ impl Refiller {
                 of_peers.entry(*peer).or_default().push(*one);
             }
             for (peer, some) in of_peers {
-                if self.links.up(peer).is_some() {
+                if self.links.up(peer).is_some() && awaited.contains(&peer) {
                     to_store = self.take(peer, some).await.or(to_store);
                 }
             }
@@ -189,6 +213,7 @@ impl Refiller {
         let map = self.maps.current();
         let progress = watch::Sender::new(Progress::default());
         let mut done: Vec<TreeId> = some.iter().map(|shared| shared.tree).collect();
+        copy_consents(&self.links, self.committer(), &map, peer, done.clone()).await.ok()?;
         let undone = self.repairs.pass(peer, some, &progress, Purpose::Refill).await;
         self.refill.count(progress.borrow().healed);
         done.retain(|tree| undone.iter().all(|shared| shared.tree != *tree));

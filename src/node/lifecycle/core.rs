@@ -19,6 +19,7 @@ use crate::node::config::Config;
 use crate::node::consensus::Consensus;
 use crate::node::hinted::Hints;
 use crate::node::host::env::{Clock, ClusterClock, Env};
+use crate::node::host::tasks::Tasks;
 use crate::node::maintenance::indexes::Indexer;
 use crate::node::maintenance::keyspaces::Sweeper;
 use crate::node::maintenance::scrub::{self, Scrubber};
@@ -30,6 +31,7 @@ use crate::node::rebalance::receiver::{self, Receiver, ReceiverParts};
 use crate::node::rebalance::source::Source;
 use crate::node::rebalance::stepper::Stepper;
 use crate::node::requests::Coordinator;
+use crate::node::requests::put_loop::put_loops;
 use crate::node::requests::turns::Turns;
 use crate::node::service::replica::Replica;
 use crate::node::store::Committer;
@@ -95,9 +97,11 @@ impl Core {
         self.clock.clone()
     }
 
-    /// The object that runs the requests of clients.
-    pub fn coordinator(&self, config: &Config) -> Coordinator {
-        Coordinator {
+    /// The object that runs the requests of clients. The loops of its puts are started here.
+    pub fn coordinator(&self, config: &Config, tasks: &Tasks) -> Arc<Coordinator> {
+        let (puts, queues) = put_loops();
+        let coordinator = Arc::new(Coordinator {
+            puts,
             known_needs: Default::default(),
             me: self.me.node,
             clock: self.clock(),
@@ -116,7 +120,11 @@ impl Core {
             turns: Turns::new(self.me.nonce),
             read_repair: config.repair.read_repair,
             message_age: self.message_age,
+        });
+        for queue in queues {
+            tasks.spawn("puts", queue.run(coordinator.clone()));
         }
+        coordinator
     }
 
     /// Makes the object that compares this node's data with that of the other nodes, and makes it equal.

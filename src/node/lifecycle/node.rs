@@ -63,7 +63,6 @@ use crate::node::store::interval::sync_at_intervals;
 use crate::node::store::{Committer, trees, warm_up};
 use crate::rebalance::position;
 use crate::replica::last_purge;
-use crate::replica::refill::Refill;
 use crate::ring::founding::FOUNDING_MAP;
 use crate::ring::layout::ClusterMap;
 use crate::ring::release::ReleaseLevel;
@@ -134,11 +133,11 @@ impl Node {
         let ports = servers::bind(&env, config, shares, &metrics).await?;
         let tasks = Tasks::default();
         let map = watch::Sender::new(Arc::new(map));
-        let refill = Arc::new(Refill::load(&*storage)?);
         let is_new = storage.get(&schema::meta_key(schema::META_ADMITTED))?.is_none();
         let durable_clock = evidence::load(&*storage, config.node.durability)?;
         let committer =
             start_committer(&env, config, storage, disk.names, &metrics, map.subscribe(), &tasks)?;
+        let refill = committer.refill();
         let me = Me {
             cluster,
             node: config.node.id,
@@ -205,7 +204,7 @@ impl Node {
         serving_seen: watch::Receiver<Serving>,
     ) -> Result<Node, StartError> {
         let me = core.me;
-        let coordinator = Arc::new(core.coordinator(config));
+        let coordinator = core.coordinator(config, &tasks);
         let seeds = core.links.addresses_of_others();
         let gossip = start_gossip(&core.env, config, me, seeds, &tasks).await?;
         let proofs = Proofs::load(core.committer.storage(), me.incarnation.number, core.clock.wall())?;

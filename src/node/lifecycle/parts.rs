@@ -20,6 +20,7 @@ use crate::node::store::writer::Parts;
 use crate::replica::mint::{Minter, stored_number};
 use crate::replica::partition_copies::PartitionCopies;
 use crate::replica::quarantine::Quarantine;
+use crate::replica::refill::Refill;
 use crate::replica::stamp_cache::StampCache;
 use crate::ring::layout::ClusterMap;
 use crate::storage::{Storage, schema};
@@ -46,12 +47,14 @@ pub(super) fn start_committer(
     let known = map.borrow().clone();
     let copies = PartitionCopies::load(&*storage, config.node.id, known, clock.wall())?;
     let quarantine = Quarantine::load(&*storage)?;
+    let refill = Arc::new(Refill::load(&*storage)?);
     let parts = Parts {
         storage,
         minter,
         forest,
         quarantine,
         copies,
+        refill,
         stamps: StampCache::new(config.storage.stamp_cache_bytes),
         durability,
         clock,

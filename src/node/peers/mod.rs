@@ -20,6 +20,7 @@
 
 pub mod addresses;
 pub mod ask;
+pub mod consents;
 pub mod contacts;
 pub mod hello;
 pub mod links;

@@ -19,6 +19,7 @@ use crate::antientropy::shared::SharedTree;
 use crate::antientropy::tree::Salt;
 use crate::machine::Machine;
 use crate::node::antientropy::exchange::{ExchangeParts, Talk};
+use crate::node::peers::consents::copy_consents;
 use crate::node::peers::links::Contact;
 use crate::rebalance::agenda::{self, Agenda};
 use crate::replica::sweep;
@@ -206,6 +207,9 @@ impl CopierParts {
         let request = BasedOn { owners, request: AskCopies(vec![tree]) };
         let copies = self.receiver.links.ask(source, request, ANSWER_WITHIN).await;
         let was_complete = copies.map_err(|error| error.to_string())?.reports[0].is_complete;
+        if keyspace.conflicts == Conflicts::Lww {
+            copy_consents(&self.receiver.links, &self.receiver.committer, &map, source, vec![tree]).await?;
+        }
         let progress = watch::Sender::new(Progress::default());
         let talk = Talk {
             parts: &self.exchange,

@@ -97,6 +97,7 @@ impl Source {
                 .map(|is_complete| is_complete && !self.refill.lacks(tree))
                 .map_err(|refusal| PeerRefusal::new(Reason::NotServing, refusal.to_string()))
         };
+        self.committer.open_puts.wait().await;
         let _turn = self.turns.acquire().await.map_err(|_| storage_failed())?;
         let was_complete = is_complete()?;
         let committer = self.committer.clone();

@@ -2,6 +2,7 @@
 //! what the client is told if no answer comes.
 
 use super::Coordinator;
+use super::context::client_context;
 use crate::api::{Idempotency, WriteDone, WriteRequest};
 use crate::machine::Machine;
 use crate::node::host::trace::Trace;
@@ -14,28 +15,37 @@ use crate::rpc::messages::forward as messages;
 use crate::telemetry::top::timeline::Stage;
 use crate::types::error::{Applied, Cause, Failure};
 use crate::types::limits::VALUE_BYTES_MAX;
+use crate::types::time::Mono;
+use crate::version::session::Session;
 
 impl Coordinator {
-    /// Forwards a write, and returns the outcome. A write that another node has forwarded is not forwarded
-    /// again.
+    /// The error for a write that another node has forwarded to this one, which is no home replica.
+    pub(super) fn misdirected(&self, request: &WriteRequest, route: &Route) -> Failure {
+        let w = route.w(request.w).unwrap_or_default();
+        let refusals = Refusals::default();
+        refusals.add(
+            self.me,
+            "the write was forwarded to this node, which is no home replica by its cluster map",
+        );
+        refusals.explain(self.unanswered(route, w, Cause::Unavailable, Applied::No, route.homes.clone()))
+    }
+
+    /// Forwards a write, and returns the outcome.
     pub(super) async fn forward(
         &self,
-        request: WriteRequest,
+        request: &WriteRequest,
         route: &Route,
-        w: u8,
-        is_from_client: bool,
+        deadline: Mono,
     ) -> Result<WriteDone, Failure> {
+        // The coordinator decodes these again. Here a malformed one is refused before the write goes anywhere.
+        let w = route.w(request.w)?;
+        client_context(&request.context, route, &request.key)?;
+        request.session.as_deref().map(Session::decode).transpose()?;
         let refusals = Refusals::default();
         let not_taken = || self.unanswered(route, w, Cause::Unavailable, Applied::No, route.homes.clone());
-        if !is_from_client {
-            let why = "the write was forwarded to this node, which is no home replica by its cluster map";
-            refusals.add(self.me, why);
-            return Err(refusals.explain(not_taken()));
-        }
         self.metrics.forwarded.inc();
         let is_sloppy = request.sloppy.unwrap_or(route.keyspace.sloppy);
         let is_repeatable = request.idempotency.request_id.is_some();
-        let deadline = self.clock.mono() + request.timeout;
         let mut machine = Forward::new(Plan {
             homes: self.reachable_homes(route),
             deadline,

@@ -42,7 +42,7 @@ impl Coordinator {
         let mut route = self.route(permit, &request.keyspace, request.key.partition_key())?;
         loop {
             let failure = match self.get_from(&request, &route, deadline).await {
-                Err(failure) if Self::may_run_again(&failure, false) => failure,
+                Err(failure) if Self::may_read_again(&failure) => failure,
                 done => return done,
             };
             let knows = failure.silent.first().copied();
@@ -94,16 +94,16 @@ impl Coordinator {
         })
     }
 
-    /// Reads the newest stamp that a majority of the replicas has for a key. Returns `None` if too few answer.
+    /// Reads the newest stamp that a majority of the replicas has for a key.
     pub(super) async fn newest_stamp(
         self: &Arc<Self>,
         route: &Route,
         key: &StoredKey,
         deadline: Mono,
-    ) -> Option<Stamp> {
-        let plan = self.read_plan(route, Some(Level::Quorum), 0, &[], deadline).ok()?;
-        let done = self.read(plan, self.key_reading(route, key.clone(), false), Repairs::Never).await.ok()?;
-        Some(done.answer.map(|record| record.stamp()).unwrap_or_default())
+    ) -> Result<Stamp, Failure> {
+        let plan = self.read_plan(route, Some(Level::Quorum), 0, &[], deadline)?;
+        let done = self.read(plan, self.key_reading(route, key.clone(), false), Repairs::Never).await?;
+        Ok(done.answer.map(|record| record.stamp()).unwrap_or_default())
     }
 
     /// Removes late copies of replaced writes from the merged answers of several replicas. A replica that was
@@ -140,6 +140,7 @@ impl Coordinator {
             owners: route.owners(),
             own_hints,
             is_atomic,
+            is_repeat: false,
         }
     }
 

@@ -25,48 +25,37 @@ impl<'a> LeaseDriver<'a> {
     pub fn begin(machine: &'a mut Lease, clock: &'a dyn Clock, alone_until: Option<Mono>) -> LeaseDriver<'a> {
         let machine = Mutex::new(machine);
         let driver = LeaseDriver { machine, clock, end: LeaseEnd::default(), first_alarm: None };
-        LeaseDriver { first_alarm: driver.feed(Event::Begin { alone_until }).0, ..driver }
+        LeaseDriver { first_alarm: driver.feed(Event::Begin { alone_until }), ..driver }
     }
 
-    /// Call this just before the other replicas are asked about the request id. Returns the time until which the version may be made,
-    /// and whether its stamp must be chosen now.
-    pub fn ask(&self, valid: Duration, has_fallbacks: bool) -> (LeaseEnd, bool) {
-        let (_, draws) = self.feed(Event::Ask { valid, has_fallbacks });
-        (self.end.clone(), draws)
+    /// Call this just before the other replicas are asked about the request id. Returns the time until which the version may be made.
+    pub fn ask(&self, valid: Duration, has_fallbacks: bool) -> LeaseEnd {
+        self.feed(Event::Ask { valid, has_fallbacks });
+        self.end.clone()
     }
 
-    /// Returns the time of the next alarm, if the machine has set one, and whether to draw a stamp.
-    fn feed(&self, event: Event) -> (Option<Mono>, bool) {
+    /// Returns the time of the next alarm, if the machine has set one.
+    fn feed(&self, event: Event) -> Option<Mono> {
         let mut effects = Vec::new();
         self.machine.lock().checked_step(self.clock.mono(), event, &mut effects);
-        let (mut alarm, mut draws) = (None, false);
+        let mut alarm = None;
         for effect in effects {
             match effect {
                 Effect::Arm(at) => alarm = Some(at),
                 Effect::StoreBefore(end) => self.end.set(end),
-                Effect::Draw => draws = true,
                 Effect::Retry => unreachable!("a try is outdated only after its driver has ended"),
             }
         }
-        (alarm, draws)
+        alarm
     }
 }
 
-/// Renews the lease, if there is one, until the future is dropped.
-pub(super) async fn keep_renewing(driver: Option<&LeaseDriver<'_>>) -> Infallible {
-    if let Some(driver) = driver {
-        let mut alarm = driver.first_alarm;
-        while let Some(at) = alarm {
-            tokio::time::sleep(Duration::from_micros(at.micros_since(driver.clock.mono()))).await;
-            alarm = driver.feed(Event::Alarm).0;
-        }
+/// Renews the lease until the future is dropped.
+pub(super) async fn keep_renewing(driver: &LeaseDriver<'_>) -> Infallible {
+    let mut alarm = driver.first_alarm;
+    while let Some(at) = alarm {
+        tokio::time::sleep(Duration::from_micros(at.micros_since(driver.clock.mono()))).await;
+        alarm = driver.feed(Event::Alarm);
     }
     std::future::pending().await
-}
-
-/// Whether a write begins again whose version was not made because it was too late, or because its stamp was refused.
-pub(super) fn retries(machine: &mut Lease, now: Mono, deadline: Mono, was_refused: bool) -> bool {
-    let mut effects = Vec::new();
-    machine.checked_step(now, Event::Outdated { deadline, was_refused }, &mut effects);
-    effects == [Effect::Retry]
 }

@@ -6,10 +6,11 @@
 //! client has asked is none, it forwards the write to one (`src/quorum/forward.rs`). A write is forwarded
 //! only once.
 //!
-//! - [`mod@write`] runs puts and deletes. [`forward`] sends a write to the node that coordinates it. [`repeat`]
-//!   finds out whether a write was carried out before, and [`turns`] lets writes with the same request id run
-//!   one after the other.
-//! - [`put_driver`] carries out what the state machine of a put asks for, and [`lease_driver`] does that for its lease.
+//! - [`mod@write`] runs puts and deletes, and [`forward`] sends one to the node that coordinates it. There [`checked`] prepares its
+//!   put. [`put_loop`] runs many puts in one task, [`put_news`] has the messages to that task, and [`put_driver`] carries out what the
+//!   state machine of a put asks for. [`repeat`] acknowledges a write that was stored before.
+//! - [`unoffered`] coordinates the writes that make no offers. It uses [`recall_driver`], [`lease_driver`] and [`inquiry_driver`], and
+//!   [`turns`] lets its writes with the same request id run one after the other.
 //! - [`get`] runs gets, and [`scan`] the pages of a scan. Both are reads: [`read_driver`] runs their state
 //!   machine, and [`readings`] has the differences between the two.
 //! - [`cas`] runs the requests of `cas` keyspaces, whose writes use none of the above.
@@ -21,12 +22,12 @@
 //!   the request.
 //!
 //! Caveats:
-//! - A write with a request id goes to the first home replica, even if the node that the client has asked is
-//!   a home replica too. So all attempts of a write meet on one node.
+//! - A write with a request id and without offers goes to the first home replica, even if the node that the client has
+//!   asked is a home replica too. So all its attempts meet on one node.
 //! - If a sloppy write reaches no home replica, the node that the client has asked coordinates it as a
 //!   fallback.
 //! - A put or a read may go on after the client has its answer: replicas that are late get a hint or a
-//!   repair. Therefore a put has a task of its own, and a read gets one when it must go on.
+//!   repair. Therefore a put runs in a loop, and a read gets a task when it must go on.
 //! - A future is as large as its largest step, and each request allocates and copies it. So steps that are seldom needed,
 //!   such as forwarding, stand in a `Box::pin`.
 //! - A failed write may have been stored on some replicas. [`Failure::applied`] says whether that is
@@ -34,21 +35,27 @@
 
 pub mod batch;
 pub mod cas;
+pub mod checked;
 pub mod context;
 pub mod feed;
 pub mod forward;
 pub mod get;
+pub mod inquiry_driver;
 pub mod lease_driver;
 pub mod needs;
 pub mod put_driver;
+pub mod put_loop;
+pub mod put_news;
 pub mod query;
 pub mod read_driver;
 pub mod readings;
+pub mod recall_driver;
 pub mod repeat;
 pub mod scan;
 pub mod session;
 pub mod tracked;
 pub mod turns;
+pub mod unoffered;
 pub mod write;
 
 use std::sync::Arc;
@@ -57,6 +64,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
+use self::put_news::PutQueues;
 use self::turns::Turns;
 use crate::api::guard::Permit;
 use crate::node::admission::Admission;
@@ -110,7 +118,9 @@ pub struct Coordinator {
     pub maps: Arc<Maps>,
     /// Which replicas answer reads quickly.
     pub choice: Arc<Mutex<Choice>>,
-    /// The writes in progress that have a request id.
+    /// The loops that drive the puts.
+    pub puts: PutQueues,
+    /// The writes in progress that have a request id and make no offers.
     pub turns: Turns,
     /// Saves each query a walk over all partitions.
     pub known_needs: needs::KnownNeeds,
@@ -159,9 +169,9 @@ impl Coordinator {
         route.under(newer)
     }
 
-    /// Whether a failed request can be run again under a newer cluster map.
-    pub(super) fn may_run_again(failure: &Failure, has_request_id: bool) -> bool {
-        matches!(failure.cause, Cause::OwnersChanged(_)) && (failure.applied == Applied::No || has_request_id)
+    /// Whether a failed read can be run again under a newer cluster map.
+    pub(super) fn may_read_again(failure: &Failure) -> bool {
+        matches!(failure.cause, Cause::OwnersChanged(_))
     }
 
     /// Whether a node seems reachable: it is this one, or its link is up.

@@ -1,413 +1,326 @@
-//! Carries out what the state machine of a put asks for (`src/quorum/put.rs`), in order.
+//! Drives the state machine of one put (`src/quorum/put.rs`). This file turns news into events, and `put_driver/effects.rs` carries out the effects.
 //!
-//! A put runs in a task of its own. The client gets its answer as soon as the machine says so. The task goes
-//! on until each replica has answered or the deadline has passed, because replicas that have not answered by
-//! then get a hint. A replica that answers nothing at all gets its hint earlier ([`HINT_SILENT_AFTER`]).
+//! Nothing here waits. The loop of the put (`put_loop.rs`) passes in what has happened, and answers come back as news. The client gets its
+//! answer as soon as the machine says so. The put goes on until each replica has answered or the deadline has passed, because replicas
+//! that have not answered by then get a hint. A replica that answers nothing at all gets its hint earlier ([`HINT_SILENT_AFTER`]).
+
+mod effects;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
 use super::Coordinator;
+use super::put_news::{Mailbox, News, PreparedPut, PutEnd, PutOrder, PutTerms};
 use super::turns::Turn;
 use crate::machine::Machine;
-use crate::node::host::inbox::{Inbox, InboxSender, inbox};
+use crate::node::host::tasks::spawn_boxed;
 use crate::node::host::trace::Trace;
 use crate::node::peers::refusals::Refusals;
-use crate::node::store::job::{Incoming, Job, Origin};
 use crate::node::store::open_puts::OpenPut;
-use crate::node::store::withheld::OwnVersions;
+use crate::quorum::consent::{self, Offer};
 use crate::quorum::put::{self, Answer, Effect, Event};
+use crate::quorum::recall::Memory;
 use crate::replica::mint::{Mint, Minted};
-use crate::replica::partition_copies::Condition;
+use crate::replica::requests::WriteOutcome;
 use crate::ring::route::Route;
-use crate::rpc::link::NoAnswer;
+use crate::rpc::link::{NoAnswer, PeerLink};
 use crate::rpc::messages::Reason;
-use crate::rpc::messages::owners::BasedOn;
-use crate::rpc::messages::records::{Store, StoreAnswer, StoreReason};
 use crate::storage::schema::StoredKey;
 use crate::telemetry::top::timeline::Stage;
-use crate::types::error::{Applied, Cause, Failure};
+use crate::types::error::{Cause, Failure};
 use crate::types::ids::NodeId;
 use crate::types::limits::HINT_SILENT_AFTER;
-use crate::types::policy::Level;
 use crate::types::time::Mono;
-use crate::version::codec;
+use crate::version::hlc::Stamp;
+use crate::version::record::Record;
 
-/// An acknowledged put.
-pub struct PutDone {
-    /// The result of the state machine.
-    pub done: put::Done,
-    /// The version that was acknowledged.
-    pub minted: Minted,
-    /// The number of owners, by the map under which the put has ended. It may have begun under another one.
-    pub n: u8,
-    /// The acknowledgements that the client's level means under that map.
-    pub w: u8,
+/// Why a vote with [`Memory::Lost`] may not be enough, for the error of the put.
+const LACKS_OLD_IDS: &str = "it has lost data or become a replica in the last ten minutes, so it can't tell whether the request id is new";
+
+/// The latest version of a put.
+struct Version {
+    /// The encoded record.
+    bytes: Bytes,
+    /// The same record, unless the commit thread has made it.
+    record: Option<Arc<Record>>,
+    outcome: WriteOutcome,
 }
 
-/// What the client wants of a put.
-#[derive(Debug, Clone, Copy)]
-pub struct PutTerms {
-    /// The level of acknowledgements. `None` means that of the keyspace.
-    pub level: Option<Level>,
-    /// Whether fallbacks may take the write. `None` means as in the keyspace.
-    pub sloppy: Option<bool>,
-    /// When the client must have its answer.
-    pub deadline: Mono,
+/// A part of the put was refused, because a node has a newer cluster map in which the partition has other owners.
+struct NewerMap {
+    /// The node that has the map. `None` if it is this one.
+    knows: Option<NodeId>,
+    round: u8,
+    /// What the machine is told if the put can't follow that map.
+    otherwise: Event,
 }
 
-/// What a write shares with its put. The put goes on when the client goes away, and needs these until it has an outcome.
-#[derive(Clone, Default)]
-pub(super) struct Held {
-    /// The versions that the write has made.
-    pub own: OwnVersions,
-    /// Keeps other writes with the same request id waiting. They would miss a version that is queued or withheld.
-    pub turn: Option<Arc<Turn>>,
-}
-
-/// What comes back to the task of a put.
-enum PutMessage {
-    /// An event for the state machine.
-    Event(Event),
-    /// The commit thread has made a version, and syncs it now. Other nodes may have it already.
-    Made(Box<Minted>),
-    /// The commit thread has made a version and stored it, or has failed to.
-    Stored(Box<Result<Minted, Cause>>),
-    /// This node has a newer cluster map, in which the partition has other owners. It has refused its part of the
-    /// round with this number.
-    NewerMap(NodeId, u8),
+/// What a put needs only until the client has its answer.
+struct Unanswered {
+    reply: oneshot::Sender<Result<PutEnd, Failure>>,
+    _open: OpenPut,
+    _turn: Option<Turn>,
 }
 
 /// One put in progress.
-struct PutTask {
-    coordinator: Arc<Coordinator>,
+pub(super) struct RunningPut {
+    machine: put::Put,
+    mailbox: Mailbox,
+    /// Events that the machine gets before any further news.
+    events: VecDeque<Event>,
     key: StoredKey,
-    events: InboxSender<PutMessage>,
-    refusals: Refusals,
-    trace: Trace,
+    write: Mint,
+    terms: PutTerms,
     /// The owners of the key, by the newest map that the put has followed.
     route: Route,
-    terms: PutTerms,
-    /// `None` when the client has its answer, because then no more versions are made.
-    held: Option<Held>,
-    /// `None` when the client has its answer, because then no more acknowledgements count.
-    open: Option<OpenPut>,
+    /// The links over which offers are sent, each with the number of the connection that it had when the put began.
+    links: SmallVec<[(NodeId, PeerLink, u64); 2]>,
+    drawn: Option<Stamp>,
+    version: Option<Version>,
+    unanswered: Option<Unanswered>,
+    refusals: Option<Refusals>,
+    trace: Trace,
     /// After this time the record must not be stored any more. Its key may have been deleted by then, and the
     /// tombstone purged.
     until: Mono,
     /// If this node is a fallback, it keeps its own copy as a hint for this home replica.
     stands_in_for: Option<NodeId>,
+    is_storing: bool,
+    /// The put follows the first of these if `is_following` is set.
+    newer_maps: VecDeque<NewerMap>,
+    is_following: bool,
+    deadline: Option<Mono>,
+    stand_in: Option<Mono>,
+    patience: Option<Mono>,
+    silence_check: Mono,
 }
 
-impl Coordinator {
-    /// Runs a put until the client can be answered.
-    pub(super) async fn put(
-        self: &Arc<Self>,
-        plan: put::plan::Plan,
-        key: StoredKey,
-        write: Mint,
-        route: &Route,
-        terms: PutTerms,
-        held: Held,
-    ) -> Result<PutDone, Failure> {
-        let (reply, answer) = oneshot::channel();
-        let (events, incoming) = inbox();
-        let is_home = route.homes.contains(&plan.me);
+impl RunningPut {
+    pub fn new(node: &Coordinator, order: PutOrder, mailbox: Mailbox, now: Mono) -> RunningPut {
+        let PreparedPut { mut plan, key, write, route, terms, drawn, turn } = order.put;
+        let is_home = route.homes.contains(&node.me);
         assert_eq!(write.stands_in, !is_home, "a home replica stores a record, and a fallback only a hint");
-        let task = PutTask {
-            coordinator: self.clone(),
+        let mut links = SmallVec::new();
+        if plan.makes_offers {
+            for home in route.homes.iter().copied().filter(|home| *home != node.me) {
+                let Some(link) = node.links.up(home) else { continue };
+                if link.is_silent() {
+                    plan.silent.push(home);
+                }
+                let connection = link.connection();
+                links.push((home, link, connection));
+            }
+        }
+        RunningPut {
+            stands_in_for: if is_home { None } else { Some(plan.homes[0].0) },
+            machine: put::Put::new(plan),
+            mailbox,
+            events: VecDeque::new(),
             key,
-            events,
-            refusals: Refusals::default(),
-            trace: Trace::current(),
-            route: route.clone(),
+            write,
             terms,
-            held: Some(held),
-            open: Some(self.committer.open_puts.open()),
-            until: self.clock.mono() + self.message_age,
-            stands_in_for: (!is_home).then(|| plan.homes[0].0),
-        };
-        tokio::spawn(task.run(plan, write, incoming, reply));
-        // If the task is gone, because the node stops or by a fault, it is unknown what it has stored.
-        let lost = Failure { applied: Applied::Maybe, ..Failure::early(Cause::TooFewAcks) };
-        answer.await.unwrap_or(Err(lost))
+            route,
+            links,
+            drawn,
+            version: None,
+            unanswered: Some(Unanswered {
+                reply: order.reply,
+                _open: node.committer.open_puts.open(),
+                _turn: turn,
+            }),
+            refusals: None,
+            trace: order.trace,
+            until: now + node.message_age,
+            is_storing: false,
+            newer_maps: VecDeque::new(),
+            is_following: false,
+            deadline: None,
+            stand_in: None,
+            patience: None,
+            silence_check: now + HINT_SILENT_AFTER,
+        }
     }
-}
 
-impl PutTask {
-    async fn run(
-        mut self,
-        plan: put::plan::Plan,
-        mut write: Mint,
-        mut incoming: Inbox<PutMessage>,
-        reply: oneshot::Sender<Result<PutDone, Failure>>,
-    ) {
-        let coordinator = self.coordinator.clone();
-        let mut machine = put::Put::new(plan);
-        let mut effects = Vec::new();
-        let mut reply = Some(reply);
-        let mut minted = None::<Minted>;
-        let mut deadline = None;
-        let mut stand_in = None;
-        let mut silence_check = coordinator.clock.mono() + HINT_SILENT_AFTER;
-        let mut is_storing = false;
-        let mut newer_maps = VecDeque::new();
-        let mut next = Some(Event::Start);
-        loop {
-            if let Some(event) = next.take() {
-                let now = coordinator.clock.mono();
-                self.trace_event(&event, now);
-                machine.checked_step(now, event, &mut effects);
-                self.trace_effects(&effects, now);
-            }
-            if let Some(held) = self.held.as_ref().filter(|_| minted.is_some() && !machine.is_on_trial()) {
-                held.own.release();
-            }
-            let reason = if machine.is_on_trial() { StoreReason::Write } else { StoreReason::FinalWrite };
-            let mut not_sent = VecDeque::new();
+    /// Handles news. Returns the time of the next alarm, or `None` if the put has finished.
+    pub fn tell(
+        &mut self,
+        node: &Arc<Coordinator>,
+        now: Mono,
+        news: News,
+        effects: &mut Vec<Effect>,
+    ) -> Option<Mono> {
+        self.read(node, now, news);
+        while let Some(event) = self.events.pop_front().or_else(|| self.follow_newer_map(node)) {
+            self.machine.checked_step(now, event, effects);
             for effect in effects.drain(..) {
-                match effect {
-                    Effect::Arm(at) => deadline = Some(at),
-                    Effect::ArmStandIn(at) => stand_in = Some(at),
-                    Effect::Mint { above, .. } => {
-                        if above.is_some() {
-                            coordinator.metrics.restamps.inc();
+                if effect == Effect::Finished {
+                    return None;
+                }
+                self.carry_out(node, now, effect);
+            }
+        }
+        [self.deadline, self.stand_in, self.patience, Some(self.silence_check)].into_iter().flatten().min()
+    }
+
+    /// Turns news into events for the machine.
+    fn read(&mut self, node: &Coordinator, now: Mono, news: News) {
+        match news {
+            News::Event(event) => self.events.push_back(event),
+            News::Alarm => self.ring(node, now),
+            News::Voted { from, offer, answer } => {
+                self.trace.end(Stage::Replica(from), now, answer.is_ok());
+                match answer {
+                    Ok(answer) => self.voted(from, offer, answer),
+                    Err(why) => self.refused(node, now, from, why, Event::Voted { from, offer, vote: None }),
+                }
+            }
+            News::VotedHere { offer, answer } => {
+                self.trace_own_disk(node, now, answer.is_ok());
+                match answer {
+                    Ok(answer) => self.voted(node.me, offer, answer),
+                    Err(cause) => self.refused_here(cause),
+                }
+            }
+            News::Answered { from, round, answer } => {
+                self.trace.end(Stage::Replica(from), now, answer.is_ok());
+                let answered = |answer| Event::Answered { from, round, answer };
+                match answer {
+                    // A replica of an old release says `Superseded` where others acknowledge a write that has lost.
+                    Ok(_) => self.events.push_back(answered(Answer::Acked)),
+                    Err(NoAnswer::Lost) => self.events.push_back(answered(Answer::Lost)),
+                    Err(_) if round != self.machine.round() => {}
+                    Err(why) => self.refused(node, now, from, why, answered(Answer::Refused)),
+                }
+            }
+            News::Made(minted) => {
+                self.keep(*minted);
+                self.events.push_back(Event::Made);
+            }
+            News::Stored(result) => {
+                self.is_storing = false;
+                self.trace_own_disk(node, now, result.is_ok());
+                match result {
+                    Ok(minted) => {
+                        if let Some(minted) = minted {
+                            self.keep(*minted);
                         }
-                        write.above = write.above.max(above.unwrap_or_default());
-                        is_storing = true;
-                        self.mint(&write);
+                        self.events.push_back(Event::Stored);
                     }
-                    Effect::StoreAgain { .. } => {
-                        is_storing = true;
-                        let minted = minted.clone();
-                        self.store_again(minted.expect("a version is stored again after it was made"));
-                    }
-                    Effect::Send { to, round } => {
-                        let minted = minted.as_ref().expect("a version is sent after it was made");
-                        not_sent.extend(self.send(minted, to, reason, round));
-                    }
-                    Effect::StandIn { to, home, round } => {
-                        let minted = minted.as_ref().expect("a version is sent after it was made");
-                        not_sent.extend(self.send(minted, to, StoreReason::StandIn(home), round));
-                    }
-                    Effect::Hint(target) => {
-                        let record = &minted.as_ref().expect("hints follow the own copy").record;
-                        coordinator.hints.keep(target, &self.key.storage_key, record);
-                    }
-                    Effect::Reply(result) => {
-                        self.held = None;
-                        drop(self.open.take());
-                        let done = result.map(|done| {
-                            let minted = minted.clone().expect("a put is acknowledged after it was made");
-                            PutDone { done, minted, n: self.route.n(), w: machine.w() }
-                        });
-                        let reply = reply.take().expect("a put has one outcome");
-                        // The client may have gone.
-                        let _ = reply.send(done.map_err(|failure| self.refusals.explain(failure)));
-                    }
-                    Effect::Finished => return,
+                    Err(cause) => self.refused_here(cause),
                 }
             }
-            if let Some(event) = not_sent.pop_front() {
-                // The machine gets these events one by one, like answers.
-                not_sent.into_iter().for_each(|event| self.events.send(PutMessage::Event(event)));
-                next = Some(event);
-                continue;
-            }
-            if !is_storing && let Some((node, round)) = newer_maps.pop_front() {
-                let refused = Event::Answered { from: node, round, answer: Answer::Refused };
-                let is_open = reply.is_some() && round == machine.round();
-                let plan = if is_open { self.follow_owners(Some(node), &mut write).await } else { None };
-                next = Some(plan.map_or(refused, |plan| Event::MapChanged(Box::new(plan))));
-                continue;
-            }
-            let alarm = deadline.into_iter().chain(stand_in).chain([silence_check]).min();
-            next = Some(match incoming.next(&*coordinator.clock, alarm).await {
-                Some(PutMessage::Event(event)) => event,
-                Some(PutMessage::NewerMap(node, round)) => {
-                    newer_maps.push_back((node, round));
-                    continue;
-                }
-                Some(PutMessage::Made(new)) => {
-                    minted = Some(*new);
-                    Event::Made
-                }
-                Some(PutMessage::Stored(result)) => {
-                    is_storing = false;
-                    match *result {
-                        Ok(new) => {
-                            minted = Some(new);
-                            Event::Stored
-                        }
-                        Err(cause @ Cause::OwnersChanged(_)) => {
-                            match self.follow_owners(None, &mut write).await {
-                                Some(plan) => Event::MapChanged(Box::new(plan)),
-                                None => Event::StoreFailed(cause),
-                            }
-                        }
-                        Err(cause) => Event::StoreFailed(cause),
-                    }
-                }
-                None if alarm == deadline || deadline.is_some_and(|at| at <= coordinator.clock.mono()) => {
-                    Event::Deadline
-                }
-                None if alarm == stand_in => {
-                    stand_in = None;
-                    Event::StandInDue
-                }
-                None => {
-                    silence_check = coordinator.clock.mono() + HINT_SILENT_AFTER;
-                    self.report_silent();
-                    continue;
-                }
-            });
+            News::Followed(route) => self.followed(node, route),
         }
     }
 
-    fn trace_event(&self, event: &Event, now: Mono) {
-        match event {
-            Event::Stored => self.trace.end(Stage::Disk, now, true),
-            Event::StoreFailed(_) => self.trace.end(Stage::Disk, now, false),
-            Event::Answered { from, answer, .. } => {
-                let is_answered = matches!(answer, Answer::Acked | Answer::Superseded(_));
-                self.trace.end(Stage::Replica(*from), now, is_answered);
-            }
-            _ => {}
+    fn voted(&mut self, from: NodeId, offer: Offer, answer: consent::Answer) {
+        let consent::Answer::Vote(vote) = answer else { return self.events.push_back(Event::IdTaken) };
+        if vote.memory == Memory::Lost {
+            self.refusals.get_or_insert_default().add(from, LACKS_OLD_IDS);
+        }
+        self.events.push_back(Event::Voted { from, offer, vote: Some(vote) });
+    }
+
+    fn ring(&mut self, node: &Coordinator, now: Mono) {
+        let is_due = |alarm: &mut Option<Mono>| alarm.take_if(|at| *at <= now).is_some();
+        if is_due(&mut self.deadline) {
+            self.events.push_back(Event::Deadline);
+        }
+        let is_impatient = is_due(&mut self.patience);
+        if is_impatient || self.silence_check <= now {
+            self.silence_check = now + HINT_SILENT_AFTER;
+            let silent = self.route.homes.iter().copied().filter(|home| node.links.is_silent(*home));
+            self.events.extend(silent.map(Event::Silent));
+        }
+        if is_impatient {
+            self.events.push_back(Event::PatienceOver);
+        }
+        if is_due(&mut self.stand_in) {
+            self.events.push_back(Event::StandInDue);
         }
     }
 
-    fn trace_effects(&mut self, effects: &[Effect], now: Mono) {
-        for effect in effects {
-            match effect {
-                Effect::Mint { .. } | Effect::StoreAgain { .. } => self.trace.begin(Stage::Disk, now),
-                Effect::Send { to, .. } | Effect::StandIn { to, .. } => {
-                    self.trace.begin(Stage::Replica(*to), now)
-                }
-                Effect::Reply(_) => std::mem::take(&mut self.trace).stop(now),
-                _ => {}
+    /// Another node has not done its part. The machine gets `failed`, unless the put follows a newer map.
+    fn refused(&mut self, node: &Coordinator, now: Mono, from: NodeId, why: NoAnswer, failed: Event) {
+        if let NoAnswer::Refused(refusal) = why {
+            self.refusals.get_or_insert_default().add(from, &refusal.message);
+            if refusal.reason == Reason::DiskFull {
+                node.disks.refused_by(from, now);
+            }
+            if refusal.reason == Reason::OwnersChanged {
+                let round = self.machine.round();
+                return self.newer_maps.push_back(NewerMap { knows: Some(from), round, otherwise: failed });
             }
         }
+        self.events.push_back(failed);
     }
 
-    /// Tells the state machine which home replicas are silent.
-    fn report_silent(&self) {
-        for node in self.route.homes.iter().copied().filter(|node| self.coordinator.links.is_silent(*node)) {
-            self.events.send(PutMessage::Event(Event::Silent(node)));
+    fn refused_here(&mut self, cause: Cause) {
+        if !matches!(cause, Cause::OwnersChanged(_)) {
+            return self.events.push_back(Event::StoreFailed(cause));
         }
+        let newer =
+            NewerMap { knows: None, round: self.machine.round(), otherwise: Event::StoreFailed(cause) };
+        // This node has that map already, so it comes before those of other nodes.
+        self.newer_maps.insert(usize::from(self.is_following), newer);
     }
 
-    /// Follows a newer cluster map, in which the partition has other owners. Returns the plan for them, or `None` if
-    /// there is no such map, or no plan. `knows` is a node that has the map.
-    async fn follow_owners(&mut self, knows: Option<NodeId>, write: &mut Mint) -> Option<put::plan::Plan> {
-        let coordinator = &self.coordinator;
-        let newer = Box::pin(coordinator.newer_route(&self.route, knows, self.terms.deadline)).await?;
-        let plan = coordinator.put_plan(&newer, &self.terms).ok()?;
-        let is_home = newer.homes.contains(&coordinator.me);
-        self.stands_in_for = if is_home { None } else { newer.homes.first().copied() };
-        write.stands_in = !is_home;
-        self.route = newer;
-        Some(plan)
-    }
-
-    /// Lets the commit thread do a job if this node is still an owner when its turn comes. A fallback owns nothing.
-    fn submit(&self, job: Job) {
-        let committer = &self.coordinator.committer;
-        match self.stands_in_for {
-            Some(_) => committer.submit(job),
-            None => {
-                committer.submit_if(Condition::Counts(self.route.tree(), self.route.owners().epoch), job);
-            }
+    /// Begins to wait for the next newer map. If the put no longer needs it, returns what the machine is told instead.
+    fn follow_newer_map(&mut self, node: &Arc<Coordinator>) -> Option<Event> {
+        if self.is_storing || self.is_following {
+            return None;
         }
-    }
-
-    /// Makes a version and stores the own copy of it.
-    fn mint(&self, write: &Mint) {
-        let events = self.events.clone();
-        let coordinator = self.coordinator.clone();
-        let trace = self.trace.clone();
-        let storage_key = self.key.storage_key.clone();
-        let stands_in_for = self.stands_in_for;
-        let above = write.above;
-        let done = Box::new(move |result: Result<Minted, Cause>| {
-            let is_newest = result.as_ref().map_or(true, |minted| minted.stamp >= above);
-            assert!(is_newest, "the new version would lose against the one that it replaces");
-            let Coordinator { hints, clock, committer, .. } = &*coordinator;
-            // This runs right after the job's group has ended. Before that group began, the job was in the queue.
-            trace.with(|timeline| timeline.reached_disk(clock.mono().minus(committer.last_group_took())));
-            match (result, stands_in_for) {
-                (Ok(minted), Some(home)) => {
-                    let record = minted.record.clone();
-                    hints.stand_in(home, &storage_key, &record, minted.entry, move |kept| {
-                        events.send(PutMessage::Stored(Box::new(kept.map(|()| minted))));
-                    });
-                }
-                (result, _) => events.send(PutMessage::Stored(Box::new(result))),
-            }
+        let newer = self.newer_maps.front()?;
+        if self.unanswered.is_none() || newer.round != self.machine.round() {
+            return self.newer_maps.pop_front().map(|newer| newer.otherwise);
+        }
+        self.is_following = true;
+        let knows = newer.knows;
+        let deadline = self.terms.deadline;
+        let route = self.route.clone();
+        let mailbox = self.mailbox.clone();
+        let node = node.clone();
+        spawn_boxed(async move {
+            let newer = node.newer_route(&route, knows, deadline).await;
+            mailbox.send(News::Followed(newer.map(Box::new)));
         });
-        let events = self.events.clone();
-        let on_made = Box::new(move |minted| events.send(PutMessage::Made(Box::new(minted))));
-        let held = self.held.as_ref().expect("a version is made before the client has its answer");
-        self.submit(Job::Mint(write.clone(), held.own.clone(), on_made, done));
+        None
     }
 
-    /// Stores the own copy of a version again, after the cluster map has changed.
-    fn store_again(&self, minted: Minted) {
-        let events = self.events.clone();
-        let tell = move |result| events.send(PutMessage::Stored(Box::new(result)));
-        if let Some(home) = self.stands_in_for {
-            let record = minted.record.clone();
-            let entry = minted.entry;
-            let tell = move |kept: Result<(), Cause>| tell(kept.map(|()| minted));
-            return self.coordinator.hints.stand_in(home, &self.key.storage_key, &record, entry, tell);
+    fn followed(&mut self, node: &Coordinator, route: Option<Box<Route>>) {
+        self.is_following = false;
+        let newer = self.newer_maps.pop_front().expect("the put has waited for it");
+        if self.unanswered.is_some()
+            && let Some(route) = route
+            && let Ok(plan) = node.put_plan(&route, &self.terms)
+        {
+            let is_home = route.homes.contains(&node.me);
+            self.stands_in_for = if is_home { None } else { route.homes.first().copied() };
+            self.write.stands_in = !is_home;
+            self.route = *route;
+            return self.events.push_back(Event::MapChanged(Box::new(plan)));
         }
-        let record = match codec::decode_record(&minted.record) {
-            Ok(record) => Arc::new(record),
-            Err(bad) => return tell(Err(Cause::Storage(bad.to_string()))),
-        };
-        let incoming = Incoming {
-            storage_key: self.key.storage_key.clone(),
-            record,
-            bytes: minted.record.clone(),
-            origin: Origin::Copy,
-            old_hint: None,
-            entry: minted.entry,
-        };
-        let done = move |result: Result<_, Cause>| tell(result.map(|_| minted));
-        self.submit(Job::Apply(incoming, Box::new(done)));
+        self.events.push_back(newer.otherwise);
     }
 
-    /// Sends a new version to another node. Returns an event if it could not be sent.
-    fn send(&self, minted: &Minted, to: NodeId, reason: StoreReason, round: u8) -> Option<Event> {
-        let answered = move |answer| Event::Answered { from: to, round, answer };
-        let mut request = Store::new(&self.key, minted.record.clone(), reason);
-        request.remember = minted.entry;
-        let store = BasedOn { owners: self.route.owners(), request };
-        let events = self.events.clone();
-        let refusals = self.refusals.clone();
-        let disks = self.coordinator.disks.clone();
-        let clock = self.coordinator.clock.clone();
-        let sent = self.coordinator.links.ask_then(to, store, Some(self.until), move |heard| {
-            refusals.note(to, &heard.answer);
-            let answer = match heard.answer {
-                Ok(StoreAnswer::Stored { .. }) => Answer::Acked,
-                Ok(StoreAnswer::Superseded(stamp)) => Answer::Superseded(stamp),
-                Err(NoAnswer::Refused(refusal)) if refusal.reason == Reason::OwnersChanged => {
-                    events.send(PutMessage::NewerMap(to, round));
-                    return;
-                }
-                Err(NoAnswer::Refused(refusal)) => {
-                    if refusal.reason == Reason::DiskFull {
-                        disks.refused_by(to, clock.mono());
-                    }
-                    Answer::Refused
-                }
-                Err(NoAnswer::Nonsense) => Answer::Refused,
-                Err(NoAnswer::Lost) => Answer::Lost,
-            };
-            events.send(PutMessage::Event(answered(answer)));
+    fn keep(&mut self, minted: Minted) {
+        assert!(
+            minted.stamp >= self.write.above,
+            "the new version would lose against the one that it replaces"
+        );
+        let outcome = WriteOutcome { fingerprint: None, stamp: minted.stamp, dot: minted.dot };
+        self.version = Some(Version { bytes: minted.record, record: None, outcome });
+    }
+
+    fn trace_own_disk(&self, node: &Coordinator, now: Mono, is_answered: bool) {
+        self.trace.with(|timeline| {
+            // The job's group has just ended. Before that group began, the job was in the queue.
+            timeline.reached_disk(now.minus(node.committer.last_group_took()));
+            timeline.end(Stage::Disk, now, is_answered);
         });
-        sent.err().map(|_| answered(Answer::Refused))
     }
 }

@@ -319,8 +319,8 @@ impl<R: Reading> ReadTask<R> {
                         let _ = knows_newer_map.set(*me);
                     }
                 }
-                // The disk is slow, not damaged.
-                Cause::Overloaded(_) => {}
+                // The disk is slow, or the version is hidden. Nothing is damaged.
+                Cause::Overloaded(_) | Cause::NotServing(_) => {}
                 _ => {
                     metrics.damaged_records.inc();
                     tracing::error!(?cause, "the own copy can't be read");

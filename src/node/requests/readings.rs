@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use super::read_driver::Reading;
 use crate::node::hinted::Hints;
 use crate::node::store::Committer;
+use crate::node::store::offers::OVERRULED;
 use crate::node::store::shown::Shown;
 use crate::quorum::page::{RecordPage, Single};
 use crate::replica::lost::span_of;
@@ -38,9 +39,11 @@ pub struct KeyReading {
     pub owners: OwnersVersion,
     /// The hints of this node, if it is a fallback.
     pub own_hints: Option<Arc<Hints>>,
-    /// Whether the own copy counts only when its stamp is final. A get of fewer than a majority does not wait for that,
-    /// because it must also work on a node that is cut off. Other replicas always wait.
+    /// Whether the own copy is left out if it is hidden (`src/quorum/consent.rs`). A get of fewer than a majority uses it
+    /// nevertheless, because it must also work on a node that is cut off. Other replicas never show it to a get.
     pub is_atomic: bool,
+    /// Whether the read belongs to a repeated write, which must find hidden versions so that it can replace them.
+    pub is_repeat: bool,
 }
 
 impl Reading for KeyReading {
@@ -66,7 +69,10 @@ impl Reading for KeyReading {
             return Ok(committer.once_all_synced(kept.map(Arc::new)));
         }
         let copy = if self.is_atomic {
-            committer.fetch_final(storage, storage_key)
+            committer
+                .fetch_for_get(storage, storage_key)
+                .transpose()
+                .ok_or_else(|| Cause::NotServing(OVERRULED.into()))?
         } else {
             committer.fetch(storage, storage_key)
         };
@@ -77,7 +83,8 @@ impl Reading for KeyReading {
 
     fn request(&self, node: NodeId, own: Option<&Single>) -> BasedOn<Fetch> {
         let is_home = self.homes.contains(&node);
-        let reason = if is_home { FetchReason::Read } else { FetchReason::ReadHints };
+        let of_home = if self.is_repeat { FetchReason::Repeat } else { FetchReason::Read };
+        let reason = if is_home { of_home } else { FetchReason::ReadHints };
         let have = own.and_then(|own| own.as_ref()).map(|record| record.digest());
         let request = Fetch { have, ..Fetch::new(&self.key, reason) };
         BasedOn { owners: self.owners, request }

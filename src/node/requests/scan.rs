@@ -160,7 +160,7 @@ impl Coordinator {
         loop {
             let (page, skipped) =
                 match self.partition_page(&request, &route, &progress, items, deadline).await {
-                    Err(failure) if Self::may_run_again(&failure, false) => {
+                    Err(failure) if Self::may_read_again(&failure) => {
                         // The owners of this partition have changed. The page is read again from the new ones.
                         let at = route.in_partition(progress.partition);
                         let knows = failure.silent.first().copied();

@@ -46,6 +46,7 @@ mod changes;
 pub mod clients;
 pub mod feed;
 mod index;
+mod offers;
 pub mod operators;
 mod page;
 pub mod peers;

@@ -171,6 +171,14 @@ impl Peers {
     fn answer_now(&self, from: &Sender, request: Asked) {
         let replica = &self.replica;
         match request {
+            Asked::Offer(offer, reply) => {
+                let key = offer.key.clone();
+                self.on_key(from, offer.keyspace, &key, Role::Home, reply, |key, reply| {
+                    replica.offer(from, key, offer, reply);
+                });
+            }
+            Asked::ListConsents(request, reply) => replica.list_consents(&request, reply),
+            Asked::AwaitPuts(reply) => replica.await_puts(reply),
             Asked::Store(store, reply) => {
                 let key = store.key.clone();
                 self.on_key(from, store.keyspace, &key, role_of_store(store.reason), reply, |key, reply| {

@@ -21,7 +21,9 @@ use crate::node::rebalance::copies::copies;
 use crate::node::store::Committer;
 use crate::node::store::disks::has_room_for;
 use crate::node::store::job::{Incoming, Job, Origin};
+use crate::node::store::offers::OVERRULED;
 use crate::node::store::shown::Shown;
+use crate::quorum::inquiry;
 use crate::quorum::recall::Memory;
 use crate::replica::apply::ApplyOutcome;
 use crate::replica::fetch;
@@ -85,7 +87,7 @@ pub fn role_of_store(reason: StoreReason) -> Role {
 /// The role in which a node is asked for a record.
 pub fn role_of_fetch(reason: FetchReason) -> Role {
     match reason {
-        FetchReason::Read => Role::Home,
+        FetchReason::Read | FetchReason::Repeat => Role::Home,
         FetchReason::ReadHints => Role::Fallback(None),
         FetchReason::Inspect { .. } => Role::Any,
         FetchReason::Heal => Role::Replica,
@@ -169,13 +171,26 @@ impl Replica {
         self.links.observe_clock(record.stamp());
         // A repair is part of a read, which waits for it, so it is stored even if the disk is nearly full.
         // All other records can be sent again when there is room.
-        let can_wait =
-            !matches!(store.reason, StoreReason::Read | StoreReason::Repair | StoreReason::Witnessed);
-        let bytes = store.record.len();
-        let has_room =
-            |storage: &dyn Storage| !can_wait || has_room_for(storage, &key.storage_key, &record, bytes);
-        match self.committer.read_cached(has_room) {
-            Some(true) => return self.store_with_room(from, key, store, record, reply),
+        if matches!(store.reason, StoreReason::Read | StoreReason::Repair | StoreReason::Witnessed) {
+            return self.store_with_room(from, key, store, record, reply);
+        }
+        self.with_room(from, key, record, store.record.len(), reply, |replica, from, key, record, reply| {
+            replica.store_with_room(from, key, store, record, reply);
+        });
+    }
+
+    /// Calls `go_on` if the disk has room for a record of this many bytes, and refuses the request otherwise.
+    pub(super) fn with_room<Q: PeerRequest>(
+        self: &Arc<Self>,
+        from: &Sender,
+        key: StoredKey,
+        record: Record,
+        bytes: usize,
+        reply: Reply<Q>,
+        go_on: impl FnOnce(&Replica, &Sender, StoredKey, Record, Reply<Q>) + Send + 'static,
+    ) {
+        match self.committer.read_cached(|storage| has_room_for(storage, &key.storage_key, &record, bytes)) {
+            Some(true) => return go_on(self, from, key, record, reply),
             Some(false) => return reply.refuse(disk_full()),
             // The disk is full, so the size of the stored record decides.
             None => {}
@@ -188,7 +203,7 @@ impl Replica {
                 has_room_for(storage, &key.storage_key, &record, bytes).then_some((key, record))
             });
             match read.await {
-                Ok(Some((key, record))) => replica.store_with_room(&from, key, store, record, reply),
+                Ok(Some((key, record))) => go_on(&replica, &from, key, record, reply),
                 Ok(None) | Err(_) => reply.refuse(disk_full()),
             }
         });
@@ -217,15 +232,17 @@ impl Replica {
         if is_write {
             self.admission.note_served();
         }
-        let least = match is_write && self.refill.is_filling() {
-            true => {
+        let tree = tree_of(&key.storage_key);
+        let least = match tree {
+            Some(tree) if is_write && matches!(record, Record::Lww(_)) && self.refill.is_filling() => {
                 let map = self.map.borrow().clone();
-                self.refill.least_stamp(&map, self.trees.me, &key.storage_key, &record)
+                self.refill.least_stamp(&map, self.trees.me, tree)
             }
-            false => Some(Stamp::default()),
+            _ => Some(Stamp::default()),
         };
         let Some(least) = least else { return reply.refuse(PeerRefusal::new(Reason::Refilling, NOT_HEARD)) };
-        let is_behind = record.stamp() <= least && least > Stamp::default();
+        let is_behind =
+            store.reason == StoreReason::Write && record.stamp() <= least && least > Stamp::default();
         let is_exchange = store.reason == StoreReason::Exchange;
         if is_exchange && let Some((partition, keyspace)) = schema::split_range(&key.storage_key) {
             self.trees.stay(from.node, TreeId { partition, keyspace });
@@ -250,7 +267,6 @@ impl Replica {
             },
         };
         let metrics = self.metrics.clone();
-        let tree = tree_of(&incoming.storage_key);
         let done = move |result| match result {
             Ok(ApplyOutcome::Superseded(stamp)) => reply.send(StoreAnswer::Superseded(stamp)),
             Ok(ApplyOutcome::TooOld) => {
@@ -321,11 +337,20 @@ impl Replica {
     pub fn fetch(self: &Arc<Self>, from: &Sender, key: StoredKey, fetch: &Fetch, reply: Reply<Fetch>) {
         let Fetch { reason, have, .. } = *fetch;
         let storage_key = key.storage_key;
-        self.answer_with(from, reply, move |replica, from, storage| match reason {
+        let read = move |replica: &Replica, from: &Sender, storage: &dyn Storage| match reason {
             FetchReason::ReadHints | FetchReason::Inspect { as_fallback: true } => {
                 replica.read_hints(storage, &storage_key)
             }
             _ => replica.read_record(storage, from, &storage_key, reason, have),
+        };
+        if reason != FetchReason::Heal {
+            return self.answer_with(from, reply, read);
+        }
+        let replica = self.clone();
+        let from = *from;
+        spawn_boxed(async move {
+            replica.committer.open_puts.wait().await;
+            replica.answer_with(&from, reply, read);
         });
     }
 
@@ -350,13 +375,17 @@ impl Replica {
         if !is_inspected && self.refill.lacks_range(schema::split_range(storage_key)) {
             return Err(refilling());
         }
-        if reason == FetchReason::Read {
+        let is_for_client = matches!(reason, FetchReason::Read | FetchReason::Repeat);
+        if is_for_client {
             self.admission.note_served();
         }
-        let tree = tree_of(storage_key).filter(|_| reason == FetchReason::Read);
+        let tree = if is_for_client { tree_of(storage_key) } else { None };
         self.check_read(from, tree)?;
         let found = match reason {
-            FetchReason::Read => self.committer.fetch_final(storage, storage_key),
+            FetchReason::Read => {
+                let found = self.committer.fetch_for_get(storage, storage_key).transpose();
+                found.ok_or_else(|| PeerRefusal::new(Reason::NotServing, OVERRULED))?
+            }
             _ => self.committer.fetch(storage, storage_key),
         };
         let answer = match found {
@@ -404,7 +433,15 @@ impl Replica {
         memory: Memory,
     ) -> Found<Option<RememberedRequest>> {
         let found = match find.as_witness {
-            true => self.committer.find_witnessed(storage, &key.storage_key, find.id),
+            true => match self.committer.testify(storage, &key.storage_key, find.id) {
+                Ok((inquiry::Event::Failed, _)) => {
+                    return Err(PeerRefusal::new(
+                        Reason::NotServing,
+                        "the stamp of the write may be too low",
+                    ));
+                }
+                said => said.map(|(_, outcome)| outcome),
+            },
             false => self.committer.find_request(storage, &key.storage_key, find.id),
         };
         match found {
@@ -416,13 +453,6 @@ impl Replica {
                 Err(PeerRefusal::new(Reason::JoinedLately, "this node owns the key only since lately"))
             }
             Ok(None) => Ok(Shown::Now(None)),
-            Ok(Some(outcome))
-                if find.as_witness
-                    && (self.has_joined_lately(&key.storage_key)
-                        || self.committer.is_undecided(storage, find.id, &outcome, find.own_winner)) =>
-            {
-                Err(PeerRefusal::new(Reason::NotServing, "the stamp of the write may be too low"))
-            }
             Ok(Some(outcome)) => {
                 Ok(self.committer.once_all_synced(Some(RememberedRequest { id: find.id, outcome })))
             }

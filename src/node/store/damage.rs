@@ -18,7 +18,6 @@ use std::collections::BTreeSet;
 
 use super::Committer;
 use super::job::{Job, Restored};
-use super::withheld::OwnVersions;
 use super::writer::{Writer, load_cause, mint_cause};
 use crate::replica::lost;
 use crate::replica::mint::{self, Mint, Minted};
@@ -155,7 +154,6 @@ impl Writer {
         &self,
         why: String,
         write: &Mint,
-        own: &OwnVersions,
         wrote: &mut bool,
     ) -> Result<Minted, Cause> {
         let refused = load_cause(&LoadError::Damaged(why));
@@ -173,7 +171,7 @@ impl Writer {
             let mut minter = self.minter.lock();
             mint::mint_onto(None, &mut minter, self.clock.wall(), &write)
         };
-        let minted = self.write_minted(&write.storage_key, minted.map_err(mint_cause)?, own, wrote)?;
+        let minted = self.write_minted(&write.storage_key, minted.map_err(mint_cause)?, wrote)?;
         assert!(minted.stamp >= since, "what has arrived since the damage would win against the new write");
         let KeyText { keyspace, key, sort } = self.key_text(&write.storage_key);
         tracing::warn!(keyspace, key, sort, "a new write replaced a damaged record without any copy");
@@ -273,6 +271,9 @@ impl Writer {
             Healing::NoVersion => return Ok(Restored::Waits),
             Healing::NotDamaged => Restored::NotDamaged,
             Healing::Restored(mut batch, change) => {
+                if let Some(newest) = held.iter().max_by_key(|record| record.stamp()) {
+                    self.remember_healed(storage_key, newest, &mut batch);
+                }
                 self.write_record(storage_key, &mut batch, Some(change), wrote)?;
                 self.metrics.scrub.healed.inc();
                 let KeyText { keyspace, key, sort } = self.key_text(storage_key);

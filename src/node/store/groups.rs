@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering;
 
 use tokio::sync::mpsc;
 
-use super::job::{EarlyVersions, Job, refuse_all};
+use super::job::{EarlyResults, Job, refuse_all};
 use super::prefetch::Prefetcher;
 use super::writer::{Results, Writer};
 use crate::canary::{self, Canary};
@@ -32,8 +32,8 @@ const LARGE_GROUP: usize = 64;
 
 /// What the commit thread tells the task about a group.
 enum Report {
-    /// The group has made these versions, and is being synced now.
-    Made(EarlyVersions),
+    /// The group is being synced now, and these results need not wait for that.
+    Made(EarlyResults),
     /// The group has ended.
     Ended(Option<Results>),
 }
@@ -78,7 +78,7 @@ async fn form_groups(
             continue;
         }
         match reports.recv().await {
-            Some(Report::Made(versions)) => versions.announce(),
+            Some(Report::Made(results)) => results.announce(),
             Some(Report::Ended(results)) => {
                 results.into_iter().for_each(Results::acknowledge);
                 unfinished -= 1;

@@ -8,16 +8,17 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use super::withheld::OwnVersions;
 use crate::antientropy::forest::Health;
 use crate::feed::entry::{Gap, Pointer};
 use crate::quorum::cas::messages::Response;
+use crate::quorum::consent::{self, FirmConsents};
 use crate::replica::apply::ApplyOutcome;
+use crate::replica::fetch::Copy;
 use crate::replica::index::BuildStep;
 use crate::replica::mint::{Mint, Minted};
 use crate::replica::partition_copies::Condition;
 use crate::replica::promises::Promises;
-use crate::replica::requests::RememberedRequest;
+use crate::replica::requests::{Fingerprint, RememberedRequest};
 use crate::ring::layout::ClusterMap;
 use crate::ring::transition::partition_copy;
 use crate::ring::transition::stake::Refusal;
@@ -25,7 +26,7 @@ use crate::storage::span::Span;
 use crate::storage::{Batch, Write, schema};
 use crate::tombstone::due::DeadRecord;
 use crate::types::error::Cause;
-use crate::types::ids::{KeyspaceId, TreeId};
+use crate::types::ids::{KeyspaceId, RequestId, TreeId};
 use crate::types::time::{Mono, WallMs};
 use crate::version::cas::version::{BallotNumber, CasVersion};
 use crate::version::hlc::Stamp;
@@ -39,29 +40,33 @@ pub type Done<T> = Box<dyn FnOnce(Result<T, Cause>) + Send>;
 /// once, and before the result.
 pub type OnMade = Box<dyn FnOnce(Minted) + Send>;
 
-/// The new versions of a group that other nodes may have before they are durable here.
+/// The new versions and the votes of a group that need not wait for its sync.
 #[derive(Default)]
-pub(super) struct EarlyVersions(Vec<(Minted, OnMade)>);
+pub(super) struct EarlyResults(Vec<Box<dyn FnOnce() + Send>>);
 
-impl EarlyVersions {
-    pub fn add(&mut self, minted: Minted, on_made: OnMade) {
-        self.0.push((minted, on_made));
+impl EarlyResults {
+    pub fn add(&mut self, announce: impl FnOnce() + Send + 'static) {
+        self.0.push(Box::new(announce));
     }
 
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Gives each version to the put that waits for it.
+    /// Gives each result to the put that waits for it.
     pub fn announce(self) {
-        self.0.into_iter().for_each(|(minted, on_made)| on_made(minted));
+        self.0.into_iter().for_each(|announce| announce());
     }
 }
 
 /// A job for the commit thread. The last part of each one receives its result.
 pub enum Job {
-    /// Make a new version of a record, and add it to the versions of its write.
-    Mint(Mint, OwnVersions, OnMade, Done<Minted>),
+    /// Vote on the stamp of a strict `lww` put, and perhaps store its version.
+    Offer(OfferedWrite, Done<consent::Answer>),
+    /// Take over the firm consents of another replica.
+    Adopt(Vec<FirmConsents>, Done<()>),
+    /// Make a new version of a record.
+    Mint(Mint, OnMade, Done<Minted>),
     /// Merge a record that came from another node.
     Apply(Incoming, Done<ApplyOutcome>),
     /// Store a version of a `cas` key, unless a promise forbids it.
@@ -125,7 +130,7 @@ pub struct Mending {
 /// Why a record was sent to this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
-    /// A coordinator has just made this version. It must know if a greater stamp is there.
+    /// A coordinator of a release below level 11 has just made this version. It must know if a greater stamp is there.
     Write,
     /// A coordinator has just made this version, and will give it no other stamp.
     FinalWrite,
@@ -153,6 +158,19 @@ pub struct Incoming {
     pub old_hint: Option<WallMs>,
     /// What to remember under the id of its request, if it has one.
     pub entry: Option<RememberedRequest>,
+}
+
+/// The write for which a coordinator makes an offer.
+pub struct OfferedWrite {
+    pub storage_key: Vec<u8>,
+    pub tree: TreeId,
+    pub id: RequestId,
+    pub fingerprint: Fingerprint,
+    /// The request id is no older than this, if that is known.
+    pub age: Option<Duration>,
+    pub offer: consent::Offer,
+    /// The `lww` version, if the offer has it.
+    pub version: Option<Copy>,
 }
 
 /// A version for which a coordinator asks this node's vote.
@@ -219,6 +237,8 @@ pub fn refuse_all(mut jobs: mpsc::Receiver<Job>) {
 /// Refuses a job: its result is `cause`.
 pub fn refuse(job: Job, cause: Cause) {
     match job {
+        Job::Offer(_, done) => done(Err(cause)),
+        Job::Adopt(_, done) => done(Err(cause)),
         Job::Mint(.., done) => done(Err(cause)),
         Job::Apply(_, done) => done(Err(cause)),
         Job::Accept(_, done) => done(Err(cause)),
@@ -261,6 +281,7 @@ pub fn check(job: &Job) {
             "the purge of tombstones deletes something that is no record"
         ),
         Job::Mint(Mint { storage_key, .. }, ..)
+        | Job::Offer(OfferedWrite { storage_key, .. }, _)
         | Job::Apply(Incoming { storage_key, .. }, _)
         | Job::Accept(Vote { storage_key, .. }, _)
         | Job::SetAside(storage_key, _)
@@ -280,6 +301,7 @@ pub fn check(job: &Job) {
         ),
         Job::If(_, job) => check(job),
         Job::Tend(..)
+        | Job::Adopt(..)
         | Job::Follow(..)
         | Job::PartitionCopy(..)
         | Job::Forget(..)
@@ -289,9 +311,11 @@ pub fn check(job: &Job) {
     }
 }
 
-/// The greatest stamp in a job that came from another node.
+/// The greatest stamp that a job brings along.
 pub fn stamp_of(job: &Job) -> Option<Stamp> {
     match job {
+        Job::Offer(write, _) => Some(write.offer.stamp),
+        Job::Adopt(consents, _) => consents.iter().flat_map(|consent| &consent.stamps).max().copied(),
         Job::Apply(incoming, _) => Some(incoming.record.stamp()),
         Job::Accept(vote, _) => Some(vote.version.register.stamp),
         Job::Page(page, ..) => page.records.iter().map(|incoming| incoming.record.stamp()).max(),
@@ -315,10 +339,11 @@ pub fn dropped_keyspace(job: &Job, map: &ClusterMap) -> Option<KeyspaceId> {
             return Some(page.tree.keyspace).filter(|keyspace| map.has_dropped(*keyspace));
         }
         Job::If(_, job) => return dropped_keyspace(job, map),
+        Job::Offer(write, _) => &write.storage_key,
         Job::Mint(write, ..) => &write.storage_key,
         Job::Apply(incoming, _) => &incoming.storage_key,
         Job::Accept(vote, _) => &vote.storage_key,
-        Job::SetAside(..) | Job::Restore(..) | Job::Mend(..) => return None,
+        Job::SetAside(..) | Job::Restore(..) | Job::Mend(..) | Job::Adopt(..) => return None,
         Job::Write(..) | Job::Tend(..) | Job::Purge(..) => return None,
         Job::Follow(..)
         | Job::PartitionCopy(..)

@@ -152,6 +152,7 @@ impl Writer {
         // Without a local mark this node begins a new line of dots, and issues none twice.
         batch.put(key, stored::encode(key, None, &codec::encode_record(record)));
         let change = Change { before: None, after: Some(record.digest()), dead_since: record.dead_since() };
+        self.remember_healed(key, record, &mut batch);
         self.write_record(key, &mut batch, Some(change), wrote)?;
         self.metrics.scrub.healed.inc();
         Ok(())

@@ -4,12 +4,13 @@
 //! 1. Any part of the node hands a [`Job`] to the [`Committer`], for example "make a new version" or "merge
 //!    this record". The jobs wait in a queue.
 //! 2. The commit thread gets all jobs that wait, as one *group* ([`groups`]). It carries them out one after the other,
-//!    and syncs the storage once for all of them. `writer.rs` does this, and has the invariants. [`versions`] has
-//!    the part that makes new versions, and [`votes`] that for `cas` keyspaces. `prefetch.rs` first reads the old records.
+//!    and syncs the storage once for all of them. `writer.rs` does this, and has the invariants. [`offers`] has the part
+//!    for strict `lww` puts, [`versions`] that which makes other new versions, and [`votes`] that for `cas` keyspaces. `copies.rs` merges the
+//!    records of other nodes. `prefetch.rs` first reads the old records.
 //! 3. Then each job is acknowledged. So many small writes share the cost of one sync.
 //!
 //! Reads don't use the queue. They read the storage directly, so they may see a write that is not synced yet.
-//! [`shown`] says when a reader must wait for that sync, or for a version that is [`withheld`]. [`reads`] says
+//! [`shown`] says when a reader must wait for that sync. [`reads`] says
 //! on which thread a read runs.
 //!
 //! Some background jobs take care of what is stored:
@@ -34,6 +35,7 @@
 //! - After a failed sync the node acknowledges nothing any more, until it is restarted.
 
 pub mod compactor;
+mod copies;
 pub mod damage;
 pub mod disks;
 pub mod drops;
@@ -44,6 +46,7 @@ pub mod interval;
 pub mod job;
 pub mod journal;
 pub mod lost;
+pub mod offers;
 pub mod open_puts;
 pub mod page;
 pub mod partition_copies;
@@ -60,7 +63,6 @@ pub mod trees;
 pub mod versions;
 pub mod votes;
 pub mod warm_up;
-pub mod withheld;
 pub mod writer;
 
 use std::sync::Arc;
@@ -81,6 +83,7 @@ use crate::canary::{self, Canary};
 use crate::replica::apply::ApplyOutcome;
 use crate::replica::mint::Minter;
 use crate::replica::partition_copies::Condition;
+use crate::replica::refill::Refill;
 use crate::storage::{Batch, Storage};
 use crate::tombstone::due::DeadRecord;
 use crate::types::error::Cause;
@@ -184,6 +187,11 @@ impl Committer {
     /// The storage, for reading only. Its gets and scans may wait for the disk, so a task of a running node uses [`reads`] for them.
     pub fn storage(&self) -> &dyn Storage {
         &*self.storage
+    }
+
+    /// The refill of this node, which the commit thread follows.
+    pub fn refill(&self) -> Arc<Refill> {
+        self.writer.refill.clone()
     }
 
     /// Gives access to the part that makes stamps and dots (names of versions).

@@ -1,14 +1,11 @@
-//! Lets the healing of damage wait for the puts that this node coordinates.
+//! Lets a refill or the healing of damage wait for the puts that this node coordinates.
 //!
-//! A put counts a replica's acknowledgement, even if that copy is damaged a moment later. So the healing must bring the write back. Another
-//! replica gets it from the coordinator, which has stored it before it has sent it. But if the coordinator's own copy is damaged, the
-//! others may not have stored the write yet. Healed from their older records, the coordinator would count a copy that it does not have.
-//! So it first waits until its earlier puts have an outcome. One that has succeeded is on `w - 1` other replicas then.
+//! A put counts a replica's acknowledgement, even if that copy is lost a moment later. So the healing must bring the write back. But
+//! no other replica may have stored it yet. Healed from their older records, the replica would count for a copy that it does not have.
+//! So the healing first waits until the earlier puts of each replica have an outcome. One that has succeeded is on `w - 1` other replicas then.
 //!
-//! Caveat: only this node's puts are known here. So a copy that is damaged and healed can still be counted,
-//! although it lacks the version, by a request that the healing does not wait for: a get or a repeated write
-//! that is still spreading that version, or a put whose key changes owners. Until the next repair, a get can
-//! then return the older version.
+//! Caveat: a get or a repeated write that still spreads a version is not known here, and neither is a put whose coordinator is no owner any
+//! more. These can count a copy that was lost and brought back meanwhile, although it lacks the version.
 
 use std::sync::Arc;
 
@@ -17,11 +14,13 @@ use tokio::sync::watch;
 
 /// The puts whose clients have no answer yet.
 #[derive(Debug, Default)]
-pub struct OpenPuts {
-    /// Each put that has begun since the last wait has a clone. Nothing is sent: the channel closes with the last clone.
-    newest: Mutex<OpenPut>,
-    /// Waits run one after the other, because each sees only the puts since the one before.
-    waiting: tokio::sync::Mutex<()>,
+pub struct OpenPuts(Mutex<Generations>);
+
+/// Each wait begins a new generation of puts. A generation is a channel on which nothing is sent: it closes with its last put.
+#[derive(Debug, Default)]
+struct Generations {
+    newest: OpenPut,
+    older: Vec<watch::Receiver<()>>,
 }
 
 /// A put is open until this is dropped.
@@ -30,15 +29,21 @@ pub type OpenPut = Arc<watch::Sender<()>>;
 impl OpenPuts {
     /// Call this before the put stores anything.
     pub fn open(&self) -> OpenPut {
-        self.newest.lock().clone()
+        self.0.lock().newest.clone()
     }
 
-    /// Waits for the puts that are open now, which end by their deadlines. New puts are not held up. If this future is dropped, later
-    /// waits miss these puts.
+    /// Waits for the puts that are open now, which end by their deadlines. New puts and other waits are not held up.
     pub async fn wait(&self) {
-        let _turn = self.waiting.lock().await;
-        let mut earlier = std::mem::take(&mut *self.newest.lock()).subscribe();
-        let _closed = earlier.changed().await;
+        let open = {
+            let mut generations = self.0.lock();
+            let ending = std::mem::take(&mut generations.newest).subscribe();
+            generations.older.push(ending);
+            generations.older.retain(|generation| generation.has_changed().is_ok());
+            generations.older.clone()
+        };
+        for mut generation in open {
+            let _closed = generation.changed().await;
+        }
     }
 }
 
@@ -61,7 +66,20 @@ mod tests {
         let later = puts.open();
         drop(earlier);
         assert!(timeout(Duration::ZERO, first).await.is_ok());
+        assert!(
+            timeout(Duration::ZERO, second).await.is_ok(),
+            "the second wait began before the later put too"
+        );
         drop(later);
-        assert!(timeout(Duration::ZERO, second).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_wait_that_is_given_up_hides_no_put_from_the_next() {
+        let puts = OpenPuts::default();
+        let put = puts.open();
+        assert!(timeout(Duration::ZERO, puts.wait()).await.is_err());
+        assert!(timeout(Duration::ZERO, puts.wait()).await.is_err());
+        drop(put);
+        assert!(timeout(Duration::ZERO, puts.wait()).await.is_ok());
     }
 }

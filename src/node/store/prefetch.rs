@@ -186,6 +186,9 @@ fn add_keys<'a>(
         Job::Mint(write, ..)
             if write.stands_in
                 || (stamps.get(&write.storage_key).is_some() && !is_indexed(&write.storage_key)) => {}
+        Job::Offer(write, _)
+            if stamps.get(&write.storage_key).is_some() && !is_indexed(&write.storage_key) => {}
+        Job::Offer(write, _) => keys.push(&write.storage_key),
         Job::Mint(write, ..) => keys.push(&write.storage_key),
         Job::Apply(incoming, _) => keys.extend(unless_replaced(incoming)),
         Job::Accept(vote, _) => keys.push(&vote.storage_key),
@@ -196,7 +199,7 @@ fn add_keys<'a>(
             keys.extend(batch.writes.iter().map(Write::key).filter(|key| is_indexed(key)))
         }
         Job::If(_, job) => add_keys(job, stamps, is_indexed, keys),
-        Job::SetAside(..) | Job::Restore(..) | Job::Mend(..) | Job::Tend(..) => {}
+        Job::SetAside(..) | Job::Restore(..) | Job::Mend(..) | Job::Tend(..) | Job::Adopt(..) => {}
         Job::Follow(..)
         | Job::PartitionCopy(..)
         | Job::Forget(..)

@@ -2,7 +2,7 @@
 //!
 //! A read is a function of the storage. It first runs at once, with the caches alone (`src/storage/cached.rs`). If that is not
 //! enough, the whole function runs again on another thread. So the checks that it makes before and after it reads, such as
-//! those of ownership and of withheld versions, surround the read that counts.
+//! those of ownership and of hidden versions, surround the read that counts.
 //!
 //! Invariants:
 //! 1. At most `READ_THREADS` reads of clients run, and at most `READS_WAITING` wait. Background jobs have other threads, with a
@@ -12,8 +12,8 @@
 //!
 //! A read must not hold a lock while it uses the storage, and must not start a task.
 //!
-//! Caveat: three things can still make an async thread wait for the disk: the question how much space is free, a put that ends while
-//! its own write waits for room in the commit log, and the list of damaged records while one is healed.
+//! Caveat: two things can still make an async thread wait for the disk: the question how much space is free, and the
+//! list of damaged records while one is healed.
 
 use std::time::Duration;
 

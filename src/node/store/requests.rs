@@ -5,17 +5,16 @@ use parking_lot::RwLockReadGuard;
 
 use super::Committer;
 use super::job::Job;
-use super::withheld::OwnVersions;
 use super::writer::Writer;
+use crate::quorum::inquiry;
 use crate::replica::request_memory::{Location, RequestMemory};
-use crate::replica::request_packs::Maker;
+use crate::replica::request_packs::Testimony;
 use crate::replica::requests::{self, RememberedRequest, WriteOutcome};
 use crate::replica::stored::LoadError;
 use crate::ring::release::ReleaseLevel;
 use crate::storage::{Batch, Storage};
 use crate::types::error::Cause;
 use crate::types::ids::RequestId;
-use crate::version::hlc::Stamp;
 
 impl Committer {
     /// Finds the outcome of a write to the record under `storage_key`. It may not be durable yet.
@@ -41,39 +40,27 @@ impl Committer {
         self.locate_request(id).outcomes(storage).into_iter().next().transpose()
     }
 
-    /// Does the same as [`Committer::find_request`] for an `lww` write, but leaves out what this node has only heard of.
-    pub fn find_witnessed(
+    /// What this node says in an inquiry about an `lww` write, if it has not lost its memory of request ids. Also returns the outcome.
+    pub fn testify(
         &self,
         storage: &dyn Storage,
         storage_key: &[u8],
         id: RequestId,
-    ) -> Result<Option<WriteOutcome>, LoadError> {
-        let outcomes = self.locate_request(id).outcomes(storage);
-        match outcomes
-            .into_iter()
-            .find(|outcome| !matches!(outcome, Ok(WriteOutcome { fingerprint: None, .. })))
-        {
-            Some(latest) => latest.map(Some),
-            None => requests::find_in_record(storage, storage_key, id),
-        }
-    }
-
-    /// Whether this node has made the version of an outcome, and does not know that its stamp is high enough.
-    /// `own_winner` is the stamp that has won against it, if this node has made that one too.
-    pub fn is_undecided(
-        &self,
-        storage: &dyn Storage,
-        id: RequestId,
-        outcome: &WriteOutcome,
-        own_winner: Option<Stamp>,
-    ) -> bool {
-        let withheld = &self.writer().withheld;
-        if !withheld.is_before_start(outcome.stamp) {
-            return withheld.is_undecided(outcome.stamp, id);
-        }
-        // The stamps of one node only grow, so such a winner is the later write.
-        let was_replaced = own_winner.is_some_and(|winner| winner > outcome.stamp);
-        !was_replaced && self.locate_request(id).may_have_made(storage, outcome.stamp)
+    ) -> Result<(inquiry::Event, Option<WriteOutcome>), LoadError> {
+        let mut outcomes = self.locate_request(id).outcomes(storage).into_iter();
+        // A copy that has lost against the record is only hearsay.
+        let stored = outcomes.find(|outcome| !matches!(outcome, Ok(WriteOutcome { fingerprint: None, .. })));
+        let stored = stored.transpose()?;
+        let answer = match stored {
+            Some(outcome) if self.locate_request(id).is_unsure(storage, outcome.stamp) => {
+                inquiry::Event::Failed
+            }
+            Some(outcome) => inquiry::Event::Witness(outcome.stamp),
+            // The record does not say whether the copy was complete when it was stored.
+            None if requests::find_in_record(storage, storage_key, id)?.is_some() => inquiry::Event::Failed,
+            None => inquiry::Event::Unaware,
+        };
+        Ok((answer, stored))
     }
 
     /// Whether each replica remembers the request ids of all writes that it acknowledges. Older releases do not.
@@ -130,9 +117,15 @@ impl Writer {
     }
 
     /// Adds the outcome of a request to the batch that stores its version.
-    pub(super) fn remember(&self, request: &RememberedRequest, maker: Maker, batch: &mut Batch) {
+    pub(super) fn remember(&self, request: &RememberedRequest, testimony: Testimony, batch: &mut Batch) {
         let level = self.level();
-        self.read_requests().remember(request, maker, level.brings().request_packs, self.clock.wall(), batch);
+        self.read_requests().remember(
+            request,
+            testimony,
+            level.brings().request_packs,
+            self.clock.wall(),
+            batch,
+        );
     }
 
     /// Whether this outcome of a request is stored, or a later one. An older copy of the same write must not replace it: its coordinator
@@ -144,13 +137,8 @@ impl Writer {
         outcomes.iter().flatten().any(|known| known.dot.is_some() || rank(known) >= rank(&request.outcome))
     }
 
-    /// It looks at the same outcome as [`Committer::find_remembered`], so a write that begins again finds that attempt.
-    pub(super) fn has_other_attempt(&self, id: RequestId, own: &OwnVersions) -> bool {
-        let outcomes = self.read_requests().locate(id).outcomes(&*self.storage);
-        matches!(outcomes.first(), Some(Ok(latest)) if !own.contains(latest.stamp))
-    }
-
     pub(super) fn forget_requests(&self, most: usize, wrote: &mut bool) -> Result<bool, Cause> {
+        self.expire_offers(wrote)?;
         let step = self.read_requests().forget(&*self.storage, self.clock.mono(), most);
         let step = step.map_err(|error| Cause::Storage(error.to_string()))?;
         if step.is_empty() {

@@ -32,6 +32,7 @@ pub fn parts(storage: Arc<dyn Storage>, map: watch::Receiver<Arc<ClusterMap>>) -
         forest: Forest::default(),
         quarantine: Quarantine::default(),
         copies,
+        refill: Arc::default(),
         stamps: StampCache::new(1 << 20),
         durability: Durability::Always,
         clock: Arc::new(SystemClock::default()),

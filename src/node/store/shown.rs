@@ -1,20 +1,15 @@
 //! Says when a reader may show what it has found in the storage.
 //!
-//! A reader must wait for two things. A write must be synced, because a power cut could still remove it. And for a get, the
-//! stamp of an `lww` version must be final ([`super::withheld`]).
+//! A reader must wait until a write is synced, because a power cut could still remove it. And a get must not see an `lww` version whose
+//! write may still get a greater stamp ([`super::offers`]).
 
-use std::sync::Arc;
-
-use bytes::Bytes;
 use futures_core::future::BoxFuture;
-use tokio::sync::oneshot;
 
 use super::Committer;
 use crate::replica::fetch::{self, Copy};
 use crate::replica::stored::LoadError;
 use crate::storage::Storage;
 use crate::types::error::Cause;
-use crate::version::codec;
 
 /// Something that was read from the storage.
 pub enum Shown<T> {
@@ -64,38 +59,22 @@ impl Committer {
         Shown::Later(Box::pin(async move { committer.wait_synced(group).await.then_some(found) }))
     }
 
-    /// Reads the record under a storage key. It is shown when it is synced, even if its stamp is on trial.
+    /// Reads the record under a storage key. It is shown when it is synced.
     pub fn fetch(&self, storage: &dyn Storage, key: &[u8]) -> Result<Shown<Option<Copy>>, LoadError> {
         let copy = fetch::fetch(storage, key)?;
         Ok(self.once_synced(self.unsynced_group(key), copy))
     }
 
-    /// Does the same as [`Committer::fetch`], but shows no version to which this node may still give another stamp. It is for
-    /// gets, and decodes no receipts.
-    pub fn fetch_final(&self, storage: &dyn Storage, key: &[u8]) -> Result<Shown<Option<Copy>>, LoadError> {
-        let withheld = &self.writer().withheld;
-        let mut found_before = None;
-        loop {
-            let replacements = withheld.replacements();
-            let copy = fetch::fetch_for_get(storage, key)?;
-            let stamp = copy.as_ref().and_then(|copy| withheld.own_stamp(&copy.record));
-            if let Some(released) = stamp.and_then(|stamp| withheld.wait_for(stamp)) {
-                return Ok(Shown::Later(Box::pin(self.clone().once_released(key.to_vec(), released))));
-            }
-            // The version may have been replaced and forgotten just after it was read. It was not if it is found again.
-            if stamp.is_none() || stamp == found_before || withheld.replacements() == replacements {
-                return Ok(self.once_synced(self.unsynced_group(key), copy));
-            }
-            found_before = stamp;
+    /// Does the same as [`Committer::fetch`] for a get, and decodes no receipts. Returns `None` if the record is hidden.
+    pub fn fetch_for_get(
+        &self,
+        storage: &dyn Storage,
+        key: &[u8],
+    ) -> Result<Option<Shown<Option<Copy>>>, LoadError> {
+        let copy = fetch::fetch_for_get(storage, key)?;
+        if copy.as_ref().is_some_and(|copy| self.is_hidden(&copy.record)) {
+            return Ok(None);
         }
-    }
-
-    async fn once_released(self, key: Vec<u8>, released: oneshot::Receiver<Bytes>) -> Option<Option<Copy>> {
-        let bytes = released.await.ok()?;
-        let copy = Copy { record: Arc::new(codec::decode_record(&bytes).ok()?), bytes };
-        match self.once_synced(self.unsynced_group(&key), Some(copy)) {
-            Shown::Now(copy) => Some(copy),
-            Shown::Later(copy) => copy.await,
-        }
+        Ok(Some(self.once_synced(self.unsynced_group(key), copy)))
     }
 }

@@ -4,17 +4,16 @@ mod copies;
 mod duplicates;
 mod early;
 mod groups;
+mod offers;
 mod outdated;
 mod page;
 mod restart;
 mod stamps;
-mod trial;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::job::{Origin, Restored};
-use super::withheld::OwnVersions;
 use super::*;
 use crate::node::host::env::{Clock, SystemClock};
 use crate::replica::last_purge;
@@ -69,7 +68,6 @@ fn jobs(keyspace: u32, outcomes: &Arc<Mutex<Vec<Option<Cause>>>>) -> Vec<Job> {
         request: None,
         stands_in: false,
         lease: None,
-        drawn: None,
         until: None,
     };
     let stamp = Stamp(5);
@@ -85,12 +83,7 @@ fn jobs(keyspace: u32, outcomes: &Arc<Mutex<Vec<Option<Cause>>>>) -> Vec<Job> {
         entry: None,
     };
     vec![
-        Job::Mint(
-            mint,
-            OwnVersions::default(),
-            Box::new(drop),
-            Box::new(move |done| note(&minted, done.err())),
-        ),
+        Job::Mint(mint, Box::new(drop), Box::new(move |done| note(&minted, done.err()))),
         Job::Apply(incoming, Box::new(move |done| note(&applied, done.err()))),
     ]
 }
@@ -183,12 +176,7 @@ fn a_new_write_replaces_a_damaged_only_copy_and_no_other() {
         let mint = Mint { conflicts, ..mint };
         let write = || {
             let (send, receive) = std::sync::mpsc::channel();
-            let job = Job::Mint(
-                mint.clone(),
-                OwnVersions::default(),
-                Box::new(drop),
-                Box::new(move |done| drop(send.send(done))),
-            );
+            let job = Job::Mint(mint.clone(), Box::new(drop), Box::new(move |done| drop(send.send(done))));
             let group = writer.write_group(&mut vec![job]).expect("not failed");
             writer.sync(group).acknowledge();
             receive.recv().expect("answered")

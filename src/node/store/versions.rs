@@ -1,18 +1,14 @@
 //! What the commit thread does to make a new version (`src/replica/mint.rs`), and when other nodes may have it.
 
-use std::sync::atomic::Ordering;
-
 use super::disks::CHECKED_TWICE_BYTES;
-use super::withheld::OwnVersions;
 use super::writer::{Writer, mint_cause};
 use crate::replica::mint::{self, Mint, MintError, Minted};
-use crate::replica::request_packs::Maker;
+use crate::replica::request_packs::Testimony;
 use crate::replica::stored::LoadError;
 use crate::storage::StorageError;
 use crate::types::error::Cause;
 use crate::types::limits::SIBLINGS_WARN;
 use crate::types::policy::{Conflicts, Durability};
-use crate::version::hlc::Stamp;
 use crate::version::record::LwwOrder;
 
 impl Writer {
@@ -22,7 +18,7 @@ impl Writer {
     }
 
     /// Makes a new version and writes it. It is not synced yet.
-    pub(super) fn mint(&self, write: &Mint, own: &OwnVersions, wrote: &mut bool) -> Result<Minted, Cause> {
+    pub(super) fn mint(&self, write: &Mint, wrote: &mut bool) -> Result<Minted, Cause> {
         let bytes = write.payload.bytes();
         if bytes >= CHECKED_TWICE_BYTES && self.storage.check_room(bytes as u64) == Err(StorageError::Full) {
             return Err(self.disk_full());
@@ -30,37 +26,24 @@ impl Writer {
         let now = self.clock.wall();
         // The time limit is checked after the wall clock is read and the minter is locked. So a pause after the check can't
         // give the version a later stamp.
-        let minter = |stored: Option<Stamp>| {
-            self.check_drawn(write, stored.unwrap_or_default(), own)?;
-            Some(self.minter.lock()).filter(|_| !write.is_outdated(self.clock.mono())).ok_or(Cause::NotBegun)
+        let minter = || {
+            let minter = self.minter.lock();
+            if write.is_outdated(self.clock.mono()) { Err(Cause::NotBegun) } else { Ok(minter) }
         };
         let may_use_cache = write.conflicts == Conflicts::Lww && !write.stands_in;
         let minted = match may_use_cache.then(|| self.cached_version(&write.storage_key)).flatten() {
-            Some(stored) => Ok(mint::mint_above(stored, &mut *minter(Some(stored.0))?, now, write)),
+            Some(stored) => Ok(mint::mint_above(stored, &mut *minter()?, now, write)),
             // Requests need the minter too, so it is not locked while the record is read.
             None => match mint::replaced_by(&*self.storage, write) {
-                Ok(old) => {
-                    let mut minter = minter(old.as_ref().map(|old| old.record.stamp()))?;
-                    mint::mint_onto(old, &mut minter, now, write)
-                }
+                Ok(old) => mint::mint_onto(old, &mut *minter()?, now, write),
                 Err(error) => Err(error),
             },
         };
         match minted {
-            Err(MintError::Load(LoadError::Damaged(why))) => self.mint_onto_damaged(why, write, own, wrote),
+            Err(MintError::Load(LoadError::Damaged(why))) => self.mint_onto_damaged(why, write, wrote),
             Err(error) => Err(mint_cause(error)),
-            Ok(minted) => self.write_minted(&write.storage_key, minted, own, wrote),
+            Ok(minted) => self.write_minted(&write.storage_key, minted, wrote),
         }
-    }
-
-    /// Rule 8 of `src/quorum/recall.rs`.
-    fn check_drawn(&self, write: &Mint, stored: Stamp, own: &OwnVersions) -> Result<(), Cause> {
-        let (Some(drawn), Some((id, _))) = (write.drawn, write.request) else { return Ok(()) };
-        if drawn > stored.max(write.above) && !self.has_other_attempt(id, own) {
-            return Ok(());
-        }
-        own.note_refusal();
-        Err(Cause::NotBegun)
     }
 
     /// Whether other nodes may have a new version before it is durable here. A crash can take it from this node alone.
@@ -71,7 +54,7 @@ impl Writer {
     pub(super) fn may_leave_early(&self, write: &Mint, minted: &Minted) -> bool {
         self.durability == Durability::Always
             && !write.stands_in
-            && minted.stamp < Stamp(self.synced_bound.load(Ordering::Relaxed))
+            && self.is_within_bound(minted.stamp)
             && minted.dot.is_none_or(|dot| dot.actor.incarnation == self.minter.lock().incarnation_at_start())
     }
 
@@ -79,15 +62,14 @@ impl Writer {
         &self,
         storage_key: &[u8],
         mut minted: Minted,
-        own: &OwnVersions,
         wrote: &mut bool,
     ) -> Result<Minted, Cause> {
         // A fallback stores no record but a hint. It remembers the request together with that hint.
         if let Some(entry) = minted.entry.filter(|_| minted.change.is_some()) {
-            self.remember(&entry, Maker::ThisNode, &mut minted.batch);
+            self.remember(&entry, Testimony::Unsure, &mut minted.batch);
         }
         let mut batch = std::mem::take(&mut minted.batch);
-        own.add(&self.withheld, &minted, || self.write_record(storage_key, &mut batch, minted.change, wrote))
+        self.write_record(storage_key, &mut batch, minted.change, wrote)
             .inspect_err(|_| self.minter.lock().forget_leases())?;
         if minted.versions > SIBLINGS_WARN {
             self.metrics.many_siblings.inc();

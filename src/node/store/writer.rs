@@ -27,23 +27,18 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 
-use super::disks::{CHECKED_TWICE_BYTES, has_room_for};
-use super::job::{
-    Done, EarlyVersions, Incoming, Job, Origin, copy_cause, dropped_keyspace, refuse, stamp_of,
-};
-use super::withheld::Withheld;
+use super::job::{Done, EarlyResults, Job, copy_cause, dropped_keyspace, refuse, stamp_of};
 use crate::antientropy::forest::Forest;
 use crate::canary::{self, Canary};
 use crate::node::host::env::Clock;
-use crate::replica::apply::{self, ApplyOutcome, ApplyResult};
 use crate::replica::copied::Copied;
 use crate::replica::last_purge;
 use crate::replica::mint::{MintError, Minter};
+use crate::replica::open_offers::OpenOffers;
 use crate::replica::partition_copies::PartitionCopies;
 use crate::replica::quarantine::Quarantine;
-use crate::replica::request_memory::RequestMemory;
-use crate::replica::request_packs::Maker;
-use crate::replica::requests;
+use crate::replica::refill::Refill;
+use crate::replica::request_memory::{self, RequestMemory};
 use crate::replica::stamp_cache::StampCache;
 use crate::replica::stored::{self, LoadError};
 use crate::ring::layout::ClusterMap;
@@ -55,7 +50,7 @@ use crate::types::error::{Cause, Invalid};
 use crate::types::policy::Durability;
 use crate::types::time::{Mono, WallMs};
 use crate::version::hlc::Stamp;
-use crate::version::record::{Change, Record};
+use crate::version::record::Change;
 
 /// The parts that the commit thread uses.
 pub struct Parts {
@@ -69,6 +64,8 @@ pub struct Parts {
     pub quarantine: Quarantine,
     /// All partition copies of this node.
     pub copies: PartitionCopies,
+    /// The refill of a lost disk.
+    pub refill: Arc<Refill>,
     /// The stamp cache. It must be empty.
     pub stamps: StampCache,
     /// Whether writes are synced before they are acknowledged.
@@ -109,7 +106,8 @@ pub struct Writer {
     pub(super) renewed: Mutex<BTreeSet<Vec<u8>>>,
     /// The versions that have lately arrived as copies.
     pub(super) copied: Mutex<Copied>,
-    pub(super) withheld: Arc<Withheld>,
+    pub(super) offers: Mutex<OpenOffers>,
+    pub(super) refill: Arc<Refill>,
     pub(super) unsynced: Mutex<Unsynced>,
     /// The number of the last group that was synced, or has failed.
     pub(super) synced: watch::Sender<u64>,
@@ -128,8 +126,8 @@ pub struct Writer {
     /// The bound of the clock that is on stable storage. It is 0 if writes are acknowledged before they are
     /// synced.
     pub(super) durable_clock: AtomicU64,
-    /// A bound of the clock that is on stable storage. Other nodes are not told this one.
-    pub(super) synced_bound: AtomicU64,
+    /// A bound of the clock that is as durable as the writes that this node acknowledges. Other nodes are not told this one.
+    pub(super) kept_bound: AtomicU64,
     /// Whether the other nodes are told this bound.
     pub(super) tells_clock: AtomicBool,
     pub(super) durability: Durability,
@@ -156,7 +154,7 @@ pub(super) struct Group {
     number: u64,
     pub acknowledge: Vec<Acknowledge>,
     /// The new versions that other nodes may have before the sync.
-    pub early: EarlyVersions,
+    pub early: EarlyResults,
     pub wrote: bool,
     /// The bound of the clock that was last written.
     clock_bound: Stamp,
@@ -185,6 +183,20 @@ pub(super) fn load_requests(storage: &dyn Storage, now: Mono) -> RequestMemory {
     })
 }
 
+/// Reads the firm consents. If one is damaged, the node has lost a part of what it knew about recent requests.
+fn load_offers(storage: &dyn Storage, now: Mono, bound: Stamp, requests: &mut RequestMemory) -> OpenOffers {
+    let (offers, damaged) = OpenOffers::load(storage, now, bound);
+    if let Some(damaged) = damaged {
+        tracing::error!("a stored consent to the timestamp of a write can't be read");
+        requests.note_loss(now);
+        let mut batch = request_memory::loss_batch();
+        damaged.into_iter().for_each(|key| batch.delete(key));
+        // If this fails, the next start finds the damage again.
+        let _ = storage.write(&batch);
+    }
+    offers
+}
+
 impl Writer {
     /// A writer that has not carried out any job yet.
     pub fn new(parts: Parts) -> Writer {
@@ -194,6 +206,7 @@ impl Writer {
             forest,
             quarantine,
             copies,
+            refill,
             stamps,
             durability,
             clock,
@@ -201,11 +214,13 @@ impl Writer {
             map,
             directory_level,
         } = parts;
-        let requests = load_requests(&*storage, clock.mono());
+        let mut requests = load_requests(&*storage, clock.mono());
+        let offers = load_offers(&*storage, clock.mono(), minter.clock().bound(), &mut requests);
         metrics.requests_remembered.set(requests.count());
         Writer {
             storage,
-            withheld: Arc::new(Withheld::new(minter.node(), minter.clock().bound())),
+            offers: Mutex::new(offers),
+            refill,
             minter: Mutex::new(minter),
             forest: Mutex::new(forest),
             quarantine: Mutex::new(quarantine),
@@ -225,7 +240,7 @@ impl Writer {
             group_us: AtomicU64::new(0),
             bound_at: AtomicU64::new(0),
             durable_clock: AtomicU64::new(0),
-            synced_bound: AtomicU64::new(0),
+            kept_bound: AtomicU64::new(0),
             tells_clock: AtomicBool::new(false),
             durability,
             clock,
@@ -254,7 +269,7 @@ impl Writer {
             unsynced.group
         };
         let mut acknowledge = Vec::with_capacity(jobs.len());
-        let mut early = EarlyVersions::default();
+        let mut early = EarlyResults::default();
         let mut wrote = false;
         if let Err(cause) = self.follow_stamps(jobs, &mut wrote) {
             jobs.drain(..).for_each(|job| refuse(job, cause.clone()));
@@ -302,9 +317,7 @@ impl Writer {
             self.failed.store(true, Ordering::Release);
         } else {
             self.unsynced.lock().keys.clear();
-            if self.durability == Durability::Always {
-                self.synced_bound.fetch_max(clock_bound.0, Ordering::Relaxed);
-            }
+            self.kept_bound.fetch_max(clock_bound.0, Ordering::Relaxed);
             if self.durability == Durability::Always && self.tells_clock.load(Ordering::Acquire) {
                 self.durable_clock.fetch_max(clock_bound.0, Ordering::AcqRel);
             }
@@ -314,21 +327,30 @@ impl Writer {
     }
 
     /// Carries out one job. Returns the function that acknowledges it, which must be called after the sync.
-    fn run_job(&self, job: Job, early: &mut EarlyVersions, wrote: &mut bool) -> Option<Acknowledge> {
+    fn run_job(&self, job: Job, early: &mut EarlyResults, wrote: &mut bool) -> Option<Acknowledge> {
         match job {
             Job::Mint(write, .., done) if write.is_outdated(self.clock.mono()) => {
                 done(Err(Cause::NotBegun));
                 None
             }
-            Job::Mint(write, own, on_made, done) => {
-                let minted = self.mint(&write, &own, wrote);
-                if let Some(minted) =
-                    minted.as_ref().ok().filter(|minted| self.may_leave_early(&write, minted))
+            Job::Mint(write, on_made, done) => {
+                let minted = self.mint(&write, wrote);
+                if let Ok(minted) = &minted
+                    && self.may_leave_early(&write, minted)
                 {
-                    early.add(minted.clone(), on_made);
+                    let minted = minted.clone();
+                    early.add(move || on_made(minted));
                 }
                 once_synced(minted, done)
             }
+            Job::Offer(write, done) => match self.vote(&write, wrote) {
+                Ok((answer, false)) => {
+                    early.add(move || done(Ok(answer)));
+                    None
+                }
+                voted => once_synced(voted.map(|(answer, _)| answer), done),
+            },
+            Job::Adopt(consents, done) => once_synced(self.adopt(&consents, wrote), done),
             Job::Apply(incoming, done) => once_synced(self.apply(&incoming, wrote), done),
             Job::Accept(vote, done) => once_synced(self.accept(&vote, wrote), done),
             Job::BoundPromises(promises, done) => once_synced(self.bound_promises(&promises, wrote), done),
@@ -414,96 +436,6 @@ impl Writer {
         self.write(batch, wrote)?;
         forest.written(self.clock.mono(), storage_key, change);
         Ok(())
-    }
-
-    pub(super) fn apply(&self, incoming: &Incoming, wrote: &mut bool) -> Result<ApplyOutcome, Cause> {
-        let Incoming { storage_key, record, bytes, origin, old_hint, entry } = incoming;
-        // This is checked here, and not when the hint arrived, because a purge may have been in the queue
-        // before it.
-        if old_hint.is_some_and(|written| written <= last_purge::last_purge(&*self.storage)) {
-            return Ok(ApplyOutcome::TooOld);
-        }
-        let is_write = matches!(origin, Origin::Write | Origin::FinalWrite);
-        if is_write
-            && bytes.len() >= CHECKED_TWICE_BYTES
-            && !has_room_for(&*self.storage, storage_key, record, bytes.len())
-        {
-            return Err(self.disk_full());
-        }
-        if let Record::Cas(_) = **record {
-            self.force_sync(storage_key);
-        }
-        let cached = self.cached_version(storage_key);
-        let applied =
-            apply::apply(&*self.storage, storage_key, cached, record, bytes, is_write, &self.read_requests());
-        if let Err(LoadError::Damaged(_)) = &applied {
-            self.suspect(storage_key);
-            self.version_came(storage_key);
-        }
-        let ApplyResult { mut outcome, change, damage, had_late_copy, newer } =
-            applied.map_err(|error| load_cause(&error))?;
-        match (*origin, &outcome, newer) {
-            // It came from a read earlier, and was replaced since. So this replica has stored it.
-            (Origin::Write, ApplyOutcome::Superseded(_), _)
-                if self.copied.lock().has(fingerprint(storage_key), record) =>
-            {
-                outcome = ApplyOutcome::Unchanged;
-            }
-            // A concurrent write has replaced it. This replica acknowledges it, so it must remember the request id.
-            (Origin::FinalWrite, ApplyOutcome::Superseded(_), _) => outcome = ApplyOutcome::Unchanged,
-            // After this answer the read fetches the record again, and waits for the end of the trial.
-            (Origin::Read, ApplyOutcome::Unchanged, None) if self.withheld.contains(record) => {
-                return Ok(ApplyOutcome::Superseded(record.stamp()));
-            }
-            (Origin::Read, ApplyOutcome::Unchanged, Some(stamp)) => {
-                return Ok(ApplyOutcome::Superseded(stamp));
-            }
-            (Origin::Read | Origin::Copy | Origin::Page, ApplyOutcome::Changed(_), _)
-                if matches!(**record, Record::Lww(_)) =>
-            {
-                let newest = self.minter.lock().clock().last();
-                self.copied.lock().note(self.clock.mono(), fingerprint(storage_key), record, newest);
-            }
-            _ => {}
-        }
-        let entry = entry.or_else(|| {
-            // A hint may come from a put that has failed, so a version that loses here may never have taken effect.
-            let entry = requests::entry_of(storage_key, record, self.clock.wall())?;
-            Some(if newer.is_some() { entry.as_hearsay() } else { entry })
-        });
-        if let Some(entry) = entry
-            && !had_late_copy
-            && !matches!(outcome, ApplyOutcome::Superseded(_))
-            && !(outcome == ApplyOutcome::Unchanged && self.remembers(&entry))
-        {
-            let mut batch = match outcome {
-                ApplyOutcome::Changed(batch) => batch,
-                _ => Batch::new(),
-            };
-            self.remember(&entry, Maker::Other, &mut batch);
-            outcome = ApplyOutcome::Changed(batch);
-        }
-        match (&mut outcome, damage) {
-            (ApplyOutcome::Changed(batch), Some(damage)) => {
-                self.metrics.damaged_records.inc();
-                let found = damage.found.as_deref().unwrap_or_default();
-                self.quarantine(storage_key, &damage.why, found, batch.writes.clone(), wrote)?;
-                // A record that waits already is never a suspect again, so nothing else would wake the healer.
-                self.suspected.notify_one();
-            }
-            (ApplyOutcome::Changed(batch), None) => {
-                // The stored record is damaged and has a mark. The new version was kept with the mark.
-                if change.is_none() {
-                    self.version_came(storage_key);
-                }
-                let is_unlisted = *origin == Origin::Page
-                    || (*origin == Origin::Copy && canary::is_on(Canary::RepairUnlisted));
-                let write = if is_unlisted { Self::write_unlisted } else { Self::write_record };
-                write(self, storage_key, batch, change, wrote)?;
-            }
-            _ => {}
-        }
-        Ok(outcome)
     }
 
     /// Why a value is refused when this node has no room for it.

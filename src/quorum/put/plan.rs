@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::quorum::tally::Tally;
-use crate::types::ids::{LayoutVersion, NodeId};
+use crate::types::ids::{LayoutVersion, NodeId, Nodes};
 use crate::types::time::Mono;
 
 /// The second list of home replicas, while the owners of the partition change.
@@ -24,15 +24,16 @@ pub struct Plan {
     pub homes: Vec<(NodeId, bool)>,
     /// The reachable fallbacks, in the order in which they are used. Empty unless the put is sloppy.
     pub fallbacks: Vec<NodeId>,
-    /// How long a home replica may be silent before a fallback takes its place, or before the put gets a new stamp
-    /// without its answer.
+    /// How long a home replica may be silent before a fallback takes its place.
     pub stand_in_after: Duration,
     /// How many acknowledgements the put needs.
     pub w: u8,
     /// The new home replicas, in the joint phase of a change. `None` at all other times.
     pub second: Option<Second>,
-    /// Whether the coordinator has read the newest stamp of a majority. Then the stamp of the put needs no trial.
-    pub has_learned_stamp: bool,
+    /// Whether a majority must consent to the stamp (`offers.rs`). The put must be strict then.
+    pub makes_offers: bool,
+    /// The home replicas that seem reachable, but answer nothing at present (`src/quorum/silence.rs`).
+    pub silent: Nodes,
     /// The deadline: the latest time at which the client must have its answer.
     pub deadline: Mono,
     /// The version of the layout that lists these home replicas.
@@ -40,22 +41,34 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Whether the coordinator of an `lww` put should first read the newest stamp of a majority. It should if the trial of
-    /// the stamp could have to wait for more than a majority (`trial.rs`).
-    pub fn should_learn_stamp(&self) -> bool {
-        let is_old_owner = self.homes.iter().any(|(home, _)| *home == self.me);
-        self.is_atomic() && (self.homes.len() > 3 || !is_old_owner)
+    /// Whether an `lww` put with this plan is *strict*: it needs a majority of the home replicas, and its stamp must be above that of each
+    /// write that has ended. A put with a small `w` prefers to be available, and so does one with fallbacks if no majority can be
+    /// reached. The only replica of a key knows all writes by itself.
+    pub fn is_strict(&self) -> bool {
+        let has_majority = |homes: &[(NodeId, bool)]| {
+            2 * homes.iter().filter(|(_, is_reachable)| *is_reachable).count() > homes.len()
+        };
+        let is_alone = self.homes.len() == 1 && self.second.is_none();
+        let needs_majority = self.lists().all(|(homes, w)| 2 * usize::from(w) > homes.len());
+        let can_do_without_fallbacks = self.lists().all(|(homes, _)| has_majority(homes));
+        self.is_home()
+            && !is_alone
+            && needs_majority
+            && (self.fallbacks.is_empty() || can_do_without_fallbacks)
     }
 
-    /// Whether the put must take effect exactly once. A sloppy put, or one with a small `w`, prefers to be available.
-    pub(super) fn is_atomic(&self) -> bool {
-        self.fallbacks.is_empty() && 2 * usize::from(self.w) > self.homes.len()
+    /// Whether any two of three replicas are enough for the put.
+    pub(super) fn is_two_of_three(&self) -> bool {
+        self.homes.len() == 3 && self.w == 2 && self.second.is_none()
+    }
+
+    fn is_home(&self) -> bool {
+        self.lists().any(|(homes, _)| homes.iter().any(|(node, _)| *node == self.me))
     }
 
     /// Whether the node `me` can store the first copy.
     pub(super) fn can_coordinate(&self) -> bool {
-        let is_home = self.lists().any(|(homes, _)| homes.iter().any(|(node, _)| *node == self.me));
-        is_home || self.fallbacks.first() == Some(&self.me)
+        self.is_home() || self.fallbacks.first() == Some(&self.me)
     }
 
     /// The lists of home replicas, each with the number of acknowledgements that it must give.

@@ -286,6 +286,16 @@ impl PartitionCopy {
         stake.counts() && !is_new
     }
 
+    /// For how long the node has counted as an owner. `None` if it has done so from the beginning.
+    pub fn counted_for(&self, now: WallMs) -> Option<Duration> {
+        match self.usable() {
+            Some((stake, copied)) if stake.counts() => {
+                copied.counts_since.map(|since| Duration::from_millis(now.0.saturating_sub(since.0)))
+            }
+            _ => Some(Duration::ZERO),
+        }
+    }
+
     /// The owners with which the node has not compared yet.
     pub fn waits_for(&self) -> BTreeSet<NodeId> {
         let Some((stake, copied)) = self.usable() else { return BTreeSet::new() };

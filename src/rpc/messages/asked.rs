@@ -6,6 +6,7 @@ use super::feed::{self, BackupMarks, FetchListed, ListJournal, SiteMarks};
 use super::forward::{self, Forward};
 use super::history::AskHistory;
 use super::index::ListBuilds;
+use super::offers::{AwaitPuts, ListConsents, Offer};
 use super::owners::AskCopies;
 use super::peer_request::{AnswerSlot, PeerRefusal, PeerRequest, Reply};
 use super::records::{self, Fetch, FindRequest, Store};
@@ -24,6 +25,9 @@ use crate::version::cas::version::BallotNumber;
 
 /// A request of another node, with an object that sends the answer back.
 pub enum Asked {
+    Offer(Offer, Reply<Offer>),
+    ListConsents(ListConsents, Reply<ListConsents>),
+    AwaitPuts(Reply<AwaitPuts>),
     Store(Store, Reply<Store>),
     Fetch(Fetch, Reply<Fetch>),
     Page(PageRequest, Reply<PageRequest>),
@@ -92,6 +96,11 @@ impl Asked {
             Ok(AskAcceptor { keyspace, key: key?, motion: motion? })
         };
         match kind {
+            operation::Kind::Offer(offer) => {
+                accept(key().and_then(|key| Offer::read(keyspace, key, offer)), slot, Asked::Offer)
+            }
+            operation::Kind::ListConsents(body) => accept(feed::read(&body), slot, Asked::ListConsents),
+            operation::Kind::AwaitPuts(_) => accept(Ok(AwaitPuts), slot, |_, reply| Asked::AwaitPuts(reply)),
             operation::Kind::Store(store) => {
                 accept(key().and_then(|key| Store::read(keyspace, key, store)), slot, Asked::Store)
             }

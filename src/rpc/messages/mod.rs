@@ -6,6 +6,7 @@
 //! requests and answers.
 //!
 //! - [`records`]: store and read records, find the outcome of a request.
+//! - [`offers`]: vote on the stamp of a strict `lww` put.
 //! - [`trees`]: compare Merkle trees, fetch records by their fingerprints.
 //! - [`owners`]: the version of the owners that a request is based on, and how complete the copies of a node are.
 //! - [`transfer`]: copy all records of a tree, page by page.
@@ -28,6 +29,7 @@ pub mod hello;
 pub mod history;
 pub mod index;
 pub mod maps;
+pub mod offers;
 pub mod owners;
 pub mod peer_request;
 pub mod records;

@@ -21,10 +21,10 @@ use crate::wire::kv::{request_id, request_id_bytes};
 /// Why a record is sent to another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StoreReason {
-    /// The record is a new write, and the receiving node is a home replica. If that node has a version with a
-    /// greater stamp, it does not store the record.
+    /// The record is a new write whose stamp may be too low. If the receiving node has a version with a greater stamp, it does not
+    /// store the record. Only nodes below level 11 send this.
     Write,
-    /// The same, but the write will get no other stamp. If the node has a greater one, it only remembers the request id.
+    /// The record is a new write, and the receiving node is a home replica. If it has a greater stamp, it only remembers the request id.
     FinalWrite,
     /// The record is a new write, and the receiving node is a fallback. That node keeps the record as a hint
     /// for this home replica.
@@ -161,6 +161,8 @@ impl PeerRequest for Store {
 pub enum FetchReason {
     /// A read of a client. The node answers as a home replica.
     Read,
+    /// The read of a repeated write. The node answers as a home replica, even with a version that it hides from gets.
+    Repeat,
     /// A read of a client. The node answers as a fallback, with the hints that it keeps for the key.
     ReadHints,
     /// An operator looks at the key. The node answers even if it does not own the partition, with its hints
@@ -212,6 +214,7 @@ impl Fetch {
             (true, as_fallback) => FetchReason::Inspect { as_fallback },
             (false, true) => FetchReason::ReadHints,
             (false, false) if fetch.heal => FetchReason::Heal,
+            (false, false) if fetch.repeat => FetchReason::Repeat,
             (false, false) => FetchReason::Read,
         };
         let have = <[u8; 16]>::try_from(&fetch.have[..]).ok().map(Digest);
@@ -234,6 +237,7 @@ impl PeerRequest for Fetch {
                 FetchReason::ReadHints | FetchReason::Inspect { as_fallback: true }
             ),
             heal: self.reason == FetchReason::Heal,
+            repeat: self.reason == FetchReason::Repeat,
         };
         on_key(self.keyspace, &self.key, operation::Kind::Fetch(fetch))
     }
@@ -276,8 +280,6 @@ pub struct FindRequest {
     pub id: RequestId,
     /// Whether the node is asked as a witness (`src/quorum/inquiry.rs`).
     pub as_witness: bool,
-    /// The stamp of the version that has won against the write, if the asked node has made that version.
-    pub own_winner: Option<Stamp>,
     /// The request id is no older than this.
     pub age: Option<Duration>,
 }
@@ -291,13 +293,11 @@ impl FindRequest {
         let id =
             request_id(&find.request_id).map_err(|invalid| PeerRefusal::bad_request(invalid.to_string()))?;
         let id = id.ok_or_else(|| PeerRefusal::bad_request("request_id: is missing"))?;
-        let own_winner = (find.own_winner != 0).then_some(Stamp(find.own_winner));
         Ok(FindRequest {
             keyspace,
             key,
             id,
             as_witness: find.as_witness,
-            own_winner,
             age: find.age_ms.map(Duration::from_millis),
         })
     }
@@ -313,7 +313,7 @@ impl PeerRequest for FindRequest {
         let find = proto::FindRequest {
             request_id: request_id_bytes(Some(self.id)),
             as_witness: self.as_witness,
-            own_winner: self.own_winner.map_or(0, |stamp| stamp.0),
+            own_winner: 0,
             age_ms: self.age.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
         };
         on_key(self.keyspace, &self.key, operation::Kind::FindRequest(find))

@@ -108,6 +108,7 @@ fn requests_about_records_arrive() {
     }
     for reason in [
         FetchReason::Read,
+        FetchReason::Repeat,
         FetchReason::ReadHints,
         FetchReason::Inspect { as_fallback: true },
         FetchReason::Inspect { as_fallback: false },
@@ -126,26 +127,12 @@ fn requests_about_records_arrive() {
     }
     assert_travels!(
         FindRequest,
-        FindRequest {
-            keyspace: KEYSPACE,
-            key: key(),
-            id,
-            as_witness: true,
-            own_winner: Some(Stamp(9)),
-            age: None
-        },
+        FindRequest { keyspace: KEYSPACE, key: key(), id, as_witness: true, age: None },
         Some(entry)
     );
     assert_travels!(
         FindRequest,
-        FindRequest {
-            keyspace: KEYSPACE,
-            key: key(),
-            id,
-            as_witness: false,
-            own_winner: None,
-            age: Some(Duration::ZERO)
-        },
+        FindRequest { keyspace: KEYSPACE, key: key(), id, as_witness: false, age: Some(Duration::ZERO) },
         None
     );
     let bounds = [Bound::Unbounded, Bound::Included(vec![1]), Bound::Excluded(vec![2])];

@@ -85,7 +85,8 @@ async fn top_follows_forwarded_and_cas_writes_to_the_disk_that_does_not_sync() {
     assert!(has_cas, "the cluster has not reached the level of `cas` keyspaces");
     let [n1, n2] = cluster.all_clients()[..] else { panic!("two nodes") };
     run(n1, "keyspace create stock --conflicts cas --n 2").await;
-    for (keyspace, verb) in [("default", "put"), ("stock", "write")] {
+    run(n1, "keyspace create carts --conflicts siblings --n 2").await;
+    for (keyspace, verb) in [("carts", "put"), ("stock", "write")] {
         // These writes go to the first home replica of their key, which shall be n1.
         let is_of_n1 = |key: &String| {
             let route =

@@ -366,6 +366,7 @@ fn operations() -> proto::Operations {
             inspect: false,
             stand_in: true,
             heal: true,
+            repeat: false,
         }),
         Kind::Page(page),
         Kind::Forward(forward(proto::forward::Request::Put(put()))),

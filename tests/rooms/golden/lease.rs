@@ -20,10 +20,7 @@ fn event(words: &[&str]) -> Event {
             has_fallbacks: words.contains(&"fallbacks"),
         },
         "alarm" => Event::Alarm,
-        "outdated" => Event::Outdated {
-            deadline: Mono(number("deadline").unwrap_or(u64::MAX)),
-            was_refused: words.contains(&"refused"),
-        },
+        "outdated" => Event::Outdated { deadline: Mono(number("deadline").unwrap_or(u64::MAX)) },
         _ => panic!("no event: {words:?}"),
     }
 }
@@ -32,7 +29,6 @@ fn effect(effect: &Effect) -> String {
     match effect {
         Effect::Arm(at) => format!("arm at={}", at.0),
         Effect::StoreBefore(end) => format!("store before={}", end.0),
-        Effect::Draw => "draw".to_owned(),
         Effect::Retry => "retry".to_owned(),
     }
 }

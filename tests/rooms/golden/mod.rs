@@ -12,6 +12,7 @@
 mod acceptor;
 mod background;
 mod cas;
+mod consent;
 mod feed;
 mod founding;
 mod lease;
@@ -22,6 +23,7 @@ mod range;
 mod rebalance;
 mod replay;
 mod sites;
+mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -84,18 +86,26 @@ fn show(record: &Single) -> String {
     record.as_ref().map_or("none".into(), |record| format!("v{}", record.stamp().0))
 }
 
-fn show_failure(failure: &Failure) -> String {
+/// The cause of a failure, and whether the request may have been applied.
+fn show_cause(failure: &Failure) -> String {
     let cause = match &failure.cause {
         Cause::Unavailable => "unavailable",
         Cause::TooFewAcks => "too-few",
         Cause::BehindSession => "behind-session",
         Cause::Storage(_) => "storage",
         Cause::InDoubt(_) => "in-doubt",
+        Cause::NotBegun => "not-begun",
+        Cause::OwnersChanged(_) => "owners-changed",
+        Cause::Invalid(_) => "invalid",
         other => panic!("not in a script: {other:?}"),
     };
     let applied = if failure.applied == Applied::No { "no" } else { "maybe" };
+    format!("{cause} applied={applied}")
+}
+
+fn show_failure(failure: &Failure) -> String {
     let Failure { required, received, alive, .. } = failure;
-    format!("failed {cause} applied={applied} required={required} received={received} alive={alive}")
+    format!("failed {} required={required} received={received} alive={alive}", show_cause(failure))
 }
 
 /// A machine that a script can talk to.
@@ -134,8 +144,10 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 29] = [
+const MACHINES: [(&str, Begin); 31] = [
     ("put", quorum::put),
+    ("consent", consent::consent),
+    ("write", write::write),
     ("read", quorum::read),
     ("forward", quorum::forward),
     ("recall", quorum::recall),

@@ -3,7 +3,7 @@
 
 use super::*;
 
-/// `second` and `w2` are the second list of owners, in a joint phase.
+/// `second` and `w2` are the second list of owners, in a joint phase. With the word `offers` the put makes offers.
 fn put_plan(words: &[&str]) -> put::plan::Plan {
     let o = options(words);
     let down = nodes(o.get("down").map_or("", String::as_str));
@@ -16,7 +16,8 @@ fn put_plan(words: &[&str]) -> put::plan::Plan {
         stand_in_after: Duration::from_micros(100),
         w: number("w"),
         second: o.get("second").map(|homes| put::plan::Second { homes: list(homes), w: number("w2") }),
-        has_learned_stamp: words.contains(&"learned"),
+        makes_offers: words.contains(&"offers"),
+        silent: nodes(o.get("silent").map_or("", String::as_str)).into_iter().collect(),
         deadline: Mono(5_000),
         layout_version: LayoutVersion(1),
     }
@@ -44,11 +45,16 @@ fn put_event(words: &[&str]) -> put::Event {
         ["deadline"] => put::Event::Deadline,
         ["map-changed", ..] => put::Event::MapChanged(Box::new(put_plan(words))),
         ["acked", from, ..] => answered(from, put::Answer::Acked),
-        ["superseded", from, ..] => {
-            answered(from, put::Answer::Superseded(Stamp(o["by"].parse().expect("a number"))))
-        }
         ["refused", from, ..] => answered(from, put::Answer::Refused),
         ["lost", from, ..] => answered(from, put::Answer::Lost),
+        ["drawn", stamp] => put::Event::Drawn(consent::stamp(stamp)),
+        ["patience-over"] => put::Event::PatienceOver,
+        ["id-taken"] => put::Event::IdTaken,
+        [from, verb @ ("accepts" | "stores" | "refuses" | "misses"), offer @ ..] => {
+            let offer = consent::offer(offer);
+            let vote = if *verb == "misses" { None } else { Some(consent::vote(offer, words)) };
+            put::Event::Voted { from: node(from), offer, vote }
+        }
         other => panic!("no event of a put: {other:?}"),
     }
 }
@@ -60,10 +66,13 @@ fn put_effect(effect: &put::Effect) -> String {
         put::Effect::StandIn { to, home, round } => {
             format!("stand-in {} for {} round={round}", name(*to), name(*home))
         }
-        put::Effect::Mint { round, above: None } => format!("mint round={round}"),
-        put::Effect::Mint { round, above: Some(above) } => {
-            format!("mint round={round} above={}", above.0)
+        put::Effect::ArmPatience(at) => format!("arm-patience at={}", at.0),
+        put::Effect::Draw { above } => format!("draw above={}", above.0),
+        put::Effect::Offer { to, offer } => format!("offer {} {}", name(*to), consent::show_offer(*offer)),
+        put::Effect::Repeated { stamp, is_final } => {
+            format!("repeated {}{}", stamp.0, if *is_final { "" } else { " sloppy" })
         }
+        put::Effect::Mint { round } => format!("mint round={round}"),
         put::Effect::StoreAgain { round } => format!("store-again round={round}"),
         put::Effect::Send { to, round } => format!("send {} round={round}", name(*to)),
         put::Effect::Reply(Ok(done)) => {

@@ -107,7 +107,6 @@ impl Write {
             match effect {
                 Effect::Arm(at) => self.alarm = Some(at),
                 Effect::StoreBefore(end) => self.store_before = Some(end),
-                Effect::Draw => {}
                 Effect::Retry => self.retries += 1,
             }
         }
@@ -150,7 +149,7 @@ impl Write {
             }
             Phase::Queued if self.store_before.is_none_or(|end| now < end) => self.phase = Phase::Made,
             Phase::Queued => {
-                self.feed(now, Event::Outdated { deadline: Mono(u64::MAX), was_refused: false });
+                self.feed(now, Event::Outdated { deadline: Mono(u64::MAX) });
                 (self.phase, self.alarm, self.store_before) = (Phase::Idle, None, None);
             }
             Phase::Idle | Phase::Begun | Phase::Made => return None,

@@ -3,8 +3,8 @@
 //! There are three replicas with `w = 2`. Any of them can coordinate a write, and each message is delivered
 //! at any time or never. Each reading of a clock may give any of the allowed times. So a clock may stand
 //! still, jump by hours, or be slow for ever, which is the worst that a wrong clock can do. Records and
-//! clocks are the real ones. The rules of a coordinator for `Superseded` are repeated here in a few lines;
-//! the real ones are in `src/quorum/put/trial.rs` and `src/replica/apply.rs`.
+//! clocks are the real ones. The coordinator is the one of older releases, which takes a new stamp when a replica
+//! answers `Superseded` (`src/replica/apply.rs`). `repeats/` has today's coordinator, which makes offers.
 //!
 //! A node may also lose its disk. It starts again with an empty one, and asks the other nodes for their
 //! greatest stamp. It answers `Superseded` to every write with a stamp that is not greater than that

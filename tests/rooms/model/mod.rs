@@ -16,6 +16,7 @@ mod lost;
 mod lww;
 mod owners;
 mod register;
+mod repeats;
 mod replay;
 mod shared;
 mod siblings;

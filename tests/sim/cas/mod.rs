@@ -13,13 +13,14 @@ mod scripts;
 pub mod stage;
 mod workload;
 
+use std::fmt::Display;
 use std::ops::Range;
+use std::panic::RefUnwindSafe;
 
 use quoral::canary::Canary;
 use quoral::effort::effort;
 
 use self::run::{Played, Totals};
-use self::scenario::Scenario;
 use crate::processes::run_each;
 
 /// Its name must not contain that of the swarm, or the command for one would run both.
@@ -48,7 +49,10 @@ fn seeds() {
 }
 
 /// Goes on after a seed that fails or panics. `test` is the name of the test that replays one.
-pub fn play_each(test: &str, seeds: Range<u64>, draw: fn(u64) -> Scenario, run: fn(&Scenario) -> Played) {
+pub fn play_each<S>(test: &str, seeds: Range<u64>, draw: fn(u64) -> S, run: fn(&S) -> Played)
+where
+    S: Display + RefUnwindSafe,
+{
     let mut totals = Totals::default();
     let mut failed = Vec::new();
     for seed in seeds.clone() {

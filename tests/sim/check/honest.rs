@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use quoral::types::ids::NodeId;
+use quoral::types::policy::Conflicts;
 
 use super::Finding;
 use crate::history::{Action, Op, Outcome, Value};
@@ -36,6 +37,15 @@ pub struct Cut {
 /// keep-alive is sent after 400 ms, its answer may take 900 ms, and then a new connection is made.
 const AFTERMATH_MS: u64 = 2_500;
 
+/// What G8 says of a put that has a second version.
+pub const GREATER_STAMP: &str = "read under a greater stamp than acknowledged";
+
+/// Whether two coordinators may each have made a version of a put. Offers rule that out for a strict `lww` put.
+fn may_have_two_stamps(put: &Op) -> bool {
+    let has_offers = put.space.conflicts == Conflicts::Lww && 2 * put.level > put.space.n;
+    put.space.sloppy || (put.named && !has_offers)
+}
+
 /// G8: a value that was read was written to the same key before the read ended, by a write that may have been
 /// applied. It was applied only once.
 pub fn g8_honest(ops: &[Op]) -> Vec<Finding> {
@@ -59,13 +69,11 @@ pub fn g8_honest(ops: &[Op]) -> Vec<Finding> {
                 Some(put) if put.begin > op.end => {
                     wrong.push(Finding::of("G8", "read before it was written", &[op, put]));
                 }
-                // A write that was sent through two coordinators may have two stamps.
                 Some(put)
-                    if !put.named
-                        && !put.space.sloppy
+                    if !may_have_two_stamps(put)
                         && matches!(put.outcome, Outcome::Wrote(own) if own < *stamp) =>
                 {
-                    wrong.push(Finding::of("G8", "read under a greater stamp than acknowledged", &[put, op]));
+                    wrong.push(Finding::of("G8", GREATER_STAMP, &[put, op]));
                 }
                 Some(_) => {}
                 None => wrong.push(Finding::of("G8", "a value that nobody wrote", &[op])),

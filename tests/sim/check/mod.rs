@@ -139,6 +139,16 @@ pub fn check_with(ops: &[Op], upkeep: &Upkeep) -> Vec<Finding> {
     wrong
 }
 
+/// The findings for one `lww` key that a put can cause which takes effect twice. The other checkers compare only stamps, so they
+/// still find a write that is lost.
+pub fn applied_twice(ops: &[&Op]) -> Vec<Finding> {
+    let mut wrong = honest::g8_honest(&ops.iter().copied().cloned().collect::<Vec<Op>>());
+    wrong.retain(|finding| finding.text.starts_with(honest::GREATER_STAMP));
+    wrong.extend(register::g3_register(ops));
+    wrong.retain(|finding| finding.rule == "G8" || finding.text.starts_with(register::NOT_ATOMIC));
+    wrong
+}
+
 /// Checks the operations of one key.
 fn check_key(ops: &[&Op], upkeep: &Upkeep, wrong: &mut Vec<Finding>) {
     if ops.iter().any(|op| op.space.sloppy) {

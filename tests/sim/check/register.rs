@@ -16,6 +16,9 @@ use quoral::types::policy::Conflicts;
 use super::Finding;
 use crate::history::{Action, Op, Outcome, Seq, Value};
 
+/// What the checker says of two versions that contradict each other.
+pub const NOT_ATOMIC: &str = "not atomic";
+
 /// A version of an `lww` key: the value, or the stamp of a tombstone (0 for an empty key).
 type Version = (Option<Value>, u64);
 
@@ -114,7 +117,7 @@ pub fn g3_register(ops: &[&Op]) -> Vec<Finding> {
         }
         for b in &zones[index + 1..] {
             if conflict(a, b) {
-                wrong.push(finding(format!("not atomic: {a} and {b}"), &[a, b]));
+                wrong.push(finding(format!("{NOT_ATOMIC}: {a} and {b}"), &[a, b]));
             }
         }
     }

@@ -454,3 +454,22 @@ fn f23_finds_maps_that_differ_and_keyspaces_that_are_gone() {
     let other = Creation { made: Some(id + 1), ..made };
     assert_eq!(f23_one_map(&maps(&next, &next), &[other]).len(), 1, "made twice");
 }
+
+#[test]
+fn only_a_small_quorum_excuses_a_second_stamp_of_a_repeated_put() {
+    let repeated = Op { named: true, ..put(1, 2, 7, 10) };
+    assert_eq!(g8_honest(&[repeated.clone(), get(3, 4, 7, 11)]).len(), 1);
+    assert_eq!(g8_honest(&[with_level(1, repeated), get(3, 4, 7, 11)]), []);
+}
+
+#[test]
+fn the_excuse_for_a_put_that_took_effect_twice_covers_no_lost_put() {
+    let unexcused = |ops: &[Op]| {
+        let excused = super::applied_twice(&ops.iter().collect::<Vec<_>>());
+        let found = super::check(ops);
+        assert!(!found.is_empty());
+        found.iter().filter(|finding| !excused.contains(finding)).count()
+    };
+    assert_eq!(unexcused(&[put(1, 2, 7, 10), put(3, 4, 8, 11), get(5, 6, 7, 12)]), 0);
+    assert!(unexcused(&[put(1, 2, 7, 10), put(3, 4, 8, 9), get(5, 6, 7, 10)]) > 0);
+}

@@ -148,7 +148,7 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
         },
         runtime: RuntimeConfig { threads: 1 },
         http: Default::default(),
-        upgrade: UpgradeConfig { settle_ms: 0 },
+        upgrade: UpgradeConfig { settle_ms: setup.settle_ms },
         security: SecurityConfig { mode: setup.mode, ..Default::default() },
         log: LogConfig { level: "info".into(), format: Default::default() },
     }

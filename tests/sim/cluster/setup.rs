@@ -52,6 +52,8 @@ pub struct Setup {
     pub canary: Option<Canary>,
     /// The level of the first cluster map.
     pub level: ReleaseLevel,
+    /// How long the cluster stays at a level below the newest one, in milliseconds (`upgrade.settle_ms`).
+    pub settle_ms: u64,
     /// Whether the nodes require logins. They never have a key, so they use no TLS.
     pub mode: Mode,
     /// If this is set, the last keyspace has a feed, of which each node keeps so many bytes.
@@ -77,6 +79,7 @@ impl Setup {
             upkeep: Upkeep::USUAL,
             canary: None,
             level: ReleaseLevel::NEWEST,
+            settle_ms: 0,
             mode: Mode::Off,
             journal_bytes: None,
         }

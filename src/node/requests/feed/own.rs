@@ -56,7 +56,7 @@ impl Coordinator {
             let check = || committer.with_copies(|copies| copies.check(condition)).map_err(copy_cause);
             check()?;
             let copy = committer
-                .fetch_final(storage, &storage_key)
+                .fetch(storage, &storage_key)
                 .inspect_err(|error| committer.suspect(&storage_key, error));
             check().and(copy.map_err(|error| Cause::Storage(error.to_string())))
         });

@@ -106,11 +106,11 @@ impl Coordinator {
                 copies.entry(suffix.into()).or_default().push((node, record));
             }
         }
-        let trials_since = WallMs(self.clock.wall().0.saturating_sub(2 * TIMEOUT_MAX.as_millis() as u64));
+        let open_since = WallMs(self.clock.wall().0.saturating_sub(2 * TIMEOUT_MAX.as_millis() as u64));
         let is_settled = |record: &Bytes| match route.keyspace.conflicts {
-            // An owner that has not answered can still make the coordinator give a young version another stamp.
+            // A young version may belong to a write that gets a greater stamp, which only an owner that has not answered knows.
             Conflicts::Lww if covered.len() < route.homes.len() => {
-                codec::lww_order(record).is_some_and(|(stamp, _)| stamp.wall() < trials_since)
+                codec::lww_order(record).is_some_and(|(stamp, _)| stamp.wall() < open_since)
             }
             Conflicts::Lww | Conflicts::Siblings => true,
             Conflicts::Cas => {

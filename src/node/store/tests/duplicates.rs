@@ -64,10 +64,9 @@ impl Replica {
             request: Some((RequestId(request), fingerprint)),
             stands_in: false,
             lease: None,
-            drawn: None,
             until: None,
         };
-        self.run(|done| Job::Mint(write, OwnVersions::default(), Box::new(drop), done))
+        self.run(|done| Job::Mint(write, Box::new(drop), done))
     }
 
     /// Coordinates more writes than a version remembers the request ids of. Each one replaces all before it.

@@ -43,14 +43,14 @@ async fn a_version_is_announced_before_its_sync_has_ended() {
     let (_storage, committer) = started();
     let Some(Job::Mint(write, ..)) = jobs(1, &Arc::default()).into_iter().next() else { panic!("a mint") };
     // Only a stamp below the durable bound of the clock may leave early.
-    committer.writer().synced_bound.store(u64::MAX, Ordering::Relaxed);
+    committer.writer().kept_bound.store(u64::MAX, Ordering::Relaxed);
 
     // The commit thread can't end a sync while this is borrowed.
     let sync_is_held = committer.writer().synced.borrow();
     let ((on_made, made), (done, mut stored)) = (oneshot::channel(), oneshot::channel());
     let on_made = Box::new(move |minted| drop(on_made.send(minted)));
     let done = Box::new(move |result| drop(done.send(result)));
-    committer.submit(Job::Mint(write, OwnVersions::default(), on_made, done));
+    committer.submit(Job::Mint(write, on_made, done));
     let made = tokio::time::timeout(Duration::from_secs(30), made).await.expect("it is announced early");
     assert!(stored.try_recv().is_err());
     drop(sync_is_held);

@@ -26,11 +26,11 @@ fn a_pause_in_the_middle_of_a_job_makes_no_version() {
     for (pause, failure) in [(SILENT_AFTER / 2, None), (SILENT_AFTER, Some(Cause::NotBegun))] {
         let (storage, _maps, mut writer) = halted(map(3));
         writer.clock = Arc::new(Pausing(Mutex::new(Mono(0)), pause));
-        let Job::Mint(write, own, ..) = jobs(1, &Arc::default()).remove(0) else { panic!("a mint") };
+        let Job::Mint(write, ..) = jobs(1, &Arc::default()).remove(0) else { panic!("a mint") };
         let lease = LeaseEnd::default();
         lease.set(Mono(0) + SILENT_AFTER);
         let write = Mint { lease: Some(lease), ..write };
-        assert_eq!(writer.mint(&write, &own, &mut false).err(), failure);
+        assert_eq!(writer.mint(&write, &mut false).err(), failure);
         assert_eq!(storage.get(&write.storage_key).expect("read").is_some(), failure.is_none());
     }
 }

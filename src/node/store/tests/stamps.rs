@@ -11,7 +11,6 @@ use crate::antientropy::tree::{RecordFingerprint, Sum};
 use crate::node::host::env::CommitMode;
 use crate::node::host::tasks::Tasks;
 use crate::node::store::job::{Incoming, Job, Origin};
-use crate::node::store::withheld::OwnVersions;
 use crate::node::store::writer::Writer;
 use crate::node::store::{Committer, samples, warm_up};
 use crate::replica::apply::ApplyOutcome;
@@ -66,7 +65,7 @@ impl Node {
     fn mint(&self) {
         let Some(Job::Mint(mint, ..)) = jobs(1, &Arc::default()).into_iter().next() else { panic!("a mint") };
         let mint = Mint { storage_key: self.key.clone(), ..mint };
-        self.run(Job::Mint(mint, OwnVersions::default(), Box::new(drop), Box::new(drop)));
+        self.run(Job::Mint(mint, Box::new(drop), Box::new(drop)));
     }
 
     fn record(&self) -> Option<Record> {

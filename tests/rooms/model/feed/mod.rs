@@ -4,7 +4,7 @@
 //! for `src/node/requests/feed`, and [`writes`] and [`upkeep`] for the rest of the cluster. [`checks`] has the promises.
 //!
 //! A get with its write-back is one step, and so is a comparison of copies: other models take those apart. There are no siblings, no
-//! stamps on trial and no differences between clocks.
+//! offers of stamps and no differences between clocks.
 
 mod checks;
 mod node;

@@ -54,7 +54,8 @@ impl World {
             w: first.w,
             second,
             // This model has no stamps.
-            has_learned_stamp: true,
+            makes_offers: false,
+            silent: Default::default(),
             deadline: DEADLINE,
             layout_version: LayoutVersion(1),
         }
@@ -98,14 +99,14 @@ impl World {
         self.was_seen |= self.floor >= OLD;
         let map = self.nodes[usize::from(me)].map;
         let put = Put::new(self.put_plan(setup, me, map));
-        self.begin(me, map, Kind::Put(put, self.puts));
+        self.begin(me, map, Kind::Put(Box::new(put), self.puts));
         self.step_put(put::Event::Start);
     }
 
     pub fn begin_get(&mut self, setup: &Setup, me: u16, first: u16) {
         let map = self.nodes[usize::from(me)].map;
         let read = Read::new(self.read_plan(setup, map, first));
-        self.begin(me, map, Kind::Get(read));
+        self.begin(me, map, Kind::Get(Box::new(read)));
         self.step_get(read::Event::Start);
     }
 
@@ -139,6 +140,10 @@ impl World {
                     todo.insert(Todo::StandIn(index(to), index(home), round));
                 }
                 put::Effect::Hint(_) => {}
+                put::Effect::ArmPatience(_)
+                | put::Effect::Draw { .. }
+                | put::Effect::Offer { .. }
+                | put::Effect::Repeated { .. } => unreachable!("no put makes offers"),
             }
         }
         if is_over {
@@ -209,7 +214,7 @@ impl World {
         request.map = map;
         request.todo.clear();
         if let Kind::Get(read) = &mut request.kind {
-            *read = Read::new(read_plan);
+            **read = Read::new(read_plan);
             return self.step_get(read::Event::Start);
         }
         self.step_put(put::Event::MapChanged(Box::new(put_plan)));

@@ -90,8 +90,8 @@ pub enum Todo {
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Kind {
-    Put(Put, u8),
-    Get(Read<Value>),
+    Put(Box<Put>, u8),
+    Get(Box<Read<Value>>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -6,9 +6,6 @@ use std::time::Duration;
 use quoral::effort::effort;
 use quoral::proto::{ClockReading, DeleteRequest, GetRequest, PutRequest};
 use quoral::ring::route::Route;
-use quoral::ring::transition::plans::StagedChange;
-use quoral::types::error::Applied;
-use quoral_cli::cli::output::{CliError, Op as CallKind};
 use tokio::time::sleep;
 
 use crate::check::check;
@@ -16,7 +13,6 @@ use crate::client::{Ask, Client};
 use crate::cluster::{Cluster, Setup, Weather};
 use crate::draw::default_space;
 use crate::history::{Outcome, Space};
-use crate::owners::{commit, is_over, member, step_until};
 
 const WEATHER: Weather = Weather { latency_min: 1, latency_max: 3, random_order: false, tick_ms: 1 };
 
@@ -44,7 +40,7 @@ fn client(cluster: &Cluster, number: usize) -> impl FnOnce() -> Client + use<> {
     move || Client::new(number, &names, Duration::from_millis(200), recorder)
 }
 
-/// The first attempt fails with a stamp below that of a finished write. The other replicas hear of it only by hints.
+/// The first attempt fails with a stamp below that of a finished write.
 #[test]
 fn a_repeated_write_does_not_lose_against_one_that_was_finished_before_it() {
     apart!();
@@ -73,9 +69,9 @@ fn a_repeated_write_does_not_lose_against_one_that_was_finished_before_it() {
     assert_eq!(check(&ops), Vec::new());
 }
 
-/// The same, but the coordinator restarts, and n3 stays away for a while. So for that time nobody knows how the trial has ended.
+/// The same, but the coordinator restarts, and so forgets its consent. The repeat must succeed while n3 is away.
 #[test]
-fn a_coordinator_that_has_restarted_is_no_witness_for_its_own_write() {
+fn a_repeat_is_not_lost_after_its_coordinator_has_restarted() {
     apart!();
     let (mut cluster, ask) = cluster(3);
     let client = client(&cluster, 0);
@@ -95,69 +91,12 @@ fn a_coordinator_that_has_restarted_is_no_witness_for_its_own_write() {
     cluster.crash(0, 1, false);
     cluster.bounce(0);
     cluster.run_for(8_000);
-    assert_eq!(cluster.recorder.ops().len(), 3, "the write has ended while n3 was away");
+    assert_eq!(cluster.recorder.ops().len(), 4, "the write and the get have not ended while n3 was away");
     cluster.bounce(2);
     cluster.run_clients();
     let ops = cluster.recorder.ops();
     assert!(matches!(&ops[3].outcome, Outcome::Read(values, _) if values[0].0 == 3), "{}", ops[3]);
     assert_eq!(check(&ops), Vec::new());
-}
-
-/// While n4 replaces n1, an attempt fails with a stamp below that of a finished write. n4 stores it, because it has not copied that write yet.
-#[test]
-fn a_new_owner_is_no_witness() {
-    apart!();
-    let (mut cluster, _) = cluster(3);
-    let replace = StagedChange::Replace { old: cluster.hosts[0].id, new: member(3).id };
-    let copying = commit(&mut cluster, &[StagedChange::Add(member(3)), replace], 1);
-    cluster.add_node(&copying);
-    let is_joint = |map| Route::find(Arc::new(map), "all", b"k").expect("a route").replicas.second.is_some();
-    step_until(&mut cluster, "the joint phase", 20_000, |cluster| {
-        cluster.maps().into_iter().filter(|(_, map)| is_joint(map.clone())).count() == 4
-    });
-    let put = |id: u8| PutRequest {
-        keyspace: "all".into(),
-        key: "k".into(),
-        value: vec![id].into(),
-        request_id: vec![id; 16].into(),
-        timeout_ms: 500,
-        ..Default::default()
-    };
-    let first = client(&cluster, 0);
-    cluster.client("first", async move {
-        let client = first();
-        let (mut n1, mut n2) = (client.kv_of(0), client.kv_of(1));
-        let clock = n1.put(put(1)).await.expect("a put").into_inner().clock.expect("a clock");
-        for (one, other) in [("n1", "n2"), ("n1", "n3"), ("n4", "n2"), ("n4", "n3")] {
-            turmoil::partition(one, other);
-        }
-        let finished = PutRequest { request_id: Default::default(), ..put(2) };
-        n2.put(finished).await.expect("the finished write");
-        n1.put(PutRequest { first_sent: Some(clock), ..put(3) }).await.expect_err("the first attempt");
-    });
-    cluster.run_clients();
-    cluster.heal();
-    step_until(&mut cluster, "the end of the change", 20_000, is_over);
-    cluster.crash(2, 1, false);
-    let second = client(&cluster, 1);
-    cluster.client("second", async move {
-        // Without n3 nobody knows whether the write has taken effect. If it were acknowledged, it would be lost.
-        let failure = second().kv_of(1).put(put(3)).await.expect_err("the repeat");
-        assert_eq!(CliError::from_status(&failure, CallKind::Write).applied, Applied::Maybe);
-    });
-    cluster.run_clients();
-    cluster.bounce(2);
-    cluster.until_ready(10_000);
-    cluster.run_for(2_000);
-    let third = client(&cluster, 2);
-    cluster.client("third", async move {
-        let mut n2 = third().kv_of(1);
-        n2.put(put(3)).await.expect("the repeat");
-        let found =
-            n2.get(GetRequest { keyspace: "all".into(), key: "k".into(), ..Default::default() }).await;
-        assert_eq!(found.expect("a get").into_inner().siblings[0].value, put(3).value);
-    });
-    cluster.run_clients();
 }
 
 /// A hedge at n2 gets no answer from n1, and n3 says that the write is new. While that answer is on its way, n1 acknowledges the

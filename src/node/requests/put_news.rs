@@ -1,0 +1,144 @@
+//! What is sent to the loop that drives a put (`put_loop.rs`): the order to begin it, and everything that happens to it.
+
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+
+use super::turns::Turn;
+use crate::node::host::trace::Trace;
+use crate::quorum::consent::{self, Offer};
+use crate::quorum::put::{self, Event};
+use crate::replica::mint::{Mint, Minted};
+use crate::ring::route::Route;
+use crate::rpc::link::NoAnswer;
+use crate::rpc::messages::records::StoreAnswer;
+use crate::storage::schema::StoredKey;
+use crate::types::error::{Cause, Failure};
+use crate::types::ids::NodeId;
+use crate::types::policy::Level;
+use crate::types::time::Mono;
+use crate::version::dvv::Dot;
+use crate::version::hlc::Stamp;
+
+/// What the client wants of a put.
+#[derive(Debug, Clone, Copy)]
+pub struct PutTerms {
+    /// The level of acknowledgements. `None` means that of the keyspace.
+    pub level: Option<Level>,
+    /// Whether fallbacks may take the write. `None` means as in the keyspace.
+    pub sloppy: Option<bool>,
+    /// When the client must have its answer.
+    pub deadline: Mono,
+    /// The time from the first use of the request id to `deadline`, if it is known.
+    pub id_span: Option<Duration>,
+}
+
+impl PutTerms {
+    /// The request id is no older than this, if that is known.
+    pub fn age(&self, now: Mono) -> Option<Duration> {
+        let left = Duration::from_micros(self.deadline.micros_since(now));
+        let overdue = Duration::from_micros(now.micros_since(self.deadline));
+        self.id_span.map(|span| (span + overdue).saturating_sub(left))
+    }
+}
+
+/// A put that is ready to run.
+pub struct PreparedPut {
+    pub plan: put::plan::Plan,
+    pub key: StoredKey,
+    /// The write for which a version is made.
+    pub write: Mint,
+    pub route: Route,
+    pub terms: PutTerms,
+    /// The stamp of a strict put without offers. It was drawn above the newest stamp of a majority.
+    pub drawn: Option<Stamp>,
+    /// Keeps other writes with the same request id waiting until the put has an outcome, even if its client goes away.
+    pub turn: Option<Turn>,
+}
+
+/// An acknowledged put.
+pub struct PutDone {
+    /// The result of the state machine.
+    pub done: put::Done,
+    pub stamp: Stamp,
+    pub dot: Option<Dot>,
+    /// The number of owners, by the map under which the put has ended. It may have begun under another one.
+    pub n: u8,
+    /// The acknowledgements that the client's level means under that map.
+    pub w: u8,
+}
+
+/// How a put has ended that has not failed.
+pub enum PutEnd {
+    /// The put has stored its version.
+    Stored(PutDone),
+    /// See [`put::Effect::Repeated`].
+    Repeated { stamp: Stamp, is_final: bool },
+}
+
+/// A put, and who waits for it.
+pub struct PutOrder {
+    pub put: PreparedPut,
+    pub trace: Trace,
+    pub reply: oneshot::Sender<Result<PutEnd, Failure>>,
+}
+
+/// What has happened to a put.
+pub enum News {
+    /// An event for the state machine.
+    Event(Event),
+    /// The next alarm of the put is due.
+    Alarm,
+    /// Another replica has answered an offer.
+    Voted { from: NodeId, offer: Offer, answer: Result<consent::Answer, NoAnswer> },
+    /// The commit thread has answered an offer.
+    VotedHere { offer: Offer, answer: Result<consent::Answer, Cause> },
+    /// Another node has answered the version of a round.
+    Answered { from: NodeId, round: u8, answer: Result<StoreAnswer, NoAnswer> },
+    /// The commit thread has made a version, and syncs it now. Other nodes may have it already.
+    Made(Box<Minted>),
+    /// The commit thread has stored the own copy, or has failed to. If it has also made the version, this is the version.
+    Stored(Result<Option<Box<Minted>>, Cause>),
+    /// The wait for a newer cluster map has ended, with these owners or without any.
+    Followed(Option<Box<Route>>),
+}
+
+/// A message to a loop.
+pub enum Message {
+    Begin(Box<PutOrder>),
+    For { slot: usize, generation: u64, news: News },
+}
+
+/// The address of one put.
+#[derive(Clone)]
+pub struct Mailbox {
+    pub queue: mpsc::UnboundedSender<Message>,
+    pub slot: usize,
+    pub generation: u64,
+}
+
+impl Mailbox {
+    /// Sends news to the put, from any thread.
+    pub fn send(&self, news: News) {
+        // The loop ends only when the node stops.
+        let _ = self.queue.send(Message::For { slot: self.slot, generation: self.generation, news });
+    }
+}
+
+/// The queues of all loops of a node.
+pub struct PutQueues(Vec<mpsc::UnboundedSender<Message>>);
+
+impl PutQueues {
+    pub fn new(queues: Vec<mpsc::UnboundedSender<Message>>) -> PutQueues {
+        PutQueues(queues)
+    }
+
+    /// Runs a put until the client can be answered. The put goes on if this future is dropped.
+    pub async fn run(&self, put: PreparedPut) -> Result<PutEnd, Failure> {
+        let (reply, answer) = oneshot::channel();
+        let queue = &self.0[usize::from(put.route.partition.0) % self.0.len()];
+        let _ = queue.send(Message::Begin(Box::new(PutOrder { put, trace: Trace::current(), reply })));
+        // If the put is gone, because the node stops or by a fault, it is unknown what it has stored.
+        answer.await.unwrap_or_else(|_| Err(Failure::early(Cause::TooFewAcks).in_doubt()))
+    }
+}

@@ -1,0 +1,120 @@
+//! What the commit thread does with a record that comes without an offer: from a hint, a repair, a read, or a put whose coordinator has
+//! made the version alone. It merges the record (`src/replica/apply.rs`), and remembers the request id.
+
+use super::disks::{CHECKED_TWICE_BYTES, has_room_for};
+use super::job::{Incoming, Origin};
+use super::offers::OVERRULED;
+use super::writer::{Writer, fingerprint, load_cause};
+use crate::canary::{self, Canary};
+use crate::replica::apply::{self, ApplyOutcome, ApplyResult};
+use crate::replica::request_packs::Testimony;
+use crate::replica::stored::LoadError;
+use crate::replica::{last_purge, requests};
+use crate::storage::{Batch, schema};
+use crate::types::error::Cause;
+use crate::types::ids::TreeId;
+use crate::version::record::Record;
+
+impl Writer {
+    /// Whether this node is a witness of a version that it stores now (`src/quorum/inquiry.rs`).
+    fn testimony(&self, storage_key: &[u8], origin: Origin) -> Testimony {
+        let Some((partition, keyspace)) = schema::split_range(storage_key) else { return Testimony::Unsure };
+        let tree = TreeId { partition, keyspace };
+        // The coordinator of a final write has made sure that its stamp is high enough.
+        let is_sure = origin == Origin::FinalWrite
+            || (!self.refill.lacks(tree) && self.copies.lock().serves_completely(tree));
+        if is_sure { Testimony::Sure } else { Testimony::Unsure }
+    }
+
+    pub(super) fn apply(&self, incoming: &Incoming, wrote: &mut bool) -> Result<ApplyOutcome, Cause> {
+        let Incoming { storage_key, record, bytes, origin, old_hint, entry } = incoming;
+        // This is checked here, and not when the hint arrived, because a purge may have been in the queue
+        // before it.
+        if old_hint.is_some_and(|written| written <= last_purge::last_purge(&*self.storage)) {
+            return Ok(ApplyOutcome::TooOld);
+        }
+        let is_write = matches!(origin, Origin::Write | Origin::FinalWrite);
+        if is_write
+            && bytes.len() >= CHECKED_TWICE_BYTES
+            && !has_room_for(&*self.storage, storage_key, record, bytes.len())
+        {
+            return Err(self.disk_full());
+        }
+        if let Record::Cas(_) = **record {
+            self.force_sync(storage_key);
+        }
+        let cached = self.cached_version(storage_key);
+        let applied =
+            apply::apply(&*self.storage, storage_key, cached, record, bytes, is_write, &self.read_requests());
+        if let Err(LoadError::Damaged(_)) = &applied {
+            self.suspect(storage_key);
+            self.version_came(storage_key);
+        }
+        let ApplyResult { mut outcome, change, damage, had_late_copy, newer } =
+            applied.map_err(|error| load_cause(&error))?;
+        match (*origin, &outcome, newer) {
+            // It came from a read earlier, and was replaced since. So this replica has stored it.
+            (Origin::Write, ApplyOutcome::Superseded(_), _)
+                if self.copied.lock().has(fingerprint(storage_key), record) =>
+            {
+                outcome = ApplyOutcome::Unchanged;
+            }
+            // A concurrent write has replaced it. This replica acknowledges it, so it must remember the request id.
+            (Origin::FinalWrite, ApplyOutcome::Superseded(_), _) => outcome = ApplyOutcome::Unchanged,
+            (Origin::Read, ApplyOutcome::Unchanged, Some(stamp)) => {
+                return Ok(ApplyOutcome::Superseded(stamp));
+            }
+            (Origin::Read | Origin::Copy | Origin::Page, ApplyOutcome::Changed(_), _)
+                if matches!(**record, Record::Lww(_)) =>
+            {
+                let newest = self.minter.lock().clock().last();
+                self.copied.lock().note(self.clock.mono(), fingerprint(storage_key), record, newest);
+            }
+            _ => {}
+        }
+        let entry = entry.or_else(|| {
+            // A hint may come from a put that has failed, so a version that loses here may never have taken effect.
+            let entry = requests::entry_of(storage_key, record, self.clock.wall())?;
+            Some(if newer.is_some() { entry.as_hearsay() } else { entry })
+        });
+        let is_overruled =
+            matches!(**record, Record::Lww(_)) && entry.is_some_and(|entry| !self.counts_copy(&entry));
+        if let Some(entry) = entry
+            && !is_overruled
+            && !had_late_copy
+            && !matches!(outcome, ApplyOutcome::Superseded(_))
+            && !(outcome == ApplyOutcome::Unchanged && self.remembers(&entry))
+        {
+            let mut batch = match outcome {
+                ApplyOutcome::Changed(batch) => batch,
+                _ => Batch::new(),
+            };
+            self.remember(&entry, self.testimony(storage_key, *origin), &mut batch);
+            outcome = ApplyOutcome::Changed(batch);
+        }
+        match (&mut outcome, damage) {
+            (ApplyOutcome::Changed(batch), Some(damage)) => {
+                self.metrics.damaged_records.inc();
+                let found = damage.found.as_deref().unwrap_or_default();
+                self.quarantine(storage_key, &damage.why, found, batch.writes.clone(), wrote)?;
+                // A record that waits already is never a suspect again, so nothing else would wake the healer.
+                self.suspected.notify_one();
+            }
+            (ApplyOutcome::Changed(batch), None) => {
+                // The stored record is damaged and has a mark. The new version was kept with the mark.
+                if change.is_none() {
+                    self.version_came(storage_key);
+                }
+                let is_unlisted = *origin == Origin::Page
+                    || (*origin == Origin::Copy && canary::is_on(Canary::RepairUnlisted));
+                let write = if is_unlisted { Self::write_unlisted } else { Self::write_record };
+                write(self, storage_key, batch, change, wrote)?;
+            }
+            _ => {}
+        }
+        if is_overruled && *origin == Origin::Read {
+            return Err(Cause::NotServing(OVERRULED.into()));
+        }
+        Ok(outcome)
+    }
+}

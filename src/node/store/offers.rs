@@ -1,0 +1,264 @@
+//! Votes on the offers of strict `lww` puts, and stores their versions. `src/quorum/consent.rs` decides; this file collects what
+//! that needs, and writes what it says. The coordinator's own copy votes here like any other.
+//!
+//! Invariants:
+//! 1. A vote leaves the node only when the stored bound of the clock is above the stamp of the offer.
+//! 2. A version, the outcome that counts its stamp, and the end of its firm consents are written in one batch.
+//! 3. Each `lww` version that becomes the record in another way passes [`Writer::counts_copy`].
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::Committer;
+use super::disks::{CHECKED_TWICE_BYTES, has_room_for};
+use super::job::{Job, OfferedWrite};
+use super::writer::{Writer, load_cause};
+use crate::quorum::consent::{self, Answer, FirmConsents, Kind, Known, Standing, Vote};
+use crate::quorum::recall::Memory;
+use crate::replica::open_offers::{self, OpenOffers};
+use crate::replica::partition_copies::Condition;
+use crate::replica::refill::NOT_HEARD;
+use crate::replica::request_packs::Testimony;
+use crate::replica::requests::{self, RememberedRequest, WriteOutcome};
+use crate::replica::{apply, stored};
+use crate::storage::Batch;
+use crate::types::error::Cause;
+use crate::types::ids::{RequestId, TreeId};
+use crate::types::limits::RETRY_DELAY;
+use crate::version::hlc::Stamp;
+use crate::version::record::{LwwOrder, Record};
+
+/// The error text for a read of a version that must not be counted.
+pub const OVERRULED: &str = "waiting for the end of a repeated write of this key";
+
+impl Committer {
+    /// Draws a stamp above `above` and above all records of this node. It may be stored only by a job that has it, because such a job
+    /// first raises the stored bound of the clock.
+    pub fn draw(&self, above: Stamp) -> Stamp {
+        let now = self.writer().clock.wall();
+        self.with_minter(|minter| minter.clock_mut().draw(now, above))
+    }
+
+    /// Whether the clock will be above this stamp even after a crash.
+    pub fn is_within_bound(&self, stamp: Stamp) -> bool {
+        self.writer().is_within_bound(stamp)
+    }
+
+    /// Consents to a quick offer of a stamp that this node has just drawn, without the commit thread. So the other replicas get the offer
+    /// while this node still syncs other writes. Returns `None` if the commit thread must decide.
+    pub fn consent_at_once(&self, write: &OfferedWrite, condition: Condition) -> Option<Vote> {
+        let writer = self.writer();
+        let is_quick = write.offer.kind == Kind::Quick && write.version.is_none();
+        if !is_quick || !writer.is_within_bound(write.offer.stamp) || self.has_failed() {
+            return None;
+        }
+        // A drawn stamp is above all records, so the record need not be read.
+        let standing = writer.standing(write, Stamp::default(), false).ok()?;
+        let mut known = Known::default();
+        let vote = {
+            let mut offers = writer.offers.lock();
+            if !offers.is_untouched(write.id) || !self.locate_request(write.id).is_nowhere() {
+                return None;
+            }
+            let vote = known.vote(write.offer, &writer.with_forgotten(standing, write, &offers));
+            offers.set(write.id, write.tree, known, writer.clock.mono());
+            vote
+        };
+        // This comes last, so that the consent was surely given before the owners changed.
+        self.with_copies(|copies| copies.check(condition)).ok()?;
+        Some(vote)
+    }
+
+    /// What this node can say about a request id of this age that it does not remember.
+    pub fn request_memory(&self, tree: TreeId, age: Option<Duration>) -> Memory {
+        self.writer().request_memory(tree, age)
+    }
+
+    /// Whether a record that was just read must be hidden from gets (rule 3 of `src/quorum/consent.rs`).
+    pub fn is_hidden(&self, record: &Record) -> bool {
+        let Record::Lww(version) = record else { return false };
+        let Some(id) = version.request else { return false };
+        consent::is_hidden(version.stamp, self.writer().offers.lock().greatest_firm(id))
+    }
+
+    /// The open firm consents of this node in these trees.
+    pub fn firm_consents(&self, trees: &[TreeId]) -> Vec<FirmConsents> {
+        self.writer().offers.lock().firm_in(trees)
+    }
+
+    /// Takes over the firm consents of another replica, and returns when they are durable.
+    pub async fn adopt_consents(&self, consents: Vec<FirmConsents>) -> Result<(), Cause> {
+        if consents.is_empty() {
+            return Ok(());
+        }
+        self.ask(|done| Job::Adopt(consents, done)).await
+    }
+}
+
+impl Writer {
+    pub(super) fn is_within_bound(&self, stamp: Stamp) -> bool {
+        stamp < Stamp(self.kept_bound.load(Ordering::Relaxed))
+    }
+
+    /// Votes on an offer. Also returns whether the answer must wait for the sync of its group.
+    pub(super) fn vote(&self, write: &OfferedWrite, wrote: &mut bool) -> Result<(Answer, bool), Cause> {
+        let OfferedWrite { storage_key, tree, id, fingerprint, offer, version, .. } = write;
+        if let Some(version) = version
+            && version.bytes.len() >= CHECKED_TWICE_BYTES
+            && !has_room_for(&*self.storage, storage_key, &version.record, version.bytes.len())
+        {
+            return Err(self.disk_full());
+        }
+        let mut known = self.offers.lock().claim(*id);
+        if let Some(outcome) = self.counted_outcome(*id)? {
+            if outcome.fingerprint != Some(*fingerprint) {
+                return Ok((Answer::IdTaken, false));
+            }
+            known.counted = Some(outcome.stamp);
+        }
+        if offer.kind == Kind::Firm && !self.offers.lock().has_room_for_firm(&known) {
+            return Err(Cause::Overloaded(RETRY_DELAY));
+        }
+        let before = known.clone();
+        let (record, holds_the_write) = self.stored_version(write, &known)?;
+        let standing =
+            self.standing(write, record.map(|(stamp, _)| stamp).unwrap_or_default(), holds_the_write)?;
+        let standing = self.with_forgotten(standing, write, &self.offers.lock());
+        let vote = known.vote(*offer, &standing);
+
+        let (mut batch, change) = match version {
+            Some(version) if vote.has_stored => apply::replace_older(storage_key, record, version),
+            _ => (Batch::new(), None),
+        };
+        if let Some(stamp) = known.counted
+            && known.counted != before.counted
+        {
+            let outcome = WriteOutcome { fingerprint: Some(*fingerprint), stamp, dot: None };
+            self.remember(&RememberedRequest { id: *id, outcome }, Testimony::Sure, &mut batch);
+        }
+        if known.firm != before.firm {
+            open_offers::store(*id, *tree, &known, &mut batch);
+        }
+        // A counted stamp may have been written by this very group.
+        let is_in_memory = offer.kind == Kind::Quick && batch.is_empty() && vote.counted.is_none();
+        let must_wait = !is_in_memory || !self.is_within_bound(offer.stamp);
+        if !batch.is_empty() {
+            self.write_record(storage_key, &mut batch, change, wrote)?;
+        }
+        if (known.quick, &known.firm) != (before.quick, &before.firm) {
+            self.offers.lock().set(*id, *tree, known, self.clock.mono());
+        }
+        Ok((Answer::Vote(vote), must_wait))
+    }
+
+    /// The outcome with the greatest stamp that this node has counted for a request id.
+    fn counted_outcome(&self, id: RequestId) -> Result<Option<WriteOutcome>, Cause> {
+        let location = self.read_requests().locate(id);
+        let outcomes: Result<Vec<WriteOutcome>, _> = location.outcomes(&*self.storage).into_iter().collect();
+        let outcomes = outcomes.map_err(|error| load_cause(&error))?;
+        // An outcome without a fingerprint is that of a copy which has lost against the record. No client has seen it here.
+        Ok(outcomes
+            .into_iter()
+            .filter(|outcome| outcome.fingerprint.is_some())
+            .max_by_key(|outcome| outcome.stamp))
+    }
+
+    /// The version that is stored for the key of an offer, and whether it belongs to the same write.
+    fn stored_version(&self, write: &OfferedWrite, known: &Known) -> Result<(Option<LwwOrder>, bool), Cause> {
+        // The stamp cache has no request ids. A record of this write would have been counted, or be hidden by a firm consent.
+        let may_hold_the_write = known.counted.is_some() || !known.firm.is_empty();
+        if !may_hold_the_write && let Some(cached) = self.cached_version(&write.storage_key) {
+            return Ok((Some(cached), false));
+        }
+        let found = stored::load(&*self.storage, &write.storage_key).map_err(|error| {
+            if let stored::LoadError::Damaged(_) = error {
+                self.suspect(&write.storage_key);
+                self.version_came(&write.storage_key);
+            }
+            load_cause(&error)
+        })?;
+        match found.map(|found| found.record) {
+            None => Ok((None, false)),
+            Some(Record::Lww(version)) => Ok((Some(version.order()), version.request == Some(write.id))),
+            Some(Record::Siblings(_) | Record::Cas(_)) => {
+                Err(Cause::Storage("the stored record is no `lww` record".into()))
+            }
+        }
+    }
+
+    /// What a vote depends on, but for the forgotten consents. Those must be read under the same lock as the open ones.
+    fn standing(
+        &self,
+        write: &OfferedWrite,
+        record: Stamp,
+        holds_the_write: bool,
+    ) -> Result<Standing, Cause> {
+        let (me, clock) = {
+            let minter = self.minter.lock();
+            (minter.node(), minter.clock().last())
+        };
+        let mut lost_up_to = Stamp::default();
+        if self.refill.is_filling() {
+            let map = self.map.borrow().clone();
+            let least = self.refill.least_stamp(&map, me, write.tree);
+            lost_up_to = least.ok_or_else(|| Cause::NotServing(NOT_HEARD.into()))?;
+        }
+        Ok(Standing {
+            record,
+            holds_the_write,
+            lost_up_to,
+            forgotten_up_to: Stamp::default(),
+            may_be_forgotten: true,
+            clock,
+            memory: self.request_memory(write.tree, write.age),
+        })
+    }
+
+    fn with_forgotten(&self, standing: Standing, write: &OfferedWrite, offers: &OpenOffers) -> Standing {
+        let (forgotten_up_to, may_be_forgotten) = offers.forgotten(self.clock.mono(), write.age);
+        Standing { forgotten_up_to, may_be_forgotten, ..standing }
+    }
+
+    fn request_memory(&self, tree: TreeId, age: Option<Duration>) -> Memory {
+        let now = self.clock.wall();
+        let of_disk = self.refill.memory(now, age);
+        let of_files = self.read_requests().memory(self.clock.mono(), age);
+        let as_owner = self.copies.lock().request_memory(tree, now, age);
+        of_disk.min(of_files).min(as_owner)
+    }
+
+    /// Whether the version of a write may be counted when it arrives without an offer. Call this before it is written.
+    pub(super) fn counts_copy(&self, entry: &RememberedRequest) -> bool {
+        self.offers.lock().claim(entry.id).note_copy(entry.outcome.stamp)
+    }
+
+    /// Adds the outcome of a version to the batch that heals a damaged record with it.
+    pub(super) fn remember_healed(&self, storage_key: &[u8], record: &Record, batch: &mut Batch) {
+        if let Some(entry) = requests::entry_of(storage_key, record, self.clock.wall())
+            && self.counts_copy(&entry)
+            && !self.remembers(&entry)
+        {
+            self.remember(&entry, Testimony::Unsure, batch);
+        }
+    }
+
+    pub(super) fn adopt(&self, consents: &[FirmConsents], wrote: &mut bool) -> Result<(), Cause> {
+        for FirmConsents { id, tree, stamps } in consents {
+            let mut known = self.offers.lock().claim(*id);
+            for stamp in stamps {
+                known.add_firm(*stamp);
+            }
+            let mut batch = Batch::new();
+            open_offers::store(*id, *tree, &known, &mut batch);
+            self.write(&batch, wrote)?;
+            self.offers.lock().set(*id, *tree, known, self.clock.mono());
+        }
+        Ok(())
+    }
+
+    /// Forgets the consents whose request ids can't be repeated any more.
+    pub(super) fn expire_offers(&self, wrote: &mut bool) -> Result<(), Cause> {
+        let batch = self.offers.lock().expire(self.clock.mono());
+        if batch.is_empty() { Ok(()) } else { self.write(&batch, wrote) }
+    }
+}

@@ -1,0 +1,243 @@
+//! What the commit thread stores when it votes on offers, and what readers see then.
+
+use super::*;
+use crate::node::store::job::OfferedWrite;
+use crate::node::store::shown::Shown;
+use crate::quorum::consent::{Answer, FirmConsents, Kind, Offer, Vote};
+use crate::quorum::inquiry;
+use crate::replica::fetch::Copy;
+use crate::replica::partition_copies::Condition;
+use crate::replica::requests::{Fingerprint, RememberedRequest, WriteOutcome};
+use crate::types::ids::{RequestId, TreeId};
+
+const ID: RequestId = RequestId(1);
+const OTHER: RequestId = RequestId(2);
+
+/// A node with one key.
+struct Node {
+    storage: Arc<dyn Storage>,
+    committer: Committer,
+    write: Mint,
+    tree: TreeId,
+    /// The stamps of the tests count from here, because only young copies are remembered.
+    zero: Stamp,
+}
+
+impl Node {
+    fn new() -> Node {
+        Node::on(Arc::new(MemoryStorage::default()), None)
+    }
+
+    fn on(storage: Arc<dyn Storage>, zero: Option<Stamp>) -> Node {
+        let bound =
+            crate::replica::mint::stored_number(&*storage, schema::META_CLOCK_BOUND).expect("readable");
+        let mut parts = samples::parts(storage.clone(), watch::channel(Arc::new(map(3))).1);
+        parts.minter.clock_mut().observe(Stamp(bound));
+        parts.minter.clock_mut().lease();
+        let zero = zero.unwrap_or(Stamp::at(parts.clock.wall()));
+        if bound == 0 {
+            parts.minter.forget_leases();
+        }
+        let Some(Job::Mint(write, ..)) = jobs(1, &Arc::default()).into_iter().next() else {
+            panic!("a mint")
+        };
+        let (partition, keyspace) = schema::split_range(&write.storage_key).expect("a record");
+        let committer = Committer {
+            storage: storage.clone(),
+            writer: Arc::new(Writer::new(parts)),
+            queue: mpsc::channel(1).0,
+            readers: Arc::new(Readers::new(CommitMode::Inline).expect("it needs no thread")),
+            open_puts: Arc::default(),
+        };
+        let write = Mint { conflicts: Conflicts::Lww, ..write };
+        Node { storage, committer, write, tree: TreeId { partition, keyspace }, zero }
+    }
+
+    fn restarted(self) -> Node {
+        Node::on(self.storage, Some(self.zero))
+    }
+
+    fn stamp(&self, number: u64) -> Stamp {
+        Stamp(self.zero.0 + number)
+    }
+
+    fn run<T: Send + 'static>(&self, job: impl FnOnce(Done<T>) -> Job) -> Result<T, Cause> {
+        let (send, receive) = std::sync::mpsc::channel();
+        let mut jobs = vec![job(Box::new(move |done| drop(send.send(done))))];
+        let writer = self.committer.writer();
+        let mut group = writer.write_group(&mut jobs).expect("not failed");
+        std::mem::take(&mut group.early).announce();
+        writer.sync(group).acknowledge();
+        receive.recv().expect("answered")
+    }
+
+    fn fingerprint(&self) -> Fingerprint {
+        Fingerprint::of(&self.write.storage_key, &self.write.payload)
+    }
+
+    fn version(&self, id: RequestId, stamp: Stamp) -> Copy {
+        let write = Mint { request: Some((id, self.fingerprint())), ..self.write.clone() };
+        let record = write.lww_version(NodeId(2), stamp, WallMs(0));
+        Copy { bytes: codec::encode_record(&record).into(), record: Arc::new(record) }
+    }
+
+    fn offered(&self, id: RequestId, kind: Kind, stamp: Stamp, has_version: bool) -> OfferedWrite {
+        OfferedWrite {
+            storage_key: self.write.storage_key.clone(),
+            tree: self.tree,
+            id,
+            fingerprint: self.fingerprint(),
+            age: None,
+            offer: Offer { kind, stamp, has_version },
+            version: has_version.then(|| self.version(id, stamp)),
+        }
+    }
+
+    fn vote(&self, id: RequestId, kind: Kind, stamp: u64, has_version: bool) -> Vote {
+        let write = self.offered(id, kind, self.stamp(stamp), has_version);
+        let Ok(Answer::Vote(vote)) = self.run(|done| Job::Offer(write, done)) else { panic!("no vote") };
+        vote
+    }
+
+    fn receive(&self, stamp: u64, origin: Origin) -> Result<ApplyOutcome, Cause> {
+        let Copy { record, bytes } = self.version(ID, self.stamp(stamp));
+        let storage_key = self.write.storage_key.clone();
+        let outcome =
+            WriteOutcome { fingerprint: Some(self.fingerprint()), stamp: self.stamp(stamp), dot: None };
+        let is_write = matches!(origin, Origin::Write | Origin::FinalWrite);
+        let entry = is_write.then_some(RememberedRequest { id: ID, outcome });
+        self.run(|done| {
+            Job::Apply(Incoming { storage_key, record, bytes, origin, old_hint: None, entry }, done)
+        })
+    }
+
+    /// The stamp that a get sees. `None` if the record is hidden.
+    fn get(&self) -> Option<u64> {
+        let found =
+            self.committer.fetch_for_get(&*self.storage, &self.write.storage_key).expect("readable")?;
+        let Shown::Now(copy) = found else { panic!("all is synced") };
+        Some(copy.map_or(0, |copy| copy.record.stamp().0 - self.zero.0))
+    }
+
+    fn testimony(&self) -> inquiry::Event {
+        self.committer.testify(&*self.storage, &self.write.storage_key, ID).expect("readable").0
+    }
+}
+
+#[test]
+fn only_an_offer_that_brings_its_version_is_stored_and_counted() {
+    let node = Node::new();
+    assert!(node.vote(OTHER, Kind::Quick, 5, false).is_accepted);
+    assert_eq!(node.get(), Some(0));
+    assert!(node.vote(ID, Kind::Quick, 6, true).has_stored);
+    assert_eq!(node.get(), Some(6));
+    assert!(node.vote(OTHER, Kind::Count, 5, true).has_stored, "a newer version stands for it");
+    assert_eq!(node.get(), Some(6));
+    let node = node.restarted();
+    let vote = node.vote(OTHER, Kind::Firm, 1 << 40, false);
+    assert_eq!((vote.is_accepted, vote.counted), (false, Some(node.stamp(5))));
+}
+
+#[test]
+fn a_firm_consent_hides_a_lower_copy_until_it_is_withdrawn_even_over_a_restart() {
+    let node = Node::new();
+    assert!(node.vote(ID, Kind::Firm, 9, false).is_accepted);
+    let node = node.restarted();
+    assert!(matches!(node.receive(5, Origin::Read), Err(Cause::NotServing(_))));
+    assert_eq!(node.get(), None);
+    assert!(!node.vote(ID, Kind::Count, 5, true).is_accepted);
+    assert_eq!(node.vote(ID, Kind::Withdraw, 9, false).counted, Some(node.stamp(5)));
+    assert_eq!(node.restarted().get(), Some(5));
+}
+
+#[test]
+fn a_consent_that_is_taken_over_hides_a_lower_copy_too() {
+    let node = Node::new();
+    let consents = vec![FirmConsents { id: ID, tree: node.tree, stamps: vec![node.stamp(9)] }];
+    node.run(|done| Job::Adopt(consents.clone(), done)).expect("stored");
+    let node = node.restarted();
+    assert_eq!(node.committer.firm_consents(&[node.tree]), consents);
+    node.receive(5, Origin::Page).expect("stored");
+    assert_eq!(node.get(), None);
+    node.receive(9, Origin::Copy).expect("stored");
+    assert_eq!(node.get(), Some(9));
+}
+
+#[test]
+fn a_copy_is_counted_if_it_becomes_the_record() {
+    let node = Node::new();
+    node.vote(OTHER, Kind::Quick, 6, true);
+    node.receive(5, Origin::Copy).expect("merged");
+    assert_eq!(node.vote(ID, Kind::Quick, 1, false).counted, None);
+    node.receive(7, Origin::Copy).expect("merged");
+    assert_eq!(node.vote(ID, Kind::Quick, 1, false).counted, Some(node.stamp(7)));
+}
+
+#[test]
+fn only_a_vote_that_names_nothing_stored_comes_before_the_sync() {
+    let node = Node::new();
+    node.vote(OTHER, Kind::Quick, 4, true);
+    let must_wait = |kind, stamp, has_version| {
+        let write = node.offered(ID, kind, node.stamp(stamp), has_version);
+        node.committer.writer().vote(&write, &mut false).expect("a vote").1
+    };
+    assert!(!must_wait(Kind::Quick, 5, false));
+    assert!(must_wait(Kind::Quick, 1 << 40, false), "the stored bound of the clock is below it");
+    assert!(must_wait(Kind::Count, 5, true));
+    assert!(must_wait(Kind::Quick, 6, false), "it names the counted stamp");
+}
+
+#[test]
+fn a_request_id_of_another_write_is_refused() {
+    let node = Node::new();
+    node.vote(ID, Kind::Quick, 5, true);
+    let write = OfferedWrite {
+        fingerprint: Fingerprint([7; 16]),
+        ..node.offered(ID, Kind::Quick, node.stamp(6), false)
+    };
+    assert_eq!(node.run(|done| Job::Offer(write, done)), Ok(Answer::IdTaken));
+}
+
+#[test]
+fn the_coordinator_consents_at_once_only_to_a_new_id_and_within_the_stored_bound() {
+    let node = Node::new();
+    let owners = map(3).owners_of(node.tree).expect("a tree");
+    let consent = |id, stamp| {
+        let write = node.offered(id, Kind::Quick, stamp, false);
+        node.committer.consent_at_once(&write, Condition::Counts(node.tree, owners.epoch))
+    };
+    assert_eq!(consent(ID, node.stamp(5)), None, "no bound is stored");
+    node.vote(OTHER, Kind::Quick, 4, true);
+    assert!(consent(ID, node.stamp(5)).is_some_and(|vote| vote.is_accepted));
+    assert_eq!(consent(ID, node.stamp(6)), None, "it has consented");
+    assert!(!node.vote(ID, Kind::Quick, 6, false).is_accepted);
+    assert_eq!(consent(OTHER, node.stamp(7)), None, "it has counted a stamp");
+    let node = node.restarted();
+    assert!(!node.vote(ID, Kind::Quick, 1 << 40, false).is_accepted, "it has forgotten its consent");
+}
+
+#[test]
+fn a_replica_with_a_newer_version_remembers_the_request_of_a_final_write() {
+    let node = Node::new();
+    node.vote(OTHER, Kind::Quick, 6, true);
+    assert_eq!(node.receive(5, Origin::Write), Ok(ApplyOutcome::Superseded(node.stamp(6))));
+    assert_eq!(node.testimony(), inquiry::Event::Unaware);
+    node.receive(5, Origin::FinalWrite).expect("acknowledged");
+    assert_eq!((node.testimony(), node.get()), (inquiry::Event::Witness(node.stamp(5)), Some(6)));
+}
+
+/// An older release may have given the version too low a stamp, which only a complete copy would have noticed.
+#[test]
+fn a_replica_is_no_witness_of_what_it_has_stored_during_a_refill() {
+    for (is_refilled, origin) in
+        [(false, Origin::Copy), (true, Origin::Copy), (true, Origin::Write), (true, Origin::Page)]
+    {
+        let node = Node::new();
+        if is_refilled {
+            node.committer.refill().heard(NodeId(2), true, map(3).version, Stamp(0));
+        }
+        node.receive(5, origin).expect("stored");
+        let witness = inquiry::Event::Witness(node.stamp(5));
+        assert_eq!(node.restarted().testimony(), if is_refilled { inquiry::Event::Failed } else { witness });
+    }
+}
