@@ -196,6 +196,22 @@ impl Client {
         write_answer(answer, token(session).await)
     }
 
+    /// Sends a put as a bare gRPC call, so that the caller chooses the fields about attempts. `params` gives it the key and the timeout.
+    pub async fn put_bare(
+        &self,
+        node: usize,
+        params: &Params,
+        put: proto::PutRequest,
+    ) -> Answer<proto::PutResponse> {
+        let put =
+            proto::PutRequest { keyspace: params.keyspace.clone(), key: params.key.clone().into(), ..put };
+        let send = |attempt: Attempt| {
+            let put = proto::PutRequest { timeout_ms: attempt.timeout_ms(), ..put.clone() };
+            async move { attempt.kv().put(attempt.request(put)).await }
+        };
+        call_answer(self.nodes[node].call_within(Op::Write, params.timeout + PATIENCE, send).await)
+    }
+
     /// Writes a tombstone through a node.
     pub async fn delete(&mut self, node: usize, params: &Params, context: Bytes) -> Answer<Wrote> {
         let (keys, session) = self.keys(node, params);

@@ -87,6 +87,9 @@ struct Common {
     /// The `quoral` binary. [default: the one next to this program, after cargo has built it]
     #[arg(long)]
     binary: Option<PathBuf>,
+    /// An older `quoral` binary, which each founder runs until a nemesis restarts it.
+    #[arg(long)]
+    old_binary: Option<PathBuf>,
     /// The directory for the reports.
     #[arg(long, default_value = "jepsen/store")]
     store: PathBuf,
@@ -116,11 +119,12 @@ struct AllArgs {
         value_delimiter = ';',
         default_value = "none;kill;pause;partition;loss,delay,jitter,duplicate;clock;clock-day,clock-start;power;\
                          fsync-error,slow-fsync;full-disk,full-disk-restart;open-files,log-pipe;restart;\
-                         kill,partition,pause;members;addresses;members,partition,kill;\
+                         kill,partition,pause;partition,clock,kill;wipe,clock,members;\
+                         members;addresses;members,partition,kill;\
                          wipe,kill;damage,kill;flip;replicas,kill;kill-when-ready;key;key,members,partition,kill"
     )]
     nemeses: Vec<String>,
-    /// Make seven runs of 30 seconds or less that work on any machine, as `./check` does. A nemesis that this machine
+    /// Make eight runs of 30 seconds or less that work on any machine, as `./check` does. A nemesis that this machine
     /// does not allow is left out, and no run fails because the machine is slow.
     #[arg(long, conflicts_with_all = ["workloads", "nemeses", "time", "timeout_ms", "rate", "secure"])]
     short: bool,
@@ -138,7 +142,7 @@ struct Short {
 
 /// The runs of `--short`. They contain each kind of model, and each kind of fault that takes little time. At
 /// least one nemesis of each run works on any machine.
-const SHORT: [Short; 7] = [
+const SHORT: [Short; 8] = [
     Short {
         workload: "register",
         nemeses: &["kill", "pause", "partition", "key"],
@@ -156,6 +160,7 @@ const SHORT: [Short; 7] = [
     Short { workload: "register", nemeses: &["members"], seconds: 12, secure: true },
     Short { workload: "cas", nemeses: &["kill", "partition", "damage"], seconds: 10, secure: false },
     Short { workload: "redis", nemeses: &["kill", "pause", "partition"], seconds: 10, secure: true },
+    Short { workload: "repeats", nemeses: &["clock", "partition", "kill"], seconds: 12, secure: false },
 ];
 
 fn main() -> ExitCode {
@@ -243,14 +248,19 @@ async fn one(
     }
     let listed = if nemeses.is_empty() { "none".into() } else { nemeses.join(",") };
     let secure = if common.secure { " --secure" } else { "" };
+    let found_old =
+        |path: &PathBuf| path.canonicalize().map_err(|e| format!("--old-binary: {}: {e}", path.display()));
+    let old_binary = common.old_binary.as_ref().map(found_old).transpose()?;
+    let old = old_binary.as_ref().map(|path| format!(" --old-binary {}", path.display())).unwrap_or_default();
     let command = format!(
         "cargo run -p quoral-jepsen -- test --workload {workload} --nemesis {listed} --time {} --nodes {} \
-         --founders {founders} --clients {} --rate {} --timeout-ms {} --seed {seed}{secure}",
+         --founders {founders} --clients {} --rate {} --timeout-ms {} --seed {seed}{secure}{old}",
         common.time, common.nodes, common.clients, common.rate, common.timeout_ms
     );
     eprintln!("== {workload} against {listed}, {} s, seed {seed}{secure}", common.time);
     let plan = Plan {
         binary: binary(common.binary.as_deref())?,
+        old_binary,
         store: common.store.clone(),
         nemeses,
         time,

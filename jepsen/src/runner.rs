@@ -42,6 +42,8 @@ use quoral_client::proto;
 pub struct Plan {
     /// The path of the `quoral` binary.
     pub binary: PathBuf,
+    /// The binary that each founder runs until its first restart, if it is another one.
+    pub old_binary: Option<PathBuf>,
     /// The directory for the reports of all runs.
     pub store: PathBuf,
     /// The names of the nemeses.
@@ -222,6 +224,12 @@ fn options(settings: &Settings, nemeses: &[Nemesis], plan: &Plan, dir: PathBuf) 
     let grows = Needs { spares: plan.founders < plan.nodes, ..Needs::default() };
     let needs = nemeses.iter().fold(grows, |needs, nemesis| needs.and(nemesis.needs()));
     let is_root = Isolation::probe().0 == Isolation::Namespaces;
+    let mut config =
+        if needs.scrub { nemesis::flip::configured(settings.config) } else { settings.config.to_owned() };
+    if plan.old_binary.is_some() {
+        // With the usual ten minutes, the level would not rise within a run.
+        config.push_str("\n[upgrade]\nsettle_ms = 2000\n");
+    }
     Options {
         nodes: plan.nodes,
         founders: Some(plan.founders),
@@ -234,11 +242,9 @@ fn options(settings: &Settings, nemeses: &[Nemesis], plan: &Plan, dir: PathBuf) 
         secure: plan.secure || needs.key,
         redis: settings.redis.then_some(KEYSPACE),
         seed: plan.seed,
-        config: if needs.scrub {
-            nemesis::flip::configured(settings.config)
-        } else {
-            settings.config.to_owned()
-        },
+        skew_ms: settings.skew_ms,
+        old_binary: plan.old_binary.clone(),
+        config,
         ..Options::new(plan.binary.clone(), dir)
     }
 }

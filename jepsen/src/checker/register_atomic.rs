@@ -7,8 +7,8 @@
 //! Each write takes effect at most once. `plain` identifies a version by its value, so it can't tell which
 //! deletion a read has found. `stamped` identifies a version by value and stamp. It relies on the promise that
 //! a write gets a second stamp only if no get can have returned the first one, and reports a write that was seen
-//! with two. That promise has exceptions for writes that a client sends again, so a workload with these checkers
-//! must send each write once.
+//! with two. A write that a client sends again has that promise only from the level of offers on. Where a replica
+//! is new or has lost data, it also needs `age_ms`.
 //!
 //! If the zones find an anomaly, the search has the last word in two cases:
 //!

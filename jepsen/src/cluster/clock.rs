@@ -21,24 +21,26 @@ const PLACES: [&str; 4] = [
 pub struct Clock {
     library: PathBuf,
     file: PathBuf,
+    /// It is added to each offset, in milliseconds.
+    skew_ms: i64,
 }
 
 impl Clock {
-    /// Makes a clock that shows the true time. Its offset is stored in `dir/clock`.
+    /// Makes a clock that is `skew_ms` ahead of the true time, besides any offset. The sum is stored in `dir/clock`.
     ///
     /// # Errors
     ///
     /// libfaketime is not installed, or the file can't be written.
-    pub fn make(dir: &Path) -> Result<Clock, Error> {
+    pub fn make(dir: &Path, skew_ms: i64) -> Result<Clock, Error> {
         let found =
             PLACES.iter().map(|place| Path::new(place).join("libfaketimeMT.so.1")).find(|path| path.exists());
         let library = found.ok_or_else(|| Error::Unable("libfaketime is not installed".into()))?;
-        let clock = Clock { library, file: dir.join("clock") };
+        let clock = Clock { library, file: dir.join("clock"), skew_ms };
         clock.set(0)?;
         Ok(clock)
     }
 
-    /// Sets the clock to `offset_ms` milliseconds ahead of the true time, or behind it if negative. The file
+    /// Sets the clock to `offset_ms` milliseconds ahead of its usual time, or behind it if negative. The file
     /// is replaced in one step, so the node sees either the old or the new offset.
     ///
     /// # Errors
@@ -46,6 +48,7 @@ impl Clock {
     /// The file can't be written.
     pub fn set(&self, offset_ms: i64) -> Result<(), Error> {
         static COUNT: AtomicU64 = AtomicU64::new(0);
+        let offset_ms = offset_ms + self.skew_ms;
         let sign = if offset_ms < 0 { '-' } else { '+' };
         let ms = offset_ms.unsigned_abs();
         // Each call has its own temporary file, since several calls may run at the same time.

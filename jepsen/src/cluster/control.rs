@@ -72,7 +72,8 @@ impl Cluster {
         self.note_death(node);
         self.membership.come_back(node);
         self.nodes[node].kill();
-        let binary = self.options.binary.clone();
+        let old_binary = self.options.old_binary.as_ref().filter(|_| !self.nodes[node].has_run);
+        let binary = old_binary.unwrap_or(&self.options.binary).clone();
         if let Some(disk) = self.nodes[node].disk.clone() {
             blocking(move || disk.mount()).await?;
         }

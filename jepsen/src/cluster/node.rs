@@ -69,6 +69,8 @@ pub struct Node {
     pub tracer: Option<Tracer>,
     /// Whether the process is stopped by SIGSTOP.
     pub paused: bool,
+    /// Whether a process was ever started on this machine.
+    pub has_run: bool,
     /// The disk fault that the node has had since its start, if any. With it, the node may end by itself.
     pub disk_fault: Option<&'static str>,
     /// Where the stderr of the next process goes. Each start sets this back to the log file.
@@ -98,6 +100,7 @@ impl Node {
             clock: None,
             tracer: None,
             paused: false,
+            has_run: false,
             disk_fault: None,
             output: Output::Log,
             reader: None,
@@ -195,6 +198,7 @@ impl Node {
             command.stdin(Stdio::piped()).stdout(log).stderr(stderr).process_group(0).spawn().map_err(io)?;
         let noted = ledger::note(child.id());
         self.child = Some(child);
+        self.has_run = true;
         self.paused = false;
         self.disk_fault = None;
         noted

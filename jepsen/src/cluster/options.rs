@@ -14,6 +14,8 @@ use crate::system::{Error, Machine};
 pub struct Options {
     /// The path of the `quoral` binary.
     pub binary: PathBuf,
+    /// The binary with which the founders start for the first time, if it is another one. So each restart is an upgrade.
+    pub old_binary: Option<PathBuf>,
     /// The number of nodes with which the cluster begins.
     pub nodes: usize,
     /// How many of these are on the bootstrap list, if not all. The others join before anything else happens, which
@@ -32,6 +34,8 @@ pub struct Options {
     pub disk: Disk,
     /// Whether the nodes' clocks can be moved.
     pub clocks: bool,
+    /// How far the clock of every second node is always ahead, in milliseconds. This needs `clocks`.
+    pub skew_ms: i64,
     /// Whether the nodes' network cables can delay and duplicate packets. That makes every packet a little
     /// slower.
     pub taps: bool,
@@ -55,6 +59,7 @@ impl Options {
         let disk = Disk::Plain;
         Options {
             binary,
+            old_binary: None,
             nodes: 5,
             founders: None,
             keeps_founder: false,
@@ -63,6 +68,7 @@ impl Options {
             isolation,
             disk,
             clocks: false,
+            skew_ms: 0,
             taps: false,
             secure: false,
             redis: None,

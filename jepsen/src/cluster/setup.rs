@@ -52,6 +52,7 @@ impl Cluster {
         // The paths must be absolute, because programs in a node's namespaces start in the root directory.
         options.dir = absolute(&options.dir)?;
         options.binary = absolute(&options.binary)?;
+        options.old_binary = options.old_binary.as_deref().map(absolute).transpose()?;
         let mut left_out = Vec::new();
         if options.isolation == Isolation::Namespaces && !network::in_hub() {
             return Err(Error::Unable("enter_hub was not called before the runtime was made".into()));
@@ -186,7 +187,9 @@ fn add_clocks(options: &mut Options, nodes: &mut [Node], left_out: &mut Vec<Stri
     if !options.clocks {
         return;
     }
-    match nodes.iter().map(|node| clock::Clock::make(&node.dir)).collect::<Result<Vec<_>, _>>() {
+    let skews = [0, options.skew_ms].into_iter().cycle();
+    let clocks = nodes.iter().zip(skews).map(|(node, skew_ms)| clock::Clock::make(&node.dir, skew_ms));
+    match clocks.collect::<Result<Vec<_>, _>>() {
         Ok(clocks) => nodes.iter_mut().zip(clocks).for_each(|(node, clock)| node.clock = Some(clock)),
         Err(error) => {
             left_out.push(format!("clock faults: {error}"));

@@ -80,9 +80,12 @@ impl Nemesis {
     ///
     /// The reason why it does not.
     pub fn suits(&self, workload: &Settings) -> Result<(), String> {
-        self.fault
-            .suits(workload)
-            .map_err(|why| format!("{} does not suit {}: {why}", self.name(), workload.name))
+        let suits = if workload.needs_request_memory && FORGETFUL.contains(&self.name()) {
+            Err("a replica that is new or has lost data may take a repeat without age_ms for a new write")
+        } else {
+            self.fault.suits(workload)
+        };
+        suits.map_err(|why| format!("{} does not suit {}: {why}", self.name(), workload.name))
     }
 
     /// Whether `status` can be compared with requests while this nemesis is active.
@@ -140,6 +143,9 @@ impl Nemesis {
         Some(self.fault.finish(cluster)?.await)
     }
 }
+
+/// The nemeses after which a replica does not know the request ids of its keys.
+const FORGETFUL: [&str; 6] = ["members", "wipe", "damage", "flip", "replicas", "kill-when-ready"];
 
 /// The names of all nemeses.
 pub const NAMES: [&str; 32] = [
@@ -244,6 +250,9 @@ mod tests {
             by_name(nemesis).expect("it exists").suits(&settings).is_ok()
         };
         assert!(NAMES.into_iter().all(|nemesis| suits(nemesis, "register") && suits(nemesis, "cas")));
+        assert!(NAMES.into_iter().all(|nemesis| suits(nemesis, "repeats")));
+        assert!(FORGETFUL.into_iter().all(|nemesis| !suits(nemesis, "repeats-no-age")));
+        assert!(suits("partition", "repeats-no-age"));
         assert!(!suits("wipe", "sessions"));
         assert!(!suits("kill-when-ready", "register-regular"));
         assert!(!suits("replicas", "recreate"));

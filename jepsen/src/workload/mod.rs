@@ -15,6 +15,7 @@ mod reads;
 mod recreate;
 mod redis;
 mod register;
+mod repeats;
 mod sessions;
 mod set;
 mod settings;
@@ -36,6 +37,8 @@ pub fn all() -> Vec<Box<dyn Workload>> {
         Box::new(register::Register::delete()),
         Box::new(register::Register::many_keys()),
         Box::new(register::Register::skewed()),
+        Box::new(register::Register::repeats()),
+        Box::new(register::Register::repeats_without_age()),
         Box::new(set::Set::default()),
         Box::new(set::Set::once()),
         Box::new(set::Set::sloppy()),

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use rand::RngExt as _;
 
 use super::keys::Keys;
-use super::reads;
 use super::settings::{Settings, Work, Workload};
 use super::worker::{Worker, digits, number};
+use super::{reads, repeats};
 use crate::checker::watch::Watch;
 use crate::checker::{
     Checker, Convergence, Monotonic, NeverFromNowhere, RegisterAtomic, RegisterRegular, Stale, Stamps,
@@ -20,6 +20,15 @@ enum Model {
     Atomic,
     Regular,
     Nothing,
+}
+
+/// How often a put is sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Attempts {
+    /// Once, without a request id.
+    One,
+    /// Several times with one request id, and with `age_ms` or without it.
+    Several { has_age: bool },
 }
 
 /// The workloads with registers. They differ in their quorums, their keys, and whether there are deletions.
@@ -38,7 +47,11 @@ pub struct Register {
     moved_clocks: bool,
     /// Whether the keyspace has a feed. The runner then starts watchers.
     feed: bool,
+    attempts: Attempts,
 }
+
+/// How far some clocks are ahead all the time where puts are repeated. Nodes allow each other 500 ms.
+const SKEW_MS: i64 = 240;
 
 /// With these settings tombstones are purged after a few seconds. Nodes are away for longer than that, so a
 /// run shows whether deleted keys come back.
@@ -57,6 +70,7 @@ impl Register {
             many_keys: false,
             moved_clocks: false,
             feed: false,
+            attempts: Attempts::One,
         }
     }
 
@@ -103,6 +117,26 @@ impl Register {
         Register { moved_clocks: true, ..own }
     }
 
+    /// Blind writes of a few keys in overlapping attempts, through nodes with wrong clocks.
+    pub const fn repeats() -> Register {
+        Register {
+            name: "repeats",
+            about: "lww: puts in overlapping attempts, with wrong clocks",
+            attempts: Attempts::Several { has_age: true },
+            ..Register::skewed()
+        }
+    }
+
+    /// The same from clients that don't say how old a request id is.
+    pub const fn repeats_without_age() -> Register {
+        Register {
+            name: "repeats-no-age",
+            about: "lww: the same without age_ms",
+            attempts: Attempts::Several { has_age: false },
+            ..Register::skewed()
+        }
+    }
+
     /// Writes a new value, or deletes the key.
     async fn write(&self, worker: &mut Worker, key: u64, delete: bool) {
         // Half of the writes have no context. In an `lww` keyspace that makes no difference to the promises.
@@ -116,7 +150,10 @@ impl Register {
         } else {
             let value = worker.new_value();
             worker.invoke("write", key, Edn::from(value), &[]);
-            let answer = worker.put(key, None, digits(value), context).await;
+            let answer = match self.attempts {
+                Attempts::One => worker.put(key, None, digits(value), context).await,
+                Attempts::Several { has_age } => repeats::put(worker, key, digits(value), has_age).await,
+            };
             record_write(worker, "write", key, Edn::from(value), &answer, &[]);
         }
     }
@@ -185,6 +222,7 @@ impl Workload for Register {
         let keys = match (self.many_keys, self.deletes) {
             // Each key rests for seconds. Otherwise its next write would hide one that a watcher has missed.
             _ if self.feed => Keys::new(200, 20, 60),
+            _ if self.attempts != Attempts::One => Keys::new(3, 50, 500),
             (true, _) => Keys::new(100, 10, 100),
             // A read after a purge fits any deletion, so the checker must search. That is quick for short keys
             // only.
@@ -195,6 +233,10 @@ impl Workload for Register {
         settings.config = if self.deletes { PURGING } else { "" };
         settings.purges = self.deletes;
         settings.wants_clocks = self.moved_clocks;
+        if let Attempts::Several { has_age } = self.attempts {
+            settings.skew_ms = SKEW_MS;
+            settings.needs_request_memory = !has_age;
+        }
         settings.keyspace.feed = self.feed;
         // A hint must not change a key between its final read and the last mark.
         settings.waits_for_hints = self.feed;

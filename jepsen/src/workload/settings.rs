@@ -48,6 +48,10 @@ pub struct Settings {
     pub waits_for_hints: bool,
     /// Whether the nodes need clocks that can be moved, even if no nemesis asks for them.
     pub wants_clocks: bool,
+    /// How far the clock of every second node is ahead during the whole run, in milliseconds. This needs `wants_clocks`.
+    pub skew_ms: i64,
+    /// Whether a write may take effect twice where a replica is new or has lost data, and so does not know its request id.
+    pub needs_request_memory: bool,
     /// Whether the clients drop the keyspace, so that others can't rely on it.
     pub drops_keyspace: bool,
     /// Whether `config` lets tombstones be purged within a run.
@@ -89,6 +93,8 @@ impl Settings {
             config: "",
             waits_for_hints: false,
             wants_clocks: false,
+            skew_ms: 0,
+            needs_request_memory: false,
             drops_keyspace: false,
             purges: false,
             redis: false,

@@ -8,8 +8,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quoral_client::proto::ClockReading;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
+use tokio::time::Instant;
 
 use super::cas::memory::CasMemory;
 use crate::client::redis::{Connections, Reply};
@@ -53,6 +55,8 @@ pub struct Worker {
     /// The time to live of values that the thread writes. With `None` the keyspace decides.
     pub ttl: Option<Duration>,
     pub(super) cas: CasMemory,
+    /// The clock of each node as it was in an answer, and when that answer came.
+    pub(super) clocks: BTreeMap<usize, (ClockReading, Instant)>,
     pub(super) client: Client,
     connections: Connections,
     recorder: Recorder,
@@ -102,6 +106,7 @@ impl Worker {
             sessions: 0,
             ttl: None,
             cas: CasMemory::default(),
+            clocks: BTreeMap::new(),
             client,
             connections: Connections::default(),
             recorder,
@@ -127,7 +132,7 @@ impl Worker {
         self.node = self.any_node();
     }
 
-    fn any_node(&mut self) -> usize {
+    pub(super) fn any_node(&mut self) -> usize {
         let targets = self.client.targets.now();
         targets[self.rng.random_range(0..targets.len())]
     }
