@@ -15,6 +15,7 @@ def measure(run: Run, rows: dict[str, tuple[str, str, int]]) -> None:
         for title, (system, operation, in_flight) in rows.items():
             is_restarted = title.startswith("restarted")
             options = ["--in-flight", in_flight, "--warmup", 0 if is_restarted else 1]
+            options += ["--pattern", "busy"] if title.startswith("hot") else []
             turns: dict[str, list[Figures]] = {name: [] for name in clusters}
             for name in in_turns(list(clusters), run.rounds or 3):
                 cluster = clusters[name]

@@ -28,6 +28,8 @@ use self::keys::{BUSY_KEY, Keys, Pattern};
 use self::values::{document, email, value};
 use self::ycsb::workload::Workload;
 
+const BATCH_PUTS: usize = 50;
+
 /// A command of this program.
 #[derive(Debug, Parser)]
 enum Command {
@@ -77,6 +79,8 @@ enum Command {
 enum Operation {
     Put,
     Get,
+    /// A batch of 50 puts with request ids. Only for Quoral.
+    PutBatch,
     /// Half puts, half gets.
     Mixed,
     /// Gets, puts, puts that expire, and deletes. Some values are large. Only for Quoral.
@@ -291,6 +295,11 @@ async fn work(
                 client.put(key.clone(), value(&key, value_bytes)).await.map(|()| true)
             }
             Operation::Get | Operation::Mixed => client.get(key).await.map(|()| true),
+            Operation::PutBatch => {
+                let more: Option<Vec<_>> = (1..BATCH_PUTS).map(|_| keys.take()).collect();
+                let keys = more?.into_iter().map(|(key, _)| key).chain([key]);
+                put_batch(&client, keys, value_bytes).await.map(|()| true)
+            }
             Operation::Churn => {
                 async {
                     churn::send(client.keyspace()?, key, value_bytes, keys.random.next()).await?;
@@ -335,6 +344,21 @@ async fn work(
             }
         }
     }
+}
+
+async fn put_batch(
+    client: &Client,
+    keys: impl Iterator<Item = Bytes>,
+    value_bytes: usize,
+) -> clients::Result<()> {
+    let mut batch = client.keyspace()?.batch();
+    for key in keys {
+        batch = batch.put(key.clone(), value(&key, value_bytes));
+    }
+    for outcome in batch.await? {
+        outcome?;
+    }
+    Ok(())
 }
 
 /// The CPU time that the processes have used so far, in microseconds.
