@@ -206,13 +206,11 @@ impl Known {
     }
 
     fn count(&mut self, offer: Offer, standing: &Standing) {
-        let was_hidden = standing.holds_the_write && Some(standing.record) < self.greatest_firm();
         self.counted = self.counted.max(Some(offer.stamp));
         self.quick = None;
         self.firm.clear();
-        // A lower version of the write can still become the record, or a get may have read a hidden one just now.
-        let must_hide = !offer.has_version || was_hidden;
-        if must_hide && standing.record < offer.stamp {
+        // A lower version of the write can still become the record.
+        if !offer.has_version && standing.record < offer.stamp {
             self.firm.push(offer.stamp);
         }
     }

@@ -32,6 +32,8 @@ pub struct OpenOffers {
     entries: BTreeMap<RequestId, Entry>,
     /// How many entries have a firm consent.
     firm: usize,
+    /// Grows whenever a firm consent may have ended.
+    endings: u64,
     /// When quick consents were last lost, and a stamp that none of them exceeded.
     forgotten: Option<(Mono, Stamp)>,
     claimed: Option<RequestId>,
@@ -97,8 +99,10 @@ impl OpenOffers {
         } else {
             self.entries.remove(&id)
         };
+        let was_firm = before.is_some_and(|entry| !entry.known.firm.is_empty());
         self.firm += usize::from(is_firm);
-        self.firm -= usize::from(before.is_some_and(|entry| !entry.known.firm.is_empty()));
+        self.firm -= usize::from(was_firm);
+        self.endings += u64::from(was_firm);
         if self.entries.len() - self.firm > OPEN_OFFERS {
             self.forget_quick(now);
         }
@@ -125,6 +129,11 @@ impl OpenOffers {
     /// The greatest stamp of a request id to which the node has firmly consented.
     pub fn greatest_firm(&self, id: RequestId) -> Option<Stamp> {
         self.entries.get(&id)?.known.greatest_firm()
+    }
+
+    /// A number that stays the same for as long as no firm consent is counted or withdrawn.
+    pub fn endings(&self) -> u64 {
+        self.endings
     }
 
     /// The firm consents in these trees, for a node that copies them.

@@ -15,6 +15,7 @@ use super::job::{Job, OfferedWrite};
 use super::writer::{Writer, load_cause};
 use crate::quorum::consent::{self, Answer, FirmConsents, Kind, Known, Standing, Vote};
 use crate::quorum::recall::Memory;
+use crate::replica::fetch::Copy;
 use crate::replica::open_offers::{self, OpenOffers};
 use crate::replica::partition_copies::Condition;
 use crate::replica::refill::NOT_HEARD;
@@ -26,7 +27,7 @@ use crate::types::error::Cause;
 use crate::types::ids::{RequestId, TreeId};
 use crate::types::limits::RETRY_DELAY;
 use crate::version::hlc::Stamp;
-use crate::version::record::{LwwOrder, Record};
+use crate::version::record::{LwwOrder, LwwVersion, Record};
 
 /// The error text for a read of a version that must not be counted.
 pub const OVERRULED: &str = "waiting for the end of a repeated write of this key";
@@ -74,11 +75,26 @@ impl Committer {
         self.writer().request_memory(tree, age)
     }
 
-    /// Whether a record that was just read must be hidden from gets (rule 3 of `src/quorum/consent.rs`).
-    pub fn is_hidden(&self, record: &Record) -> bool {
-        let Record::Lww(version) = record else { return false };
-        let Some(id) = version.request else { return false };
-        consent::is_hidden(version.stamp, self.writer().offers.lock().greatest_firm(id))
+    /// Reads a record for a get. Returns `None` if it must be hidden (rule 3 of `src/quorum/consent.rs`).
+    pub(super) fn read_unless_hidden<E>(
+        &self,
+        mut read: impl FnMut() -> Result<Option<Copy>, E>,
+    ) -> Result<Option<Option<Copy>>, E> {
+        let offers = &self.writer().offers;
+        loop {
+            let endings = offers.lock().endings();
+            let copy = read()?;
+            let Some(&Record::Lww(LwwVersion { request: Some(id), stamp, .. })) =
+                copy.as_ref().map(|copy| &*copy.record)
+            else {
+                return Ok(Some(copy));
+            };
+            let offers = offers.lock();
+            // Otherwise the version may have been replaced since the read, and the consent that hid it may be gone.
+            if offers.endings() == endings {
+                return Ok((!consent::is_hidden(stamp, offers.greatest_firm(id))).then_some(copy));
+            }
+        }
     }
 
     /// The open firm consents of this node in these trees.

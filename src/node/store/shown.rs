@@ -71,10 +71,7 @@ impl Committer {
         storage: &dyn Storage,
         key: &[u8],
     ) -> Result<Option<Shown<Option<Copy>>>, LoadError> {
-        let copy = fetch::fetch_for_get(storage, key)?;
-        if copy.as_ref().is_some_and(|copy| self.is_hidden(&copy.record)) {
-            return Ok(None);
-        }
-        Ok(Some(self.once_synced(self.unsynced_group(key), copy)))
+        let found = self.read_unless_hidden(|| fetch::fetch_for_get(storage, key))?;
+        Ok(found.map(|copy| self.once_synced(self.unsynced_group(key), copy)))
     }
 }

@@ -151,6 +151,20 @@ fn a_firm_consent_hides_a_lower_copy_until_it_is_withdrawn_even_over_a_restart()
 }
 
 #[test]
+fn a_get_does_not_show_a_hidden_version_that_is_replaced_while_it_reads() {
+    let node = Node::new();
+    node.vote(ID, Kind::Firm, 9, false);
+    node.receive(5, Origin::Copy).expect("stored");
+    let found = node.committer.read_unless_hidden(|| {
+        let copy = crate::replica::fetch::fetch_for_get(&*node.storage, &node.write.storage_key);
+        node.vote(ID, Kind::Count, 9, true);
+        copy
+    });
+    let copy = found.expect("readable").expect("shown").expect("a record");
+    assert_eq!(copy.record.stamp(), node.stamp(9));
+}
+
+#[test]
 fn a_consent_that_is_taken_over_hides_a_lower_copy_too() {
     let node = Node::new();
     let consents = vec![FirmConsents { id: ID, tree: node.tree, stamps: vec![node.stamp(9)] }];
