@@ -160,60 +160,80 @@ fn filled(count: usize, partitions: u16) -> Cluster {
     cluster
 }
 
-/// A copy of a write counts already, and is damaged while the write still waits in the queues of slow replicas. These answer the
-/// healing with the older version. The node 0 is the coordinator.
+const SLOW_SYNC: Duration = Duration::from_secs(2);
+
+/// A copy of the third put counts already, and is damaged while the put is still on its way to other replicas. The node 0 is the
+/// coordinator. Returns the number of the put that a get with `r = 1` finds on the damaged node after the healing.
+fn read_after_healing(damaged: usize, damage: &'static str, w: u8, slow_down: impl Fn(&mut Cluster)) -> u64 {
+    let mut cluster = filled(0, 1);
+    let space = cluster.setup.spaces[0].clone();
+    let request = |cluster: &mut Cluster, key: &str, level, is_get| {
+        let ask = Ask {
+            node: if is_get { damaged } else { 0 },
+            space: space.clone(),
+            key: key.into(),
+            timeout_ms: 10_000,
+            level: Some(level),
+        };
+        let (names, recorder) = (cluster.node_names(), cluster.recorder.clone());
+        cluster.client(&format!("client{}", cluster.names.len()), async move {
+            let mut client = Client::new(0, &names, Duration::from_millis(100), recorder.clone());
+            let is_done = if is_get { client.get(&ask).await } else { client.put(&ask).await };
+            assert!(is_done, "{damage} of node {damaged}: {:?}", recorder.ops());
+        });
+        cluster.run_for(100);
+    };
+    request(&mut cluster, "k", 3, false);
+    let (key, first) = records(&cluster, 0).remove(0);
+    slow_down(&mut cluster);
+    request(&mut cluster, "keeps the slow disks busy", 1, false);
+    request(&mut cluster, "k", w, false);
+    // The put may first need the consent of a slow replica.
+    while records(&cluster, damaged).contains(&(key.clone(), first.clone())) {
+        request(&mut cluster, "keeps the slow disks busy", 1, false);
+    }
+    let host = &cluster.hosts[damaged];
+    let committer = host.service().unwrap().coordinator.committer.clone();
+    if damage == "range" {
+        host.storage.lose(&Span::through(&key, &key), Vec::new());
+    } else {
+        let mut junk = Batch::new();
+        junk.put(key.clone(), "junk");
+        host.storage.write(&junk).unwrap();
+        committer.suspect(&key, &LoadError::Damaged(String::new()));
+    }
+    cluster.run_clients();
+    until_healed(&mut cluster);
+    until(&mut cluster, "the record", |_| committer.waiting().is_empty());
+    request(&mut cluster, "k", 1, true);
+    cluster.run_clients();
+    let get = cluster.recorder.ops().pop().unwrap();
+    let Outcome::Read(values, _) = &get.outcome else { panic!("{get}") };
+    values[0].0
+}
+
 #[test]
 fn a_copy_that_counts_for_an_open_put_is_not_healed_to_an_older_version() {
     apart!();
     let read = [(0, "record"), (0, "range"), (1, "record"), (1, "range")].map(|(damaged, damage)| {
-        let mut cluster = filled(0, 1);
-        let space = cluster.setup.spaces[0].clone();
-        let request = |cluster: &mut Cluster, key: &str, level, is_get| {
-            let ask = Ask {
-                node: if is_get { damaged } else { 0 },
-                space: space.clone(),
-                key: key.into(),
-                timeout_ms: 10_000,
-                level: Some(level),
-            };
-            let (names, recorder) = (cluster.node_names(), cluster.recorder.clone());
-            cluster.client(&format!("client{}", cluster.names.len()), async move {
-                let mut client = Client::new(0, &names, Duration::from_millis(100), recorder.clone());
-                let is_done = if is_get { client.get(&ask).await } else { client.put(&ask).await };
-                assert!(is_done, "{damage} of node {damaged}: {:?}", recorder.ops());
-            });
-            cluster.run_for(100);
-        };
-        request(&mut cluster, "k", 3, false);
-        let (key, first) = records(&cluster, 0).remove(0);
-        let slow = Duration::from_secs(2);
-        cluster.hosts[damaged + 1..].iter().for_each(|host| host.storage.set_sync_takes(slow));
-        request(&mut cluster, "keeps the slow disks busy", 1, false);
-        request(&mut cluster, "k", 3, false);
-        // The put may first need the consent of a slow replica.
-        while records(&cluster, damaged).contains(&(key.clone(), first.clone())) {
-            request(&mut cluster, "keeps the slow disks busy", 1, false);
-        }
-        let host = &cluster.hosts[damaged];
-        let committer = host.service().unwrap().coordinator.committer.clone();
-        if damage == "range" {
-            host.storage.lose(&Span::through(&key, &key), Vec::new());
-        } else {
-            let mut junk = Batch::new();
-            junk.put(key.clone(), "junk");
-            host.storage.write(&junk).unwrap();
-            committer.suspect(&key, &LoadError::Damaged(String::new()));
-        }
-        cluster.run_clients();
-        until_healed(&mut cluster);
-        until(&mut cluster, "the record", |_| committer.waiting().is_empty());
-        request(&mut cluster, "k", 1, true);
-        cluster.run_clients();
-        let get = cluster.recorder.ops().pop().unwrap();
-        let Outcome::Read(values, _) = &get.outcome else { panic!("{get}") };
-        values[0].0
+        read_after_healing(damaged, damage, 3, |cluster| {
+            cluster.hosts[damaged + 1..].iter().for_each(|host| host.storage.set_sync_takes(SLOW_SYNC));
+        })
     });
     assert_eq!(read, [3; 4], "a get with r = 1 misses the third put, which had w = 3");
+}
+
+/// The put succeeds without the coordinator's own copy, and reaches n3 only after n3 could have answered the healing.
+#[test]
+fn healing_reads_from_no_replica_before_the_puts_of_all_have_ended() {
+    apart!();
+    let read = ["record", "range"].map(|damage| {
+        read_after_healing(1, damage, 2, |cluster| {
+            cluster.hosts[0].storage.set_sync_takes(2 * SLOW_SYNC);
+            cluster.sim.set_link_latency("n1", "n3", Duration::from_millis(400));
+        })
+    });
+    assert_eq!(read, [3; 2], "a get with r = 1 misses a put that its node has acknowledged");
 }
 
 #[test]

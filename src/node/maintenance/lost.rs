@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use super::scrub::{ScrubParts, Scrubber};
 use crate::machine::Machine as _;
+use crate::node::peers::consents::await_all_puts;
 use crate::node::store::lost::Stretch;
 use crate::replica::lost;
 use crate::replica::partition_copies::{Condition, PartitionCopies};
@@ -136,6 +137,10 @@ impl Pass<'_> {
             let Some((owners, others)) = map.owners_of(tree).zip(self.sources(&map, tree).await) else {
                 break;
             };
+            if !await_all_puts(&self.parts.links, &map, &others).await {
+                self.waits_for.extend(others);
+                break;
+            }
             // The age of the pages counts from here, before any record in them is read.
             let until = clock.mono() + *message_age;
             let (decision, mut records) =

@@ -19,6 +19,7 @@ use crate::node::config::RepairConfig;
 use crate::node::consensus::Consensus;
 use crate::node::host::env::{Clock, CommitMode};
 use crate::node::host::tasks::spawn_boxed;
+use crate::node::peers::consents::await_all_puts;
 use crate::node::peers::links::Links;
 use crate::node::store::Committer;
 use crate::node::store::job::Restored;
@@ -385,6 +386,9 @@ impl ScrubParts {
             if !all.iter().all(|home| fenced.contains(home)) {
                 return Attempt::Waits;
             }
+        }
+        if !await_all_puts(&self.links, &map, &others).await {
+            return Attempt::Waits;
         }
         self.ask_all(&key, others).await
     }

@@ -3,10 +3,13 @@
 //! A node that is refilled, or becomes an owner, stands in for a copy that may have taken part in such a put:
 //! 1. That copy may have firmly consented to a stamp. Then this node must not count a lower one. Another replica has consented too, so this
 //!    node copies the firm consents together with the records.
-//! 2. A lost copy may have acknowledged a version that no other replica has stored yet. So a refill first waits for the open puts of the
-//!    other replicas. A new owner need not, because the old owners store nothing for a put of an older epoch.
+//! 2. A lost copy may have acknowledged a version that no other replica has stored yet. So a refill, and the healing of damage, first wait for
+//!    the open puts of the other replicas. A new owner need not, because the old owners store nothing for a put of an older epoch.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
+
+use futures_util::future::join_all;
 
 use super::links::Links;
 use crate::node::store::Committer;
@@ -41,4 +44,10 @@ pub async fn copy_consents(
 /// Waits until the puts that `peer` coordinates now have an outcome. Returns false if it does not answer.
 pub async fn await_puts(links: &Links, map: &ClusterMap, peer: NodeId) -> bool {
     !map.level.brings().offers || links.ask(peer, AwaitPuts, PUTS_END_WITHIN).await.is_ok()
+}
+
+/// Does the same for several peers at once. Call this before reading from any of them, because the put of one may still reach another.
+pub async fn await_all_puts(links: &Links, map: &ClusterMap, peers: &BTreeSet<NodeId>) -> bool {
+    let waits = peers.iter().map(|peer| await_puts(links, map, *peer));
+    !join_all(waits).await.contains(&false)
 }
