@@ -84,9 +84,11 @@ pub fn forward_failed(failure: &Failure) -> proto::ForwardFailed {
 /// Turns the report about a forwarded request back into a failure with the same code and text.
 pub fn failure_of_forward(failed: proto::ForwardFailed) -> Failure {
     let detail = failed.failure.unwrap_or_default();
+    let applied = if detail.applied == proto::Applied::No as i32 { Applied::No } else { Applied::Maybe };
     let cause = match Code::from_i32(i32::try_from(failed.code).unwrap_or(0)) {
         Code::InvalidArgument => Cause::Invalid(Invalid::new("request", failed.message.as_str())),
         Code::NotFound => Cause::UnknownKeyspace(String::new()),
+        Code::DeadlineExceeded if applied == Applied::No => Cause::NotBegun,
         Code::DeadlineExceeded => Cause::TooFewAcks,
         Code::Unavailable => Cause::Unavailable,
         Code::ResourceExhausted => Cause::Overloaded(limits::RETRY_DELAY),
@@ -97,7 +99,7 @@ pub fn failure_of_forward(failed: proto::ForwardFailed) -> Failure {
     Failure {
         cause,
         text: Some(failed.message),
-        applied: if detail.applied == proto::Applied::No as i32 { Applied::No } else { Applied::Maybe },
+        applied,
         required: detail.required,
         received: detail.received,
         alive: detail.alive,
@@ -120,6 +122,7 @@ mod tests {
             Cause::UnknownIndex { keyspace: None, name: "age".into() },
             Cause::Unavailable,
             Cause::TooFewAcks,
+            Cause::NotBegun,
             Cause::Overloaded(limits::RETRY_DELAY),
             Cause::TooManySiblings(7),
             Cause::Storage("is full".into()),

@@ -108,7 +108,7 @@ impl Coordinator {
             && makes_offers
             && write.is_strict()
         {
-            // A repeat is answered even if no new write may begin.
+            // A repeat of which this node knows is answered even if no new write may begin.
             if let Err(failure) = self.check_new(id, &write.seen)
                 && self.committer.locate_request(id).is_nowhere()
             {
