@@ -475,12 +475,13 @@ class RoutingTest(unittest.TestCase):
     def put_60_keys(self, client: quoral.Client) -> None:
         """Puts keys in a way that shows whether the client knows their home replicas.
 
-        A home replica forwards a write only if it isn't the first one, and if the write may have been sent before. The
-        client can't exclude that for request ids of the caller. A session asks one node only, also when that is slow.
+        A home replica forwards a write only if it isn't the first one, if w is below a majority, and if the write may
+        have been sent before. The client can't exclude that for request ids of the caller. A session asks one node
+        only, also when that is slow.
         """
         with client.session() as session:
             for _ in range(60):
-                session.put(unique("routed"), "v", request_id=uuid.uuid4().bytes)
+                session.put(unique("routed"), "v", w=1, request_id=uuid.uuid4().bytes)
 
     def test_with_routing_no_request_is_forwarded(self) -> None:
         with quoral.Client(cluster.endpoints[0], timeout=10) as client:
