@@ -23,6 +23,7 @@ use quoral::types::ids::{KeyspaceId, PartitionId, TreeId};
 use quoral::types::key::Key;
 use quoral::types::policy::Conflicts;
 use quoral::types::time::Mono;
+use quoral::version::fingerprint::HashedChange;
 use quoral::version::hlc::Stamp;
 use quoral::version::record::{Change, Digest, Summary};
 
@@ -77,7 +78,11 @@ fn update(records: &[(Vec<u8>, [u8; 16])]) {
         for (key, value) in records {
             std::hint::black_box(forest.before_write(key));
             let before = (round > 0).then(|| digest(value, round - 1)).flatten();
-            forest.written(Mono(0), key, Change { before, after: digest(value, round), dead_since: None });
+            forest.written(
+                Mono(0),
+                key,
+                HashedChange::of(key, Change { before, after: digest(value, round), dead_since: None }),
+            );
         }
         // The first makes the trees.
         if round > 0 {

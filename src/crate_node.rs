@@ -9,5 +9,6 @@ pub use quoral_api::*;
 
 pub mod frontend;
 pub mod lua;
+pub mod mailbox;
 pub mod node;
 pub mod rpc;

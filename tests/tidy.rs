@@ -20,8 +20,9 @@ mod manual;
 mod reader;
 
 /// Rooms and their layers. A room imports itself and rooms of a lower number.
-const LAYERS: [(&str, u8); 33] = [
+const LAYERS: [(&str, u8); 34] = [
     ("effort", 0),
+    ("mailbox", 0),
     ("canary", 0),
     ("machine", 0),
     ("types", 0),

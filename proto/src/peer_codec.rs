@@ -19,7 +19,7 @@ use tonic_prost::ProstEncoder;
 use self::Unit::{Bytes, Elements, Numbers};
 use crate::{Answers, Operations};
 
-/// The most entries in an envelope. The server asserts that it keeps to this limit, and to the next ones.
+/// The most entries in an envelope, and in its frame. The server asserts that it keeps to this limit, and to the next ones.
 pub const ENTRIES: usize = 256;
 /// The most roots of Merkle trees in an entry.
 pub const ROOTS: usize = 512;

@@ -324,7 +324,7 @@ pub fn compare_items(
     let mut unseen = listed.clone();
     let mut compared = ItemsCompared { whole: true, ..ItemsCompared::default() };
     records.each(tree_id, node, &mut |record| {
-        let item = record.item.short(salt);
+        let item = salt.shorten(record.item);
         unseen.remove(&item);
         if !listed.contains(&item) {
             compared.extra.push(UnlistedRecord { key: record.key_fingerprint(salt), stamp: record.stamp });

@@ -53,7 +53,7 @@ impl Replica {
             version.and_then(|version| summary_of(key, &version)).map(|summary| summary.digest)
         };
         let change = Change { before: digest(before), after: digest(Some(version)), dead_since: None };
-        self.forest.written(Mono(0), key, change);
+        self.forest.written(Mono(0), key, HashedChange::of(key, change));
         true
     }
 
@@ -192,7 +192,7 @@ pub fn list_nodes(
         }
         cost.longest = cost.longest.max(mine.len());
         cost.bytes += 3 + salt.width() * mine.len();
-        let shorts: Vec<u64> = mine.iter().map(|record| record.item.short(salt)).collect();
+        let shorts: Vec<u64> = mine.iter().map(|record| salt.shorten(record.item)).collect();
         let compared = compare_items(&b.records(), PLACE, *node, &shorts, 1_000, salt).expect("read");
         let lacking = compared.lacking.last().map_or(0, |last| last / 8 + 1);
         cost.bytes += lacking + (salt.width() + 8) * compared.extra.len();

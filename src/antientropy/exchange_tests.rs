@@ -12,6 +12,7 @@ use crate::storage::{Batch, Storage as _, schema};
 use crate::types::ids::{KeyspaceId, PartitionId};
 use crate::types::key::Key;
 use crate::types::policy::Conflicts;
+use crate::version::fingerprint::HashedChange;
 use crate::version::hlc::Stamp;
 use crate::version::record::{Change, Digest, Summary};
 
@@ -116,7 +117,7 @@ fn what_one_salt_hides_the_next_one_shows() {
     let other = Salt::drawn(2 << 32);
     let mut seen = BTreeMap::new();
     let alike = (1_u64..1_000_000).find_map(|version| {
-        let earlier = seen.insert(listed(1, version).item.short(hiding), version);
+        let earlier = seen.insert(hiding.shorten(listed(1, version).item), version);
         earlier.map(|earlier| (earlier, version))
     });
     let (older, newer) = alike.expect("of a million pairs of versions many are alike in 32 bits");
@@ -207,7 +208,7 @@ fn a_request_about_lists_is_worked_on_for_a_while_only() {
         let takes = Duration::from_millis(takes_ms);
         let lists = own_lists(&slow(&a, &clock, takes), PLACE, &nodes, &now).expect("read");
         assert_eq!(lists.len(), done, "asked, of {takes:?} each");
-        let shorts = |list: &[Listed]| list.iter().map(|record| record.item.short(salt())).collect();
+        let shorts = |list: &[Listed]| list.iter().map(|record| salt().shorten(record.item)).collect();
         let asked = nodes.iter().map(|node| {
             let listed = list(&a.records(), PLACE, *node, usize::MAX).expect("read").expect("no limit");
             (*node, shorts(&listed))

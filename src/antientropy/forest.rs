@@ -33,8 +33,9 @@ use crate::storage::{Batch, Storage, StorageError, Write, schema};
 use crate::types::hash;
 use crate::types::ids::TreeId;
 use crate::types::time::Mono;
+use crate::version::fingerprint::HashedChange;
 use crate::version::hlc::Stamp;
-use crate::version::record::{Change, Digest, Summary};
+use crate::version::record::Summary;
 
 /// A function that returns the digest and the stamp of a stored value; `None` if it is damaged.
 pub type SummaryOf<'a> = &'a dyn Fn(&[u8], &[u8]) -> Option<Summary>;
@@ -53,7 +54,7 @@ impl StoredRegion {
         // Encoding can't fail: a Vec grows as needed, and serializing a region never returns an error.
         let body = postcard::to_extend(self, Vec::new()).expect("a Vec takes any region");
         let value = schema::seal(&key, &body);
-        Write::Put(key, value)
+        Write::Put(key, value.into())
     }
 
     /// Decodes a stored region. A region that can't be decoded counts as "in doubt", so it is rebuilt.
@@ -73,8 +74,8 @@ struct Rebuild {
     /// The rebuild has already counted all records before this key.
     next: Vec<u8>,
     end: Option<Vec<u8>>,
-    /// The digests of the later keys that were written since the last step began; `None` for a deleted key.
-    written: BTreeMap<Vec<u8>, Option<Digest>>,
+    /// The fingerprints of the later keys that were written since the last step began; `None` for a deleted key.
+    written: BTreeMap<Vec<u8>, Option<RecordFingerprint>>,
 }
 
 /// Numbers about the trees of a node, for metrics and `status`.
@@ -185,22 +186,22 @@ impl Forest {
 
     /// Updates the sums after a record was written. The write that [`Forest::before_write`] returned must
     /// have been written before it.
-    pub fn written(&mut self, now: Mono, storage_key: &[u8], change: Change) {
+    pub fn written(&mut self, now: Mono, storage_key: &[u8], change: HashedChange) {
         let Some((tree_id, slot)) = split(storage_key) else { return };
         let number = Region::of_slot(slot);
         if self.in_doubt.insert(tree_id, number) {
             self.to_store.push_back((now, tree_id, number));
         }
         self.check_invariants();
+        let fingerprint = change.after.map(|(_, fingerprint)| fingerprint);
         if self.in_rebuild.contains(&(tree_id, number)) && !self.is_counted(tree_id, number, storage_key) {
             if let Some(rebuild) = self.rebuild.as_mut().filter(|rebuild| rebuild.at == (tree_id, number)) {
-                rebuild.written.insert(storage_key.to_vec(), change.after);
+                rebuild.written.insert(storage_key.to_vec(), fingerprint);
             }
             return;
         }
-        let item = |digest| RecordFingerprint::of(storage_key, digest);
         let region = self.trees.entry(tree_id).or_default().region_mut(number);
-        region.change(slot, change.before.map(item), change.after.map(item));
+        region.change(slot, change.before, fingerprint);
     }
 
     /// Notes that a record was replaced whose old digest is not known. So the sums of its region can't be
@@ -305,7 +306,7 @@ impl Forest {
         let read = step.fingerprints.iter().filter(|(key, _)| !rebuild.written.contains_key(key));
         let written =
             rebuild.written.iter().filter(|(key, _)| step.next.as_ref().is_none_or(|next| *key < next));
-        let written = written.filter_map(|(key, digest)| Some((key, RecordFingerprint::of(key, (*digest)?))));
+        let written = written.filter_map(|(key, fingerprint)| Some((key, (*fingerprint)?)));
         for (key, fingerprint) in read.map(|(key, fingerprint)| (key, *fingerprint)).chain(written) {
             if let Some((_, slot)) = split(key) {
                 region.change(slot, None, Some(fingerprint));

@@ -11,7 +11,7 @@ use super::*;
 use crate::storage::memory::MemoryStorage;
 use crate::types::ids::{KeyspaceId, PartitionId};
 use crate::types::key::Key;
-use crate::version::record::Digest;
+use crate::version::record::{Change, Digest};
 
 /// In these tests the digest of a stored value is the value itself.
 fn summary_of(_: &[u8], value: &[u8]) -> Option<Summary> {
@@ -41,7 +41,11 @@ fn write(forest: &mut Forest, storage: &MemoryStorage, storage_key: &[u8], after
         None => batch.delete(storage_key),
     }
     storage.write(&batch).expect("written");
-    forest.written(Mono(0), storage_key, Change { before, after, dead_since: None });
+    forest.written(
+        Mono(0),
+        storage_key,
+        HashedChange::of(storage_key, Change { before, after, dead_since: None }),
+    );
 }
 
 fn store(forest: &mut Forest, storage: &MemoryStorage, most: usize) {

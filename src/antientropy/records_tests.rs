@@ -8,6 +8,7 @@ use crate::storage::Batch;
 use crate::storage::memory::MemoryStorage;
 use crate::types::ids::{KeyspaceId, PartitionId};
 use crate::types::key::Key;
+use crate::version::fingerprint::HashedChange;
 use crate::version::hlc::Stamp;
 use crate::version::record::{Change, Digest, Summary};
 
@@ -21,7 +22,7 @@ fn write(storage: &MemoryStorage, forest: &mut Forest, number: u32) {
     batch.put(key.clone(), [7; 16]);
     storage.write(&batch).expect("written");
     let change = Change { before: None, after: Some(Digest([7; 16])), dead_since: None };
-    forest.written(Mono(0), &key, change);
+    forest.written(Mono(0), &key, HashedChange::of(&key, change));
 }
 
 #[test]

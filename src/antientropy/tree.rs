@@ -21,8 +21,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::hash;
-use crate::version::record::Digest;
+pub use crate::version::fingerprint::RecordFingerprint;
 
 /// The number of bits in the number of a slot. All sort keys of one partition key are in one slot.
 pub const SLOT_BITS: u8 = 16;
@@ -42,6 +41,11 @@ pub const BUCKET_BITS: u8 = LEAF_BITS + 8;
 pub struct Salt(u32);
 
 impl Salt {
+    /// The short form of a fingerprint, which is sent to the other node.
+    pub fn shorten(self, item: RecordFingerprint) -> u64 {
+        self.short(item.0)
+    }
+
     /// The salt for an exchange that must not miss a difference: values are not mixed, and keep 8 bytes each.
     pub const WIDE: Salt = Salt(0);
 
@@ -87,29 +91,10 @@ impl Salt {
     }
 }
 
-/// The fingerprint of a record: a hash of its storage key and of the names of its versions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct RecordFingerprint(pub u128);
-
-impl RecordFingerprint {
-    /// The fingerprint of the record under `storage_key`. `digest` is the digest of its version names.
-    pub fn of(storage_key: &[u8], digest: Digest) -> RecordFingerprint {
-        let mut hasher = hash::Hasher::new();
-        // The digest is first and has a fixed length, so two different pairs never give the same input.
-        hasher.update(&digest.0).update(storage_key);
-        RecordFingerprint(u128::from_be_bytes(hasher.finish()))
-    }
-
-    /// The short form of the fingerprint, which is sent to the other node.
-    pub fn short(self, salt: Salt) -> u64 {
-        salt.short(self.0)
-    }
-
-    /// The number of the bucket that the record is in. There are 256 buckets below each leaf.
-    fn bucket(self) -> u32 {
-        // After the shift only 8 bits are left, so the conversion loses nothing.
-        (self.0 >> 120) as u32
-    }
+/// The number of the bucket that a record is in. There are 256 buckets below each leaf.
+fn bucket_of(item: RecordFingerprint) -> u32 {
+    // After the shift only 8 bits are left, so the conversion loses nothing.
+    (item.0 >> 120) as u32
 }
 
 /// The sum of the fingerprints of some records; 0 for none.
@@ -220,7 +205,7 @@ impl TreeNode {
 
     /// Whether a record belongs to this tree node. The record must be in the slots that the node covers.
     pub fn has(self, item: RecordFingerprint) -> bool {
-        self.bits != BUCKET_BITS || item.bucket() == self.path & 0xff
+        self.bits != BUCKET_BITS || bucket_of(item) == self.path & 0xff
     }
 
     /// The numbers of the first and the last leaf below this tree node. For a bucket, both are the leaf above
@@ -384,7 +369,7 @@ impl Tree {
 pub fn buckets(leaf: TreeNode, items: impl Iterator<Item = RecordFingerprint>) -> Vec<Sum> {
     let mut sums = vec![Sum::default(); leaf.fan_out()];
     for item in items {
-        let sum = &mut sums[item.bucket() as usize];
+        let sum = &mut sums[bucket_of(item) as usize];
         *sum = sum.plus(item);
     }
     sums
@@ -397,6 +382,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::version::record::Digest;
 
     fn item(number: u64) -> RecordFingerprint {
         RecordFingerprint::of(&number.to_be_bytes(), Digest([0; 16]))

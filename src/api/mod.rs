@@ -17,6 +17,7 @@ pub mod valid;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -65,6 +66,20 @@ pub struct HeldBytes {
     pub guard: Arc<dyn Send + Sync>,
 }
 
+/// The bytes of an answer that its client has not read yet. They count against the limit of the node until this is dropped.
+#[derive(Default)]
+pub struct HeldAnswer {
+    /// The node's count, to which `bytes` have been added.
+    pub total: Arc<AtomicUsize>,
+    pub bytes: usize,
+}
+
+impl Drop for HeldAnswer {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Ordering::AcqRel);
+    }
+}
+
 /// A node that checks its callers.
 pub trait Guarded: Send + Sync + 'static {
     /// The object that does so.
@@ -89,7 +104,7 @@ pub trait KvHandler: Guarded {
     ) -> BoxFuture<'a, Result<GetDone, Failure>>;
     /// Counts the bytes of an answer until its client has received them. Returns an error if the node already
     /// holds too many such bytes. If `must` is set, the bytes are counted in any case.
-    fn hold(&self, bytes: usize, must: bool) -> Result<HeldBytes, Failure>;
+    fn hold(&self, bytes: usize, must: bool) -> Result<HeldAnswer, Failure>;
     /// Reads the next page of a scan. The cursor in the request says where the page begins.
     fn scan_page<'a>(
         &'a self,

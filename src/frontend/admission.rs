@@ -33,7 +33,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::api::batch::{ItemDone, ItemOutcome};
-use crate::api::{HeldBytes, KvHandler, WriteDone};
+use crate::api::{HeldAnswer, HeldBytes, KvHandler, WriteDone};
 use crate::types::error::{Cause, Failure};
 use crate::types::limits::RETRY_DELAY;
 
@@ -343,11 +343,23 @@ pub fn hold<H: KvHandler + ?Sized>(
     call: Option<&Arc<AdmittedCall>>,
     bytes: usize,
 ) -> Result<HeldBytes, Failure> {
+    Ok(HeldBytes { guard: Arc::new(hold_parts(node, call, bytes)?) })
+}
+
+/// The bytes of an answer, as they count for the node and for the client.
+pub type HeldParts = (HeldAnswer, Option<ClientBytes>);
+
+/// Does the same as [`hold`] for a caller that need not clone the result, and so saves an allocation.
+pub fn hold_parts<H: KvHandler + ?Sized>(
+    node: &H,
+    call: Option<&Arc<AdmittedCall>>,
+    bytes: usize,
+) -> Result<HeldParts, Failure> {
     let own = match call {
         Some(call) => Some(call.hold(bytes).ok_or_else(overloaded)?),
         None => None,
     };
-    Ok(HeldBytes { guard: Arc::new((node.hold(bytes, false)?, own)) })
+    Ok((node.hold(bytes, false)?, own))
 }
 
 /// Counts the value in the answer to a conditional write. Of the writes that took effect, only a get and touch has one, and so can
@@ -373,7 +385,7 @@ pub fn hold_batch<H: KvHandler + ?Sized>(
         let has_read = |done: &ItemDone| matches!(done, ItemDone::Get(_)) || done.bytes() > 0;
         let found = outcomes.iter_mut().filter(|outcome| outcome.as_ref().is_ok_and(has_read));
         found.for_each(|outcome| *outcome = Err(failure.clone()));
-        node.hold(0, true)
+        hold(node, None, 0)
     })
 }
 

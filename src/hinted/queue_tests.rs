@@ -183,7 +183,9 @@ fn a_damaged_hint_is_passed_over_and_named() {
     let mut book = Book::load(&storage, limits()).expect("readable");
     let mut bad = add(&mut book, &storage, NOW, A).expect("kept").batch;
     let crate::storage::Write::Put(_, value) = &mut bad.writes[0] else { panic!("a put") };
-    *value.last_mut().expect("not empty") ^= 1;
+    let mut flipped = value.to_vec();
+    *flipped.last_mut().expect("not empty") ^= 1;
+    *value = flipped.into();
     add(&mut book, &storage, NOW, A).expect("kept");
     storage.write(&bad).expect("written");
     let page = page(&storage, A, 0, 10, u64::MAX).expect("readable");

@@ -5,6 +5,7 @@
 //! that the storage may need. [`tls`] encrypts all of it.
 
 pub mod connections;
+pub mod gathering;
 pub mod permit;
 pub mod samples;
 pub mod tls;

@@ -125,10 +125,6 @@ fn runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
     /// How many tasks run before the runtime looks for new input. With tokio's 61, messages between nodes are smaller.
     const TASKS_BETWEEN_POLLS: u32 = 255;
     let mut builder = tokio::runtime::Builder::new_multi_thread();
-    // Usually tokio runs the task next that was woken last. Then a connection is written to after each single request. When
-    // tasks run in order, all requests that are ready share one message and one system call.
-    #[cfg(tokio_unstable)]
-    builder.disable_lifo_slot();
     builder.event_interval(TASKS_BETWEEN_POLLS).thread_name("async");
     builder.worker_threads(threads).max_blocking_threads(BLOCKING_THREADS).enable_all().build()
 }

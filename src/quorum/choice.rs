@@ -203,6 +203,15 @@ impl Choice {
         }
     }
 
+    /// Must be called in place of [`Choice::answered`] when a read ends without the replica's answer. The replica may be far slower
+    /// than the time so far, so its score can only get worse.
+    pub fn given_up(&mut self, now: Mono, node: NodeId, asked_at: Mono) {
+        self.silent(now, node, asked_at);
+        if let Some(peer) = self.peers.get_mut(&node) {
+            peer.waiting = peer.waiting.saturating_sub(1);
+        }
+    }
+
     /// Must be called when a replica has been silent for so long that another replica is asked too.
     #[allow(clippy::cast_precision_loss, reason = "microseconds, far below 2^52")]
     pub fn silent(&mut self, now: Mono, node: NodeId, asked_at: Mono) {
@@ -330,6 +339,17 @@ mod tests {
             choice.order(now + Duration::from_millis(21 + n), &mut order);
             assert_eq!(order, [B, A]);
         }
+    }
+
+    #[test]
+    fn a_read_that_ends_early_does_not_make_a_slow_replica_look_fast() {
+        let mut choice = Choice::default();
+        reads(&mut choice, 0, 100, |node| if node == B { 50_000 } else { 500 });
+        let before = choice.peers[&B].average_us;
+        choice.asked(Mono(3_000_000), B);
+        choice.given_up(Mono(3_000_100), B, Mono(3_000_000));
+        assert_eq!(choice.peers[&B].waiting, 0);
+        assert!(choice.peers[&B].average_us >= before);
     }
 
     #[test]

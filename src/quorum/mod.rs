@@ -32,6 +32,7 @@ pub mod forward;
 pub mod inquiry;
 pub mod lease;
 pub mod limiter;
+mod node_map;
 pub mod page;
 pub mod put;
 pub mod query;

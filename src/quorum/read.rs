@@ -38,10 +38,11 @@
 //! 1. There is one `Reply` and one `Finished`.
 //! 2. A read succeeds only with `r` answers, and only when enough replicas hold what it returns (rule 5).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use smallvec::SmallVec;
 
+use super::node_map::NodeMap;
 use super::tally::are_distinct;
 use crate::canary::{self, Canary};
 use crate::machine::Machine;
@@ -179,12 +180,12 @@ enum Widening {
 pub struct Read<A: Readable> {
     plan: Plan<A::Floor>,
     asked: Nodes,
-    answers: BTreeMap<NodeId, A>,
+    answers: NodeMap<A>,
     failed: BTreeSet<NodeId>,
     /// The merge of all answers so far.
     merged: Option<A>,
     /// The replicas that surely hold the merged answer.
-    holders: BTreeSet<NodeId>,
+    holders: NodeMap<()>,
     /// The replicas that were sent what they lack of the merged answer, and have not acknowledged that yet.
     repairing: BTreeSet<NodeId>,
     /// How often the merged answer has changed.
@@ -208,10 +209,10 @@ impl<A: Readable> Read<A> {
         Read {
             plan,
             asked: Nodes::new(),
-            answers: BTreeMap::new(),
+            answers: NodeMap::new(),
             failed: BTreeSet::new(),
             merged: None,
-            holders: BTreeSet::new(),
+            holders: NodeMap::new(),
             repairing: BTreeSet::new(),
             generation: 0,
             repair_failed: BTreeSet::new(),
@@ -334,18 +335,18 @@ impl<A: Readable> Read<A> {
             self.holders.clear();
             self.repairing.clear();
         }
-        for (node, answer) in &self.answers {
-            if self.holders.contains(node)
+        for (node, answer) in self.answers.iter() {
+            if self.holders.contains_key(node)
                 || self.repairing.contains(node)
                 || self.repair_failed.contains(node)
             {
                 continue;
             }
             match merged.missing(answer) {
-                None => drop(self.holders.insert(*node)),
+                None => self.holders.insert(*node, ()),
                 Some(_) if !self.is_home(*node) => {}
                 Some(repair) if canary::is_on(Canary::WriteBackOff) => {
-                    self.holders.insert(*node);
+                    self.holders.insert(*node, ());
                     effects.push(Effect::Repair(*node, self.generation, repair));
                 }
                 Some(repair) => {
@@ -371,7 +372,7 @@ impl<A: Readable> Read<A> {
     /// What to do if too few replicas of a list are expected to hold the merged answer.
     fn widen_for_holders(&self) -> Option<Widening> {
         let expected = |list| {
-            let hold = self.count(list, &self.holders) + self.count(list, &self.repairing);
+            let hold = self.count(list, self.holders.keys()) + self.count(list, &self.repairing);
             hold + self.count(list, self.outstanding())
         };
         let list = self.lists().find(|list| expected(*list) < self.holders_needed(*list))?;
@@ -418,7 +419,7 @@ impl<A: Readable> Read<A> {
             }
             return;
         }
-        if self.lists().all(|list| self.count(list, &self.holders) >= self.holders_needed(list)) {
+        if self.lists().all(|list| self.count(list, self.holders.keys()) >= self.holders_needed(list)) {
             let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
             // The read must have `r` answers. With fewer, it could miss an acknowledged write.
             assert!(self.has_answers(), "a read succeeds without its quorum");
@@ -479,14 +480,14 @@ impl<A: Readable> Machine for Read<A> {
             }
             Event::Repaired(from, generation) => {
                 if generation == self.generation && self.repairing.remove(&from) {
-                    self.holders.insert(from);
+                    self.holders.insert(from, ());
                     self.advance(effects);
                 }
             }
             Event::Outdated(from, generation) => {
                 if generation == self.generation && self.repairing.remove(&from) {
                     match self.replied {
-                        true => drop(self.holders.insert(from)),
+                        true => self.holders.insert(from, ()),
                         false => {
                             self.answers.remove(&from);
                             effects.push(Effect::Fetch(from));
@@ -520,14 +521,14 @@ impl<A: Readable> Machine for Read<A> {
     fn check_invariants(&self) {
         assert!(self.answers.keys().all(|n| self.asked.contains(n)), "a replica answered that was not asked");
         assert!(
-            self.holders.is_disjoint(&self.repairing),
+            self.holders.keys().all(|node| !self.repairing.contains(node)),
             "a replica that lacks something counts as a holder"
         );
         assert!(
-            self.merged.is_some() || self.holders.is_empty(),
+            self.merged.is_some() || self.holders.keys().next().is_none(),
             "a replica holds a result that does not exist"
         );
-        assert!(self.holders.iter().all(|n| self.answers.contains_key(n)), "a holder has not answered");
+        assert!(self.holders.keys().all(|n| self.answers.contains_key(n)), "a holder has not answered");
         assert!(
             self.repairing.iter().all(|node| self.is_home(*node)),
             "a record is written back to a fallback, which would keep it without a hint"

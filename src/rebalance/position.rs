@@ -45,7 +45,7 @@ impl Position {
         // Encoding can't fail: a Vec grows as needed, and serializing a position never returns an error.
         let body = postcard::to_extend(self, Vec::new()).expect("a Vec takes it");
         let value = schema::seal(&key, &body);
-        Write::Put(key, value)
+        Write::Put(key, value.into())
     }
 }
 
@@ -62,7 +62,11 @@ fn each(storage: &dyn Storage, visit: &mut dyn FnMut(&[u8], &[u8])) -> Result<()
 /// Whether the last page of a tree is known to be stored.
 pub fn has_ended(storage: &dyn Storage, tree: TreeId) -> bool {
     let key = key_of(tree);
-    storage.get(&key).ok().flatten().is_some_and(|value| Position::End.write(tree) == Write::Put(key, value))
+    storage
+        .get(&key)
+        .ok()
+        .flatten()
+        .is_some_and(|value| Position::End.write(tree) == Write::Put(key, value.into()))
 }
 
 /// Reads all stored positions. One that can't be read is left out, and its transfer begins again.

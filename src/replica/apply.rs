@@ -11,7 +11,6 @@
 //!    stamp cache knows that the incoming version is newer, that version replaces the record. Nothing is lost by that.
 
 use super::duplicates;
-use super::fetch::Copy;
 use super::quarantine;
 use super::request_memory::RequestMemory;
 use super::stored::{self, Damage, LoadError, RecordState};
@@ -135,21 +134,6 @@ pub fn apply(
         dead_since: old.record.dead_since(),
     });
     Ok(ApplyResult { had_late_copy, newer, ..ApplyResult::sound(outcome, change) })
-}
-
-/// Adds the write of an `lww` version to a batch, if the version `stored` is older.
-pub fn replace_older(key: &[u8], stored: Option<LwwOrder>, new: &Copy, batch: &mut Batch) -> Option<Change> {
-    let Record::Lww(version) = &*new.record else { unreachable!("only `lww` versions are offered") };
-    if stored >= Some(version.order()) {
-        return None;
-    }
-    let before = stored.map(Digest::of_lww);
-    let change = Change { before, after: Some(new.record.digest()), dead_since: new.record.dead_since() };
-    batch.put(key, stored::encode(key, None, &new.bytes));
-    if canary::is_on(Canary::TombstoneDropped) && !new.record.has_value() {
-        batch.delete(key);
-    }
-    Some(change)
 }
 
 /// Handles an incoming record for a key whose stored record is damaged: merges it into the records that have

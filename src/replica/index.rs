@@ -87,7 +87,7 @@ impl Changes {
         let added = self.entries(index, key, new.difference(old));
         let mut lost = uncounted.entries(index, key, old.difference(new));
         let puts = added.iter().filter(|entry| !lost.remove(*entry));
-        self.writes.extend(puts.map(|entry| Write::Put(key_of(id, entry), Vec::new())));
+        self.writes.extend(puts.map(|entry| Write::Put(key_of(id, entry), Bytes::new())));
         if !lost.is_empty() {
             let kept = uncounted.entries(index, key, old.intersection(new));
             self.writes.extend(lost.difference(&kept).map(|entry| Write::Delete(key_of(id, entry))));
@@ -152,7 +152,7 @@ impl Progress {
     fn write(&self, id: MapVersion) -> Write {
         let key = key_of(id, &[]);
         let body = postcard::to_extend(self, Vec::new()).expect("a Vec takes any progress");
-        Write::Put(key.clone(), schema::seal(&key, &body))
+        Write::Put(key.clone(), schema::seal(&key, &body).into())
     }
 }
 

@@ -68,7 +68,7 @@ impl Head {
             &postcard::to_extend(&row, Vec::with_capacity(96)).expect("a Vec takes any row"),
         );
         let offset = self.offset + (key.len() + value.len()) as u64;
-        (Write::Put(key, value), Head { position, offset })
+        (Write::Put(key, value.into()), Head { position, offset })
     }
 }
 
@@ -83,7 +83,7 @@ pub fn lost_end(feed: MapVersion, lost: &Span, now: Stamp) -> Batch {
     let last = [&lost.from, &lost.to].into_iter().filter_map(position).fold(now, Stamp::max);
     let key = key_of(feed, last.next());
     let value = schema::seal(&key, &[]);
-    Batch { writes: vec![Write::Put(key, value)] }
+    Batch { writes: vec![Write::Put(key, value.into())] }
 }
 
 /// Reads the last sound row of each journal.

@@ -191,7 +191,7 @@ pub fn stored_number(storage: &dyn Storage, name: &str) -> Result<u64, LoadError
 #[derive(Debug, Clone)]
 pub struct Mint {
     /// The storage key that is written.
-    pub storage_key: Vec<u8>,
+    pub storage_key: Bytes,
     /// How the keyspace resolves concurrent writes.
     pub conflicts: Conflicts,
     /// The new value, or a tombstone for a delete.

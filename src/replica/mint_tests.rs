@@ -13,7 +13,7 @@ fn minter(lease: u64) -> Minter {
 fn write(conflicts: Conflicts, seen: Context) -> Mint {
     let key = Key::new(&b"k"[..], &b""[..]).expect("a valid key");
     Mint {
-        storage_key: schema::record_key(PartitionId(3), KeyspaceId(1), &key),
+        storage_key: schema::record_key(PartitionId(3), KeyspaceId(1), &key).into(),
         conflicts,
         payload: Payload::Value(Bytes::from_static(b"v")),
         seen,

@@ -8,7 +8,8 @@
 //! - [`apply`] merges a record that another node sent into the record that is stored here.
 //! - [`stamp_cache`] knows the stamps of stored `lww` versions, so that most writes need not read the old record.
 //!   [`stamp_warm_up`] fills it after a start.
-//! - [`open_offers`] keeps the consents to stamps whose versions are not stored yet.
+//! - [`open_offers`] keeps the consents to stamps whose versions are not stored yet. [`sealed`] is the form in which
+//!   an offer brings its version.
 //! - [`copied`] remembers which copies have arrived lately, for coordinators of older releases.
 //! - [`fetch`] reads one record, and [`scan`] a page of a partition. [`stored`] is the format in which
 //!   records are stored.
@@ -66,6 +67,7 @@ pub mod requests;
 pub mod salvage;
 pub mod scan;
 pub mod scrub;
+pub mod sealed;
 pub mod stamp_cache;
 pub mod stamp_warm_up;
 pub mod stored;

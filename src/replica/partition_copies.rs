@@ -213,7 +213,7 @@ impl PartitionCopies {
                     // Encoding can't fail: a Vec grows as needed, and serializing this never returns an error.
                     let body = postcard::to_extend(copied, Vec::new()).expect("a Vec takes it");
                     let value = schema::seal(&key, &body);
-                    Write::Put(key, value)
+                    Write::Put(key, value.into())
                 }
             }
         };

@@ -57,7 +57,7 @@ impl QuarantineEntry {
         // Encoding can't fail: a Vec grows as needed, and serializing an entry never returns an error.
         let body = postcard::to_extend(self, Vec::new()).expect("a Vec takes any entry");
         let value = schema::seal(&key, &body);
-        Write::Put(key, value)
+        Write::Put(key, value.into())
     }
 
     /// Decodes a quarantine entry that was read from `key`. The error says what is wrong with the entry.
@@ -238,7 +238,7 @@ impl Quarantine {
 /// The write that stores the damage mark under the record's key. `since` is the merge of all records that
 /// have arrived for the key since the damage.
 pub fn mark(storage_key: &[u8], since: Option<&Record>) -> Write {
-    Write::Put(storage_key.to_vec(), stored::encode_set_aside(storage_key, since))
+    Write::Put(storage_key.to_vec(), stored::encode_set_aside(storage_key, since).into())
 }
 
 /// The result of [`heal`].
@@ -412,13 +412,13 @@ mod tests {
         let renewed = storage_key("renewed");
         let sound = storage_key("sound");
         for key in [&alone, &renewed] {
-            write(&storage, vec![Write::Put(key.clone(), b"junk".to_vec())]);
+            write(&storage, vec![Write::Put(key.clone(), "junk".into())]);
             assert_eq!(give_up(&storage, key), Ok(None), "it is set aside first");
             set_aside(&storage, &mut quarantine, key, b"junk");
         }
         write(&storage, vec![mark(&renewed, Some(&lww(5)))]);
         let stored = stored::encode(&sound, None, &codec::encode_record(&lww(3)));
-        write(&storage, vec![Write::Put(sound.clone(), stored)]);
+        write(&storage, vec![Write::Put(sound.clone(), stored.into())]);
         for (key, left) in [(&alone, None), (&renewed, Some(lww(5))), (&sound, Some(lww(3)))] {
             if let Some(batch) = give_up(&storage, key).expect("readable") {
                 storage.write(&batch).expect("written");
@@ -437,7 +437,7 @@ mod tests {
     fn a_damaged_record_is_not_taken_for_one_that_was_set_aside() {
         let storage = MemoryStorage::default();
         let key = storage_key("k");
-        write(&storage, vec![Write::Put(key.clone(), b"junk".to_vec())]);
+        write(&storage, vec![Write::Put(key.clone(), "junk".into())]);
         assert_eq!(heal(&storage, &key, &[lww(7)]), Ok(Healing::NotDamaged), "it is set aside first");
         let Ok(RecordState::Damaged(damage)) = stored::place(&storage, &key) else { panic!("it is damaged") };
         assert_eq!(damage.found.as_deref(), Some(&b"junk"[..]));

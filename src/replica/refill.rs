@@ -306,11 +306,19 @@ impl Refill {
 
     /// What this node can say about a request id that it does not remember (rule 5). `age` is that of the id, if it is known.
     pub fn memory(&self, now: WallMs, age: Option<Duration>) -> Memory {
+        self.memory_at(now)(age)
+    }
+
+    /// Returns a function that does the same as [`Refill::memory`] for any age, and takes no lock.
+    pub fn memory_at(&self, now: WallMs) -> impl Fn(Option<Duration>) -> Memory + use<> {
         let state = self.state.lock();
-        let Some(stored) = &state.stored else {
-            return if state.is_told { Memory::Lost } else { Memory::Whole };
-        };
-        Memory::after_loss(Duration::from_millis(now.0.saturating_sub(stored.since.0)), age)
+        let lost_at = state.stored.as_ref().map(|stored| stored.since);
+        let is_told = state.is_told;
+        move |age| match lost_at {
+            Some(at) => Memory::after_loss(Duration::from_millis(now.0.saturating_sub(at.0)), age),
+            None if is_told => Memory::Lost,
+            None => Memory::Whole,
+        }
     }
 
     /// Says whether this node must not vote on the map version `asked`, because it may have voted on it with

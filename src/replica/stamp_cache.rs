@@ -6,6 +6,8 @@
 //! bytes for a key, so it holds many more keys than a cache of whole records. The idea is that of Bitcask's key
 //! directory (Sheehy and Smith 2010), but this cache need not have every key.
 //!
+//! Gets use it too: a replica whose cache names the coordinator's version says so, and reads nothing (`src/node/store/shown.rs`).
+//!
 //! The cache consists of many small hash tables, the *shards*. The hash of a key decides which shard has it.
 //!
 //! Invariants:
@@ -23,9 +25,10 @@ mod saved;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use siphasher::sip128::SipHasher13;
+
 use super::stored;
 use crate::storage::{Batch, Write, schema};
-use crate::types::hash;
 use crate::types::ids::{NodeId, TreeId};
 use crate::version::hlc::Stamp;
 use crate::version::record::LwwOrder;
@@ -40,6 +43,8 @@ const CHANGED_KEYS_MAX: usize = 1 << 16;
 
 /// Ten bytes of the hash of a storage key. A shard stores them in place of the key.
 type KeyHash = [u8; 10];
+/// The key of SipHash, which is made for hash tables whose keys an attacker may choose.
+type Secret = [u8; 16];
 type Shard = HashMap<KeyHash, Cached, foldhash::fast::FixedState>;
 
 /// A stored version. The fields have no padding between them.
@@ -58,9 +63,9 @@ pub struct StampCache {
     /// The nodes that have made the cached versions.
     nodes: Vec<NodeId>,
     /// A random key for the hash function, so that nobody can choose two storage keys with the same hash.
-    secret: hash::Secret,
+    secret: Secret,
     /// The trees that were forgotten have other secrets, by their prefixes. So their old entries are never found again.
-    tree_secrets: BTreeMap<Vec<u8>, hash::Secret>,
+    tree_secrets: BTreeMap<Vec<u8>, Secret>,
     /// Whether a warm-up has run to its end, in this process or before the cache was saved.
     pub is_warm: bool,
     /// The keys that have changed since a step of the warm-up began to read. `None` if no step may add its result.
@@ -89,7 +94,7 @@ impl StampCache {
     /// The number of the shard for a key, and the hash under which the key is found there.
     fn locate(&self, storage_key: &[u8]) -> Option<(usize, KeyHash)> {
         let of_tree = storage_key.get(..schema::RANGE_BYTES).and_then(|prefix| self.tree_secrets.get(prefix));
-        let hash: [u8; 14] = hash::keyed(of_tree.unwrap_or(&self.secret), storage_key);
+        let hash = SipHasher13::new_with_key(of_tree.unwrap_or(&self.secret)).hash(storage_key).as_bytes();
         let (number, rest) = hash.split_first_chunk()?;
         let number = (u32::from_be_bytes(*number) as usize).checked_rem(self.shards.len())?;
         Some((number, *rest.first_chunk()?))
@@ -212,7 +217,7 @@ mod tests {
     fn lww(key: &[u8], (stamp, node): LwwOrder) -> Write {
         let payload = Payload::Value("value".into());
         let record = Record::Lww(LwwVersion { stamp, node, payload, expires_at: None, request: None });
-        Write::Put(key.to_vec(), stored::encode(key, None, &codec::encode_record(&record)))
+        Write::Put(key.to_vec(), stored::encode(key, None, &codec::encode_record(&record)).into())
     }
 
     fn note(cache: &mut StampCache, write: Write) {
@@ -233,7 +238,7 @@ mod tests {
         let (key, order) = (key(1), (Stamp(5), NodeId(1)));
         let Write::Put(_, value) = lww(&key, order) else { unreachable!("it is a put") };
         let record = stored::decode(&key, &value).expect("it was just encoded").record;
-        let set_aside = |since| Write::Put(key.clone(), stored::encode_set_aside(&key, since));
+        let set_aside = |since| Write::Put(key.clone(), stored::encode_set_aside(&key, since).into());
         for other in [Write::Delete(key.clone()), set_aside(None), set_aside(Some(&record))] {
             let mut cache = StampCache::new(1 << 20);
             note(&mut cache, lww(&key, order));

@@ -7,6 +7,7 @@
 //! Then follows a record with everything that has arrived for the key since, or nothing. Reads of such a key
 //! fail as damaged until it is healed (`replica::quarantine`).
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::storage::schema;
@@ -82,6 +83,22 @@ pub fn encode(key: &[u8], line: Option<Line>, record_bytes: &[u8]) -> Vec<u8> {
     let mut room = [0; LINE_BYTES_MAX];
     let mark = postcard::to_slice(&line, &mut room).expect("there is room for any line");
     schema::seal_parts(key, &[mark, record_bytes])
+}
+
+/// The number of bytes before the record in a stored value without a local mark. `postcard` encodes `None` as one zero.
+const UNMARKED_HEAD_BYTES: usize = schema::SEAL_BYTES + 1;
+
+/// Does the same as [`encode`] for a record without a local mark that is not encoded yet, so its values are copied only once.
+pub fn encode_unmarked(key: &[u8], record: &Record) -> Vec<u8> {
+    let mut value = codec::encode_record_after(&[0; UNMARKED_HEAD_BYTES], record);
+    schema::seal_in_place(key, &mut value);
+    value
+}
+
+/// The encoded record in a value of [`encode_unmarked`]; `None` if the value has another form. Its checksum is not tested.
+pub fn unmarked_record(value: &Bytes) -> Option<Bytes> {
+    let head = value.first_chunk::<UNMARKED_HEAD_BYTES>()?;
+    matches!(head, [schema::VALUE_MARKER, schema::VALUE_VERSION, .., 0]).then(|| value.slice(head.len()..))
 }
 
 /// Splits a stored value into the local mark and the encoded record.

@@ -58,6 +58,8 @@ pub struct Brings {
     pub sites: bool,
     /// Whether strict `lww` puts make offers, and replicas store firm consents (`src/quorum/put/offers.rs`).
     pub offers: bool,
+    /// Whether offers and the reads of gets travel in frames (`src/rpc/messages/frames.rs`).
+    pub frames: bool,
 }
 
 impl ReleaseLevel {
@@ -96,6 +98,7 @@ impl ReleaseLevel {
             redis: level >= 9,
             sites: level >= 10,
             offers: level >= 11,
+            frames: level >= 11,
         }
     }
 }

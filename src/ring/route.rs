@@ -1,5 +1,6 @@
 //! Finds where a key is stored.
 
+use std::ops::Deref;
 use std::sync::Arc;
 
 use super::layout::ClusterMap;
@@ -10,6 +11,33 @@ use crate::types::ids::{KeyspaceId, Nodes, PartitionId, TreeId};
 use crate::types::key::Position;
 use crate::types::policy::{Keyspace, Level};
 
+/// A keyspace in a snapshot of the cluster map. Unlike a [`Keyspace`], it is cloned without an allocation.
+#[derive(Debug, Clone)]
+pub struct KeyspaceRef {
+    map: Arc<ClusterMap>,
+    index: usize,
+}
+
+impl KeyspaceRef {
+    /// The keyspace with this name, if the map has one.
+    pub fn named(map: &Arc<ClusterMap>, name: &str) -> Option<KeyspaceRef> {
+        KeyspaceRef::find(map, |keyspace| keyspace.name == name)
+    }
+
+    fn find(map: &Arc<ClusterMap>, is_wanted: impl Fn(&Keyspace) -> bool) -> Option<KeyspaceRef> {
+        let index = map.keyspaces.iter().position(is_wanted)?;
+        Some(KeyspaceRef { map: map.clone(), index })
+    }
+}
+
+impl Deref for KeyspaceRef {
+    type Target = Keyspace;
+
+    fn deref(&self) -> &Keyspace {
+        &self.map.keyspaces[self.index]
+    }
+}
+
 /// The keyspace of a request and the replicas of its key. All parts come from one snapshot of the cluster
 /// map, so they agree with each other even if the map changes while the request runs.
 #[derive(Debug, Clone)]
@@ -17,7 +45,7 @@ pub struct Route {
     /// The snapshot of the cluster map.
     pub map: Arc<ClusterMap>,
     /// The keyspace of the request.
-    pub keyspace: Keyspace,
+    pub keyspace: KeyspaceRef,
     /// The key's position on the ring.
     pub position: Position,
     /// The partition that the key belongs to.
@@ -32,7 +60,7 @@ pub struct Route {
 impl Route {
     /// The keyspace and replicas of a partition key; `None` if the map has no keyspace of this name.
     pub fn find(map: Arc<ClusterMap>, keyspace: &str, partition_key: &[u8]) -> Option<Route> {
-        let keyspace = map.keyspace(keyspace)?.clone();
+        let keyspace = KeyspaceRef::named(&map, keyspace)?;
         let position = Position::of(&keyspace.name, partition_key);
         let partition = map.partitions.of(position);
         let replicas = replicas_of(&map, &keyspace, partition);
@@ -54,7 +82,7 @@ impl Route {
 
     /// The route of the same request under another map. `None` if the keyspace does not exist there.
     pub fn under(&self, map: Arc<ClusterMap>) -> Option<Route> {
-        let keyspace = map.keyspace_by_id(self.keyspace.id)?.clone();
+        let keyspace = KeyspaceRef::find(&map, |keyspace| keyspace.id == self.keyspace.id)?;
         let replicas = replicas_of(&map, &keyspace, self.partition);
         let homes = replicas.nodes();
         Some(Route { map, keyspace, replicas, homes, ..self.clone() })

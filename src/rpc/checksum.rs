@@ -26,15 +26,15 @@ fn add_entries(sum: &mut Hasher, entries: &[proto::PageEntry]) {
     entries.iter().for_each(|entry| add_all(sum, [&entry.suffix, &entry.record]));
 }
 
-/// The checksum of requests.
-pub fn of_requests(operations: &[proto::Operation]) -> u32 {
+/// The checksum of requests. The frame is empty below level 11, and then adds nothing.
+pub fn of_requests(operations: &[proto::Operation], frame: &[u8]) -> u32 {
     let mut sum = Hasher::new();
+    sum.update(frame);
     for operation in operations {
         sum.update(&operation.id.to_be_bytes());
         sum.update(&operation.keyspace_id.to_be_bytes());
         add_all(&mut sum, [&operation.key, &operation.sort]);
         match &operation.kind {
-            Some(operation::Kind::Offer(offer)) => add_all(&mut sum, [&offer.terms, &offer.record]),
             Some(operation::Kind::Store(store)) => add_all(&mut sum, [&store.record, &store.remember]),
             Some(operation::Kind::Forward(proto::Forward { request: Some(request), .. })) => match request {
                 forward::Request::Put(put) => {
@@ -65,6 +65,7 @@ pub fn of_requests(operations: &[proto::Operation]) -> u32 {
             None
             | Some(
                 operation::Kind::Fetch(_)
+                | operation::Kind::Offer(_)
                 | operation::Kind::Page(_)
                 | operation::Kind::Forward(_)
                 | operation::Kind::Ping(_)
@@ -89,8 +90,9 @@ pub fn of_requests(operations: &[proto::Operation]) -> u32 {
 }
 
 /// The checksum of answers.
-pub fn of_answers(answers: &[proto::Answer]) -> u32 {
+pub fn of_answers(answers: &[proto::Answer], frame: &[u8]) -> u32 {
     let mut sum = Hasher::new();
+    sum.update(frame);
     for answer in answers {
         sum.update(&answer.id.to_be_bytes());
         match &answer.kind {
@@ -114,7 +116,6 @@ pub fn of_answers(answers: &[proto::Answer]) -> u32 {
                 answer::Kind::Remembered(outcome)
                 | answer::Kind::HeldDead(outcome)
                 | answer::Kind::Cas(outcome)
-                | answer::Kind::Vote(outcome)
                 | answer::Kind::Feed(outcome),
             ) => {
                 add(&mut sum, outcome);
@@ -153,18 +154,29 @@ mod tests {
             ..Default::default()
         };
         let requests = [request];
-        let sum = of_requests(&requests);
+        let sum = of_requests(&requests, &[]);
         let [request] = &requests;
         // Only the flag `fresh` and its field number are not covered: a fresh write and a repair store the same record.
-        let missed_there = missed(request, |request| of_requests(&[request]) == sum);
+        let missed_there = missed(request, |request| of_requests(&[request], &[]) == sum);
         assert!(missed_there < 16, "{missed_there} flips were missed");
 
         let fetched = proto::Fetched { kind: Some(fetched::Kind::Record(record)) };
         let answer = proto::Answer { id: 7, kind: Some(answer::Kind::Fetched(fetched)) };
-        let sum = of_answers(std::slice::from_ref(&answer));
+        let sum = of_answers(std::slice::from_ref(&answer), &[]);
         // A flip can turn a record into a damaged one, which has the same bytes.
-        let missed_here = missed(&answer, |answer| of_answers(&[answer]) == sum);
+        let missed_here = missed(&answer, |answer| of_answers(&[answer], &[]) == sum);
         assert!(missed_here < 4, "{missed_here} flips were missed");
+    }
+
+    #[test]
+    fn each_flipped_bit_of_a_frame_is_found() {
+        let frame = Bytes::from(vec![b'f'; 100]);
+        let requests = proto::Operations { frame: frame.clone(), ..Default::default() };
+        let sum = of_requests(&[], &frame);
+        assert_eq!(missed(&requests, |got| of_requests(&got.operations, &got.frame) == sum), 0);
+        let answers = proto::Answers { frame: frame.clone(), ..Default::default() };
+        let sum = of_answers(&[], &frame);
+        assert_eq!(missed(&answers, |got| of_answers(&got.answers, &got.frame) == sum), 0);
     }
 
     #[test]
@@ -174,6 +186,6 @@ mod tests {
             sort: Bytes::from_static(sort),
             ..Default::default()
         };
-        assert_ne!(of_requests(&[request(b"ab", b"c")]), of_requests(&[request(b"a", b"bc")]));
+        assert_ne!(of_requests(&[request(b"ab", b"c")], &[]), of_requests(&[request(b"a", b"bc")], &[]));
     }
 }

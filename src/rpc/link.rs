@@ -1,51 +1,62 @@
 //! The link to one other node: one connection with one stream of peer requests. Answers are matched to requests
 //! by id.
 //!
-//! The caller gives the link a request and a function that gets the answer. While the link is down or full,
-//! it refuses the request at once, and the other node has surely not seen the request. If the link breaks,
-//! the function of each open request gets an error. Then the other node may or may not have carried out the
+//! The caller gives the link a request and a *waiter* that gets the answer: a function or a mailbox. While the link is down
+//! or full, it refuses the request at once, and the other node has surely not seen the request. If the link breaks,
+//! the waiter of each open request gets an error. Then the other node may or may not have carried out the
 //! request.
 //!
-//! The link does not wait to collect several requests. A message with all requests that wait is sent when
-//! the message before it has left.
+//! The link uses no timer to collect several requests. A message with all requests that wait is sent when
+//! the message before it has left (`link/outbox.rs`).
 //!
 //! Invariants:
-//! 1. The function of each request that the link has accepted is called exactly once: with the answer, or
-//!    with an error when the link ends (known failure F28).
+//! 1. The waiter of each request that the link has accepted is told exactly once: the answer, or
+//!    an error when the link ends (known failure F28).
 //! 2. At most `LINK_OPS` requests with about `LINK_BYTES` bytes are open.
 
+mod outbox;
+mod waiter;
+
 use std::collections::BTreeMap;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::task::{Context, Poll};
+use std::task::Waker;
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message as _;
-use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::StreamExt;
 use tonic::transport::{Channel, Endpoint};
 
+use self::outbox::{Envelope, OperationStream, Outbox};
+use self::waiter::{End, Waiter};
+pub use self::waiter::{Heard, NoAnswer};
 use super::checksum;
+use super::messages::PeerRequest;
+use super::messages::frames::{self, Head};
 use super::messages::hello::{Hello, HelloRefusal, Preamble, Release, Welcome};
+use super::messages::offers::Offer;
+use super::messages::records::FetchAnswer;
 use super::messages::status::Ping;
-use super::messages::{PeerRefusal, PeerRequest};
 use crate::canary::{self, Canary};
+use crate::mailbox::Mailbox;
 use crate::net::transport::{Connection, Network};
 use crate::proto::liveness::{LiveSocket, PING_TIMEOUT, Patience};
-use crate::proto::{self, answer, operation, peer_client::PeerClient};
+use crate::proto::{self, operation, peer_client::PeerClient};
+use crate::quorum::consent;
 use crate::quorum::silence::{Judgement, Silence};
+use crate::replica::fetch::Have;
 use crate::ring::release::{Disagreement, ReleaseLevel};
+use crate::ring::transition::owners_version::OwnersVersion;
 use crate::types::ids::NodeId;
-use crate::types::limits::{ENVELOPE_BYTES, ENVELOPE_OPS, LINK_BYTES, LINK_OPS, MESSAGE_BYTES_MAX};
+use crate::types::limits::{LINK_BYTES, LINK_OPS, MESSAGE_BYTES_MAX};
 use crate::types::time::Mono;
 use crate::version::hlc::Stamp;
 
-/// How often an empty message is sent to the other node while there are no requests. The message carries the
-/// clocks of this node.
-const IDLE: Duration = Duration::from_secs(1);
+/// No request in a frame has more bytes than this besides its key and its value.
+const ENTRY_BYTES: usize = 192;
 /// How long the other end of a connection between nodes may be silent.
 pub(super) const PATIENCE: Patience =
     Patience { ping_after: Duration::from_millis(400), answer_within: Duration::from_millis(900) };
@@ -61,44 +72,9 @@ pub enum NotSent {
     Full,
 }
 
-/// Why a request that the link has accepted has no answer.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum NoAnswer {
-    /// The connection broke. The other node may have carried out the request.
-    #[error("the connection broke")]
-    Lost,
-    /// The other node refused the request.
-    #[error("{0}")]
-    Refused(PeerRefusal),
-    /// The answer of the other node does not fit the request.
-    #[error("its answer makes no sense")]
-    Nonsense,
-}
-
-/// How a request to another node ended.
-#[derive(Debug)]
-pub struct Heard<A> {
-    /// The answer, or why there is none.
-    pub answer: Result<A, NoAnswer>,
-    /// The size of the request and the answer as messages, in bytes.
-    pub bytes: usize,
-}
-
-/// The error for a request whose connection broke before the answer came.
-struct Lost;
-
-/// A function that gets the answer to one request.
-type Waiter = Box<dyn FnOnce(Result<answer::Kind, Lost>) + Send>;
-
 struct OpenRequest {
     waiter: Waiter,
     bytes: usize,
-}
-
-struct Outgoing {
-    operation: proto::Operation,
-    bytes: usize,
-    epoch: u64,
 }
 
 /// The requests that wait for an answer.
@@ -120,13 +96,13 @@ struct Shared {
     next_id: AtomicU64,
     bytes: AtomicUsize,
     in_flight: Mutex<InFlight>,
+    outbox: Arc<Mutex<Outbox>>,
 }
 
 /// The link to one other node, for callers that send requests. It is cheap to clone.
 #[derive(Clone)]
 pub struct PeerLink {
     shared: Arc<Shared>,
-    queue: mpsc::UnboundedSender<Outgoing>,
 }
 
 /// Provides what this node says about itself in each message to another node.
@@ -167,14 +143,8 @@ impl LinkError {
     }
 }
 
-/// The receiving end of a link's queue of requests. One connection after the other uses it.
-pub struct LinkQueue {
-    receiver: Arc<tokio::sync::Mutex<mpsc::UnboundedReceiver<Outgoing>>>,
-}
-
-/// Makes a link without a connection, and the queue that [`PeerLink::run`] needs.
-pub fn new_link() -> (PeerLink, LinkQueue) {
-    let (queue, receiver) = mpsc::unbounded_channel();
+/// Makes a link without a connection.
+pub fn new_link() -> PeerLink {
     let shared = Shared {
         made: Instant::now(),
         up: AtomicBool::new(false),
@@ -183,15 +153,14 @@ pub fn new_link() -> (PeerLink, LinkQueue) {
         next_id: AtomicU64::new(1),
         bytes: AtomicUsize::new(0),
         in_flight: Mutex::default(),
+        outbox: Arc::default(),
     };
-    let link = PeerLink { shared: Arc::new(shared), queue };
-    (link, LinkQueue { receiver: Arc::new(tokio::sync::Mutex::new(receiver)) })
+    PeerLink { shared: Arc::new(shared) }
 }
 
 /// About how many bytes an operation (a request as a message) has.
 fn operation_bytes(operation: &proto::Operation) -> usize {
     let body = match &operation.kind {
-        Some(operation::Kind::Offer(offer)) => offer.record.len(),
         Some(operation::Kind::Store(store)) => store.record.len(),
         Some(operation::Kind::Accept(body) | operation::Kind::Propose(body)) => body.len(),
         Some(operation::Kind::Forward(forward)) => prost::Message::encoded_len(forward),
@@ -235,33 +204,56 @@ impl PeerLink {
         let context = request.context();
         let mut operation = request.into_wire();
         operation.until_us = until.map_or(0, |until| until.0);
-        let sent = operation.encoded_len();
-        self.send(
-            operation,
-            Box::new(move |result| {
-                let Ok(kind) = result else {
-                    return heard(Heard { answer: Err(NoAnswer::Lost), bytes: sent });
-                };
-                let bytes = sent + kind.encoded_len();
-                let answer = match kind {
-                    answer::Kind::Refused(refusal) => {
-                        let reason = refusal.reason();
-                        Err(NoAnswer::Refused(PeerRefusal { reason, message: refusal.message }))
-                    }
-                    kind => Q::read_answer(context, kind).ok_or(NoAnswer::Nonsense),
-                };
-                heard(Heard { answer, bytes });
-            }),
-        )
+        let waiter = Waiter::function::<Q>(context, operation.encoded_len(), heard);
+        self.send_operation(operation, waiter)
     }
 
-    fn send(&self, mut operation: proto::Operation, waiter: Waiter) -> Result<(), NotSent> {
-        let bytes = operation_bytes(&operation);
+    fn send_operation(&self, operation: proto::Operation, waiter: Waiter) -> Result<(), NotSent> {
+        self.send(operation_bytes(&operation), waiter, |id, envelope| {
+            envelope.operations.push(proto::Operation { id, ..operation });
+        })
+    }
+
+    /// Does the same as [`PeerLink::ask`] for an offer. The cluster must have a level with frames.
+    pub fn offer(
+        &self,
+        offer: &Offer,
+        owners: OwnersVersion,
+        until: Mono,
+        mailbox: Mailbox<Result<consent::Answer, NoAnswer>>,
+    ) -> Result<(), NotSent> {
+        let value = offer.version.as_ref().map_or(0, |version| version.value.len());
+        let bytes = ENTRY_BYTES + offer.storage_key.len() + value;
+        self.send(bytes, Waiter::Vote(mailbox), |id, envelope| {
+            frames::add_offer(envelope.frame(bytes), Head::new(id, owners, Some(until)), offer);
+        })
+    }
+
+    /// Does the same as [`PeerLink::ask`] for a [`frames::Read`]. The cluster must have a level with frames.
+    pub fn read(
+        &self,
+        storage_key: &Bytes,
+        have: Option<Have>,
+        owners: OwnersVersion,
+        mailbox: Mailbox<Result<FetchAnswer, NoAnswer>>,
+    ) -> Result<(), NotSent> {
+        let bytes = ENTRY_BYTES + storage_key.len();
+        self.send(bytes, Waiter::Record(mailbox), |id, envelope| {
+            frames::add_read(envelope.frame(bytes), Head::new(id, owners, None), storage_key, have);
+        })
+    }
+
+    /// Accepts a request of about `bytes` bytes, if there is room. `add` gets its id, and must write it into the message.
+    fn send(
+        &self,
+        bytes: usize,
+        waiter: Waiter,
+        add: impl FnOnce(u64, &mut Envelope),
+    ) -> Result<(), NotSent> {
         let id = self.shared.next_id.fetch_add(1, Ordering::Relaxed);
-        operation.id = id;
         let mut in_flight = self.shared.in_flight.lock();
         // The state of the connection is checked under the lock. So if the connection breaks, either the
-        // request is refused now, or `fail_all` finds it and calls its function.
+        // request is refused now, or `fail_all` finds it and tells its waiter.
         if !self.is_up() {
             return Err(NotSent::Down);
         }
@@ -270,17 +262,19 @@ impl PeerLink {
             return Err(NotSent::Full);
         }
         self.shared.bytes.fetch_add(bytes, Ordering::Relaxed);
-        let epoch = self.shared.epoch.load(Ordering::Relaxed);
         let before = in_flight.requests.insert(id, OpenRequest { waiter, bytes });
         assert!(before.is_none(), "each request has an id of its own");
         let now = self.shared.now();
         in_flight.silence.sent(now);
         // So a silence is known when the first request depends on it.
         let judgement = in_flight.silence.judge(now);
-        // Sending to the queue fails only if the task of the link has ended. Then `fail_all` calls the
-        // function of this request with an error.
-        let _ = self.queue.send(Outgoing { operation, bytes, epoch });
+        // The outbox is locked first, so the request can't reach a later connection. Answers need not wait while a large value is copied.
+        let mut outbox = self.shared.outbox.lock();
         drop(in_flight);
+        add(id, outbox.envelope_for(bytes));
+        let waker = outbox.waker.take();
+        drop(outbox);
+        waker.into_iter().for_each(Waker::wake);
         if judgement == Judgement::Ask {
             self.ping(now);
         }
@@ -340,10 +334,23 @@ impl PeerLink {
         in_flight.silence.heard(self.shared.now(), is_open);
     }
 
-    fn answered(&self, answer: proto::Answer) {
-        let Some(entry) = self.shared.in_flight.lock().requests.remove(&answer.id) else { return };
+    fn answered(&self, id: u64, end: End) {
+        let Some(entry) = self.shared.in_flight.lock().requests.remove(&id) else { return };
         self.release(entry.bytes);
-        (entry.waiter)(answer.kind.ok_or(Lost));
+        entry.waiter.tell(end);
+    }
+
+    /// Passes on all answers of a message.
+    fn take_answers(&self, message: proto::Answers) -> Result<(), LinkError> {
+        for answer in message.answers {
+            self.answered(answer.id, answer.kind.map_or(End::Lost, End::Answer));
+        }
+        for vote in frames::votes(&message.frame) {
+            let (id, vote) = vote.map_err(|bad| LinkError::broken(&bad))?;
+            self.answered(id, End::Vote(vote));
+        }
+        self.heard();
+        Ok(())
     }
 
     /// Subtracts the bytes of a request that is not open any more.
@@ -355,12 +362,12 @@ impl PeerLink {
     /// Marks the link as up. From now on it accepts requests.
     fn set_up(&self) {
         let in_flight = self.shared.in_flight.lock();
-        assert!(in_flight.requests.is_empty(), "the function of a request that was lost was not called");
+        assert!(in_flight.requests.is_empty(), "the waiter of a request that was lost was not told");
         let was_up = self.shared.up.swap(true, Ordering::AcqRel);
         assert!(!was_up, "two connections would take the requests of one link");
     }
 
-    /// Marks the link as down, and calls the function of each open request with an error.
+    /// Marks the link as down, and tells each waiter an error.
     fn fail_all(&self) {
         let mut in_flight = self.shared.in_flight.lock();
         self.shared.up.store(false, Ordering::Release);
@@ -370,11 +377,11 @@ impl PeerLink {
             if !canary::is_on(Canary::BytesLeaked) {
                 self.release(entry.bytes);
             }
-            (entry.waiter)(Err(Lost));
+            entry.waiter.tell(End::Lost);
         }
     }
 
-    /// Connects, greets the other node, and sends the requests in the queue until the connection ends. `up`
+    /// Connects, greets the other node, and sends the requests of the link until the connection ends. `up`
     /// is called once the link is up, with the answer to the greeting. `observe` is called with each clock
     /// that the other node sends.
     pub async fn run(
@@ -382,17 +389,11 @@ impl PeerLink {
         channel: Channel,
         hello: Hello,
         introduction: Arc<dyn Introduction>,
-        queue: &LinkQueue,
         up: impl FnOnce(&Welcome) + Send,
         observe: impl Fn(Stamp) + Send,
     ) -> LinkError {
-        let result = self.serve(channel, hello, introduction, queue, up, observe).await;
+        let result = self.serve(channel, hello, introduction, up, observe).await;
         self.fail_all();
-        // The functions of the requests that are still in the queue were called with an error. So the
-        // requests are removed. They would only take memory until the next connection.
-        if let Ok(mut receiver) = queue.receiver.try_lock() {
-            while receiver.try_recv().is_ok() {}
-        }
         result.err().unwrap_or_else(|| LinkError::Broken("the peer closed the stream".into()))
     }
 
@@ -401,7 +402,6 @@ impl PeerLink {
         channel: Channel,
         hello: Hello,
         introduction: Arc<dyn Introduction>,
-        queue: &LinkQueue,
         up: impl FnOnce(&Welcome) + Send,
         observe: impl Fn(Stamp) + Send,
     ) -> Result<(), LinkError> {
@@ -415,14 +415,9 @@ impl PeerLink {
         let agreed = agreed.map_err(|why| LinkError::Broken(why.to_string()))?;
         let has_checksums = agreed.brings().message_checksums;
         let epoch = self.shared.epoch.fetch_add(1, Ordering::Relaxed) + 1;
-        let stream = OperationStream {
-            has_checksums,
-            receiver: queue.receiver.clone().lock_owned().await,
-            introduction: introduction.clone(),
-            epoch,
-            greeted: false,
-            idle: tokio::time::interval(IDLE),
-        };
+        let sender = introduction.clone();
+        let preamble = Box::new(move || sender.preamble());
+        let (stream, _guard) = OperationStream::open(&self.shared.outbox, preamble, epoch, has_checksums);
         let mut answers = client.exchange(stream).await.map_err(|s| LinkError::broken(&s))?.into_inner();
         introduction.welcomed(peer, &welcome);
         self.set_up();
@@ -432,76 +427,17 @@ impl PeerLink {
         loop {
             match answers.next().await {
                 Some(Ok(message)) => {
-                    if has_checksums && message.checksum != checksum::of_answers(&message.answers) {
+                    if has_checksums
+                        && message.checksum != checksum::of_answers(&message.answers, &message.frame)
+                    {
                         return Err(LinkError::Broken("an answer was damaged on its way".into()));
                     }
                     observe(Stamp(message.clock));
-                    message.answers.into_iter().for_each(|answer| self.answered(answer));
-                    self.heard();
+                    self.take_answers(message)?;
                 }
                 Some(Err(status)) => return Err(LinkError::broken(&status)),
                 None => return Ok(()),
             }
-        }
-    }
-}
-
-/// The stream of messages to the other node. Each message gets all requests that wait when it is sent.
-struct OperationStream {
-    receiver: tokio::sync::OwnedMutexGuard<mpsc::UnboundedReceiver<Outgoing>>,
-    introduction: Arc<dyn Introduction>,
-    epoch: u64,
-    greeted: bool,
-    idle: tokio::time::Interval,
-    /// Whether the other node expects checksums.
-    has_checksums: bool,
-}
-
-impl OperationStream {
-    /// Makes the message with these requests.
-    fn message(&self, operations: Vec<proto::Operation>) -> proto::Operations {
-        let checksum = if self.has_checksums { checksum::of_requests(&operations) } else { 0 };
-        proto::Operations { checksum, ..self.introduction.preamble().to_wire(operations) }
-    }
-}
-
-impl futures_core::Stream for OperationStream {
-    type Item = proto::Operations;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<proto::Operations>> {
-        if !self.greeted {
-            // The first message is empty. It names the sender. It is also needed because the other node does
-            // not begin its answer before it got a message.
-            self.greeted = true;
-            return Poll::Ready(Some(self.message(Vec::new())));
-        }
-        let mut operations = Vec::new();
-        let mut bytes = 0;
-        loop {
-            match self.receiver.poll_recv(cx) {
-                Poll::Ready(Some(outgoing)) => {
-                    assert!(
-                        outgoing.epoch <= self.epoch,
-                        "a request is thrown away that nobody has answered yet"
-                    );
-                    if outgoing.epoch != self.epoch {
-                        continue;
-                    }
-                    bytes += outgoing.bytes;
-                    operations.push(outgoing.operation);
-                    if operations.len() < ENVELOPE_OPS && bytes < ENVELOPE_BYTES {
-                        continue;
-                    }
-                }
-                Poll::Ready(None) if operations.is_empty() => return Poll::Ready(None),
-                Poll::Pending if operations.is_empty() => {
-                    if self.idle.poll_tick(cx).is_pending() {
-                        return Poll::Pending;
-                    }
-                }
-                Poll::Ready(None) | Poll::Pending => {}
-            }
-            return Poll::Ready(Some(self.message(operations)));
         }
     }
 }

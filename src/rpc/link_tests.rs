@@ -4,13 +4,13 @@ use super::*;
 use crate::rpc::messages::status::Ping;
 
 /// A link that is up and has as many open requests as it may have.
-pub fn full_link() -> (PeerLink, LinkQueue) {
-    let (link, queue) = new_link();
+pub fn full_link() -> PeerLink {
+    let link = new_link();
     link.set_up();
     while link.ask(Ping, None, |_| {}).is_ok() {}
     assert_eq!(link.in_flight(), LINK_OPS);
-    queue.take_sent();
-    (link, queue)
+    link.take_sent();
+    link
 }
 
 impl PeerLink {
@@ -18,14 +18,12 @@ impl PeerLink {
     pub fn make_room(&self) {
         let oldest = self.shared.in_flight.lock().requests.keys().next().copied();
         let id = oldest.expect("a request is open");
-        self.answered(proto::Answer { id, kind: Some(answer::Kind::Pong(true)) });
+        self.answered(id, End::Answer(proto::answer::Kind::Pong(true)));
     }
-}
 
-impl LinkQueue {
     /// The requests that were sent since the last call.
     pub fn take_sent(&self) -> Vec<operation::Kind> {
-        let mut receiver = self.receiver.try_lock().expect("there is no connection");
-        std::iter::from_fn(|| receiver.try_recv().ok()).filter_map(|sent| sent.operation.kind).collect()
+        let envelopes = std::mem::take(&mut self.shared.outbox.lock().envelopes);
+        envelopes.into_iter().flat_map(|envelope| envelope.operations).filter_map(|sent| sent.kind).collect()
     }
 }

@@ -7,7 +7,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -15,13 +15,15 @@ use tokio_stream::StreamExt;
 use tonic::transport::Server;
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use super::messages::frames::{self, BadFrame};
 use super::messages::hello::{Hello, HelloRefusal, PeerClocks, Welcome, founding_of, sender_of};
 use super::messages::maps::{Decree, Newcomer, newcomer_of, reply_to_wire};
 use super::messages::owners::owners_of;
-use super::messages::{AnswerSlot, Asked, PeerRefusal, Reason};
+use super::messages::{AnswerSlot, Asked, PeerRefusal, Reason, Sent};
 use super::{checksum, link};
+use crate::net::gathering::Gathering;
 use crate::net::transport::{BoxFuture, ConnectInfo};
-use crate::proto::{self, answer, operation, peer_server::Peer, peer_server::PeerServer};
+use crate::proto::{self, answer, operation, peer_codec, peer_server::Peer, peer_server::PeerServer};
 use crate::ring::aside::Completeness;
 use crate::ring::decree::Reply;
 use crate::ring::release::{Disagreement, ReleaseLevel};
@@ -30,6 +32,9 @@ use crate::types::ids::{FoundingId, LayoutVersion, MapVersion, NodeId, Nonce};
 use crate::types::limits::{ENVELOPE_BYTES, ENVELOPE_OPS, LINK_OPS, MESSAGE_BYTES_MAX};
 use crate::types::time::Mono;
 use crate::version::hlc::Stamp;
+
+/// A usual vote with its id has no more bytes than this.
+const VOTE_BYTES: usize = 40;
 
 /// What this node knows about the sender of a request.
 #[derive(Debug, Clone, Copy)]
@@ -141,36 +146,57 @@ impl<H: PeerHandler> Drop for Linked<H> {
 
 /// The stream of messages with answers. Each message gets all answers that wait when it is sent.
 struct AnswerStream<H> {
-    answers: mpsc::UnboundedReceiver<proto::Answer>,
+    answers: mpsc::UnboundedReceiver<Sent>,
+    /// The first answer of the next message.
+    first: Option<Sent>,
+    gathering: Gathering,
     node: Arc<H>,
     /// Whether the asking node expects checksums. It is set before the first request is answered.
     has_checksums: Arc<AtomicBool>,
+}
+
+impl<H: PeerHandler> AnswerStream<H> {
+    /// Makes a message of the answers that wait, as far as they fit.
+    fn message(&mut self) -> proto::Answers {
+        let mut answers = Vec::new();
+        let mut frame = Vec::new();
+        let mut bytes = 0;
+        let mut room = ENVELOPE_OPS.min(1 + self.answers.len());
+        while room > 0
+            && bytes < ENVELOPE_BYTES
+            && let Some(sent) = self.first.take().or_else(|| self.answers.try_recv().ok())
+        {
+            match sent {
+                Sent::Answer(answer) => {
+                    bytes += answer_bytes(&answer);
+                    if answers.is_empty() {
+                        answers.reserve(room.next_power_of_two());
+                    }
+                    answers.push(answer);
+                }
+                Sent::Vote(id, vote) => {
+                    frame.reserve(room * VOTE_BYTES);
+                    frames::add_vote(&mut frame, id, vote);
+                }
+            }
+            room -= 1;
+        }
+        let has_checksums = self.has_checksums.load(Ordering::Acquire);
+        let checksum = if has_checksums { checksum::of_answers(&answers, &frame) } else { 0 };
+        proto::Answers { clock: self.node.clock().0, answers, checksum, frame: frame.into() }
+    }
 }
 
 impl<H: PeerHandler> futures_core::Stream for AnswerStream<H> {
     type Item = Result<proto::Answers, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let mut answers = Vec::new();
-        let mut bytes = 0;
-        loop {
-            match self.answers.poll_recv(cx) {
-                Poll::Ready(Some(answer)) => {
-                    bytes += answer_bytes(&answer);
-                    answers.push(answer);
-                    if answers.len() < ENVELOPE_OPS && bytes < ENVELOPE_BYTES {
-                        continue;
-                    }
-                }
-                Poll::Ready(None) if answers.is_empty() => return Poll::Ready(None),
-                Poll::Pending if answers.is_empty() => return Poll::Pending,
-                Poll::Ready(None) | Poll::Pending => {}
-            }
-            let clock = self.node.clock().0;
-            let has_checksums = self.has_checksums.load(Ordering::Acquire);
-            let checksum = if has_checksums { checksum::of_answers(&answers) } else { 0 };
-            return Poll::Ready(Some(Ok(proto::Answers { clock, answers, checksum })));
+        if self.first.is_none() {
+            let Some(first) = ready!(self.answers.poll_recv(cx)) else { return Poll::Ready(None) };
+            self.first = Some(first);
         }
+        ready!(self.gathering.poll(cx));
+        Poll::Ready(Some(Ok(self.message())))
     }
 }
 
@@ -198,38 +224,52 @@ fn take_message<H: PeerHandler>(
     node: &H,
     id: NodeId,
     message: proto::Operations,
-    answers: &mpsc::UnboundedSender<proto::Answer>,
+    answers: &mpsc::UnboundedSender<Sent>,
     under_way: &Arc<AtomicUsize>,
-) {
+) -> Result<(), BadFrame> {
     let clocks = PeerClocks::read(&message);
-    let now = node.observe_clock(id, clocks);
-    let value_limit = node.value_limit();
-    for operation in message.operations {
-        let before = under_way.fetch_add(1, Ordering::Relaxed);
-        let slot = AnswerSlot::new(operation.id, answers.clone(), under_way.clone());
-        if before >= LINK_OPS {
-            slot.refuse(PeerRefusal::new(Reason::Overloaded, "too many questions of this node are open"));
-            continue;
-        }
-        let from = Sender {
-            node: id,
-            founding: founding_of(message.founding_id),
-            layout_version: LayoutVersion(message.layout_version),
-            owners: owners_of(&operation),
-            sent: clocks.clocks.up,
-            now,
-            until: (operation.until_us > 0).then_some(Mono(operation.until_us)),
+    let sender = Sender {
+        node: id,
+        founding: founding_of(message.founding_id),
+        layout_version: LayoutVersion(message.layout_version),
+        owners: None,
+        sent: clocks.clocks.up,
+        now: node.observe_clock(id, clocks),
+        until: None,
+    };
+    // Returns the object that answers a request, or refuses the request.
+    let admit = |request: u64, from: &Sender, is_ping: bool| {
+        let is_over = under_way.fetch_add(1, Ordering::Relaxed) >= LINK_OPS;
+        let slot = AnswerSlot::new(request, answers.clone(), under_way.clone());
+        let refusal = match is_over {
+            true => Some(PeerRefusal::new(Reason::Overloaded, "too many questions of this node are open")),
+            false => node.check(from, is_ping).err(),
         };
+        let Some(refusal) = refusal else { return Some(slot) };
+        slot.refuse(refusal);
+        None
+    };
+    for operation in message.operations {
+        let until = (operation.until_us > 0).then_some(Mono(operation.until_us));
+        let from = Sender { owners: owners_of(&operation), until, ..sender };
         let is_ping = matches!(operation.kind, Some(operation::Kind::Ping(_)));
-        match node.check(&from, is_ping) {
-            Ok(()) => {
-                if let Some(request) = Asked::read(operation, slot, value_limit) {
-                    node.answer(from, request);
-                }
-            }
+        if let Some(slot) = admit(operation.id, &from, is_ping)
+            && let Some(request) = Asked::read(operation, slot, node.value_limit())
+        {
+            node.answer(from, request);
+        }
+    }
+    for (number, entry) in frames::requests(&message.frame).enumerate() {
+        // Each request gets an answer, which takes far more memory than the shortest entry.
+        let (head, request) = entry.ok().filter(|_| number < peer_codec::ENTRIES).ok_or(BadFrame)?;
+        let from = Sender { owners: Some(head.owners), until: head.until(), ..sender };
+        let Some(slot) = admit(head.id, &from, false) else { continue };
+        match request {
+            Ok(request) => node.answer(from, Asked::of_frame(request, slot)),
             Err(refusal) => slot.refuse(refusal),
         }
     }
+    Ok(())
 }
 
 /// Makes the gRPC status for a refused call about the cluster map.
@@ -262,7 +302,13 @@ impl<H: PeerHandler> Peer for PeerService<H> {
         let mut messages = request.into_inner();
         let (send, answers) = mpsc::unbounded_channel();
         let has_checksums = Arc::new(AtomicBool::new(false));
-        let stream = AnswerStream { answers, node: node.clone(), has_checksums: has_checksums.clone() };
+        let stream = AnswerStream {
+            answers,
+            first: None,
+            gathering: Gathering::default(),
+            node: node.clone(),
+            has_checksums: has_checksums.clone(),
+        };
         tokio::spawn(async move {
             let under_way = Arc::new(AtomicUsize::new(0));
             let mut sender: Option<Linked<H>> = None;
@@ -290,12 +336,15 @@ impl<H: PeerHandler> Peer for PeerService<H> {
                 }
                 let Some(Linked { id, .. }) = &sender else { break };
                 if has_checksums.load(Ordering::Acquire)
-                    && message.checksum != checksum::of_requests(&message.operations)
+                    && message.checksum != checksum::of_requests(&message.operations, &message.frame)
                 {
                     tracing::error!(from = %id, "a message was damaged on its way; the connection ends");
                     break;
                 }
-                take_message(&*node, *id, message, &send, &under_way);
+                if let Err(error) = take_message(&*node, *id, message, &send, &under_way) {
+                    tracing::error!(from = %id, %error, "a message is refused; the connection ends");
+                    break;
+                }
             }
         });
         Ok(Response::new(Box::pin(stream)))

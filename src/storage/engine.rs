@@ -51,7 +51,7 @@ impl Entry {
     /// A batch that has only this write.
     pub fn to_batch(&self) -> Batch {
         let write = match self.value() {
-            Some(value) => Write::Put(self.key().to_vec(), value.to_vec()),
+            Some(value) => Write::Put(self.key().to_vec(), Bytes::copy_from_slice(value)),
             None => Write::Delete(self.key().to_vec()),
         };
         Batch { writes: vec![write] }

@@ -30,21 +30,23 @@ use super::{Batch, KeyValue, Storage, StorageError, Write, is_empty_range};
 /// the storage.
 const SCAN_CHUNK: usize = 32;
 
+/// The map and the undo lists share a key. So to replace a value takes one allocation, as in the tables of the commit log.
+type Key = Arc<[u8]>;
 type Value = Arc<[u8]>;
 
 /// The keys that a batch wrote, with the values that they had before, in the order of the writes.
-type Undo = Vec<(Vec<u8>, Option<Value>)>;
+type Undo = Vec<(Key, Option<Value>)>;
 
 /// What is left of one loss. A crash does not undo it.
 struct Loss {
     spans: Vec<Span>,
     /// The keys that were written and synced since. The undo lists have those that are not synced.
-    rewritten: BTreeSet<Vec<u8>>,
+    rewritten: BTreeSet<Key>,
 }
 
 #[derive(Default)]
 struct State {
-    map: BTreeMap<Vec<u8>, Value>,
+    map: BTreeMap<Key, Value>,
     bytes: u64,
     unsynced: Vec<Undo>,
     capacity: Option<u64>,
@@ -97,12 +99,12 @@ impl MemoryStorage {
     pub fn lose(&self, span: &Span, older: Vec<KeyValue>) {
         let mut state = self.state.lock();
         state.settle();
-        let gone: Vec<Vec<u8>> = state.map.keys().filter(|key| span.contains(key)).cloned().collect();
+        let gone: Vec<Key> = state.map.keys().filter(|key| span.contains(key)).cloned().collect();
         for key in gone {
             state.set(key, None);
         }
         for (key, value) in older.into_iter().filter(|(key, _)| span.contains(key)) {
-            state.set(key, Some(Value::from(value)));
+            state.set(Key::from(key), Some(Value::from(value)));
         }
         state.losses.push(Loss { spans: vec![span.clone()], rewritten: BTreeSet::new() });
     }
@@ -152,7 +154,7 @@ impl MemoryStorage {
         }
         let state = self.state.lock();
         let range = state.map.range::<[u8], _>((from, to));
-        let copy = |(key, value): (&Vec<u8>, &Value)| (key.clone(), value.clone());
+        let copy = |(key, value): (&Key, &Value)| (key.to_vec(), value.clone());
         if reverse {
             range.rev().take(SCAN_CHUNK).map(copy).collect()
         } else {
@@ -165,7 +167,7 @@ impl State {
     fn is_lost(&self, key: &[u8]) -> bool {
         let hides =
             |loss: &Loss| loss.spans.iter().any(|span| span.contains(key)) && !loss.rewritten.contains(key);
-        self.losses.iter().any(hides) && !self.unsynced.iter().flatten().any(|(written, _)| written == key)
+        self.losses.iter().any(hides) && !self.unsynced.iter().flatten().any(|(written, _)| **written == *key)
     }
 
     /// The first lost keys that a scan comes to.
@@ -186,7 +188,7 @@ impl State {
         self.unsynced.clear();
     }
 
-    fn set(&mut self, key: Vec<u8>, value: Option<Value>) -> Option<Value> {
+    fn set(&mut self, key: Key, value: Option<Value>) -> Option<Value> {
         let key_bytes = key.len() as u64;
         let size = |value: &Option<Value>| value.as_ref().map_or(0, |v| key_bytes + v.len() as u64);
         let added = size(&value);
@@ -212,14 +214,16 @@ impl State {
             return Err(error);
         }
         let before = self.bytes;
-        let mut undo = Undo::new();
+        let mut undo = Undo::with_capacity(batch.writes.len());
         for write in &batch.writes {
             let (key, value) = match write {
-                Write::Put(key, value) => (key, Some(Value::from(value.as_slice()))),
+                Write::Put(key, value) => (key, Some(Value::from(&value[..]))),
                 Write::Delete(key) => (key, None),
             };
+            let known = self.map.get_key_value(&key[..]).map(|(known, _)| known.clone());
+            let key = known.unwrap_or_else(|| Key::from(&key[..]));
             let old = self.set(key.clone(), value);
-            undo.push((key.clone(), old));
+            undo.push((key, old));
         }
         if self.bytes > before && self.capacity.is_some_and(|capacity| self.bytes > capacity) {
             self.undo(undo);

@@ -35,6 +35,8 @@ use std::ops::Bound;
 use std::path::Path;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 pub use self::error::StorageError;
 use self::upkeep::Upkeep;
 use crate::types::disk::DiskSpace;
@@ -42,8 +44,8 @@ use crate::types::disk::DiskSpace;
 /// One write of a batch: it sets or removes one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Write {
-    /// Sets a key.
-    Put(Vec<u8>, Vec<u8>),
+    /// Sets a key. The value may share its memory with the message that has brought it.
+    Put(Vec<u8>, Bytes),
     /// Removes a key.
     Delete(Vec<u8>),
 }
@@ -72,7 +74,7 @@ impl Batch {
 
     /// Adds a write that sets a key.
     pub fn put(&mut self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) {
-        self.writes.push(Write::Put(key.into(), value.into()));
+        self.writes.push(Write::Put(key.into(), Bytes::from(value.into())));
     }
 
     /// Adds a write that removes a key.

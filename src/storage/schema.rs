@@ -47,9 +47,12 @@
 
 use std::fmt;
 
+use bytes::Bytes;
+
 use crate::types::hash;
 use crate::types::ids::{KeyspaceId, NodeId, PartitionId, RequestId};
 use crate::types::key::Key;
+use crate::types::limits::{PARTITION_KEY_BYTES, SORT_KEY_BYTES};
 use crate::types::time::WallMs;
 
 /// First byte of the key of a record.
@@ -263,6 +266,22 @@ pub fn split_record_key(storage_key: &[u8]) -> Option<(PartitionId, KeyspaceId, 
     Some((partition, keyspace, split_suffix(&storage_key[RANGE_BYTES..])?))
 }
 
+/// Whether [`split_record_key`] would accept this key, if its slot is right. This needs neither a hash nor an allocation.
+pub fn has_form_of_record_key(storage_key: &[u8]) -> bool {
+    let Some(mut rest) = split_range(storage_key).and(storage_key.get(RANGE_BYTES + SLOT_BYTES..)) else {
+        return false;
+    };
+    for length in 0..=PARTITION_KEY_BYTES {
+        rest = match rest {
+            [ESCAPE, END, sort_key @ ..] => return length > 0 && sort_key.len() <= SORT_KEY_BYTES,
+            [ESCAPE, ESCAPED_ZERO, tail @ ..] => tail,
+            [ESCAPE, ..] | [] => return false,
+            [_, tail @ ..] => tail,
+        };
+    }
+    false
+}
+
 /// Decodes the client's key from a suffix that [`record_suffix`] made; `None` if it is not such a suffix.
 pub fn split_suffix(suffix: &[u8]) -> Option<Key> {
     let mut partition_key = Vec::new();
@@ -450,12 +469,18 @@ pub fn seal(key: &[u8], body: &[u8]) -> Vec<u8> {
 /// Does the same as [`seal`] for a body that consists of several parts, so that the caller need not join them first.
 pub fn seal_parts(key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
     let mut out = Vec::with_capacity(SEAL_BYTES + parts.iter().map(|part| part.len()).sum::<usize>());
-    out.extend_from_slice(&[VALUE_MARKER, VALUE_VERSION]);
     out.resize(SEAL_BYTES, 0);
     parts.iter().for_each(|part| out.extend_from_slice(part));
-    let checksum = checksum(VALUE_VERSION, key, &out[SEAL_BYTES..]);
-    out[SEAL_BYTES - CHECKSUM_BYTES..SEAL_BYTES].copy_from_slice(&checksum);
+    seal_in_place(key, &mut out);
     out
+}
+
+/// Overwrites the first [`SEAL_BYTES`] bytes of `value` with the seal of the rest, which is the body.
+pub fn seal_in_place(key: &[u8], value: &mut [u8]) {
+    let (seal, body) = value.split_at_mut(SEAL_BYTES);
+    let (head, sum) = seal.split_at_mut(SEAL_BYTES - CHECKSUM_BYTES);
+    head.copy_from_slice(&[VALUE_MARKER, VALUE_VERSION]);
+    sum.copy_from_slice(&checksum(VALUE_VERSION, key, body));
 }
 
 /// The body of `value`, which was read from `key`. Checks marker, version and checksum.
@@ -485,19 +510,19 @@ pub struct StoredKey {
     /// The key, as the client knows it.
     pub key: Key,
     /// The storage key of the record.
-    pub storage_key: Vec<u8>,
+    pub storage_key: Bytes,
 }
 
 impl StoredKey {
     /// Adds the storage key to a client's `key`. The key must belong to this partition.
     pub fn new(partition: PartitionId, keyspace: KeyspaceId, key: Key) -> StoredKey {
-        StoredKey { keyspace, storage_key: record_key(partition, keyspace, &key), key }
+        StoredKey { keyspace, storage_key: record_key(partition, keyspace, &key).into(), key }
     }
 
     /// Decodes the storage key of a record; `None` if it is another kind of key.
     pub fn of(storage_key: &[u8]) -> Option<StoredKey> {
         let (_, keyspace, key) = split_record_key(storage_key)?;
-        Some(StoredKey { keyspace, key, storage_key: storage_key.to_vec() })
+        Some(StoredKey { keyspace, key, storage_key: Bytes::copy_from_slice(storage_key) })
     }
 }
 

@@ -90,6 +90,14 @@ proptest! {
     }
 
     #[test]
+    fn each_record_key_has_the_form_of_one_and_none_without_its_end(place in any_place(), cut: prop::sample::Index) {
+        let encoded = encode(&place);
+        prop_assert!(has_form_of_record_key(&encoded));
+        let without_sort_key = encoded.len() - place.2.sort_key().len();
+        prop_assert!(!has_form_of_record_key(&encoded[..cut.index(without_sort_key)]));
+    }
+
+    #[test]
     fn prefixes_hold_their_own_and_no_other(a in any_place(), b in any_place()) {
         let in_range = encode(&b).starts_with(&range_prefix(a.0, a.1));
         prop_assert_eq!(in_range, a.0 == b.0 && a.1 == b.1);
@@ -198,4 +206,16 @@ fn meta_names_are_apart() {
         let mut others = prefixes.iter().enumerate().filter(|(j, _)| *j != i);
         assert!(others.all(|(_, other)| !prefix.starts_with(other)), "{prefix}");
     }
+}
+
+#[test]
+fn the_form_of_a_record_key_has_the_limits_of_a_key() {
+    let has_form = |partition_key: &[u8], sort_key: &[u8]| {
+        let start = range_prefix(PartitionId(1), KeyspaceId(1));
+        has_form_of_record_key(&[&start, &partition_key_prefix(partition_key)[..], sort_key].concat())
+    };
+    assert!(has_form(&[0; PARTITION_KEY_BYTES], &[0; SORT_KEY_BYTES]));
+    assert!(!has_form(&[0; PARTITION_KEY_BYTES + 1], &[]));
+    assert!(!has_form(&[1], &[0; SORT_KEY_BYTES + 1]));
+    assert!(!has_form(&[], &[1]));
 }

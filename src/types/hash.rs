@@ -1,12 +1,9 @@
 //! BLAKE3 hashes, cut to the length that the caller needs.
 //!
-//! Apart from TLS, a node hashes only through this file, so that `tests/sim/counts.rs` can count the hashes of a request.
+//! Apart from TLS, a node uses BLAKE3 only through this file, so that `tests/sim/counts.rs` can count these hashes of a request.
 
 use std::cell::Cell;
 use std::io;
-
-/// The key of a keyed hash.
-pub type Secret = [u8; blake3::KEY_LEN];
 
 thread_local! {
     static FINISHED: Cell<u64> = const { Cell::new(0) };
@@ -26,11 +23,6 @@ fn first_bytes<const N: usize>(hash: blake3::Hash) -> [u8; N] {
 /// The first `N` bytes of the hash of `bytes`.
 pub fn of<const N: usize>(bytes: &[u8]) -> [u8; N] {
     first_bytes(blake3::hash(bytes))
-}
-
-/// Like [`of`], but only those who know the secret can choose inputs with the same hash.
-pub fn keyed<const N: usize>(secret: &Secret, bytes: &[u8]) -> [u8; N] {
-    first_bytes(blake3::keyed_hash(secret, bytes))
 }
 
 /// Hashes several parts as if they were joined.
@@ -77,14 +69,13 @@ mod tests {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 64, ..ProptestConfig::default() })]
 
         #[test]
-        fn each_hash_begins_like_blake3_and_is_counted(head: Vec<u8>, tail: Vec<u8>, secret: Secret) {
+        fn each_hash_begins_like_blake3_and_is_counted(head: Vec<u8>, tail: Vec<u8>) {
             let whole = [&head[..], &tail].concat();
             let before = count();
             prop_assert_eq!(of(&whole), *blake3::hash(&whole).as_bytes());
             let in_parts: [u8; 5] = Hasher::new().update(&head).update(&tail).finish();
             prop_assert!(blake3::hash(&whole).as_bytes().starts_with(&in_parts));
-            prop_assert_eq!(keyed(&secret, &whole), *blake3::keyed_hash(&secret, &whole).as_bytes());
-            prop_assert_eq!(count(), before + 3);
+            prop_assert_eq!(count(), before + 2);
         }
     }
 }

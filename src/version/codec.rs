@@ -8,6 +8,7 @@
 //! A decoder refuses a format version that it does not know, and says which version it found.
 
 use bytes::Bytes;
+use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize};
 
 use super::cas::receipts::Receipts;
@@ -53,17 +54,15 @@ pub enum BadBytes {
     Invariant(&'static str),
 }
 
+/// A usual record has no more bytes than this besides its values.
+const OTHER_BYTES: usize = 64;
+
 /// Encodes `body` with its marker and the format version.
 pub fn encode(marker: u8, body: &impl Serialize) -> Vec<u8> {
-    encode_with_room(marker, body, 0)
+    append(marker, body, Vec::with_capacity(OTHER_BYTES))
 }
 
-/// Does the same as [`encode`] for a body with values of `value_bytes` bytes. Room for them is allocated at once, because
-/// a buffer that grows copies them again.
-fn encode_with_room(marker: u8, body: &impl Serialize, value_bytes: usize) -> Vec<u8> {
-    /// Enough for everything else in a usual record or context.
-    const OTHER_BYTES: usize = 64;
-    let mut bytes = Vec::with_capacity(value_bytes + OTHER_BYTES);
+fn append(marker: u8, body: &impl Serialize, mut bytes: Vec<u8>) -> Vec<u8> {
     bytes.extend([marker, FORMAT_VERSION]);
     // Encoding can't fail: a Vec grows as needed, and serializing these types never returns an error.
     postcard::to_extend(body, bytes).expect("a Vec takes any serializable body")
@@ -85,10 +84,18 @@ fn decode<'a, T: Deserialize<'a>>(what: &'static str, marker: u8, bytes: &'a [u8
 
 /// Encodes a record for the network. Its stored form is the same with a checksum around it.
 pub fn encode_record(record: &Record) -> Vec<u8> {
+    encode_record_after(&[], record)
+}
+
+/// Encodes a record into a buffer that begins with `head`.
+pub fn encode_record_after(head: &[u8], record: &Record) -> Vec<u8> {
     // The decoder refuses a record that has no version. If such a record were stored, the key would be
     // unreadable.
     assert!(record.versions() > 0, "a record without a version can't be decoded again");
-    encode_with_room(RECORD_MARKER, record, record.payload_bytes())
+    // A buffer that grows would copy the values again.
+    let mut bytes = Vec::with_capacity(head.len() + record.payload_bytes() + OTHER_BYTES);
+    bytes.extend_from_slice(head);
+    append(RECORD_MARKER, record, bytes)
 }
 
 /// Decodes a record and checks its invariants.
@@ -181,7 +188,10 @@ fn checksum(bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
 /// Encodes a context for a client, with its checksum.
 pub fn encode_context(context: &ClientContext) -> Vec<u8> {
     assert!(context.dots.is_canonical(), "a client gets a context that every node refuses");
-    sealed_context(encode(CONTEXT_MARKER, context))
+    // A buffer without spare room becomes `Bytes` without a second allocation.
+    let body = postcard::serialize_with_flavor(context, Size::default()).expect("counting can't fail");
+    let bytes = Vec::with_capacity([CONTEXT_MARKER, FORMAT_VERSION].len() + body + CHECKSUM_BYTES);
+    sealed_context(append(CONTEXT_MARKER, context, bytes))
 }
 
 /// Appends a checksum to `bytes`. Session tokens use it too.

@@ -39,6 +39,7 @@ pub mod cas;
 pub mod codec;
 pub mod dvv;
 pub mod entries;
+pub mod fingerprint;
 pub mod hlc;
 pub mod median;
 pub mod payload;

@@ -73,7 +73,7 @@ pub enum Record {
 
 /// A hash of the names of a record's versions. Two replicas with equal digests hold the same versions. An
 /// expired version whose value was removed has the same digest as before.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Digest(pub [u8; 16]);
 
 impl Digest {

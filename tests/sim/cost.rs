@@ -69,30 +69,38 @@ fn allocations(request: Request) -> f64 {
     (send(request, many) - send(request, few)) as f64 / (many - few) as f64
 }
 
-fn assert_near(what: &str, counted: f64, committed: f64) {
+/// Each row says what was counted, and has the count and the committed number. A failure lists all rows that differ.
+fn assert_near(rows: &[(&str, f64, f64)]) {
+    let differing: Vec<String> = rows
+        .iter()
+        .filter(|(_, counted, committed)| (counted / committed - 1.0).abs() > SLACK)
+        .map(|(what, counted, committed)| {
+            format!("{what}: {counted:.1} were counted, and {committed} are committed.")
+        })
+        .collect();
     assert!(
-        (counted / committed - 1.0).abs() <= SLACK,
-        "{what}: {counted:.1} were counted, and {committed} are committed. If there is a good reason for that, \
-         change the number here, and say so in the commit"
+        differing.is_empty(),
+        "{}\nIf there is a good reason for that, change the number here, and say so in the commit",
+        differing.join("\n")
     );
-}
-
-fn assert_allocations(request: Request, committed: f64) {
-    assert_near(&format!("allocations of a {request:?}"), allocations(request), committed);
 }
 
 #[test]
 fn a_put_needs_as_many_allocations_as_before() {
     apart!();
-    assert_allocations(Request::Put, 282.0);
-    assert_allocations(Request::NamedPut, 415.0);
+    assert_near(&[
+        ("allocations of a put", allocations(Request::Put), 229.0),
+        ("allocations of a put with a request id", allocations(Request::NamedPut), 353.0),
+    ]);
 }
 
 #[test]
 fn a_get_needs_as_many_allocations_as_before() {
     apart!();
-    assert_allocations(Request::Get, 130.0);
-    assert_allocations(Request::FoundGet, 149.0);
+    assert_near(&[
+        ("allocations of a get", allocations(Request::Get), 112.0),
+        ("allocations of a get that finds a value", allocations(Request::FoundGet), 123.0),
+    ]);
 }
 
 /// Writes large values under one partition key, and reads the first by gets and by scans. Returns how many bytes were allocated.
@@ -126,17 +134,18 @@ fn bytes_for_large_values(puts: u64, gets: u64, scans: u64) -> u64 {
 }
 
 /// Copies are counted as the bytes that are allocated, divided by the size of the value. That includes the copies of the client, and
-/// of the simulated network and storage. The second replica of a get sends only the answer that it has the same version. If it sent
-/// its value, a get would need 13 copies.
+/// of the simulated network and storage. The second replica of a get sends only the answer that it has the same version.
 #[test]
 fn a_large_value_is_copied_as_often_as_before() {
     apart!();
     let (few, many) = (10, 50);
     let base = bytes_for_large_values(few, few, few);
     let copies = |bytes: u64| (bytes - base) as f64 / (many - few) as f64 / LARGE_BYTES as f64;
-    assert_near("copies of a large put", copies(bytes_for_large_values(many, few, few)), 20.0);
-    assert_near("copies of a large get", copies(bytes_for_large_values(few, many, few)), 9.5);
-    assert_near("copies of a scan for one row", copies(bytes_for_large_values(few, few, many)), 20.9);
+    assert_near(&[
+        ("copies of a large put", copies(bytes_for_large_values(many, few, few)), 18.8),
+        ("copies of a large get", copies(bytes_for_large_values(few, many, few)), 7.0),
+        ("copies of a scan for one row", copies(bytes_for_large_values(few, few, many)), 20.9),
+    ]);
 }
 
 /// `QUORAL_REQUESTS=put:100` sends a hundred puts.

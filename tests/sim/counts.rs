@@ -1,9 +1,10 @@
 //! Counts the allocations, hashes and clock readings of one put and one get, on three busy nodes together.
 //!
 //! The load is that of a benchmark: 64 requests are in flight on `Session` streams, the values have 100 bytes, and each put has a
-//! request id and replaces a value. Unlike times, the counts do not depend on the machine. Only the growth of hash tables varies a little.
+//! request id and replaces a value. Each node has a stamp cache, as by default. Unlike times, the counts do not depend on the machine. Only the growth of hash tables varies a little.
 //!
 //! The client is not counted. The simulated network and disk stand in for sockets and the commit log, and their allocations are counted.
+//! The hashes are those of BLAKE3, without the checksums of messages and the hashes of tables in memory, such as the stamp cache.
 //! The clock readings are those of a node's `Clock`, without those of tokio's own `Instant`.
 
 use std::pin::pin;
@@ -116,12 +117,13 @@ fn run_round(cluster: &mut Cluster, verb: Verb, round: u8) -> Counts {
 }
 
 fn assert_within(verb: Verb, bounds: &Counts) {
-    let mut cluster = Cluster::new(Setup::plain(1, &[0, 0, 0], WEATHER));
+    let mut cluster =
+        Cluster::new(Setup { has_uncached_nodes: false, ..Setup::plain(1, &[0, 0, 0], WEATHER) });
     cluster.until_ready(10_000);
     run_round(&mut cluster, Verb::Put, 0);
     cluster.run_for(20);
     let counts = run_round(&mut cluster, verb, 1);
-    println!("a {verb:?} needs {counts:.1?}");
+    println!("a {verb:?} needs {counts:.2?}");
     for (what, count, bound) in [
         ("allocations", counts.allocations, bounds.allocations),
         ("hashes", counts.hashes, bounds.hashes),
@@ -138,11 +140,11 @@ fn assert_within(verb: Verb, bounds: &Counts) {
 #[test]
 fn a_put_stays_within_its_counts() {
     apart!();
-    assert_within(Verb::Put, &Counts { allocations: 76.0, hashes: 33.0, clock_readings: 21.0 });
+    assert_within(Verb::Put, &Counts { allocations: 30.5, hashes: 10.4, clock_readings: 10.9 });
 }
 
 #[test]
 fn a_get_stays_within_its_counts() {
     apart!();
-    assert_within(Verb::Get, &Counts { allocations: 43.0, hashes: 11.5, clock_readings: 17.0 });
+    assert_within(Verb::Get, &Counts { allocations: 20.0, hashes: 5.05, clock_readings: 6.8 });
 }

@@ -228,6 +228,7 @@ pub fn draw(seed: u64, canary: Option<Canary>) -> Draw {
         mode: Mode::Off,
         journal_bytes: None,
         sites: 1,
+        has_uncached_nodes: true,
     };
     let more = More::draw(seed);
     if more.streams {

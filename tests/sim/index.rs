@@ -199,7 +199,7 @@ async fn ask(history: Rc<RefCell<History>>, mut rng: StdRng, nodes: usize, until
 fn content(storage: &dyn Storage, span: &Span) -> Vec<Write> {
     let mut all = Vec::new();
     let mut add = |key: &[u8], value: &[u8]| {
-        all.push(Write::Put(key.to_vec(), value.to_vec()));
+        all.push(Write::Put(key.to_vec(), value.to_vec().into()));
         true
     };
     storage.scan(span.bounds().0, span.bounds().1, false, &mut add).expect("readable");

@@ -84,7 +84,7 @@ fn write_with(seen: &codec::ClientContext, held: &[u8]) {
         .filter(|id| !seen.dots.has_request(*id) && !is_stored(*id));
     for payload in [Payload::Value(Bytes::from_static(b"v")), Payload::Tombstone] {
         let write = Mint {
-            storage_key: storage_key.clone(),
+            storage_key: storage_key.clone().into(),
             conflicts: held.as_ref().map_or(Conflicts::Siblings, Record::conflicts),
             payload: payload.clone(),
             seen: seen.dots.clone(),

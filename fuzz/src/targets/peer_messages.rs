@@ -13,8 +13,9 @@ use quoral::replica::stored;
 use quoral::ring::decree::Acceptor;
 use quoral::ring::layout::ClusterMap;
 use quoral::ring::preflist;
+use quoral::rpc::messages::frames::{self, Framed, Head};
 use quoral::rpc::messages::trees::CompareLists;
-use quoral::rpc::messages::{AnswerSlot, Asked, PeerRequest as _};
+use quoral::rpc::messages::{AnswerSlot, Asked, PeerRefusal, PeerRequest as _};
 use quoral::storage::memory::MemoryStorage;
 use quoral::storage::schema;
 use quoral::tombstone::due::DeadRecord;
@@ -41,10 +42,12 @@ pub fn run(data: &[u8]) {
             let Ok(message) = proto::Operations::decode(message) else { return };
             let _ = message.node_id.parse::<NodeId>();
             message.operations.into_iter().for_each(operation);
+            frames::requests(&message.frame).flatten().for_each(framed);
         }
         1 => {
             let Ok(message) = proto::Answers::decode(message) else { return };
             message.answers.into_iter().for_each(answer);
+            frames::votes(&message.frame).for_each(drop);
         }
         2 => {
             let Ok(message) = proto::DecreeRequest::decode(message) else { return };
@@ -64,6 +67,20 @@ pub fn run(data: &[u8]) {
             assert_eq!(NodeState::decode(&encoded), Ok(state));
         }
     }
+}
+
+/// A valid request of a frame must still be the same after it was sent again.
+fn framed((head, request): (Head, Result<Framed, PeerRefusal>)) {
+    let Ok(request) = request else { return };
+    let mut frame = Vec::new();
+    match &request {
+        Framed::Offer(offer) => {
+            assert!(offer.version.iter().all(|version| codec::decode_record(&version.record()).is_ok()));
+            frames::add_offer(&mut frame, head, offer);
+        }
+        Framed::Read(read) => frames::add_read(&mut frame, head, &read.storage_key, read.have),
+    }
+    assert_eq!(frames::requests(&frame.into()).collect::<Vec<_>>(), [Ok((head, Ok(request)))]);
 }
 
 /// Decodes a request of another node. One that is valid must still be the same after it was sent again.
@@ -97,7 +114,7 @@ fn operation(operation: proto::Operation) {
             drop(record(&store.record));
             again!(Store, store);
         }
-        Some(Asked::Offer(offer, _)) => again!(Offer, offer),
+        Some(Asked::Offer(..) | Asked::Read(..)) => panic!("these come only in frames"),
         Some(Asked::ListConsents(request, _)) => again!(ListConsents, request),
         Some(Asked::AwaitPuts(_)) => {}
         Some(Asked::Fetch(fetch, _)) => again!(Fetch, fetch),

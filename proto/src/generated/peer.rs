@@ -143,6 +143,10 @@ pub struct Operations {
     /// As in HelloRequest. The caller may have got it after its greeting.
     #[prost(fixed64, tag = "12")]
     pub founding_id: u64,
+    /// From level 11 on: the offers of puts and the reads of gets, one after the other. src/rpc/messages/frames.rs encodes
+    /// them. Their ids are counted together with those of the operations.
+    #[prost(bytes = "bytes", tag = "13")]
+    pub frame: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Operation {
@@ -227,9 +231,10 @@ pub mod operation {
         Propose(::prost::bytes::Bytes),
         #[prost(uint64, tag = "43")]
         Fence(u64),
-        /// The requests of strict `lww` puts, from level 11 on. src/rpc/messages/offers.rs encodes the bodies.
+        /// Not used, and refused: offers travel in `Operations.frame`.
         #[prost(message, tag = "44")]
         Offer(super::Offer),
+        /// The requests about open `lww` puts, from level 11 on. src/rpc/messages/offers.rs encodes the bodies.
         #[prost(bytes, tag = "45")]
         ListConsents(::prost::bytes::Bytes),
         #[prost(bytes, tag = "46")]
@@ -296,13 +301,11 @@ pub struct Store {
     #[prost(bool, tag = "9")]
     pub witnessed: bool,
 }
-/// Asks a home replica to vote on the stamp of a write (see src/quorum/consent.rs).
+/// Not used: see `Operation.offer`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Offer {
-    /// The kind of the offer, its stamp and its request id.
     #[prost(bytes = "bytes", tag = "1")]
     pub terms: ::prost::bytes::Bytes,
-    /// The version with that stamp, in the format of src/version/codec.rs. Empty if the offer comes without it.
     #[prost(bytes = "bytes", tag = "2")]
     pub record: ::prost::bytes::Bytes,
 }
@@ -534,6 +537,9 @@ pub struct Answers {
     /// From protocol 2 on: a checksum of the keys and records in this message (see src/rpc/checksum.rs).
     #[prost(fixed32, tag = "3")]
     pub checksum: u32,
+    /// From level 11 on: the votes on offers. src/rpc/messages/frames.rs encodes them.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub frame: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Answer {
@@ -600,7 +606,7 @@ pub mod answer {
         /// To `prepare`, `accept`, `propose` and `fence`.
         #[prost(bytes, tag = "40")]
         Cas(::prost::bytes::Bytes),
-        /// To `offer`.
+        /// Not used: votes travel in `Answers.frame`.
         #[prost(bytes, tag = "41")]
         Vote(::prost::bytes::Bytes),
         /// The answer to `list_journal`, `fetch_listed`, `backup_marks`, `site_marks`, `list_entries`, `list_builds`,

@@ -47,6 +47,7 @@ use super::login::{Disposition, HEALTH, LoginCheck};
 use crate::api::HeldBytes;
 use crate::api::guard::Guard;
 use crate::frontend::admission::{AdmittedCall, CallAdmission, Reads, overloaded};
+use crate::net::gathering::gathering;
 use crate::net::transport::Connection;
 use crate::proto::liveness::LiveSocket;
 use crate::types::error::{Cause, Failure};
@@ -143,7 +144,8 @@ pub async fn serve(
         let call_admission = call_admission.clone();
         let go_away = go_away.clone();
         tokio::spawn(async move {
-            if let Err(error) = serve_one(connection, services, call_admission, keep_alive, go_away).await {
+            let serving = serve_one(connection, services, call_admission, keep_alive, go_away);
+            if let Err(error) = gathering(serving).await {
                 tracing::debug!(%error, "a client's connection ended");
             }
         });

@@ -1,6 +1,6 @@
 //! A session: a stream with many requests in progress, which are answered in the order in which they finish.
 //!
-//! One task reads the stream, and starts a task for each request. Limits bound the memory that one client can
+//! One task reads the stream and waits for all its requests. Limits bound the memory that one client can
 //! use. When a limit is reached, the stream is not read, and HTTP/2's flow control then stops the client.
 //!
 //! Invariants:
@@ -26,25 +26,27 @@
 //! the stream, after the answers to the requests before it.
 
 use std::collections::BTreeSet;
-use std::pin::Pin;
+use std::panic::AssertUnwindSafe;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_core::Stream;
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio_stream::StreamExt as _;
+use tokio::task::coop::unconstrained;
 use tonic::Status;
 
 use super::batch;
 use super::{convert, malformed};
 use crate::api::batch::{Item, ItemDone, ItemOutcome};
 use crate::api::valid::{Valid, ValidItem};
-use crate::api::{self, GetRequest, KvHandler};
-use crate::frontend::admission::{AdmittedCall, ClientBytes, hold};
+use crate::api::{GetRequest, KvHandler};
+use crate::frontend::admission::{AdmittedCall, ClientBytes, HeldParts, hold_parts};
 use crate::proto::{SessionRequest, SessionResponse};
 use crate::security::login::Caller;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
@@ -53,7 +55,7 @@ use crate::types::limits::{
     SESSION_WIDTH,
 };
 
-/// What the tasks of one session share.
+/// What the requests of one session share.
 struct StreamSession<H: KvHandler> {
     node: Arc<H>,
     caller: Caller,
@@ -105,7 +107,7 @@ struct OpenRequest<H: KvHandler> {
 /// The share of the limit on unread bytes that the result of a get takes.
 struct Found {
     room: OwnedSemaphorePermit,
-    _held: api::HeldBytes,
+    _held: HeldParts,
 }
 
 impl Found {
@@ -164,8 +166,8 @@ impl<H: KvHandler> StreamSession<H> {
     }
 
     /// Counts the bytes that a get has found as unread by the client.
-    fn hold(&self, bytes: usize) -> Result<api::HeldBytes, Failure> {
-        hold(&*self.node, self.client.as_ref(), bytes)
+    fn hold(&self, bytes: usize) -> Result<HeldParts, Failure> {
+        hold_parts(&*self.node, self.client.as_ref(), bytes)
     }
 }
 
@@ -215,81 +217,79 @@ where
     });
     // The channel has room for the answer to each request that may be open, so sending an answer never waits.
     let (send, answers) = mpsc::channel(SESSION_REQUESTS);
-    tokio::spawn(read(session.clone(), incoming, send));
+    tokio::spawn(serve(session.clone(), incoming, send));
     Answers { answers, session }
 }
 
-async fn read<H, S>(session: Arc<StreamSession<H>>, mut incoming: S, answers: mpsc::Sender<Answer<H>>)
+async fn serve<H, S>(session: Arc<StreamSession<H>>, incoming: S, answers: mpsc::Sender<Answer<H>>)
 where
     H: KvHandler,
-    S: Stream<Item = Result<SessionRequest, Status>> + Send + Unpin + 'static,
+    S: Stream<Item = Result<SessionRequest, Status>> + Unpin,
 {
-    let mut lapse = std::pin::pin!(session.node.guard().lapse(&session.caller));
-    loop {
-        let next = async {
-            let request = take(&session.requests, 1, SESSION_REQUESTS).await;
-            let message = tokio::select! {
-                biased;
-                failure = &mut lapse => {
-                    *session.end.lock() = Some(convert::status(&failure));
-                    None
-                }
-                message = incoming.next() => message,
-            }?;
-            let size = message.as_ref().map_or(0, |message| message.encoded_len());
-            let bytes = take(&session.bytes, size, SESSION_REQUEST_BYTES).await;
-            Some((request, message, bytes, session.ask(size).await))
-        };
-        let next = tokio::select! {
+    let (session, answers) = (&session, &answers);
+    let lapse = pin!(session.node.guard().lapse(&session.caller));
+    let requests = stream::unfold((incoming, lapse), |(mut incoming, mut lapse)| async move {
+        let request = tokio::select! {
             biased;
-            () = answers.closed() => return,
-            next = next => next,
+            () = answers.closed() => None,
+            // After a panic the requests that were read still run to their end.
+            request = AssertUnwindSafe(read(session, &mut incoming, &mut lapse)).catch_unwind() => request.ok().flatten(),
         };
-        let Some((request, message, bytes, asked)) = next else { return };
-        let message = match message {
-            Ok(message) => message,
-            Err(status) => {
-                *session.end.lock() = Some(malformed::refusal(&status));
-                return;
-            }
-        };
-        let id = message.id;
-        session.node.metrics().session_requests.inc();
-        let is_new = session.ids.lock().insert(id);
-        let held = OpenRequest {
-            session: session.clone(),
-            id: is_new.then_some(id),
-            _request: request,
-            _bytes: bytes,
-            asked,
-            answer: None,
-        };
-        let item = if is_new {
-            batch::session_item(message.request, session.node.value_limit())
-        } else {
-            Err(Invalid::new("id", format!("is {id}, which is in flight on this stream")).into())
-        };
-        match item {
-            Ok(item) => {
-                tokio::spawn(answer(id, item, held, answers.clone()));
-            }
-            Err(failure) => {
-                let _ = answers.send((batch::session_response(id, Err(failure)), held)).await;
-            }
-        }
-    }
+        Some((request?, (incoming, lapse)))
+    });
+    let run = |(id, item, held)| {
+        // A request that panics is lost alone. Only reading uses up the task's turn, so answers that are ready leave together.
+        unconstrained(AssertUnwindSafe(answer(id, item, held, answers)).catch_unwind().map(drop))
+    };
+    requests.for_each_concurrent(None, run).await;
+}
+
+/// Reads the next request as soon as the limits have room for it. Returns `None` if no more requests may be read.
+async fn read<H: KvHandler>(
+    session: &Arc<StreamSession<H>>,
+    incoming: &mut (impl Stream<Item = Result<SessionRequest, Status>> + Unpin),
+    lapse: impl Future<Output = Failure>,
+) -> Option<(u64, Result<ValidItem, Failure>, OpenRequest<H>)> {
+    let request = take(&session.requests, 1, SESSION_REQUESTS).await;
+    let message = tokio::select! {
+        biased;
+        failure = lapse => Err(convert::status(&failure)),
+        message = incoming.next() => message?.map_err(|status| malformed::refusal(&status)),
+    };
+    let message = message.map_err(|status| *session.end.lock() = Some(status)).ok()?;
+    let size = message.encoded_len();
+    let bytes = take(&session.bytes, size, SESSION_REQUEST_BYTES).await;
+    let asked = session.ask(size).await;
+    let id = message.id;
+    session.node.metrics().session_requests.inc();
+    let is_new = session.ids.lock().insert(id);
+    let held = OpenRequest {
+        session: session.clone(),
+        id: is_new.then_some(id),
+        _request: request,
+        _bytes: bytes,
+        asked,
+        answer: None,
+    };
+    let item = if is_new {
+        batch::session_item(message.request, session.node.value_limit())
+    } else {
+        Err(Invalid::new("id", format!("is {id}, which is in flight on this stream")).into())
+    };
+    Some((id, item, held))
 }
 
 /// Carries out one request of a session, and sends its answer to the stream.
 async fn answer<H: KvHandler>(
     id: u64,
-    item: ValidItem,
+    item: Result<ValidItem, Failure>,
     mut held: OpenRequest<H>,
-    answers: mpsc::Sender<Answer<H>>,
+    answers: &mpsc::Sender<Answer<H>>,
 ) {
     let session = held.session.clone();
     let outcome = match item {
-        Item::Write(request) => {
+        Err(failure) => Err(failure),
+        Ok(Item::Write(request)) => {
             let done = ItemDone::of_write(&request);
             let _turn = tokio::select! {
                 biased;
@@ -302,7 +302,7 @@ async fn answer<H: KvHandler>(
                 Ok(done(written))
             })
         }
-        Item::Get(request) => {
+        Ok(Item::Get(request)) => {
             let (outcome, found) = tokio::select! {
                 biased;
                 () = answers.closed() => return,

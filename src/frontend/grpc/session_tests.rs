@@ -118,8 +118,8 @@ impl KvHandler for Fake {
         unreachable!("a session has no batches")
     }
 
-    fn hold(&self, _: usize, _: bool) -> Result<crate::api::HeldBytes, Failure> {
-        Ok(crate::api::HeldBytes { guard: Arc::new(()) })
+    fn hold(&self, _: usize, _: bool) -> Result<crate::api::HeldAnswer, Failure> {
+        Ok(Default::default())
     }
 
     fn metrics(&self) -> &Metrics {

@@ -165,7 +165,7 @@ async fn run_and_count(
             let _ = sent.wait_for(|sent| *sent >= number).await;
             replies = task.run(scope).await;
             // Only the node's limit applies. Later replies may fill this client's quota, and they can't be sent before this one.
-            node.hold(replies.len(), false)
+            hold(node, None, replies.len())
         }
     };
     match held {

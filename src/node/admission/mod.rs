@@ -20,13 +20,13 @@ pub mod overload;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::api::{GetRequest, WriteRequest};
+use crate::api::{GetRequest, HeldAnswer, WriteRequest};
 use crate::node::config::LimitsConfig;
 use crate::node::host::env::Clock;
 use crate::quorum::limiter::KeyShares;
@@ -54,6 +54,8 @@ pub struct Admission {
     clock: Arc<dyn Clock>,
     /// When this node last worked for a client, in microseconds of the monotonic clock; 0 if it never has.
     last_served: AtomicU64,
+    /// Whether it has done so since `last_served` was set. So no request reads the clock for that.
+    has_served: AtomicBool,
     /// The most requests in progress, by the configuration.
     requests_limit: usize,
     /// The most bytes that the requests in progress may hold, by the configuration.
@@ -62,7 +64,7 @@ pub struct Admission {
     limit_now: AtomicUsize,
     requests: AtomicUsize,
     /// Bytes of the values that these requests write or have found.
-    bytes: AtomicUsize,
+    bytes: Arc<AtomicUsize>,
     /// About how many bytes a get finds: the largest recent one counts.
     usual_get: AtomicUsize,
     key_shares: Mutex<KeyShares>,
@@ -96,18 +98,6 @@ impl Drop for Admitted<'_> {
     }
 }
 
-/// The bytes of an answer that its client has not read yet. They are counted until this is dropped.
-pub struct HeldAnswer {
-    by: Arc<Admission>,
-    bytes: usize,
-}
-
-impl Drop for HeldAnswer {
-    fn drop(&mut self) {
-        self.by.bytes.fetch_sub(self.bytes, Ordering::AcqRel);
-    }
-}
-
 fn overloaded() -> Failure {
     Failure::early(Cause::Overloaded(RETRY_DELAY))
 }
@@ -119,11 +109,12 @@ impl Admission {
             serving,
             clock,
             last_served: AtomicU64::new(0),
+            has_served: AtomicBool::new(false),
             requests_limit: limits.requests_in_flight,
             bytes_limit: limits.bytes_in_flight,
             limit_now: AtomicUsize::new(usize::MAX),
             requests: AtomicUsize::new(0),
-            bytes: AtomicUsize::new(0),
+            bytes: Arc::default(),
             usual_get: AtomicUsize::new(0),
             key_shares: Mutex::default(),
             refused_for_key: AtomicUsize::new(0),
@@ -142,15 +133,25 @@ impl Admission {
     /// [`BUSY_AFTER_REQUEST`] ago. With short requests none may be in progress at this moment, although clients send
     /// hundreds in a second.
     pub fn is_busy(&self) -> bool {
+        if self.requests.load(Ordering::Relaxed) > 0 || self.has_served.load(Ordering::Acquire) {
+            return true;
+        }
         let last = self.last_served.load(Ordering::Relaxed);
-        let is_recent = || Mono(last) > self.clock.mono().minus(BUSY_AFTER_REQUEST);
-        self.requests.load(Ordering::Relaxed) > 0 || last > 0 && is_recent()
+        last > 0 && Mono(last) > self.clock.mono().minus(BUSY_AFTER_REQUEST)
     }
 
     /// Notes that this node has done something for a client. Requests of its own clients are noted when they end. Call
     /// this when another node asks for a part of a client's request.
     pub fn note_served(&self) {
-        self.last_served.store(self.clock.mono().0.max(1), Ordering::Relaxed);
+        self.has_served.store(true, Ordering::Relaxed);
+    }
+
+    /// Notes the time of the work for clients since the last call. [`overload::govern`] calls this at each tick.
+    fn date_served(&self) {
+        if self.has_served.load(Ordering::Relaxed) {
+            self.last_served.store(self.clock.mono().0.max(1), Ordering::Relaxed);
+            self.has_served.store(false, Ordering::Release);
+        }
     }
 
     /// The number of requests in progress.
@@ -242,9 +243,9 @@ impl Admission {
 
     /// Counts the bytes of an answer until its client has read it. Fails if there is no room for them, unless
     /// the answer `must` be given.
-    pub fn hold(self: &Arc<Self>, bytes: usize, must: bool) -> Result<HeldAnswer, Failure> {
+    pub fn hold(&self, bytes: usize, must: bool) -> Result<HeldAnswer, Failure> {
         let before = self.bytes.fetch_add(bytes, Ordering::AcqRel);
-        let held = HeldAnswer { by: self.clone(), bytes };
+        let held = HeldAnswer { total: self.bytes.clone(), bytes };
         if !must && bytes > 0 && before > 0 && before.saturating_add(bytes) > self.bytes_limit {
             return Err(overloaded());
         }

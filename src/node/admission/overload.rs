@@ -39,6 +39,7 @@ pub async fn govern(
     let mut least_delay = Duration::MAX;
     loop {
         let late = lateness(&*clock).await;
+        admission.date_served();
         least_delay = least_delay.min(late.max(commit_delay()));
         left = left.saturating_sub(ADMISSION_TICK + late);
         if !left.is_zero() {

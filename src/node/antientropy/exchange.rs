@@ -243,7 +243,7 @@ impl Talk<'_> {
         }
         let salt = self.salt;
         let short = |(node, list): &(TreeNode, Vec<Listed>)| {
-            (*node, list.iter().map(|record| record.item.short(salt)).collect())
+            (*node, list.iter().map(|record| salt.shorten(record.item)).collect())
         };
         let request = CompareLists { tree, salt, lists: lists.iter().map(short).collect() };
         let answer = self.ask(request).await?;
@@ -372,7 +372,7 @@ impl Talk<'_> {
             let storage_key = storage_key.clone();
             let record = record.clone();
             let bytes = bytes.len();
-            move |_, storage| has_room_for(storage, &storage_key, &record, bytes)
+            move |_, storage| has_room_for(storage, &storage_key, record.has_value(), bytes)
         });
         if !has_room.await {
             return Err(Broken::Storage("the disk is full".into()));

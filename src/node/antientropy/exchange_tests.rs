@@ -48,15 +48,16 @@ async fn f04_a_record_that_waited_for_too_long_is_not_sent() {
     let owners = samples::map(2).owners_of(TreeId { partition: PartitionId(3), keyspace: KeyspaceId(1) });
     let talk = Talk { parts: &parts, peer, progress: &progress, purpose, salt, owners, ticket: None };
     for (room_after, sent) in [(AGE / 2, 1), (AGE * 2, 0)] {
-        let (link, queue) = full_link();
+        let link = full_link();
+        let same_link = link.clone();
         parts.links.add(PEER, link.clone());
         tokio::spawn(async move {
             tokio::time::sleep(room_after).await;
-            link.make_room();
+            same_link.make_room();
         });
         // In both cases the peer never answers.
         assert_eq!(talk.give(std::slice::from_ref(&storage_key)).await, Err(Broken::Late));
         tokio::time::sleep(AGE * 2).await;
-        assert_eq!(queue.take_sent().len(), sent, "there was room after {room_after:?}");
+        assert_eq!(link.take_sent().len(), sent, "there was room after {room_after:?}");
     }
 }

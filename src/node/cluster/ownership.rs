@@ -143,7 +143,7 @@ impl Ownership {
 
     /// Refuses a peer request about a partition of which this node is no home replica, or if the two nodes know
     /// different owners.
-    pub fn check_page(&self, from: &Sender, tree: TreeId) -> Result<(), PeerRefusal> {
+    pub fn check_home_of(&self, from: &Sender, tree: TreeId) -> Result<(), PeerRefusal> {
         let map = self.maps.current();
         let keyspace = self.keyspace(&map, tree.keyspace)?;
         check_partition(&map, tree.partition)?;

@@ -267,7 +267,7 @@ const KEYS: [Key; 58] = {
         key(
             "storage",
             "stamp_cache_bytes",
-            "memory for cached timestamps, which spare overwrites a disk read; 0 turns this cache off",
+            "memory for cached timestamps, which spare overwrites and gets a disk read; 0 turns this cache off",
             |c| c.storage.stamp_cache_bytes.to_string(),
         ),
         key(

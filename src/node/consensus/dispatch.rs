@@ -101,7 +101,7 @@ impl Consensus {
         homes.retain(|node| self.is_reachable(*node));
         homes.sort_by_cached_key(|node| self.links.is_silent(*node));
         let mut machine = Forward::new(Plan { homes, deadline, patience: Patience::HalfOfIt });
-        let refusals = Refusals::default();
+        let mut refusals = Refusals::default();
         let mut effects = Vec::new();
         let mut event = Event::Start;
         loop {

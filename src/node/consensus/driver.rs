@@ -1,19 +1,24 @@
-//! The task that runs the coordinator's machine for one key (`src/quorum/cas/proposer.rs`). It ends when no command waits.
+//! Drives the coordinator's machine for one key (`src/quorum/cas/proposer.rs`), until no command waits.
+//!
+//! Nothing here waits. A loop (`src/node/host/request_loop.rs`) passes in what has happened. For a step that takes long, such as that
+//! of a Lua script, the machine goes to another thread, and the replicas' answers wait until it is back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::Consensus;
-use super::queues::{Message, Opened, Waiter};
+use super::queues::{Added, Claim, KeyOrder, News, Queued, Report, Waiter};
 use crate::lua;
 use crate::machine::Machine as _;
 use crate::node::hinted::Hints;
-use crate::node::host::inbox::{Inbox, InboxSender};
+use crate::node::host::request_loop::{Address, Driver, NEVER, Wake};
 use crate::node::host::tasks::spawn_boxed;
 use crate::node::host::trace::Trace;
 use crate::node::peers::refusals::Refusals;
@@ -58,30 +63,24 @@ impl Consensus {
         let waiter = Waiter { reply, trace: Trace::current() };
         waiter.trace.begin(Stage::Queue, self.acceptor.clock.mono());
         let hash = KeyHash::of(&key.storage_key);
-        let opened = self.queues.lock().send(hash, Message::Command(command, deadline, waiter));
-        if let Some(Opened { inbox, sender, head_start }) = opened {
-            let task = KeyTask {
-                consensus: self.clone(),
-                route: route.clone(),
-                key,
-                machine: Proposer::new(head_start).with_interpreter(lua::INTERPRETER),
-                sender,
-                waiters: BTreeMap::new(),
-                commands: 0,
-                report: PollReport::default(),
-                missed: None,
-            };
-            tokio::spawn(task.run(hash, inbox));
+        let added = self.queues.lock().add(hash, Queued { command, deadline, waiter });
+        match added {
+            Added::Begin(head_start) => {
+                let claim = Claim { queues: self.queues.clone(), hash, is_closed: false };
+                self.keys.begin(KeyOrder { claim, route: route.clone(), key, head_start });
+            }
+            Added::Tell(address) => address.send(News::Command),
+            Added::Nothing => {}
         }
         answer.await.unwrap_or_else(|_| Err(Failure::early(Cause::NotServing("stopping".into())).in_doubt()))
     }
 }
 
-/// The other replicas that have not voted for a version. The last one may answer after the task has ended, so the hints are made
+/// The other replicas that have not voted for a version. The last one may answer after the driver has finished, so the hints are made
 /// when nobody refers to this any more.
 struct Missed {
     hints: Arc<Hints>,
-    storage_key: Vec<u8>,
+    storage_key: Bytes,
     record: Bytes,
     nodes: Mutex<Nodes>,
     is_decided: AtomicBool,
@@ -103,75 +102,133 @@ struct PollReport {
     refusals: Vec<(NodeId, String)>,
 }
 
-struct KeyTask {
+/// One key whose commands this node coordinates now.
+pub struct RunningKey {
     consensus: Arc<Consensus>,
+    claim: Claim,
     /// That of the last plan.
     route: Route,
     key: StoredKey,
     machine: Proposer,
-    sender: InboxSender<Message>,
+    /// Whether another thread has the machine.
+    is_away: bool,
+    address: Address<KeyOrder>,
+    /// What the machine has not heard yet.
+    reports: VecDeque<Report>,
     waiters: BTreeMap<CommandId, Waiter>,
     commands: u64,
     report: PollReport,
     missed: Option<Arc<Missed>>,
 }
 
-impl KeyTask {
-    async fn run(mut self, hash: KeyHash, mut inbox: Inbox<Message>) {
-        let clock = self.consensus.acceptor.clock.clone();
-        let mut effects = Vec::new();
-        loop {
-            let event = if let Some(message) = inbox.try_next() {
-                self.event_of(message)
-            } else if self.machine.wants_plan() {
-                Event::Begin(self.plan())
-            } else if self.machine.is_idle() {
-                let mut queues = self.consensus.queues.lock();
-                let Some(message) = inbox.try_next() else {
-                    return queues.close(hash, self.machine.take_head_start());
-                };
-                drop(queues);
-                self.event_of(message)
-            } else {
-                inbox
-                    .next(&*clock, self.machine.alarm())
-                    .await
-                    .map_or(Event::Alarm, |message| self.event_of(message))
-            };
-            // The runtime's timer may ring a little early by this clock, and would then ring again and again.
-            let rung = if event == Event::Alarm { self.machine.alarm() } else { None };
-            let now = clock.mono().max(rung.unwrap_or_default());
-            let effort = self.machine.effort(&event);
-            if effort > Effort::Quick {
-                let mut machine = std::mem::take(&mut self.machine);
-                let step = lua::threads::run_with(effort, move || {
-                    let mut effects = Vec::new();
-                    machine.checked_step(now, event, &mut effects);
-                    (machine, effects)
-                });
-                (self.machine, effects) = Box::pin(step).await;
-            } else {
-                self.machine.checked_step(now, event, &mut effects);
-            }
-            effects.drain(..).for_each(|effect| self.carry_out(effect));
+impl Driver for RunningKey {
+    type Node = Consensus;
+    type Order = KeyOrder;
+    type Effect = Effect;
+
+    fn new(consensus: &Arc<Consensus>, order: KeyOrder, address: Address<KeyOrder>, _: Mono) -> RunningKey {
+        let KeyOrder { claim, route, key, head_start } = order;
+        RunningKey {
+            consensus: consensus.clone(),
+            claim,
+            route,
+            key,
+            machine: Proposer::new(head_start).with_interpreter(lua::INTERPRETER),
+            is_away: false,
+            address,
+            reports: VecDeque::new(),
+            waiters: BTreeMap::new(),
+            commands: 0,
+            report: PollReport::default(),
+            missed: None,
         }
     }
 
-    fn event_of(&mut self, message: Message) -> Event {
-        let acceptor = &self.consensus.acceptor;
-        let (poll, node, response, refusal) = match message {
-            Message::Command(command, deadline, waiter) => {
-                self.commands += 1;
-                self.waiters.insert(CommandId(self.commands), waiter);
-                return Event::Submit(CommandId(self.commands), command, deadline);
+    fn wake(
+        &mut self,
+        _: &Arc<Consensus>,
+        now: Mono,
+        why: Wake<News>,
+        effects: &mut Vec<Effect>,
+    ) -> Option<Mono> {
+        match why {
+            Wake::Begun | Wake::News(News::Command) => {}
+            Wake::News(News::Replica(report)) => self.reports.push_back(report),
+            Wake::News(News::Stepped(stepped)) => {
+                let (machine, effects) = *stepped?;
+                self.machine = machine;
+                self.is_away = false;
+                effects.into_iter().for_each(|effect| self.carry_out(effect));
             }
-            Message::Heard(poll, node, response @ Response::Outbid(_)) => {
+            Wake::Alarm => self.step(now, Event::Alarm, effects),
+        }
+        while !self.is_away {
+            match self.next_event() {
+                Some(event) => self.step(now, event, effects),
+                None if self.claim.is_closed => return None,
+                None => return Some(self.machine.alarm().unwrap_or(NEVER)),
+            }
+        }
+        Some(NEVER)
+    }
+}
+
+impl RunningKey {
+    /// What the machine must hear next. If it has nothing more to do, this closes the key.
+    fn next_event(&mut self) -> Option<Event> {
+        if let Some(report) = self.reports.pop_front() {
+            return Some(self.event_of(report));
+        }
+        let mut queues = self.claim.queues.lock();
+        if let Some(Queued { command, deadline, waiter }) =
+            queues.take(self.claim.hash, || self.address.clone())
+        {
+            self.commands += 1;
+            self.waiters.insert(CommandId(self.commands), waiter);
+            return Some(Event::Submit(CommandId(self.commands), command, deadline));
+        }
+        if self.machine.wants_plan() {
+            drop(queues);
+            return Some(Event::Begin(self.plan()));
+        }
+        if self.machine.is_idle() {
+            queues.close(self.claim.hash, self.machine.take_head_start());
+            self.claim.is_closed = true;
+        }
+        None
+    }
+
+    fn step(&mut self, turn: Mono, event: Event, effects: &mut Vec<Effect>) {
+        // The loop may ring a little early by the clock. The machine would then ask for the same alarm again and again.
+        let now = self.consensus.acceptor.clock.mono().max(turn);
+        let effort = self.machine.effort(&event);
+        if effort == Effort::Quick {
+            self.machine.checked_step(now, event, effects);
+            return effects.drain(..).for_each(|effect| self.carry_out(effect));
+        }
+        self.is_away = true;
+        let mut machine = std::mem::take(&mut self.machine);
+        let step = lua::threads::run_with(effort, move || {
+            let mut effects = Vec::new();
+            machine.checked_step(now, event, &mut effects);
+            Box::new((machine, effects))
+        });
+        let address = self.address.clone();
+        spawn_boxed(
+            async move { address.send(News::Stepped(AssertUnwindSafe(step).catch_unwind().await.ok())) },
+        );
+    }
+
+    fn event_of(&mut self, report: Report) -> Event {
+        let acceptor = &self.consensus.acceptor;
+        let (poll, node, response, refusal) = match report {
+            Report::Heard(poll, node, response @ Response::Outbid(_)) => {
                 acceptor.metrics.cas_outbid.inc();
                 (poll, node, Some(response), Some("another coordinator competes for the key".into()))
             }
-            Message::Heard(poll, node, response) => (poll, node, Some(response), None),
-            Message::Failed(poll, node, why) => (poll, node, None, why),
-            Message::Moved(poll, node) => {
+            Report::Heard(poll, node, response) => (poll, node, Some(response), None),
+            Report::Failed(poll, node, why) => (poll, node, None, why),
+            Report::Moved(poll, node) => {
                 let consensus = self.consensus.clone();
                 spawn_boxed(async move { consensus.catch_up(node, TIMEOUT_DEFAULT).await });
                 (
@@ -280,10 +337,11 @@ impl KeyTask {
 
     fn ask(&self, node: NodeId, poll: Poll, motion: Motion) {
         let Consensus { me, acceptor, links, .. } = &*self.consensus;
-        let sender = self.sender.clone();
+        let address = self.address.clone();
+        let send = move |report| address.send(News::Replica(report));
         let promises = acceptor.promises.clone();
         let missed = self.missed.clone();
-        // This also runs after the task has ended.
+        // This also runs after the driver has finished.
         let note = move |response: Response| {
             match (&response, missed) {
                 (Response::Outbid(number), _) => promises.lock().observe(*number),
@@ -291,32 +349,32 @@ impl KeyTask {
                 (Response::Accepted, Some(missed)) => missed.nodes.lock().retain(|other| *other != node),
                 (Response::Promised(None) | Response::Accepted, _) => {}
             }
-            Message::Heard(poll, node, response)
+            Report::Heard(poll, node, response)
         };
         if node == *me {
             let done = move |answer| {
-                sender.send(match answer {
+                send(match answer {
                     Ok(response) => note(response),
-                    Err(Cause::OwnersChanged(_)) => Message::Moved(poll, node),
-                    Err(cause) => Message::Failed(poll, node, Some(Failure::early(cause).problem())),
+                    Err(Cause::OwnersChanged(_)) => Report::Moved(poll, node),
+                    Err(cause) => Report::Failed(poll, node, Some(Failure::early(cause).problem())),
                 });
             };
-            return acceptor.answer(self.route.tree(), self.key.storage_key.clone(), motion, Box::new(done));
+            return acceptor.answer(self.route.tree(), self.key.storage_key.to_vec(), motion, Box::new(done));
         }
         let heard = move |heard: Heard<Response>| {
-            sender.send(match heard.answer {
+            send(match heard.answer {
                 Ok(response) => note(response),
                 Err(NoAnswer::Refused(refusal)) if refusal.reason == Reason::OwnersChanged => {
-                    Message::Moved(poll, node)
+                    Report::Moved(poll, node)
                 }
-                Err(NoAnswer::Refused(refusal)) => Message::Failed(poll, node, Some(refusal.message)),
-                Err(NoAnswer::Lost | NoAnswer::Nonsense) => Message::Failed(poll, node, None),
+                Err(NoAnswer::Refused(refusal)) => Report::Failed(poll, node, Some(refusal.message)),
+                Err(NoAnswer::Lost | NoAnswer::Nonsense) => Report::Failed(poll, node, None),
             });
         };
         let request = AskAcceptor { keyspace: self.route.keyspace.id, key: self.key.key.clone(), motion };
         let request = BasedOn { owners: self.route.owners(), request };
         if links.ask_then(node, request, self.machine.round_deadline(), heard).is_err() {
-            self.sender.send(Message::Failed(poll, node, None));
+            self.address.send(News::Replica(Report::Failed(poll, node, None)));
         }
     }
 
@@ -329,7 +387,7 @@ impl KeyTask {
         // While there are two lists of owners, a majority of one of them is not enough.
         failure.received = u32::try_from(agreed.len()).unwrap_or(0).min(failure.required - 1);
         failure.silent = self.route.homes.iter().copied().filter(|node| !agreed.contains(node)).collect();
-        let reasons = Refusals::default();
+        let mut reasons = Refusals::default();
         refusals.iter().for_each(|(node, why)| reasons.add(*node, why));
         reasons.explain(failure)
     }

@@ -2,7 +2,7 @@
 //!
 //! - [`dispatch`] brings a command to the coordinator of its key.
 //! - [`queues`] has a queue for each key that is being written here, and the head starts of those that just were.
-//! - [`driver`] is the task that runs the coordinator's machine for one such key.
+//! - [`driver`] runs the coordinator's machine for one such key.
 //! - [`acceptor`] is this node's part as a replica.
 //! - [`fence`] raises the low-water marks of several nodes.
 //!
@@ -29,10 +29,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use self::acceptor::Acceptor;
-use self::queues::Queues;
+use self::queues::{KeyOrder, Queues};
 use crate::node::cluster::maps::Maps;
 use crate::node::hinted::Hints;
 use crate::node::host::env::Clock;
+use crate::node::host::request_loop::Loops;
 use crate::node::peers::links::Links;
 use crate::replica::mint::stored_number;
 use crate::replica::promises::Promises;
@@ -49,7 +50,9 @@ pub struct Consensus {
     pub links: Arc<Links>,
     pub maps: Arc<Maps>,
     hints: Arc<Hints>,
-    queues: Mutex<Queues>,
+    queues: Arc<Mutex<Queues>>,
+    /// The loops that drive the keys.
+    pub keys: Loops<KeyOrder>,
 }
 
 impl Consensus {
@@ -77,7 +80,8 @@ impl Consensus {
             links: links.clone(),
             maps: maps.clone(),
             hints: hints.clone(),
-            queues: Mutex::default(),
+            queues: Arc::default(),
+            keys: Loops::default(),
         }))
     }
 

@@ -1,17 +1,22 @@
-//! Finds the task that coordinates a key here, and keeps its head start when the task ends.
+//! What is sent to the driver of a key. Its commands wait in a queue here, and its head start is kept when it has finished.
 //!
 //! Invariants:
-//! 1. A key has one task at most, and no command is sent to a task that has ended.
+//! 1. A key has one driver at most, and no command waits for a driver that is gone.
 //! 2. The head starts take about twice `CAS_HEAD_START_BYTES` at most. Losing one costs only a round trip.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::node::host::inbox::{Inbox, InboxSender, inbox};
+use crate::node::host::request_loop::{Address, Order};
 use crate::node::host::trace::Trace;
-use crate::quorum::cas::messages::{Decision, HeadStart, Poll, Response};
+use crate::quorum::cas::messages::{Decision, Effect, HeadStart, Poll, Response};
+use crate::quorum::cas::proposer::Proposer;
 use crate::replica::promises::KeyHash;
+use crate::ring::route::Route;
+use crate::storage::schema::StoredKey;
 use crate::types::error::Failure;
 use crate::types::ids::NodeId;
 use crate::types::limits::CAS_HEAD_START_BYTES;
@@ -26,9 +31,51 @@ pub(super) struct Waiter {
     pub trace: Trace,
 }
 
-pub(super) enum Message {
-    /// With its deadline.
-    Command(Command, Mono, Waiter),
+/// A command that its driver has not taken yet.
+pub(super) struct Queued {
+    pub command: Command,
+    pub deadline: Mono,
+    pub waiter: Waiter,
+}
+
+/// The right to drive a key. If it is dropped early, because the node stops or after a fault, the commands of the key fail.
+pub(super) struct Claim {
+    pub queues: Arc<Mutex<Queues>>,
+    pub hash: KeyHash,
+    pub is_closed: bool,
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        if !self.is_closed {
+            self.queues.lock().close(self.hash, None);
+        }
+    }
+}
+
+/// A key for which a command waits.
+pub struct KeyOrder {
+    pub(super) claim: Claim,
+    pub(super) route: Route,
+    pub(super) key: StoredKey,
+    pub(super) head_start: Option<HeadStart>,
+}
+
+impl Order for KeyOrder {
+    type News = News;
+}
+
+/// What has happened to a key.
+pub enum News {
+    /// A command waits in its queue.
+    Command,
+    Replica(Report),
+    /// The machine is back from another thread, with the effects of its step. `None` if it has panicked there.
+    Stepped(Option<Box<(Proposer, Vec<Effect>)>>),
+}
+
+/// How a replica has taken part in a poll.
+pub enum Report {
     Heard(Poll, NodeId, Response),
     /// With the reason, if the replica gave one.
     Failed(Poll, NodeId, Option<String>),
@@ -36,17 +83,26 @@ pub(super) enum Message {
     Moved(Poll, NodeId),
 }
 
-/// What a new task begins with.
-pub(super) struct Opened {
-    pub inbox: Inbox<Message>,
-    pub sender: InboxSender<Message>,
-    pub head_start: Option<HeadStart>,
+/// A key that has a driver.
+struct OpenKey {
+    commands: VecDeque<Queued>,
+    /// Where the driver must be told of the next command. `None` if it will look for commands anyway.
+    address: Option<Address<KeyOrder>>,
+}
+
+/// What the caller of [`Queues::add`] must do so that its command is taken.
+pub(super) enum Added {
+    /// Begin a driver for the key, with this head start.
+    Begin(Option<HeadStart>),
+    /// Tell the driver at this address.
+    Tell(Address<KeyOrder>),
+    Nothing,
 }
 
 /// The keys that this node coordinates.
 #[derive(Default)]
-pub struct Queues {
-    open: BTreeMap<KeyHash, InboxSender<Message>>,
+pub(super) struct Queues {
+    open: BTreeMap<KeyHash, OpenKey>,
     young: BTreeMap<KeyHash, HeadStart>,
     old: BTreeMap<KeyHash, HeadStart>,
     young_bytes: usize,
@@ -57,21 +113,28 @@ fn bytes_of(head: &HeadStart) -> usize {
 }
 
 impl Queues {
-    /// If the key has no task yet, the caller must start one with the result.
-    pub(super) fn send(&mut self, key: KeyHash, message: Message) -> Option<Opened> {
-        if let Some(sender) = self.open.get(&key) {
-            sender.send(message);
-            return None;
+    pub fn add(&mut self, key: KeyHash, command: Queued) -> Added {
+        if let Some(open) = self.open.get_mut(&key) {
+            open.commands.push_back(command);
+            return open.address.take().map_or(Added::Nothing, Added::Tell);
         }
-        let (sender, inbox) = inbox();
-        sender.send(message);
-        self.open.insert(key, sender.clone());
+        self.open.insert(key, OpenKey { commands: VecDeque::from([command]), address: None });
         let young = self.young.remove(&key).inspect(|head| self.young_bytes -= bytes_of(head));
-        Some(Opened { inbox, sender, head_start: young.or_else(|| self.old.remove(&key)) })
+        Added::Begin(young.or_else(|| self.old.remove(&key)))
     }
 
-    /// The task must have found its inbox empty under the same lock.
-    pub(super) fn close(&mut self, key: KeyHash, head_start: Option<HeadStart>) {
+    /// Takes the oldest command of an open key. If there is none, the next one is reported to `address`.
+    pub fn take(&mut self, key: KeyHash, address: impl FnOnce() -> Address<KeyOrder>) -> Option<Queued> {
+        let open = self.open.get_mut(&key).expect("only its driver closes a key");
+        let command = open.commands.pop_front();
+        if command.is_none() {
+            open.address.get_or_insert_with(address);
+        }
+        command
+    }
+
+    /// Ends the driver of a key. Commands that still wait fail, so it must have found none under the same lock.
+    pub fn close(&mut self, key: KeyHash, head_start: Option<HeadStart>) {
         self.open.remove(&key);
         let Some(head) = head_start.filter(|head| bytes_of(head) <= CAS_HEAD_START_BYTES) else { return };
         if self.young_bytes + bytes_of(&head) > CAS_HEAD_START_BYTES {

@@ -13,7 +13,7 @@
 //! 5. `tasks.rs` starts the long-lived tasks of the node, and notices when one of them ends.
 //!
 //! While the node runs, `log_pace.rs` limits how often a problem that lasts is logged, and `progress.rs` says how far its start
-//! has come.
+//! has come. `request_loop.rs` drives the state machines of many requests in one task.
 //!
 //! Caveats:
 //! - A copy of a data directory can't be told from the original here. The other nodes find out
@@ -24,9 +24,9 @@
 pub mod datadir;
 pub mod env;
 pub mod files;
-pub mod inbox;
 pub mod log_pace;
 pub mod owner;
 pub mod progress;
+pub mod request_loop;
 pub mod tasks;
 pub mod trace;

@@ -24,7 +24,7 @@ impl Trace {
         Trace(Some(Arc::default()))
     }
 
-    /// The trace of the request for which this task works.
+    /// The trace of the request for which the caller works.
     pub fn current() -> Trace {
         CURRENT.try_with(Trace::clone).unwrap_or_default()
     }

@@ -17,6 +17,7 @@ use crate::node::cluster::site_marks::KnownMarks;
 use crate::node::cluster::upgrades::Upgrades;
 use crate::node::config::Config;
 use crate::node::consensus::Consensus;
+use crate::node::consensus::driver::RunningKey;
 use crate::node::hinted::Hints;
 use crate::node::host::env::{Clock, ClusterClock, Env};
 use crate::node::host::tasks::Tasks;
@@ -31,7 +32,8 @@ use crate::node::rebalance::receiver::{self, Receiver, ReceiverParts};
 use crate::node::rebalance::source::Source;
 use crate::node::rebalance::stepper::Stepper;
 use crate::node::requests::Coordinator;
-use crate::node::requests::put_loop::put_loops;
+use crate::node::requests::put_driver::RunningPut;
+use crate::node::requests::read_driver::RunningRead;
 use crate::node::requests::turns::Turns;
 use crate::node::service::replica::Replica;
 use crate::node::store::Committer;
@@ -99,9 +101,10 @@ impl Core {
 
     /// The object that runs the requests of clients. Its background tasks are started here.
     pub fn coordinator(&self, config: &Config, tasks: &Tasks) -> Arc<Coordinator> {
-        let (puts, queues) = put_loops();
         let coordinator = Arc::new(Coordinator {
-            puts,
+            puts: Default::default(),
+            key_reads: Default::default(),
+            page_reads: Default::default(),
             known_needs: Default::default(),
             me: self.me.node,
             clock: self.clock(),
@@ -114,16 +117,18 @@ impl Core {
             metrics: self.metrics.clone(),
             map: self.maps.watch(),
             maps: self.maps.clone(),
-            choice: Arc::default(),
+            choice: Mutex::default(),
             top: Default::default(),
             consensus: self.consensus.clone(),
             turns: Turns::new(self.me.nonce),
             read_repair: config.repair.read_repair,
             message_age: self.message_age,
         });
-        for queue in queues {
-            tasks.spawn("puts", queue.run(coordinator.clone()));
-        }
+        let clock = self.clock();
+        coordinator.puts.start::<RunningPut>("puts", &coordinator, &clock, tasks);
+        coordinator.key_reads.start::<RunningRead<_>>("reads of keys", &coordinator, &clock, tasks);
+        coordinator.page_reads.start::<RunningRead<_>>("reads of pages", &coordinator, &clock, tasks);
+        self.consensus.keys.start::<RunningKey>("cas keys", &self.consensus, &clock, tasks);
         tasks.spawn("unhide", coordinator.clone().unhide_keys());
         coordinator
     }

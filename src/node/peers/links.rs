@@ -226,7 +226,7 @@ impl Links {
         let map = self.map.borrow().clone();
         for member in map.layout.members.iter().filter(|m| m.id != self.me.node) {
             let Some((channel, address)) = self.channel_at(&map, member.id, 0) else { continue };
-            let (link, queue) = link::new_link();
+            let link = link::new_link();
             let mut peers = self.peers.lock();
             if peers.contains_key(&member.id) {
                 continue;
@@ -237,7 +237,7 @@ impl Links {
             let id = member.id;
             let name = member.name.clone();
             tasks.spawn(format!("link to {name}"), async move {
-                links.keep_up(id, &name, &link, queue).await;
+                links.keep_up(id, &name, &link).await;
             });
         }
     }
@@ -425,7 +425,7 @@ impl Links {
         }
     }
 
-    async fn keep_up(self: Arc<Links>, peer: NodeId, name: &str, link: &PeerLink, queue: link::LinkQueue) {
+    async fn keep_up(self: Arc<Links>, peer: NodeId, name: &str, link: &PeerLink) {
         let mut delay = RETRY_MIN;
         let mut turn = 0;
         let mut maps = self.map.clone();
@@ -449,7 +449,7 @@ impl Links {
             };
             let observe = |clock| self.observe_clock(clock);
             let introduction = self.clone() as Arc<dyn Introduction>;
-            let error = link.run(channel, self.hello(peer), introduction, &queue, up, observe).await;
+            let error = link.run(channel, self.hello(peer), introduction, up, observe).await;
             let was_up = self.contacts.borrow().get(&peer) == Some(&Contact::Accepted);
             if was_up {
                 self.metrics.links.dec();

@@ -141,7 +141,7 @@ impl Coordinator {
     /// Runs the put of a write, unless too many disks are full.
     pub(super) async fn put(&self, write: &CheckedWrite<'_>, put: PreparedPut) -> Result<PutEnd, Failure> {
         self.check_disks(write.route, &write.plan, &write.payload)?;
-        self.puts.run(put).await.map_err(|failure| self.name_full_disks(write.route, failure))
+        self.run_put(put).await.map_err(|failure| self.name_full_disks(write.route, failure))
     }
 
     /// The answer to a write whose put has stored its version.
@@ -227,6 +227,9 @@ impl Coordinator {
         let full = |nodes: &[NodeId]| Err(Failure::early(Cause::DiskFull(names(&route.map, nodes))));
         if self.committer.storage().check_room(value.len() as u64) == Err(StorageError::Full) {
             return full(&[self.me]);
+        }
+        if self.disks.have_never_refused() {
+            return Ok(());
         }
         let now = self.clock.mono();
         let reachable = plan.homes.iter().filter(|(_, is_reachable)| *is_reachable).map(|(node, _)| *node);

@@ -22,7 +22,7 @@ impl Coordinator {
     /// The error for a write that another node has forwarded to this one, which is no home replica.
     pub(super) fn misdirected(&self, request: &WriteRequest, route: &Route) -> Failure {
         let w = route.w(request.w).unwrap_or_default();
-        let refusals = Refusals::default();
+        let mut refusals = Refusals::default();
         refusals.add(
             self.me,
             "the write was forwarded to this node, which is no home replica by its cluster map",
@@ -41,7 +41,7 @@ impl Coordinator {
         let w = route.w(request.w)?;
         client_context(&request.context, route, &request.key)?;
         request.session.as_deref().map(Session::decode).transpose()?;
-        let refusals = Refusals::default();
+        let mut refusals = Refusals::default();
         let not_taken = || self.unanswered(route, w, Cause::Unavailable, Applied::No, route.homes.to_vec());
         self.metrics.forwarded.inc();
         let is_sloppy = request.sloppy.unwrap_or(route.keyspace.sloppy);

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::Coordinator;
 use super::context::context_of;
 use super::readings::KeyReading;
@@ -110,7 +112,7 @@ impl Coordinator {
     /// unreachable may still have one.
     pub(super) async fn remove_late_copies(
         &self,
-        storage_key: Vec<u8>,
+        storage_key: Bytes,
         record: &mut Arc<Record>,
         deadline: Mono,
     ) -> Result<(), Failure> {
@@ -141,6 +143,7 @@ impl Coordinator {
             own_hints,
             is_atomic,
             is_repeat: false,
+            has_frames: route.map.level.brings().frames,
         }
     }
 

@@ -7,13 +7,13 @@
 //! only once.
 //!
 //! - [`mod@write`] runs puts and deletes, and [`forward`] sends one to the node that coordinates it. There [`checked`] prepares its
-//!   put. [`put_loop`] runs many puts in one task, [`put_news`] has the messages to that task, and [`put_driver`] carries out what the
-//!   state machine of a put asks for. [`repeat`] acknowledges a write that was stored before. [`unhide`] ends the consents that a dead
+//!   put. [`put_driver`] carries out what the state machine of a put asks for, and [`put_news`] has the messages to that
+//!   driver. [`repeat`] acknowledges a write that was stored before. [`unhide`] ends the consents that a dead
 //!   coordinator has left behind.
 //! - [`unoffered`] coordinates the writes that make no offers. It uses [`recall_driver`], [`lease_driver`] and [`inquiry_driver`], and
 //!   [`turns`] lets its writes with the same request id run one after the other.
 //! - [`get`] runs gets, and [`scan`] the pages of a scan. Both are reads: [`read_driver`] runs their state
-//!   machine, and [`readings`] has the differences between the two.
+//!   machine, [`read_news`] has the messages to that driver, and [`readings`] has the differences between the two.
 //! - [`cas`] runs the requests of `cas` keyspaces, whose writes use none of the above.
 //! - [`feed`] serves watchers, backups and restores.
 //! - [`query`] finds keys through an index.
@@ -28,7 +28,7 @@
 //! - If a sloppy write reaches no home replica, the node that the client has asked coordinates it as a
 //!   fallback.
 //! - A put or a read may go on after the client has its answer: replicas that are late get a hint or a
-//!   repair. Therefore a put runs in a loop, and a read gets a task when it must go on.
+//!   repair. Therefore both run in loops (`src/node/host/request_loop.rs`), and the future of a request only waits for them.
 //! - A future is as large as its largest step, and each request allocates and copies it. So steps that are seldom needed,
 //!   such as forwarding, stand in a `Box::pin`.
 //! - A failed write may have been stored on some replicas. [`Failure::applied`] says whether that is
@@ -45,10 +45,10 @@ pub mod inquiry_driver;
 pub mod lease_driver;
 pub mod needs;
 pub mod put_driver;
-pub mod put_loop;
 pub mod put_news;
 pub mod query;
 pub mod read_driver;
+pub mod read_news;
 pub mod readings;
 pub mod recall_driver;
 pub mod repeat;
@@ -66,7 +66,9 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
-use self::put_news::PutQueues;
+use self::put_news::PutOrder;
+use self::read_news::ReadOrder;
+use self::readings::{KeyReading, PageReading};
 use self::turns::Turns;
 use crate::api::guard::Permit;
 use crate::node::admission::Admission;
@@ -74,6 +76,7 @@ use crate::node::cluster::maps::Maps;
 use crate::node::consensus::Consensus;
 use crate::node::hinted::Hints;
 use crate::node::host::env::Clock;
+use crate::node::host::request_loop::Loops;
 use crate::node::peers::links::Links;
 use crate::node::store::Committer;
 use crate::node::store::disks::Disks;
@@ -119,9 +122,13 @@ pub struct Coordinator {
     /// Fetches newer cluster maps.
     pub maps: Arc<Maps>,
     /// Which replicas answer reads quickly.
-    pub choice: Arc<Mutex<Choice>>,
+    pub choice: Mutex<Choice>,
     /// The loops that drive the puts.
-    pub puts: PutQueues,
+    pub puts: Loops<PutOrder>,
+    /// The loops that drive the reads of one key.
+    pub key_reads: Loops<ReadOrder<KeyReading>>,
+    /// The loops that drive the reads of a page.
+    pub page_reads: Loops<ReadOrder<PageReading>>,
     /// The writes in progress that have a request id and make no offers.
     pub turns: Turns,
     /// Saves each query a walk over all partitions.
@@ -224,6 +231,9 @@ impl Coordinator {
 
     /// Refuses the stamp in a client's context or session if no node of this cluster can have issued it.
     fn check_stamp(&self, stamp: Stamp) -> Result<(), Failure> {
+        if stamp == Stamp::default() {
+            return Ok(());
+        }
         let now = self.clock.wall();
         let checked = self.committer.with_minter(|minter| minter.clock().check(now, stamp));
         checked.map_err(|too_far| {

@@ -1,6 +1,6 @@
 //! Drives the state machine of one put (`src/quorum/put.rs`). This file turns news into events, and `put_driver/effects.rs` carries out the effects.
 //!
-//! Nothing here waits. The loop of the put (`put_loop.rs`) passes in what has happened, and answers come back as news. The client gets its
+//! Nothing here waits. The loop of the put (`src/node/host/request_loop.rs`) passes in what has happened, and answers come back as news. The client gets its
 //! answer as soon as the machine says so. The put goes on until each replica has answered or the deadline has passed, because replicas
 //! that have not answered by then get a hint. A replica that answers nothing at all gets its hint earlier ([`HINT_SILENT_AFTER`]).
 
@@ -14,9 +14,10 @@ use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
 use super::Coordinator;
-use super::put_news::{Mailbox, News, PreparedPut, PutEnd, PutOrder, PutTerms};
+use super::put_news::{News, PreparedPut, PutEnd, PutOrder, PutTerms};
 use super::turns::Turn;
 use crate::machine::Machine;
+use crate::node::host::request_loop::{Address, Driver, Wake};
 use crate::node::host::tasks::spawn_boxed;
 use crate::node::host::trace::Trace;
 use crate::node::peers::refusals::Refusals;
@@ -26,6 +27,7 @@ use crate::quorum::put::{self, Answer, Effect, Event};
 use crate::quorum::recall::Memory;
 use crate::replica::mint::{Mint, Minted};
 use crate::replica::requests::WriteOutcome;
+use crate::replica::sealed::SealedVersion;
 use crate::ring::route::Route;
 use crate::rpc::link::{NoAnswer, PeerLink};
 use crate::rpc::messages::Reason;
@@ -36,7 +38,6 @@ use crate::types::ids::NodeId;
 use crate::types::limits::HINT_SILENT_AFTER;
 use crate::types::time::Mono;
 use crate::version::hlc::Stamp;
-use crate::version::record::Record;
 
 /// Why a vote with [`Memory::Lost`] may not be enough, for the error of the put.
 const LACKS_OLD_IDS: &str = "it has lost data or become a replica in the last ten minutes, so it can't tell whether the request id is new";
@@ -45,8 +46,8 @@ const LACKS_OLD_IDS: &str = "it has lost data or become a replica in the last te
 struct Version {
     /// The encoded record.
     bytes: Bytes,
-    /// The same record, unless the commit thread has made it.
-    record: Option<Arc<Record>>,
+    /// The same record as offers bring it, unless the commit thread has made it.
+    sealed: Option<SealedVersion>,
     outcome: WriteOutcome,
 }
 
@@ -67,11 +68,13 @@ struct Unanswered {
 }
 
 /// One put in progress.
-pub(super) struct RunningPut {
+pub struct RunningPut {
     machine: put::Put,
-    mailbox: Mailbox,
+    address: Address<PutOrder>,
     /// Events that the machine gets before any further news.
-    events: VecDeque<Event>,
+    events: SmallVec<[Event; 2]>,
+    /// The offers that were made, with their receivers. An answer names its offer by the position here.
+    offers: SmallVec<[(NodeId, Offer); 3]>,
     key: StoredKey,
     write: Mint,
     terms: PutTerms,
@@ -82,7 +85,7 @@ pub(super) struct RunningPut {
     drawn: Option<Stamp>,
     version: Option<Version>,
     unanswered: Option<Unanswered>,
-    refusals: Option<Refusals>,
+    refusals: Refusals,
     trace: Trace,
     /// After this time the record must not be stored any more. Its key may have been deleted by then, and the
     /// tombstone purged.
@@ -99,8 +102,23 @@ pub(super) struct RunningPut {
     silence_check: Mono,
 }
 
-impl RunningPut {
-    pub fn new(node: &Coordinator, order: PutOrder, mailbox: Mailbox, now: Mono) -> RunningPut {
+impl Coordinator {
+    /// Runs a put until the client can be answered. The put goes on if this future is dropped.
+    pub(super) async fn run_put(&self, put: PreparedPut) -> Result<PutEnd, Failure> {
+        let (reply, answer) = oneshot::channel();
+        // All puts of a key run in one loop, so its stamps leave the node in the order in which they were drawn.
+        self.puts.begin_in(put.route.partition.0.into(), PutOrder { put, trace: Trace::current(), reply });
+        // If the put is gone, because the node stops or by a fault, it is unknown what it has stored.
+        answer.await.unwrap_or_else(|_| Err(Failure::early(Cause::TooFewAcks).in_doubt()))
+    }
+}
+
+impl Driver for RunningPut {
+    type Node = Coordinator;
+    type Order = PutOrder;
+    type Effect = Effect;
+
+    fn new(node: &Arc<Coordinator>, order: PutOrder, address: Address<PutOrder>, now: Mono) -> RunningPut {
         let PreparedPut { mut plan, key, write, route, terms, drawn, turn } = order.put;
         let is_home = route.homes.contains(&node.me);
         assert_eq!(write.stands_in, !is_home, "a home replica stores a record, and a fallback only a hint");
@@ -118,8 +136,9 @@ impl RunningPut {
         RunningPut {
             stands_in_for: if is_home { None } else { Some(plan.homes[0].0) },
             machine: put::Put::new(plan),
-            mailbox,
-            events: VecDeque::new(),
+            address,
+            events: SmallVec::new(),
+            offers: SmallVec::new(),
             key,
             write,
             terms,
@@ -132,7 +151,7 @@ impl RunningPut {
                 _open: node.committer.open_puts.open(),
                 _turn: turn,
             }),
-            refusals: None,
+            refusals: Refusals::default(),
             trace: order.trace,
             until: now + node.message_age,
             is_storing: false,
@@ -145,16 +164,19 @@ impl RunningPut {
         }
     }
 
-    /// Handles news. Returns the time of the next alarm, or `None` if the put has finished.
-    pub fn tell(
+    fn wake(
         &mut self,
         node: &Arc<Coordinator>,
         now: Mono,
-        news: News,
+        why: Wake<News>,
         effects: &mut Vec<Effect>,
     ) -> Option<Mono> {
-        self.read(node, now, news);
-        while let Some(event) = self.events.pop_front().or_else(|| self.follow_newer_map(node)) {
+        match why {
+            Wake::Begun => self.events.push(Event::Start),
+            Wake::News(news) => self.read(node, now, news),
+            Wake::Alarm => self.ring(node, now),
+        }
+        while let Some(event) = self.next_event(node) {
             self.machine.checked_step(now, event, effects);
             for effect in effects.drain(..) {
                 if effect == Effect::Finished {
@@ -165,20 +187,26 @@ impl RunningPut {
         }
         [self.deadline, self.stand_in, self.patience, Some(self.silence_check)].into_iter().flatten().min()
     }
+}
+
+impl RunningPut {
+    fn next_event(&mut self, node: &Arc<Coordinator>) -> Option<Event> {
+        if self.events.is_empty() { self.follow_newer_map(node) } else { Some(self.events.remove(0)) }
+    }
 
     /// Turns news into events for the machine.
     fn read(&mut self, node: &Coordinator, now: Mono, news: News) {
         match news {
-            News::Event(event) => self.events.push_back(event),
-            News::Alarm => self.ring(node, now),
-            News::Voted { from, offer, answer } => {
+            News::Voted(number, answer) => {
+                let (from, offer) = self.offers[number];
                 self.trace.end(Stage::Replica(from), now, answer.is_ok());
                 match answer {
                     Ok(answer) => self.voted(from, offer, answer),
                     Err(why) => self.refused(node, now, from, why, Event::Voted { from, offer, vote: None }),
                 }
             }
-            News::VotedHere { offer, answer } => {
+            News::VotedHere(number, answer) => {
+                let (_, offer) = self.offers[number];
                 self.trace_own_disk(node, now, answer.is_ok());
                 match answer {
                     Ok(answer) => self.voted(node.me, offer, answer),
@@ -190,15 +218,15 @@ impl RunningPut {
                 let answered = |answer| Event::Answered { from, round, answer };
                 match answer {
                     // A replica of an old release says `Superseded` where others acknowledge a write that has lost.
-                    Ok(_) => self.events.push_back(answered(Answer::Acked)),
-                    Err(NoAnswer::Lost) => self.events.push_back(answered(Answer::Lost)),
+                    Ok(_) => self.events.push(answered(Answer::Acked)),
+                    Err(NoAnswer::Lost) => self.events.push(answered(Answer::Lost)),
                     Err(_) if round != self.machine.round() => {}
                     Err(why) => self.refused(node, now, from, why, answered(Answer::Refused)),
                 }
             }
             News::Made(minted) => {
                 self.keep(*minted);
-                self.events.push_back(Event::Made);
+                self.events.push(Event::Made);
             }
             News::Stored(result) => {
                 self.is_storing = false;
@@ -208,7 +236,7 @@ impl RunningPut {
                         if let Some(minted) = minted {
                             self.keep(*minted);
                         }
-                        self.events.push_back(Event::Stored);
+                        self.events.push(Event::Stored);
                     }
                     Err(cause) => self.refused_here(cause),
                 }
@@ -218,17 +246,17 @@ impl RunningPut {
     }
 
     fn voted(&mut self, from: NodeId, offer: Offer, answer: consent::Answer) {
-        let consent::Answer::Vote(vote) = answer else { return self.events.push_back(Event::IdTaken) };
+        let consent::Answer::Vote(vote) = answer else { return self.events.push(Event::IdTaken) };
         if vote.memory == Memory::Lost {
-            self.refusals.get_or_insert_default().add(from, LACKS_OLD_IDS);
+            self.refusals.add(from, LACKS_OLD_IDS);
         }
-        self.events.push_back(Event::Voted { from, offer, vote: Some(vote) });
+        self.events.push(Event::Voted { from, offer, vote: Some(vote) });
     }
 
     fn ring(&mut self, node: &Coordinator, now: Mono) {
         let is_due = |alarm: &mut Option<Mono>| alarm.take_if(|at| *at <= now).is_some();
         if is_due(&mut self.deadline) {
-            self.events.push_back(Event::Deadline);
+            self.events.push(Event::Deadline);
         }
         let is_impatient = is_due(&mut self.patience);
         if is_impatient || self.silence_check <= now {
@@ -237,17 +265,17 @@ impl RunningPut {
             self.events.extend(silent.map(Event::Silent));
         }
         if is_impatient {
-            self.events.push_back(Event::PatienceOver);
+            self.events.push(Event::PatienceOver);
         }
         if is_due(&mut self.stand_in) {
-            self.events.push_back(Event::StandInDue);
+            self.events.push(Event::StandInDue);
         }
     }
 
     /// Another node has not done its part. The machine gets `failed`, unless the put follows a newer map.
     fn refused(&mut self, node: &Coordinator, now: Mono, from: NodeId, why: NoAnswer, failed: Event) {
         if let NoAnswer::Refused(refusal) = why {
-            self.refusals.get_or_insert_default().add(from, &refusal.message);
+            self.refusals.add(from, &refusal.message);
             if refusal.reason == Reason::DiskFull {
                 node.disks.refused_by(from, now);
             }
@@ -256,12 +284,12 @@ impl RunningPut {
                 return self.newer_maps.push_back(NewerMap { knows: Some(from), round, otherwise: failed });
             }
         }
-        self.events.push_back(failed);
+        self.events.push(failed);
     }
 
     fn refused_here(&mut self, cause: Cause) {
         if !matches!(cause, Cause::OwnersChanged(_)) {
-            return self.events.push_back(Event::StoreFailed(cause));
+            return self.events.push(Event::StoreFailed(cause));
         }
         let newer =
             NewerMap { knows: None, round: self.machine.round(), otherwise: Event::StoreFailed(cause) };
@@ -282,11 +310,11 @@ impl RunningPut {
         let knows = newer.knows;
         let deadline = self.terms.deadline;
         let route = self.route.clone();
-        let mailbox = self.mailbox.clone();
+        let address = self.address.clone();
         let node = node.clone();
         spawn_boxed(async move {
             let newer = node.newer_route(&route, knows, deadline).await;
-            mailbox.send(News::Followed(newer.map(Box::new)));
+            address.send(News::Followed(newer.map(Box::new)));
         });
         None
     }
@@ -302,9 +330,9 @@ impl RunningPut {
             self.stands_in_for = if is_home { None } else { route.homes.first().copied() };
             self.write.stands_in = !is_home;
             self.route = *route;
-            return self.events.push_back(Event::MapChanged(Box::new(plan)));
+            return self.events.push(Event::MapChanged(Box::new(plan)));
         }
-        self.events.push_back(newer.otherwise);
+        self.events.push(newer.otherwise);
     }
 
     fn keep(&mut self, minted: Minted) {
@@ -313,7 +341,7 @@ impl RunningPut {
             "the new version would lose against the one that it replaces"
         );
         let outcome = WriteOutcome { fingerprint: None, stamp: minted.stamp, dot: minted.dot };
-        self.version = Some(Version { bytes: minted.record, record: None, outcome });
+        self.version = Some(Version { bytes: minted.record, sealed: None, outcome });
     }
 
     fn trace_own_disk(&self, node: &Coordinator, now: Mono, is_answered: bool) {

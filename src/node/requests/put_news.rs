@@ -1,13 +1,15 @@
-//! What is sent to the loop that drives a put (`put_loop.rs`): the order to begin it, and everything that happens to it.
+//! What is sent to the loop that drives a put (`src/node/host/request_loop.rs`): the order to begin it, and everything that happens to it.
 
 use std::time::Duration;
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use super::turns::Turn;
+use crate::mailbox::Answered;
+use crate::node::host::request_loop::Order;
 use crate::node::host::trace::Trace;
-use crate::quorum::consent::{self, Offer};
-use crate::quorum::put::{self, Event};
+use crate::quorum::consent;
+use crate::quorum::put;
 use crate::replica::mint::{Mint, Minted};
 use crate::ring::route::Route;
 use crate::rpc::link::NoAnswer;
@@ -83,16 +85,16 @@ pub struct PutOrder {
     pub reply: oneshot::Sender<Result<PutEnd, Failure>>,
 }
 
+impl Order for PutOrder {
+    type News = News;
+}
+
 /// What has happened to a put.
 pub enum News {
-    /// An event for the state machine.
-    Event(Event),
-    /// The next alarm of the put is due.
-    Alarm,
-    /// Another replica has answered an offer.
-    Voted { from: NodeId, offer: Offer, answer: Result<consent::Answer, NoAnswer> },
-    /// The commit thread has answered an offer.
-    VotedHere { offer: Offer, answer: Result<consent::Answer, Cause> },
+    /// Another replica has answered the offer with this number.
+    Voted(usize, Result<consent::Answer, NoAnswer>),
+    /// The commit thread has answered the offer with this number.
+    VotedHere(usize, Result<consent::Answer, Cause>),
     /// Another node has answered the version of a round.
     Answered { from: NodeId, round: u8, answer: Result<StoreAnswer, NoAnswer> },
     /// The commit thread has made a version, and syncs it now. Other nodes may have it already.
@@ -103,42 +105,14 @@ pub enum News {
     Followed(Option<Box<Route>>),
 }
 
-/// A message to a loop.
-pub enum Message {
-    Begin(Box<PutOrder>),
-    For { slot: usize, generation: u64, news: News },
-}
-
-/// The address of one put.
-#[derive(Clone)]
-pub struct Mailbox {
-    pub queue: mpsc::UnboundedSender<Message>,
-    pub slot: usize,
-    pub generation: u64,
-}
-
-impl Mailbox {
-    /// Sends news to the put, from any thread.
-    pub fn send(&self, news: News) {
-        // The loop ends only when the node stops.
-        let _ = self.queue.send(Message::For { slot: self.slot, generation: self.generation, news });
+impl From<Answered<Result<consent::Answer, NoAnswer>>> for News {
+    fn from(Answered { question, answer }: Answered<Result<consent::Answer, NoAnswer>>) -> News {
+        News::Voted(question, answer)
     }
 }
 
-/// The queues of all loops of a node.
-pub struct PutQueues(Vec<mpsc::UnboundedSender<Message>>);
-
-impl PutQueues {
-    pub fn new(queues: Vec<mpsc::UnboundedSender<Message>>) -> PutQueues {
-        PutQueues(queues)
-    }
-
-    /// Runs a put until the client can be answered. The put goes on if this future is dropped.
-    pub async fn run(&self, put: PreparedPut) -> Result<PutEnd, Failure> {
-        let (reply, answer) = oneshot::channel();
-        let queue = &self.0[usize::from(put.route.partition.0) % self.0.len()];
-        let _ = queue.send(Message::Begin(Box::new(PutOrder { put, trace: Trace::current(), reply })));
-        // If the put is gone, because the node stops or by a fault, it is unknown what it has stored.
-        answer.await.unwrap_or_else(|_| Err(Failure::early(Cause::TooFewAcks).in_doubt()))
+impl From<Answered<Result<consent::Answer, Cause>>> for News {
+    fn from(Answered { question, answer }: Answered<Result<consent::Answer, Cause>>) -> News {
+        News::VotedHere(question, answer)
     }
 }

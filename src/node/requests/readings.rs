@@ -6,17 +6,20 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::read_driver::Reading;
+use super::read_news::Reading;
+use crate::mailbox::Mailbox;
 use crate::node::hinted::Hints;
 use crate::node::store::Committer;
 use crate::node::store::offers::OVERRULED;
 use crate::node::store::shown::Shown;
 use crate::quorum::page::{RecordPage, Single};
+use crate::replica::fetch::Have;
 use crate::replica::lost::span_of;
 use crate::replica::salvage::{Skipped, sound_page};
 use crate::replica::scan::{self, BadPage, PageBytes, PageRequest};
 use crate::replica::stored::LoadError;
 use crate::ring::transition::owners_version::OwnersVersion;
+use crate::rpc::link::{NoAnswer, NotSent, PeerLink};
 use crate::rpc::messages::owners::BasedOn;
 use crate::rpc::messages::records::{Fetch, FetchAnswer, FetchReason, StoreReason};
 use crate::storage::schema::{self, StoredKey};
@@ -28,6 +31,7 @@ use crate::version::codec::{self, BadBytes};
 use crate::version::record::Record;
 
 /// The read of one key.
+#[derive(Clone)]
 pub struct KeyReading {
     /// The key.
     pub key: StoredKey,
@@ -44,13 +48,15 @@ pub struct KeyReading {
     pub is_atomic: bool,
     /// Whether the read belongs to a repeated write, which must find hidden versions so that it can replace them.
     pub is_repeat: bool,
+    /// Whether all nodes of the cluster take requests in frames.
+    pub has_frames: bool,
 }
 
 impl Reading for KeyReading {
     const IS_TIMED: bool = true;
     const REPAIRS: StoreReason = StoreReason::Read;
     type Answer = Single;
-    type Request = BasedOn<Fetch>;
+    type Encoded = FetchAnswer;
 
     fn tree_and_owners(&self) -> (TreeId, OwnersVersion) {
         (self.tree, self.owners)
@@ -81,13 +87,22 @@ impl Reading for KeyReading {
         Ok(copy.map(|copy| copy.map(|copy| copy.record)))
     }
 
-    fn request(&self, node: NodeId, own: Option<&Single>) -> BasedOn<Fetch> {
+    fn ask(
+        &self,
+        node: NodeId,
+        link: &PeerLink,
+        own: Option<&Single>,
+        mailbox: Mailbox<Result<FetchAnswer, NoAnswer>>,
+    ) -> Result<(), NotSent> {
         let is_home = self.homes.contains(&node);
         let of_home = if self.is_repeat { FetchReason::Repeat } else { FetchReason::Read };
         let reason = if is_home { of_home } else { FetchReason::ReadHints };
-        let have = own.and_then(|own| own.as_ref()).map(|record| record.digest());
-        let request = Fetch { have, ..Fetch::new(&self.key, reason) };
-        BasedOn { owners: self.owners, request }
+        let own = own.and_then(Option::as_deref);
+        if reason == FetchReason::Read && self.has_frames {
+            return link.read(&self.key.storage_key, own.map(Have::of), self.owners, mailbox);
+        }
+        let request = Fetch { have: own.map(Record::digest), ..Fetch::new(&self.key, reason) };
+        link.ask(BasedOn { owners: self.owners, request }, None, |heard| mailbox.send(heard.answer))
     }
 
     fn accept(&self, answer: FetchAnswer, own: Option<Single>) -> Option<Single> {
@@ -106,6 +121,7 @@ impl Reading for KeyReading {
 }
 
 /// The read of one page.
+#[derive(Clone)]
 pub struct PageReading {
     /// The page.
     pub request: PageRequest,
@@ -148,7 +164,7 @@ impl Reading for PageReading {
     // Keys of the page may be written all the time. The read must not begin again because of each of them.
     const REPAIRS: StoreReason = StoreReason::Repair;
     type Answer = RecordPage;
-    type Request = BasedOn<PageRequest>;
+    type Encoded = PageBytes;
 
     fn tree_and_owners(&self) -> (TreeId, OwnersVersion) {
         let PageRequest { partition, keyspace, .. } = self.request;
@@ -166,8 +182,15 @@ impl Reading for PageReading {
         Ok(committer.once_all_synced(page))
     }
 
-    fn request(&self, _node: NodeId, _own: Option<&RecordPage>) -> BasedOn<PageRequest> {
-        BasedOn { owners: self.owners, request: self.request.clone() }
+    fn ask(
+        &self,
+        _node: NodeId,
+        link: &PeerLink,
+        _own: Option<&RecordPage>,
+        mailbox: Mailbox<Result<PageBytes, NoAnswer>>,
+    ) -> Result<(), NotSent> {
+        let request = BasedOn { owners: self.owners, request: self.request.clone() };
+        link.ask(request, None, |heard| mailbox.send(heard.answer))
     }
 
     fn accept(&self, answer: PageBytes, _own: Option<RecordPage>) -> Option<RecordPage> {

@@ -94,15 +94,13 @@ impl Coordinator {
         trace: &Trace,
     ) -> Result<Option<Earlier>, Failure> {
         let age = write.terms.age(self.clock.mono());
-        let refusals = Refusals::default();
+        let mut refusals = Refusals::default();
         let (heard, mut answers) = mpsc::unbounded_channel();
         let mut asked = Vec::new();
         let replicas = write.route.homes.iter().chain(&write.plan.fallbacks).copied();
         for node in replicas.filter(|node| *node != self.me) {
             let heard = heard.clone();
-            let refusals = refusals.clone();
             let sent = self.links.ask_then(node, write.find_request(id, false, age), None, move |answer| {
-                refusals.note(node, &answer.answer);
                 let _ = heard.send((node, answer.answer));
             });
             if sent.is_ok() {
@@ -146,7 +144,11 @@ impl Coordinator {
                 _ => None,
             });
             let Some(until) = until.min() else { return Ok(None) };
-            events.push(match tokio::time::timeout(self.left(until), answers.recv()).await {
+            let heard = tokio::time::timeout(self.left(until), answers.recv()).await;
+            if let Ok(Some((node, answer))) = &heard {
+                refusals.note(*node, answer);
+            }
+            events.push(match heard {
                 Ok(Some((node, Ok(Some(entry))))) => {
                     known = Some(entry.outcome);
                     (Some(node), Event::Remembers(node))

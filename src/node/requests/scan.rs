@@ -255,12 +255,12 @@ impl Coordinator {
         let page = match route.keyspace.conflicts {
             Conflicts::Lww | Conflicts::Siblings => {
                 let plan = self.read_plan(&at, request.r, 0, &[], deadline)?;
-                self.read(plan, reading, Repairs::AsConfigured).await?.answer
+                self.read_records(plan, reading, Repairs::AsConfigured).await?.answer
             }
             Conflicts::Cas => {
                 majority(&at, "r", request.r, None)?;
                 let plan = self.read_plan(&at, Some(Level::Quorum), 0, &[], deadline)?;
-                let merged = self.read(plan, reading, Repairs::Never).await?.answer;
+                let merged = self.read_records(plan, reading, Repairs::Never).await?.answer;
                 self.settle_page(&at, merged, deadline).await?
             }
         };

@@ -42,10 +42,12 @@ impl RequestSession {
         route: &Route,
         storage_key: &[u8],
     ) -> Result<Option<RequestSession>, Invalid> {
-        let session = bytes.map(|bytes| Session::decode(bytes)).transpose()?;
-        let key = KeyMark::of(storage_key);
-        let n = route.n();
-        Ok(session.map(|session| RequestSession { session, key, n }))
+        let Some(bytes) = bytes else { return Ok(None) };
+        Ok(Some(RequestSession {
+            session: Session::decode(bytes)?,
+            key: KeyMark::of(storage_key),
+            n: route.n(),
+        }))
     }
 
     /// The same token, for a request that has ended among `n` owners. Holders are counted among these.

@@ -11,6 +11,7 @@ use crate::api::index::QueryRequest;
 use crate::api::touch::KeyRequest as _;
 use crate::api::{GetRequest, ScanRequest, WriteRequest};
 use crate::node::host::trace::Trace;
+use crate::ring::route::KeyspaceRef;
 use crate::telemetry::finished::{RequestOutcome, Verb};
 use crate::telemetry::top::report::{OK, SlowRequest, Subject};
 use crate::types::error::{Cause, Failure};
@@ -19,8 +20,16 @@ use crate::types::key::Key;
 use crate::types::time::Mono;
 
 enum Source {
-    Client { verb: Verb, keyspace: String, permit: Permit },
-    Peer { node: NodeId, keyspace: KeyspaceId },
+    /// The keyspace is `None` if it does not exist.
+    Client {
+        verb: Verb,
+        keyspace: Option<KeyspaceRef>,
+        permit: Permit,
+    },
+    Peer {
+        node: NodeId,
+        keyspace: KeyspaceId,
+    },
 }
 
 /// A request in progress. It is recorded when this is dropped, so `top` also shows one whose client has stopped waiting.
@@ -35,7 +44,8 @@ pub struct Tracked<'a> {
     name: &'static str,
     partition_key: Bytes,
     sort_key: Bytes,
-    outcome: Option<RequestOutcome>,
+    /// How and when the request has ended. `None` if it was given up.
+    end: Option<(RequestOutcome, Mono)>,
 }
 
 impl Coordinator {
@@ -48,26 +58,30 @@ impl Coordinator {
             name,
             partition_key: key.map(Key::partition_key).cloned().unwrap_or_default(),
             sort_key: key.map(Key::sort_key).cloned().unwrap_or_default(),
-            outcome: None,
+            end: None,
         }
+    }
+
+    fn of_client(&self, verb: Verb, keyspace: &str, permit: Permit) -> Source {
+        Source::Client { verb, keyspace: KeyspaceRef::named(&self.map.borrow(), keyspace), permit }
     }
 
     /// Begins to track any write of a client, also a conditional one.
     pub fn track_write(&self, request: &WriteRequest, permit: Permit) -> Tracked<'_> {
         let verb = if request.operation.is_delete() { Verb::Delete } else { Verb::Put };
-        let source = Source::Client { verb, keyspace: request.keyspace.clone(), permit };
+        let source = self.of_client(verb, &request.keyspace, permit);
         self.track(source, request.touch().verb, Some(&request.key))
     }
 
     /// Begins to track the get of a client.
     pub fn track_get(&self, request: &GetRequest, permit: Permit) -> Tracked<'_> {
-        let source = Source::Client { verb: Verb::Get, keyspace: request.keyspace.clone(), permit };
+        let source = self.of_client(Verb::Get, &request.keyspace, permit);
         self.track(source, "get", Some(&request.key))
     }
 
     /// Begins to track one page of a scan.
     pub fn track_scan(&self, request: &ScanRequest, permit: Permit) -> Tracked<'_> {
-        let source = Source::Client { verb: Verb::Scan, keyspace: request.keyspace.clone(), permit };
+        let source = self.of_client(Verb::Scan, &request.keyspace, permit);
         let mut tracked = self.track(source, "scan", None);
         tracked.partition_key = request.partition_key.clone().unwrap_or_default();
         tracked
@@ -75,7 +89,7 @@ impl Coordinator {
 
     /// Begins to track one page of a query, which the metrics count as a scan. Its terms are not kept.
     pub fn track_query(&self, request: &QueryRequest, permit: Permit) -> Tracked<'_> {
-        let source = Source::Client { verb: Verb::Scan, keyspace: request.keyspace.clone(), permit };
+        let source = self.of_client(Verb::Scan, &request.keyspace, permit);
         let mut tracked = self.track(source, "query", None);
         tracked.partition_key = request.partition_key.clone().unwrap_or_default();
         tracked
@@ -99,17 +113,19 @@ impl Coordinator {
 }
 
 impl Tracked<'_> {
-    /// Counts the request with this result.
-    pub fn finish<T>(mut self, result: &Result<T, Failure>) {
-        self.outcome = Some(outcome_of(result));
+    /// Counts the request with this result. Returns the time of its end.
+    pub fn finish<T>(mut self, result: &Result<T, Failure>) -> Mono {
+        let now = self.coordinator.clock.mono();
+        self.end = Some((outcome_of(result), now));
+        now
     }
 
-    /// Returns `None` if the keyspace does not exist. Its name is looked up only for the few requests that are recorded.
+    /// Returns `None` if the keyspace does not exist.
     fn subject(&self, sort_key: &[u8]) -> Option<Subject> {
         let keyspace = match &self.source {
             Source::Peer { keyspace, .. } => *keyspace,
             Source::Client { keyspace, permit, .. } => {
-                let id = self.coordinator.map.borrow().keyspace(keyspace)?.id;
+                let id = keyspace.as_ref()?.id;
                 permit.holds_for(id).then_some(id)?
             }
         };
@@ -120,14 +136,16 @@ impl Tracked<'_> {
 impl Drop for Tracked<'_> {
     fn drop(&mut self) {
         let Coordinator { me, clock, metrics, top, .. } = self.coordinator;
-        let now = clock.mono();
+        let (outcome, ended) = self.end.unzip();
+        let now = ended.unwrap_or_else(|| clock.mono());
         let micros = now.micros_since(self.began);
         let forwarded_by = match &self.source {
             Source::Peer { node, .. } => Some(*node),
             Source::Client { verb, keyspace, .. } => {
-                if let Some(outcome) = self.outcome {
+                if let Some(outcome) = outcome {
                     metrics.finished(*verb, outcome, micros);
-                    metrics.keyspaces.count(keyspace, *verb, outcome, micros);
+                    let name = keyspace.as_ref().map_or("", |keyspace| &keyspace.name);
+                    metrics.keyspaces.count(name, *verb, outcome, micros);
                 }
                 // All sort keys of a partition key load the same replicas, so they are counted together.
                 top.count(now, matches!(verb, Verb::Put | Verb::Delete), || self.subject(&[]));
@@ -140,7 +158,7 @@ impl Drop for Tracked<'_> {
                 verb: self.name.into(),
                 node: *me,
                 forwarded_by,
-                outcome: self.outcome.map_or("abandoned", name_of).into(),
+                outcome: outcome.map_or("abandoned", name_of).into(),
                 ago_micros: 0,
                 micros,
                 waits: self.trace.with(|timeline| timeline.finish(now))?,

@@ -51,7 +51,7 @@ impl Coordinator {
         let done = self.read(plan, self.key_reading(&route, key, true), Repairs::Always).await?;
         let Some(record) = done.answer else { return Ok(()) };
         let copy = Incoming {
-            storage_key: storage_key.clone(),
+            storage_key: storage_key.to_vec(),
             record: record.clone(),
             bytes: codec::encode_record(&record).into(),
             origin: Origin::Copy,

@@ -63,7 +63,9 @@ impl Coordinator {
         if write.is_strict() {
             let newest = Box::pin(self.newest_of_majority(&write)).await?;
             may_be_too_low = newest.is_none();
-            put.drawn = Some(self.committer.draw(write.seen.stamp.max(newest.unwrap_or_default())));
+            put.drawn = Some(
+                self.committer.draw(self.clock.wall(), write.seen.stamp.max(newest.unwrap_or_default())),
+            );
         }
         if let Some(id) = write.id {
             let has_fallbacks = !write.plan.fallbacks.is_empty();

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use super::peers::Peers;
-use super::replica::{refusal_of, tree_of};
+use super::replica::tree_of;
 use crate::node::cluster::ownership::Role;
 use crate::node::host::tasks::spawn_boxed;
 use crate::ring::route::Route;
@@ -29,12 +29,12 @@ impl Peers {
 
     pub(super) fn ask_acceptor(&self, from: &Sender, request: AskAcceptor, reply: Reply<AskAcceptor>) {
         let storage_key = match self.own_cas_key(from, request.keyspace, request.key) {
-            Ok(key) => key.storage_key,
+            Ok(key) => Vec::from(key.storage_key),
             Err(refusal) => return self.refuse(reply, refusal),
         };
         let tree = tree_of(&storage_key).expect("the storage key of a record begins with its tree");
         self.coordinator.admission.note_served();
-        let done = Box::new(|answer: Result<_, _>| reply.finish(answer.map_err(refusal_of)));
+        let done = Box::new(|answer: Result<_, _>| reply.finish(answer.map_err(PeerRefusal::of_job)));
         self.coordinator.consensus.acceptor.answer(tree, storage_key, request.motion, done);
     }
 
@@ -70,6 +70,6 @@ impl Peers {
 
     pub(super) fn fence(&self, Fence(number): Fence, reply: Reply<Fence>) {
         let acceptor = self.coordinator.consensus.acceptor.clone();
-        spawn_boxed(async move { reply.finish(acceptor.fence(number).await.map_err(refusal_of)) });
+        spawn_boxed(async move { reply.finish(acceptor.fence(number).await.map_err(PeerRefusal::of_job)) });
     }
 }

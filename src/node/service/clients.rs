@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::watch;
 
@@ -11,7 +12,7 @@ use crate::api::batch::{BatchRequest, ItemOutcome};
 use crate::api::guard::Guard;
 use crate::api::valid::Valid;
 use crate::api::{
-    GetDone, GetRequest, Guarded, HeldBytes, KvHandler, RedisHandler, ScanPage, ScanRequest, WriteDone,
+    GetDone, GetRequest, Guarded, HeldAnswer, KvHandler, RedisHandler, ScanPage, ScanRequest, WriteDone,
     WriteRequest,
 };
 use crate::net::transport::BoxFuture;
@@ -20,13 +21,14 @@ use crate::node::cluster::gossip::GossipHandle;
 use crate::node::cluster::maps::Maps;
 use crate::node::host::env::Env;
 use crate::node::requests::Coordinator;
+use crate::node::requests::tracked::Tracked;
 use crate::ring::upgrade::Outlook;
 use crate::security::login::Caller;
 use crate::telemetry::metrics::Metrics;
 use crate::types::error::Failure;
 use crate::types::ids::NodeId;
 use crate::types::policy::Durability;
-use crate::types::time::ClockReading;
+use crate::types::time::{ClockReading, Mono};
 
 /// The node as its clients and operators see it.
 pub struct NodeService {
@@ -60,6 +62,20 @@ pub struct NodeService {
     pub env: Env,
 }
 
+impl NodeService {
+    /// Counts a put or get that has had the time `timeout`. Returns the time of its end.
+    fn finish<T>(&self, tracked: Tracked<'_>, timeout: Duration, result: &Result<T, Failure>) -> Mono {
+        let began = tracked.began;
+        let ended = tracked.finish(result);
+        self.coordinator.admission.finished(
+            Duration::from_micros(ended.micros_since(began)),
+            timeout,
+            result,
+        );
+        ended
+    }
+}
+
 impl Guarded for NodeService {
     fn guard(&self) -> &Guard {
         &self.guard
@@ -86,13 +102,11 @@ impl KvHandler for NodeService {
                 Ok(_admitted) => tracked.trace.follow(pin!(coordinator.write(request, true))).await,
                 Err(failure) => Err(failure),
             };
+            let ended = self.finish(tracked, timeout, &result);
             if let Ok(done) = &mut result {
-                let clock =
-                    || ClockReading { process: coordinator.links.process(), at: coordinator.clock.mono() };
-                done.clock = is_named.then(clock);
+                done.clock =
+                    is_named.then(|| ClockReading { process: coordinator.links.process(), at: ended });
             }
-            coordinator.admission.finished(coordinator.since(tracked.began), timeout, &result);
-            tracked.finish(&result);
             entry.finish(&result);
             result
         })
@@ -115,8 +129,7 @@ impl KvHandler for NodeService {
             if let Ok(done) = &result {
                 coordinator.admission.found(done.bytes());
             }
-            coordinator.admission.finished(coordinator.since(tracked.began), timeout, &result);
-            tracked.finish(&result);
+            self.finish(tracked, timeout, &result);
             entry.finish(&result);
             result
         })
@@ -158,8 +171,8 @@ impl KvHandler for NodeService {
         })
     }
 
-    fn hold(&self, bytes: usize, must: bool) -> Result<HeldBytes, Failure> {
-        Ok(HeldBytes { guard: Arc::new(self.coordinator.admission.hold(bytes, must)?) })
+    fn hold(&self, bytes: usize, must: bool) -> Result<HeldAnswer, Failure> {
+        self.coordinator.admission.hold(bytes, must)
     }
 
     fn metrics(&self) -> &Metrics {

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::clients::NodeService;
 use super::peers::Peers;
-use super::replica::refusal_of;
 use crate::api::feed::{ImportRequest, WatchPage, WatchRequest};
 use crate::api::guard::{AsAdmin, AsBackup, Guard};
 use crate::api::valid::Valid;
@@ -149,7 +148,9 @@ impl FeedHandler for NodeService {
 impl Peers {
     pub(super) fn list_journal(&self, request: ListJournal, reply: Reply<ListJournal>) {
         let node = self.coordinator.clone();
-        spawn_boxed(async move { reply.finish(node.list_journal(request).await.map_err(refusal_of)) });
+        spawn_boxed(
+            async move { reply.finish(node.list_journal(request).await.map_err(PeerRefusal::of_job)) },
+        );
     }
 
     pub(super) fn fetch_listed(&self, from: &Sender, request: FetchListed, reply: Reply<FetchListed>) {
@@ -157,13 +158,15 @@ impl Peers {
             return self.refuse(reply, PeerRefusal::bad_request("epoch: is missing"));
         };
         let node = self.coordinator.clone();
-        spawn_boxed(
-            async move { reply.finish(node.fetch_listed(owners, request).await.map_err(refusal_of)) },
-        );
+        spawn_boxed(async move {
+            reply.finish(node.fetch_listed(owners, request).await.map_err(PeerRefusal::of_job))
+        });
     }
 
     pub(super) fn merge_backups(&self, marks: BackupMarks, reply: Reply<BackupMarks>) {
         let standing = self.standing.clone();
-        spawn_boxed(async move { reply.finish(standing.backups.merge(marks).await.map_err(refusal_of)) });
+        spawn_boxed(
+            async move { reply.finish(standing.backups.merge(marks).await.map_err(PeerRefusal::of_job)) },
+        );
     }
 }

@@ -552,7 +552,7 @@ impl ClusterHandler for NodeService {
                 });
             }
             Ok(ExplainView {
-                keyspace: route.keyspace.name,
+                keyspace: route.keyspace.name.clone(),
                 partition: route.partition.0.into(),
                 position: format!("{:016x}", route.position.0),
                 layout_version: map.layout.version.0,

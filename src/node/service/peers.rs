@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use super::replica::{Replica, role_of_fetch, role_of_store};
+use super::replica::{Replica, role_of_fetch, role_of_store, tree_of};
 use super::standing::OwnStanding;
 use super::workers::OwnWorkers;
 use crate::antientropy::exchange::ItemsCompared;
@@ -34,6 +34,7 @@ use crate::node::host::tasks::spawn_boxed;
 use crate::node::peers::hello::{Handshakes, OTHER_FOUNDING};
 use crate::node::rebalance::source::Source;
 use crate::node::requests::Coordinator;
+use crate::replica::fetch::Have;
 use crate::ring::aside::Completeness;
 use crate::ring::decree;
 use crate::ring::history::staged;
@@ -44,6 +45,7 @@ use crate::ring::transition::staging::ClusterEdit;
 use crate::rpc::messages::forward::Forward;
 use crate::rpc::messages::hello::{Hello, HelloRefusal, PeerClocks, Welcome};
 use crate::rpc::messages::maps::{Decree, Newcomer};
+use crate::rpc::messages::records::FetchReason;
 use crate::rpc::messages::{Asked, PeerRefusal, PeerRequest, Reason, Reply};
 use crate::rpc::service::{PeerHandler, Sender};
 use crate::types::ids::{KeyspaceId, MapVersion, NodeId, Nonce, TreeId};
@@ -116,6 +118,13 @@ impl Peers {
         }
     }
 
+    /// The tree of a key from a frame, if this node is its home replica. A refusal is counted.
+    fn own_tree(&self, from: &Sender, storage_key: &[u8]) -> Result<TreeId, PeerRefusal> {
+        let tree = tree_of(storage_key).expect("the keys of a frame are checked when it is decoded");
+        let checked = self.ownership.check_home_of(from, tree);
+        checked.map(|()| tree).inspect_err(|_| _ = self.coordinator.metrics.peer_refusals.inc())
+    }
+
     pub(super) fn refuse<Q: PeerRequest>(&self, reply: Reply<Q>, refusal: PeerRefusal) {
         self.coordinator.metrics.peer_refusals.inc();
         reply.refuse(refusal);
@@ -171,12 +180,14 @@ impl Peers {
     fn answer_now(&self, from: &Sender, request: Asked) {
         let replica = &self.replica;
         match request {
-            Asked::Offer(offer, reply) => {
-                let key = offer.key.clone();
-                self.on_key(from, offer.keyspace, &key, Role::Home, reply, |key, reply| {
-                    replica.offer(from, key, offer, reply);
-                });
-            }
+            Asked::Offer(offer, reply) => match self.own_tree(from, &offer.storage_key) {
+                Ok(tree) => replica.offer(from, tree, offer, reply),
+                Err(refusal) => reply.finish(Err(refusal)),
+            },
+            Asked::Read(read, reply) => match self.own_tree(from, &read.storage_key) {
+                Ok(_) => replica.fetch(from, read.storage_key, FetchReason::Read, read.have, reply),
+                Err(refusal) => reply.refuse(refusal),
+            },
             Asked::ListConsents(request, reply) => replica.list_consents(&request, reply),
             Asked::AwaitPuts(reply) => replica.await_puts(reply),
             Asked::Store(store, reply) => {
@@ -188,7 +199,7 @@ impl Peers {
             Asked::Fetch(fetch, reply) => {
                 let role = role_of_fetch(fetch.reason);
                 self.on_key(from, fetch.keyspace, &fetch.key, role, reply, |key, reply| {
-                    replica.fetch(from, key, &fetch, reply);
+                    replica.fetch(from, key.storage_key, fetch.reason, fetch.have.map(Have::Digest), reply);
                 });
             }
             Asked::FindRequest(find, reply) => {
@@ -200,7 +211,7 @@ impl Peers {
             }
             Asked::Page(page, reply) => {
                 let tree = TreeId { partition: page.partition, keyspace: page.keyspace };
-                match self.ownership.check_page(from, tree) {
+                match self.ownership.check_home_of(from, tree) {
                     Ok(()) => replica.page(from, page, reply),
                     Err(refusal) => reply.refuse(refusal),
                 }

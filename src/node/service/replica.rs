@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tokio::sync::watch;
 
 use crate::node::admission::Admission;
@@ -26,7 +27,7 @@ use crate::node::store::shown::Shown;
 use crate::quorum::inquiry;
 use crate::quorum::recall::Memory;
 use crate::replica::apply::ApplyOutcome;
-use crate::replica::fetch;
+use crate::replica::fetch::{self, Have};
 use crate::replica::partition_copies::Condition;
 use crate::replica::refill::{NOT_HEARD, REFILLING, Refill};
 use crate::replica::requests::RememberedRequest;
@@ -49,7 +50,7 @@ use crate::types::ids::TreeId;
 use crate::types::limits::{TIMEOUT_DEFAULT, TIMEOUT_MAX};
 use crate::version::codec;
 use crate::version::hlc::Stamp;
-use crate::version::record::{Digest, Record};
+use crate::version::record::Record;
 
 /// What a read has found for another node. A refusal for [`Reason::Storage`] says that a record can't be read.
 type Found<T> = Result<Shown<T>, PeerRefusal>;
@@ -103,28 +104,13 @@ fn refilling() -> PeerRefusal {
     PeerRefusal::new(Reason::Refilling, REFILLING)
 }
 
-fn disk_full() -> PeerRefusal {
-    PeerRefusal::new(Reason::DiskFull, "the disk is full")
-}
-
 /// The refusal of a peer request whose read has not come back from the disk.
 fn refusal_of_read(cause: Cause) -> PeerRefusal {
     match cause {
         Cause::Overloaded(_) => {
             PeerRefusal::new(Reason::Overloaded, "the disk does not keep up with the reads")
         }
-        cause => refusal_of(cause),
-    }
-}
-
-pub(super) fn refusal_of(cause: Cause) -> PeerRefusal {
-    match cause {
-        Cause::Overloaded(_) => PeerRefusal::new(Reason::Overloaded, "the commit queue is full"),
-        Cause::OwnersChanged(why) => PeerRefusal::new(Reason::OwnersChanged, why),
-        Cause::NotServing(why) => PeerRefusal::new(Reason::NotServing, why),
-        Cause::DiskFull(_) => disk_full(),
-        Cause::UnknownKeyspace(which) => PeerRefusal::stale_layout(format!("there is no keyspace {which}")),
-        cause => PeerRefusal::storage(Failure::early(cause).problem()),
+        cause => PeerRefusal::of_job(cause),
     }
 }
 
@@ -174,38 +160,38 @@ impl Replica {
         if matches!(store.reason, StoreReason::Read | StoreReason::Repair | StoreReason::Witnessed) {
             return self.store_with_room(from, key, store, record, reply);
         }
-        self.with_room(from, key, record, store.record.len(), reply, |replica, from, key, record, reply| {
-            replica.store_with_room(from, key, store, record, reply);
+        let storage_key = key.storage_key.clone();
+        let has_value = record.has_value();
+        let sender = *from;
+        self.check_room(from, storage_key, has_value, store.record.len(), move |replica, room| match room {
+            Ok(()) => replica.store_with_room(&sender, key, store, record, reply),
+            Err(refusal) => reply.refuse(refusal),
         });
     }
 
-    /// Calls `go_on` if the disk has room for a record of this many bytes, and refuses the request otherwise.
-    pub(super) fn with_room<Q: PeerRequest>(
+    /// Tells `go_on` whether the disk has room for a record of this many bytes: at once, unless the disk is full.
+    pub(super) fn check_room(
         self: &Arc<Self>,
         from: &Sender,
-        key: StoredKey,
-        record: Record,
+        storage_key: Bytes,
+        has_value: bool,
         bytes: usize,
-        reply: Reply<Q>,
-        go_on: impl FnOnce(&Replica, &Sender, StoredKey, Record, Reply<Q>) + Send + 'static,
+        go_on: impl FnOnce(&Replica, Result<(), PeerRefusal>) + Send + 'static,
     ) {
-        match self.committer.read_cached(|storage| has_room_for(storage, &key.storage_key, &record, bytes)) {
-            Some(true) => return go_on(self, from, key, record, reply),
-            Some(false) => return reply.refuse(disk_full()),
-            // The disk is full, so the size of the stored record decides.
-            None => {}
+        let check = move |storage: &dyn Storage| {
+            has_room_for(storage, &storage_key, has_value, bytes)
+                .then_some(())
+                .ok_or_else(PeerRefusal::disk_full)
+        };
+        if let Some(room) = self.committer.read_cached(&check) {
+            return go_on(self, room);
         }
+        // The disk is full, so the size of the stored record decides.
         let replica = self.clone();
-        let from = *from;
+        let within = from.patience().map_or(TIMEOUT_DEFAULT, |left| left.min(TIMEOUT_DEFAULT));
         spawn_boxed(async move {
-            let within = from.patience().map_or(TIMEOUT_DEFAULT, |left| left.min(TIMEOUT_DEFAULT));
-            let read = replica.committer.read_disk(within, move |_, storage| {
-                has_room_for(storage, &key.storage_key, &record, bytes).then_some((key, record))
-            });
-            match read.await {
-                Ok(Some((key, record))) => go_on(&replica, &from, key, record, reply),
-                Ok(None) | Err(_) => reply.refuse(disk_full()),
-            }
+            let read = replica.committer.read_disk(within, move |_, storage| check(storage)).await;
+            go_on(&replica, read.unwrap_or_else(|_| Err(PeerRefusal::disk_full())));
         });
     }
 
@@ -248,7 +234,7 @@ impl Replica {
             self.trees.stay(from.node, TreeId { partition, keyspace });
         }
         let incoming = Incoming {
-            storage_key: key.storage_key,
+            storage_key: key.storage_key.into(),
             record: Arc::new(record),
             bytes: store.record,
             origin: match store.reason {
@@ -282,7 +268,7 @@ impl Replica {
                 }
                 reply.send(StoreAnswer::Stored { is_new: is_new || !is_exchange });
             }
-            Err(cause) => reply.refuse(refusal_of(cause)),
+            Err(cause) => reply.refuse(PeerRefusal::of_job(cause)),
         };
         let job = Job::Apply(incoming, Box::new(done));
         match from.owners.zip(tree) {
@@ -334,9 +320,14 @@ impl Replica {
     }
 
     /// Reads a record, or the hints for its key.
-    pub fn fetch(self: &Arc<Self>, from: &Sender, key: StoredKey, fetch: &Fetch, reply: Reply<Fetch>) {
-        let Fetch { reason, have, .. } = *fetch;
-        let storage_key = key.storage_key;
+    pub fn fetch(
+        self: &Arc<Self>,
+        from: &Sender,
+        storage_key: Bytes,
+        reason: FetchReason,
+        have: Option<Have>,
+        reply: Reply<Fetch>,
+    ) {
         let read = move |replica: &Replica, from: &Sender, storage: &dyn Storage| match reason {
             FetchReason::ReadHints | FetchReason::Inspect { as_fallback: true } => {
                 replica.read_hints(storage, &storage_key)
@@ -369,7 +360,7 @@ impl Replica {
         from: &Sender,
         storage_key: &[u8],
         reason: FetchReason,
-        have: Option<Digest>,
+        have: Option<Have>,
     ) -> Found<FetchAnswer> {
         let is_inspected = matches!(reason, FetchReason::Inspect { .. });
         if !is_inspected && self.refill.lacks_range(schema::split_range(storage_key)) {
@@ -381,6 +372,11 @@ impl Replica {
         }
         let tree = if is_for_client { tree_of(storage_key) } else { None };
         self.check_read(from, tree)?;
+        if reason == FetchReason::Read
+            && have.is_some_and(|have| self.committer.surely_shows(storage_key, have))
+        {
+            return self.check_read(from, tree).map(|()| Shown::Now(FetchAnswer::Same));
+        }
         let found = match reason {
             FetchReason::Read => {
                 let found = self.committer.fetch_for_get(storage, storage_key).transpose();
@@ -395,7 +391,7 @@ impl Replica {
                 Some(copy) if copy.record.cas().is_ok_and(|version| !version.is_vote) => {
                     FetchAnswer::Record(copy.bytes)
                 }
-                Some(copy) if have == Some(copy.record.digest()) => FetchAnswer::Same,
+                Some(copy) if have.is_some_and(|have| have.matches(&copy.record)) => FetchAnswer::Same,
                 Some(copy) => FetchAnswer::Record(copy.bytes),
             }),
             Err(error) => {
@@ -518,7 +514,7 @@ impl Replica {
         let committer = self.committer.clone();
         spawn_boxed(async move {
             let held = held(&committer, request.0.records).await;
-            reply.finish(held.map_err(refusal_of));
+            reply.finish(held.map_err(PeerRefusal::of_job));
         });
     }
 
@@ -531,7 +527,7 @@ impl Replica {
         let tree = request.0.tree;
         let condition = from.owners.map(|owners| Condition::MayPurge(tree, owners.last_added));
         spawn_boxed(async move {
-            reply.finish(committer.purge(request.0.records, condition).await.map_err(refusal_of));
+            reply.finish(committer.purge(request.0.records, condition).await.map_err(PeerRefusal::of_job));
         });
     }
 }

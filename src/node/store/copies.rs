@@ -13,6 +13,7 @@ use crate::replica::{last_purge, requests};
 use crate::storage::{Batch, schema};
 use crate::types::error::Cause;
 use crate::types::ids::TreeId;
+use crate::version::fingerprint::HashedChange;
 use crate::version::record::Record;
 
 impl Writer {
@@ -36,7 +37,7 @@ impl Writer {
         let is_write = matches!(origin, Origin::Write | Origin::FinalWrite);
         if is_write
             && bytes.len() >= CHECKED_TWICE_BYTES
-            && !has_room_for(&*self.storage, storage_key, record, bytes.len())
+            && !has_room_for(&*self.storage, storage_key, record.has_value(), bytes.len())
         {
             return Err(self.disk_full());
         }
@@ -108,7 +109,7 @@ impl Writer {
                 let is_unlisted = *origin == Origin::Page
                     || (*origin == Origin::Copy && canary::is_on(Canary::RepairUnlisted));
                 let write = if is_unlisted { Self::write_unlisted } else { Self::write_records };
-                let record = change.map(|change| (&storage_key[..], change));
+                let record = change.map(|change| (&storage_key[..], HashedChange::of(storage_key, change)));
                 write(self, record.as_slice(), batch, wrote)?;
             }
             _ => {}

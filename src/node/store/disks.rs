@@ -14,7 +14,6 @@ use crate::storage::{Storage, StorageError};
 use crate::telemetry::metrics::Metrics;
 use crate::types::ids::NodeId;
 use crate::types::time::Mono;
-use crate::version::record::Record;
 
 /// After a replica has refused a value, it gets no more values for this long, unless nothing else is
 /// possible.
@@ -74,6 +73,11 @@ impl Disks {
         self.refused.lock().insert(node, now);
     }
 
+    /// Whether no other node has refused a value since this one was started.
+    pub fn have_never_refused(&self) -> bool {
+        self.refused.lock().is_empty()
+    }
+
     /// Whether another node has refused a value in the last seconds.
     pub fn has_refused(&self, node: NodeId, now: Mono) -> bool {
         let refused = self.refused.lock();
@@ -83,8 +87,8 @@ impl Disks {
 
 /// Whether the own disk has room for a record from another node. There is always room for a record without a
 /// value, such as a delete, and for one that is not larger than the record that it replaces.
-pub fn has_room_for(storage: &dyn Storage, storage_key: &[u8], record: &Record, bytes: usize) -> bool {
+pub fn has_room_for(storage: &dyn Storage, storage_key: &[u8], has_value: bool, bytes: usize) -> bool {
     let is_full = || storage.check_room(bytes as u64) == Err(StorageError::Full);
     let replaced = || storage.get(storage_key).ok().flatten().map_or(0, |stored| stored.len());
-    !record.has_value() || !is_full() || bytes <= replaced()
+    !has_value || !is_full() || bytes <= replaced()
 }

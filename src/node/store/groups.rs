@@ -23,6 +23,7 @@ use super::job::{EarlyResults, Job, refuse_all};
 use super::prefetch::Prefetcher;
 use super::writer::{Results, Writer};
 use crate::canary::{self, Canary};
+use crate::net::gathering::gathering;
 use crate::node::host::tasks::Tasks;
 use crate::types::limits::COMMIT_GROUP;
 
@@ -46,7 +47,7 @@ pub(super) fn start(
     tasks: &Tasks,
 ) -> io::Result<()> {
     match prefetcher {
-        None => tasks.spawn("commit", commit_inline(writer, jobs)),
+        None => tasks.spawn("commit", gathering(commit_inline(writer, jobs))),
         Some(prefetcher) => {
             // These channels need no size limit. The task gives the commit thread at most two groups at a time, and the thread
             // sends at most two reports about each.
@@ -54,7 +55,7 @@ pub(super) fn start(
             let (to_task, reports) = mpsc::unbounded_channel();
             let thread_writer = writer.clone();
             tasks.thread("commit", move || commit(&thread_writer, prefetcher, groups, &to_task))?;
-            tasks.spawn("commit groups", form_groups(writer, jobs, to_thread, reports));
+            tasks.spawn("commit groups", gathering(form_groups(writer, jobs, to_thread, reports)));
         }
     }
     Ok(())
@@ -70,7 +71,8 @@ async fn form_groups(
     let mut unfinished = 0;
     while unfinished > 0 || !writer.is_stopping() {
         if unfinished == 0 || (unfinished == 1 && jobs.len() >= LARGE_GROUP && !writer.is_stopping()) {
-            let mut group = Vec::with_capacity(jobs.len().min(COMMIT_GROUP));
+            // The allocator keeps pages for each size that is asked for, so large buffers have only a few sizes.
+            let mut group = Vec::with_capacity(jobs.len().min(COMMIT_GROUP).next_power_of_two());
             if jobs.recv_many(&mut group, COMMIT_GROUP).await == 0 || to_thread.send(group).is_err() {
                 break;
             }

@@ -10,23 +10,25 @@ use tokio::sync::mpsc;
 
 use crate::antientropy::forest::Health;
 use crate::feed::entry::{Gap, Pointer};
+use crate::mailbox::Mailbox;
 use crate::quorum::cas::messages::Response;
 use crate::quorum::consent::{self, FirmConsents};
 use crate::replica::apply::ApplyOutcome;
-use crate::replica::fetch::Copy;
 use crate::replica::index::BuildStep;
 use crate::replica::mint::{Mint, Minted};
-use crate::replica::partition_copies::Condition;
+use crate::replica::partition_copies::{Condition, PartitionCopies};
 use crate::replica::promises::Promises;
 use crate::replica::requests::{Fingerprint, RememberedRequest};
+use crate::replica::sealed::SealedVersion;
 use crate::ring::layout::ClusterMap;
 use crate::ring::transition::partition_copy;
 use crate::ring::transition::stake::Refusal;
+use crate::rpc::messages::{PeerRefusal, VoteReply};
 use crate::storage::span::Span;
 use crate::storage::{Batch, Write, schema};
 use crate::tombstone::due::DeadRecord;
 use crate::types::error::Cause;
-use crate::types::ids::{KeyspaceId, RequestId, TreeId};
+use crate::types::ids::{KeyspaceId, MapVersion, RequestId, TreeId};
 use crate::types::time::{Mono, WallMs};
 use crate::version::cas::version::{BallotNumber, CasVersion};
 use crate::version::hlc::Stamp;
@@ -62,7 +64,7 @@ impl EarlyResults {
 /// A job for the commit thread. The last part of each one receives its result.
 pub enum Job {
     /// Vote on the stamp of a strict `lww` put, and perhaps store its version.
-    Offer(OfferedWrite, Done<consent::Answer>),
+    Offer(OfferedWrite, VoteTo),
     /// Take over the firm consents of another replica.
     Adopt(Vec<FirmConsents>, Done<()>),
     /// Make a new version of a record.
@@ -162,15 +164,46 @@ pub struct Incoming {
 
 /// The write for which a coordinator makes an offer.
 pub struct OfferedWrite {
-    pub storage_key: Vec<u8>,
+    pub storage_key: Bytes,
     pub tree: TreeId,
+    /// The epoch of the owners by the coordinator's cluster map.
+    pub epoch: MapVersion,
     pub id: RequestId,
     pub fingerprint: Fingerprint,
     /// The request id is no older than this, if that is known.
     pub age: Option<Duration>,
     pub offer: consent::Offer,
     /// The `lww` version, if the offer has it.
-    pub version: Option<Copy>,
+    pub version: Option<SealedVersion>,
+}
+
+impl OfferedWrite {
+    /// Fails as [`Job::If`] does, unless this node still counts as an owner. A withdrawal is right under any cluster map.
+    pub(super) fn check_owner(&self, copies: &PartitionCopies) -> Result<(), Cause> {
+        if self.offer.kind == consent::Kind::Withdraw {
+            return Ok(());
+        }
+        copies.check(Condition::Counts(self.tree, self.epoch)).map_err(copy_cause)
+    }
+}
+
+/// Who gets the answer to an offer. Each put needs several, so the usual ones are no boxed functions.
+pub enum VoteTo {
+    /// The coordinator is another node.
+    Peer(VoteReply),
+    /// The coordinator is this node.
+    Put(Mailbox<Result<consent::Answer, Cause>>),
+    Function(Done<consent::Answer>),
+}
+
+impl VoteTo {
+    pub(super) fn send(self, answer: Result<consent::Answer, Cause>) {
+        match self {
+            VoteTo::Peer(reply) => reply.finish(answer.map_err(PeerRefusal::of_job)),
+            VoteTo::Put(mailbox) => mailbox.send(answer),
+            VoteTo::Function(done) => done(answer),
+        }
+    }
 }
 
 /// A version for which a coordinator asks this node's vote.
@@ -237,7 +270,7 @@ pub fn refuse_all(mut jobs: mpsc::Receiver<Job>) {
 /// Refuses a job: its result is `cause`.
 pub fn refuse(job: Job, cause: Cause) {
     match job {
-        Job::Offer(_, done) => done(Err(cause)),
+        Job::Offer(_, to) => to.send(Err(cause)),
         Job::Adopt(_, done) => done(Err(cause)),
         Job::Mint(.., done) => done(Err(cause)),
         Job::Apply(_, done) => done(Err(cause)),
@@ -271,6 +304,7 @@ pub fn copy_cause(refusal: Refusal) -> Cause {
 /// different replicas for equal, and never repair them.
 pub fn check(job: &Job) {
     let is_record = |key: &[u8]| key.first() == Some(&schema::RECORD_TAG);
+    let check_record = |key: &[u8]| assert!(is_record(key), "a record is stored where no read would find it");
     match job {
         Job::Write(batch, _) => assert!(
             !batch.writes.iter().any(|write| matches!(write, Write::Put(key, _) if is_record(key))),
@@ -280,14 +314,13 @@ pub fn check(job: &Job) {
             doomed.iter().all(|doomed| is_record(&doomed.storage_key)),
             "the purge of tombstones deletes something that is no record"
         ),
-        Job::Mint(Mint { storage_key, .. }, ..)
-        | Job::Offer(OfferedWrite { storage_key, .. }, _)
-        | Job::Apply(Incoming { storage_key, .. }, _)
+        Job::Mint(Mint { storage_key, .. }, ..) | Job::Offer(OfferedWrite { storage_key, .. }, _) => {
+            check_record(storage_key);
+        }
+        Job::Apply(Incoming { storage_key, .. }, _)
         | Job::Accept(Vote { storage_key, .. }, _)
         | Job::SetAside(storage_key, _)
-        | Job::Restore(storage_key, ..) => {
-            assert!(is_record(storage_key), "a record is stored where no read would find it");
-        }
+        | Job::Restore(storage_key, ..) => check_record(storage_key),
         Job::Page(page, ..) => {
             let prefix = schema::range_prefix(page.tree.partition, page.tree.keyspace);
             assert!(
@@ -309,14 +342,6 @@ pub fn check(job: &Job) {
         | Job::Gap(..)
         | Job::Build(..) => {}
     }
-}
-
-/// Returns the offered write if the job is an offer, with or without a condition.
-pub fn offer_of(job: &Job) -> Option<&OfferedWrite> {
-    if let Job::If(_, job) = job {
-        return offer_of(job);
-    }
-    if let Job::Offer(write, _) = job { Some(write) } else { None }
 }
 
 /// The greatest stamp that a job brings along.
@@ -342,7 +367,7 @@ pub fn stamp_of(job: &Job) -> Option<Stamp> {
 
 /// The keyspace to which a job would write a record, if that keyspace was dropped.
 pub fn dropped_keyspace(job: &Job, map: &ClusterMap) -> Option<KeyspaceId> {
-    let storage_key = match job {
+    let storage_key: &[u8] = match job {
         Job::Page(page, ..) => {
             return Some(page.tree.keyspace).filter(|keyspace| map.has_dropped(*keyspace));
         }

@@ -15,6 +15,7 @@ use crate::ring::layout::ClusterMap;
 use crate::storage::{Batch, schema};
 use crate::types::error::Cause;
 use crate::types::ids::{KeyspaceId, MapVersion};
+use crate::version::fingerprint::HashedChange;
 use crate::version::hlc::Stamp;
 use crate::version::record::Change;
 
@@ -78,13 +79,14 @@ impl Writer {
         change: Option<Change>,
         wrote: &mut bool,
     ) -> Result<(), Cause> {
-        self.write_records(change.map(|change| (storage_key, change)).as_slice(), batch, wrote)
+        let record = change.map(|change| (storage_key, HashedChange::of(storage_key, change)));
+        self.write_records(record.as_slice(), batch, wrote)
     }
 
     /// Writes a batch that has several records in it, with the entries that their feeds need. `records` must be in the batch's order.
     pub(super) fn write_records(
         &self,
-        records: &[(&[u8], Change)],
+        records: &[(&[u8], HashedChange)],
         batch: &mut Batch,
         wrote: &mut bool,
     ) -> Result<(), Cause> {
@@ -122,10 +124,10 @@ impl Writer {
 }
 
 /// The entry for a changed record, with its feed. `None` if the keyspace has no feed, or if the record is purged.
-fn entry_of(map: &ClusterMap, storage_key: &[u8], change: &Change) -> Option<(MapVersion, Entry)> {
+fn entry_of(map: &ClusterMap, storage_key: &[u8], change: &HashedChange) -> Option<(MapVersion, Entry)> {
     let (partition, keyspace) = schema::split_range(storage_key)?;
     let feed = *map.modes.feeds.get(&keyspace)?;
-    let digest = change.after?;
+    let (digest, _) = change.after?;
     let key = FeedKey { partition, suffix: Bytes::copy_from_slice(&storage_key[schema::RANGE_BYTES..]) };
     Some((feed, Entry::Changed(key, digest.into())))
 }

@@ -3,8 +3,8 @@
 //! A vote reads what is stored for its key and for its request id. The offers of a batch differ in both, so none needs the writes of
 //! another, and the result is that of voting on them one after the other.
 
-use super::job::{Done, OfferedWrite};
-use crate::quorum::consent::{Answer, Kind};
+use super::job::{OfferedWrite, VoteTo};
+use crate::quorum::consent::Kind;
 use crate::replica::request_packs::PACK_ENTRIES;
 
 /// The outcomes of a batch fit into one pack. With so few offers, a search for an equal key needs no index.
@@ -13,15 +13,27 @@ const OFFERS_MAX: usize = PACK_ENTRIES as usize;
 const BYTES_MAX: usize = 32 << 10;
 
 /// Offers with different keys and request ids, in the order of their jobs.
-#[derive(Default)]
 pub(super) struct OfferBatch {
     pub writes: Vec<OfferedWrite>,
     /// For each write, who gets the answer.
-    pub receivers: Vec<Done<Answer>>,
+    pub receivers: Vec<VoteTo>,
     bytes: usize,
 }
 
 impl OfferBatch {
+    /// An empty batch for a group with this many jobs.
+    pub fn for_jobs(jobs: usize) -> OfferBatch {
+        let room = jobs.min(OFFERS_MAX).next_power_of_two();
+        OfferBatch { writes: Vec::with_capacity(room), receivers: Vec::with_capacity(room), bytes: 0 }
+    }
+
+    /// Makes room for the next offers of the group.
+    pub fn clear(&mut self) {
+        self.writes.clear();
+        self.receivers.clear();
+        self.bytes = 0;
+    }
+
     /// Whether the offer may be added. If not, the batch must be voted on first.
     pub fn has_room_for(&self, write: &OfferedWrite) -> bool {
         let is_related =
@@ -35,13 +47,13 @@ impl OfferBatch {
     }
 
     /// Adds an offer. An empty batch takes any.
-    pub fn push(&mut self, write: OfferedWrite, done: Done<Answer>) {
+    pub fn push(&mut self, write: OfferedWrite, to: VoteTo) {
         self.bytes += bytes_of(&write);
         self.writes.push(write);
-        self.receivers.push(done);
+        self.receivers.push(to);
     }
 }
 
 fn bytes_of(write: &OfferedWrite) -> usize {
-    write.storage_key.len() + write.version.as_ref().map_or(0, |version| version.bytes.len())
+    write.storage_key.len() + write.version.as_ref().map_or(0, |version| version.value.len())
 }

@@ -1,8 +1,9 @@
 //! Votes on a batch of offers (`offer_batch.rs`), and stores their versions. `src/quorum/consent.rs` decides; this file collects what
 //! that needs, and writes what it says. The coordinator's own copy votes here like any other.
 //!
-//! The commit thread first decides all votes. It then writes their results to the storage as one batch, and last updates its state in
-//! memory. So the offers share one record of the commit log, one lock of the Merkle trees, and the readings of the clocks.
+//! The commit thread first looks up what it knows about all offers, and decides all votes. It then writes their results to the storage
+//! as one batch, and last updates its state in memory. So the offers share one record of the commit log, the locks, and the readings of
+//! the clocks.
 //!
 //! Invariants:
 //! 1. A vote leaves the node only when the stored bound of the clock is above the stamp of the offer.
@@ -12,20 +13,20 @@
 use std::slice;
 
 use super::disks::{CHECKED_TWICE_BYTES, has_room_for};
-use super::job::{Done, OfferedWrite};
+use super::job::{OfferedWrite, VoteTo};
 use super::offer_batch::OfferBatch;
-use super::offers::Moment;
 use super::writer::{self, Group, Writer, load_cause};
-use crate::quorum::consent::{Answer, Kind, Known};
+use crate::quorum::consent::{Answer, Kind, Known, Standing};
+use crate::replica::request_memory::Location;
 use crate::replica::request_packs::Testimony;
 use crate::replica::requests::{RememberedRequest, WriteOutcome};
-use crate::replica::{apply, open_offers, stored};
+use crate::replica::{open_offers, stored};
 use crate::storage::Batch;
 use crate::types::error::Cause;
-use crate::types::ids::RequestId;
 use crate::types::limits::RETRY_DELAY;
 use crate::types::policy::Durability;
-use crate::version::record::{Change, LwwOrder, Record};
+use crate::version::fingerprint::HashedChange;
+use crate::version::record::{LwwOrder, Record};
 
 /// The answer to an offer.
 pub(super) struct Voted {
@@ -34,11 +35,23 @@ pub(super) struct Voted {
     pub must_wait: bool,
 }
 
+/// What the commit thread has in memory about one offer.
+struct Facts {
+    /// The open consents for its request id.
+    known: Known,
+    /// It lacks the record.
+    standing: Standing,
+    /// Where the outcomes of its request id may be stored.
+    outcomes: Location,
+    /// The version that is stored for its key, if the stamp cache knows it.
+    cached: Option<LwwOrder>,
+}
+
 /// What the votes of a batch will change.
 struct Changes<'a> {
     batch: Batch,
     /// The records that `batch` replaces, by their storage keys.
-    records: Vec<(&'a [u8], Change)>,
+    records: Vec<(&'a [u8], HashedChange)>,
     /// The request ids and stamps that this node must remember from now on. They are not in `batch` yet.
     outcomes: Vec<RememberedRequest>,
     /// The open consents that differ after the votes.
@@ -46,36 +59,58 @@ struct Changes<'a> {
 }
 
 impl Writer {
-    /// Votes on the offers. `group` keeps the answers until they may be sent, which for most is after the sync. Errors are sent at once.
-    pub(super) fn answer_offers(&self, offers: OfferBatch, group: &mut Group) {
+    /// Votes on the offers, and empties the batch. `group` keeps the answers until they may be sent, which for most is after the sync.
+    /// Errors are sent at once.
+    pub(super) fn answer_offers(&self, offers: &mut OfferBatch, group: &mut Group) {
         let OfferBatch { writes, receivers, .. } = offers;
         if writes.is_empty() {
             return;
         }
-        match self.vote(&writes, &mut group.wrote) {
-            Ok(votes) => add_answers(votes.into_iter().zip(receivers), group),
+        match self.vote(writes, &mut group.wrote) {
+            Ok(votes) => add_answers(votes.into_iter().zip(receivers.drain(..)), group),
             Err(cause) if writes.len() == 1 || matches!(cause, Cause::InDoubt(_)) => {
-                for done in receivers {
-                    done(Err(cause.clone()));
-                }
+                receivers.drain(..).for_each(|to| to.send(Err(cause.clone())));
             }
             Err(_) => {
-                for (write, done) in writes.iter().zip(receivers) {
+                for (write, to) in writes.iter().zip(receivers.drain(..)) {
                     match self.vote(slice::from_ref(write), &mut group.wrote) {
-                        Ok(votes) => add_answers(votes.into_iter().zip([done]), group),
-                        Err(cause) => done(Err(cause)),
+                        Ok(votes) => add_answers(votes.into_iter().zip([to]), group),
+                        Err(cause) => to.send(Err(cause)),
                     }
                 }
             }
         }
+        offers.clear();
     }
 
-    /// Votes on all offers, or on none. Only after [`Cause::InDoubt`] may something have been written nevertheless.
-    pub(super) fn vote(&self, writes: &[OfferedWrite], wrote: &mut bool) -> Result<Vec<Voted>, Cause> {
+    /// Claims the request ids of the offers, and looks up their facts. No lock is held while another one is taken.
+    fn look_up(&self, writes: &[OfferedWrite]) -> Result<Vec<Facts>, Cause> {
         let claimed = self.offers.lock().claim_all(writes.iter().map(|write| write.id));
         // The clock is read after the claim. Before the claim another thread can still consent to a greater stamp, and the clock
         // in a vote must not be below any consent.
         let moment = self.moment();
+        let standings = self.standings(writes, &moment)?;
+        let mut all = Vec::with_capacity(writes.len().next_power_of_two());
+        let requests = self.read_requests();
+        for ((write, known), standing) in writes.iter().zip(claimed).zip(standings) {
+            all.push(Facts { known, standing, outcomes: requests.locate(write.id), cached: None });
+        }
+        drop(requests);
+        let offers = self.offers.lock();
+        for (write, facts) in writes.iter().zip(&mut all) {
+            facts.standing = moment.with_forgotten(facts.standing, write, &offers);
+        }
+        drop(offers);
+        let stamps = self.stamps.lock();
+        for (write, facts) in writes.iter().zip(&mut all) {
+            facts.cached = stamps.get(&write.storage_key);
+        }
+        Ok(all)
+    }
+
+    /// Votes on all offers, or on none. Only after [`Cause::InDoubt`] may something have been written nevertheless.
+    pub(super) fn vote(&self, writes: &[OfferedWrite], wrote: &mut bool) -> Result<Vec<Voted>, Cause> {
+        let facts = self.look_up(writes)?;
         let mut changes = Changes {
             batch: Batch { writes: Vec::with_capacity(writes.len() + 1) },
             records: Vec::with_capacity(writes.len()),
@@ -83,8 +118,8 @@ impl Writer {
             consents: Vec::new(),
         };
         let mut votes = Vec::with_capacity(writes.len());
-        for (write, known) in writes.iter().zip(claimed) {
-            votes.push(self.decide(write, known, &moment, &mut changes)?);
+        for (write, facts) in writes.iter().zip(facts) {
+            votes.push(self.decide(write, facts, &mut changes)?);
         }
 
         let Changes { mut batch, records, outcomes, consents } = changes;
@@ -104,22 +139,22 @@ impl Writer {
         Ok(votes)
     }
 
-    /// Decides on one offer, and adds what follows from that to `changes`. `known` has the open consents for its request id.
+    /// Decides on one offer, and adds what follows from that to `changes`.
     fn decide<'a>(
         &self,
         write: &'a OfferedWrite,
-        mut known: Known,
-        moment: &Moment,
+        facts: Facts,
         changes: &mut Changes<'a>,
     ) -> Result<Voted, Cause> {
         let OfferedWrite { storage_key, tree, id, fingerprint, offer, version, .. } = write;
+        let Facts { mut known, standing, outcomes, cached } = facts;
         if let Some(version) = version
-            && version.bytes.len() >= CHECKED_TWICE_BYTES
-            && !has_room_for(&*self.storage, storage_key, &version.record, version.bytes.len())
+            && version.value.len() >= CHECKED_TWICE_BYTES
+            && !has_room_for(&*self.storage, storage_key, version.has_value, version.record().len())
         {
             return Err(self.disk_full());
         }
-        if let Some(outcome) = self.counted_outcome(*id)? {
+        if let Some(outcome) = self.counted_outcome(outcomes)? {
             if outcome.fingerprint != Some(*fingerprint) {
                 return Ok(Voted { answer: Answer::IdTaken, must_wait: false });
             }
@@ -129,16 +164,14 @@ impl Writer {
             return Err(Cause::Overloaded(RETRY_DELAY));
         }
         let before = known.clone();
-        let (record, holds_the_write) = self.stored_version(write, &known)?;
+        let (record, holds_the_write) = self.stored_version(write, &known, cached)?;
         let record_stamp = record.map(|(stamp, _)| stamp).unwrap_or_default();
-        let standing = self.standing(write, moment, record_stamp, holds_the_write)?;
-        let standing = moment.with_forgotten(standing, write, &self.offers.lock());
-        let vote = known.vote(*offer, &standing);
+        let vote = known.vote(*offer, &Standing { record: record_stamp, holds_the_write, ..standing });
 
         let writes_before = changes.batch.writes.len();
         if let Some(version) = version
             && vote.has_stored
-            && let Some(change) = apply::replace_older(storage_key, record, version, &mut changes.batch)
+            && let Some(change) = version.replace_older(storage_key, record, &mut changes.batch)
         {
             changes.records.push((storage_key, change));
         }
@@ -166,8 +199,7 @@ impl Writer {
     }
 
     /// The outcome with the greatest stamp that this node has counted for a request id.
-    fn counted_outcome(&self, id: RequestId) -> Result<Option<WriteOutcome>, Cause> {
-        let location = self.read_requests().locate(id);
+    fn counted_outcome(&self, location: Location) -> Result<Option<WriteOutcome>, Cause> {
         let outcomes: Result<Vec<WriteOutcome>, _> = location.outcomes(&*self.storage).into_iter().collect();
         let outcomes = outcomes.map_err(|error| load_cause(&error))?;
         // An outcome without a fingerprint is that of a copy which has lost against the record. No client has seen it here.
@@ -178,11 +210,16 @@ impl Writer {
     }
 
     /// The version that is stored for the key of an offer, and whether it belongs to the same write.
-    fn stored_version(&self, write: &OfferedWrite, known: &Known) -> Result<(Option<LwwOrder>, bool), Cause> {
+    fn stored_version(
+        &self,
+        write: &OfferedWrite,
+        known: &Known,
+        cached: Option<LwwOrder>,
+    ) -> Result<(Option<LwwOrder>, bool), Cause> {
         // The stamp cache has no request ids. A record of this write would have been counted, or be hidden by a firm consent.
         let may_hold_the_write = known.counted.is_some() || !known.firm.is_empty();
-        if !may_hold_the_write && let Some(cached) = self.cached_version(&write.storage_key) {
-            return Ok((Some(cached), false));
+        if !may_hold_the_write && cached.is_some() {
+            return Ok((cached, false));
         }
         let found = stored::load(&*self.storage, &write.storage_key).map_err(|error| {
             if let stored::LoadError::Damaged(_) = error {
@@ -202,18 +239,22 @@ impl Writer {
 }
 
 /// Lets each answer leave with the early results of the group, or after its sync.
-fn add_answers(answers: impl ExactSizeIterator<Item = (Voted, Done<Answer>)>, group: &mut Group) {
+fn add_answers(answers: impl ExactSizeIterator<Item = (Voted, VoteTo)>, group: &mut Group) {
+    let mut early = Vec::new();
     let mut waiting = Vec::with_capacity(answers.len());
-    for (Voted { answer, must_wait }, done) in answers {
+    for (Voted { answer, must_wait }, to) in answers {
         if must_wait {
-            waiting.push((answer, done));
+            waiting.push((answer, to));
         } else {
-            group.early.add(move || done(Ok(answer)));
+            early.push((answer, to));
         }
     }
+    if !early.is_empty() {
+        group.early.add(move || early.into_iter().for_each(|(answer, to)| to.send(Ok(answer))));
+    }
     group.acknowledge.push(Box::new(move |synced| {
-        for (answer, done) in waiting {
-            done(synced.clone().map(|()| answer));
+        for (answer, to) in waiting {
+            to.send(synced.clone().map(|()| answer));
         }
     }));
 }

@@ -7,20 +7,24 @@
 //! 2. A get shows a version that a withdrawal has uncovered only when that is synced. A power cut would make the replica forget that it
 //!    has counted the stamp.
 
+use std::slice;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
+use smallvec::SmallVec;
+
 use super::Committer;
-use super::job::{Job, OfferedWrite};
+use super::job::{Job, OfferedWrite, VoteTo};
 use super::writer::Writer;
 use crate::quorum::consent::{self, FirmConsents, Kind, Known, Offer, Standing, Vote};
 use crate::quorum::recall::Memory;
 use crate::replica::fetch::Copy;
 use crate::replica::open_offers::{self, OpenOffers};
-use crate::replica::partition_copies::Condition;
 use crate::replica::refill::NOT_HEARD;
 use crate::replica::request_packs::Testimony;
 use crate::replica::requests::{self, Fingerprint, RememberedRequest};
+use crate::replica::sealed::SealedVersion;
 use crate::storage::Batch;
 use crate::types::error::Cause;
 use crate::types::ids::{NodeId, TreeId};
@@ -52,9 +56,13 @@ impl Moment {
 impl Committer {
     /// Draws a stamp above `above` and above all records of this node. It may be stored only by a job that has it, because such a job
     /// first raises the stored bound of the clock.
-    pub fn draw(&self, above: Stamp) -> Stamp {
-        let now = self.writer().clock.wall();
+    pub fn draw(&self, now: WallMs, above: Stamp) -> Stamp {
         self.with_minter(|minter| minter.clock_mut().draw(now, above))
+    }
+
+    /// Prepares an `lww` record for all its replicas, which probably have the same version as this node.
+    pub fn seal(&self, storage_key: &[u8], record: &Record) -> SealedVersion {
+        SealedVersion::new(storage_key, record, self.writer().cached_version(storage_key))
     }
 
     /// Whether the clock will be above this stamp even after a crash.
@@ -64,7 +72,7 @@ impl Committer {
 
     /// Consents to a quick offer of a stamp that this node has just drawn, without the commit thread. So the other replicas get the offer
     /// while this node still syncs other writes. Returns `None` if the commit thread must decide.
-    pub fn consent_at_once(&self, write: &OfferedWrite, condition: Condition) -> Option<Vote> {
+    pub fn consent_at_once(&self, write: &OfferedWrite) -> Option<Vote> {
         let writer = self.writer();
         let is_quick = write.offer.kind == Kind::Quick && write.version.is_none();
         if !is_quick || !writer.is_within_bound(write.offer.stamp) || self.has_failed() {
@@ -72,7 +80,7 @@ impl Committer {
         }
         // A drawn stamp is above all records, so the record need not be read.
         let moment = writer.moment();
-        let standing = writer.standing(write, &moment, Stamp::default(), false).ok()?;
+        let standing = writer.standings(slice::from_ref(write), &moment).ok()?[0];
         let mut known = Known::default();
         let vote = {
             let mut offers = writer.offers.lock();
@@ -84,13 +92,17 @@ impl Committer {
             vote
         };
         // This comes last, so that the consent was surely given before the owners changed.
-        self.with_copies(|copies| copies.check(condition)).ok()?;
+        self.with_copies(|copies| write.check_owner(copies)).ok()?;
         Some(vote)
     }
 
     /// What this node can say about a request id of this age that it does not remember.
     pub fn request_memory(&self, tree: TreeId, age: Option<Duration>) -> Memory {
-        self.writer().request_memory(&self.writer().moment(), tree, age)
+        let writer = self.writer();
+        let Moment { mono, wall, .. } = writer.moment();
+        let of_files = writer.read_requests().memory(mono, age);
+        let as_owner = writer.copies.lock().request_memory(tree, wall, age);
+        writer.refill.memory(wall, age).min(of_files).min(as_owner)
     }
 
     /// Reads a record for a get. Returns `None` if it must be hidden (rule 3 of `src/quorum/consent.rs`).
@@ -137,15 +149,16 @@ impl Committer {
         let consents = self.firm_consents(&[tree]).into_iter().filter(|consents| consents.id == *id);
         for stamp in consents.flat_map(|consents| consents.stamps).filter(|stamp| stamp > last) {
             let write = OfferedWrite {
-                storage_key: storage_key.to_vec(),
+                storage_key: Bytes::copy_from_slice(storage_key),
                 tree,
+                epoch: self.with_copies(|copies| copies.map().version),
                 id: *id,
                 fingerprint: Fingerprint::of(storage_key, payload),
                 age: None,
                 offer: Offer { kind: Kind::Withdraw, stamp, has_version: false },
                 version: None,
             };
-            self.ask(|done| Job::Offer(write, done)).await?;
+            self.ask(|done| Job::Offer(write, VoteTo::Function(done))).await?;
         }
         Ok(())
     }
@@ -177,36 +190,43 @@ impl Writer {
         Moment { me, clock, mono: self.clock.mono(), wall: self.clock.wall() }
     }
 
-    /// What a vote depends on, but for the forgotten consents.
-    pub(super) fn standing(
+    /// What the votes on these offers depend on, but for the records and the forgotten consents. Each lock is taken once. Fails if this
+    /// node may not vote on one of them.
+    pub(super) fn standings(
         &self,
-        write: &OfferedWrite,
+        writes: &[OfferedWrite],
         moment: &Moment,
-        record: Stamp,
-        holds_the_write: bool,
-    ) -> Result<Standing, Cause> {
-        let mut lost_up_to = Stamp::default();
+    ) -> Result<SmallVec<[Standing; 1]>, Cause> {
+        let memory_of_disk = self.refill.memory_at(moment.wall);
+        let mut standings = SmallVec::<[Standing; 1]>::with_capacity(writes.len());
+        {
+            let copies = self.copies.lock();
+            for write in writes {
+                write.check_owner(&copies)?;
+                let as_owner = copies.request_memory(write.tree, moment.wall, write.age);
+                standings.push(Standing {
+                    record: Stamp::default(),
+                    holds_the_write: false,
+                    lost_up_to: Stamp::default(),
+                    forgotten_up_to: Stamp::default(),
+                    may_be_forgotten: true,
+                    clock: moment.clock,
+                    memory: as_owner.min(memory_of_disk(write.age)),
+                });
+            }
+        }
         if self.refill.is_filling() {
             let map = self.map.borrow().clone();
-            let least = self.refill.least_stamp(&map, moment.me, write.tree);
-            lost_up_to = least.ok_or_else(|| Cause::NotServing(NOT_HEARD.into()))?;
+            for (write, standing) in writes.iter().zip(&mut standings) {
+                let least = self.refill.least_stamp(&map, moment.me, write.tree);
+                standing.lost_up_to = least.ok_or_else(|| Cause::NotServing(NOT_HEARD.into()))?;
+            }
         }
-        Ok(Standing {
-            record,
-            holds_the_write,
-            lost_up_to,
-            forgotten_up_to: Stamp::default(),
-            may_be_forgotten: true,
-            clock: moment.clock,
-            memory: self.request_memory(moment, write.tree, write.age),
-        })
-    }
-
-    fn request_memory(&self, moment: &Moment, tree: TreeId, age: Option<Duration>) -> Memory {
-        let of_disk = self.refill.memory(moment.wall, age);
-        let of_files = self.read_requests().memory(moment.mono, age);
-        let as_owner = self.copies.lock().request_memory(tree, moment.wall, age);
-        of_disk.min(of_files).min(as_owner)
+        let requests = self.read_requests();
+        for (write, standing) in writes.iter().zip(&mut standings) {
+            standing.memory = standing.memory.min(requests.memory(moment.mono, write.age));
+        }
+        Ok(standings)
     }
 
     /// Whether the version of a write may be counted when it arrives without an offer. Call this before it is written.

@@ -27,6 +27,7 @@ use crate::version::record::Record;
 const BYTES_MAX: usize = 16 << 20;
 /// One thread is used for this much reading, in microseconds. What the page cache answers is hardly worth a change of threads.
 const THREAD_WORK_US: u64 = 250;
+const JOBS_PER_LOCK: usize = 64;
 /// About how long it takes to store a record of a page. Records that the page's turn will not reach are not read.
 const PAGE_RECORD: Duration = Duration::from_micros(8);
 
@@ -64,11 +65,17 @@ impl Prefetcher {
         let is_indexed = |key: &[u8]| {
             schema::split_range(key).is_some_and(|(_, keyspace)| modes.indexes.contains_key(&keyspace))
         };
+        let mut reading = Vec::with_capacity(jobs.len());
         for job in jobs {
             match new_records(job, &*self.view) {
                 Some(new) => values.extend(new.iter().map(|new| (new.storage_key.clone(), None))),
-                None => add_keys(job, &writer.stamps.lock(), &is_indexed, &mut keys),
+                None => reading.push(job),
             }
+        }
+        // Gets need the stamp cache too, so it is not locked for a whole large group.
+        for some in reading.chunks(JOBS_PER_LOCK) {
+            let stamps = writer.stamps.lock();
+            some.iter().for_each(|job| add_keys(job, &stamps, &is_indexed, &mut keys));
         }
         if keys.len() + values.len() < 2 {
             return;

@@ -6,10 +6,12 @@
 use futures_core::future::BoxFuture;
 
 use super::Committer;
-use crate::replica::fetch::{self, Copy};
+use crate::quorum::consent;
+use crate::replica::fetch::{self, Copy, Have};
 use crate::replica::stored::LoadError;
 use crate::storage::Storage;
 use crate::types::error::Cause;
+use crate::types::policy::Durability;
 
 /// Something that was read from the storage.
 pub enum Shown<T> {
@@ -63,6 +65,32 @@ impl Committer {
     pub fn fetch(&self, storage: &dyn Storage, key: &[u8]) -> Result<Shown<Option<Copy>>, LoadError> {
         let copy = fetch::fetch(storage, key)?;
         Ok(self.once_synced(self.unsynced_group(key), copy))
+    }
+
+    /// Whether a get would surely find the record that `have` names, and could show it at once. Only the stamp cache is asked, so
+    /// this does not notice if the stored record is damaged.
+    pub fn surely_shows(&self, key: &[u8], have: Have) -> bool {
+        let writer = self.writer();
+        let Have::Lww(order @ (stamp, _), request) = have else { return false };
+        // The cache hears of a write a moment after readers can find it. Only the wait for a sync keeps them from showing it by then.
+        if writer.durability != Durability::Always {
+            return false;
+        }
+        // The cache may still name a version that was lost with a damaged file. This comes first: if the loss is noticed later, the
+        // healing asks the coordinator later too, and gets the version from there.
+        if self.storage().upkeep().is_some_and(|upkeep| !upkeep.lost().is_empty()) {
+            return false;
+        }
+        let endings = writer.offers.lock().endings();
+        if writer.cached_version(key) != Some(order) {
+            return false;
+        }
+        let offers = writer.offers.lock();
+        let firm = request.and_then(|id| offers.greatest_firm(id));
+        // If a consent has ended meanwhile, it may have hidden the version.
+        let is_shown = !consent::is_hidden(stamp, firm) && offers.endings() == endings;
+        drop(offers);
+        is_shown && self.unsynced_group(key).is_none()
     }
 
     /// Does the same as [`Committer::fetch`] for a get, and decodes no receipts. Returns `None` if the record is hidden.

@@ -34,7 +34,8 @@ impl Committer {
         else {
             return;
         };
-        let stamps = self.writer().stamps.lock();
+        // The gets of other nodes ask the cache, and must not wait for the file.
+        let stamps = std::mem::replace(&mut *self.writer().stamps.lock(), StampCache::new(0));
         let bytes = stamps.count() * StampCache::SAVED_ENTRY_BYTES;
         if stamps.count() < KEYS_MIN || self.storage().check_room(bytes as u64).is_err() {
             return;

@@ -59,7 +59,7 @@ fn jobs(keyspace: u32, outcomes: &Arc<Mutex<Vec<Option<Cause>>>>) -> Vec<Job> {
     let minted = outcomes.clone();
     let applied = outcomes.clone();
     let mint = Mint {
-        storage_key: storage_key(b"minted"),
+        storage_key: storage_key(b"minted").into(),
         conflicts: Conflicts::Lww,
         payload: Payload::Tombstone,
         seen: Context::new(),

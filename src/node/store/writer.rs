@@ -28,7 +28,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 
-use super::job::{Done, EarlyResults, Job, copy_cause, dropped_keyspace, offer_of, refuse, stamp_of};
+use super::job::{Done, EarlyResults, Job, copy_cause, dropped_keyspace, refuse, stamp_of};
 use super::offer_batch::OfferBatch;
 use crate::antientropy::forest::Forest;
 use crate::canary::{self, Canary};
@@ -51,6 +51,7 @@ use crate::tombstone::due::DeadRecord;
 use crate::types::error::{Cause, Invalid};
 use crate::types::policy::Durability;
 use crate::types::time::{Mono, WallMs};
+use crate::version::fingerprint::HashedChange;
 use crate::version::hlc::Stamp;
 use crate::version::record::Change;
 
@@ -277,19 +278,19 @@ impl Writer {
         }
         // The map is read after the jobs were taken, see invariant 5.
         let map = self.map.borrow().clone();
-        let mut offers = OfferBatch::default();
+        let mut offers = OfferBatch::for_jobs(jobs.len());
         for job in jobs.drain(..) {
             if let Some(id) = dropped_keyspace(&job, &map) {
                 refuse(job, Cause::UnknownKeyspace(format!("id {id}, dropped")));
                 continue;
             }
-            if !offer_of(&job).is_some_and(|write| offers.has_room_for(write)) {
-                self.answer_offers(std::mem::take(&mut offers), &mut group);
+            if !matches!(&job, Job::Offer(write, _) if offers.has_room_for(write)) {
+                self.answer_offers(&mut offers, &mut group);
             }
             let acknowledge = self.run_job(job, &mut offers, &mut group.early, &mut group.wrote);
             group.acknowledge.extend(acknowledge);
         }
-        self.answer_offers(offers, &mut group);
+        self.answer_offers(&mut offers, &mut group);
         group.clock_bound = self.minter.lock().clock().bound();
         Some(group)
     }
@@ -358,8 +359,8 @@ impl Writer {
                 }
                 once_synced(minted, done)
             }
-            Job::Offer(write, done) => {
-                offers.push(write, done);
+            Job::Offer(write, to) => {
+                offers.push(write, to);
                 None
             }
             Job::Adopt(consents, done) => once_synced(self.adopt(&consents, wrote), done),
@@ -428,7 +429,7 @@ impl Writer {
     /// Writes a batch that has these records in it, in this order, and updates their Merkle trees. No feed hears of them.
     pub(super) fn write_unlisted(
         &self,
-        records: &[(&[u8], Change)],
+        records: &[(&[u8], HashedChange)],
         batch: &mut Batch,
         wrote: &mut bool,
     ) -> Result<(), Cause> {

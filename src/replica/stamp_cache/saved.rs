@@ -8,7 +8,7 @@ use crc32fast::Hasher;
 
 use super::{Cached, KeyHash, SHARD_KEYS, Shard, StampCache};
 
-const FORMAT: &[u8] = b"stamps 1";
+const FORMAT: &[u8] = b"stamps 2";
 /// A damaged length must not take all memory.
 const PART_BYTES_MAX: u32 = 16 << 20;
 

@@ -3,6 +3,8 @@
 //! Two nodes may have different cluster maps for a moment. That does no harm to a peer request about a partition whose
 //! owners are the same in both maps. So a peer request does not name the version of the map, but that of the owners.
 
+use serde::{Deserialize, Serialize};
+
 use crate::ring::layout::ClusterMap;
 use crate::types::ids::{MapVersion, PartitionId, TreeId};
 use crate::types::policy::Keyspace;
@@ -11,7 +13,7 @@ use super::tables::Owners;
 
 /// The version of the owners of one partition. Two nodes with the same version agree on who owns the partition, who
 /// copies it, and since when.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OwnersVersion {
     /// The epoch of the partition: the map version in which other nodes last began to count for requests.
     pub epoch: MapVersion,

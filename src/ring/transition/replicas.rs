@@ -7,9 +7,11 @@
 //! Each request between nodes carries the version of the owners (see [`Replicas::version`]). If the epochs of two
 //! nodes differ, the one that is behind takes the newer map first.
 
+use super::assignment::Owner;
 use super::owners_version::OwnersVersion;
 use super::quorum::Quorum;
 use super::stake::Stake;
+use super::tables::Owners;
 use crate::ring::layout::ClusterMap;
 use crate::types::error::Invalid;
 use crate::types::ids::{NodeId, Nodes, PartitionId, TreeId};
@@ -94,13 +96,26 @@ impl ClusterMap {
     /// The replicas that requests for a partition need. `None` if the map has no such partition or keyspace.
     pub fn replicas(&self, keyspace: &Keyspace, partition: PartitionId) -> Option<Replicas> {
         let version = self.owners_version(keyspace, partition)?;
-        let assignment = self.layout.owners.assignment(keyspace, partition)?;
-        let list = |owners: &[super::assignment::Owner]| OwnerList {
-            nodes: owners.iter().map(|owner| self.id_of(owner.node)).collect(),
-            quorum: self.quorum(keyspace, owners.len()),
-        };
-        let owners = list(&assignment.owners);
-        Some(Replicas { version, owners, second: assignment.second().map(list) })
+        let at = usize::from(partition.0);
+        let list = |nodes: Nodes| OwnerList { quorum: self.quorum(keyspace, nodes.len()), nodes };
+        // Each request comes here, so no `Assignment` is made or copied.
+        match &self.layout.owners {
+            Owners::First(lists) => {
+                let first = lists.get(at)?.iter().take(keyspace.n.into());
+                let owners = list(first.map(|node| self.id_of(*node)).collect());
+                Some(Replicas { version, owners, second: None })
+            }
+            Owners::Tables(_) => {
+                let assignment = self.layout.owners.table_of(keyspace.id)?.partitions.get(at)?;
+                let list =
+                    |owners: &[Owner]| list(owners.iter().map(|owner| self.id_of(owner.node)).collect());
+                Some(Replicas {
+                    version,
+                    owners: list(&assignment.owners),
+                    second: assignment.second().map(list),
+                })
+            }
+        }
     }
 
     /// Who must agree before tombstones of this tree are purged. `None` if nothing may be purged now.

@@ -4,11 +4,12 @@ use super::cas::{AskAcceptor, Fence, Motion, Propose};
 use super::disk::AskDisk;
 use super::feed::{self, BackupMarks, FetchListed, ListJournal, SiteMarks};
 use super::forward::{self, Forward};
+use super::frames::{Framed, Read};
 use super::history::AskHistory;
 use super::index::ListBuilds;
 use super::offers::{AwaitPuts, ListConsents, Offer};
 use super::owners::AskCopies;
-use super::peer_request::{AnswerSlot, PeerRefusal, PeerRequest, Reply};
+use super::peer_request::{AnswerSlot, PeerRefusal, PeerRequest, Reply, VoteReply};
 use super::records::{self, Fetch, FindRequest, Store};
 use super::salvage::Salvage;
 use super::status::{AskHints, AskStanding, AskWorkers, Ping, RunRepair};
@@ -25,7 +26,8 @@ use crate::version::cas::version::BallotNumber;
 
 /// A request of another node, with an object that sends the answer back.
 pub enum Asked {
-    Offer(Offer, Reply<Offer>),
+    Offer(Offer, VoteReply),
+    Read(Read, Reply<Fetch>),
     ListConsents(ListConsents, Reply<ListConsents>),
     AwaitPuts(Reply<AwaitPuts>),
     Store(Store, Reply<Store>),
@@ -81,6 +83,14 @@ fn accept<Q: PeerRequest>(
 }
 
 impl Asked {
+    /// Combines a request from a frame with the object that sends its answer.
+    pub fn of_frame(request: Framed, slot: AnswerSlot) -> Asked {
+        match request {
+            Framed::Offer(offer) => Asked::Offer(offer, VoteReply(slot)),
+            Framed::Read(read) => Asked::Read(read, slot.into()),
+        }
+    }
+
     /// Decodes a request. If the request is not valid, this function refuses it and returns `None`. A
     /// forwarded value may have at most `value_limit` bytes.
     pub fn read(operation: proto::Operation, slot: AnswerSlot, value_limit: usize) -> Option<Asked> {
@@ -96,8 +106,9 @@ impl Asked {
             Ok(AskAcceptor { keyspace, key: key?, motion: motion? })
         };
         match kind {
-            operation::Kind::Offer(offer) => {
-                accept(key().and_then(|key| Offer::read(keyspace, key, offer)), slot, Asked::Offer)
+            operation::Kind::Offer(_) => {
+                slot.refuse(PeerRefusal::bad_request("offer: must be in the frame"));
+                None
             }
             operation::Kind::ListConsents(body) => accept(feed::read(&body), slot, Asked::ListConsents),
             operation::Kind::AwaitPuts(_) => accept(Ok(AwaitPuts), slot, |_, reply| Asked::AwaitPuts(reply)),

@@ -1,6 +1,8 @@
 //! The greeting. Before a node asks another one for anything, it says which node it is and which data it has, and which
 //! protocols it speaks (`src/ring/release.rs`).
 
+use bytes::Bytes;
+
 use crate::proto;
 use crate::ring::release::{RELEASE, ReleaseLevel, Spoken};
 use crate::types::ids::{
@@ -253,16 +255,26 @@ pub struct PeerClocks {
 }
 
 impl Preamble {
+    /// Makes the first message of a stream. It is the only one that names its sender.
+    pub fn to_first_message(self) -> proto::Operations {
+        proto::Operations {
+            node_id: self.node.to_string(),
+            nonce: self.nonce.to_string(),
+            ..self.to_wire(Vec::new())
+        }
+    }
+
     /// Makes a message that has this preamble and these requests.
     pub fn to_wire(self, operations: Vec<proto::Operation>) -> proto::Operations {
         let PeerClocks { hlc, durable, clocks } = self.clocks;
         proto::Operations {
-            node_id: self.node.to_string(),
-            nonce: self.nonce.to_string(),
+            node_id: String::new(),
+            nonce: String::new(),
             clock: hlc.0,
             layout_version: self.layout.0,
             founding_id: self.founding.map_or(0, |id| id.0),
             operations,
+            frame: Bytes::new(),
             wall_ms: clocks.wall.0,
             believed_ms: clocks.believed.0,
             up_us: clocks.up.0,

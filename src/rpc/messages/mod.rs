@@ -7,6 +7,7 @@
 //!
 //! - [`records`]: store and read records, find the outcome of a request.
 //! - [`offers`]: vote on the stamp of a strict `lww` put.
+//! - [`frames`]: the flat form in which offers and the reads of gets travel. These two are no [`PeerRequest`].
 //! - [`trees`]: compare Merkle trees, fetch records by their fingerprints.
 //! - [`owners`]: the version of the owners that a request is based on, and how complete the copies of a node are.
 //! - [`transfer`]: copy all records of a tree, page by page.
@@ -25,6 +26,7 @@ pub mod cas;
 pub mod disk;
 pub mod feed;
 pub mod forward;
+pub mod frames;
 pub mod hello;
 pub mod history;
 pub mod index;
@@ -41,7 +43,7 @@ pub mod transfer;
 pub mod trees;
 
 pub use self::asked::Asked;
-pub use self::peer_request::{AnswerSlot, PeerRefusal, PeerRequest, Reason, Reply};
+pub use self::peer_request::{AnswerSlot, PeerRefusal, PeerRequest, Reason, Reply, Sent, VoteReply};
 
 #[cfg(test)]
 mod tests;

@@ -9,6 +9,8 @@ use tokio::sync::mpsc;
 
 pub use crate::proto::refusal::Reason;
 use crate::proto::{self, answer, operation};
+use crate::quorum::consent;
+use crate::types::error::{Cause, Failure};
 use crate::types::ids::KeyspaceId;
 use crate::types::key::Key;
 
@@ -60,24 +62,48 @@ impl PeerRefusal {
     pub fn storage(message: impl Into<String>) -> PeerRefusal {
         PeerRefusal::new(Reason::Storage, message)
     }
+
+    /// Makes the refusal of a record for which this node has no room.
+    pub fn disk_full() -> PeerRefusal {
+        PeerRefusal::new(Reason::DiskFull, "the disk is full")
+    }
+
+    /// Makes the refusal of a request whose job the commit thread has not done.
+    pub fn of_job(cause: Cause) -> PeerRefusal {
+        match cause {
+            Cause::Overloaded(_) => PeerRefusal::new(Reason::Overloaded, "the commit queue is full"),
+            Cause::OwnersChanged(why) => PeerRefusal::new(Reason::OwnersChanged, why),
+            Cause::NotServing(why) => PeerRefusal::new(Reason::NotServing, why),
+            Cause::DiskFull(_) => PeerRefusal::disk_full(),
+            Cause::UnknownKeyspace(which) => {
+                PeerRefusal::stale_layout(format!("there is no keyspace {which}"))
+            }
+            cause => PeerRefusal::storage(Failure::early(cause).problem()),
+        }
+    }
+}
+
+/// An answer that waits for the next message to the asking node.
+#[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "a box would cost each request an allocation")]
+pub enum Sent {
+    Answer(proto::Answer),
+    /// The vote on the offer with this id. It travels in the frame.
+    Vote(u64, consent::Answer),
 }
 
 /// Sends the answer to one request, which may not be decoded yet. If this object is dropped without an
 /// answer, the asking node waits until its time is over or the connection ends.
 pub struct AnswerSlot {
     id: u64,
-    answers: mpsc::UnboundedSender<proto::Answer>,
+    answers: mpsc::UnboundedSender<Sent>,
     under_way: Arc<AtomicUsize>,
 }
 
 impl AnswerSlot {
     /// Makes the object that sends the answer to the operation `id`. The operation is counted in `under_way`
     /// until the object is dropped.
-    pub fn new(
-        id: u64,
-        answers: mpsc::UnboundedSender<proto::Answer>,
-        under_way: Arc<AtomicUsize>,
-    ) -> AnswerSlot {
+    pub fn new(id: u64, answers: mpsc::UnboundedSender<Sent>, under_way: Arc<AtomicUsize>) -> AnswerSlot {
         AnswerSlot { id, answers, under_way }
     }
 
@@ -88,7 +114,7 @@ impl AnswerSlot {
 
     /// Sends an encoded answer.
     pub fn send(self, kind: answer::Kind) {
-        let _ = self.answers.send(proto::Answer { id: self.id, kind: Some(kind) });
+        let _ = self.answers.send(Sent::Answer(proto::Answer { id: self.id, kind: Some(kind) }));
     }
 
     /// Refuses the request.
@@ -131,6 +157,25 @@ impl<Q: PeerRequest> Reply<Q> {
         match result {
             Ok(answer) => self.send(answer),
             Err(refusal) => self.refuse(refusal),
+        }
+    }
+}
+
+impl<Q: PeerRequest<Context = ()>> From<AnswerSlot> for Reply<Q> {
+    fn from(slot: AnswerSlot) -> Reply<Q> {
+        Reply { slot, context: () }
+    }
+}
+
+/// Sends the vote on one offer.
+pub struct VoteReply(pub(super) AnswerSlot);
+
+impl VoteReply {
+    /// Sends the vote, or refuses the offer.
+    pub fn finish(self, result: Result<consent::Answer, PeerRefusal>) {
+        match result {
+            Ok(vote) => drop(self.0.answers.send(Sent::Vote(self.0.id, vote))),
+            Err(refusal) => self.0.refuse(refusal),
         }
     }
 }

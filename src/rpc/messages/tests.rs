@@ -13,7 +13,7 @@ use super::asked::Asked;
 use super::disk::{AskDisk, DiskReport};
 use super::forward::Forward;
 use super::hello::{Hello, HelloRefusal, Release, Welcome};
-use super::peer_request::{AnswerSlot, PeerRequest, Reason, Reply, on_key};
+use super::peer_request::{AnswerSlot, PeerRequest, Reason, Reply, Sent, on_key};
 use super::records::{Fetch, FetchAnswer, FetchReason, FindRequest, Store, StoreAnswer, StoreReason};
 use super::status::{AskHints, AskStanding, AskWorkers, RunRepair, Standing};
 use super::tombstones::{DeadRecords, HoldDead, PurgeDead};
@@ -70,7 +70,9 @@ fn travels<Q: PeerRequest + Clone + PartialEq + Debug>(
     let (arrived, reply) = take(asked).expect("the same kind of request");
     assert_eq!(arrived, request);
     reply.send(answer);
-    let kind = sent.try_recv().expect("an answer").kind.expect("of a known kind");
+    let Ok(Sent::Answer(proto::Answer { kind: Some(kind), .. })) = sent.try_recv() else {
+        panic!("no answer")
+    };
     Q::read_answer(request.context(), kind).expect("an answer to this request")
 }
 
@@ -387,7 +389,8 @@ fn a_request_that_makes_no_sense_is_refused_with_its_field() {
         let (answers, mut sent) = mpsc::unbounded_channel();
         let slot = AnswerSlot::new(1, answers, Arc::new(AtomicUsize::new(1)));
         assert!(Asked::read(on_key(KEYSPACE, &key(), kind), slot, 10).is_none());
-        match sent.try_recv().expect("an answer").kind {
+        let Ok(Sent::Answer(answer)) = sent.try_recv() else { panic!("no answer") };
+        match answer.kind {
             Some(answer::Kind::Refused(refusal)) => (refusal.reason(), refusal.message),
             other => panic!("not a refusal: {other:?}"),
         }

@@ -63,7 +63,7 @@ fn add(engine: &Lsm, model: &mut Model, writes: impl IntoIterator<Item = (u32, O
         let write = match value {
             Some(value) => {
                 model.insert(key(number), value.clone());
-                Write::Put(key(number), value)
+                Write::Put(key(number), value.into())
             }
             None => {
                 model.remove(&key(number));
@@ -290,7 +290,7 @@ fn a_table_whose_manifest_fails_leaves_no_file_and_is_written_later() {
     engine.persist(Some(1)).expect("the log begins");
     let obstacle = dir.path().join(FOLDER).join("manifest.next");
     fs::create_dir(&obstacle).expect("made");
-    engine.store(&Entry::new(&Write::Put(key(1), b"v".to_vec()))).expect("stored");
+    engine.store(&Entry::new(&Write::Put(key(1), "v".into()))).expect("stored");
     engine.persist(Some(2)).expect_err("the manifest can't be written");
     assert_eq!((table_files(dir.path()), engine.log_start()), (0, Some(1)));
     fs::remove_dir(obstacle).expect("removed");

@@ -56,7 +56,7 @@ impl Written {
             assert!(head.position > all.head.position && head.position >= now);
             write(storage, row.clone());
             let Write::Put(key, value) = row else { panic!("a row is put") };
-            all.rows.push((key, value));
+            all.rows.push((key, value.to_vec()));
             all.entries.push(Listed { position: head.position, map, entry });
             all.head = head;
         }
@@ -110,8 +110,8 @@ fn each_feed_lists_its_own_entries_from_any_position_and_finds_its_end_again() {
     ];
     for (seed, mut random) in seeds(40) {
         let storage = MemoryStorage::new();
-        write(&storage, Write::Put(b"i".into(), Vec::new()));
-        write(&storage, Write::Put(b"k".into(), Vec::new()));
+        write(&storage, Write::Put(b"i".into(), "".into()));
+        write(&storage, Write::Put(b"k".into(), "".into()));
         let feeds = [1, 2, 256]
             .map(|feed| Written::new(&storage, feed, random.random_range(1..30), &choices, &mut random));
         assert_eq!(
@@ -166,7 +166,7 @@ fn a_damaged_or_missing_row_is_a_gap_for_exactly_the_readers_before_it() {
         let is_missing: bool = random.random();
         let byte = random.random_range(0..value.len());
         value[byte] ^= 1 << random.random_range(0..8);
-        write(&storage, if is_missing { Write::Delete(row) } else { Write::Put(row, value) });
+        write(&storage, if is_missing { Write::Delete(row) } else { Write::Put(row, value.into()) });
         let (before, gap) = written.read(&storage, Stamp(0), None);
         assert_eq!(before, written.entries[..at], "seed {seed}");
         assert!(

@@ -420,6 +420,7 @@ fn operations() -> proto::Operations {
         durable_clock: 6 << 16,
         checksum: 5,
         founding_id: 0,
+        frame: Bytes::new(),
     }
 }
 
@@ -474,7 +475,12 @@ fn answers() -> proto::Answers {
         Kind::Refused(proto::Refusal { reason: 2, message: "layout version 3".into() }),
     ];
     let answer = |kind| proto::Answer { id: 7, kind: Some(kind) };
-    proto::Answers { clock: 6 << 16, answers: kinds.into_iter().map(answer).collect(), checksum: 5 }
+    proto::Answers {
+        clock: 6 << 16,
+        answers: kinds.into_iter().map(answer).collect(),
+        checksum: 5,
+        frame: Bytes::new(),
+    }
 }
 
 fn state() -> NodeState {
@@ -522,6 +528,8 @@ fn peer_messages() -> Seeds {
     vec![
         ("operations", of_kind(0, &[], &operations().encode_to_vec())),
         ("answers", of_kind(1, &[], &answers().encode_to_vec())),
+        ("frame-of-requests", of_kind(0, &[], &super::frames::requests().encode_to_vec())),
+        ("frame-of-votes", of_kind(1, &[], &super::frames::votes().encode_to_vec())),
         ("decree", of_kind(2, &[], &decree.encode_to_vec())),
         ("map", of_kind(3, &[], &map)),
         ("map-with-users", of_kind(3, &[], &map_with_users().encode())),

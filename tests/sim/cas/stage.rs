@@ -164,7 +164,7 @@ impl Stage {
         let keyspace = map.keyspace(KEYSPACE).expect("it is in the first map");
         let partition = map.partitions.of(Position::of(KEYSPACE, key.as_bytes()));
         let key = Key::new(bytes::Bytes::from(key.to_owned()), bytes::Bytes::new()).expect("a valid key");
-        StoredKey::new(partition, keyspace.id, key).storage_key
+        StoredKey::new(partition, keyspace.id, key).storage_key.into()
     }
 
     /// `None` if the node has no sound record of the key.

@@ -144,7 +144,7 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
             engine: Default::default(),
             cache_bytes: limits::CACHE_BYTES_DEFAULT,
             // Some nodes read each record before they replace it, as all do when their cache is too small.
-            stamp_cache_bytes: if index % 3 == 2 { 0 } else { 1 << 20 },
+            stamp_cache_bytes: if setup.has_uncached_nodes && index % 3 == 2 { 0 } else { 1 << 20 },
             compact_bytes: 0,
         },
         runtime: RuntimeConfig { threads: 1 },

@@ -60,6 +60,8 @@ pub struct Setup {
     pub journal_bytes: Option<u64>,
     /// The nodes form so many separate clusters of equal size, in the order of their hosts.
     pub sites: usize,
+    /// Whether each third node runs without a stamp cache, so that the reads which a cache saves are tested too.
+    pub has_uncached_nodes: bool,
 }
 
 impl Setup {
@@ -85,6 +87,7 @@ impl Setup {
             mode: Mode::Off,
             journal_bytes: None,
             sites: 1,
+            has_uncached_nodes: true,
         }
     }
 }

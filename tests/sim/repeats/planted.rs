@@ -5,20 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quoral::node::store::Committer;
-use quoral::node::store::job::{Job, OfferedWrite};
+use quoral::node::store::job::{Job, OfferedWrite, VoteTo};
 use quoral::proto::GetRequest;
 use quoral::proto::get_request::Answers;
 use quoral::proto::kv_client::KvClient;
 use quoral::quorum::consent::{Answer, Kind, Offer};
-use quoral::replica::fetch::Copy;
 use quoral::replica::requests::Fingerprint;
+use quoral::replica::sealed::SealedVersion;
 use quoral::ring::release::ReleaseLevel;
 use quoral::ring::route::Route;
 use quoral::storage::schema::StoredKey;
 use quoral::types::ids::RequestId;
 use quoral::types::key::Key;
 use quoral::types::limits::REQUESTS_REMEMBERED;
-use quoral::version::codec;
 use quoral::version::hlc::Stamp;
 use quoral::version::record::{LwwVersion, Payload, Record};
 use tonic::Status;
@@ -38,7 +37,8 @@ impl Planter {
     fn new() -> Planter {
         let scene = Scene::new(ReleaseLevel::NEWEST, [0; 3], 1);
         let route = Route::find(Arc::new(scene.cluster.newest_map()), "default", b"k0").expect("a route");
-        let stamp = committer(&scene, 0).draw(Stamp::default());
+        let wall = scene.cluster.hosts[0].service().expect("the node runs").coordinator.clock.wall();
+        let stamp = committer(&scene, 0).draw(wall, Stamp::default());
         Planter { scene, route, stamp }
     }
 
@@ -59,12 +59,13 @@ impl Planter {
             let request = Some(RequestId(id));
             let record =
                 Record::Lww(LwwVersion { stamp, node, payload: payload.clone(), expires_at: None, request });
-            Copy { bytes: codec::encode_record(&record).into(), record: Arc::new(record) }
+            SealedVersion::new(&key.storage_key, &record, None)
         });
         let write = OfferedWrite {
             fingerprint: Fingerprint::of(&key.storage_key, &payload),
             storage_key: key.storage_key,
             tree: self.route.tree(),
+            epoch: self.route.owners().epoch,
             id: RequestId(id),
             age: None,
             offer: Offer { kind, stamp, has_version: version.is_some() },
@@ -72,7 +73,7 @@ impl Planter {
         };
         let (send, answers) = std::sync::mpsc::channel();
         committer(&self.scene, replica)
-            .submit(Job::Offer(write, Box::new(move |answer| drop(send.send(answer)))));
+            .submit(Job::Offer(write, VoteTo::Function(Box::new(move |answer| drop(send.send(answer))))));
         self.scene.cluster.run_for(20);
         assert!(matches!(answers.try_recv(), Ok(Ok(Answer::Vote(vote))) if vote.is_accepted));
     }

@@ -1,6 +1,7 @@
 //! The bodies of answers. Each counts as unread bytes of its client until it is written to the connection.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::{HeaderValue, header};
@@ -60,7 +61,7 @@ pub async fn json(
         (first, rest, length)
     };
     let (first, rest, length) = json_work(found, begin).await?;
-    let held = (held, node.hold(rest.own_bytes(), true)?);
+    let held = Arc::new((held, node.hold(rest.own_bytes(), true)?));
     let pieces = std::iter::once(first).chain(rest).map(move |piece| {
         Ok::<_, Infallible>(Bytes::from_owner(Unread { bytes: piece.into(), _held: held.clone() }))
     });

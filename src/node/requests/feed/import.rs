@@ -132,7 +132,7 @@ impl Coordinator {
             }
         }
         let Some((received, required)) = shortfall(&acks) else { return Ok(()) };
-        let refusals = Refusals::default();
+        let mut refusals = Refusals::default();
         problems.iter().for_each(|(node, problem)| refusals.add(*node, problem));
         Err(refusals.explain(Failure {
             applied: Applied::Maybe,
@@ -168,7 +168,7 @@ impl Coordinator {
         {
             return done(Err(cause));
         }
-        let storage_key = key.storage_key.clone();
+        let storage_key = key.storage_key.to_vec();
         let incoming = Incoming {
             storage_key,
             record: record.clone(),

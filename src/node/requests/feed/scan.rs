@@ -65,7 +65,7 @@ impl Coordinator {
                 this.own_page(asked.owners, asked.request).await
             })
             .await;
-        let refusals = Refusals::default();
+        let mut refusals = Refusals::default();
         let answers = answers
             .into_iter()
             .filter_map(|(node, page)| Some((node, page.map_err(|why| refusals.add(node, &why)).ok()?)));

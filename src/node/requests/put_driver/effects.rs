@@ -2,26 +2,24 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use super::{RunningPut, Version};
+use crate::mailbox::{Answered, Mailbox};
 use crate::node::requests::Coordinator;
 use crate::node::requests::put_news::{News, PutDone, PutEnd};
-use crate::node::store::job::{Incoming, Job, OfferedWrite, Origin};
+use crate::node::store::job::{Incoming, Job, OfferedWrite, Origin, VoteTo};
 use crate::quorum::consent::{self, Kind, Offer};
 use crate::quorum::put::{Answer, Effect, Event};
-use crate::replica::fetch::Copy;
 use crate::replica::mint::Minted;
 use crate::replica::partition_copies::Condition;
 use crate::replica::requests::{RememberedRequest, WriteOutcome};
-use crate::rpc::link::Heard;
+use crate::replica::sealed::SealedVersion;
 use crate::rpc::messages::offers;
 use crate::rpc::messages::owners::BasedOn;
 use crate::rpc::messages::records::{Store, StoreReason};
 use crate::telemetry::top::timeline::Stage;
 use crate::types::error::{Cause, Failure};
 use crate::types::ids::NodeId;
-use crate::types::time::Mono;
+use crate::types::time::{Mono, WallMs};
 use crate::version::codec;
 use crate::version::hlc::Stamp;
 
@@ -35,18 +33,19 @@ impl RunningPut {
                 if above > Stamp::default() {
                     node.metrics.restamps.inc();
                 }
-                let stamp = node.committer.draw(above.max(self.write.above));
-                self.make_version(node, stamp);
-                self.events.push_back(Event::Drawn(stamp));
+                let wall = node.clock.wall();
+                let stamp = node.committer.draw(wall, above.max(self.write.above));
+                self.make_version(node, stamp, wall);
+                self.events.push(Event::Drawn(stamp));
             }
             Effect::Offer { to, offer } if to == node.me => self.offer_here(node, now, offer),
             Effect::Offer { to, offer } => self.send_offer(now, to, offer),
             Effect::Mint { .. } => match self.drawn {
                 Some(stamp) => {
-                    self.make_version(node, stamp);
+                    self.make_version(node, stamp, node.clock.wall());
                     self.store_own_copy(node, now);
                     if node.committer.is_within_bound(stamp) {
-                        self.events.push_back(Event::Made);
+                        self.events.push(Event::Made);
                     }
                 }
                 None => self.mint(node, now),
@@ -63,7 +62,7 @@ impl RunningPut {
                 self.reply(now, Ok(PutEnd::Stored(done)));
             }
             Effect::Reply(Err(failure)) => {
-                let failure = self.refusals.take().unwrap_or_default().explain(failure);
+                let failure = self.refusals.explain(failure);
                 self.reply(now, Err(failure));
             }
             Effect::Repeated { stamp, is_final } => self.reply(now, Ok(PutEnd::Repeated { stamp, is_final })),
@@ -91,15 +90,15 @@ impl RunningPut {
         })
     }
 
-    fn make_version(&mut self, node: &Coordinator, stamp: Stamp) {
-        let record = self.write.lww_version(node.me, stamp, node.clock.wall());
-        let bytes = codec::encode_record(&record).into();
+    fn make_version(&mut self, node: &Coordinator, stamp: Stamp, wall: WallMs) {
+        let sealed =
+            node.committer.seal(&self.key.storage_key, &self.write.lww_version(node.me, stamp, wall));
         let outcome = WriteOutcome { fingerprint: None, stamp, dot: None };
-        self.version = Some(Version { bytes, record: Some(Arc::new(record)), outcome });
+        self.version = Some(Version { bytes: sealed.record(), sealed: Some(sealed), outcome });
     }
 
-    /// The bytes of the version, if an offer brings it.
-    fn bytes_of(&self, offer: Offer) -> Option<Bytes> {
+    /// The version, if an offer brings it.
+    fn version_of(&self, offer: Offer) -> Option<SealedVersion> {
         if !offer.has_version {
             return None;
         }
@@ -108,7 +107,16 @@ impl RunningPut {
             offer.stamp,
             "a replica would store another stamp than it has voted on"
         );
-        Some(self.version().bytes.clone())
+        Some(self.version().sealed.clone().expect("a put with offers makes its versions itself"))
+    }
+
+    /// Where the answer to an offer must be sent.
+    fn expect_vote<T>(&mut self, from: NodeId, offer: Offer) -> Mailbox<T>
+    where
+        News: From<Answered<T>>,
+    {
+        self.offers.push((from, offer));
+        self.address.mailbox(self.offers.len() - 1)
     }
 
     /// That this node is still an owner, as the map of the put says.
@@ -118,29 +126,24 @@ impl RunningPut {
 
     fn offer_here(&mut self, node: &Coordinator, now: Mono, offer: Offer) {
         let (id, fingerprint) = self.write.request.expect("a put with offers has a request id");
-        let version = self
-            .bytes_of(offer)
-            .zip(self.version().record.clone())
-            .map(|(bytes, record)| Copy { record, bytes });
         let write = OfferedWrite {
             storage_key: self.key.storage_key.clone(),
             tree: self.route.tree(),
+            epoch: self.route.owners().epoch,
             id,
             fingerprint,
             age: self.terms.age(now),
             offer,
-            version,
+            version: self.version_of(offer),
         };
         if offer.kind == Kind::Withdraw {
-            return node.committer.submit(Job::Offer(write, Box::new(drop)));
+            return node.committer.submit(Job::Offer(write, VoteTo::Function(Box::new(drop))));
         }
-        if let Some(vote) = node.committer.consent_at_once(&write, self.ownership()) {
+        if let Some(vote) = node.committer.consent_at_once(&write) {
             return self.voted(node.me, offer, consent::Answer::Vote(vote));
         }
         self.trace.begin(Stage::Disk, now);
-        let mailbox = self.mailbox.clone();
-        let done = Box::new(move |answer| mailbox.send(News::VotedHere { offer, answer }));
-        node.committer.submit_if(self.ownership(), Job::Offer(write, done));
+        node.committer.submit(Job::Offer(write, VoteTo::Put(self.expect_vote(node.me, offer))));
     }
 
     fn send_offer(&mut self, now: Mono, to: NodeId, offer: Offer) {
@@ -148,26 +151,22 @@ impl RunningPut {
         let terms =
             offers::Terms { kind: offer.kind, stamp: offer.stamp, id, fingerprint, age: self.terms.age(now) };
         let request = offers::Offer {
-            keyspace: self.key.keyspace,
-            key: self.key.key.clone(),
+            storage_key: self.key.storage_key.clone(),
             terms,
-            record: self.bytes_of(offer),
+            version: self.version_of(offer),
         };
-        let request = BasedOn { owners: self.route.owners(), request };
-        let mailbox = self.mailbox.clone();
+        let mailbox = self.expect_vote(to, offer);
         let link = self
             .links
             .iter()
             .find(|(home, link, connection)| *home == to && link.connection() == *connection);
         let is_sent = link.is_some_and(|(_, link, _)| {
-            let heard =
-                move |heard: Heard<_>| mailbox.send(News::Voted { from: to, offer, answer: heard.answer });
-            link.ask(request, Some(self.until), heard).is_ok()
+            link.offer(&request, self.route.owners(), self.until, mailbox).is_ok()
         });
         if is_sent {
             self.trace.begin(Stage::Replica(to), now);
         } else {
-            self.events.push_back(Event::Voted { from: to, offer, vote: None });
+            self.events.push(Event::Voted { from: to, offer, vote: None });
         }
     }
 
@@ -175,11 +174,11 @@ impl RunningPut {
     fn mint(&mut self, node: &Coordinator, now: Mono) {
         self.is_storing = true;
         self.trace.begin(Stage::Disk, now);
-        let mailbox = self.mailbox.clone();
-        let on_made = Box::new(move |minted| mailbox.send(News::Made(Box::new(minted))));
-        let mailbox = self.mailbox.clone();
+        let address = self.address.clone();
+        let on_made = Box::new(move |minted| address.send(News::Made(Box::new(minted))));
+        let address = self.address.clone();
         let tell = move |result: Result<Minted, Cause>| {
-            mailbox.send(News::Stored(result.map(|minted| Some(Box::new(minted)))))
+            address.send(News::Stored(result.map(|minted| Some(Box::new(minted)))))
         };
         let Some(home) = self.stands_in_for else {
             return node
@@ -205,8 +204,8 @@ impl RunningPut {
     fn store_own_copy(&mut self, node: &Coordinator, now: Mono) {
         self.is_storing = true;
         self.trace.begin(Stage::Disk, now);
-        let mailbox = self.mailbox.clone();
-        let tell = move |result: Result<(), Cause>| mailbox.send(News::Stored(result.map(|()| None)));
+        let address = self.address.clone();
+        let tell = move |result: Result<(), Cause>| address.send(News::Stored(result.map(|()| None)));
         let bytes = self.version().bytes.clone();
         if let Some(home) = self.stands_in_for {
             return node.hints.stand_in(home, &self.key.storage_key, &bytes, self.entry(), tell);
@@ -215,9 +214,8 @@ impl RunningPut {
             Ok(record) => Arc::new(record),
             Err(bad) => return tell(Err(Cause::Storage(bad.to_string()))),
         };
-        let storage_key = self.key.storage_key.clone();
         let incoming = Incoming {
-            storage_key,
+            storage_key: self.key.storage_key.to_vec(),
             record,
             bytes,
             origin: Origin::FinalWrite,
@@ -233,13 +231,13 @@ impl RunningPut {
         let request =
             Store { remember: self.entry(), ..Store::new(&self.key, self.version().bytes.clone(), reason) };
         let store = BasedOn { owners: self.route.owners(), request };
-        let mailbox = self.mailbox.clone();
+        let address = self.address.clone();
         let sent = node.links.ask_then(to, store, Some(self.until), move |heard| {
-            mailbox.send(News::Answered { from: to, round, answer: heard.answer });
+            address.send(News::Answered { from: to, round, answer: heard.answer });
         });
         match sent {
             Ok(()) => self.trace.begin(Stage::Replica(to), now),
-            Err(_) => self.events.push_back(Event::Answered { from: to, round, answer: Answer::Refused }),
+            Err(_) => self.events.push(Event::Answered { from: to, round, answer: Answer::Refused }),
         }
     }
 }

@@ -55,7 +55,7 @@ impl Replica {
     fn put(&self, request: u128, payload: Payload, seen: Context) -> Minted {
         let fingerprint = Fingerprint::of(&storage_key(), &payload);
         let write = Mint {
-            storage_key: storage_key(),
+            storage_key: storage_key().into(),
             conflicts: Conflicts::Siblings,
             payload,
             seen,

@@ -20,7 +20,7 @@ fn mint(conflicts: Conflicts) -> (Job, Heard, Heard) {
         let stored = stored.clone();
         Box::new(move |result: Result<Minted, Cause>| stored.lock().push(result.expect("no failure")))
     };
-    (Job::Mint(Mint { storage_key, conflicts, ..mint }, on_made, done), made, stored)
+    (Job::Mint(Mint { storage_key: storage_key.into(), conflicts, ..mint }, on_made, done), made, stored)
 }
 
 /// Carries out a job, and announces its version if that may leave early. The job is not synced yet.

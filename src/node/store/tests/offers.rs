@@ -3,14 +3,13 @@
 mod batches;
 
 use super::*;
-use crate::node::store::job::OfferedWrite;
+use crate::node::store::job::{OfferedWrite, VoteTo};
 use crate::node::store::shown::Shown;
 use crate::quorum::consent::{Answer, FirmConsents, Kind, Offer, Vote};
 use crate::quorum::inquiry;
-use crate::replica::fetch::Copy;
-use crate::replica::partition_copies::Condition;
+use crate::replica::fetch::Have;
 use crate::replica::requests::{Fingerprint, RememberedRequest, WriteOutcome};
-use crate::types::ids::{RequestId, TreeId};
+use crate::types::ids::{MapVersion, RequestId, TreeId};
 
 const ID: RequestId = RequestId(1);
 const OTHER: RequestId = RequestId(2);
@@ -83,33 +82,37 @@ impl Node {
         Fingerprint::of(&self.write.storage_key, &self.write.payload)
     }
 
-    fn version(&self, id: RequestId, stamp: Stamp) -> Copy {
+    fn version(&self, id: RequestId, stamp: Stamp) -> Record {
         let write = Mint { request: Some((id, self.fingerprint())), ..self.write.clone() };
-        let record = write.lww_version(NodeId(2), stamp, WallMs(0));
-        Copy { bytes: codec::encode_record(&record).into(), record: Arc::new(record) }
+        write.lww_version(NodeId(2), stamp, WallMs(0))
     }
 
     fn offered(&self, id: RequestId, kind: Kind, stamp: Stamp, has_version: bool) -> OfferedWrite {
+        let storage_key = self.write.storage_key.clone();
         OfferedWrite {
-            storage_key: self.write.storage_key.clone(),
+            version: has_version.then(|| self.committer.seal(&storage_key, &self.version(id, stamp))),
+            storage_key,
             tree: self.tree,
+            epoch: map(3).owners_of(self.tree).expect("a tree").epoch,
             id,
             fingerprint: self.fingerprint(),
             age: None,
             offer: Offer { kind, stamp, has_version },
-            version: has_version.then(|| self.version(id, stamp)),
         }
     }
 
     fn vote(&self, id: RequestId, kind: Kind, stamp: u64, has_version: bool) -> Vote {
         let write = self.offered(id, kind, self.stamp(stamp), has_version);
-        let Ok(Answer::Vote(vote)) = self.run(|done| Job::Offer(write, done)) else { panic!("no vote") };
+        let Ok(Answer::Vote(vote)) = self.run(|done| Job::Offer(write, VoteTo::Function(done))) else {
+            panic!("no vote")
+        };
         vote
     }
 
     fn receive(&self, stamp: u64, origin: Origin) -> Result<ApplyOutcome, Cause> {
-        let Copy { record, bytes } = self.version(ID, self.stamp(stamp));
-        let storage_key = self.write.storage_key.clone();
+        let record = Arc::new(self.version(ID, self.stamp(stamp)));
+        let bytes = codec::encode_record(&record).into();
+        let storage_key = self.write.storage_key.to_vec();
         let outcome =
             WriteOutcome { fingerprint: Some(self.fingerprint()), stamp: self.stamp(stamp), dot: None };
         let is_write = matches!(origin, Origin::Write | Origin::FinalWrite);
@@ -125,6 +128,11 @@ impl Node {
             self.committer.fetch_for_get(&*self.storage, &self.write.storage_key).expect("readable")?;
         let Shown::Now(copy) = found else { panic!("all is synced") };
         Some(copy.map_or(0, |copy| copy.record.stamp().0 - self.zero.0))
+    }
+
+    /// Whether the stamp cache alone answers a get whose coordinator has the version of `ID` with this stamp.
+    fn surely_shows(&self, stamp: u64) -> bool {
+        self.committer.surely_shows(&self.write.storage_key, Have::of(&self.version(ID, self.stamp(stamp))))
     }
 
     fn testimony(&self) -> inquiry::Event {
@@ -194,11 +202,58 @@ fn a_get_waits_for_the_sync_of_the_withdrawal_that_has_uncovered_its_version() {
     node.receive(5, Origin::Copy).expect("stored");
     let withdrawal = node.offered(ID, Kind::Withdraw, node.stamp(9), false);
     let writer = node.committer.writer();
-    let group = writer.write_group(&mut vec![Job::Offer(withdrawal, Box::new(drop))]).expect("not failed");
+    let group = writer
+        .write_group(&mut vec![Job::Offer(withdrawal, VoteTo::Function(Box::new(drop)))])
+        .expect("not failed");
     let found = node.committer.fetch_for_get(&*node.storage, &node.write.storage_key);
     assert!(matches!(found, Ok(Some(Shown::Later(_)))));
     writer.sync(group).acknowledge();
     assert_eq!(node.get(), Some(5));
+}
+
+#[test]
+fn the_stamp_cache_answers_a_get_only_for_the_stored_version_once_that_is_synced() {
+    let node = Node::new();
+    assert!(!node.surely_shows(5));
+    let offer = node.offered(ID, Kind::Quick, node.stamp(5), true);
+    let writer = node.committer.writer();
+    let group = writer.write_group(&mut vec![Job::Offer(offer, VoteTo::Function(Box::new(drop)))]);
+    assert!(!node.surely_shows(5), "a power cut could still remove it");
+    writer.sync(group.expect("not failed")).acknowledge();
+    assert_eq!([4, 5, 6].map(|stamp| node.surely_shows(stamp)), [false, true, false]);
+}
+
+#[test]
+fn the_stamp_cache_does_not_answer_a_get_for_a_hidden_version() {
+    let node = Node::new();
+    node.vote(ID, Kind::Firm, 9, false);
+    node.receive(5, Origin::Copy).expect("stored");
+    assert!(!node.surely_shows(5));
+    node.vote(ID, Kind::Withdraw, 9, false);
+    assert!(node.surely_shows(5));
+}
+
+#[test]
+fn the_stamp_cache_does_not_answer_a_get_for_a_version_that_was_lost() {
+    let storage = Arc::new(MemoryStorage::default());
+    let node = Node::on(storage.clone(), None);
+    node.vote(ID, Kind::Quick, 5, true);
+    assert!(node.surely_shows(5));
+    storage.lose(&crate::replica::lost::span_of(node.tree), Vec::new());
+    assert!(!node.surely_shows(5));
+}
+
+#[test]
+fn only_a_withdrawal_is_right_under_another_epoch() {
+    let node = Node::new();
+    let answer = |kind| {
+        let write = OfferedWrite { epoch: MapVersion(0), ..node.offered(ID, kind, node.stamp(5), false) };
+        node.run(|done| Job::Offer(write, VoteTo::Function(done)))
+    };
+    for kind in [Kind::Quick, Kind::Firm, Kind::Count] {
+        assert!(matches!(answer(kind), Err(Cause::OwnersChanged(_))), "{kind:?}");
+    }
+    assert!(answer(Kind::Withdraw).is_ok());
 }
 
 #[test]
@@ -246,16 +301,15 @@ fn a_request_id_of_another_write_is_refused() {
         fingerprint: Fingerprint([7; 16]),
         ..node.offered(ID, Kind::Quick, node.stamp(6), false)
     };
-    assert_eq!(node.run(|done| Job::Offer(write, done)), Ok(Answer::IdTaken));
+    assert_eq!(node.run(|done| Job::Offer(write, VoteTo::Function(done))), Ok(Answer::IdTaken));
 }
 
 #[test]
 fn the_coordinator_consents_at_once_only_to_a_new_id_and_within_the_stored_bound() {
     let node = Node::new();
-    let owners = map(3).owners_of(node.tree).expect("a tree");
     let consent = |id, stamp| {
         let write = node.offered(id, Kind::Quick, stamp, false);
-        node.committer.consent_at_once(&write, Condition::Counts(node.tree, owners.epoch))
+        node.committer.consent_at_once(&write)
     };
     assert_eq!(consent(ID, node.stamp(5)), None, "no bound is stored");
     node.vote(OTHER, Kind::Quick, 4, true);

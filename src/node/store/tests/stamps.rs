@@ -64,7 +64,7 @@ impl Node {
 
     fn mint(&self) {
         let Some(Job::Mint(mint, ..)) = jobs(1, &Arc::default()).into_iter().next() else { panic!("a mint") };
-        let mint = Mint { storage_key: self.key.clone(), ..mint };
+        let mint = Mint { storage_key: self.key.clone().into(), ..mint };
         self.run(Job::Mint(mint, Box::new(drop), Box::new(drop)));
     }
 

@@ -94,7 +94,7 @@ impl Client {
         let mut state = self.states.last().expect("the first state stays").clone();
         for write in &batch.writes {
             match write {
-                Write::Put(key, value) => state.insert(key.clone(), value.clone()),
+                Write::Put(key, value) => state.insert(key.clone(), value.to_vec()),
                 Write::Delete(key) => state.remove(key),
             };
         }

@@ -139,7 +139,7 @@ fn records_in_bulk_get_a_fresh_table_if_room_is_short() {
     let mut engine = open(dir.path()).expect("opened");
     engine.piece_bytes = 1_000;
     add(&engine, &mut Model::new(), values(0..1, 1));
-    let entries: Vec<_> = (100..200).map(|n| Entry::new(&Write::Put(key(n), vec![1; 50]))).collect();
+    let entries: Vec<_> = (100..200).map(|n| Entry::new(&Write::Put(key(n), vec![1; 50].into()))).collect();
     // /proc reports no free space, so the engine takes its disk for full. It still writes to the temporary directory.
     engine.disk = Disk::of(Path::new("/proc")).expect("opened");
     engine.flush(&entries, Some(1)).expect("flushed");

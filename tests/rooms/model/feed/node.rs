@@ -96,7 +96,7 @@ impl Node {
     pub fn append(&mut self, now: Stamp, entry: Entry) {
         let (row, head) = self.head.append(FEED, now, self.map.version, entry);
         let Write::Put(key, value) = row else { unreachable!("a row is put") };
-        self.disk.rows.edit().0.insert(key, value);
+        self.disk.rows.edit().0.insert(key, value.to_vec());
         self.head = head;
     }
 

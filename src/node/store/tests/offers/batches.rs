@@ -13,7 +13,13 @@ impl Node {
     fn offered_for(&self, key: u8, id: u8, kind: Kind, stamp: u64, has_version: bool) -> OfferedWrite {
         let write = self.offered(RequestId(id.into()), kind, self.stamp(stamp), has_version);
         let storage_key = [&write.storage_key[..], &[key]].concat();
-        OfferedWrite { fingerprint: Fingerprint::of(&storage_key, &self.write.payload), storage_key, ..write }
+        let record = self.version(write.id, write.offer.stamp);
+        OfferedWrite {
+            fingerprint: Fingerprint::of(&storage_key, &self.write.payload),
+            version: has_version.then(|| self.committer.seal(&storage_key, &record)),
+            storage_key: storage_key.into(),
+            ..write
+        }
     }
 
     /// Carries out the offers as one group, and returns their answers.
@@ -22,7 +28,7 @@ impl Node {
         let mut answers = Vec::new();
         for write in writes {
             let (send, answer) = std::sync::mpsc::channel();
-            jobs.push(Job::Offer(write, Box::new(move |done| drop(send.send(done)))));
+            jobs.push(Job::Offer(write, VoteTo::Function(Box::new(move |done| drop(send.send(done))))));
             answers.push(answer);
         }
         let writer = self.committer.writer();
@@ -84,6 +90,8 @@ proptest! {
             let one_by_one = writes(&alone).into_iter().flat_map(|write| alone.answer_all(vec![write]));
             prop_assert_eq!(answers, one_by_one.map(timeless).collect::<Vec<_>>());
             prop_assert_eq!(together.records(), alone.records());
+            let sum = |node: &Node| node.committer.with_forest(Forest::total);
+            prop_assert_eq!(sum(&together), sum(&alone));
             let consents = |node: &Node| node.committer.firm_consents(&[node.tree]);
             prop_assert_eq!(consents(&together), consents(&alone));
         }
@@ -95,7 +103,8 @@ fn the_versions_of_a_group_are_one_batch_of_the_storage() {
     let storage = Arc::new(MemoryStorage::default());
     let node = Node::on(storage.clone(), None);
     let writes: Vec<_> = (0..KEYS).map(|key| node.offered_for(key, key, Kind::Quick, 5, true)).collect();
-    let mut jobs = writes.into_iter().map(|write| Job::Offer(write, Box::new(drop))).collect();
+    let mut jobs =
+        writes.into_iter().map(|write| Job::Offer(write, VoteTo::Function(Box::new(drop)))).collect();
     let _unsynced = node.committer.writer().write_group(&mut jobs);
     assert_eq!(node.records().len(), usize::from(KEYS));
     assert_eq!(storage.unsynced(), 2, "the other batch has the bound of the clock");
@@ -118,14 +127,14 @@ fn answers_after(error: StorageError) -> (Node, Vec<Result<Answer, Cause>>) {
     let node = Node::on(storage.clone(), None);
     let writes: Vec<_> = (0..KEYS).map(|key| node.offered_for(key, key, Kind::Quick, 5, true)).collect();
     let (send, answers) = std::sync::mpsc::channel();
-    let mut offers = OfferBatch::default();
+    let mut offers = OfferBatch::for_jobs(writes.len());
     for write in writes {
         let send = send.clone();
-        offers.push(write, Box::new(move |answer| drop(send.send(answer))));
+        offers.push(write, VoteTo::Function(Box::new(move |answer| drop(send.send(answer)))));
     }
     let mut group = node.committer.writer().write_group(&mut Vec::new()).expect("not failed");
     storage.fail_next_write(error);
-    node.committer.writer().answer_offers(offers, &mut group);
+    node.committer.writer().answer_offers(&mut offers, &mut group);
     node.committer.writer().sync(group).acknowledge();
     (node, answers.try_iter().collect())
 }
@@ -178,10 +187,9 @@ fn once_a_batch_reads_the_clocks_no_other_thread_consents_to_any_of_its_ids() {
     let same_node = node.clone();
     *clock.by.lock() = Some(Box::new(move || {
         let node = same_node;
-        let owners = map(3).owners_of(node.tree).expect("a tree");
         for id in [10, 11, 12] {
             let write = node.offered_for(id, id, Kind::Quick, 6, false);
-            let vote = node.committer.consent_at_once(&write, Condition::Counts(node.tree, owners.epoch));
+            let vote = node.committer.consent_at_once(&write);
             send.send(vote.is_some()).expect("the test waits");
         }
     }));
