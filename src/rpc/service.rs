@@ -170,7 +170,7 @@ impl<H: PeerHandler> AnswerStream<H> {
                 Sent::Answer(answer) => {
                     bytes += answer_bytes(&answer);
                     if answers.is_empty() {
-                        answers.reserve(room.next_power_of_two());
+                        answers.reserve(room);
                     }
                     answers.push(answer);
                 }

@@ -71,8 +71,7 @@ async fn form_groups(
     let mut unfinished = 0;
     while unfinished > 0 || !writer.is_stopping() {
         if unfinished == 0 || (unfinished == 1 && jobs.len() >= LARGE_GROUP && !writer.is_stopping()) {
-            // The allocator keeps pages for each size that is asked for, so large buffers have only a few sizes.
-            let mut group = Vec::with_capacity(jobs.len().min(COMMIT_GROUP).next_power_of_two());
+            let mut group = Vec::with_capacity(jobs.len().min(COMMIT_GROUP));
             if jobs.recv_many(&mut group, COMMIT_GROUP).await == 0 || to_thread.send(group).is_err() {
                 break;
             }

@@ -23,7 +23,7 @@ pub(super) struct OfferBatch {
 impl OfferBatch {
     /// An empty batch for a group with this many jobs.
     pub fn for_jobs(jobs: usize) -> OfferBatch {
-        let room = jobs.min(OFFERS_MAX).next_power_of_two();
+        let room = jobs.min(OFFERS_MAX);
         OfferBatch { writes: Vec::with_capacity(room), receivers: Vec::with_capacity(room), bytes: 0 }
     }
 

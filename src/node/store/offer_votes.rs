@@ -90,7 +90,7 @@ impl Writer {
         // in a vote must not be below any consent.
         let moment = self.moment();
         let standings = self.standings(writes, &moment)?;
-        let mut all = Vec::with_capacity(writes.len().next_power_of_two());
+        let mut all = Vec::with_capacity(writes.len());
         let requests = self.read_requests();
         for ((write, known), standing) in writes.iter().zip(claimed).zip(standings) {
             all.push(Facts { known, standing, outcomes: requests.locate(write.id), cached: None });
