@@ -18,7 +18,7 @@
 //! 7. When `w` acknowledgements have become impossible, the client gets the error at once, not at the
 //!    deadline.
 //! 8. The machine runs until each replica has answered or the deadline has passed. Then it says `Finished`,
-//!    once.
+//!    once. If votes on a firm offer are missing at the deadline, it first waits up to [`LATE_VOTES_WITHIN`] to withdraw them.
 //! 9. If a version was made, each home replica that has not acknowledged by then gets a hint, whatever
 //!    the client was told. It gets none from the coordinator if a fallback already keeps one for it. A version that was overruled
 //!    (rule 5) becomes no hint, because the replicas would hide it.
@@ -48,7 +48,7 @@ pub mod offers;
 pub mod plan;
 
 pub use self::events::{Answer, Done, Effect, Event};
-use self::offers::{Offers, Outcome, Progress};
+use self::offers::{LATE_VOTES_WITHIN, Offers, Outcome, Progress};
 use self::plan::Plan;
 use super::consent::{Kind, Offer, Vote};
 use super::tally::{Tally, Verdict, are_distinct};
@@ -88,6 +88,8 @@ pub struct Put {
     ever_made: bool,
     /// Whether the coordinator is still storing its own copy of the current round.
     stores: bool,
+    /// Whether the deadline has passed, and the put only waits for votes on its firm offers.
+    is_overdue: bool,
     replied: bool,
     finished: bool,
 }
@@ -108,6 +110,7 @@ impl Put {
             made: false,
             ever_made: false,
             stores: false,
+            is_overdue: false,
             replied: false,
             finished: false,
         }
@@ -242,7 +245,7 @@ impl Put {
         let offers = self.offers.as_mut().expect("only a put with offers gets votes");
         offers.withdraw_late(from, offer, vote, effects);
         if !self.made && self.replied {
-            return self.finish_repeat(effects);
+            return self.finish_when_withdrawn(effects);
         }
         if !self.made {
             offers.voted(&self.plan, from, offer, vote, effects);
@@ -284,15 +287,34 @@ impl Put {
             Some(Outcome::Repeated { stamp, is_final }) => {
                 self.replied = true;
                 effects.push(Effect::Repeated { stamp, is_final });
-                self.finish_repeat(effects);
+                self.finish_when_withdrawn(effects);
             }
             Some(Outcome::Failed) if self.may_be_stored() => self.give_up(Cause::TooFewAcks, effects),
             Some(Outcome::Failed) => self.give_up(Cause::Unavailable, effects),
         }
     }
 
-    /// A put that has ended as a repeat stays until it has withdrawn its firm offers. A consent that remained would hide the version.
-    fn finish_repeat(&mut self, effects: &mut Vec<Effect>) {
+    fn reach_deadline(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+        // Even if the coordinator's own copy is not stored yet, the commit thread may still store it.
+        // So the write may be applied.
+        let failure = self.failure(Cause::TooFewAcks, Applied::Maybe);
+        self.reply(Err(failure), effects);
+        if !self.made
+            && !self.is_overdue
+            && let Some(offers) = &mut self.offers
+        {
+            self.is_overdue = true;
+            offers.end(effects);
+            if offers.may_have_to_withdraw() {
+                return effects.push(Effect::Arm(now + LATE_VOTES_WITHIN));
+            }
+        }
+        self.finish(effects);
+    }
+
+    /// A repeat or an overdue put stays until it has withdrawn its firm offers. A consent that remained would hide the version of
+    /// another attempt.
+    fn finish_when_withdrawn(&mut self, effects: &mut Vec<Effect>) {
         if !self.offers.as_ref().is_some_and(Offers::may_have_to_withdraw) {
             self.finish(effects);
         }
@@ -537,13 +559,7 @@ impl Machine for Put {
                 }
             }
             Event::MapChanged(plan) => self.map_changed(now, *plan, effects),
-            Event::Deadline => {
-                // Even if the coordinator's own copy is not stored yet, the commit thread may still store it.
-                // So the write may be applied.
-                let failure = self.failure(Cause::TooFewAcks, Applied::Maybe);
-                self.reply(Err(failure), effects);
-                self.finish(effects);
-            }
+            Event::Deadline => self.reach_deadline(now, effects),
         }
     }
 

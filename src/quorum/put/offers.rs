@@ -33,10 +33,13 @@
 //! - If a coordinator dies with a firm offer open, or never gets a vote on it, that consent is not withdrawn. If a replica is away too, the
 //!   two others may be unable to count the same stamp. Then repeats and gets of the key fail, until that replica is back, the key is
 //!   written, or the request id is forgotten.
-//! - If a coordinator dies in the middle of a firm offer, a majority may hide a lower stamp that another replica has stored. Then gets of the key
-//!   fail although all nodes are up, until a repeat, a repair or the next write replaces that version, or the request id is forgotten.
+//! - A consent also stays if it comes after the put has failed early, as on a newer map, or more than [`LATE_VOTES_WITHIN`] after the
+//!   deadline. With consents that stay, a majority may hide a lower stamp that another replica has stored. Then gets of the key fail although
+//!   all nodes are up, until a repeat, a repair or the next write replaces that version, or the request id is forgotten.
 //!
 //! `tests/rooms/model/repeats` searches the orders of events. The firm offer resembles the first phase of Paxos (Lamport 1998).
+
+use std::time::Duration;
 
 use smallvec::SmallVec;
 
@@ -52,6 +55,9 @@ use crate::version::hlc::Stamp;
 
 /// The most quick offers of one put.
 pub const TRIES_MAX: u8 = 10;
+/// How long after its deadline a put waits for votes on its firm offers, so that it can withdraw the consents. The client
+/// does not wait for this.
+pub const LATE_VOTES_WITHIN: Duration = Duration::from_secs(1);
 
 /// How the offers of a put have ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -237,6 +243,12 @@ impl Offers {
                 Progress::Voted(_) | Progress::Failed => {}
             }
         }
+    }
+
+    /// Withdraws the present offer, and makes no further one.
+    pub fn end(&mut self, effects: &mut Vec<Effect>) {
+        self.withdraw(effects);
+        self.stage = Stage::Ended;
     }
 
     /// If this is a late consent to a firm offer that is withdrawn, withdraws it too. Call this for each vote.
