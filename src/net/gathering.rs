@@ -26,7 +26,7 @@ impl Gathering {
     }
 }
 
-/// Runs a task that gathers whenever it is woken.
+/// Runs a task so that, whenever it is woken, the other ready tasks run first.
 pub async fn gathering<F: Future>(task: F) -> F::Output {
     let mut task = pin!(task);
     let mut gathering = Gathering::default();

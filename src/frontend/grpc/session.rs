@@ -238,7 +238,8 @@ where
         Some((request?, (incoming, lapse)))
     });
     let run = |(id, item, held)| {
-        // A request that panics is lost alone. Only reading uses up the task's turn, so answers that are ready leave together.
+        // A panic ends only its own request. `unconstrained` keeps tokio from pausing this task between two answers, so
+        // answers that are ready are sent together.
         unconstrained(AssertUnwindSafe(answer(id, item, held, answers)).catch_unwind().map(drop))
     };
     requests.for_each_concurrent(None, run).await;

@@ -133,7 +133,8 @@ impl Queues {
         command
     }
 
-    /// Ends the driver of a key. Commands that still wait fail, so it must have found none under the same lock.
+    /// Removes the queue of a key, and any command in it fails. So a driver must hold the lock from the moment when it finds
+    /// the queue empty until this call.
     pub fn close(&mut self, key: KeyHash, head_start: Option<HeadStart>) {
         self.open.remove(&key);
         let Some(head) = head_start.filter(|head| bytes_of(head) <= CAS_HEAD_START_BYTES) else { return };

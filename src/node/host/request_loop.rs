@@ -5,7 +5,7 @@
 //! once, and passes everything on. What the requests send in one turn shares its messages and its sync.
 //!
 //! Invariants:
-//! 1. The requests of a loop begin in the order of their orders, and each gets its news in the order in which it was sent.
+//! 1. The requests of a loop begin in the order in which they arrived, and each gets its news in the order in which it was sent.
 //! 2. News for a request that has finished is dropped, even if another request has its slot by then.
 //! 3. A request that panics is dropped alone.
 //! 4. When a loop has ended, its orders are dropped. So nobody waits for one for ever.

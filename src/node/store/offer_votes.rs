@@ -39,7 +39,7 @@ pub(super) struct Voted {
 struct Facts {
     /// The open consents for its request id.
     known: Known,
-    /// It lacks the record.
+    /// What the vote depends on. The fields about the stored record are filled in later.
     standing: Standing,
     /// Where the outcomes of its request id may be stored.
     outcomes: Location,

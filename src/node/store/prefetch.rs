@@ -72,7 +72,7 @@ impl Prefetcher {
                 None => reading.push(job),
             }
         }
-        // Gets need the stamp cache too, so it is not locked for a whole large group.
+        // Gets wait for the lock of the stamp cache too, so it is released after every few jobs.
         for some in reading.chunks(JOBS_PER_LOCK) {
             let stamps = writer.stamps.lock();
             some.iter().for_each(|job| add_keys(job, &stamps, &is_indexed, &mut keys));

@@ -37,7 +37,7 @@ pub(super) enum End {
     Lost,
 }
 
-/// Who waits for the end of a request. Those of a frame need no memory of their own.
+/// Who waits for the end of a request. The requests in a frame use mailboxes, which need no allocation.
 pub(super) enum Waiter {
     Vote(Mailbox<Result<consent::Answer, NoAnswer>>),
     Record(Mailbox<Result<FetchAnswer, NoAnswer>>),

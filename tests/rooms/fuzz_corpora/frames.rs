@@ -1,4 +1,4 @@
-//! Seeds with the frames that nodes send each other.
+//! The first inputs for the fuzzer: valid frames, as nodes send them to each other.
 
 use bytes::Bytes;
 use quoral::proto;
