@@ -39,6 +39,8 @@ pub struct Minter {
     node: NodeId,
     incarnation: Incarnation,
     incarnation_at_start: Incarnation,
+    /// The incarnation that the storage is known to have got.
+    stored_incarnation: Incarnation,
     clock: Hlc,
     next_epoch: u64,
     epoch_lease: u64,
@@ -52,6 +54,7 @@ impl Minter {
             node,
             incarnation,
             incarnation_at_start: incarnation,
+            stored_incarnation: incarnation,
             clock,
             next_epoch: durable_lease + 1,
             epoch_lease: durable_lease,
@@ -78,10 +81,11 @@ impl Minter {
         &mut self.clock
     }
 
-    /// Forgets that the last bound of the clock and the last lease of actor epochs are durable, because the batch
+    /// Forgets that the incarnation, the last bound of the clock and the last lease of actor epochs are durable, because the batch
     /// with them was not written. The next version comes with new ones, above everything that was issued.
     pub fn forget_leases(&mut self) {
         self.epoch_lease = self.next_epoch - 1;
+        self.stored_incarnation = self.incarnation_at_start;
         self.clock.forget_bound();
     }
 
@@ -131,6 +135,8 @@ impl Minter {
         let latest = actors_of(self.node, context).map(|(named, _)| named).max();
         if let Some(latest) = latest.filter(|latest| *latest > self.incarnation) {
             self.incarnation = Incarnation(latest.0 + 1);
+        }
+        if std::mem::replace(&mut self.stored_incarnation, self.incarnation) != self.incarnation {
             put_number(batch, schema::META_NAMES, self.incarnation.0);
         }
     }

@@ -226,3 +226,22 @@ fn the_limit_on_bytes_is_for_writes_that_add_some() {
     let fewer = mint_and_write(&storage, &mut m, &write(Conflicts::Siblings, one));
     assert_eq!(fewer.versions, 6, "one of six is replaced");
 }
+
+#[test]
+fn a_new_incarnation_is_stored_again_if_its_batch_was_refused() {
+    let (node, clock) = (NodeId(1), Hlc::new(Stamp(0), std::time::Duration::ZERO));
+    let mut later = Context::new();
+    later
+        .insert(Dot { actor: Actor { node, incarnation: Incarnation(7), epoch: ActorEpoch(1) }, counter: 1 });
+    let mut minter = Minter::new(node, Incarnation(1), clock, 0);
+    let batch_of = |minter: &mut Minter| {
+        let mut batch = Batch::new();
+        minter.outlive(&later, &mut batch);
+        batch
+    };
+    let refused = batch_of(&mut minter);
+    assert!(!refused.is_empty());
+    minter.forget_leases();
+    assert_eq!(batch_of(&mut minter), refused);
+    assert!(batch_of(&mut minter).is_empty());
+}

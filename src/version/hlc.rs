@@ -82,6 +82,8 @@ pub struct TooFarAhead {
 pub struct Hlc {
     last: Stamp,
     bound: Stamp,
+    /// The greatest bound that was forgotten. The next one must not be less, because other nodes may know the stored one.
+    forgotten: Stamp,
     max_skew_ms: u64,
 }
 
@@ -100,7 +102,7 @@ impl Hlc {
     /// the allowed difference between the nodes' wall clocks.
     pub fn new(durable_bound: Stamp, max_skew: Duration) -> Hlc {
         let max_skew_ms = u64::try_from(max_skew.as_millis()).unwrap_or(u64::MAX);
-        Hlc { last: durable_bound, bound: durable_bound, max_skew_ms }
+        Hlc { last: durable_bound, bound: durable_bound, forgotten: Stamp::default(), max_skew_ms }
     }
 
     /// The allowed difference between the nodes' wall clocks, in milliseconds.
@@ -140,7 +142,7 @@ impl Hlc {
     /// Must be called when the last bound could not be stored. Then the clock returns a new bound together
     /// with the next stamp.
     pub fn forget_bound(&mut self) {
-        self.bound = Stamp::default();
+        self.forgotten = self.forgotten.max(std::mem::take(&mut self.bound));
     }
 
     /// Returns a new bound if the last bound is not greater than all stamps that the clock has seen. The
@@ -151,7 +153,8 @@ impl Hlc {
             return None;
         }
         let lease_ms = u64::try_from(CLOCK_LEASE.as_millis()).unwrap_or(0);
-        self.bound = Stamp::at(WallMs(self.last.wall().0 + lease_ms)).max(self.last.next());
+        self.bound =
+            Stamp::at(WallMs(self.last.wall().0 + lease_ms)).max(self.last.next()).max(self.forgotten);
         // The greatest possible stamp is only reached if a hostile node sends it.
         let is_at_end = self.last == Stamp(u64::MAX);
         assert!(
@@ -248,6 +251,17 @@ mod tests {
     }
 
     /// If a bound could not be stored, the next bound must not be less than that one.
+    /// Other nodes would take a lower bound for the sign of a disk that was replaced by an older copy.
+    #[test]
+    fn a_bound_after_a_refused_write_is_not_below_the_stored_one() {
+        let mut clock = Hlc::new(Stamp(5), Duration::ZERO);
+        clock.raise_bound();
+        let stored = clock.raise_bound();
+        clock.forget_bound();
+        clock.forget_bound();
+        assert!(clock.lease() >= Some(stored));
+    }
+
     #[test]
     fn a_bound_that_was_not_stored_is_returned_again() {
         let mut c = clock(Stamp(0));
