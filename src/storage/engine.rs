@@ -78,6 +78,11 @@ pub trait Engine: Send + Sync {
     /// Returns an error if the engine could not store this batch later. The log asks before it takes a batch.
     fn check(&self, batch: &Batch) -> Result<(), StorageError>;
 
+    /// Whether [`Engine::check`] may have to read the disk.
+    fn may_check_wait(&self) -> bool {
+        false
+    }
+
     /// Does what [`super::Storage::check_room`] does, when writes of `waiting` bytes are still on their way to the engine.
     fn check_room_behind(&self, waiting: u64, bytes: u64) -> Result<(), StorageError>;
 

@@ -56,6 +56,8 @@ struct State {
     failed: Option<StorageError>,
     sync_takes: Duration,
     syncs: u64,
+    busy_every: Option<u64>,
+    tries: u64,
     /// The index is the id of the loss.
     losses: Vec<Loss>,
 }
@@ -137,6 +139,11 @@ impl MemoryStorage {
         self.state.lock().sync_takes = time;
     }
 
+    /// Makes one in `tries` calls of [`Storage::try_write`] and [`Storage::get_cached`] give up, as if it would have to wait for a disk.
+    pub fn set_busy_every(&self, tries: u64) {
+        self.state.lock().busy_every = Some(tries);
+    }
+
     /// The number of batches that a crash could lose now.
     pub fn unsynced(&self) -> usize {
         self.state.lock().unsynced.len()
@@ -164,6 +171,12 @@ impl MemoryStorage {
 }
 
 impl State {
+    /// Counts a call that must not wait, and says whether it would have to.
+    fn is_busy(&mut self) -> bool {
+        self.tries += 1;
+        self.busy_every.is_some_and(|every| self.tries.is_multiple_of(every))
+    }
+
     fn is_lost(&self, key: &[u8]) -> bool {
         let hides =
             |loss: &Loss| loss.spans.iter().any(|span| span.contains(key)) && !loss.rewritten.contains(key);
@@ -253,6 +266,11 @@ impl Storage for MemoryStorage {
         Ok(state.map.get(key).map(|value| value.to_vec()))
     }
 
+    fn get_cached(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        let is_busy = self.state.lock().is_busy();
+        if is_busy { Err(StorageError::NotCached) } else { self.get(key) }
+    }
+
     fn scan(
         &self,
         from: Bound<&[u8]>,
@@ -287,6 +305,11 @@ impl Storage for MemoryStorage {
 
     fn write(&self, batch: &Batch) -> Result<(), StorageError> {
         self.state.lock().apply(batch)
+    }
+
+    fn try_write(&self, batch: &Batch) -> Result<bool, StorageError> {
+        let mut state = self.state.lock();
+        if state.is_busy() { Ok(false) } else { state.apply(batch).map(|()| true) }
     }
 
     fn check_room(&self, bytes: u64) -> Result<(), StorageError> {

@@ -136,6 +136,12 @@ pub trait Storage: Send + Sync {
     /// Applies `batch`. Readers see the changes at once. They are durable after the next [`Storage::sync`].
     fn write(&self, batch: &Batch) -> Result<(), StorageError>;
 
+    /// Does the same as [`Storage::write`] if that needs no wait for the disk. Otherwise it returns false, and changes nothing.
+    fn try_write(&self, batch: &Batch) -> Result<bool, StorageError> {
+        let _ = batch;
+        Ok(false)
+    }
+
     /// Checks whether the disk has room for a client's value of `bytes` bytes. Returns [`StorageError::Full`]
     /// if the value would leave less free space than deletes and the node's own state may need.
     ///
@@ -146,7 +152,7 @@ pub trait Storage: Send + Sync {
         Ok(())
     }
 
-    /// Returns when everything written before the call is on stable storage.
+    /// Returns when everything written before the call is on stable storage. Other threads may write meanwhile.
     fn sync(&self) -> Result<(), StorageError>;
 
     /// How many bytes the data takes on disk, or in memory. This must not wait for a write or a sync.
@@ -162,7 +168,7 @@ pub trait Storage: Send + Sync {
         None
     }
 
-    /// How long a simulated device takes for the next sync. The commit task of the simulator waits for this
+    /// How long a simulated device takes for the next sync. The simulator waits for this
     /// time before it calls [`Storage::sync`]. With a real device, the time passes inside that call, so the
     /// answer is zero.
     fn sync_takes(&self) -> Duration {

@@ -2,10 +2,11 @@
 
 use std::fs::File;
 use std::path::Path;
+use std::sync::Arc;
 
 use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 
-use super::segment::{Mark, Segment};
+use super::segment::{Mark, Place, Segment};
 use super::tables::Table;
 use crate::storage::{Batch, StorageError, failed_at, file_ops};
 
@@ -24,9 +25,33 @@ pub(super) struct Log {
     /// Encoded records that belong to the end of the last segment.
     pub buffer: Vec<u8>,
     /// The file `synced`, which has the mark of the last segment.
-    pub mark: Option<File>,
+    pub mark: Option<Arc<File>>,
     /// The last mark that was made durable.
     durable_mark: Option<Mark>,
+}
+
+/// The part of a sync that waits for the disk. It does not borrow the [`Log`], so writes can fill the buffer meanwhile.
+pub(super) struct PendingSync {
+    place: Place,
+    mark_file: Option<Arc<File>>,
+    durable_mark: Option<Mark>,
+}
+
+impl PendingSync {
+    /// Writes the records to the last segment, and syncs it.
+    pub fn write(&mut self, records: &[u8]) -> Result<(), StorageError> {
+        self.place.fill(records)?;
+        let Some(file) = &self.mark_file else { return Ok(()) };
+        // An older mark does no harm. It only proves less. So errors are ignored, and a second sync is spent only
+        // on the first mark of a file: then even a power cut leaves proof that the file was there.
+        let mark = self.place.mark;
+        let is_first = self.durable_mark.is_none_or(|durable| !durable.has_file_of(&mark));
+        if file_ops::write_at(file, &mark.encode(), 0).is_ok() && is_first {
+            let _ = file_ops::sync(file);
+            self.durable_mark = Some(mark);
+        }
+        Ok(())
+    }
 }
 
 impl Log {
@@ -35,25 +60,22 @@ impl Log {
         self.live.iter().chain(&self.free).map(Segment::bytes).sum()
     }
 
-    /// Writes the buffer to the last segment, and syncs it.
-    pub fn sync(&mut self) -> Result<(), StorageError> {
-        if let Some(last) = self.live.last_mut()
-            && !self.buffer.is_empty()
-        {
-            last.append(&self.buffer)?;
-            self.buffer.clear();
-            if let Some(file) = &self.mark {
-                // An older mark does no harm. It only proves less. So errors are ignored, and a second sync is spent only
-                // on the first mark of a file: then even a power cut leaves proof that the file was there.
-                let mark = last.mark();
-                let is_first = self.durable_mark.is_none_or(|durable| !durable.has_file_of(&mark));
-                if file_ops::write_at(file, &mark.encode(), 0).is_ok() && is_first {
-                    let _ = file_ops::sync(file);
-                    self.durable_mark = Some(mark);
-                }
-            }
-        }
-        Ok(())
+    /// Swaps the buffer with the empty `records`, and says where they go. Returns `None` if there are none. [`Log::end_sync`] must
+    /// follow before the next sync begins.
+    pub fn begin_sync(&mut self, records: &mut Vec<u8>) -> Option<PendingSync> {
+        let last = self.live.last_mut().filter(|_| !self.buffer.is_empty())?;
+        std::mem::swap(&mut self.buffer, records);
+        Some(PendingSync {
+            place: last.take_place(records.len()),
+            mark_file: self.mark.clone(),
+            durable_mark: self.durable_mark,
+        })
+    }
+
+    /// Notes that [`PendingSync::write`] has succeeded.
+    pub fn end_sync(&mut self, sync: PendingSync) {
+        self.live.last_mut().expect("the last segment is never freed").filled(&sync.place);
+        self.durable_mark = sync.durable_mark;
     }
 
     /// Makes the file `synced`, durably. It is not left empty, because a start takes an empty one for lost.
@@ -66,7 +88,7 @@ impl Log {
             file_ops::sync(&file)?;
             file_ops::sync_folder(dir).map(|()| file)
         };
-        self.mark = Some(make().map_err(failed_at(&path))?);
+        self.mark = Some(Arc::new(make().map_err(failed_at(&path))?));
         Ok(())
     }
 
@@ -137,7 +159,7 @@ pub(super) fn read(dir: &Path, start: Option<u64>, largest: u64) -> Result<(Log,
     }
     active.first_segment = log.live.first().map_or(0, |first| first.number);
     if mark.is_some() || (mark_bytes == Mark::NONE && used == 0) {
-        log.mark = File::options().write(true).open(dir.join(MARK)).ok();
+        log.mark = File::options().write(true).open(dir.join(MARK)).ok().map(Arc::new);
     } else if start.is_some() {
         // Otherwise the next crash could look like a broken copy. On a full disk the node must start, so the first write tries again.
         let _ = log.make_mark(dir);

@@ -5,8 +5,8 @@
 //! write of each key, in the order of the keys, and is synced once for some ten thousand writes. This is how most databases
 //! do it (Gray and Reuter, "Transaction Processing", chapter 9: write-ahead logging).
 //!
-//! 1. [`Logged::write`] adds a batch to the log's buffer, and to a table in memory. Readers look there first.
-//! 2. [`Storage::sync`] writes the buffer to the log and syncs it.
+//! 1. [`Logged::write`] adds a batch to the log's buffer, and to a table in memory. Readers look there first (`writes.rs`).
+//! 2. [`Storage::sync`] writes the buffer to the log and syncs it. Meanwhile writes go to a second buffer (`syncs.rs`).
 //! 3. When the table is large enough, it is frozen, and a new one takes the next writes. [`Logged::flush`] moves the frozen
 //!    table to the engine, a few entries at a time, syncs the engine, and then frees the part of the log that had these
 //!    writes. A background task of the node does that.
@@ -31,18 +31,21 @@
 
 mod files;
 mod segment;
+mod syncs;
 mod tables;
 mod upkeep;
+mod writes;
 
 use std::ops::{Bound, RangeInclusive};
 use std::path::PathBuf;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use self::files::Log;
 use self::segment::Segment;
+use self::syncs::Freeze;
 use self::tables::{Chunk, Table, Tables};
 use super::engine::{DiskEngine, Engine, Entry};
 use super::upkeep::Upkeep;
@@ -61,8 +64,6 @@ const SEGMENT_PART: u64 = 64;
 const FLUSH_ENTRIES: usize = 64;
 /// A step also ends after this many bytes, because large values take long and a write may wait for the step.
 const FLUSH_BYTES: usize = 128 << 10;
-/// How many entries each write moves to the engine while the background task is too slow.
-const HELP_ENTRIES: usize = 4;
 /// How many free segments are kept to be used again.
 const FREE_SEGMENTS: usize = 1;
 
@@ -82,7 +83,9 @@ pub struct Logged<E: ?Sized> {
     /// The sizes of the first segment and of the largest ones.
     segment_bytes: RangeInclusive<u64>,
     tables: RwLock<Tables>,
-    /// This lock is held during a sync, so readers must not wait for it.
+    /// The records that are being synced. A sync holds this lock to its end, and takes it before `log`.
+    syncing: Mutex<Vec<u8>>,
+    /// This lock is held while a segment is begun or grows, so readers must not wait for it.
     log: Mutex<Log>,
     /// The size of the log's files when the lock was last free, or a sync had ended.
     log_bytes: AtomicU64,
@@ -117,6 +120,7 @@ impl<E: Engine + ?Sized> Logged<E> {
             segment_bytes,
             tables: RwLock::new(Tables { active, frozen: None }),
             log_bytes: AtomicU64::new(log.bytes()),
+            syncing: Mutex::default(),
             log: Mutex::new(log),
             flushed: Mutex::default(),
             moved: AtomicUsize::new(0),
@@ -208,44 +212,6 @@ impl<E: Engine + ?Sized> Logged<E> {
         Ok(())
     }
 
-    /// Freezes the active table if no other one is frozen, and if it or the last segment of the log has `least` bytes.
-    /// Everything in the table must be synced.
-    fn freeze(&self, log: &mut Log, least: u64) -> Result<(), StorageError> {
-        let written = log.live.last().map_or(0, Segment::used);
-        let is_due = {
-            let Tables { active, frozen } = &*self.read_tables();
-            frozen.is_none() && !active.is_empty() && written.max(active.bytes as u64) >= least
-        };
-        if !is_due {
-            return Ok(());
-        }
-        assert!(log.buffer.is_empty(), "the engine would get writes that the log can still lose");
-        if let Some(last) = log.live.last_mut() {
-            last.close()?;
-        }
-        let (first_segment, shares_segment) = match (self.extend(log), log.live.last()) {
-            (Ok(number), _) => (number, false),
-            // The log goes on in the old segment until there is room for another.
-            (Err(StorageError::Full), Some(last)) => (last.number, true),
-            (Err(error), _) => return Err(error),
-        };
-        let mut tables = self.change_tables();
-        let mut next = tables.active.successor(first_segment);
-        next.shares_segment = shares_segment;
-        let frozen = std::mem::replace(&mut tables.active, next);
-        tables.frozen = Some(Arc::new(frozen));
-        Ok(())
-    }
-
-    /// Freezes the active table although it is small, so that [`Logged::flush`] moves it to the engine. Call this from time to
-    /// time when the disk is full: the engine can free space only when it knows what was deleted.
-    pub fn freeze_now(&self) -> Result<(), StorageError> {
-        self.sync()?;
-        let mut log = self.log.lock();
-        self.check_failed()?;
-        log.sync().and_then(|()| self.freeze(&mut log, 0)).map_err(|error| self.fail(error))
-    }
-
     /// Moves everything to the engine. Then the log begins again at the start of its last file.
     fn flush_all(&self) -> Result<(), StorageError> {
         while self.flush_step()? == FlushStep::More {}
@@ -316,71 +282,10 @@ impl<E: Engine + ?Sized> Logged<E> {
         Ok(())
     }
 
-    /// Helps the background task if more is written than it moves to the engine. Each write then moves a few entries, so that
-    /// none has to wait until all are moved.
-    fn help_to_flush(&self, writes: usize) -> Result<(), StorageError> {
-        let entries = self.read_tables().frozen.as_ref().map_or(0, |frozen| frozen.len());
-        if self.moved.load(Ordering::Relaxed) >= entries {
-            // The background task holds the lock while it syncs the engine, and that needs no help.
-            return Ok(());
-        }
-        let mut flushed = self.flushed.lock();
-        let frozen = self.read_tables().frozen.clone();
-        match frozen.map_or(Ok(()), |frozen| self.move_entries(&frozen, &mut flushed, HELP_ENTRIES * writes))
-        {
-            // There is still room in the log.
-            Err(StorageError::Full) => Ok(()),
-            moved => moved,
-        }
-    }
-
     /// How much was written since the last table was frozen, in bytes: in the table, or in the log if keys were overwritten.
     fn waiting(&self, log: &Log) -> u64 {
         let logged = log.live.last().map_or(0, Segment::used) + log.buffer.len() as u64;
         logged.max(self.read_tables().active.bytes as u64)
-    }
-
-    /// Moves what waits to the engine, so that the log does not become longer than `most` bytes.
-    fn make_room(&self, most: u64) -> Result<(), StorageError> {
-        while self.flush_step()? == FlushStep::More {}
-        self.sync()?;
-        // Without room for another segment the log goes on in the old one, until the engine has everything.
-        let waiting = self.waiting(&self.log.lock());
-        if waiting >= most { self.flush_all() } else { Ok(()) }
-    }
-
-    /// Adds a batch to the buffer of the log and to the active table. If the disk has no room for it, nothing has changed.
-    fn append(&self, batch: &Batch) -> Result<(), StorageError> {
-        let mut log = self.log.lock();
-        if log.live.is_empty() {
-            files::make_folder(&self.dir)?;
-            let first_segment = self.extend(&mut log)?;
-            self.change_tables().active.first_segment = first_segment;
-        }
-        if self.engine.log_start().is_none() {
-            // The segment is there already. So the engine never knows of one that a crash has kept from being made.
-            self.engine.persist(log.live.first().map(|first| first.number))?;
-        }
-        if log.mark.is_none() {
-            log.make_mark(&self.dir)?;
-        }
-        let Log { live, buffer, .. } = &mut *log;
-        let last = live.last_mut().expect("a segment was added if there was none");
-        let before = buffer.len();
-        last.encode(batch, buffer);
-        let missing = last.missing(buffer.len());
-        if missing > 0 {
-            // The last free space of the disk is for the engine, which needs it to free more. A log that is empty must take
-            // the batch nevertheless.
-            let is_empty = before == 0 && last.is_empty();
-            let grown = if is_empty { Ok(()) } else { self.engine.check_room_behind(0, missing) };
-            if let Err(error) = grown.and_then(|()| last.grow(missing)) {
-                buffer.truncate(before);
-                return Err(error);
-            }
-        }
-        self.change_tables().active.apply(batch);
-        Ok(())
     }
 
     /// If the engine has everything, makes the last segment empty, so that its room can be used again.
@@ -516,32 +421,11 @@ impl<E: Engine + ?Sized> Storage for Logged<E> {
     }
 
     fn write(&self, batch: &Batch) -> Result<(), StorageError> {
-        if batch.is_empty() {
-            return Ok(());
-        }
-        self.check_failed()?;
-        self.engine.check(batch)?;
-        let (waiting, most) = {
-            let log = self.log.lock();
-            (self.waiting(&log), self.last_bytes(&log))
-        };
-        if waiting >= most / 2 {
-            self.help_to_flush(batch.writes.len())?;
-        }
-        if waiting >= most {
-            match self.make_room(most) {
-                // The log has a little more room for deletes, which free some in the engine.
-                Err(StorageError::Full) if waiting < 2 * most => {}
-                made => made?,
-            }
-        }
-        match self.append(batch) {
-            Err(StorageError::Full) => {
-                self.flush_all()?;
-                self.append(batch)
-            }
-            appended => appended,
-        }
+        self.write_patiently(batch)
+    }
+
+    fn try_write(&self, batch: &Batch) -> Result<bool, StorageError> {
+        self.write_at_once(batch)
     }
 
     fn check_room(&self, bytes: u64) -> Result<(), StorageError> {
@@ -553,16 +437,7 @@ impl<E: Engine + ?Sized> Storage for Logged<E> {
     }
 
     fn sync(&self) -> Result<(), StorageError> {
-        let mut log = self.log.lock();
-        // The sync of another thread may have failed while this one waited. A second try would leave a hole, and report success.
-        self.check_failed()?;
-        // Half of the segment stays free, so that there is room for more groups of writes. If the next segment is not made yet,
-        // the background task gets more time for it. Otherwise the writes would wait until it is made.
-        let part = if log.free.is_empty() { 1 } else { 2 };
-        let least = self.last_bytes(&log) / part;
-        let synced = log.sync().and_then(|()| self.freeze(&mut log, least));
-        self.log_bytes.store(log.bytes(), Ordering::Relaxed);
-        synced.map_err(|error| self.fail(error))
+        self.sync_and_freeze(Freeze::WhenDue)
     }
 
     fn disk_bytes(&self) -> u64 {

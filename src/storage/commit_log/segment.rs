@@ -29,11 +29,15 @@
 //!
 //! If the file `synced` is lost, the last segment must end with whole records and free room, or the log is refused.
 //!
-//! Caveat: a start can't notice that `synced` is lost and the last records, from exactly the beginning of one, have become zeros.
+//! Caveats:
+//! - A start can't notice that `synced` is lost and the last records, from exactly the beginning of one, have become zeros.
+//! - A record that is encoded during a sync does not prove that sync. So if a power cut leaves an older mark, damage to the records of
+//!   the last two syncs may look like a torn end.
 
 use std::fs::File;
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use memchr::memmem;
 use rustix::io::Errno;
@@ -56,7 +60,7 @@ const ZEROS: usize = 256 << 10;
 /// One file of the log.
 pub(super) struct Segment {
     path: PathBuf,
-    file: File,
+    file: Arc<File>,
     /// Its number in the row; 0 if it is free.
     pub number: u64,
     id: u64,
@@ -69,6 +73,24 @@ pub(super) struct Segment {
     has_leftovers: bool,
     /// Whether the last record that the start has read is one without a body.
     was_closed: bool,
+}
+
+/// The bytes of a segment into which the next records go. They are written without the segment, so that other threads can go on
+/// with it.
+pub(super) struct Place {
+    path: PathBuf,
+    file: Arc<File>,
+    at: u64,
+    /// What the file `synced` may say when the place is filled.
+    pub mark: Mark,
+}
+
+impl Place {
+    /// Writes the records, and syncs them.
+    pub fn fill(&self, records: &[u8]) -> Result<(), StorageError> {
+        let written = file_ops::write_at(&self.file, records, self.at);
+        written.and_then(|()| file_ops::sync(&self.file)).map_err(failed_at(&self.path))
+    }
 }
 
 /// What the file `synced` says about the newest segment that has synced records. It is encoded as a record of that segment.
@@ -139,7 +161,7 @@ impl Segment {
     fn free(path: PathBuf, file: File) -> Segment {
         Segment {
             path,
-            file,
+            file: Arc::new(file),
             number: 0,
             id: 0,
             len: 0,
@@ -279,11 +301,18 @@ impl Segment {
         seal(&mut buffer[start..], self.id, self.synced);
     }
 
-    /// Writes encoded records to the segment, and syncs it.
-    pub fn append(&mut self, records: &[u8]) -> Result<(), StorageError> {
-        file_ops::write_at(&self.file, records, self.end).map_err(failed_at(&self.path))?;
-        self.end += records.len() as u64;
-        self.sync()
+    /// Sets the next `bytes` bytes aside for encoded records. [`Segment::filled`] must follow before the next place is taken.
+    pub fn take_place(&mut self, bytes: usize) -> Place {
+        let at = self.end;
+        self.end += bytes as u64;
+        let mark = Mark { synced: self.end, ..self.mark() };
+        Place { path: self.path.clone(), file: self.file.clone(), at, mark }
+    }
+
+    /// Notes that [`Place::fill`] has succeeded.
+    pub fn filled(&mut self, place: &Place) {
+        assert_eq!((self.id, self.end), (place.mark.id, place.mark.synced), "two syncs of the log overlap");
+        self.synced = self.end;
     }
 
     /// Adds a last record without a body, before the next segment begins. It proves how far the segment was synced, so that
@@ -295,7 +324,8 @@ impl Segment {
         }
         let mut record = [0; RECORD_HEADER_BYTES];
         seal(&mut record, self.id, self.synced);
-        self.append(&record)
+        let place = self.take_place(record.len());
+        place.fill(&record).map(|()| self.filled(&place))
     }
 
     /// Whether the start has found the segment as it must be if it has a successor. `largest` is the planned room of the

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
+use std::sync::Arc;
 
 use super::*;
 use crate::storage::KeyValue;
@@ -453,4 +454,63 @@ fn a_sync_that_waits_for_a_failing_one_fails_too() {
         drop(log);
         assert_eq!(waiting.join().expect("no panic"), Ok(Err(error)));
     });
+}
+
+/// Each sync writes another key while it waits for the disk, until the log has gone through several segments.
+#[test]
+fn writes_go_on_during_a_sync_and_are_durable_after_the_next_one() {
+    use crate::storage::file_ops::{HOOK, Operation};
+
+    let batch = |number: usize| Entry::with_value(&number.to_be_bytes(), &[7; 100]).to_batch();
+    for syncs in 1..40 {
+        let dir = tempfile::tempdir().expect("a directory");
+        let engine = Shared::default();
+        let storage = Arc::new(open(&engine, dir.path()).expect("opened"));
+        storage.write(&batch(0)).expect("written");
+        let written = Arc::new(AtomicUsize::new(1));
+        let (beside, count) = (storage.clone(), written.clone());
+        HOOK.set(Some(Box::new(move |operation| {
+            let Operation::Sync(_) = operation else { return operation.run_without_hook() };
+            let is_written = beside.try_write(&batch(count.load(Ordering::Relaxed))).expect("no failure");
+            count.fetch_add(usize::from(is_written), Ordering::Relaxed);
+            Ok(())
+        })));
+        let mut durable = 0;
+        for sync in 0..syncs {
+            durable = written.load(Ordering::Relaxed);
+            storage.sync().expect("synced");
+            assert!(
+                sync > 0 || written.load(Ordering::Relaxed) > durable,
+                "a write must not wait for a sync"
+            );
+            while storage.flush().expect("flushed") == FlushStep::More {}
+            storage.write(&batch(written.load(Ordering::Relaxed) - 1)).expect("written");
+        }
+        HOOK.set(None);
+        drop(storage);
+        engine.crash(0);
+        let found = all(&open(&engine, dir.path()).expect("opened again"), false);
+        assert!(found.len() >= durable, "{} of {durable} after {syncs} syncs", found.len());
+        assert!(found.iter().enumerate().all(|(number, (key, _))| *key == number.to_be_bytes()), "a gap");
+    }
+}
+
+#[test]
+fn a_write_that_would_wait_for_the_disk_is_declined_without_a_trace() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let engine = Shared::default();
+    let storage = open(&engine, dir.path()).expect("opened");
+    let batch = |key: &[u8], bytes: usize| Entry::with_value(key, &vec![7; bytes]).to_batch();
+    assert_eq!(storage.try_write(&batch(b"no file", 1)), Ok(false));
+    storage.write(&batch(b"a", 1)).expect("written");
+    assert_eq!(storage.try_write(&batch(b"no room", 10_000)), Ok(false));
+    let freeze = storage.log.lock();
+    assert_eq!(storage.try_write(&batch(b"locked", 1)), Ok(false));
+    drop(freeze);
+    assert_eq!(storage.try_write(&batch(b"b", 1)), Ok(true));
+    storage.sync().expect("synced");
+    let expected = [b"a", b"b"].map(|key| (key.to_vec(), vec![7]));
+    assert_eq!(all(&storage, false), expected);
+    drop(storage);
+    assert_eq!(all(&open(&engine, dir.path()).expect("opened again"), false), expected);
 }

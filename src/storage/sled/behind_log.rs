@@ -35,6 +35,10 @@ impl Engine for SledStorage {
         batch.writes.iter().try_for_each(|write| SledStorage::check_readable(&engine, write.key()))
     }
 
+    fn may_check_wait(&self) -> bool {
+        self.engine().is_unreadable()
+    }
+
     fn check_room_behind(&self, waiting: u64, bytes: u64) -> Result<(), StorageError> {
         // The engine reuses the space of deleted entries before its log grows. Large values always need space
         // for new files.
