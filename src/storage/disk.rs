@@ -58,6 +58,8 @@ pub struct Options {
     pub cache_bytes: u64,
     /// How many of its tables the engine `lsm` may keep open.
     pub table_files: usize,
+    /// How many threads a large flush of the engine `lsm` may use, and as many a merge that is behind (see [`Lsm::with_threads`]).
+    pub threads: usize,
     /// The sizes of the commit log's files (see [`Logged::open_with`]); `None` for sizes that suit the cache and the disk.
     pub segment_bytes: Option<RangeInclusive<u64>>,
 }
@@ -68,6 +70,7 @@ impl Default for Options {
             engine: EngineKind::default(),
             cache_bytes: CACHE_BYTES_DEFAULT,
             table_files: TABLE_FILES_MIN,
+            threads: 1,
             segment_bytes: None,
         }
     }
@@ -84,7 +87,9 @@ pub fn engine_in(dir: &Path) -> Option<EngineKind> {
 /// Opens the storage in `dir`, or makes one. Returns [`StorageError::Corrupt`] if acknowledged writes may be missing.
 pub fn open(dir: &Path, options: Options) -> Result<DiskStorage, StorageError> {
     let engine: Box<dyn DiskEngine> = match engine_in(dir).unwrap_or(options.engine) {
-        EngineKind::Lsm => Box::new(Lsm::open(dir, options.cache_bytes, options.table_files)?),
+        EngineKind::Lsm => {
+            Box::new(Lsm::open(dir, options.cache_bytes, options.table_files)?.with_threads(options.threads))
+        }
         EngineKind::Sled => Box::new(SledStorage::open(dir, options.cache_bytes)?),
     };
     match options.segment_bytes {

@@ -1,7 +1,8 @@
 //! The operations with which the commit log and the engine `lsm` change their files.
 //!
 //! Each is one call of the standard library or the system. They pass through here so that a unit test can put a failing disk under
-//! its own thread (`lsm/tests/faults.rs`). Other builds have no such hook. Reads and the creation of empty files don't pass through.
+//! its own thread (`lsm/tests/faults.rs`). The engine then starts no other threads. Other builds have no such hook.
+//! Reads and the creation of empty files don't pass through.
 
 use std::fs::{self, File};
 use std::io;

@@ -3,7 +3,7 @@
 //! Whatever takes items out of a run must hold the lock of the [`Compaction`]. Otherwise a step could put them back.
 
 use super::job::Job;
-use super::plan::{Reason, Shape, WIDTH};
+use super::plan::{Reason, Shape, WIDTH, most_runs};
 use super::room::Disk;
 use super::run::Run;
 use super::snapshot::{BLOBS, Snapshot};
@@ -47,8 +47,10 @@ impl Compaction {
             };
         }
         self.begin(tree, disk, last_reason)?;
+        // A merge that keeps up rests between its steps, so more threads would only give it more tables.
+        let must_hurry = self.is_behind(&tree.snapshot(), disk) || excess_runs(&tree.snapshot(), disk) > 0;
         let Some(job) = self.jobs.last_mut() else { return Ok(CompactionStep::Idle) };
-        let step = job.step(tree, disk);
+        let step = job.step(tree, disk, must_hurry);
         match step {
             Ok(CompactionStep::More) if self.is_behind(&tree.snapshot(), disk) => {
                 return Ok(CompactionStep::Behind);
@@ -104,6 +106,12 @@ impl Compaction {
         }
         Ok(())
     }
+}
+
+/// How many runs are too many. While there are any, writes wait for merges.
+pub(super) fn excess_runs(snapshot: &Snapshot, disk: &Disk) -> usize {
+    let bytes = snapshot.newest_first().map(|(_, run)| run.size.raw_bytes).sum();
+    (snapshot.newest_first().count() + 1).saturating_sub(most_runs(bytes, disk.unit))
 }
 
 fn newer_than<'a>(job: Option<&Job>, snapshot: &'a Snapshot) -> Vec<(u64, &'a Run)> {

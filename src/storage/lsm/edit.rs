@@ -32,10 +32,10 @@ impl Edit {
         self.splice(id, at, tables);
     }
 
-    /// Adds a table whose keys come after all others of the run.
-    pub fn append(&mut self, id: u64, table: Option<Table>) {
+    /// Adds sorted tables whose keys come after all others of the run.
+    pub fn append(&mut self, id: u64, tables: impl IntoIterator<Item = Table>) {
         let end = self.next.run(id).tables.len();
-        self.splice(id, end..end, table.into_iter().collect());
+        self.splice(id, end..end, tables.into_iter().collect());
     }
 
     pub fn splice(&mut self, id: u64, at: Range<usize>, new: Vec<Table>) {

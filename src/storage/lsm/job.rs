@@ -4,12 +4,17 @@
 //! one file of each run, however large they are, and a crash or an error after any step leaves the data whole. ScyllaDB calls this
 //! incremental compaction.
 //!
-//! The old format can't cut tables. There a step ends only between two tables of the target, and the newer runs stay until the end.
-//! Until then some of their items are stored twice, which no reader notices.
+//! A merge that must hurry divides the keys that are left into ranges. A step then writes one table of each range, each on its own
+//! thread, and adds them all in one change of the tree. Each range stores one file of each run twice, so this needs ample room.
+//! Without that room, or without hurry, the ranges are merged one after the other, which needs no more room than a single one.
+//!
+//! The old format can't cut tables, and has only one range. There a step ends only between two tables of the target, and the
+//! newer runs stay until the end. Until then some of their items are stored twice, which no reader notices.
 //!
 //! Invariants:
 //! 1. No other run lies between those of a merge. So a newer item is never below an older one with the same key.
 //! 2. A delete is dropped only in the oldest run, and outside of lost spans. Elsewhere it must still hide older items.
+//! 3. The ranges are disjoint. So all items of a key are merged by one thread, and in one step.
 
 use std::ops::RangeInclusive;
 
@@ -22,6 +27,7 @@ use super::run::Run;
 use super::snapshot::Snapshot;
 use super::table::Table;
 use super::tree::Tree;
+use super::{ranges, threads};
 use crate::storage::StorageError;
 use crate::storage::engine::CompactionStep;
 use crate::storage::span::{Span, successor};
@@ -32,8 +38,8 @@ const READ_TIMES: u64 = 8;
 pub(super) struct Job {
     pub runs: RangeInclusive<u64>,
     pub weight: u64,
-    /// The keys that are not merged yet.
-    rest: Span,
+    /// The keys that are not merged yet, as sorted ranges. None is left when the merge has ended.
+    rest: Vec<Span>,
     /// The raw size of the tables that it writes.
     table_bytes: u64,
     read_bytes: u64,
@@ -48,14 +54,20 @@ impl Job {
         Ok(Job {
             runs: runs[runs.len() - 1].0..=runs[0].0,
             weight: weight(&sizes, disk.unit),
-            rest: span.unwrap_or(Span { from: Vec::new(), to: last.cloned().unwrap_or_default() }),
+            rest: vec![span.unwrap_or(Span { from: Vec::new(), to: last.cloned().unwrap_or_default() })],
             table_bytes: disk.table_bytes(sizes.iter().map(|size| size.raw_bytes).sum())?,
             read_bytes: 0,
             written_bytes: 0,
         })
     }
 
-    pub fn step(&mut self, tree: &Tree, disk: &Disk) -> Result<CompactionStep, StorageError> {
+    /// After an error the same keys are left to merge.
+    pub fn step(
+        &mut self,
+        tree: &Tree,
+        disk: &Disk,
+        must_hurry: bool,
+    ) -> Result<CompactionStep, StorageError> {
         let snapshot = tree.snapshot();
         let into = *self.runs.start();
         let may_cut = tree.folder.is_new_format();
@@ -68,25 +80,38 @@ impl Job {
             snapshot: &snapshot,
             may_cut,
         };
-        let span = Span { from: step.first_key(&self.rest)?, to: self.rest.to.clone() };
+        let threads = if must_hurry && may_cut { disk.threads_with_room(step.room_for_range())? } else { 1 };
+        ranges::divide(&mut self.rest, &step.runs().collect::<Vec<_>>(), threads, step.table_bytes)?;
+        let mut spans = Vec::new();
+        for range in self.rest.iter().take(threads) {
+            spans.push(Span { from: step.first_key(range)?, to: range.to.clone() });
+        }
         let bytes = self.bytes_in(&snapshot);
-        let (to, written) = disk.write(bytes.min(step.table_bytes), || {
-            let (tables, to) = step.write(tree, &span)?;
-            let written: u64 = tables.iter().map(|table| table.size().bytes).sum();
+        let (ends, written) = disk.write(bytes.min(spans.len() as u64 * step.table_bytes), || {
+            let merged = threads::write_each(&spans, |span| step.write(tree, span))?;
+            let ends: Vec<Vec<u8>> = merged.iter().map(|(_, to)| to.clone()).collect();
+            let written: u64 =
+                merged.iter().flat_map(|(tables, _)| tables).map(|table| table.size().bytes).sum();
             tree.change(|edit| {
-                if span.from < to {
-                    edit.replace(into, &Span { from: span.from.clone(), to: to.clone() }, tables);
+                for ((range, span), (tables, to)) in self.rest.iter().zip(&spans).zip(merged) {
+                    if span.from < to {
+                        edit.replace(into, &Span { from: span.from.clone(), to: to.clone() }, tables);
+                    }
+                    let is_over = to >= range.to;
+                    step.cut_newer(edit, &Span { from: range.from.clone(), to }, is_over);
                 }
-                step.cut_newer(edit, &Span { from: self.rest.from.clone(), to: to.clone() }, to >= span.to);
             })?;
-            Ok((to, written))
+            Ok((ends, written))
         })?;
-        self.rest.from = to;
+        for (range, end) in self.rest.iter_mut().zip(ends) {
+            range.from = end;
+        }
+        self.rest.retain(|range| range.from < range.to);
         self.read_bytes += (bytes + written).saturating_sub(self.bytes_in(&tree.snapshot()));
         self.written_bytes += written;
-        Ok(match self.rest.from < self.rest.to {
-            true => CompactionStep::More,
-            false => CompactionStep::Compacted(self.read_bytes, self.written_bytes),
+        Ok(match self.rest.is_empty() {
+            true => CompactionStep::Compacted(self.read_bytes, self.written_bytes),
+            false => CompactionStep::More,
         })
     }
 
@@ -106,6 +131,16 @@ struct Step<'a> {
 }
 
 impl Step<'_> {
+    /// The newest first.
+    fn runs(&self) -> impl Iterator<Item = &Run> {
+        self.newer.iter().map(|(_, run)| *run).chain([self.target])
+    }
+
+    /// The bytes that one range may store twice: a file of each run, and the table that is being written.
+    fn room_for_range(&self) -> u64 {
+        self.runs().map(|run| run.largest_file).sum::<u64>() + self.table_bytes
+    }
+
     /// Where the step begins. It skips the tables of the target that would come out as they are, so cold data is not rewritten.
     fn first_key(&self, rest: &Span) -> Result<Vec<u8>, StorageError> {
         let newer =
@@ -122,8 +157,7 @@ impl Step<'_> {
 
     /// Merges the first part of `span`. Returns its tables, and the key at which the rest begins.
     fn write(&self, tree: &Tree, span: &Span) -> Result<(Vec<Table>, Vec<u8>), StorageError> {
-        let runs = self.newer.iter().map(|(_, run)| *run).chain([self.target]);
-        let mut merge = Merge::new(runs.map(|run| run.read(span)), false);
+        let mut merge = Merge::new(self.runs().map(|run| run.read(span)), false);
         let mut tables = Vec::new();
         // To end with a table of the target lets the next step skip tables. That is worth a smaller table.
         let mut least_bytes = self.table_bytes / 2;

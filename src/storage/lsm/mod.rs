@@ -1,7 +1,7 @@
 //! The storage engine `lsm`: a log-structured merge tree (O'Neil and others, 1996). It is the default.
 //!
-//! The commit log collects writes in memory, and hands them over in the order of their keys. The engine writes them to one new
-//! file, a *fresh* table, and never changes a file after that. So no write has to read and rewrite a page. A get
+//! The commit log collects writes in memory, and hands them over in the order of their keys. The engine writes them to a new
+//! run of *fresh* tables, and never changes a file after that. So no write has to read and rewrite a page. A get
 //! looks into the runs of tables from the newest to the oldest. To keep these few, a *compaction* merges them.
 //!
 //! | file | what it has |
@@ -11,6 +11,7 @@
 //! | `rows` | the cache of values that were used lately |
 //! | `tree`, `edit`, `manifest`, `old_manifest` | how the tables change so that a crash does no harm |
 //! | `plan`, `compaction`, `job` | what is merged next, and the steps of a merge |
+//! | `ranges`, `threads` | how a large flush, or a merge that is behind, uses several threads |
 //! | `bulk` | sorted records that need no merge |
 //! | `blobs` | large values |
 //! | `garbage` | how much space deleted keys take |
@@ -21,7 +22,7 @@
 //! in small steps, and it does not check its manifest. That would mean long pauses, and trouble with full disks and
 //! damaged files.
 //!
-//! Caveat: only one thread merges at a time.
+//! Caveat: only one merge makes a step at a time. Blobs, bulk writes and the old format are written by one thread.
 //!
 //! Why `fjall` 3.1.13 as a whole is not used:
 //!
@@ -41,12 +42,14 @@ mod manifest;
 mod merge;
 mod old_manifest;
 mod plan;
+mod ranges;
 mod room;
 pub(super) mod rows;
 mod run;
 mod salvage;
 mod snapshot;
 mod table;
+mod threads;
 mod tree;
 mod trim;
 mod upkeep;
@@ -59,7 +62,7 @@ use parking_lot::Mutex;
 
 use self::blobs::{Collector, blob_of};
 use self::bulk::{MERGE_WAIT, PIECE_BYTES, Stretch};
-use self::compaction::Compaction;
+use self::compaction::{Compaction, excess_runs};
 use self::format::{Content, Item, KEY_BYTES_MAX, Kind, Wanted};
 use self::garbage::Garbage;
 use self::plan::Reason;
@@ -67,6 +70,7 @@ use self::room::Disk;
 use self::rows::{ROW_CACHE_PART, Rows};
 use self::snapshot::BLOBS;
 use self::table::Table;
+use self::threads::THREADS_MAX;
 use self::tree::Tree;
 use super::engine::{CompactionStep, DiskEngine, Engine, Entry};
 use super::space::{AMPLE_BYTES, Allowance};
@@ -85,7 +89,7 @@ pub struct Lsm {
     tree: Tree,
     disk: Disk,
     rows: Rows,
-    /// The entries of the next fresh table.
+    /// The entries of the next flush.
     next_table: Mutex<Vec<Entry>>,
     compaction: Mutex<Compaction>,
     garbage: Mutex<Garbage>,
@@ -135,16 +139,21 @@ impl Lsm {
         Ok(engine)
     }
 
+    /// Lets a large flush use up to `threads` threads, and a merge that is behind as many, while the disk has ample room. The
+    /// calling thread is one of them. The default is 1, and more than eight are not used.
+    #[must_use]
+    pub fn with_threads(mut self, threads: usize) -> Lsm {
+        self.disk.threads = threads.clamp(1, THREADS_MAX);
+        self
+    }
+
     /// Helps the compaction if runs come faster than it merges them, with one step for each run that is too many. So writes become
     /// slower gradually, and don't stop suddenly.
     fn catch_up(&self) {
         for steps in 0.. {
-            let snapshot = self.tree.snapshot();
-            let bytes = snapshot.newest_first().map(|(_, run)| run.size.raw_bytes).sum();
-            if snapshot.newest_first().count() < plan::most_runs(bytes, self.disk.unit) + steps {
+            if excess_runs(&self.tree.snapshot(), &self.disk) <= steps {
                 return;
             }
-            drop(snapshot);
             let mut compaction = self.compaction.lock();
             // The next table may have the deletes that free space, so it must not wait for a merge that has no room. The background
             // task reports an error when it tries the same step.
@@ -183,16 +192,32 @@ impl Lsm {
             Stretch::write(&self.tree, span, Box::new(new.map(item)))
         };
         let stretches: Vec<Stretch> = spans.iter().filter(|_| no_merge.is_some()).filter_map(write).collect();
-        let rest = entries
-            .iter()
-            .filter(|entry| !stretches.iter().any(|stretch| stretch.span.contains(entry.key())));
-        let table = Table::write(folder, rest.map(item), Kind::Fresh)?;
+        let is_fresh = |entry: &Entry| !stretches.iter().any(|stretch| stretch.span.contains(entry.key()));
+        let ranges = if is_new_format { self.ranges_of(entries, is_fresh)? } else { vec![entries] };
+        let tables = threads::write_each(&ranges, |range| {
+            Table::write(folder, range.iter().filter(|entry| is_fresh(entry)).map(item), Kind::Fresh)
+        })?;
         self.tree.change(|edit| {
             stretches.into_iter().for_each(|stretch| stretch.add_to(edit));
             edit.append(BLOBS, blobs);
-            edit.append(run, table);
+            edit.append(run, tables.into_iter().flatten());
             edit.next.log_start = log_start;
         })
+    }
+
+    /// Divides the entries of a flush among the threads. Each range costs an open file, so it has at least half a unit.
+    /// Only the bytes that go into the fresh tables count.
+    fn ranges_of<'a>(
+        &self,
+        entries: &'a [Entry],
+        is_fresh: impl Fn(&Entry) -> bool,
+    ) -> Result<Vec<&'a [Entry]>, StorageError> {
+        let fresh_bytes = |entry: &Entry| {
+            let inline = entry.bytes() - blob_of(entry).map_or(0, <[u8]>::len);
+            if is_fresh(entry) { inline as u64 } else { 0 }
+        };
+        let threads = self.disk.threads_with_room(self.disk.unit)?;
+        Ok(ranges::of_entries(entries, threads, self.disk.unit / 2, fresh_bytes))
     }
 }
 

@@ -11,7 +11,8 @@
 //! 5. All runs are merged when their deletes are a quarter as many as the items of the oldest, or when an eighth of the files was cut
 //!    off. Fewer deletes of large values are found by `garbage.rs`.
 //! 6. On a full disk all runs are merged.
-//! 7. The size of a run's tables, and so their number, grows with the square root of the run's size.
+//! 7. The size of a run's tables, and so their number, grows with the square root of the run's size. Each range
+//!    of a merge (`ranges.rs`) may end with a smaller table.
 
 use std::iter::Sum;
 
@@ -20,7 +21,7 @@ use serde::{Deserialize, Serialize};
 /// More runs in a merge make writes cheaper, and reads slower.
 pub(super) const WIDTH: usize = 8;
 const GROWTH: u64 = 4;
-/// The largest tables have this many units. A step of a merge writes one, and newer runs wait meanwhile.
+/// The largest tables have this many units. A step of a merge writes one on each thread, and newer runs wait meanwhile.
 const TABLE_UNITS_MAX: u64 = 32;
 
 /// The size of one table or of several.

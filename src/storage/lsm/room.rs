@@ -12,11 +12,13 @@ use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
 use super::plan;
-use crate::storage::space::Room;
+use crate::storage::space::{AMPLE_BYTES, Room};
 use crate::storage::{StorageError, failed_at};
 
 /// A merge makes tables of at least this many bytes, however small the disk is.
 const TABLE_BYTES_MIN: u64 = 64 << 10;
+/// Several threads write only while they leave this many bytes free. Tests must reach that on a small disk too.
+const FREE_BESIDE_THREADS: u64 = if cfg!(test) { 1 << 20 } else { AMPLE_BYTES };
 
 /// The disk that has the tables.
 pub(super) struct Disk {
@@ -25,6 +27,8 @@ pub(super) struct Disk {
     spare_bytes: AtomicU64,
     /// The size in bytes of the smallest tables that a merge writes.
     pub unit: u64,
+    /// How many threads one flush or merge may use if there is room. It is at least 1.
+    pub threads: usize,
 }
 
 impl Disk {
@@ -34,7 +38,7 @@ impl Disk {
         let unit = (Room::of(&folder)?.reserve() / 4).max(TABLE_BYTES_MIN);
         // The file has no length, only blocks. So a copy of the directory has an empty one.
         let spare_bytes = AtomicU64::new(spare.metadata().map_or(0, |file| 512 * file.blocks()));
-        Ok(Disk { folder, spare, spare_bytes, unit })
+        Ok(Disk { folder, spare, spare_bytes, unit, threads: 1 })
     }
 
     /// The size of the tables for a run of `run_bytes` bytes. They get smaller as the disk fills, so that merges still find room.
@@ -69,6 +73,17 @@ impl Disk {
     pub fn room_for_merge(&self) -> Result<u64, StorageError> {
         let room = self.room()?;
         Ok((room.disk.free.saturating_sub(room.reserve()) / 4).max(self.unit))
+    }
+
+    /// How many threads may write at once if each needs `bytes` bytes. The reserve and the spare file suffice only for one. So
+    /// several need ample room, and take only a quarter of it, as in [`Disk::room_for_merge`].
+    pub fn threads_with_room(&self, bytes: u64) -> Result<usize, StorageError> {
+        if self.threads == 1 {
+            return Ok(1);
+        }
+        let room = self.room()?;
+        let fits = |threads: &usize| room.has(FREE_BESIDE_THREADS + 4 * *threads as u64 * bytes);
+        Ok((2..=self.threads).rev().find(fits).unwrap_or(1))
     }
 
     /// How many bytes the smallest spare file still needs: all of them, or none.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::format::{Folder, Item, Items, Kind, TableFile};
 use super::plan::Size;
 use crate::storage::StorageError;
-use crate::storage::span::Span;
+use crate::storage::span::{Span, successor};
 
 pub(super) type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 
@@ -98,6 +98,15 @@ impl Table {
         let info = &self.file.info;
         let bytes = self.start_of(&span.to)? - self.start_of(&span.from)?;
         Ok(info.size.share(bytes, info.item_bytes).raw_bytes)
+    }
+
+    /// The key that comes about `raw_bytes` after the start of `span`. It follows the end of a block, and may lie beyond `span`.
+    pub fn key_after(&self, span: &Span, raw_bytes: u64) -> Result<Option<Vec<u8>>, StorageError> {
+        let info = &self.file.info;
+        let start = self.start_of((&span.from).max(&self.span.from))?;
+        let bytes =
+            u128::from(raw_bytes) * u128::from(info.item_bytes) / u128::from(info.size.raw_bytes.max(1));
+        Ok(self.file.block_at(start + bytes as u64)?.map(|block| successor(&block.last_key)))
     }
 
     /// Whether the table reaches beyond `span`, and surely has no item in it.

@@ -3,6 +3,7 @@
 mod damage;
 mod faults;
 mod faulty_disk;
+mod parallel;
 mod size;
 
 use std::collections::BTreeMap;
@@ -32,6 +33,12 @@ fn size(engine: &Lsm) -> Size {
 /// The ids of all files, those of the blobs and of the oldest run first.
 fn ids(engine: &Lsm) -> Vec<u64> {
     engine.tree.snapshot().tables().map(|(_, table)| table.id()).collect()
+}
+
+/// How many tables, other than those of blobs, have a file that is not among the ids `before`.
+fn new_tables(engine: &Lsm, before: &[u64]) -> usize {
+    let snapshot = engine.tree.snapshot();
+    snapshot.tables().filter(|(run, table)| *run != BLOBS && !before.contains(&table.id())).count()
 }
 
 fn settle(engine: &Lsm) {
@@ -138,12 +145,20 @@ fn compare(engine: &Lsm, model: &Model, keys: u32, random: &mut StdRng) {
 /// format changes on the way.
 #[test]
 fn the_engine_is_a_sorted_map_at_each_step_of_its_merges() {
-    let seeds =
-        std::env::var("QUORAL_LSM_SEEDS").map_or(effort(1, 2), |count| count.parse().expect("a number"));
-    (0..seeds).for_each(follow_model);
+    (0..model_seeds()).for_each(|seed| follow_model(seed, 600, 1));
 }
 
-fn follow_model(seed: u64) {
+/// The number of threads changes in the middle of merges, as it does when room gets short.
+#[test]
+fn the_engine_is_a_sorted_map_with_several_threads_too() {
+    (0..model_seeds()).for_each(|seed| follow_model(seed, effort(180, 600), 4));
+}
+
+fn model_seeds() -> u64 {
+    std::env::var("QUORAL_LSM_SEEDS").map_or(effort(1, 2), |count| count.parse().expect("a number"))
+}
+
+fn follow_model(seed: u64, rounds: usize, threads: usize) {
     const KEYS: u32 = 1_500;
     println!("seed {seed}");
     let dir = tempfile::tempdir().expect("a directory");
@@ -152,11 +167,13 @@ fn follow_model(seed: u64) {
     let random = &mut StdRng::seed_from_u64(seed);
     add(&engine, &mut model, values(0..KEYS, 0));
     let mut steps_with_cuts = 0;
-    for round in 0..600_u32 {
-        if u64::from(round) >= seed % 2 * 300 {
+    let mut steps_with_ranges = 0;
+    for round in 0..rounds as u32 {
+        if seed.is_multiple_of(2) || round as usize >= rounds / 2 {
             engine.allow_new_format();
         }
         engine.piece_bytes = if round % 4 == 0 { 20 } else { PIECE_BYTES };
+        engine.disk.threads = if round % 5 == 0 { 1 } else { threads };
         let first = random.random_range(0..KEYS);
         let last = random.random_range(first..KEYS);
         let span = Span::through(&key(first), &key(last.min(first + 100)));
@@ -177,6 +194,11 @@ fn follow_model(seed: u64) {
             }
             4 | 5 => *engine.in_the_way.lock() = Some(span),
             6 => engine.compact_anyway().expect("begun"),
+            7 | 8 if threads > 1 => {
+                // So large a flush is divided, and puts the merge behind.
+                engine.compact_anyway().expect("begun");
+                add(&engine, &mut model, values((first % 3..KEYS).step_by(3), round as u8));
+            }
             7..25 => {
                 let write = |_| {
                     let words = if random.random_bool(0.01) {
@@ -191,13 +213,21 @@ fn follow_model(seed: u64) {
                 };
                 add(&engine, &mut model, (0..30).map(write).collect::<Vec<_>>());
             }
-            _ => _ = engine.compact(Mono(u64::from(round) << 20), 0).expect("a step"),
+            _ => {
+                let before = ids(&engine);
+                engine.compact(Mono(u64::from(round) << 20), 0).expect("a step");
+                steps_with_ranges += usize::from(new_tables(&engine, &before) > 1);
+            }
         }
         compare(&engine, &model, KEYS, random);
         steps_with_cuts +=
             usize::from(engine.tree.snapshot().tables().any(|(_, table)| table.part.is_some()));
     }
-    assert!(steps_with_cuts > 100, "only {steps_with_cuts}: the test seldom stops within a merge");
+    assert!(steps_with_cuts > rounds / 6, "only {steps_with_cuts}: the test seldom stops within a merge");
+    assert!(
+        threads == 1 || steps_with_ranges > rounds / 60,
+        "only {steps_with_ranges} steps had several ranges"
+    );
     compact(&engine, Reason::Room);
     add(&engine, &mut model, [(KEYS, None)]);
     compact(&engine, Reason::Room);

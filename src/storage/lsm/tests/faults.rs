@@ -9,6 +9,8 @@
 //! 1. The write or the sync of the last group of batches is lost, and the power is cut before anything else in the log is synced.
 //! 2. The new manifest of a drop is lost, and no later one replaces it. The dropped keys are back.
 //!
+//! A second workload has flushes and merges of several ranges. One thread writes them in turn, as if no other could be started.
+//!
 //! As a canary, the syncs of each kind of file and folder are left out in turn, and the test must fail. The model never tears a write that
 //! lies within one sector of 512 bytes. Of a table it sees only the syncs and the removal, because the crate `lsm-tree` writes it.
 
@@ -33,8 +35,14 @@ enum Step {
     Small,
     /// A batch with a blob. It replaces the blob before.
     Large,
+    /// A batch with enough bytes for several ranges. It writes only some keys, so it does not hide what a merge has lost.
+    Wide,
     Commit,
     Flush,
+    /// Begins a merge, and makes no step of it.
+    BeginMerge,
+    /// One step of a merge.
+    MergeOnce,
     Merge,
     /// Drops so many spans that the manifest needs a checkpoint.
     DropSpans,
@@ -49,6 +57,11 @@ const WORKLOAD: &[&[Step]] = &[
     &[Large, Commit, Stop, NewFormat, Small, Large, Flush, Fill, Commit, DropSpans, Small, Commit, Kill],
     &[Large, Small, Flush, Merge, Fill, DropSpans, Large, Large, Large, Commit, Small, Commit],
 ];
+/// The third flush puts the merge behind. The kill leaves runs that were cut in several places.
+const WORKLOAD_OF_RANGES: &[&[Step]] = &[
+    &[NewFormat, Wide, Flush, Wide, Flush, BeginMerge, Wide, Flush, MergeOnce, Small, Commit, Kill],
+    &[NewFormat, BeginMerge, Wide, Flush, Merge, Small, Commit],
+];
 /// The last write goes to a segment that the process before may have made.
 const AFTER_A_KILL: &[Step] = &[Small, Flush, Small, Commit];
 
@@ -61,14 +74,21 @@ struct Client {
     /// The position of the last state that was acknowledged.
     acknowledged: usize,
     is_new_format: bool,
+    threads: usize,
 }
 
 impl Client {
+    fn new(seed: u64, threads: usize) -> Client {
+        Client { random: seed, states: vec![Model::new()], acknowledged: 0, is_new_format: false, threads }
+    }
+
     fn open(&self, dir: &Path) -> Result<Logged<Lsm>, StorageError> {
         let mut engine = if self.is_new_format { open(dir) } else { open_as_it_is(dir) }?;
-        // So a `Fill` is written in bulk.
-        engine.piece_bytes = 400;
-        Logged::open_with(Box::new(engine), dir.join("log"), 20_000..=40_000)
+        if self.threads == 1 {
+            // So a `Fill` is written in bulk. Such writes are not divided among threads.
+            engine.piece_bytes = 400;
+        }
+        Logged::open_with(Box::new(engine.with_threads(self.threads)), dir.join("log"), 20_000..=40_000)
     }
 
     /// What a start has shown counts as acknowledged, because readers have seen it.
@@ -111,6 +131,9 @@ impl Client {
         }
         match step {
             Fill => (0..KEYS).for_each(|number| batch.put(key(number), noise(random, 20))),
+            Wide => {
+                (0..KEYS / 2).for_each(|_| batch.put(key(random.random_range(0..KEYS)), noise(random, 250)))
+            }
             Large => batch.put(key(KEYS), noise(random, 64).repeat(BLOB_BYTES_MIN / 64)),
             _ => {}
         }
@@ -135,7 +158,7 @@ impl Client {
             None => running.insert(self.start(dir)?),
         };
         match step {
-            Fill | Small | Large => {
+            Fill | Small | Large | Wide => {
                 let batch = self.batch(step);
                 storage.write(&batch).map(|()| self.note(&batch))?;
             }
@@ -144,6 +167,8 @@ impl Client {
                 storage.freeze_now().map(|()| self.acknowledge())?;
                 while storage.flush()? == FlushStep::More {}
             }
+            BeginMerge => storage.engine().compact_anyway()?,
+            MergeOnce => _ = storage.engine().compact(Mono(0), u64::MAX)?,
             Merge => {
                 storage.engine().compact_anyway()?;
                 while storage.engine().compact(Mono(0), u64::MAX)? != CompactionStep::Idle {}
@@ -188,14 +213,14 @@ fn folder() -> TempDir {
     make(Path::new("/dev/shm")).or_else(|_| make(&std::env::temp_dir())).expect("a directory")
 }
 
-fn trial(plan: Plan, disk: &RefCell<FaultyDisk>, dir: &Path) -> Result<(), Failure> {
-    let mut client =
-        Client { random: plan.seed, states: vec![Model::new()], acknowledged: 0, is_new_format: false };
+fn trial(plan: Plan, threads: usize, disk: &RefCell<FaultyDisk>, dir: &Path) -> Result<(), Failure> {
+    let workload = if threads == 1 { WORKLOAD } else { WORKLOAD_OF_RANGES };
+    let mut client = Client::new(plan.seed, threads);
     let mut running = None;
     let mut steps_left = StdRng::seed_from_u64(plan.seed ^ (plan.after << 32)).random_range(1..=5);
     // For lie 1: the acknowledged states before and after the group.
     let mut unproven = None;
-    for step in WORKLOAD.concat() {
+    for step in workload.concat() {
         let before = client.acknowledged;
         let was_sound = disk.borrow().hit.is_none();
         match client.step(step, dir, &mut running) {
@@ -234,20 +259,27 @@ fn trial(plan: Plan, disk: &RefCell<FaultyDisk>, dir: &Path) -> Result<(), Failu
 }
 
 /// Returns the operation that went wrong; `None` if the workload has too few.
-fn run_plan(plan: Plan) -> Option<Result<String, String>> {
+fn run_plan(plan: Plan, threads: usize) -> Option<Result<String, String>> {
     let dir = folder();
     let disk = FaultyDisk::mount(dir.path(), plan);
-    let result = trial(plan, &disk, dir.path());
+    let result = trial(plan, threads, &disk, dir.path());
     let hit = disk.borrow().hit.clone();
     result.map_err(|failure| format!("{plan:?}, {hit:?}: {failure}")).map(|()| hit).transpose()
 }
 
-fn at_each_operation(seed: u64, fault: Fault) {
-    let results = (0..1_000).map_while(|after| run_plan(Plan { seed, fault, after, never_synced: None }));
+/// Lets one of each `stride` operations go wrong in turn, and returns those.
+fn run_plans(seed: u64, fault: Fault, threads: usize, stride: usize) -> Vec<String> {
+    let plan = |after| Plan { seed, fault, after, never_synced: None };
+    let results = (0..1_000).step_by(stride).map_while(|after| run_plan(plan(after), threads));
     let (hits, failures): (Vec<_>, Vec<_>) = results.partition(Result::is_ok);
     assert!(failures.is_empty(), "{failures:#?}");
+    hits.into_iter().flatten().collect()
+}
+
+fn at_each_operation(seed: u64, fault: Fault) {
+    let hits = run_plans(seed, fault, 1, 1);
     assert!((200..1_000).contains(&hits.len()), "the workload has {} operations", hits.len());
-    let hits: BTreeSet<String> = hits.into_iter().flatten().collect();
+    let hits: BTreeSet<String> = hits.into_iter().collect();
     for rare in
         ["allocate log/", "remove log/", "write db/checkpoint-", "remove db/checkpoint-", "remove db/"]
     {
@@ -285,9 +317,36 @@ fn all_faults_with_more_seeds() {
 }
 
 #[test]
+fn a_fault_among_several_ranges_loses_nothing() {
+    let faults = [Fault::Crash, Fault::Error(Errno::IO), Fault::Error(Errno::NOSPC), Fault::Lie];
+    let stride = effort(7, 1);
+    for (seed, fault) in (8..).zip(faults).take(effort(2, 4)) {
+        let operations = stride * run_plans(seed, fault, 3, stride).len();
+        assert!((100..1_000).contains(&operations), "the workload has {operations} operations");
+    }
+}
+
+#[test]
+fn the_workload_of_ranges_writes_several_in_a_step() {
+    let dir = folder();
+    let mut client = Client::new(8, 3);
+    let mut running = None;
+    for step in WORKLOAD_OF_RANGES.concat() {
+        let before = running.as_ref().map_or(Vec::new(), |storage: &Logged<Lsm>| ids(storage.engine()));
+        client.step(step, dir.path(), &mut running).expect("no fault is planted");
+        if matches!(step, Flush | MergeOnce) {
+            assert!(new_tables(running.as_ref().expect("it runs").engine(), &before) > 1);
+        }
+    }
+}
+
+#[test]
 fn a_sync_that_is_left_out_is_caught() {
     for path in ["", "log", "log/", "db", "db/", "db/manifest.next", "db/checkpoint-"] {
         let plan = |after| Plan { seed: 0, fault: Fault::Crash, after, never_synced: Some(path) };
-        assert!((0..).step_by(10).map(plan).map_while(run_plan).any(|result| result.is_err()), "{path:?}");
+        assert!(
+            (0..).step_by(10).map_while(|after| run_plan(plan(after), 1)).any(|result| result.is_err()),
+            "{path:?}"
+        );
     }
 }
