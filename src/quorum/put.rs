@@ -18,7 +18,7 @@
 //! 7. When `w` acknowledgements have become impossible, the client gets the error at once, not at the
 //!    deadline.
 //! 8. The machine runs until each replica has answered or the deadline has passed. Then it says `Finished`,
-//!    once. If votes on a firm offer are missing at the deadline, it first waits up to [`LATE_VOTES_WITHIN`] to withdraw them.
+//!    once. It also waits for the votes on a firm offer, to withdraw them, up to [`LATE_VOTES_WITHIN`] after the deadline.
 //! 9. If a version was made, each home replica that has not acknowledged by then gets a hint, whatever
 //!    the client was told. It gets none from the coordinator if a fallback already keeps one for it. A version that was overruled
 //!    (rule 5) becomes no hint, because the replicas would hide it.
@@ -295,7 +295,7 @@ impl Put {
     }
 
     fn reach_deadline(&mut self, now: Mono, effects: &mut Vec<Effect>) {
-        // Even if the coordinator's own copy is not stored yet, the commit thread may still store it.
+        // Even if the coordinator's own copy is not stored yet, its shard may still store it.
         // So the write may be applied.
         let failure = self.failure(Cause::TooFewAcks, Applied::Maybe);
         self.reply(Err(failure), effects);
@@ -312,7 +312,7 @@ impl Put {
         self.finish(effects);
     }
 
-    /// A repeat or an overdue put stays until it has withdrawn its firm offers. A consent that remained would hide the version of
+    /// A repeat or a failed put stays until it has withdrawn its firm offers. A consent that remained would hide the version of
     /// another attempt.
     fn finish_when_withdrawn(&mut self, effects: &mut Vec<Effect>) {
         if !self.offers.as_ref().is_some_and(Offers::may_have_to_withdraw) {
@@ -345,7 +345,7 @@ impl Put {
     }
 
     fn stored(&mut self, now: Mono, effects: &mut Vec<Effect>) {
-        assert!(self.stores, "the commit thread stores the own copy of a round only once");
+        assert!(self.stores, "the own copy of a round is stored only once");
         self.stores = false;
         self.tally.ack(self.plan.me);
         match self.made {
@@ -411,7 +411,13 @@ impl Put {
         let applied = if in_doubt { Applied::Maybe } else { Applied::No };
         let failure = self.failure(cause, applied);
         self.reply(Err(failure), effects);
-        self.finish(effects);
+        match &mut self.offers {
+            Some(offers) if !self.made => {
+                offers.end(effects);
+                self.finish_when_withdrawn(effects);
+            }
+            _ => self.finish(effects),
+        }
     }
 
     fn answered(&mut self, from: NodeId, round: u8, answer: Answer, effects: &mut Vec<Effect>) {
@@ -536,6 +542,7 @@ impl Machine for Put {
         }
         match event {
             Event::Start => self.start(now, effects),
+            Event::Drawn(_) if self.replied => {}
             Event::Drawn(stamp) => {
                 self.offers.as_mut().expect("only offers draw stamps").drawn(&self.plan, stamp, effects);
             }

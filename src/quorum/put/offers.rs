@@ -33,8 +33,8 @@
 //! - If a coordinator dies with a firm offer open, or never gets a vote on it, that consent is not withdrawn. If a replica is away too, the
 //!   two others may be unable to count the same stamp. Then repeats and gets of the key fail, until that replica is back, the key is
 //!   written, or the request id is forgotten.
-//! - A consent also stays if it comes after the put has failed early, as on a newer map, or more than [`LATE_VOTES_WITHIN`] after the
-//!   deadline. With consents that stay, a majority may hide a lower stamp that another replica has stored. Then gets of the key fail although
+//! - A consent also stays if it comes more than [`LATE_VOTES_WITHIN`] after the deadline, or if the replica has a newer map and
+//!   refuses the withdrawal. With consents that stay, a majority may hide a lower stamp that another replica has stored. Then gets of the key fail although
 //!   all nodes are up, until a repeat, a repair or the next write replaces that version, or the request id is forgotten.
 //!
 //! `tests/rooms/model/repeats` searches the orders of events. The firm offer resembles the first phase of Paxos (Lamport 1998).
