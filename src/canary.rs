@@ -15,7 +15,7 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Canary {
-    /// The commit thread acknowledges a write before it is synced.
+    /// A shard acknowledges a write before it is synced.
     AckBeforeSync = 1,
     /// Reads return writes that are not synced yet.
     UnsyncedRead,

@@ -7,7 +7,7 @@
 //! write to its records has survived, and the sums are right. If it is in doubt, it is rebuilt from its
 //! records, which lie side by side; no other region is. A clean stop stores all sums.
 //!
-//! The commit thread holds the forest's lock from a write until it has told the forest. A region is rebuilt in steps, which read
+//! A job holds the forest's lock from a write until it has told the forest. A region is rebuilt in steps, which read
 //! without that lock while writes continue. A write to a key that the rebuild has passed changes the sums at once. A write to a later
 //! key is counted when the rebuild gets there: if a step is reading, the write's digest replaces what the step has found.
 //!

@@ -11,8 +11,8 @@
 //!
 //! 1. [`host`] is the machine on which the node runs: clocks, random numbers, open files, tasks and the data
 //!    directory. [`config`] reads the configuration.
-//! 2. [`admission`] decides whether the node accepts a request now. [`store`] has the commit thread, which
-//!    writes everything that the node stores.
+//! 2. [`admission`] decides whether the node accepts a request now. [`store`] has the shards and the commit thread, which
+//!    write everything that the node stores.
 //! 3. [`peers`] has the connections to the other nodes. Requests to them go through `src/node/peers/ask.rs`.
 //! 4. [`cluster`] knows the cluster map and which nodes are alive. [`hinted`] keeps the writes that other
 //!    nodes have missed, and delivers them later.
@@ -26,9 +26,9 @@
 //!
 //! # Rules between the rooms
 //!
-//! 1. While the node runs, only the commit thread writes to the storage. Each job reads, merges and writes
-//!    before the next one begins, so no write gets lost between two others. [`lifecycle`] writes a few
-//!    entries itself, before the commit thread starts and after the last job.
+//! 1. While the node runs, only the jobs of [`store`] write to the storage. Each job reads, merges and writes
+//!    before the next one of its partition begins, so no write gets lost between two others. [`lifecycle`] writes a few
+//!    entries itself, before the first job and after the last one.
 //! 2. Nothing is acknowledged or shown to a reader before it is durable, unless the node is configured with
 //!    `durability = "interval"`.
 //! 3. Background jobs give way to clients: they rest longer while [`admission`] is busy. They never use

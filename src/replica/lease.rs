@@ -1,4 +1,4 @@
-//! Tells the commit thread until when it may make a version. `src/quorum/lease.rs` moves that time while the job waits in the queue.
+//! Tells a shard until when it may make a version. `src/quorum/lease.rs` moves that time while the job waits in the queue.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -27,7 +27,7 @@
 //! - [`sweep`] finds the records of dropped keyspaces.
 //! - [`refill`] says what a node that lost its disk must not do until it has its records back.
 //!
-//! Only the commit thread of the node (`node::store`) calls [`mint`] and [`apply`]. So nothing changes a
+//! Only the jobs of the node (`node::store`) call [`mint`] and [`apply`], one at a time for each key. So nothing changes a
 //! record between the moment at which it is read and the moment at which its successor is written.
 //!
 //! A version in a `siblings` keyspace has a unique name, its *dot*: the node that made it, the incarnation of

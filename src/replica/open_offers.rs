@@ -6,7 +6,7 @@
 //! Invariants:
 //! 1. A firm consent is kept for [`REQUEST_MEMORY`] by the monotonic clock, unless its write ends. A restart begins this time anew.
 //! 2. If quick consents are lost, by a restart or for lack of room, [`OpenOffers::forgotten`] says so.
-//! 3. No other thread gives a consent for a request id that the commit thread has claimed.
+//! 3. No other thread gives a consent for a request id that a job has claimed.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -26,6 +26,14 @@ struct Entry {
     changed_at: Mono,
 }
 
+/// Names the request ids that one batch or job has claimed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Claim(u64);
+
+impl Claim {
+    const OF_JOB: Claim = Claim(0);
+}
+
 /// The open consents of a node.
 #[derive(Debug, Default)]
 pub struct OpenOffers {
@@ -36,7 +44,9 @@ pub struct OpenOffers {
     endings: u64,
     /// When quick consents were last lost, and a stamp that none of them exceeded.
     forgotten: Option<(Mono, Stamp)>,
-    claimed: Vec<RequestId>,
+    claimed: Vec<(Claim, RequestId)>,
+    /// How many batches have claimed their request ids.
+    batches: u64,
 }
 
 fn key_of(id: RequestId) -> Vec<u8> {
@@ -80,27 +90,34 @@ impl OpenOffers {
         (offers, if is_whole { None } else { Some(damaged) })
     }
 
-    /// Returns the consents for a request id, which the commit thread is about to change or to count a stamp of.
+    /// Returns the consents for a request id, which a job is about to change or to count a stamp of. The claim ends with the next call,
+    /// so only one job at a time may use this.
     pub fn claim(&mut self, id: RequestId) -> Known {
-        self.claimed.clear();
-        self.add_claim(id)
+        self.release(Claim::OF_JOB);
+        self.add_claim(Claim::OF_JOB, id)
     }
 
-    /// Returns the consents for several request ids, and reserves these ids for the commit thread. No other thread can consent to
-    /// them until the commit thread claims other ids.
-    pub fn claim_all(&mut self, ids: impl Iterator<Item = RequestId>) -> Vec<Known> {
-        self.claimed.clear();
-        ids.map(|id| self.add_claim(id)).collect()
+    /// Returns the consents for the request ids of a batch. These stay claimed until [`OpenOffers::release`], also if another shard
+    /// claims other ids meanwhile.
+    pub fn claim_all(&mut self, ids: impl Iterator<Item = RequestId>) -> (Claim, Vec<Known>) {
+        self.batches += 1;
+        let claim = Claim(self.batches);
+        (claim, ids.map(|id| self.add_claim(claim, id)).collect())
     }
 
-    fn add_claim(&mut self, id: RequestId) -> Known {
-        self.claimed.push(id);
+    /// Ends a claim.
+    pub fn release(&mut self, claim: Claim) {
+        self.claimed.retain(|(other, _)| *other != claim);
+    }
+
+    fn add_claim(&mut self, claim: Claim, id: RequestId) -> Known {
+        self.claimed.push((claim, id));
         self.entries.get(&id).map(|entry| entry.known.clone()).unwrap_or_default()
     }
 
     /// Whether the request id has no consent, and is not claimed.
     pub fn is_untouched(&self, id: RequestId) -> bool {
-        !self.claimed.contains(&id) && !self.entries.contains_key(&id)
+        self.claimed.iter().all(|(_, claimed)| *claimed != id) && !self.entries.contains_key(&id)
     }
 
     /// Notes the consents for a request id. Firm ones must have been written before.
@@ -183,6 +200,18 @@ mod tests {
 
     const TREE: TreeId = TreeId { partition: PartitionId(1), keyspace: KeyspaceId(1) };
     const ID: RequestId = RequestId(7);
+
+    #[test]
+    fn a_claim_of_a_batch_lasts_until_its_release() {
+        let mut offers = OpenOffers::default();
+        let (first, _) = offers.claim_all([ID].into_iter());
+        let (second, _) = offers.claim_all([RequestId(8)].into_iter());
+        offers.claim(RequestId(9));
+        offers.release(second);
+        assert_eq!([7, 8, 9].map(|id| offers.is_untouched(RequestId(id))), [false, true, false]);
+        offers.release(first);
+        assert!(offers.is_untouched(ID));
+    }
 
     fn firm(stamps: &[u64]) -> Known {
         Known { firm: stamps.iter().copied().map(Stamp).collect(), ..Known::default() }

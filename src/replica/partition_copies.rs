@@ -7,7 +7,7 @@
 //! must be stored of them.
 //!
 //! Invariants:
-//! 1. Only the commit thread changes this object, in the order in which it writes. So a write that was checked under
+//! 1. Only the commit thread changes the map and the states, while no shard writes. So a write that was checked under
 //!    one map is stored before anything is done under the next one.
 //! 2. The state of a partition copy is stored with or after the records that it speaks of. If a crash loses it, the
 //!    copy is a little further than its state says, which does no harm.
@@ -32,7 +32,7 @@ use crate::types::ids::{KeyspaceId, MapVersion, NodeId, PartitionId, TreeId};
 use crate::types::time::{Mono, WallMs};
 use crate::version::hlc::Stamp;
 
-/// What must be true when the commit thread writes something for another node or a client. If it is not, nothing is
+/// What must be true when a job writes something for another node or a client. If it is not, nothing is
 /// written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Condition {
@@ -345,7 +345,7 @@ impl PartitionCopies {
         }
     }
 
-    /// The map under which the commit thread writes. The rest of the node gets it a moment later.
+    /// The map under which jobs write. The rest of the node gets it a moment later.
     pub fn map(&self) -> &Arc<ClusterMap> {
         &self.map
     }

@@ -33,7 +33,7 @@ impl KeyHash {
 pub enum Promised {
     /// It has every version that was accepted before.
     Now,
-    /// First the commit thread must finish its job, and store [`Promises::wanted_bound`].
+    /// First the jobs in progress must end, and the commit thread must store [`Promises::wanted_bound`].
     AfterCommit,
 }
 
@@ -106,7 +106,7 @@ impl Promises {
         self.young_since = now;
     }
 
-    /// Checks a version against the promises and the `stored` one. If it passes, the commit thread writes it, and then calls
+    /// Checks a version against the promises and the `stored` one. If it passes, its job writes it, and then calls
     /// [`Promises::end_accept`]. No lock is held meanwhile, so a slow disk stops no async thread.
     pub fn begin_accept(
         &mut self,

@@ -104,9 +104,9 @@ pub struct Metrics {
     pub restamps: Counter,
     /// Writes after which a key had more siblings than the warning level.
     pub many_siblings: Counter,
-    /// Syncs of the commit thread. Jobs that wait at the same time share one sync.
+    /// Syncs of the commit log. Jobs that wait at the same time share one sync.
     pub commit_groups: Counter,
-    /// Jobs of the commit thread.
+    /// Jobs of all shards.
     pub commit_jobs: Counter,
     /// Operations of other nodes that this node refused.
     pub peer_refusals: Counter,
@@ -307,10 +307,10 @@ impl Default for Metrics {
             ),
             commit_groups: register!(
                 "commit_groups",
-                "Syncs to disk by the commit thread; writes that wait together share one",
+                "Syncs of the commit log to disk; writes that wait together share one",
                 Counter::default()
             ),
-            commit_jobs: register!("commit_jobs", "Jobs of the commit thread", Counter::default()),
+            commit_jobs: register!("commit_jobs", "Jobs that write to the storage", Counter::default()),
             peer_refusals: register!(
                 "peer_refusals",
                 "Operations of other nodes that this node refused",

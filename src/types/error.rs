@@ -75,7 +75,7 @@ pub enum Cause {
     /// refused. A read can fail like this even though `r` replicas answered. In that case the answers
     /// differed, and the newest version could not be stored on enough replicas.
     TooFewAcks,
-    /// The deadline passed before the node started this request, such as a put or an item of a batch. The commit thread
+    /// The deadline passed before the node started this request, such as a put or an item of a batch. A shard
     /// also gives this cause when it does not begin a job, for example because its time limit has passed.
     NotBegun,
     /// The deadline passed before the whole message of the client had arrived.

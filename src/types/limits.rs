@@ -253,9 +253,9 @@ pub const ENVELOPE_BYTES: usize = 256 << 10;
 /// The greatest age of a message between nodes. An older one is refused, because it could bring back a key
 /// that was purged in the meantime.
 pub const MESSAGE_AGE_MAX: Duration = Duration::from_secs(600);
-/// The most jobs that wait for the commit thread. Further writes are refused.
+/// The most jobs that wait for the shards of a node, all together. Further writes are refused.
 pub const COMMIT_QUEUE: usize = 8_192;
-/// The most jobs that the commit thread writes together, with one sync of the disk.
+/// The most jobs that a shard writes together, with one sync of the disk.
 pub const COMMIT_GROUP: usize = 1_024;
 /// The most client requests in progress at one node. Further ones are refused, with a delay after which to
 /// retry.
@@ -486,7 +486,7 @@ pub const COMPACT_BYTES_DEFAULT: u64 = 64 << 20;
 pub const CACHE_BYTES_MAX: u64 = 1 << 44;
 /// The largest stamp cache that can be configured, in bytes. That is room for more than ten billion keys.
 pub const STAMP_CACHE_BYTES_MAX: u64 = 256 << 30;
-/// The most threads of the async runtime. The commit thread limits a node long before so many are busy.
+/// The most threads of the async runtime. The commit log limits a node long before so many are busy.
 pub const RUNTIME_THREADS_MAX: usize = 64;
 
 /// The connections to the HTTP port that are reserved for programs that monitor the node. A further one replaces the oldest.

@@ -117,8 +117,11 @@ fn run_round(cluster: &mut Cluster, verb: Verb, round: u8) -> Counts {
 }
 
 fn assert_within(verb: Verb, bounds: &Counts) {
-    let mut cluster =
-        Cluster::new(Setup { has_uncached_nodes: false, ..Setup::plain(1, &[0, 0, 0], WEATHER) });
+    let mut cluster = Cluster::new(Setup {
+        has_uncached_nodes: false,
+        has_shards: false,
+        ..Setup::plain(1, &[0, 0, 0], WEATHER)
+    });
     cluster.until_ready(10_000);
     run_round(&mut cluster, Verb::Put, 0);
     cluster.run_for(20);

@@ -229,6 +229,7 @@ pub fn draw(seed: u64, canary: Option<Canary>) -> Draw {
         journal_bytes: None,
         sites: 1,
         has_uncached_nodes: true,
+        has_shards: true,
     };
     let more = More::draw(seed);
     if more.streams {

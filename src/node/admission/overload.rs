@@ -1,7 +1,7 @@
 //! Measures how long work waits on this node, and sets the limit of requests in progress accordingly.
 //!
 //! Work can wait in two queues. How long it waits in the async runtime is measured with a timer: the later
-//! its task runs, the longer the queue is. How long it waits for the commit thread is known directly. This
+//! its task runs, the longer the queue is. How long it waits for its shard is known directly. This
 //! file also counts how many requests use a large part of their time.
 //!
 //! `src/quorum/limiter.rs` computes the limit from these numbers. The frontend (`src/frontend/admission.rs`)
@@ -26,7 +26,7 @@ async fn lateness(clock: &dyn Clock) -> Duration {
 }
 
 /// Measures and sets the limit as long as the node runs. `commit_delay` says how long a new job would wait
-/// for the commit thread.
+/// for its shard.
 pub async fn govern(
     admission: Arc<Admission>,
     call_admission: Arc<CallAdmission>,

@@ -18,7 +18,7 @@
 //! - An exchange gives way to clients: it sends a limited number of bytes per second, and rests after each
 //!   request while clients are served.
 //!
-//! The commit thread keeps the trees (`src/antientropy/forest.rs`). The decisions are in `src/antientropy/pass.rs` and
+//! Each write updates the trees (`src/antientropy/forest.rs`). The decisions are in `src/antientropy/pass.rs` and
 //! `src/antientropy/exchange.rs`. A record that arrives is merged like that of any write (`src/replica/apply.rs`).
 
 pub mod answers;

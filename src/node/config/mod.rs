@@ -282,9 +282,12 @@ const KEYS: [Key; 58] = {
             "minimum size of the data at which compaction frees the space of deleted data; with 0 it does so only on a full disk",
             |c| c.storage.compact_bytes.to_string(),
         ),
-        key("runtime", "threads", "number of threads that serve connections and coordinate requests", |c| {
-            c.runtime.threads.to_string()
-        }),
+        key(
+            "runtime",
+            "threads",
+            "number of threads that serve connections, coordinate requests and apply writes",
+            |c| c.runtime.threads.to_string(),
+        ),
         key(
             "log",
             "level",

@@ -1,6 +1,6 @@
 //! Answers coordinators, the own one too, with promises and votes.
 //!
-//! A promise is made before the record is read, and needs no turn of the commit thread. So it does not wait for the syncs of other keys.
+//! A promise is made before the record is read, and needs no job of a shard. So it does not wait for the syncs of other keys.
 
 use std::sync::Arc;
 

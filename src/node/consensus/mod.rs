@@ -12,7 +12,7 @@
 //! 2. There `src/node/consensus/driver.rs` runs the state machine `src/quorum/cas/proposer.rs` for the key. It asks for promises, unless
 //!    it has just written the key. `src/node/consensus/acceptor.rs` answers by `src/replica/promises.rs`.
 //! 3. `src/version/cas/draft.rs` runs all commands that wait on the newest version, which gives the next one.
-//! 4. The commit thread of each replica checks its promises and stores the version (`src/node/store/votes.rs`). With a majority, each
+//! 4. Each replica checks its promises and stores the version (`src/node/store/votes.rs`). With a majority, each
 //!    command gets its answer.
 //!
 //! A get goes the usual way. If its replicas don't show votes for one version, it becomes a command too.

@@ -1,7 +1,7 @@
 //! The surroundings of a node, which are passed in: clocks, random numbers and the network.
 //!
 //! The simulator gives its nodes another [`Env`], in which the clock can jump, random numbers come from a
-//! seed, the network can fail, and the commit thread is a task.
+//! seed, the network can fail, and tasks take the place of threads.
 //!
 //! [`ClusterClock`] is the clock that a running node uses. `src/version/median.rs` describes how it follows
 //! the clocks of the other nodes.

@@ -137,7 +137,7 @@ impl<O: Order> Address<O> {
         self.queue.add(|arrived| arrived.news.push((self.ticket, news)));
     }
 
-    /// Where links and the commit thread send the answer to the request's question with this number.
+    /// Where links and shards send the answer to the request's question with this number.
     pub fn mailbox<T>(&self, question: usize) -> Mailbox<T>
     where
         O::News: From<Answered<T>>,

@@ -247,7 +247,11 @@ fn open_storage(dir: &DataDir, config: &Config, env: &Env) -> Result<DiskStorage
     }
     let table_files = files::for_tables(env.files);
     let cache_bytes = config.storage.cache_bytes;
-    disk::open(&path, disk::Options { engine: wanted, cache_bytes, table_files, segment_bytes: None })
+    let threads = config.runtime.threads;
+    disk::open(
+        &path,
+        disk::Options { engine: wanted, cache_bytes, table_files, segment_bytes: None, threads },
+    )
 }
 
 /// Starts a node. From here on it must be stopped properly, so that its next start knows that nothing was lost.

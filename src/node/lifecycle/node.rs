@@ -483,7 +483,8 @@ impl Node {
     /// with its node id is older, one of its tasks has ended, a peer requires a new incarnation of the data, or its cluster
     /// was founded twice.
     pub fn problem(&self) -> Option<StartError> {
-        if self.committer.has_failed() {
+        // A panic is reported below, with its task and its message.
+        if self.committer.has_failed() && !self.committer.has_panicked() {
             return Some(StartError::Failed("a write or sync failed, see the log; restart the node".into()));
         }
         if self.service.guard.mode == Mode::Off && self.service.maps.current().access.is_locked {
@@ -528,8 +529,8 @@ impl Node {
             tracing::info!("some clients had not read all answers of their sessions when the node stopped");
         }
         tokio::join!(self.gossip.leave(), self.go_away.send());
-        // The commit thread runs jobs in order. So when this one is durable, everything before it is too.
-        if let Err(cause) = self.committer.tend(true).await {
+        let earlier = self.committer.wait_for_earlier_jobs().await;
+        if let Err(cause) = earlier.and(self.committer.tend(true).await) {
             tracing::warn!(?cause, "the last sync failed");
         }
     }

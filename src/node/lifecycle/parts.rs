@@ -16,6 +16,7 @@ use crate::node::host::env::Env;
 use crate::node::host::tasks::Tasks;
 use crate::node::peers::links::Me;
 use crate::node::store::Committer;
+use crate::node::store::shard::SHARDS_MAX;
 use crate::node::store::writer::Parts;
 use crate::replica::mint::{Minter, stored_number};
 use crate::replica::partition_copies::PartitionCopies;
@@ -61,9 +62,10 @@ pub(super) fn start_committer(
         metrics: metrics.clone(),
         directory_level: env.directory_level(),
         map,
+        shards: config.runtime.threads.min(SHARDS_MAX),
     };
     let committer = Committer::start(parts, env.commit, tasks)
-        .map_err(|error| StartError::Storage(format!("the commit thread: {error}")))?;
+        .map_err(|error| StartError::Storage(format!("a thread for the writes can't be started: {error}")))?;
     committer.allow_table_format(env.directory_level());
     Ok(committer)
 }

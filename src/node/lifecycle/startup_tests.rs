@@ -46,7 +46,9 @@ async fn start_one() -> (tempfile::TempDir, Running) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_stops_when_any_of_its_long_lived_tasks_panics() {
-    let names = start_one().await.1.node.tasks().planted.names();
+    let mut names = start_one().await.1.node.tasks().planted.names();
+    // The log thread runs no code that this test could plant. `store/tests/shards.rs` makes it panic.
+    names.retain(|name| name != "log");
     let some = ["commit", "gossip", "link to b", "hints for 0000000000000002", "compactor"].map(String::from);
     for some in &some {
         assert!(names.contains(some), "{some} is not among {names:?}");

@@ -4,8 +4,8 @@
 //! passes over the storage until one finds nothing. It stores no progress: after a restart it begins again,
 //! if any records are left.
 //!
-//! No late write can survive. The commit thread checks each record against the map before it writes it. A
-//! pass begins with an empty job for the commit thread, and waits until that is done. So a write that was in
+//! No late write can survive. Each record is checked against the map before it is written. A
+//! pass first waits for the earlier jobs of all shards. So a write that was in
 //! the queue when the map arrived is either on the disk, where the pass finds it, or was refused.
 //!
 //! A keyspace is dropped as ranges of keys if the storage can do that. Otherwise its records are deleted in small batches. After each
@@ -22,7 +22,7 @@ use crate::node::host::env::{Clock, CommitMode};
 use crate::node::store::Committer;
 use crate::replica::sweep;
 use crate::ring::layout::ClusterMap;
-use crate::storage::{Batch, Write, schema};
+use crate::storage::{Write, schema};
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::workers::Work;
 use crate::types::error::Cause;
@@ -133,7 +133,7 @@ impl Sweeper {
     /// Makes one pass. Earlier ones have deleted `before` records.
     async fn pass(&self, before: u64) -> Result<u64, Cause> {
         // When this returns, every write that was handed over under an older map is written or refused.
-        self.committer.write(Batch::new()).await?;
+        self.committer.wait_for_earlier_jobs().await?;
         let mut may_drop = self.committer.drop_trees(&[], self.mode).await?;
         let sizes = self.sizes().await;
         let mut from = Some(sweep::begin());

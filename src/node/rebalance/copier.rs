@@ -27,7 +27,6 @@ use crate::ring::preflist::homes;
 use crate::ring::transition::partition_copy::{Effect, Event, TakePage};
 use crate::ring::transition::stake::Ticket;
 use crate::rpc::messages::owners::{AskCopies, BasedOn};
-use crate::storage::Batch;
 use crate::telemetry::workers::{Work, WorkState};
 use crate::types::error::Cause;
 use crate::types::ids::{NodeId, TreeId};
@@ -284,8 +283,7 @@ impl CopierParts {
     /// Deletes all records of a tree: as one range if the storage can do that, and otherwise in steps.
     async fn delete(&self, tree: TreeId) -> Result<(), Cause> {
         let committer = &self.receiver.committer;
-        // When this returns, every write that was handed over before is written or refused.
-        committer.write(Batch::new()).await?;
+        committer.wait_for_earlier_jobs().await?;
         let mut from = Some(sweep::begin_tree(tree));
         let mut may_drop = true;
         while let Some(at) = from {

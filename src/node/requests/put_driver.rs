@@ -46,7 +46,7 @@ const LACKS_OLD_IDS: &str = "it has lost data or become a replica in the last te
 struct Version {
     /// The encoded record.
     bytes: Bytes,
-    /// The same record as offers bring it, unless the commit thread has made it.
+    /// The same record as offers bring it, unless a shard has made it.
     sealed: Option<SealedVersion>,
     outcome: WriteOutcome,
 }
@@ -346,8 +346,10 @@ impl RunningPut {
 
     fn trace_own_disk(&self, node: &Coordinator, now: Mono, is_answered: bool) {
         self.trace.with(|timeline| {
-            // The job's group has just ended. Before that group began, the job was in the queue.
-            timeline.reached_disk(now.minus(node.committer.last_group_took()));
+            // The job's group has just ended. The job was in the queue until a slow sync began, or else until its group began.
+            if !timeline.reached_disk(node.committer.slow_sync_began()) {
+                timeline.reached_disk(now.minus(node.committer.last_group_took()));
+            }
             timeline.end(Stage::Disk, now, is_answered);
         });
     }

@@ -93,13 +93,13 @@ impl Order for PutOrder {
 pub enum News {
     /// Another replica has answered the offer with this number.
     Voted(usize, Result<consent::Answer, NoAnswer>),
-    /// The commit thread has answered the offer with this number.
+    /// A shard has answered the offer with this number.
     VotedHere(usize, Result<consent::Answer, Cause>),
     /// Another node has answered the version of a round.
     Answered { from: NodeId, round: u8, answer: Result<StoreAnswer, NoAnswer> },
-    /// The commit thread has made a version, and syncs it now. Other nodes may have it already.
+    /// A shard has made a version, and syncs it now. Other nodes may have it already.
     Made(Box<Minted>),
-    /// The commit thread has stored the own copy, or has failed to. If it has also made the version, this is the version.
+    /// A shard has stored the own copy, or has failed to. If it has also made the version, this is the version.
     Stored(Result<Option<Box<Minted>>, Cause>),
     /// The wait for a newer cluster map has ended, with these owners or without any.
     Followed(Option<Box<Route>>),

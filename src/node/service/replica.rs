@@ -152,7 +152,7 @@ impl Replica {
             Ok(record) => record,
             Err(bad) => return reply.refuse(PeerRefusal::bad_request(bad.to_string())),
         };
-        // This node's clock must stay ahead of all stamps that it has seen. The commit thread takes care of
+        // This node's clock must stay ahead of all stamps that it has seen. The writer takes care of
         // that when it stores the record. But a fallback stores only a hint.
         self.links.observe_clock(record.stamp());
         // A repair is part of a read, which waits for it, so it is stored even if the disk is nearly full.

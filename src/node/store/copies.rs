@@ -1,10 +1,12 @@
-//! What the commit thread does with a record that comes without an offer: from a hint, a repair, a read, or a put whose coordinator has
+//! What the writer does with a record that comes without an offer: from a hint, a repair, a read, or a put whose coordinator has
 //! made the version alone. It merges the record (`src/replica/apply.rs`), and remembers the request id.
 
+use super::attempt;
 use super::disks::{CHECKED_TWICE_BYTES, has_room_for};
 use super::job::{Incoming, Origin};
 use super::offers::OVERRULED;
-use super::writer::{Writer, fingerprint, load_cause};
+use super::unsynced::fingerprint;
+use super::writer::{Writer, load_cause, storage_cause};
 use crate::canary::{self, Canary};
 use crate::replica::apply::{self, ApplyOutcome, ApplyResult};
 use crate::replica::request_packs::Testimony;
@@ -27,7 +29,7 @@ impl Writer {
         if is_sure { Testimony::Sure } else { Testimony::Unsure }
     }
 
-    pub(super) fn apply(&self, incoming: &Incoming, wrote: &mut bool) -> Result<ApplyOutcome, Cause> {
+    pub(super) fn apply(&self, incoming: &Incoming) -> Result<ApplyOutcome, Cause> {
         let Incoming { storage_key, record, bytes, origin, old_hint, entry } = incoming;
         // This is checked here, and not when the hint arrived, because a purge may have been in the queue
         // before it.
@@ -95,9 +97,10 @@ impl Writer {
         }
         match (&mut outcome, damage) {
             (ApplyOutcome::Changed(batch), Some(damage)) => {
+                attempt::needs_commit_thread().map_err(storage_cause)?;
                 self.metrics.damaged_records.inc();
                 let found = damage.found.as_deref().unwrap_or_default();
-                self.quarantine(storage_key, &damage.why, found, batch.writes.clone(), wrote)?;
+                self.quarantine(storage_key, &damage.why, found, batch.writes.clone())?;
                 // A record that waits already is never a suspect again, so nothing else would wake the healer.
                 self.suspected.notify_one();
             }
@@ -110,7 +113,7 @@ impl Writer {
                     || (*origin == Origin::Copy && canary::is_on(Canary::RepairUnlisted));
                 let write = if is_unlisted { Self::write_unlisted } else { Self::write_records };
                 let record = change.map(|change| (&storage_key[..], HashedChange::of(storage_key, change)));
-                write(self, record.as_slice(), batch, wrote)?;
+                write(self, record.as_slice(), batch)?;
             }
             _ => {}
         }

@@ -17,8 +17,9 @@
 use std::collections::BTreeSet;
 
 use super::Committer;
+use super::attempt;
 use super::job::{Job, Restored};
-use super::writer::{Writer, load_cause, mint_cause};
+use super::writer::{Writer, load_cause, mint_cause, storage_cause};
 use crate::replica::lost;
 use crate::replica::mint::{self, Mint, Minted};
 use crate::replica::quarantine::{self, Healing};
@@ -150,18 +151,14 @@ impl Writer {
 
     /// Makes a new version in place of a damaged record, or refuses to do so. `why` says what is wrong with
     /// the record.
-    pub(super) fn mint_onto_damaged(
-        &self,
-        why: String,
-        write: &Mint,
-        wrote: &mut bool,
-    ) -> Result<Minted, Cause> {
+    pub(super) fn mint_onto_damaged(&self, why: String, write: &Mint) -> Result<Minted, Cause> {
         let refused = load_cause(&LoadError::Damaged(why));
         if !self.supersedes_all(write) {
             self.suspect(&write.storage_key);
             return Err(refused);
         }
-        self.set_aside(&write.storage_key, wrote)?;
+        attempt::needs_commit_thread().map_err(storage_cause)?;
+        self.set_aside(&write.storage_key)?;
         let place = stored::place(&*self.storage, &write.storage_key).map_err(|error| load_cause(&error))?;
         // The record may have a format of a newer release. Then it is not damaged, and must not be replaced.
         let RecordState::Damaged(damage) = place else { return Err(refused) };
@@ -171,12 +168,12 @@ impl Writer {
             let mut minter = self.minter.lock();
             mint::mint_onto(None, &mut minter, self.clock.wall(), &write)
         };
-        let minted = self.write_minted(&write.storage_key, minted.map_err(mint_cause)?, wrote)?;
+        let minted = self.write_minted(&write.storage_key, minted.map_err(mint_cause)?)?;
         assert!(minted.stamp >= since, "what has arrived since the damage would win against the new write");
         let KeyText { keyspace, key, sort } = self.key_text(&write.storage_key);
         tracing::warn!(keyspace, key, sort, "a new write replaced a damaged record without any copy");
         // The write is complete, even if this note fails.
-        if let Err(cause) = self.note_sound(&write.storage_key, Some("a new write replaced it"), wrote) {
+        if let Err(cause) = self.note_sound(&write.storage_key, Some("a new write replaced it")) {
             tracing::warn!(?cause, "can't note that a damaged record was replaced");
         }
         Ok(minted)
@@ -184,11 +181,11 @@ impl Writer {
 
     /// Notes that a record can be read again. `how` says how that happened, if it was not restored from the
     /// other replicas.
-    fn note_sound(&self, storage_key: &[u8], how: Option<&str>, wrote: &mut bool) -> Result<(), Cause> {
+    fn note_sound(&self, storage_key: &[u8], how: Option<&str>) -> Result<(), Cause> {
         let noted = self.quarantine.lock().healed(&*self.storage, storage_key, self.clock.wall(), how);
         self.show_waiting();
         let writes = noted.map_err(|error| Cause::Storage(error.to_string()))?;
-        if writes.is_empty() { Ok(()) } else { self.write(&Batch { writes }, wrote) }
+        if writes.is_empty() { Ok(()) } else { self.write(&Batch { writes }) }
     }
 
     pub(super) fn summary_of(&self, storage_key: &[u8], value: &[u8]) -> Option<Summary> {
@@ -218,7 +215,6 @@ impl Writer {
         why: &str,
         found: &[u8],
         mark: Vec<Write>,
-        wrote: &mut bool,
     ) -> Result<(), Cause> {
         let mut writes = self.quarantine.lock().add(storage_key, self.clock.wall(), why, found);
         writes.extend(mark);
@@ -230,7 +226,7 @@ impl Writer {
         // The digest of the damaged record in the Merkle tree is not known, so this part of the tree is
         // rebuilt.
         writes.splice(0..0, forest.before_write(storage_key));
-        self.write(&Batch { writes }, wrote)?;
+        self.write(&Batch { writes })?;
         forest.written_blindly(storage_key);
         drop(forest);
         self.metrics.scrub.quarantined.inc();
@@ -240,12 +236,12 @@ impl Writer {
         Ok(())
     }
 
-    pub(super) fn set_aside(&self, storage_key: &[u8], wrote: &mut bool) -> Result<bool, Cause> {
+    pub(super) fn set_aside(&self, storage_key: &[u8]) -> Result<bool, Cause> {
         let place = stored::place(&*self.storage, storage_key).map_err(|error| load_cause(&error))?;
         let RecordState::Damaged(damage) = place else { return Ok(false) };
         if let Some(found) = &damage.found {
             let mark = vec![quarantine::mark(storage_key, None)];
-            self.quarantine(storage_key, &damage.why, found, mark, wrote)?;
+            self.quarantine(storage_key, &damage.why, found, mark)?;
         } else {
             self.quarantine.lock().wait_for(storage_key);
             self.show_waiting();
@@ -253,17 +249,12 @@ impl Writer {
         Ok(true)
     }
 
-    pub(super) fn restore(
-        &self,
-        storage_key: &[u8],
-        held: &[Record],
-        wrote: &mut bool,
-    ) -> Result<Restored, Cause> {
+    pub(super) fn restore(&self, storage_key: &[u8], held: &[Record]) -> Result<Restored, Cause> {
         let place = stored::place(&*self.storage, storage_key).map_err(|error| load_cause(&error))?;
         if matches!(&place, RecordState::Damaged(damage) if damage.found.is_some()) {
             // The damage mark itself was damaged in the meantime. The answers of the replicas are too old for
             // that, so they must be asked again.
-            self.set_aside(storage_key, wrote)?;
+            self.set_aside(storage_key)?;
             return Ok(Restored::Waits);
         }
         let healing = quarantine::heal(&*self.storage, storage_key, held);
@@ -274,14 +265,14 @@ impl Writer {
                 if let Some(newest) = held.iter().max_by_key(|record| record.stamp()) {
                     self.remember_healed(storage_key, newest, &mut batch);
                 }
-                self.write_record(storage_key, &mut batch, Some(change), wrote)?;
+                self.write_record(storage_key, &mut batch, Some(change))?;
                 self.metrics.scrub.healed.inc();
                 let KeyText { keyspace, key, sort } = self.key_text(storage_key);
                 tracing::info!(keyspace, key, sort, "a damaged record was restored from the other replicas");
                 Restored::Healed
             }
         };
-        self.note_sound(storage_key, None, wrote)?;
+        self.note_sound(storage_key, None)?;
         Ok(restored)
     }
 }

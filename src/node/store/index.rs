@@ -27,11 +27,11 @@ impl Writer {
         (!entries.is_empty()).then(|| Batch { writes: batch.writes.iter().cloned().chain(entries).collect() })
     }
 
-    pub(super) fn build_index(&self, step: &BuildStep, wrote: &mut bool) -> Result<(), Cause> {
+    pub(super) fn build_index(&self, step: &BuildStep) -> Result<(), Cause> {
         let modes = self.copies.lock().map().modes.clone();
         let Some(index) = modes.index_by_id(step.keyspace, step.id) else { return Ok(()) };
         let changes = step.changes(&*self.storage, index).map_err(|error| load_cause(&error))?;
-        self.write(&Batch { writes: self.counted(changes) }, wrote)
+        self.write(&Batch { writes: self.counted(changes) })
     }
 
     fn counted(&self, changes: Changes) -> Vec<Write> {

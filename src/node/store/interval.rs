@@ -1,8 +1,6 @@
 //! Syncs the storage at intervals, for a node with `durability = "interval"`. Such a node acknowledges writes
 //! before they are synced. After a power cut it may have lost the writes since the last sync.
 
-use std::sync::atomic::Ordering;
-
 use super::Committer;
 
 /// Syncs every 200 ms. Returns when a sync fails; then the node acknowledges nothing any more.
@@ -13,8 +11,7 @@ pub async fn sync_at_intervals(committer: Committer) {
         let storage = committer.writer().storage.clone();
         let synced = tokio::task::spawn_blocking(move || storage.sync()).await;
         if !matches!(synced, Ok(Ok(()))) {
-            tracing::error!(?synced, "a sync failed: this node acknowledges nothing any more");
-            committer.writer().failed.store(true, Ordering::Release);
+            committer.writer().fail(format!("a sync failed: {synced:?}"));
             return;
         }
     }

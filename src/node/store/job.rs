@@ -1,4 +1,4 @@
-//! The jobs of the commit thread.
+//! The jobs that change the storage of a node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
 
 use crate::antientropy::forest::Health;
 use crate::feed::entry::{Gap, Pointer};
@@ -28,7 +27,7 @@ use crate::storage::span::Span;
 use crate::storage::{Batch, Write, schema};
 use crate::tombstone::due::DeadRecord;
 use crate::types::error::Cause;
-use crate::types::ids::{KeyspaceId, MapVersion, RequestId, TreeId};
+use crate::types::ids::{KeyspaceId, MapVersion, PartitionId, RequestId, TreeId};
 use crate::types::time::{Mono, WallMs};
 use crate::version::cas::version::{BallotNumber, CasVersion};
 use crate::version::hlc::Stamp;
@@ -51,17 +50,13 @@ impl EarlyResults {
         self.0.push(Box::new(announce));
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// Gives each result to the put that waits for it.
     pub fn announce(self) {
         self.0.into_iter().for_each(|announce| announce());
     }
 }
 
-/// A job for the commit thread. The last part of each one receives its result.
+/// A job for a shard. The last part of each one receives its result.
 pub enum Job {
     /// Vote on the stamp of a strict `lww` put, and perhaps store its version.
     Offer(OfferedWrite, VoteTo),
@@ -96,7 +91,7 @@ pub enum Job {
     Restore(Vec<u8>, Vec<Record>, Done<Restored>),
     /// Restore or delete some keys of a lost range.
     Mend(Arc<Mending>, Done<()>),
-    /// Follow a newer cluster map, which the batch stores. All jobs before this one were checked against the older
+    /// Follow a newer cluster map, which the batch stores. All jobs that have run before this one were checked against the older
     /// map.
     Follow(Arc<ClusterMap>, Batch, Done<()>),
     /// Pass an event to the state machine of a partition copy, and store its new state.
@@ -259,14 +254,6 @@ pub struct IncomingPage {
     pub turn: Duration,
 }
 
-/// Refuses the jobs that still wait when the node stops, and all that come later.
-pub fn refuse_all(mut jobs: mpsc::Receiver<Job>) {
-    jobs.close();
-    while let Ok(job) = jobs.try_recv() {
-        refuse(job, Cause::NotServing("stopping".into()));
-    }
-}
-
 /// Refuses a job: its result is `cause`.
 pub fn refuse(job: Job, cause: Cause) {
     match job {
@@ -365,13 +352,31 @@ pub fn stamp_of(job: &Job) -> Option<Stamp> {
     }
 }
 
+/// Whether a shard may try the job on its own thread (`attempt.rs`). These are the jobs that write one record or one hint.
+pub fn may_be_attempted(job: &Job) -> bool {
+    match job {
+        Job::If(_, job) => may_be_attempted(job),
+        Job::Write(batch, _) => {
+            batch.writes.first().is_some_and(|write| write.key().starts_with(&[schema::HINT_TAG]))
+        }
+        job => matches!(job, Job::Offer(..) | Job::Mint(..) | Job::Apply(..) | Job::Accept(..)),
+    }
+}
+
+/// The partition to which a job brings new records.
+pub fn partition_of(job: &Job) -> Option<PartitionId> {
+    tree_of(job).map(|tree| tree.partition)
+}
+
 /// The keyspace to which a job would write a record, if that keyspace was dropped.
 pub fn dropped_keyspace(job: &Job, map: &ClusterMap) -> Option<KeyspaceId> {
+    tree_of(job).map(|tree| tree.keyspace).filter(|keyspace| map.has_dropped(*keyspace))
+}
+
+fn tree_of(job: &Job) -> Option<TreeId> {
     let storage_key: &[u8] = match job {
-        Job::Page(page, ..) => {
-            return Some(page.tree.keyspace).filter(|keyspace| map.has_dropped(*keyspace));
-        }
-        Job::If(_, job) => return dropped_keyspace(job, map),
+        Job::Page(page, ..) => return Some(page.tree),
+        Job::If(_, job) => return tree_of(job),
         Job::Offer(write, _) => &write.storage_key,
         Job::Mint(write, ..) => &write.storage_key,
         Job::Apply(incoming, _) => &incoming.storage_key,
@@ -387,6 +392,6 @@ pub fn dropped_keyspace(job: &Job, map: &ClusterMap) -> Option<KeyspaceId> {
             return None;
         }
     };
-    let (_, keyspace) = schema::split_range(storage_key)?;
-    (map.has_dropped(keyspace)).then_some(keyspace)
+    let (partition, keyspace) = schema::split_range(storage_key)?;
+    Some(TreeId { partition, keyspace })
 }

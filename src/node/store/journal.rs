@@ -67,8 +67,8 @@ impl Writer {
         Ok(())
     }
 
-    fn append_alone(&self, feed: MapVersion, entry: Entry, wrote: &mut bool) -> Result<(), Cause> {
-        self.append(vec![(feed, entry)], &mut Batch::new(), |batch| self.write(batch, wrote))
+    fn append_alone(&self, feed: MapVersion, entry: Entry) -> Result<(), Cause> {
+        self.append(vec![(feed, entry)], &mut Batch::new(), |batch| self.write(batch))
     }
 
     /// Writes a batch that has a record in it, with the entry that its feed needs.
@@ -77,10 +77,9 @@ impl Writer {
         storage_key: &[u8],
         batch: &mut Batch,
         change: Option<Change>,
-        wrote: &mut bool,
     ) -> Result<(), Cause> {
         let record = change.map(|change| (storage_key, HashedChange::of(storage_key, change)));
-        self.write_records(record.as_slice(), batch, wrote)
+        self.write_records(record.as_slice(), batch)
     }
 
     /// Writes a batch that has several records in it, with the entries that their feeds need. `records` must be in the batch's order.
@@ -88,35 +87,34 @@ impl Writer {
         &self,
         records: &[(&[u8], HashedChange)],
         batch: &mut Batch,
-        wrote: &mut bool,
     ) -> Result<(), Cause> {
         let entries = {
             let copies = self.copies.lock();
             records.iter().filter_map(|(key, change)| entry_of(copies.map(), key, change)).collect()
         };
-        self.append(entries, batch, |batch| self.write_unlisted(records, batch, wrote))
+        self.append(entries, batch, |batch| self.write_unlisted(records, batch))
     }
 
     /// Must come before the records, because a crash may keep only the first writes.
-    pub(super) fn list_page(&self, page: &IncomingPage, wrote: &mut bool) -> Result<(), Cause> {
+    pub(super) fn list_page(&self, page: &IncomingPage) -> Result<(), Cause> {
         let Some(feed) = self.feed_of(page.tree.keyspace) else { return Ok(()) };
         let source = page.source.filter(|source| source.feed == feed);
         let entry =
             source.map_or(Entry::Gap(Gap::SwitchedOn), |source| Entry::Page(page.tree.partition, source));
-        self.append_alone(feed, entry, wrote)
+        self.append_alone(feed, entry)
     }
 
-    pub(super) fn list_gap(&self, keyspace: KeyspaceId, gap: Gap, wrote: &mut bool) -> Result<(), Cause> {
-        self.feed_of(keyspace).map_or(Ok(()), |feed| self.append_alone(feed, Entry::Gap(gap), wrote))
+    pub(super) fn list_gap(&self, keyspace: KeyspaceId, gap: Gap) -> Result<(), Cause> {
+        self.feed_of(keyspace).map_or(Ok(()), |feed| self.append_alone(feed, Entry::Gap(gap)))
     }
 
     /// A journal begins with a gap if the node has stored records of the keyspace before. It may hear of the feed after a reader.
-    pub(super) fn begin_journals(&self, next: &ClusterMap, wrote: &mut bool) -> Result<(), Cause> {
+    pub(super) fn begin_journals(&self, next: &ClusterMap) -> Result<(), Cause> {
         let known = self.copies.lock().map().version;
         for (keyspace, feed) in next.modes.feeds.iter().filter(|(_, feed)| **feed > known) {
             let has_records = self.forest.lock().tree_ids().iter().any(|tree| tree.keyspace == *keyspace);
             if has_records {
-                self.append_alone(*feed, Entry::Gap(Gap::SwitchedOn), wrote)?;
+                self.append_alone(*feed, Entry::Gap(Gap::SwitchedOn))?;
             }
         }
         Ok(())

@@ -14,13 +14,13 @@ use std::sync::Arc;
 
 use super::Committer;
 use super::job::{Job, Mending};
-use super::writer::Writer;
+use super::writer::{Writer, storage_cause};
 use crate::node::host::env::CommitMode;
 use crate::replica::partition_copies::Condition;
 use crate::replica::{lost, stored};
 use crate::storage::span::Span;
 use crate::storage::upkeep::LostRange;
-use crate::storage::{Batch, StorageError, schema};
+use crate::storage::{Batch, schema};
 use crate::types::error::Cause;
 use crate::types::time::Mono;
 use crate::version::codec;
@@ -38,10 +38,6 @@ pub struct Stretch {
     pub until: Mono,
     /// `None` if the node uses no copy of these keys.
     pub condition: Option<Condition>,
-}
-
-fn storage_cause(error: StorageError) -> Cause {
-    Cause::Storage(error.to_string())
 }
 
 impl Committer {
@@ -109,7 +105,7 @@ impl Committer {
 }
 
 impl Writer {
-    pub(super) fn mend(&self, mending: &Mending, wrote: &mut bool) -> Result<(), Cause> {
+    pub(super) fn mend(&self, mending: &Mending) -> Result<(), Cause> {
         let map = self.map.borrow().clone();
         let mut due = Vec::new();
         for (key, record) in &mending.keys {
@@ -125,24 +121,24 @@ impl Writer {
         if self.clock.mono() >= mending.until || losses.iter().any(|loss| !mending.known.contains(&loss.id)) {
             return Err(Cause::NotBegun);
         }
-        self.doubt(&mending.span, wrote)?;
-        due.into_iter().try_for_each(|(key, record)| self.replace_lost(key, record, wrote))
+        self.doubt(&mending.span)?;
+        due.into_iter().try_for_each(|(key, record)| self.replace_lost(key, record))
     }
 
     /// Nobody knows which keys are gone without a trace. So all that is remembered about the span must go.
-    fn doubt(&self, span: &Span, wrote: &mut bool) -> Result<(), Cause> {
+    fn doubt(&self, span: &Span) -> Result<(), Cause> {
         self.stamps.lock().clear();
         let mut forest = self.forest.lock();
-        self.write(&forest.before_loss(span), wrote)?;
+        self.write(&forest.before_loss(span))?;
         forest.lost(span);
         Ok(())
     }
 
-    fn replace_lost(&self, key: &[u8], record: Option<&Record>, wrote: &mut bool) -> Result<(), Cause> {
+    fn replace_lost(&self, key: &[u8], record: Option<&Record>) -> Result<(), Cause> {
         let mut batch = Batch::new();
         let Some(record) = record else {
             batch.delete(key);
-            return self.write(&batch, wrote);
+            return self.write(&batch);
         };
         if record.cas().is_ok() {
             self.force_sync(key);
@@ -153,7 +149,7 @@ impl Writer {
         batch.put(key, stored::encode(key, None, &codec::encode_record(record)));
         let change = Change { before: None, after: Some(record.digest()), dead_since: record.dead_since() };
         self.remember_healed(key, record, &mut batch);
-        self.write_record(key, &mut batch, Some(change), wrote)?;
+        self.write_record(key, &mut batch, Some(change))?;
         self.metrics.scrub.healed.inc();
         Ok(())
     }

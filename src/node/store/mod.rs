@@ -1,15 +1,17 @@
-//! The storage of a node, and the commit thread, which is the only part of the node that writes to it.
+//! The storage of a node, and the only way to write to it.
 //!
 //! A write takes this way:
 //! 1. Any part of the node hands a [`Job`] to the [`Committer`], for example "make a new version" or "merge
-//!    this record". The jobs wait in a queue.
-//! 2. The commit thread gets all jobs that wait, as one *group* ([`groups`]). It carries them out one after the other,
-//!    and syncs the storage once for all of them. `writer.rs` does this, and has the invariants. `offer_votes.rs` stores
-//!    strict `lww` puts, [`versions`] makes other new versions, and [`votes`] stores those of `cas` keyspaces. `copies.rs` merges the
-//!    records of other nodes. `prefetch.rs` first reads the old records.
-//! 3. Then each job is acknowledged. So many small writes share the cost of one sync.
+//!    this record". The job waits in the queue of the *shard* that has its partition (`queues.rs`).
+//! 2. The shard takes all jobs that wait, as one *group* ([`shard`]), and carries them out one after the other (`group.rs`).
+//!    [`writer`] has the invariants. `offer_votes.rs` stores strict `lww` puts, [`versions`] makes other new versions, and [`votes`]
+//!    stores those of `cas` keyspaces. `copies.rs` merges the records of other nodes.
+//! 3. A group that must wait for the disk, or that changes the state of the whole node, runs on the *commit thread* instead, while no
+//!    shard writes (`commit_thread.rs`). There `prefetch.rs` first reads the old records.
+//! 4. The *log thread* syncs all groups that are written (`syncs.rs`), and then their jobs are acknowledged. So many small writes share
+//!    the cost of one sync.
 //!
-//! Reads don't use the queue. They read the storage directly, so they may see a write that is not synced yet.
+//! Reads don't use the queues. They read the storage directly, so they may see a write that is not synced yet.
 //! [`shown`] says when a reader must wait for that sync. [`reads`] says
 //! on which thread a read runs.
 //!
@@ -30,17 +32,19 @@
 //! - [`interval`] syncs every 200 ms if writes are acknowledged before they are synced.
 //!
 //! Caveats:
-//! - The queue is bounded. If it is full, a job is refused at once, and the request behind it fails as
+//! - The queues are bounded. If they are full, a job is refused at once, and the request behind it fails as
 //!   overloaded.
 //! - After a failed sync the node acknowledges nothing any more, until it is restarted.
 
+mod attempt;
+mod commit_thread;
 pub mod compactor;
 mod copies;
 pub mod damage;
 pub mod disks;
 pub mod drops;
 pub mod flusher;
-pub mod groups;
+mod group;
 pub mod hidden_keys;
 pub mod index;
 pub mod interval;
@@ -55,14 +59,18 @@ pub mod page;
 pub mod partition_copies;
 mod prefetch;
 mod prefetched;
+mod queues;
 mod readers;
 pub mod reads;
 pub mod requests;
 #[cfg(test)]
 pub mod samples;
+pub mod shard;
 pub mod shown;
 pub mod stamp_file;
+mod syncs;
 pub mod trees;
+mod unsynced;
 pub mod versions;
 pub mod votes;
 pub mod warm_up;
@@ -72,18 +80,24 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
+use self::commit_thread::CommitThread;
 use self::hidden_keys::HiddenKeys;
-use self::job::{Done, Incoming, Job, check, refuse};
+use self::job::{Done, Incoming, Job, check};
 use self::open_puts::OpenPuts;
 use self::prefetch::Prefetcher;
+use self::prefetched::Prefetched;
+use self::queues::Queues;
 use self::readers::Readers;
-use self::writer::{Parts, Writer, fingerprint};
+use self::shard::Shard;
+use self::syncs::LogThread;
+use self::writer::{Parts, Writer};
 use super::host::env::CommitMode;
 use super::host::tasks::Tasks;
 use crate::antientropy::forest::{Forest, Health};
 use crate::canary::{self, Canary};
+use crate::net::gathering::gathering;
 use crate::replica::apply::ApplyOutcome;
 use crate::replica::mint::Minter;
 use crate::replica::partition_copies::Condition;
@@ -91,14 +105,15 @@ use crate::replica::refill::Refill;
 use crate::storage::{Batch, Storage};
 use crate::tombstone::due::DeadRecord;
 use crate::types::error::Cause;
-use crate::types::limits::{COMMIT_GROUP, COMMIT_QUEUE, RETRY_DELAY};
+use crate::types::limits::COMMIT_GROUP;
+use crate::types::time::Mono;
 use crate::version::hlc::Stamp;
 
-/// Hands jobs to the commit thread. A clone is cheap and uses the same thread.
+/// Hands jobs to the shards. A clone is cheap and uses the same shards.
 #[derive(Clone)]
 pub struct Committer {
     writer: Arc<Writer>,
-    queue: mpsc::Sender<Job>,
+    queues: Arc<Queues>,
     readers: Arc<Readers>,
     /// Unlike that of the writer, this storage has no prefetched values.
     storage: Arc<dyn Storage>,
@@ -109,22 +124,28 @@ pub struct Committer {
 }
 
 impl Committer {
-    /// Starts the commit thread, or the commit task in a simulation.
+    /// Starts the shards, the commit thread and the log thread.
     pub fn start(mut parts: Parts, mode: CommitMode, tasks: &Tasks) -> std::io::Result<Committer> {
-        let (queue, jobs) = mpsc::channel(COMMIT_QUEUE);
+        let (queues, queue_of_each) = queues::new(parts.shards);
         let readers = Arc::new(Readers::new(mode)?);
         let storage = parts.storage.clone();
-        let prefetcher =
-            readers.pool.as_ref().map(|pool| Prefetcher::new(storage.clone(), pool.handle().clone()));
-        if let Some(prefetcher) = &prefetcher {
-            parts.storage = prefetcher.view.clone();
-        }
+        let view = Arc::new(Prefetched::new(storage.clone()));
+        parts.storage = view.clone();
+        let prefetcher = readers.pool.as_ref().map(|pool| Prefetcher::new(view, pool.handle().clone()));
         let writer = Arc::new(Writer::new(parts));
         writer.show_waiting();
-        groups::start(writer.clone(), jobs, prefetcher, tasks)?;
+        let shard = Shard {
+            writer: writer.clone(),
+            turns: Arc::default(),
+            commit_thread: CommitThread::start(writer.clone(), prefetcher, tasks)?,
+            log_thread: LogThread::start(writer.clone(), mode, tasks)?,
+        };
+        for queue in queue_of_each {
+            tasks.spawn("shard", gathering(shard.clone().run(queue)));
+        }
         Ok(Committer {
             writer,
-            queue,
+            queues: Arc::new(queues),
             readers,
             storage,
             open_puts: Arc::default(),
@@ -132,19 +153,15 @@ impl Committer {
         })
     }
 
-    /// The state that the commit thread shares with its readers.
+    /// The state that writes share with readers.
     pub(super) fn writer(&self) -> &Writer {
         &self.writer
     }
 
-    /// Hands over a job. If the queue is full, the job is refused at once.
+    /// Hands over a job. If the queues are full, the job is refused at once.
     pub fn submit(&self, job: Job) {
         check(&job);
-        match self.queue.try_send(job) {
-            Ok(()) => {}
-            Err(mpsc::error::TrySendError::Full(job)) => refuse(job, Cause::Overloaded(RETRY_DELAY)),
-            Err(mpsc::error::TrySendError::Closed(job)) => refuse(job, Cause::NotServing("stopping".into())),
-        }
+        self.queues.add(self.queues.shard_of(&job), job);
     }
 
     /// Writes a part of the node's own state, and returns when it is durable.
@@ -152,11 +169,20 @@ impl Committer {
         self.ask(|done| Job::Write(batch, done)).await
     }
 
-    /// Ends the commit thread. When this returns, nothing is written to the storage any more, and all jobs are refused.
+    /// Returns when each job that was handed over before is durable or refused, in all shards.
+    pub async fn wait_for_earlier_jobs(&self) -> Result<(), Cause> {
+        for shard in 0..self.queues.shards() {
+            let (done, result) = expect_result();
+            self.queues.add(shard, Job::Write(Batch::new(), done));
+            result.await?;
+        }
+        Ok(())
+    }
+
+    /// Ends the shards. When this returns, nothing is written to the storage any more, and all jobs are refused.
     pub async fn stop(&self) {
         self.writer.stopping.store(true, Ordering::Release);
-        // This empty write wakes the task that forms the groups. It gets its result only when the last group has ended.
-        let _ = self.write_patiently(Batch::new()).await;
+        self.queues.wait_for_end().await;
     }
 
     /// Does the same as [`Committer::write`], but tries again while the queue is full.
@@ -192,9 +218,9 @@ impl Committer {
 
     /// Hands over a job, and returns its result.
     pub(super) async fn ask<T: Send + 'static>(&self, job: impl FnOnce(Done<T>) -> Job) -> Result<T, Cause> {
-        let (send, receive) = oneshot::channel();
-        self.submit(job(Box::new(move |result| drop(send.send(result)))));
-        receive.await.unwrap_or_else(|_| Err(Cause::NotServing("stopping".into())))
+        let (done, result) = expect_result();
+        self.submit(job(done));
+        result.await
     }
 
     /// The storage, for reading only. Its gets and scans may wait for the disk, so a task of a running node uses [`reads`] for them.
@@ -202,7 +228,7 @@ impl Committer {
         &*self.storage
     }
 
-    /// The refill of this node, which the commit thread follows.
+    /// The refill of this node, which the writer follows.
     pub fn refill(&self) -> Arc<Refill> {
         self.writer.refill.clone()
     }
@@ -242,37 +268,38 @@ impl Committer {
         if canary::is_on(Canary::UnsyncedRead) {
             return None;
         }
-        let unsynced = self.writer.unsynced.lock();
-        (!unsynced.keys.is_empty() && unsynced.keys.contains(&fingerprint(key))).then_some(unsynced.group)
+        self.writer.unsynced.lock().group_of(key)
     }
 
     /// If anything that was just read may not be durable yet, returns the group of jobs to wait for.
     pub fn any_unsynced_group(&self) -> Option<u64> {
-        let unsynced = self.writer.unsynced.lock();
-        (!unsynced.keys.is_empty()).then_some(unsynced.group)
+        self.writer.unsynced.lock().group_of_all()
     }
 
     /// Waits until a group is synced. Returns false if that can't happen any more.
     pub async fn wait_synced(&self, group: u64) -> bool {
         assert!(
-            group <= self.writer.unsynced.lock().group,
+            self.writer.unsynced.lock().has_begun(group),
             "a reader can only wait for a group that has begun"
         );
-        let mut synced = self.writer.synced.subscribe();
-        let done = synced.wait_for(|done| *done >= group || self.has_failed()).await.is_ok();
-        done && !self.has_failed()
+        self.writer.wait_synced(group).await.is_ok()
     }
 
     /// About how long a new job would wait in the queue, not counting the group that is in progress.
     pub fn queue_delay(&self) -> Duration {
-        let waiting = COMMIT_QUEUE.saturating_sub(self.queue.capacity());
-        let groups = u32::try_from(waiting / COMMIT_GROUP).unwrap_or(u32::MAX);
+        let groups = u32::try_from(self.queues.waiting() / COMMIT_GROUP).unwrap_or(u32::MAX);
         self.last_group_took().saturating_mul(groups)
     }
 
-    /// How long the last group of jobs took to write and sync. It is 0 in a simulation.
+    /// How long the last group of jobs took on the commit thread and to sync. It is 0 in a simulation.
     pub fn last_group_took(&self) -> Duration {
-        Duration::from_micros(self.writer.group_us.load(Ordering::Relaxed))
+        let Writer { commit_us, sync_us, .. } = &*self.writer;
+        Duration::from_micros(commit_us.load(Ordering::Relaxed) + sync_us.load(Ordering::Relaxed))
+    }
+
+    /// When the last slow sync began. Quick ones may follow it before its jobs have their results.
+    pub fn slow_sync_began(&self) -> Mono {
+        Mono(self.writer.slow_sync_at.load(Ordering::Relaxed))
     }
 
     /// From now on, tells the other nodes how far the stored clock is. Call this when they have accepted this
@@ -289,8 +316,20 @@ impl Committer {
 
     /// Whether a write or a sync has failed. Then the node must be restarted.
     pub fn has_failed(&self) -> bool {
-        self.writer.failed.load(Ordering::Acquire)
+        self.writer.failure.get().is_some()
     }
+
+    /// Whether that failure is a panic, and not a fault of the storage.
+    pub fn has_panicked(&self) -> bool {
+        matches!(self.writer.failure.get(), Some(Cause::InDoubt(why)) if why == syncs::PANICKED)
+    }
+}
+
+/// The receiver for the result of a job, and the future of that result.
+fn expect_result<T: Send + 'static>() -> (Done<T>, impl Future<Output = Result<T, Cause>>) {
+    let (send, receive) = oneshot::channel();
+    let result = async { receive.await.unwrap_or_else(|_| Err(queues::stopping())) };
+    (Box::new(move |result| drop(send.send(result))), result)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //! A vote reads what is stored for its key and for its request id. The offers of a batch differ in both, so none needs the writes of
 //! another, and the result is that of voting on them one after the other.
 
-use super::job::{OfferedWrite, VoteTo};
+use super::job::{Job, OfferedWrite, VoteTo};
 use crate::quorum::consent::Kind;
 use crate::replica::request_packs::PACK_ENTRIES;
 
@@ -32,6 +32,11 @@ impl OfferBatch {
         self.writes.clear();
         self.receivers.clear();
         self.bytes = 0;
+    }
+
+    /// The offers that were not voted on, as jobs again.
+    pub fn into_jobs(self) -> impl Iterator<Item = Job> {
+        self.writes.into_iter().zip(self.receivers).map(|(write, to)| Job::Offer(write, to))
     }
 
     /// Whether the offer may be added. If not, the batch must be voted on first.

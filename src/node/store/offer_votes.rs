@@ -1,7 +1,7 @@
 //! Votes on a batch of offers (`offer_batch.rs`), and stores their versions. `src/quorum/consent.rs` decides; this file collects what
 //! that needs, and writes what it says. The coordinator's own copy votes here like any other.
 //!
-//! The commit thread first looks up what it knows about all offers, and decides all votes. It then writes their results to the storage
+//! A shard first looks up what it knows about all offers, and decides all votes. It then writes their results to the storage
 //! as one batch, and last updates its state in memory. So the offers share one record of the commit log, the locks, and the readings of
 //! the clocks.
 //!
@@ -9,13 +9,17 @@
 //! 1. A vote leaves the node only when the stored bound of the clock is above the stamp of the offer.
 //! 2. A version, the outcome that counts its stamp, and the end of its firm consents are written in one batch.
 //! 3. An offer never fails because another one is refused. A refused batch leaves no trace, so its offers are then tried one by one.
+//!
+//! Caveat: if a client uses one request id for two keys at the same time, and they have different shards, that is not noticed.
 
 use std::slice;
 
+use super::attempt;
 use super::disks::{CHECKED_TWICE_BYTES, has_room_for};
+use super::group::Group;
 use super::job::{OfferedWrite, VoteTo};
 use super::offer_batch::OfferBatch;
-use super::writer::{self, Group, Writer, load_cause};
+use super::writer::{Writer, load_cause};
 use crate::quorum::consent::{Answer, Kind, Known, Standing};
 use crate::replica::request_memory::Location;
 use crate::replica::request_packs::Testimony;
@@ -35,7 +39,7 @@ pub(super) struct Voted {
     pub must_wait: bool,
 }
 
-/// What the commit thread has in memory about one offer.
+/// What the node has in memory about one offer.
 struct Facts {
     /// The open consents for its request id.
     known: Known,
@@ -60,20 +64,22 @@ struct Changes<'a> {
 
 impl Writer {
     /// Votes on the offers, and empties the batch. `group` keeps the answers until they may be sent, which for most is after the sync.
-    /// Errors are sent at once.
+    /// Errors are sent at once. If an attempt fails, the batch stays as it is.
     pub(super) fn answer_offers(&self, offers: &mut OfferBatch, group: &mut Group) {
         let OfferBatch { writes, receivers, .. } = offers;
-        if writes.is_empty() {
+        if writes.is_empty() || attempt::has_failed() {
             return;
         }
-        match self.vote(writes, &mut group.wrote) {
+        match self.vote(writes) {
             Ok(votes) => add_answers(votes.into_iter().zip(receivers.drain(..)), group),
+            Err(_) if attempt::has_failed() => return,
             Err(cause) if writes.len() == 1 || matches!(cause, Cause::InDoubt(_)) => {
                 receivers.drain(..).for_each(|to| to.send(Err(cause.clone())));
             }
+            Err(_) if attempt::needs_commit_thread().is_err() => return,
             Err(_) => {
                 for (write, to) in writes.iter().zip(receivers.drain(..)) {
-                    match self.vote(slice::from_ref(write), &mut group.wrote) {
+                    match self.vote(slice::from_ref(write)) {
                         Ok(votes) => add_answers(votes.into_iter().zip([to]), group),
                         Err(cause) => to.send(Err(cause)),
                     }
@@ -83,9 +89,8 @@ impl Writer {
         offers.clear();
     }
 
-    /// Claims the request ids of the offers, and looks up their facts. No lock is held while another one is taken.
-    fn look_up(&self, writes: &[OfferedWrite]) -> Result<Vec<Facts>, Cause> {
-        let claimed = self.offers.lock().claim_all(writes.iter().map(|write| write.id));
+    /// Looks up the facts of offers whose request ids are claimed. No lock is held while another one is taken.
+    fn look_up(&self, writes: &[OfferedWrite], claimed: Vec<Known>) -> Result<Vec<Facts>, Cause> {
         // The clock is read after the claim. Before the claim another thread can still consent to a greater stamp, and the clock
         // in a vote must not be below any consent.
         let moment = self.moment();
@@ -109,8 +114,15 @@ impl Writer {
     }
 
     /// Votes on all offers, or on none. Only after [`Cause::InDoubt`] may something have been written nevertheless.
-    pub(super) fn vote(&self, writes: &[OfferedWrite], wrote: &mut bool) -> Result<Vec<Voted>, Cause> {
-        let facts = self.look_up(writes)?;
+    pub(super) fn vote(&self, writes: &[OfferedWrite]) -> Result<Vec<Voted>, Cause> {
+        let (claim, claimed) = self.offers.lock().claim_all(writes.iter().map(|write| write.id));
+        let votes = self.vote_on_claimed(writes, claimed);
+        self.offers.lock().release(claim);
+        votes
+    }
+
+    fn vote_on_claimed(&self, writes: &[OfferedWrite], claimed: Vec<Known>) -> Result<Vec<Voted>, Cause> {
+        let facts = self.look_up(writes, claimed)?;
         let mut changes = Changes {
             batch: Batch { writes: Vec::with_capacity(writes.len() + 1) },
             records: Vec::with_capacity(writes.len()),
@@ -123,11 +135,12 @@ impl Writer {
         }
 
         let Changes { mut batch, records, outcomes, consents } = changes;
+        let _in_order = self.order.lock();
         if !outcomes.is_empty() {
             self.remember(&outcomes, Testimony::Sure, &mut batch);
         }
         if !batch.is_empty() {
-            self.write_records(&records, &mut batch, wrote)?;
+            self.write_records(&records, &mut batch)?;
         }
         if !consents.is_empty() {
             let mut offers = self.offers.lock();
@@ -183,14 +196,14 @@ impl Writer {
         if known.firm != before.firm {
             open_offers::store(*id, *tree, &known, &mut changes.batch);
             if self.durability == Durability::Always {
-                self.unsynced.lock().keys.insert(writer::fingerprint(storage_key));
+                self.unsynced.lock().add([&storage_key[..]]);
             }
         }
         if (known.quick, &known.firm) != (before.quick, &before.firm) {
             changes.consents.push((write, known));
         }
         let has_writes = newly_counted.is_some() || changes.batch.writes.len() > writes_before;
-        // A counted stamp may have been written by this very group.
+        // A counted stamp may have been written by a group that is not synced yet.
         let is_in_memory = offer.kind == Kind::Quick && !has_writes && vote.counted.is_none();
         Ok(Voted {
             answer: Answer::Vote(vote),
@@ -252,7 +265,7 @@ fn add_answers(answers: impl ExactSizeIterator<Item = (Voted, VoteTo)>, group: &
     if !early.is_empty() {
         group.early.add(move || early.into_iter().for_each(|(answer, to)| to.send(Ok(answer))));
     }
-    group.acknowledge.push(Box::new(move |synced| {
+    group.waiting.push(Box::new(move |synced| {
         for (answer, to) in waiting {
             to.send(synced.clone().map(|()| answer));
         }

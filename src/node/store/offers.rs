@@ -1,8 +1,8 @@
 //! The consents of this node to the stamps of strict `lww` puts (`src/quorum/consent.rs`): what a vote depends on, and what gets and
-//! copies must do about them. The commit thread votes in `offer_votes.rs`.
+//! copies must do about them. Shards vote in `offer_votes.rs`.
 //!
 //! Invariants:
-//! 1. An `lww` version can also be stored without an offer, for example by a hint or a repair. The commit thread must call
+//! 1. An `lww` version can also be stored without an offer, for example by a hint or a repair. Its job must call
 //!    [`Writer::counts_copy`] before it stores such a version.
 //! 2. A get shows a version that a withdrawal has uncovered only when that is synced. A power cut would make the replica forget that it
 //!    has counted the stamp.
@@ -70,8 +70,8 @@ impl Committer {
         self.writer().is_within_bound(stamp)
     }
 
-    /// Consents to a quick offer of a stamp that this node has just drawn, without the commit thread. So the other replicas get the offer
-    /// while this node still syncs other writes. Returns `None` if the commit thread must decide.
+    /// Consents to a quick offer of a stamp that this node has just drawn, without a job. So the other replicas get the offer
+    /// while this node still syncs other writes. Returns `None` if a job must decide.
     pub fn consent_at_once(&self, write: &OfferedWrite) -> Option<Vote> {
         let writer = self.writer();
         let is_quick = write.offer.kind == Kind::Quick && write.version.is_none();
@@ -244,7 +244,7 @@ impl Writer {
         }
     }
 
-    pub(super) fn adopt(&self, consents: &[FirmConsents], wrote: &mut bool) -> Result<(), Cause> {
+    pub(super) fn adopt(&self, consents: &[FirmConsents]) -> Result<(), Cause> {
         for FirmConsents { id, tree, stamps } in consents {
             let mut known = self.offers.lock().claim(*id);
             for stamp in stamps {
@@ -252,15 +252,15 @@ impl Writer {
             }
             let mut batch = Batch::new();
             open_offers::store(*id, *tree, &known, &mut batch);
-            self.write(&batch, wrote)?;
+            self.write(&batch)?;
             self.offers.lock().set(*id, *tree, known, self.clock.mono());
         }
         Ok(())
     }
 
     /// Forgets the consents whose request ids can't be repeated any more.
-    pub(super) fn expire_offers(&self, wrote: &mut bool) -> Result<(), Cause> {
+    pub(super) fn expire_offers(&self) -> Result<(), Cause> {
         let batch = self.offers.lock().expire(self.clock.mono());
-        if batch.is_empty() { Ok(()) } else { self.write(&batch, wrote) }
+        if batch.is_empty() { Ok(()) } else { self.write(&batch) }
     }
 }

@@ -61,31 +61,26 @@ impl Committer {
 
 impl Writer {
     /// Stores records of a page until its turn is over, from the record with the number `from` on.
-    pub(super) fn store_page(
-        &self,
-        page: &IncomingPage,
-        from: usize,
-        wrote: &mut bool,
-    ) -> Result<PagePart, Cause> {
+    pub(super) fn store_page(&self, page: &IncomingPage, from: usize) -> Result<PagePart, Cause> {
         let began = self.clock.mono();
         if began >= page.until {
             return Err(Cause::NotBegun);
         }
         let took = || Duration::from_micros(self.clock.mono().micros_since(began));
-        self.list_page(page, wrote)?;
+        self.list_page(page)?;
         let mut new = 0;
         for (number, incoming) in page.records.iter().enumerate().skip(from) {
             let took = took();
             if number > from && took >= page.turn {
                 return Ok(PagePart { new, next: Some(number), took });
             }
-            new += usize::from(matches!(self.apply(incoming, wrote)?, ApplyOutcome::Changed(_)));
+            new += usize::from(matches!(self.apply(incoming)?, ApplyOutcome::Changed(_)));
         }
         match &page.position {
             PagePosition::Refill(position) => {
-                self.write(&Batch { writes: vec![position.clone()] }, wrote)?;
+                self.write(&Batch { writes: vec![position.clone()] })?;
             }
-            PagePosition::PartitionCopy(event) => self.step_copy(page.tree, event.clone(), wrote)?,
+            PagePosition::PartitionCopy(event) => self.step_copy(page.tree, event.clone())?,
         }
         Ok(PagePart { new, next: None, took: took() })
     }

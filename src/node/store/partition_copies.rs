@@ -65,39 +65,34 @@ impl Committer {
 }
 
 impl Writer {
-    pub(super) fn follow_map(
-        &self,
-        map: Arc<ClusterMap>,
-        batch: Batch,
-        wrote: &mut bool,
-    ) -> Result<(), Cause> {
+    pub(super) fn follow_map(&self, map: Arc<ClusterMap>, batch: Batch) -> Result<(), Cause> {
         // A cancelled caller may have stored a newer map than the node uses. An older map must not replace it.
         if map.version < self.copies.lock().map().version && !canary::is_on(Canary::StaleMap) {
             return Ok(());
         }
-        self.begin_journals(&map, wrote)?;
+        self.begin_journals(&map)?;
         self.copies.lock().follow(map, self.clock.mono(), self.clock.wall());
         // The state of the partition copies comes first. If a crash keeps only that, the node reads the older map, and
         // follows the newer one again.
-        self.store_copies(wrote)?;
+        self.store_copies()?;
         // The map has the identity of the cluster. A single node that lost it in a crash would start as another cluster.
         self.force_sync(&schema::meta_key(schema::META_MAP));
-        self.write(&batch, wrote)
+        self.write(&batch)
     }
 
-    pub(super) fn step_copy(&self, tree: TreeId, event: Event, wrote: &mut bool) -> Result<(), Cause> {
+    pub(super) fn step_copy(&self, tree: TreeId, event: Event) -> Result<(), Cause> {
         if matches!(event, Event::Deleted(_)) {
             // The records may have been dropped as a range, and the partition may come back.
             self.stamps.lock().forget_tree(tree);
             let gone = self.forest.lock().forget(|known| known == tree);
-            self.write(&gone, wrote)?;
+            self.write(&gone)?;
         }
         self.copies.lock().step(tree, event, self.clock.mono());
-        self.store_copies(wrote)
+        self.store_copies()
     }
 
     /// Stores the partition copies that have changed.
-    fn store_copies(&self, wrote: &mut bool) -> Result<(), Cause> {
+    fn store_copies(&self) -> Result<(), Cause> {
         let writes = {
             let copies = self.copies.lock();
             if copies.has_effects() {
@@ -106,7 +101,7 @@ impl Writer {
             copies.unstored()
         };
         if !writes.is_empty() {
-            self.write(&Batch { writes }, wrote)?;
+            self.write(&Batch { writes })?;
             self.copies.lock().stored();
         }
         Ok(())

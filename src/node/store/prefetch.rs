@@ -33,7 +33,7 @@ const PAGE_RECORD: Duration = Duration::from_micros(8);
 
 /// Belongs to the commit thread.
 pub(super) struct Prefetcher {
-    pub view: Arc<Prefetched>,
+    view: Arc<Prefetched>,
     pool: Handle,
     /// How long a read has lately taken, in microseconds.
     read_us: u64,
@@ -49,12 +49,8 @@ struct Backlog {
 }
 
 impl Prefetcher {
-    pub fn new(storage: Arc<dyn Storage>, pool: Handle) -> Prefetcher {
-        Prefetcher {
-            view: Arc::new(Prefetched { storage, values: Mutex::default(), is_read_twice: false.into() }),
-            pool,
-            read_us: THREAD_WORK_US,
-        }
+    pub fn new(view: Arc<Prefetched>, pool: Handle) -> Prefetcher {
+        Prefetcher { view, pool, read_us: THREAD_WORK_US }
     }
 
     /// Reads for a group. [`Prefetcher::end_group`] must follow its jobs.

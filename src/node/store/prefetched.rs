@@ -1,4 +1,5 @@
-//! The storage as the commit thread sees it: a get first looks among the values that `prefetch.rs` has read for the group.
+//! The storage as the writer sees it. In an attempt it never waits for the disk (`attempt.rs`). On the commit thread a get first looks
+//! among the values that `prefetch.rs` has read for the group.
 //!
 //! The caches of the engine are not enough for this. They may not keep large values, or that a key does not exist.
 //!
@@ -8,9 +9,11 @@ use std::collections::HashMap;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::attempt;
 use crate::storage::upkeep::Upkeep;
 use crate::storage::{Batch, Storage, StorageError, Visit};
 use crate::types::disk::DiskSpace;
@@ -20,14 +23,23 @@ pub(super) type Values = HashMap<Vec<u8>, Option<Vec<u8>>, foldhash::fast::Rando
 
 pub(super) struct Prefetched {
     pub storage: Arc<dyn Storage>,
-    /// Must be emptied after each group, because the drop of a range does not pass through here.
+    /// Must be emptied after each group, because attempts and the drop of a range don't look here.
     pub values: Mutex<Values>,
     /// Whether a get leaves its value here, because an index reads the old record a second time.
     pub is_read_twice: AtomicBool,
 }
 
+impl Prefetched {
+    pub fn new(storage: Arc<dyn Storage>) -> Prefetched {
+        Prefetched { storage, values: Mutex::default(), is_read_twice: false.into() }
+    }
+}
+
 impl Storage for Prefetched {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        if !attempt::may_wait() {
+            return attempt::step(|| self.storage.get_cached(key));
+        }
         let known = match self.is_read_twice.load(Ordering::Relaxed) {
             true => self.values.lock().get(key).cloned(),
             false => self.values.lock().remove(key),
@@ -36,6 +48,11 @@ impl Storage for Prefetched {
     }
 
     fn write(&self, batch: &Batch) -> Result<(), StorageError> {
+        if !attempt::may_wait() {
+            return attempt::step(|| {
+                self.storage.try_write(batch)?.then_some(()).ok_or(StorageError::NotCached)
+            });
+        }
         let mut values = self.values.lock();
         if !values.is_empty() {
             batch.writes.iter().for_each(|write| drop(values.remove(write.key())));
@@ -55,6 +72,7 @@ impl Storage for Prefetched {
         reverse: bool,
         visit: Visit<'_>,
     ) -> Result<(), StorageError> {
+        attempt::needs_commit_thread()?;
         self.storage.scan(from, to, reverse, visit)
     }
 
@@ -72,6 +90,10 @@ impl Storage for Prefetched {
 
     fn disk_space(&self) -> Option<DiskSpace> {
         self.storage.disk_space()
+    }
+
+    fn sync_takes(&self) -> Duration {
+        self.storage.sync_takes()
     }
 
     fn upkeep(&self) -> Option<&dyn Upkeep> {

@@ -1,4 +1,4 @@
-//! What the commit thread does to remember the outcomes of requests (`src/replica/request_memory.rs`), and how the rest of the
+//! What the writer does to remember the outcomes of requests (`src/replica/request_memory.rs`), and how the rest of the
 //! node finds them.
 
 use parking_lot::RwLockReadGuard;
@@ -137,14 +137,14 @@ impl Writer {
         outcomes.iter().flatten().any(|known| known.dot.is_some() || rank(known) >= rank(&request.outcome))
     }
 
-    pub(super) fn forget_requests(&self, most: usize, wrote: &mut bool) -> Result<bool, Cause> {
-        self.expire_offers(wrote)?;
+    pub(super) fn forget_requests(&self, most: usize) -> Result<bool, Cause> {
+        self.expire_offers()?;
         let step = self.read_requests().forget(&*self.storage, self.clock.mono(), most);
         let step = step.map_err(|error| Cause::Storage(error.to_string()))?;
         if step.is_empty() {
             return Ok(false);
         }
-        self.write(&step.batch, wrote)?;
+        self.write(&step.batch)?;
         self.change_requests(|memory| memory.forgotten(step));
         Ok(true)
     }

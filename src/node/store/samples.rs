@@ -39,5 +39,6 @@ pub fn parts(storage: Arc<dyn Storage>, map: watch::Receiver<Arc<ClusterMap>>) -
         metrics: Arc::default(),
         directory_level: ReleaseLevel::NEWEST,
         map,
+        shards: 1,
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of the commit thread: dropped keyspaces and damaged records.
+//! Tests of the writer: dropped keyspaces and damaged records.
 
 mod copies;
 mod duplicates;
@@ -8,10 +8,11 @@ mod offers;
 mod outdated;
 mod page;
 mod restart;
+mod shards;
 mod stamps;
 
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use super::job::{Origin, Restored};
 use super::*;
@@ -41,6 +42,15 @@ fn halted(map: ClusterMap) -> (Arc<MemoryStorage>, watch::Sender<Arc<ClusterMap>
     let maps = watch::Sender::new(Arc::new(map));
     let writer = Writer::new(samples::parts(storage.clone(), maps.subscribe()));
     (storage, maps, writer)
+}
+
+impl Writer {
+    /// Does for a written group what the log thread and its shard do.
+    fn sync_and_acknowledge(&self, group: group::Group) {
+        let covered = self.unsynced.lock().covered();
+        self.sync_up_to(covered);
+        group.acknowledge(&self.failure.get().cloned().map_or(Ok(()), Err));
+    }
 }
 
 /// Rebuilds a few small regions.
@@ -104,7 +114,7 @@ fn a_damaged_record_leaves_the_tree_and_comes_back_with_its_healing() {
     };
     let run = |job: Job| {
         let group = writer.write_group(&mut vec![job]).expect("not failed");
-        writer.sync(group).acknowledge();
+        writer.sync_and_acknowledge(group);
     };
     let apply = |record: Record, fresh| {
         let bytes = codec::encode_record(&record).into();
@@ -178,7 +188,7 @@ fn a_new_write_replaces_a_damaged_only_copy_and_no_other() {
             let (send, receive) = std::sync::mpsc::channel();
             let job = Job::Mint(mint.clone(), Box::new(drop), Box::new(move |done| drop(send.send(done))));
             let group = writer.write_group(&mut vec![job]).expect("not failed");
-            writer.sync(group).acknowledge();
+            writer.sync_and_acknowledge(group);
             receive.recv().expect("answered")
         };
         let first = write().expect("minted");
@@ -215,7 +225,7 @@ fn a_late_write_of_a_dropped_keyspace_is_refused() {
     let outcomes = Arc::new(Mutex::new(Vec::new()));
     let run = |keyspace| {
         let group = writer.write_group(&mut jobs(keyspace, &outcomes)).expect("not failed");
-        writer.sync(group).acknowledge();
+        writer.sync_and_acknowledge(group);
         (std::mem::take(&mut *outcomes.lock()), storage.disk_bytes())
     };
     assert_eq!(run(2).0, [None, None]);
@@ -278,7 +288,7 @@ fn an_old_hint_is_refused_once_something_was_purged() {
         apply(b"deleted", value(), None),
     ];
     let group = writer.write_group(&mut jobs).expect("not failed");
-    writer.sync(group).acknowledge();
+    writer.sync_and_acknowledge(group);
     let outcomes = outcomes.lock();
     assert!(matches!(outcomes[0], ApplyOutcome::Changed(_)), "nothing was purged yet: {outcomes:?}");
     assert_eq!(outcomes[2], ApplyOutcome::Unchanged, "the tombstone is still there");

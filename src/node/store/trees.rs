@@ -84,7 +84,7 @@ impl Writer {
     }
 
     /// Stores some regions, or `all`, and deletes the trees of dropped keyspaces.
-    pub(super) fn tend(&self, all: bool, wrote: &mut bool) -> Result<Health, Cause> {
+    pub(super) fn tend(&self, all: bool) -> Result<Health, Cause> {
         let mut forest = self.forest.lock();
         let now = self.clock.mono();
         let (before, most) = match all {
@@ -93,13 +93,13 @@ impl Writer {
         };
         let (batch, count) = forest.store(before, most);
         for writes in batch.writes.chunks(STORE_REGIONS) {
-            self.write(&Batch { writes: writes.to_vec() }, wrote)?;
+            self.write(&Batch { writes: writes.to_vec() })?;
         }
         forest.stored(count);
         let map = self.map.borrow().clone();
         let gone = forest.forget(|tree| map.has_dropped(tree.keyspace));
         for writes in gone.writes.chunks(STORE_REGIONS) {
-            self.write(&Batch { writes: writes.to_vec() }, wrote)?;
+            self.write(&Batch { writes: writes.to_vec() })?;
         }
         Ok(forest.health())
     }

@@ -1,4 +1,4 @@
-//! What the commit thread does to make a new version (`src/replica/mint.rs`), and when other nodes may have it.
+//! What the writer does to make a new version (`src/replica/mint.rs`), and when other nodes may have it.
 
 use super::disks::CHECKED_TWICE_BYTES;
 use super::writer::{Writer, mint_cause};
@@ -18,7 +18,7 @@ impl Writer {
     }
 
     /// Makes a new version and writes it. It is not synced yet.
-    pub(super) fn mint(&self, write: &Mint, wrote: &mut bool) -> Result<Minted, Cause> {
+    pub(super) fn mint(&self, write: &Mint) -> Result<Minted, Cause> {
         let bytes = write.payload.bytes();
         if bytes >= CHECKED_TWICE_BYTES && self.storage.check_room(bytes as u64) == Err(StorageError::Full) {
             return Err(self.disk_full());
@@ -40,9 +40,9 @@ impl Writer {
             },
         };
         match minted {
-            Err(MintError::Load(LoadError::Damaged(why))) => self.mint_onto_damaged(why, write, wrote),
+            Err(MintError::Load(LoadError::Damaged(why))) => self.mint_onto_damaged(why, write),
             Err(error) => Err(mint_cause(error)),
-            Ok(minted) => self.write_minted(&write.storage_key, minted, wrote),
+            Ok(minted) => self.write_minted(&write.storage_key, minted),
         }
     }
 
@@ -58,18 +58,13 @@ impl Writer {
             && minted.dot.is_none_or(|dot| dot.actor.incarnation == self.minter.lock().incarnation_at_start())
     }
 
-    pub(super) fn write_minted(
-        &self,
-        storage_key: &[u8],
-        mut minted: Minted,
-        wrote: &mut bool,
-    ) -> Result<Minted, Cause> {
+    pub(super) fn write_minted(&self, storage_key: &[u8], mut minted: Minted) -> Result<Minted, Cause> {
         // A fallback stores no record but a hint. It remembers the request together with that hint.
         if let Some(entry) = minted.entry.filter(|_| minted.change.is_some()) {
             self.remember(&[entry], Testimony::Unsure, &mut minted.batch);
         }
         let mut batch = std::mem::take(&mut minted.batch);
-        self.write_record(storage_key, &mut batch, minted.change, wrote)
+        self.write_record(storage_key, &mut batch, minted.change)
             .inspect_err(|_| self.minter.lock().forget_leases())?;
         if minted.versions > SIBLINGS_WARN {
             self.metrics.many_siblings.inc();

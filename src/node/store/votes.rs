@@ -1,4 +1,4 @@
-//! What the commit thread does for Paxos: it accepts versions of `cas` keyspaces, and stores the bound of their promises
+//! What the writer does for Paxos: it accepts versions of `cas` keyspaces, and stores the bound of their promises
 //! (`src/replica/promises.rs`) and the votes on the cluster map. All are synced before they are told, also with `durability = "interval"`.
 
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::Committer;
 use super::job::{Job, Vote};
-use super::writer::{Writer, fingerprint, load_cause};
+use super::writer::{Writer, load_cause};
 use crate::quorum::cas::messages::Response;
 use crate::replica::mint::put_number;
 use crate::replica::promises::{KeyHash, Promises};
@@ -37,19 +37,19 @@ impl Writer {
     /// Must be called before the key is written. Its group is then synced with any durability, and readers wait for that.
     pub(super) fn force_sync(&self, key: &[u8]) {
         if self.durability == Durability::Interval {
-            self.unsynced.lock().keys.insert(fingerprint(key));
+            self.unsynced.lock().add([key]);
         }
     }
 
     /// Writes a batch, and forces a sync if it has a metadata key, even with `durability = "interval"`. Other nodes
     /// rely on such keys, for example on this node's vote on the next cluster map, so a crash must not lose them.
-    pub(super) fn write_own_state(&self, batch: &Batch, wrote: &mut bool) -> Result<(), Cause> {
+    pub(super) fn write_own_state(&self, batch: &Batch) -> Result<(), Cause> {
         for write in &batch.writes {
             if write.key().first() == Some(&schema::META_TAG) {
                 self.force_sync(write.key());
             }
         }
-        self.write(batch, wrote)
+        self.write(batch)
     }
 
     fn check_room(&self, bytes: usize) -> Result<(), Cause> {
@@ -59,19 +59,15 @@ impl Writer {
         }
     }
 
-    pub(super) fn bound_promises(
-        &self,
-        promises: &Mutex<Promises>,
-        wrote: &mut bool,
-    ) -> Result<Option<BallotNumber>, Cause> {
+    pub(super) fn bound_promises(&self, promises: &Mutex<Promises>) -> Result<Option<BallotNumber>, Cause> {
         let Some(bound) = promises.lock().wanted_bound() else { return Ok(None) };
         let mut batch = Batch::new();
         put_number(&mut batch, schema::META_BALLOT_BOUND, bound.0);
         self.force_sync(&schema::meta_key(schema::META_BALLOT_BOUND));
-        self.write(&batch, wrote).map(|()| Some(bound))
+        self.write(&batch).map(|()| Some(bound))
     }
 
-    pub(super) fn accept(&self, vote: &Vote, wrote: &mut bool) -> Result<Response, Cause> {
+    pub(super) fn accept(&self, vote: &Vote) -> Result<Response, Cause> {
         let Vote { promises, storage_key, version, bytes } = vote;
         // The promise has just read this record, or the last vote has written it. So it is in a cache.
         let old = stored::load(&*self.storage, storage_key).map_err(|error| {
@@ -100,7 +96,7 @@ impl Writer {
             return Ok(Response::Outbid(greatest));
         }
         self.force_sync(storage_key);
-        let written = self.write_record(storage_key, &mut batch, Some(change), wrote);
+        let written = self.write_record(storage_key, &mut batch, Some(change));
         promises.lock().end_accept(written.is_ok().then_some(version.ballot));
         written.map(|()| Response::Accepted)
     }

@@ -1,8 +1,7 @@
-//! Carries out the jobs of the commit thread. No other code writes to the storage of a node.
+//! The state that all writes of a node share, and the way from a job to the storage. No other code writes to the storage of a node.
 //!
-//! The jobs that wait are carried out one after the other, synced together, and then acknowledged. Each job
-//! reads, merges and writes before the next one begins. So two writes to one key can't overwrite each other. Offers that follow each
-//! other and have nothing in common are carried out as one job (`offer_batch.rs`).
+//! Shards and the commit thread carry out their groups of jobs here (`group.rs`). The keys of a partition belong to one shard, so
+//! offers read their records and decide in parallel, and hold [`Writer::order`] only to write. Each other job holds it from start to end.
 //!
 //! Invariants:
 //! 1. With `durability = "always"` nothing is acknowledged before it is synced. If a reader finds a key that
@@ -20,16 +19,15 @@
 //! 6. While the owners of partitions change, a write is made only if this node still counts as an owner when its turn
 //!    comes (`src/node/store/partition_copies.rs`). So nothing is acknowledged that another node has not copied.
 
-use std::collections::{BTreeSet, HashSet};
-use std::hash::BuildHasher as _;
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 
-use super::job::{Done, EarlyResults, Job, copy_cause, dropped_keyspace, refuse, stamp_of};
-use super::offer_batch::OfferBatch;
+use super::attempt;
+use super::unsynced::Unsynced;
 use crate::antientropy::forest::Forest;
 use crate::canary::{self, Canary};
 use crate::node::host::env::Clock;
@@ -55,7 +53,7 @@ use crate::version::fingerprint::HashedChange;
 use crate::version::hlc::Stamp;
 use crate::version::record::Change;
 
-/// The parts that the commit thread uses.
+/// The parts that the writer uses.
 pub struct Parts {
     /// The storage.
     pub storage: Arc<dyn Storage>,
@@ -81,20 +79,16 @@ pub struct Parts {
     pub directory_level: ReleaseLevel,
     /// The cluster map.
     pub map: watch::Receiver<Arc<ClusterMap>>,
+    /// How many shards carry out the jobs.
+    pub shards: usize,
 }
 
-/// The keys that are written and not yet synced.
-#[derive(Default)]
-pub struct Unsynced {
-    /// The number of the group that is in progress.
-    pub group: u64,
-    /// Fingerprints of the keys.
-    pub keys: HashSet<u64, foldhash::fast::FixedState>,
-}
-
-/// The state of the commit thread. Readers share it.
+/// The state of the shards and the commit thread. Readers share it.
 pub struct Writer {
     pub(super) storage: Arc<dyn Storage>,
+    /// Packs of request ids, entries of journals, marks of trees and bounds of the clock must reach the log in the order in which they
+    /// are made. Promises and claims of request ids also expect one job at a time, unless it is an offer. This lock is taken before all others.
+    pub(super) order: Mutex<()>,
     pub(super) minter: Mutex<Minter>,
     pub(super) forest: Mutex<Forest>,
     pub(super) quarantine: Mutex<Quarantine>,
@@ -112,20 +106,23 @@ pub struct Writer {
     pub(super) offers: Mutex<OpenOffers>,
     pub(super) refill: Arc<Refill>,
     pub(super) unsynced: Mutex<Unsynced>,
-    /// The number of the last group that was synced, or has failed.
+    /// The groups up to this number are synced.
     pub(super) synced: watch::Sender<u64>,
-    /// Whether a write or a sync has failed.
-    pub(super) failed: AtomicBool,
+    /// The first write or sync that has failed.
+    pub(super) failure: OnceLock<Cause>,
     /// Whether the node stops.
     pub(super) stopping: AtomicBool,
     /// Knows where the outcomes of requests are stored.
     pub(super) requests: RwLock<RequestMemory>,
     /// The data directory has at least this level.
     pub(super) directory_level: Mutex<ReleaseLevel>,
-    /// How long the last group took, in microseconds.
-    pub(super) group_us: AtomicU64,
+    /// How long the commit thread has lately worked on a group, and how long the last sync took, in microseconds.
+    pub(super) commit_us: AtomicU64,
+    pub(super) sync_us: AtomicU64,
+    /// When the last slow sync began, in microseconds of the monotonic clock.
+    pub(super) slow_sync_at: AtomicU64,
     /// When the bound of the clock was last written, in microseconds of the monotonic clock.
-    bound_at: AtomicU64,
+    pub(super) bound_at: AtomicU64,
     /// The bound of the clock that is on stable storage. It is 0 if writes are acknowledged before they are
     /// synced.
     pub(super) durable_clock: AtomicU64,
@@ -137,45 +134,6 @@ pub struct Writer {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) map: watch::Receiver<Arc<ClusterMap>>,
-}
-
-/// While anything is written, the bound of the clock is increased at least this often, in microseconds. The
-/// bound shows other nodes when a disk was replaced by an older copy. Stamps are not enough for that, because
-/// they may not grow while the clock is behind them.
-const BOUND_EVERY_US: u64 = 1_000_000;
-
-/// A short hash of a key, for the set of keys that are not yet synced.
-pub fn fingerprint(key: &[u8]) -> u64 {
-    foldhash::quality::FixedState::default().hash_one(key)
-}
-
-/// Acknowledges a job after its sync, or reports why the sync has failed.
-type Acknowledge = Box<dyn FnOnce(Result<(), Cause>) + Send>;
-
-/// Jobs that were carried out together, and wait for their sync.
-#[derive(Default)]
-pub(super) struct Group {
-    number: u64,
-    pub acknowledge: Vec<Acknowledge>,
-    /// The new versions that other nodes may have before the sync.
-    pub early: EarlyResults,
-    pub wrote: bool,
-    /// The bound of the clock that was last written.
-    clock_bound: Stamp,
-}
-
-/// The jobs of a group after its sync.
-#[must_use = "the jobs wait for their results"]
-pub(super) struct Results {
-    acknowledge: Vec<Acknowledge>,
-    synced: Result<(), Cause>,
-}
-
-impl Results {
-    /// Gives each job its result.
-    pub fn acknowledge(self) {
-        self.acknowledge.into_iter().for_each(|done| done(self.synced.clone()));
-    }
 }
 
 /// Reads the remembered requests. This must be done before the node answers anything, or it would take repeated requests for
@@ -217,12 +175,14 @@ impl Writer {
             metrics,
             map,
             directory_level,
+            ..
         } = parts;
         let mut requests = load_requests(&*storage, clock.mono());
         let offers = load_offers(&*storage, clock.mono(), minter.clock().bound(), &mut requests);
         metrics.requests_remembered.set(requests.count());
         Writer {
             storage,
+            order: Mutex::default(),
             offers: Mutex::new(offers),
             refill,
             minter: Mutex::new(minter),
@@ -237,11 +197,13 @@ impl Writer {
             copied: Mutex::default(),
             unsynced: Mutex::default(),
             synced: watch::Sender::new(0),
-            failed: AtomicBool::new(false),
+            failure: OnceLock::new(),
             stopping: AtomicBool::new(false),
             requests: RwLock::new(requests),
             directory_level: Mutex::new(directory_level),
-            group_us: AtomicU64::new(0),
+            commit_us: AtomicU64::new(0),
+            sync_us: AtomicU64::new(0),
+            slow_sync_at: AtomicU64::new(0),
             bound_at: AtomicU64::new(0),
             durable_clock: AtomicU64::new(0),
             kept_bound: AtomicU64::new(0),
@@ -258,142 +220,8 @@ impl Writer {
         self.stopping.load(Ordering::Acquire)
     }
 
-    /// Carries out the jobs that wait. Returns `None` if the storage has failed before.
-    pub(super) fn write_group(&self, jobs: &mut Vec<Job>) -> Option<Group> {
-        if self.failed.load(Ordering::Acquire) {
-            let cause = Cause::Storage("a sync has failed; the node must be restarted".into());
-            jobs.drain(..).for_each(|job| refuse(job, cause.clone()));
-            return None;
-        }
-        self.metrics.commit_groups.inc();
-        self.metrics.commit_jobs.inc_by(u64::try_from(jobs.len()).unwrap_or(0));
-        let number = {
-            let mut unsynced = self.unsynced.lock();
-            unsynced.group += 1;
-            unsynced.group
-        };
-        let mut group = Group { number, ..Group::default() };
-        if let Err(cause) = self.follow_stamps(jobs, &mut group.wrote) {
-            jobs.drain(..).for_each(|job| refuse(job, cause.clone()));
-        }
-        // The map is read after the jobs were taken, see invariant 5.
-        let map = self.map.borrow().clone();
-        let mut offers = OfferBatch::for_jobs(jobs.len());
-        for job in jobs.drain(..) {
-            if let Some(id) = dropped_keyspace(&job, &map) {
-                refuse(job, Cause::UnknownKeyspace(format!("id {id}, dropped")));
-                continue;
-            }
-            if !matches!(&job, Job::Offer(write, _) if offers.has_room_for(write)) {
-                self.answer_offers(&mut offers, &mut group);
-            }
-            let acknowledge = self.run_job(job, &mut offers, &mut group.early, &mut group.wrote);
-            group.acknowledge.extend(acknowledge);
-        }
-        self.answer_offers(&mut offers, &mut group);
-        group.clock_bound = self.minter.lock().clock().bound();
-        Some(group)
-    }
-
-    /// Keeps invariant 4: sets the clock forward to the stamps of these jobs, and writes its new bound.
-    fn follow_stamps(&self, jobs: &[Job], wrote: &mut bool) -> Result<(), Cause> {
-        let now = self.clock.mono();
-        let is_due = now.micros_since(Mono(self.bound_at.load(Ordering::Relaxed))) > BOUND_EVERY_US;
-        let bound = self.minter.lock().follow(jobs.iter().filter_map(stamp_of), is_due);
-        if bound.writes.is_empty() {
-            return Ok(());
-        }
-        self.bound_at.store(now.0, Ordering::Relaxed);
-        self.write(&bound, wrote).inspect_err(|_| self.minter.lock().forget_leases())
-    }
-
-    /// Syncs a group. Early versions that were not taken from it are never announced.
-    pub(super) fn sync(&self, group: Group) -> Results {
-        let Group { number, acknowledge, wrote, clock_bound, .. } = group;
-        assert!(number > *self.synced.borrow(), "groups are synced in the order in which they were written");
-        let is_forced = || !self.unsynced.lock().keys.is_empty();
-        let result = if wrote && (self.durability == Durability::Always || is_forced()) {
-            self.storage.sync().map_err(|error| Cause::InDoubt(error.to_string()))
-        } else {
-            Ok(())
-        };
-        let result = match self.failed.load(Ordering::Acquire) {
-            true => result.and(Err(Cause::InDoubt("a write has failed; the node must be restarted".into()))),
-            false => result,
-        };
-        if let Err(cause) = &result {
-            tracing::error!(?cause, "the storage failed: this node acknowledges nothing any more");
-            self.failed.store(true, Ordering::Release);
-        } else {
-            self.unsynced.lock().keys.clear();
-            self.kept_bound.fetch_max(clock_bound.0, Ordering::Relaxed);
-            if self.durability == Durability::Always && self.tells_clock.load(Ordering::Acquire) {
-                self.durable_clock.fetch_max(clock_bound.0, Ordering::AcqRel);
-            }
-        }
-        self.synced.send_replace(number);
-        Results { acknowledge, synced: result }
-    }
-
-    /// Carries out one job. Returns the function that acknowledges it, which must be called after the sync. An offer is only added to
-    /// `offers`.
-    fn run_job(
-        &self,
-        job: Job,
-        offers: &mut OfferBatch,
-        early: &mut EarlyResults,
-        wrote: &mut bool,
-    ) -> Option<Acknowledge> {
-        match job {
-            Job::Mint(write, .., done) if write.is_outdated(self.clock.mono()) => {
-                done(Err(Cause::NotBegun));
-                None
-            }
-            Job::Mint(write, on_made, done) => {
-                let minted = self.mint(&write, wrote);
-                if let Ok(minted) = &minted
-                    && self.may_leave_early(&write, minted)
-                {
-                    let minted = minted.clone();
-                    early.add(move || on_made(minted));
-                }
-                once_synced(minted, done)
-            }
-            Job::Offer(write, to) => {
-                offers.push(write, to);
-                None
-            }
-            Job::Adopt(consents, done) => once_synced(self.adopt(&consents, wrote), done),
-            Job::Apply(incoming, done) => once_synced(self.apply(&incoming, wrote), done),
-            Job::Accept(vote, done) => once_synced(self.accept(&vote, wrote), done),
-            Job::BoundPromises(promises, done) => once_synced(self.bound_promises(&promises, wrote), done),
-            Job::Page(page, from, done) => once_synced(self.store_page(&page, from, wrote), done),
-            Job::Write(batch, done) => once_synced(self.write_own_state(&batch, wrote), done),
-            Job::Gap(keyspace, gap, done) => once_synced(self.list_gap(keyspace, gap, wrote), done),
-            Job::Build(step, done) => once_synced(self.build_index(&step, wrote), done),
-            Job::Purge(doomed, done) => once_synced(self.purge(&doomed, wrote), done),
-            Job::Forget(most, done) => once_synced(self.forget_requests(most, wrote), done),
-            Job::Tend(all, done) => once_synced(self.tend(all, wrote), done),
-            Job::SetAside(key, done) => once_synced(self.set_aside(&key, wrote), done),
-            Job::Restore(key, held, done) => once_synced(self.restore(&key, &held, wrote), done),
-            Job::Mend(mending, done) => once_synced(self.mend(&mending, wrote), done),
-            Job::Follow(map, batch, done) => once_synced(self.follow_map(map, batch, wrote), done),
-            Job::PartitionCopy(tree, event, done) => once_synced(self.step_copy(tree, event, wrote), done),
-            Job::If(condition, job) => {
-                let checked = self.copies.lock().check(condition);
-                match checked {
-                    Ok(()) => self.run_job(*job, offers, early, wrote),
-                    Err(refusal) => {
-                        refuse(*job, copy_cause(refusal));
-                        None
-                    }
-                }
-            }
-        }
-    }
-
     /// Deletes the given dead records with their index entries, except those that have changed since.
-    fn purge(&self, doomed: &[DeadRecord], wrote: &mut bool) -> Result<usize, Cause> {
+    pub(super) fn purge(&self, doomed: &[DeadRecord]) -> Result<usize, Cause> {
         let mut purged = 0;
         for DeadRecord { storage_key, digest } in doomed {
             let found = match stored::load(&*self.storage, storage_key) {
@@ -413,14 +241,14 @@ impl Writer {
             assert!(blind || found.record.live(WallMs(u64::MAX)).is_empty(), "only dead records are purged");
             if purged == 0 {
                 let last = last_purge::before_purge(&*self.storage, self.clock.wall());
-                self.write(&last, wrote)?;
+                self.write(&last)?;
             }
             let mut batch = Batch::new();
             batch.delete(storage_key.clone());
             batch.delete(schema::dead_key(since, storage_key));
             let before = Some(found.record.digest());
             let change = Change { before, after: None, dead_since: None };
-            self.write_record(storage_key, &mut batch, Some(change), wrote)?;
+            self.write_record(storage_key, &mut batch, Some(change))?;
             purged += 1;
         }
         Ok(purged)
@@ -431,17 +259,16 @@ impl Writer {
         &self,
         records: &[(&[u8], HashedChange)],
         batch: &mut Batch,
-        wrote: &mut bool,
     ) -> Result<(), Cause> {
         if records.is_empty() {
-            return self.write(batch, wrote);
+            return self.write(batch);
         }
         let mut written = batch.writes.iter().map(Write::key);
         assert!(
             records.iter().all(|(storage_key, _)| written.any(|key| key == *storage_key)),
             "the Merkle tree must not be told of a record that the batch does not write"
         );
-        let mut forest = self.forest.lock();
+        let mut forest = attempt::lock(&self.forest).map_err(storage_cause)?;
         for (storage_key, change) in records {
             if let Some(mark) = forest.before_write(storage_key) {
                 batch.writes.insert(0, mark);
@@ -450,7 +277,7 @@ impl Writer {
                 batch.put(schema::dead_key(since, storage_key), Vec::new());
             }
         }
-        self.write(batch, wrote)?;
+        self.write(batch)?;
         let now = self.clock.mono();
         for (storage_key, change) in records {
             forest.written(now, storage_key, *change);
@@ -467,19 +294,19 @@ impl Writer {
     }
 
     /// Writes a batch, with the entries that indexes need for it. Its keys count as unsynced before readers can see them.
-    pub(super) fn write(&self, batch: &Batch, wrote: &mut bool) -> Result<(), Cause> {
+    pub(super) fn write(&self, batch: &Batch) -> Result<(), Cause> {
         let indexed = self.with_entries(batch);
         if self.durability == Durability::Always {
-            let mut unsynced = self.unsynced.lock();
-            unsynced.keys.extend(batch.writes.iter().map(|write| fingerprint(write.key())));
+            self.unsynced.lock().add(batch.writes.iter().map(Write::key));
         }
-        *wrote = true;
         let growth = self.read_requests().growth(&*self.storage, batch);
         let written = self.storage.write(indexed.as_ref().unwrap_or(batch)).map_err(|error| match error {
-            StorageError::Full | StorageError::Unreadable(_) => Cause::Storage(error.to_string()),
+            StorageError::Full | StorageError::Unreadable(_) | StorageError::NotCached => {
+                Cause::Storage(error.to_string())
+            }
             StorageError::LongKey { .. } => Cause::Invalid(Invalid::new("key", error.to_string())),
             error => {
-                self.failed.store(true, Ordering::Release);
+                self.fail(error.to_string());
                 Cause::InDoubt(error.to_string())
             }
         });
@@ -491,16 +318,9 @@ impl Writer {
     }
 }
 
-/// Returns the function that acknowledges a successful job, to be called after the sync. The failure of a job
-/// is reported at once.
-fn once_synced<T: Send + 'static>(result: Result<T, Cause>, done: Done<T>) -> Option<Acknowledge> {
-    match result {
-        Ok(value) => Some(Box::new(move |synced| done(synced.map(|()| value)))),
-        Err(cause) => {
-            done(Err(cause));
-            None
-        }
-    }
+/// The failure of a job that the storage has refused.
+pub(super) fn storage_cause(error: StorageError) -> Cause {
+    Cause::Storage(error.to_string())
 }
 
 /// The failure of a request that needed a record which can't be read.

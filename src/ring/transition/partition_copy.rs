@@ -217,7 +217,7 @@ impl PartitionCopy {
     }
 
     /// Checks whether the node may store and acknowledge a write of a client, whose coordinator has this epoch.
-    /// The commit thread must check it when it writes, also for the coordinator's own copy.
+    /// A job must check it when it writes, also for the coordinator's own copy.
     pub fn check_write(&self, epoch: MapVersion) -> Result<(), Refusal> {
         let Some(stake) = &self.stake else { return Err(Refusal::IsBehind) };
         match epoch.cmp(&stake.epoch) {

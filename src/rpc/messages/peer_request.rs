@@ -68,7 +68,7 @@ impl PeerRefusal {
         PeerRefusal::new(Reason::DiskFull, "the disk is full")
     }
 
-    /// Makes the refusal of a request whose job the commit thread has not done.
+    /// Makes the refusal of a request whose job was not done.
     pub fn of_job(cause: Cause) -> PeerRefusal {
         match cause {
             Cause::Overloaded(_) => PeerRefusal::new(Reason::Overloaded, "the commit queue is full"),

@@ -45,7 +45,6 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use self::files::Log;
 use self::segment::Segment;
-use self::syncs::Freeze;
 use self::tables::{Chunk, Table, Tables};
 use super::engine::{DiskEngine, Engine, Entry};
 use super::upkeep::Upkeep;
@@ -437,7 +436,7 @@ impl<E: Engine + ?Sized> Storage for Logged<E> {
     }
 
     fn sync(&self) -> Result<(), StorageError> {
-        self.sync_and_freeze(Freeze::WhenDue)
+        self.sync_log()
     }
 
     fn disk_bytes(&self) -> u64 {

@@ -20,7 +20,7 @@ const KEPT_BUFFER_BYTES: usize = 2 << 20;
 
 /// When a sync freezes the active table. That never happens while the table is empty, or another one is frozen.
 #[derive(Clone, Copy)]
-pub(super) enum Freeze {
+enum Freeze {
     WhenDue,
     Now,
 }
@@ -32,7 +32,12 @@ impl<E: Engine + ?Sized> Logged<E> {
         self.sync_and_freeze(Freeze::Now)
     }
 
-    pub(super) fn sync_and_freeze(&self, freeze: Freeze) -> Result<(), StorageError> {
+    /// See [`crate::storage::Storage::sync`].
+    pub(super) fn sync_log(&self) -> Result<(), StorageError> {
+        self.sync_and_freeze(Freeze::WhenDue)
+    }
+
+    fn sync_and_freeze(&self, freeze: Freeze) -> Result<(), StorageError> {
         let mut records = self.syncing.lock();
         let mut log = self.log.lock();
         // The sync of another thread may have failed while this one waited. A second try would leave a hole, and report success.

@@ -12,7 +12,7 @@ use crate::types::time::Mono;
 /// Something that a request waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
-    /// Its turn: at the commit thread, at a thread that reads, or after a write with the same `cas` key or request id.
+    /// Its turn: at its shard, at a thread that reads, or after a write with the same `cas` key or request id.
     Queue,
     /// The node's own storage.
     Disk,
@@ -68,14 +68,16 @@ impl Timeline {
     }
 
     /// Says that the present wait for the disk was one in its queue until `at`. A write learns this only when it is stored.
-    pub fn reached_disk(&mut self, at: Mono) {
-        if let Some((_, Some(since))) = self.find(Stage::Disk)
-            && *since < at
-        {
-            let queued = std::mem::replace(since, at);
-            self.begin(Stage::Queue, queued);
-            self.end(Stage::Queue, at, true);
+    /// Returns false if the wait had not begun by then.
+    pub fn reached_disk(&mut self, at: Mono) -> bool {
+        let Some((_, Some(since))) = self.find(Stage::Disk) else { return false };
+        if *since >= at {
+            return false;
         }
+        let queued = std::mem::replace(since, at);
+        self.begin(Stage::Queue, queued);
+        self.end(Stage::Queue, at, true);
+        true
     }
 
     /// Ends all waits, because the request goes on without their answers.

@@ -147,7 +147,7 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
             stamp_cache_bytes: if setup.has_uncached_nodes && index % 3 == 2 { 0 } else { 1 << 20 },
             compact_bytes: 0,
         },
-        runtime: RuntimeConfig { threads: 1 },
+        runtime: RuntimeConfig { threads: if setup.has_shards { 1 << (index % 3) } else { 1 } },
         http: Default::default(),
         upgrade: UpgradeConfig { settle_ms: setup.settle_ms },
         security: SecurityConfig { mode: setup.mode, ..Default::default() },
@@ -239,10 +239,14 @@ pub(super) fn add_host(
     loss: &Loss,
 ) -> Arc<Host> {
     let config = config(index, setup);
+    let storage = Arc::new(MemoryStorage::new());
+    if setup.has_shards {
+        storage.set_busy_every(13);
+    }
     let host = Arc::new(Host {
         name: config.node.name.clone(),
         id: config.node.id,
-        storage: Arc::new(MemoryStorage::new()),
+        storage,
         offset: Arc::new(AtomicU64::new(setup.offsets[index])),
         leaves: AtomicBool::new(false),
         lives: AtomicU64::new(0),

@@ -62,6 +62,8 @@ pub struct Setup {
     pub sites: usize,
     /// Whether each third node runs without a stamp cache, so that the reads which a cache saves are tested too.
     pub has_uncached_nodes: bool,
+    /// Whether the nodes have 1, 2 and 4 shards in turn, and hand some of their groups to the commit thread.
+    pub has_shards: bool,
 }
 
 impl Setup {
@@ -88,6 +90,7 @@ impl Setup {
             journal_bytes: None,
             sites: 1,
             has_uncached_nodes: true,
+            has_shards: true,
         }
     }
 }

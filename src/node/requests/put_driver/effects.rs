@@ -170,7 +170,7 @@ impl RunningPut {
         }
     }
 
-    /// Lets the commit thread make a version, and stores the own copy of it.
+    /// Lets a shard make a version, and stores the own copy of it.
     fn mint(&mut self, node: &Coordinator, now: Mono) {
         self.is_storing = true;
         self.trace.begin(Stage::Disk, now);

@@ -35,7 +35,7 @@ fn a_version_that_came_from_a_read_and_was_replaced_counts_as_stored() {
         let (send, receive) = std::sync::mpsc::channel();
         let job = Job::Apply(incoming, Box::new(move |done| drop(send.send(done))));
         let group = writer.write_group(&mut vec![job]).expect("not failed");
-        writer.sync(group).acknowledge();
+        writer.sync_and_acknowledge(group);
         receive.recv().expect("answered").expect("applied")
     };
     assert!(matches!(apply(5, Origin::Read), ApplyOutcome::Changed(_)));

@@ -47,7 +47,7 @@ impl Replica {
         let (send, receive) = std::sync::mpsc::channel();
         let job = job(Box::new(move |done| drop(send.send(done))));
         let group = self.writer.write_group(&mut vec![job]).expect("not failed");
-        self.writer.sync(group).acknowledge();
+        self.writer.sync_and_acknowledge(group);
         receive.recv().expect("answered").expect("done")
     }
 

@@ -1,7 +1,7 @@
 //! Tests of versions that leave the node before they are durable.
 
 use super::*;
-use crate::node::store::writer::Group;
+use crate::node::store::group::Group;
 use crate::replica::mint::{Minted, stored_number};
 
 type Heard = Arc<Mutex<Vec<Minted>>>;
@@ -44,7 +44,7 @@ fn a_version_leaves_early_only_if_its_name_is_never_used_again() {
         let (job, made, stored) = mint(conflicts);
         let group = write_and_announce(&writer, job);
         assert_eq!((count(&made), count(&stored)), (usize::from(leaves_early), 0), "{why}");
-        writer.sync(group).acknowledge();
+        writer.sync_and_acknowledge(group);
         assert_eq!((count(&made), count(&stored)), (usize::from(leaves_early), 1), "{why}");
     }
 
@@ -60,7 +60,7 @@ fn a_version_leaves_early_only_if_its_name_is_never_used_again() {
 #[test]
 fn a_sibling_waits_for_its_sync_if_its_incarnation_is_new() {
     let (_storage, _maps, writer) = halted(map(3));
-    let run = |job| writer.sync(write_and_announce(&writer, job)).acknowledge();
+    let run = |job| writer.sync_and_acknowledge(write_and_announce(&writer, job));
     let (job, _, stored) = mint(Conflicts::Siblings);
     run(job);
     let mut later = stored.lock()[0].dot.expect("a sibling");

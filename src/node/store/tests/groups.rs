@@ -1,7 +1,8 @@
-//! Tests of the task that forms groups, with a real commit thread. The runtime of these tests has one thread. So the task has
+//! Tests of one shard, with a real commit thread and log thread. The runtime of these tests has one thread. So the shard has
 //! its turn only when the test waits.
 
 use super::*;
+use crate::types::limits::COMMIT_QUEUE;
 
 fn started() -> (Arc<MemoryStorage>, Committer) {
     let storage = Arc::new(MemoryStorage::default());
@@ -28,13 +29,14 @@ fn submit(committer: &Committer, count: usize) -> mpsc::UnboundedReceiver<(usize
 #[tokio::test]
 async fn jobs_that_come_together_share_a_sync_and_are_acknowledged_in_order() {
     let (storage, committer) = started();
-    for (count, syncs) in [(1, 1), (COMMIT_GROUP, 1), (3 * COMMIT_GROUP + 1, 4)] {
+    for (count, syncs) in [(1, 1..=1), (COMMIT_GROUP, 1..=1), (3 * COMMIT_GROUP + 1, 1..=4)] {
         let syncs_before = storage.syncs();
         let mut results = submit(&committer, count);
         for number in 0..count {
             assert_eq!(results.recv().await, Some((number, Ok(()))));
         }
-        assert_eq!(storage.syncs() - syncs_before, syncs, "{count} jobs");
+        // Groups that are written during a sync share the next one.
+        assert!(syncs.contains(&(storage.syncs() - syncs_before)), "{count} jobs");
     }
 }
 
@@ -45,7 +47,7 @@ async fn a_version_is_announced_before_its_sync_has_ended() {
     // Only a stamp below the durable bound of the clock may leave early.
     committer.writer().kept_bound.store(u64::MAX, Ordering::Relaxed);
 
-    // The commit thread can't end a sync while this is borrowed.
+    // The log thread can't end a sync while this is borrowed.
     let sync_is_held = committer.writer().synced.borrow();
     let ((on_made, made), (done, mut stored)) = (oneshot::channel(), oneshot::channel());
     let on_made = Box::new(move |minted| drop(on_made.send(minted)));
@@ -60,7 +62,7 @@ async fn a_version_is_announced_before_its_sync_has_ended() {
 #[tokio::test]
 async fn after_a_stop_each_job_is_durable_or_was_refused() {
     let (storage, committer) = started();
-    let count = 5 * COMMIT_GROUP;
+    let count = COMMIT_QUEUE;
     let mut results = submit(&committer, count);
     assert_eq!(results.recv().await, Some((0, Ok(()))));
     committer.stop().await;

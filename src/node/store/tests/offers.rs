@@ -51,7 +51,7 @@ impl Node {
         let committer = Committer {
             storage: storage.clone(),
             writer: Arc::new(Writer::new(parts)),
-            queue: mpsc::channel(1).0,
+            queues: Arc::new(queues::new(1).0),
             readers: Arc::new(Readers::new(CommitMode::Inline).expect("it needs no thread")),
             open_puts: Arc::default(),
             hidden_keys: Arc::default(),
@@ -74,7 +74,7 @@ impl Node {
         let writer = self.committer.writer();
         let mut group = writer.write_group(&mut jobs).expect("not failed");
         std::mem::take(&mut group.early).announce();
-        writer.sync(group).acknowledge();
+        writer.sync_and_acknowledge(group);
         receive.recv().expect("answered")
     }
 
@@ -207,7 +207,7 @@ fn a_get_waits_for_the_sync_of_the_withdrawal_that_has_uncovered_its_version() {
         .expect("not failed");
     let found = node.committer.fetch_for_get(&*node.storage, &node.write.storage_key);
     assert!(matches!(found, Ok(Some(Shown::Later(_)))));
-    writer.sync(group).acknowledge();
+    writer.sync_and_acknowledge(group);
     assert_eq!(node.get(), Some(5));
 }
 
@@ -219,7 +219,7 @@ fn the_stamp_cache_answers_a_get_only_for_the_stored_version_once_that_is_synced
     let writer = node.committer.writer();
     let group = writer.write_group(&mut vec![Job::Offer(offer, VoteTo::Function(Box::new(drop)))]);
     assert!(!node.surely_shows(5), "a power cut could still remove it");
-    writer.sync(group.expect("not failed")).acknowledge();
+    writer.sync_and_acknowledge(group.expect("not failed"));
     assert_eq!([4, 5, 6].map(|stamp| node.surely_shows(stamp)), [false, true, false]);
 }
 
@@ -285,7 +285,7 @@ fn only_a_vote_that_names_nothing_stored_comes_before_the_sync() {
     node.vote(OTHER, Kind::Quick, 4, true);
     let must_wait = |kind, stamp, has_version| {
         let write = node.offered(ID, kind, node.stamp(stamp), has_version);
-        node.committer.writer().vote(&[write], &mut false).expect("a vote")[0].must_wait
+        node.committer.writer().vote(&[write]).expect("a vote")[0].must_wait
     };
     assert!(!must_wait(Kind::Quick, 5, false));
     assert!(must_wait(Kind::Quick, 1 << 40, false), "the stored bound of the clock is below it");

@@ -30,7 +30,7 @@ fn a_pause_in_the_middle_of_a_job_makes_no_version() {
         let lease = LeaseEnd::default();
         lease.set(Mono(0) + SILENT_AFTER);
         let write = Mint { lease: Some(lease), ..write };
-        assert_eq!(writer.mint(&write, &mut false).err(), failure);
+        assert_eq!(writer.mint(&write).err(), failure);
         assert_eq!(storage.get(&write.storage_key).expect("read").is_some(), failure.is_none());
     }
 }
@@ -43,7 +43,7 @@ fn an_older_map_is_not_stored_over_a_newer_one() {
         let (mut next, mut batch) = (map(3), Batch::new());
         next.version.0 += u64::from(step);
         batch.put(key.clone(), vec![step]);
-        writer.follow_map(Arc::new(next), batch, &mut false).expect("followed");
+        writer.follow_map(Arc::new(next), batch).expect("followed");
     }
     assert_eq!(storage.get(&key), Ok(Some(vec![2])));
 }

@@ -52,7 +52,7 @@ fn store(writer: &Writer, page: IncomingPage, is_synced: bool) -> Option<Result<
     let job = Job::Page(Arc::new(page), 0, Box::new(move |done| drop(send.send(done.map(|part| part.new)))));
     let group = writer.write_group(&mut vec![job]).expect("not failed");
     if is_synced {
-        writer.sync(group).acknowledge();
+        writer.sync_and_acknowledge(group);
     }
     receive.try_recv().ok()
 }

@@ -47,7 +47,7 @@ fn write(writer: &Writer, storage_key: Vec<u8>, stamp: u64) -> DeadRecord {
     let bytes = codec::encode_record(&record).into();
     let incoming =
         Incoming { storage_key, record, bytes, origin: Origin::Write, old_hint: None, entry: None };
-    writer.apply(&incoming, &mut false).expect("applied");
+    writer.apply(&incoming).expect("applied");
     DeadRecord { digest: incoming.record.digest(), storage_key: incoming.storage_key }
 }
 

@@ -48,7 +48,7 @@ impl Node {
 
     fn run(&self, job: Job) {
         let group = self.writer.write_group(&mut vec![job]).expect("not failed");
-        self.writer.sync(group).acknowledge();
+        self.writer.sync_and_acknowledge(group);
     }
 
     fn apply(&self, stamp: u64, node: u64, origin: Origin) -> Result<ApplyOutcome, Cause> {
@@ -174,7 +174,7 @@ async fn after_a_start_the_cache_gets_the_stamps_of_all_records_that_are_still_s
         if key == first {
             let mut batch = Batch::new();
             batch.delete(key);
-            deleter.get().expect("started").writer().write(&batch, &mut false).expect("deleted");
+            deleter.get().expect("started").writer().write(&batch).expect("deleted");
         }
         Ok(())
     };

@@ -22,7 +22,7 @@ impl Node {
         }
     }
 
-    /// Carries out the offers as one group, and returns their answers.
+    /// Carries out the offers as one group, first in an attempt, and returns their answers.
     fn answer_all(&self, writes: Vec<OfferedWrite>) -> Vec<Result<Answer, Cause>> {
         let mut jobs = Vec::new();
         let mut answers = Vec::new();
@@ -32,9 +32,12 @@ impl Node {
             answers.push(answer);
         }
         let writer = self.committer.writer();
-        let mut group = writer.write_group(&mut jobs).expect("not failed");
-        std::mem::take(&mut group.early).announce();
-        writer.sync(group).acknowledge();
+        let attempted = attempt::run(|| writer.write_group(&mut jobs));
+        for group in [attempted, writer.write_group(&mut jobs)] {
+            let mut group = group.expect("not failed");
+            std::mem::take(&mut group.early).announce();
+            writer.sync_and_acknowledge(group);
+        }
         answers.iter().map(|answer| answer.try_recv().expect("answered")).collect()
     }
 
@@ -77,8 +80,13 @@ proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 64, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_group_has_the_result_of_its_offers_one_by_one(offers in prop::collection::vec(any_offer(), 1..60)) {
-        let together = Node::new();
+    fn a_group_has_the_result_of_its_offers_one_by_one(
+        offers in prop::collection::vec(any_offer(), 1..60),
+        busy_every in 1..200_u64,
+    ) {
+        let storage = Arc::new(MemoryStorage::default());
+        storage.set_busy_every(busy_every);
+        let together = Node::on(Arc::new(Prefetched::new(storage)), None);
         let alone = Node::on(Arc::new(MemoryStorage::default()), Some(together.zero));
         let writes = |node: &Node| -> Vec<OfferedWrite> {
             let offered = |&(key, id, kind, stamp, has_version)| node.offered_for(key, id, kind, stamp, has_version);
@@ -135,7 +143,7 @@ fn answers_after(error: StorageError) -> (Node, Vec<Result<Answer, Cause>>) {
     let mut group = node.committer.writer().write_group(&mut Vec::new()).expect("not failed");
     storage.fail_next_write(error);
     node.committer.writer().answer_offers(&mut offers, &mut group);
-    node.committer.writer().sync(group).acknowledge();
+    node.committer.writer().sync_and_acknowledge(group);
     (node, answers.try_iter().collect())
 }
 
@@ -194,6 +202,6 @@ fn once_a_batch_reads_the_clocks_no_other_thread_consents_to_any_of_its_ids() {
         }
     }));
     let writes = [10, 11].map(|id| node.offered_for(id, id, Kind::Quick, 5, true));
-    node.committer.writer().vote(&writes, &mut false).expect("votes");
+    node.committer.writer().vote(&writes).expect("votes");
     assert_eq!(consents.try_iter().collect::<Vec<_>>(), [false, false, true]);
 }

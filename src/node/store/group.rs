@@ -1,0 +1,176 @@
+//! Carries out a group of jobs, one after the other, and keeps their results until they may be passed on.
+//!
+//! Each job reads, merges and writes before the next one begins. So two writes to one key can't overwrite each other. Offers that follow
+//! each other and have nothing in common are carried out as one job (`offer_batch.rs`).
+
+use std::sync::atomic::Ordering;
+
+use super::attempt;
+use super::job::{Done, EarlyResults, Job, copy_cause, dropped_keyspace, refuse, stamp_of};
+use super::offer_batch::OfferBatch;
+use super::syncs::FailsOnPanic;
+use super::writer::Writer;
+use crate::types::error::Cause;
+use crate::types::time::Mono;
+
+/// While anything is written, the bound of the clock is increased at least this often, in microseconds. The
+/// bound shows other nodes when a disk was replaced by an older copy. Stamps are not enough for that, because
+/// they may not grow while the clock is behind them.
+const BOUND_EVERY_US: u64 = 1_000_000;
+
+/// Acknowledges a job after its sync, or reports why the sync has failed.
+type Acknowledge = Box<dyn FnOnce(Result<(), Cause>) + Send>;
+
+/// Jobs that were carried out together, and wait for their sync.
+#[derive(Default)]
+pub(super) struct Group {
+    pub number: u64,
+    pub waiting: Vec<Acknowledge>,
+    /// The new versions that other nodes may have before the sync.
+    pub early: EarlyResults,
+}
+
+impl Group {
+    /// Makes one group of two whose early results were taken.
+    pub fn followed_by(mut self, later: Group) -> Group {
+        self.number = later.number;
+        self.waiting.extend(later.waiting);
+        self
+    }
+
+    /// Gives each job its result. Early versions that were not taken are never announced.
+    pub fn acknowledge(self, synced: &Result<(), Cause>) {
+        self.waiting.into_iter().for_each(|done| done(synced.clone()));
+    }
+
+    /// Keeps the result of a successful job until the sync. A failure is reported at once.
+    fn add<T: Send + 'static>(&mut self, result: Result<T, Cause>, done: Done<T>) {
+        match result {
+            Ok(value) => self.waiting.push(Box::new(move |synced| done(synced.map(|()| value)))),
+            Err(cause) => done(Err(cause)),
+        }
+    }
+}
+
+impl Writer {
+    /// Carries out the jobs. If an attempt fails, those that remain stay in `jobs`. Returns `None` if the storage has failed before.
+    pub(super) fn write_group(&self, jobs: &mut Vec<Job>) -> Option<Group> {
+        if self.failure.get().is_some() {
+            let cause = Cause::Storage("a sync has failed; the node must be restarted".into());
+            jobs.drain(..).for_each(|job| refuse(job, cause.clone()));
+            return None;
+        }
+        let _guard = FailsOnPanic(self);
+        let mut group = Group { number: self.unsynced.lock().begin_group(), ..Group::default() };
+        match self.follow_stamps(jobs) {
+            Ok(()) => self.run_jobs(jobs, &mut group),
+            Err(_) if attempt::has_failed() => {}
+            Err(cause) => jobs.drain(..).for_each(|job| refuse(job, cause.clone())),
+        }
+        let clock_bound = {
+            let _in_order = self.order.lock();
+            self.minter.lock().clock().bound()
+        };
+        self.unsynced.lock().end_group(group.number, clock_bound);
+        Some(group)
+    }
+
+    /// Keeps invariant 4 of the writer: sets the clock forward to the stamps of these jobs, and writes its new bound.
+    fn follow_stamps(&self, jobs: &[Job]) -> Result<(), Cause> {
+        let now = self.clock.mono();
+        let greatest = jobs.iter().filter_map(stamp_of).max();
+        let _in_order = self.order.lock();
+        let is_due = now.micros_since(Mono(self.bound_at.load(Ordering::Relaxed))) > BOUND_EVERY_US;
+        let bound = self.minter.lock().follow(greatest.into_iter(), is_due);
+        if bound.writes.is_empty() {
+            return Ok(());
+        }
+        self.write(&bound).inspect_err(|_| self.minter.lock().forget_leases())?;
+        self.bound_at.store(now.0, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn run_jobs(&self, jobs: &mut Vec<Job>, group: &mut Group) {
+        // The map is read after the jobs were taken, see invariant 5 of the writer.
+        let map = self.map.borrow().clone();
+        let mut offers = OfferBatch::for_jobs(jobs.len());
+        let mut remaining = Vec::new();
+        for job in jobs.drain(..) {
+            if let Some(id) = dropped_keyspace(&job, &map) {
+                refuse(job, Cause::UnknownKeyspace(format!("id {id}, dropped")));
+                continue;
+            }
+            if !matches!(&job, Job::Offer(write, _) if offers.has_room_for(write)) {
+                self.answer_offers(&mut offers, group);
+            }
+            match job {
+                job if attempt::has_failed() => remaining.push(job),
+                Job::Offer(write, to) => offers.push(write, to),
+                job => {
+                    let _in_order = self.order.lock();
+                    remaining.extend(self.run_job(job, &mut offers, group));
+                }
+            }
+        }
+        self.answer_offers(&mut offers, group);
+        jobs.extend(offers.into_jobs().chain(remaining));
+    }
+
+    /// Carries out one job. An offer is only added to `offers`. Returns the job if its attempt has failed.
+    fn run_job(&self, job: Job, offers: &mut OfferBatch, group: &mut Group) -> Option<Job> {
+        match job {
+            Job::Offer(write, to) => offers.push(write, to),
+            Job::Mint(write, .., done) if write.is_outdated(self.clock.mono()) => done(Err(Cause::NotBegun)),
+            Job::Mint(write, on_made, done) => {
+                let minted = self.mint(&write);
+                if attempt::has_failed() {
+                    return Some(Job::Mint(write, on_made, done));
+                }
+                if let Ok(minted) = &minted
+                    && self.may_leave_early(&write, minted)
+                {
+                    let minted = minted.clone();
+                    group.early.add(move || on_made(minted));
+                }
+                group.add(minted, done);
+            }
+            Job::Apply(incoming, done) => match self.apply(&incoming) {
+                _ if attempt::has_failed() => return Some(Job::Apply(incoming, done)),
+                applied => group.add(applied, done),
+            },
+            Job::Accept(vote, done) => match self.accept(&vote) {
+                _ if attempt::has_failed() => return Some(Job::Accept(vote, done)),
+                accepted => group.add(accepted, done),
+            },
+            Job::Write(batch, done) => match self.write_own_state(&batch) {
+                _ if attempt::has_failed() => return Some(Job::Write(batch, done)),
+                written => group.add(written, done),
+            },
+            Job::Adopt(consents, done) => group.add(self.adopt(&consents), done),
+            Job::BoundPromises(promises, done) => group.add(self.bound_promises(&promises), done),
+            Job::Page(page, from, done) => group.add(self.store_page(&page, from), done),
+            Job::Gap(keyspace, gap, done) => group.add(self.list_gap(keyspace, gap), done),
+            Job::Build(step, done) => group.add(self.build_index(&step), done),
+            Job::Purge(doomed, done) => group.add(self.purge(&doomed), done),
+            Job::Forget(most, done) => group.add(self.forget_requests(most), done),
+            Job::Tend(all, done) => group.add(self.tend(all), done),
+            Job::SetAside(key, done) => group.add(self.set_aside(&key), done),
+            Job::Restore(key, held, done) => group.add(self.restore(&key, &held), done),
+            Job::Mend(mending, done) => group.add(self.mend(&mending), done),
+            Job::Follow(map, batch, done) => group.add(self.follow_map(map, batch), done),
+            Job::PartitionCopy(tree, event, done) => group.add(self.step_copy(tree, event), done),
+            Job::If(condition, job) => {
+                let checked = self.copies.lock().check(condition);
+                match checked {
+                    Ok(()) => {
+                        return self
+                            .run_job(*job, offers, group)
+                            .map(|job| Job::If(condition, Box::new(job)));
+                    }
+                    Err(refusal) => refuse(*job, copy_cause(refusal)),
+                }
+            }
+        }
+        None
+    }
+}
