@@ -69,6 +69,9 @@ struct Common {
     /// How many of the nodes found the cluster. The others join before the clients begin. [default: all]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=9))]
     founders: Option<u64>,
+    /// The `runtime.threads` of each node. A node has one shard for each thread, up to four. [default: the number of cores]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=64))]
+    threads: Option<u64>,
     /// The number of clients.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=100))]
     clients: u64,
@@ -252,9 +255,10 @@ async fn one(
         |path: &PathBuf| path.canonicalize().map_err(|e| format!("--old-binary: {}: {e}", path.display()));
     let old_binary = common.old_binary.as_ref().map(found_old).transpose()?;
     let old = old_binary.as_ref().map(|path| format!(" --old-binary {}", path.display())).unwrap_or_default();
+    let threads = common.threads.map(|threads| format!(" --threads {threads}")).unwrap_or_default();
     let command = format!(
         "cargo run -p quoral-jepsen -- test --workload {workload} --nemesis {listed} --time {} --nodes {} \
-         --founders {founders} --clients {} --rate {} --timeout-ms {} --seed {seed}{secure}{old}",
+         --founders {founders} --clients {} --rate {} --timeout-ms {} --seed {seed}{secure}{old}{threads}",
         common.time, common.nodes, common.clients, common.rate, common.timeout_ms
     );
     eprintln!("== {workload} against {listed}, {} s, seed {seed}{secure}", common.time);
@@ -266,6 +270,7 @@ async fn one(
         time,
         nodes: usize::try_from(common.nodes).unwrap_or(5),
         founders: usize::try_from(founders).unwrap_or(1),
+        threads: common.threads,
         clients: common.clients,
         rate: common.rate,
         timeout: Duration::from_millis(common.timeout_ms.max(1)),

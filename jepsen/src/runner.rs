@@ -54,6 +54,8 @@ pub struct Plan {
     pub nodes: usize,
     /// How many of the nodes are on the bootstrap list. The others join before the clients begin.
     pub founders: usize,
+    /// The `runtime.threads` of each node; `None` for its default.
+    pub threads: Option<u64>,
     /// The number of clients.
     pub clients: u64,
     /// Operations per second, of all clients together.
@@ -229,6 +231,9 @@ fn options(settings: &Settings, nemeses: &[Nemesis], plan: &Plan, dir: PathBuf) 
     if plan.old_binary.is_some() {
         // With the usual ten minutes, the level would not rise within a run.
         config.push_str("\n[upgrade]\nsettle_ms = 2000\n");
+    }
+    if let Some(threads) = plan.threads {
+        config.push_str(&format!("\n[runtime]\nthreads = {threads}\n"));
     }
     Options {
         nodes: plan.nodes,
