@@ -1,8 +1,8 @@
 //! In how many partitions clients can read and write, judged by what each node says that it can do.
 //!
 //! A get needs `r` owners of each list that is in use, and a put needs `w` of them. An owner does not count in the
-//! partitions that it refuses. In a keyspace with sloppy quorums other nodes can take the place of owners. A write is also forwarded, so it
-//! succeeds if an owner reaches enough of the others.
+//! partitions that it refuses. In a keyspace with sloppy quorums other nodes can take the place of owners. A write is
+//! coordinated by an owner, so it succeeds only if an owner reaches enough of the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -55,13 +55,15 @@ pub struct Handicaps {
 /// The members that answer and take requests. All others are *away*.
 pub type Working = BTreeMap<NodeId, Handicaps>;
 
-/// The ways around the cut links of one node.
+/// How the links of other nodes differ from those of the node through which the requests come.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bridges {
     /// The node through which the requests come.
     pub from: NodeId,
     /// The first node of each pair has a link to the second, and `from` has none.
     pub links: BTreeSet<(NodeId, NodeId)>,
+    /// The first node of each pair has no link to the second, and `from` has one.
+    pub cuts: BTreeSet<(NodeId, NodeId)>,
 }
 
 impl Handicaps {
@@ -79,8 +81,18 @@ struct Count {
     owners: usize,
     read: usize,
     write: usize,
-    /// The most owners that one owner reaches over a bridge.
-    bridged: usize,
+}
+
+/// The counts of a partition's first list of owners, and of its second one.
+type Lists = (Count, Option<Count>);
+
+/// Whom the requests for one partition can reach.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Reach {
+    /// From the node through which the requests come.
+    direct: Lists,
+    /// From each owner that can coordinate a write. Without such an owner, this has only `direct`.
+    forwarded: BTreeSet<Lists>,
     /// Whether the node through which the requests come is an owner.
     is_local: bool,
 }
@@ -94,39 +106,57 @@ struct Replica<'a> {
     gap: Option<&'a Gap>,
 }
 
-/// How many partitions have each count, for their first list of owners and for the second one. `members` is in the order of
-/// the map.
+impl Replica<'_> {
+    fn lacks(&self, partition: PartitionId) -> bool {
+        self.gap.is_some_and(|gap| gap.unreadable.contains(&partition))
+    }
+
+    fn refuses_writes(&self, partition: PartitionId) -> bool {
+        self.gap.is_some_and(|gap| gap.unwritable.contains(&partition))
+    }
+}
+
+/// How many partitions have each reach. `members` is in the order of the map.
 fn counts(
     table: &Table,
     members: &[Replica<'_>],
     is_sloppy: bool,
     bridges: Option<&Bridges>,
-) -> BTreeMap<(Count, Option<Count>), u32> {
+) -> BTreeMap<Reach, u32> {
+    let member = |owner: &Owner| &members[usize::from(owner.node)];
     let mut counts = BTreeMap::new();
     for (assignment, partition) in table.partitions.iter().zip((0..=u16::MAX).map(PartitionId)) {
-        let count = |owners: &[Owner]| {
-            let mut count = Count { owners: owners.len(), read: 0, write: 0, bridged: 0, is_local: false };
-            if let Some(Bridges { from, links }) = bridges {
-                let nodes = || owners.iter().map(|owner| &members[usize::from(owner.node)]);
-                let behind =
-                    |near: &Replica<'_>| nodes().filter(|far| links.contains(&(near.id, far.id))).count();
-                count.bridged =
-                    nodes().filter(|near| near.writes && near.gap.is_none()).map(behind).max().unwrap_or(0);
-                count.is_local = nodes().any(|node| node.id == *from);
-            }
-            let mut add = |node: &Replica<'_>| {
-                let is_unreadable = node.gap.is_some_and(|gap| gap.unreadable.contains(&partition));
-                let is_unwritable = node.gap.is_some_and(|gap| gap.unwritable.contains(&partition));
-                count.read += usize::from(node.reads && !is_unreadable);
-                count.write += usize::from(node.writes && !is_unwritable);
+        // Without a coordinator, this counts for the node through which the requests come.
+        let count = |owners: &[Owner], coordinator: Option<NodeId>| {
+            let link_to = |far: &Replica<'_>| bridges.zip(coordinator.map(|near| (near, far.id)));
+            let is_bridged =
+                |far: &&Replica<'_>| link_to(far).is_some_and(|(of, link)| of.links.contains(&link));
+            let is_cut = |far: &&Replica<'_>| link_to(far).is_some_and(|(of, link)| of.cuts.contains(&link));
+            let bridged = owners.iter().map(member).filter(is_bridged).count();
+            let mut count = Count { owners: owners.len(), read: bridged, write: bridged };
+            let add = |node: &Replica<'_>| {
+                count.read += usize::from(node.reads && !node.lacks(partition));
+                count.write += usize::from(node.writes && !node.refuses_writes(partition));
             };
             match is_sloppy {
                 true => members.iter().for_each(add),
-                false => owners.iter().for_each(|owner| add(&members[usize::from(owner.node)])),
+                false => owners.iter().map(member).filter(|node| !is_cut(node)).for_each(add),
             }
             count
         };
-        *counts.entry((count(&assignment.owners), assignment.second().map(count))).or_default() += 1;
+        let lists = |coordinator: Option<NodeId>| {
+            let second = assignment.second().map(|owners| count(owners, coordinator));
+            (count(&assignment.owners, coordinator), second)
+        };
+        let homes = || assignment.owners.iter().chain(assignment.second().unwrap_or_default()).map(member);
+        let coordinators = homes().filter(|home| home.writes && !home.refuses_writes(partition));
+        let direct = lists(None);
+        let mut forwarded: BTreeSet<Lists> = coordinators.map(|home| lists(Some(home.id))).collect();
+        if forwarded.is_empty() {
+            forwarded.insert(direct);
+        }
+        let is_local = bridges.is_some_and(|bridges| homes().any(|home| home.id == bridges.from));
+        *counts.entry(Reach { direct, forwarded, is_local }).or_default() += 1;
     }
     counts
 }
@@ -177,20 +207,26 @@ impl ClusterMap {
                     .or_insert_with_key(|(members, is_sloppy)| counts(&table, members, *is_sloppy, bridges));
                 let mut of =
                     Served { keyspace: keyspace.name.clone(), unreadable: 0, unwritable: 0, damaged: 0 };
-                for ((first, second), partitions) in counts {
-                    let lists = || std::iter::once(first).chain(second);
-                    let quorum = |list: &Count| self.quorum(keyspace, list.owners);
-                    if lists().any(|list| list.read < quorum(list).r.into()) {
+                let quorum = |list: &Count| self.quorum(keyspace, list.owners);
+                let is_cas = keyspace.conflicts == Conflicts::Cas;
+                let can_read = |(first, second): &Lists| {
+                    std::iter::once(first).chain(second).all(|list| list.read >= quorum(list).r.into())
+                };
+                // Each write of a `cas` key reads it first.
+                let writers = |list: &Count| if is_cas { list.write.min(list.read) } else { list.write };
+                let can_write = |(first, second): &Lists| {
+                    std::iter::once(first).chain(second).all(|list| writers(list) >= quorum(list).w.into())
+                };
+                for (reach, partitions) in counts {
+                    if !can_read(&reach.direct) {
                         of.unreadable += *partitions;
                     }
-                    let writers = |list: &Count| match keyspace.conflicts {
-                        // An owner coordinates these writes itself.
-                        Conflicts::Lww | Conflicts::Siblings if list.is_local => list.write,
-                        Conflicts::Lww | Conflicts::Siblings => list.write + list.bridged,
-                        // Each write reads the key first.
-                        Conflicts::Cas => list.write.min(list.read) + list.bridged,
+                    // An owner coordinates a write itself, unless it is one of a `cas` key.
+                    let is_writable = match reach.is_local && !is_cas {
+                        true => can_write(&reach.direct),
+                        false => reach.forwarded.iter().any(can_write),
                     };
-                    if lists().any(|list| writers(list) < quorum(list).w.into()) {
+                    if !is_writable {
                         of.unwritable += *partitions;
                     }
                 }
@@ -272,9 +308,38 @@ mod tests {
     #[test]
     fn writes_pass_a_bridge_and_reads_do_not() {
         let working = [1, 2].map(|id| (NodeId(id), Handicaps::default())).into();
-        let bridges = Bridges { from: NodeId(1), links: [(NodeId(2), NodeId(3))].into() };
+        let bridges = Bridges { from: NodeId(1), links: [(NodeId(2), NodeId(3))].into(), cuts: [].into() };
         let served = &samples::map(4).served(&working, Some(&bridges))[0];
         // Node 2 writes with node 3 in the partitions of 2, 3 and 4. Those of 1, 3 and 4 have no bridge.
         assert_eq!((served.unreadable, served.unwritable), (8, 4));
+    }
+
+    #[test]
+    fn a_forwarded_write_needs_owners_that_reach_each_other() {
+        let cuts = [(NodeId(2), NodeId(3)), (NodeId(3), NodeId(2))].into();
+        let bridges = Bridges { from: NodeId(1), links: [].into(), cuts };
+        let lacking = |up: u64| {
+            let working = (1..=up).map(|id| (NodeId(id), Handicaps::default())).collect();
+            let served = &samples::map(4).served(&working, Some(&bridges))[0];
+            (served.unreadable, served.unwritable)
+        };
+        assert_eq!(lacking(4), (0, 0));
+        // Node 1 reads the partitions of 2, 3 and 4 from two owners, but neither of these finds a second one for a write.
+        assert_eq!(lacking(3), (0, 4));
+    }
+
+    #[test]
+    fn an_owner_that_refuses_writes_and_is_cut_off_is_missed_only_once() {
+        let map = samples::map(4);
+        let all: BTreeSet<PartitionId> = map.partitions.all().collect();
+        let gap = Arc::new(Gap { unreadable: all.clone(), unwritable: all });
+        let mut working: Working = (1..=3).map(|id| (NodeId(id), Handicaps::default())).collect();
+        working.insert(
+            NodeId(4),
+            Handicaps { gaps: [(map.keyspaces[0].id, gap)].into(), ..Handicaps::default() },
+        );
+        let cuts = [(2, 4), (4, 2), (3, 4), (4, 3)].map(|(near, far)| (NodeId(near), NodeId(far))).into();
+        let bridges = Bridges { from: NodeId(1), links: [].into(), cuts };
+        assert_eq!(map.served(&working, Some(&bridges))[0].unwritable, 0);
     }
 }

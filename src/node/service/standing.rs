@@ -79,7 +79,7 @@ impl ClusterStanding {
         map.served_with_damage(working, Some(&self.bridges(from)), &damaged)
     }
 
-    /// The links of other nodes to those members that have not answered, and to which `from` has none.
+    /// The links of other nodes to members that `from` can't reach, and the links that are missing between those that it can.
     fn bridges(&self, from: NodeId) -> Bridges {
         let is_cut = |far| {
             !self.nodes.contains_key(far)
@@ -87,8 +87,16 @@ impl ClusterStanding {
         };
         let links =
             self.nodes.iter().flat_map(|(near, standing)| standing.linked.iter().map(move |far| (near, far)));
+        // An older release names no links, so it is assumed to have all of them.
+        let others =
+            self.nodes.iter().filter(|(node, standing)| **node != from && !standing.linked.is_empty());
+        let cuts = others.flat_map(|(near, standing)| {
+            let lacking = self.nodes.keys().filter(move |far| *far != near && !standing.linked.contains(far));
+            lacking.map(move |far| (*near, *far))
+        });
         Bridges {
             from,
+            cuts: cuts.collect(),
             links: links.filter(|(_, far)| is_cut(*far)).map(|(near, far)| (*near, *far)).collect(),
         }
     }
