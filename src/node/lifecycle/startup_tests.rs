@@ -48,7 +48,8 @@ async fn start_one() -> (tempfile::TempDir, Running) {
 async fn a_node_stops_when_any_of_its_long_lived_tasks_panics() {
     let mut names = start_one().await.1.node.tasks().planted.names();
     // The log thread runs no code that this test could plant. `store/tests/shards.rs` makes it panic.
-    names.retain(|name| name != "log");
+    let log_thread = names.iter().position(|name| name == "commit-log");
+    names.remove(log_thread.expect("the log thread has the name that the manual gives"));
     let some = ["commit", "gossip", "link to b", "hints for 0000000000000002", "compactor"].map(String::from);
     for some in &some {
         assert!(names.contains(some), "{some} is not among {names:?}");

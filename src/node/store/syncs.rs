@@ -30,8 +30,8 @@ impl LogThread {
     pub fn start(writer: Arc<Writer>, mode: CommitMode, tasks: &Tasks) -> io::Result<LogThread> {
         let (ask, asked) = mpsc::channel(1);
         match mode {
-            CommitMode::Thread => tasks.thread("log", move || sync_when_asked(&writer, asked))?,
-            CommitMode::Inline => tasks.spawn("log", simulate(writer, asked)),
+            CommitMode::Thread => tasks.thread("commit-log", move || sync_when_asked(&writer, asked))?,
+            CommitMode::Inline => tasks.spawn("commit-log", simulate(writer, asked)),
         }
         Ok(LogThread(ask))
     }
