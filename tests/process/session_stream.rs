@@ -179,7 +179,9 @@ fn resident(node: &Node) -> u64 {
 async fn a_slow_reader_of_large_values_holds_little_memory() {
     let mut cluster = Cluster::start(3);
     let mut writer = kv(cluster.nodes[0].client);
-    let value = vec![7; 1 << 20];
+    // A debug build unpacks a run of equal bytes so slowly that the node would miss its pings. Random bytes are only copied.
+    let mut value = vec![0; 1 << 20];
+    rand::fill(&mut value[..]);
     for n in 0..8 {
         writer.put(put(format!("large {n}"), value.clone())).await.expect("put");
     }
