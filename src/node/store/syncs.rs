@@ -87,7 +87,7 @@ impl Drop for FailsOnPanic<'_> {
 }
 
 impl Writer {
-    /// What a sync would cover; `None` if that is synced already.
+    /// The groups of writes that the next sync makes durable. Returns `None` if they are durable already.
     fn next_sync(&self) -> Option<Covered> {
         let covered = self.unsynced.lock().covered();
         (!self.is_synced(covered.group)).then_some(covered)

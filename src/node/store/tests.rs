@@ -45,7 +45,7 @@ fn halted(map: ClusterMap) -> (Arc<MemoryStorage>, watch::Sender<Arc<ClusterMap>
 }
 
 impl Writer {
-    /// Does for a written group what the log thread and its shard do.
+    /// Syncs a written group and gives its jobs their results, in place of the log thread and the shard.
     fn sync_and_acknowledge(&self, group: group::Group) {
         let covered = self.unsynced.lock().covered();
         self.sync_up_to(covered);

@@ -18,7 +18,7 @@ use crate::storage::engine::Engine;
 /// After its sync a buffer keeps at most this much memory. Large values or a transfer can make it as large as a segment.
 const KEPT_BUFFER_BYTES: usize = 2 << 20;
 
-/// When a sync freezes the active table. That never happens while the table is empty, or another one is frozen.
+/// Says whether a sync freezes the active table only if it is large, or at any size. It never freezes an empty table, or a second one.
 #[derive(Clone, Copy)]
 enum Freeze {
     WhenDue,

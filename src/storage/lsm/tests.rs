@@ -195,7 +195,7 @@ fn follow_model(seed: u64, rounds: usize, threads: usize) {
             4 | 5 => *engine.in_the_way.lock() = Some(span),
             6 => engine.compact_anyway().expect("begun"),
             7 | 8 if threads > 1 => {
-                // So large a flush is divided, and puts the merge behind.
+                // This flush is large enough for several threads, and it makes the merge fall behind the writes.
                 engine.compact_anyway().expect("begun");
                 add(&engine, &mut model, values((first % 3..KEYS).step_by(3), round as u8));
             }
