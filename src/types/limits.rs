@@ -470,10 +470,10 @@ pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
 /// The storage cache in bytes, where the size of the memory does not decide. With this cache and the engine `sled`, a node
 /// with a million keys and 100-byte values uses about 220 MiB of memory for its storage.
 pub const CACHE_BYTES_DEFAULT: u64 = 24 << 20;
-/// The largest storage cache that a node takes unless it is configured. With `sled` it takes two to three times as much memory.
-pub const CACHE_BYTES_SHARE_MAX: u64 = 128 << 20;
 /// Unless the storage cache is configured, it takes this part of the memory that the process may use.
 pub const CACHE_PART: u64 = 8;
+/// Above this size the default cache grows more slowly with the memory (`src/node/config/memory.rs`).
+pub const CACHE_BYTES_SHARE_MAX: u64 = 128 << 20;
 /// Unless the stamp cache is configured, it takes at most this part of that memory. The index of request ids needs room too.
 pub const STAMP_CACHE_PART: u64 = 16;
 /// The smallest storage cache. This size has room for a few pages of the indexes of the largest records.

@@ -12,9 +12,14 @@ const LIMIT_FILES: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_by
 /// Where a container usually sees its own group, in v2 and in v1. These are read even if `/proc` says nothing.
 const CONTAINER_GROUPS: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/memory"];
 
-/// A part of the memory of the machine, or of the cgroup's limit if that is less.
-pub fn share_for_cache() -> u64 {
-    share_of(usable())
+/// On a large machine the cache takes this part of the memory, up to this many bytes. The part is small, because a node can't see
+/// what else runs there: the caches of sixteen nodes together take half of the memory, with the engine `lsm`.
+const LARGE_CACHE_PART: u64 = 32;
+const LARGE_CACHE_BYTES_MAX: u64 = 4 << 30;
+
+/// The cache for each of `nodes` nodes that share the memory of the machine, or the cgroup's limit if that is less.
+pub fn share_for_cache(nodes: usize) -> u64 {
+    share_of(usable() / nodes.max(1) as u64)
 }
 
 /// The size of the stamp cache beside a storage cache of `cache_bytes`.
@@ -61,7 +66,8 @@ fn own_groups(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
 }
 
 fn share_of(memory: u64) -> u64 {
-    (memory / CACHE_PART).clamp(CACHE_BYTES_DEFAULT, CACHE_BYTES_SHARE_MAX)
+    let small = (memory / CACHE_PART).clamp(CACHE_BYTES_DEFAULT, CACHE_BYTES_SHARE_MAX);
+    small.max((memory / LARGE_CACHE_PART).min(LARGE_CACHE_BYTES_MAX))
 }
 
 fn stamps_of(memory: u64, cache_bytes: u64) -> u64 {
@@ -75,11 +81,19 @@ mod tests {
     #[test]
     fn the_cache_takes_a_share_of_the_memory_within_bounds() {
         let mib = 1 << 20;
-        for (memory, cache, stamps) in [(128, 24, 8), (512, 64, 32), (1_024, 128, 64), (24_576, 128, 256)] {
+        for (memory, cache, stamps) in [
+            (128, 24, 8),
+            (512, 64, 32),
+            (1_024, 128, 64),
+            (4_096, 128, 256),
+            (24_576, 768, 256),
+            (1 << 20, 4_096, 256),
+        ] {
             assert_eq!(stamps_of(memory * mib, cache * mib), stamps * mib, "{memory} MiB");
             assert_eq!(share_of(memory * mib), cache * mib, "{memory} MiB");
         }
-        assert!((CACHE_BYTES_DEFAULT..=CACHE_BYTES_SHARE_MAX).contains(&share_for_cache()));
+        assert!((CACHE_BYTES_DEFAULT..=LARGE_CACHE_BYTES_MAX).contains(&share_for_cache(1)));
+        assert_eq!(share_for_cache(usize::MAX), CACHE_BYTES_DEFAULT);
     }
 
     const V2: &str = "30 20 0:26 / /sys/fs/cgroup rw shared:4 - cgroup2 cgroup2 rw\n";

@@ -24,7 +24,7 @@
 //! correct configuration.
 
 mod home;
-mod memory;
+pub mod memory;
 mod parts;
 mod read;
 mod security;

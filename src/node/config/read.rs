@@ -86,7 +86,7 @@ pub(crate) fn read(values: &mut Values, file: &Path) -> Option<Config> {
     };
     let cache = limits::CACHE_BYTES_MIN..=limits::CACHE_BYTES_MAX;
     let cache_bytes =
-        values.number("storage.cache_bytes", cache, "bytes").unwrap_or_else(memory::share_for_cache);
+        values.number("storage.cache_bytes", cache, "bytes").unwrap_or_else(|| memory::share_for_cache(1));
     let storage = StorageConfig {
         engine: values.parsed("storage.engine", EngineKind::from_str).unwrap_or_default(),
         cache_bytes,

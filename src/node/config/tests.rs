@@ -59,7 +59,7 @@ fn defaults_are_as_documented() {
     assert_eq!(config.limits.requests_in_flight, limits::REQUESTS_IN_FLIGHT);
     assert_eq!(config.limits.bytes_in_flight, limits::BYTES_IN_FLIGHT);
     assert_eq!(config.clock.max_skew_ms, 500);
-    assert_eq!(config.storage.cache_bytes, super::memory::share_for_cache());
+    assert_eq!(config.storage.cache_bytes, super::memory::share_for_cache(1));
     assert_eq!(config.storage.stamp_cache_bytes, super::memory::share_for_stamps(config.storage.cache_bytes));
     assert_eq!(config.storage.compact_bytes, 64 << 20);
     assert_eq!(config.runtime.threads, super::RuntimeConfig::threads_among(1));

@@ -19,7 +19,7 @@ use super::secrets::KEY_FROM_NODE;
 use crate::cli::outfile;
 use crate::cli::output::CliError;
 use crate::net::transport::{Network, TcpNetwork};
-use crate::node::config::{BootstrapNode, Config, RedisConfig, RuntimeConfig, environment};
+use crate::node::config::{BootstrapNode, Config, RedisConfig, RuntimeConfig, environment, memory};
 use crate::types::ids::NodeId;
 
 /// The options of the command line. `None` means the value of the existing cluster, or the default for a new
@@ -67,12 +67,21 @@ const BASE_PORT: u16 = 7_400;
 pub(super) const PORTS_APART: u16 = 10;
 
 impl Site {
-    /// The variable that gives a node its share of the cores. `None` if the user has set its threads.
-    pub fn share_of_cores(&self, node: &SiteNode) -> Option<(&'static str, String)> {
-        const THREADS: &str = "QUORAL_RUNTIME_THREADS";
-        let is_set =
-            std::env::var_os(THREADS).is_some() || setting(&node.config_file, "runtime", "threads").is_some();
-        (!is_set).then(|| (THREADS, RuntimeConfig::threads_among(self.nodes.len()).to_string()))
+    /// The variables that give a node its share of the cores and of the memory. What the user has set is left out.
+    pub fn share_of_machine(&self, node: &SiteNode) -> Vec<(String, String)> {
+        let nodes = self.nodes.len();
+        let shares = [
+            ("runtime", "threads", RuntimeConfig::threads_among(nodes).to_string()),
+            ("storage", "cache_bytes", memory::share_for_cache(nodes).to_string()),
+        ];
+        let mut variables = Vec::new();
+        for (section, key, share) in shares {
+            let variable = format!("QUORAL_{section}_{key}").to_uppercase();
+            if std::env::var_os(&variable).is_none() && setting(&node.config_file, section, key).is_none() {
+                variables.push((variable, share));
+            }
+        }
+        variables
     }
 
     /// Locks the directory and reads its configurations. Missing configurations are prepared, but not written
