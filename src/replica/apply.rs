@@ -8,12 +8,12 @@
 //! 3. If this node's record is damaged, an incoming record does not replace it (`replica::quarantine`),
 //!    because it may have fewer versions than the damaged record had. A record from a repair or a hint is
 //!    kept beside the damaged one. A new write is refused. There is one exception, while nobody has noticed the damage: if the
-//!    stamp cache knows that the incoming version is newer, that version replaces the record. Nothing is lost by that.
+//!    stamp cache or the record's head shows that the incoming version is newer, that version replaces the record. Nothing is lost by that.
 
 use super::duplicates;
 use super::quarantine;
 use super::request_memory::RequestMemory;
-use super::stored::{self, Damage, LoadError, RecordState};
+use super::stored::{self, Damage, LoadError, Previous, RecordState};
 use crate::canary::{self, Canary};
 use crate::storage::{Batch, Storage};
 use crate::version::codec;
@@ -78,13 +78,16 @@ pub fn apply(
         let change = Change { before, after: Some(incoming.digest()), dead_since: incoming.dead_since() };
         ApplyResult::sound(ApplyOutcome::Changed(batch(key, None, bytes)), Some(change))
     };
-    if let (Some(mine), Record::Lww(theirs)) = (cached, incoming)
-        && mine < theirs.order()
-        && !canary::is_on(Canary::TombstoneDropped)
-    {
-        return Ok(replace(Some(Digest::of_lww(mine))));
-    }
-    let mut old = match stored::place(storage, key)? {
+    let value = match incoming {
+        Record::Lww(theirs) => match stored::previous(storage, key, cached)? {
+            Previous::Version(mine) if mine < theirs.order() && !canary::is_on(Canary::TombstoneDropped) => {
+                return Ok(replace(Some(Digest::of_lww(mine))));
+            }
+            previous => previous.into_value(storage, key)?,
+        },
+        Record::Siblings(_) | Record::Cas(_) => storage.get(key)?,
+    };
+    let mut old = match value.map_or(Ok(RecordState::Nothing), |value| stored::slot(key, &value))? {
         RecordState::Sound(old) => old,
         RecordState::Damaged(damage) if fresh => return Err(LoadError::Damaged(damage.why)),
         RecordState::Damaged(damage) => return apply_to_damaged(key, incoming, damage),

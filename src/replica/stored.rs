@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::storage::schema;
-use crate::storage::{Storage, StorageError};
+use crate::storage::{Peeked, Reach, Storage, StorageError};
 use crate::types::ids::{ActorEpoch, Incarnation};
 use crate::version::codec::{self, BadBytes};
 use crate::version::record::{LwwOrder, Record};
@@ -107,6 +107,23 @@ pub fn split<'a>(key: &[u8], value: &'a [u8]) -> Result<(Option<Line>, &'a [u8])
     split_body(body)
 }
 
+/// The encoded record in a stored value. Its checksum is not tested, so it may only be compared with another one.
+pub fn unchecked_record(value: &[u8]) -> Result<&[u8], LoadError> {
+    let body = value.get(schema::SEAL_BYTES..).ok_or_else(|| LoadError::Damaged("it is cut short".into()))?;
+    split_body(body).map(|(_, record)| record)
+}
+
+/// The head of a stored value (`HeadOf`): the stamp and the node of a sound `lww` record.
+///
+/// A record with a wrong checksum must get no head. A Merkle tree that was rebuilt does not count it, so an overwrite must not subtract it.
+pub fn head_of<'a>(key: &[u8], value: &'a [u8]) -> Option<&'a [u8]> {
+    let head = match split_body(value.get(schema::SEAL_BYTES..)?) {
+        Ok((None, bytes)) => codec::lww_head(bytes)?,
+        _ => return None,
+    };
+    schema::open(key, value).is_ok().then_some(head)
+}
+
 /// The stamp and the node of the version in a value that was just encoded. Its checksum is not tested. Returns `None` if the
 /// value is not a sound `lww` record.
 pub fn lww_order(value: &[u8]) -> Option<LwwOrder> {
@@ -142,6 +159,49 @@ pub fn encode_set_aside(key: &[u8], since: Option<&Record>) -> Vec<u8> {
 /// release has written them: that is an error, not damage.
 pub fn place(storage: &dyn Storage, key: &[u8]) -> Result<RecordState, LoadError> {
     storage.get(key)?.map_or(Ok(RecordState::Nothing), |value| slot(key, &value))
+}
+
+/// What a new `lww` version would replace.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Previous {
+    /// This `lww` version, whose record was not read.
+    Version(LwwOrder),
+    /// The stored value, if there is one. It is not checked yet.
+    Value(Option<Vec<u8>>),
+}
+
+/// Finds out what is stored under `key`, as cheaply as it can. `cached` is what the stamp cache knows.
+pub fn previous(
+    storage: &dyn Storage,
+    key: &[u8],
+    cached: Option<LwwOrder>,
+) -> Result<Previous, StorageError> {
+    if let Some(order) = cached {
+        return Ok(Previous::Version(order));
+    }
+    Ok(match storage.peek(key, Reach::Disk)? {
+        Some(Peeked::Head(head)) => match codec::order_of_head(&head) {
+            Some(order) => Previous::Version(order),
+            None => Previous::Value(storage.get(key)?),
+        },
+        Some(Peeked::Value(value)) => Previous::Value(Some(value)),
+        None => Previous::Value(None),
+    })
+}
+
+impl Previous {
+    /// The stored value, which is read now if only its version is known.
+    pub fn into_value(self, storage: &dyn Storage, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        match self {
+            Previous::Version(_) => storage.get(key),
+            Previous::Value(value) => Ok(value),
+        }
+    }
+
+    /// Does the same as [`load`].
+    pub fn load(self, storage: &dyn Storage, key: &[u8]) -> Result<Option<Stored>, LoadError> {
+        self.into_value(storage, key)?.map(|value| decode(key, &value)).transpose()
+    }
 }
 
 /// Does the same as [`place`] for a value that is at hand.

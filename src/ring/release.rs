@@ -60,6 +60,9 @@ pub struct Brings {
     pub offers: bool,
     /// Whether offers and the reads of gets travel in frames (`src/rpc/messages/frames.rs`).
     pub frames: bool,
+    /// Whether the tables of `lsm` have companions (`src/storage/lsm/format/companion.rs`). An older release would not delete them with
+    /// their tables. The level of the data directory decides.
+    pub companions: bool,
 }
 
 impl ReleaseLevel {
@@ -99,6 +102,7 @@ impl ReleaseLevel {
             sites: level >= 10,
             offers: level >= 11,
             frames: level >= 11,
+            companions: level >= 11,
         }
     }
 }

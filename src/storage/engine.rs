@@ -4,8 +4,9 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
+use super::span::Span;
 use super::upkeep::Upkeep;
-use super::{Batch, StorageError, Visit, Write};
+use super::{Batch, Peeked, PreparedTable, Reach, StorageError, Visit, Write};
 use crate::types::disk::DiskSpace;
 use crate::types::time::Mono;
 
@@ -58,6 +59,9 @@ impl Entry {
     }
 }
 
+/// See [`Engine::ingest`].
+pub type KeysIn<'a> = &'a dyn Fn(&Span) -> Option<Vec<Vec<u8>>>;
+
 /// What the commit log needs of the engine behind it.
 pub trait Engine: Send + Sync {
     /// The value of `key`; `None` if the engine does not have the key.
@@ -65,6 +69,15 @@ pub trait Engine: Send + Sync {
 
     /// Does what [`super::Storage::get_cached`] does.
     fn read_cached(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError>;
+
+    /// Does what [`super::Storage::peek`] does.
+    fn read_head(&self, key: &[u8], reach: Reach) -> Result<Option<Peeked>, StorageError> {
+        let value = match reach {
+            Reach::Memory => self.read_cached(key)?,
+            Reach::Disk => self.read(key)?,
+        };
+        Ok(value.map(Peeked::Value))
+    }
 
     /// Does what [`super::Storage::scan`] does.
     fn read_range(
@@ -74,6 +87,31 @@ pub trait Engine: Send + Sync {
         reverse: bool,
         visit: Visit<'_>,
     ) -> Result<(), StorageError>;
+
+    /// Does what [`super::Storage::scan_cached`] does.
+    fn read_cached_range(
+        &self,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        reverse: bool,
+        visit: Visit<'_>,
+    ) -> Result<(), StorageError> {
+        let _ = (from, to, reverse, visit);
+        Err(StorageError::NotCached)
+    }
+
+    /// Does what [`super::Storage::prepare_table`] does.
+    fn write_table(&self, puts: &Batch) -> Option<PreparedTable> {
+        let _ = puts;
+        None
+    }
+
+    /// Does what [`super::Storage::add_table`] does, without the sync. `logged` lists the keys that the commit log has in a span, or
+    /// returns `None` if the table must not be added.
+    fn ingest(&self, table: PreparedTable, logged: KeysIn<'_>) -> Result<Option<Vec<Vec<u8>>>, StorageError> {
+        let _ = (table, logged);
+        Ok(None)
+    }
 
     /// Returns an error if the engine could not store this batch later. The log asks before it takes a batch.
     fn check(&self, batch: &Batch) -> Result<(), StorageError>;

@@ -23,8 +23,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::span::Span;
-use super::upkeep::{CheckedFiles, LostRange, Upkeep};
-use super::{Batch, KeyValue, Storage, StorageError, Write, is_empty_range};
+use super::upkeep::{CheckedFiles, HeadOf, LostRange, Upkeep};
+use super::{Batch, KeyValue, Peeked, PreparedTable, Reach, Storage, StorageError, Write, is_empty_range};
 
 /// How many entries a scan copies at a time under the lock. The visitor runs without the lock, so it may use
 /// the storage.
@@ -60,6 +60,7 @@ struct State {
     tries: u64,
     /// The index is the id of the loss.
     losses: Vec<Loss>,
+    head_of: Option<HeadOf>,
 }
 
 /// An ordered map in memory. A crash loses some of the batches that were not synced.
@@ -155,18 +156,20 @@ impl MemoryStorage {
     }
 
     /// Copies the first entries between the bounds, at most `SCAN_CHUNK` of them.
-    fn chunk(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, reverse: bool) -> Vec<(Vec<u8>, Value)> {
+    fn chunk(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, reverse: bool) -> Vec<(Key, Value)> {
         if is_empty_range(from, to) {
             return Vec::new();
         }
         let state = self.state.lock();
         let range = state.map.range::<[u8], _>((from, to));
-        let copy = |(key, value): (&Key, &Value)| (key.to_vec(), value.clone());
+        let copy = |(key, value): (&Key, &Value)| (key.clone(), value.clone());
+        let mut chunk = Vec::with_capacity(SCAN_CHUNK);
         if reverse {
-            range.rev().take(SCAN_CHUNK).map(copy).collect()
+            chunk.extend(range.rev().take(SCAN_CHUNK).map(copy));
         } else {
-            range.take(SCAN_CHUNK).map(copy).collect()
+            chunk.extend(range.take(SCAN_CHUNK).map(copy));
         }
+        chunk
     }
 }
 
@@ -271,6 +274,15 @@ impl Storage for MemoryStorage {
         if is_busy { Err(StorageError::NotCached) } else { self.get(key) }
     }
 
+    fn peek(&self, key: &[u8], reach: Reach) -> Result<Option<Peeked>, StorageError> {
+        let found = if reach == Reach::Memory { self.get_cached(key) } else { self.get(key) };
+        let Some(value) = found? else { return Ok(None) };
+        // A node has heads of only some values, so the simulator must meet both answers.
+        let head_of = self.state.lock().head_of.filter(|_| value.len().is_multiple_of(2));
+        let head = head_of.and_then(|head_of| head_of(key, &value)).map(<[u8]>::to_vec);
+        Ok(Some(head.map_or(Peeked::Value(value), Peeked::Head)))
+    }
+
     fn scan(
         &self,
         from: Bound<&[u8]>,
@@ -303,6 +315,17 @@ impl Storage for MemoryStorage {
         }
     }
 
+    fn scan_cached(
+        &self,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        reverse: bool,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StorageError> {
+        let is_busy = self.state.lock().is_busy();
+        if is_busy { Err(StorageError::NotCached) } else { self.scan(from, to, reverse, visit) }
+    }
+
     fn write(&self, batch: &Batch) -> Result<(), StorageError> {
         self.state.lock().apply(batch)
     }
@@ -310,6 +333,27 @@ impl Storage for MemoryStorage {
     fn try_write(&self, batch: &Batch) -> Result<bool, StorageError> {
         let mut state = self.state.lock();
         if state.is_busy() { Ok(false) } else { state.apply(batch).map(|()| true) }
+    }
+
+    fn prepare_table(&self, puts: &Batch) -> Option<PreparedTable> {
+        (!puts.is_empty()).then(|| Box::new(puts.clone()) as PreparedTable)
+    }
+
+    fn add_table(&self, table: PreparedTable) -> Result<Option<Vec<Vec<u8>>>, StorageError> {
+        self.sync()?;
+        let mut puts: Box<Batch> = table.downcast().expect("this storage has made the table");
+        let mut state = self.state.lock();
+        if state.losses.iter().any(|loss| !loss.spans.is_empty()) {
+            return Ok(None);
+        }
+        let hidden = puts.writes.extract_if(.., |put| state.map.contains_key(put.key()));
+        let hidden = hidden.map(|put| put.key().to_vec()).collect();
+        match state.apply(&puts) {
+            Err(StorageError::Full) => return Ok(None),
+            applied => applied?,
+        }
+        state.settle();
+        Ok(Some(hidden))
     }
 
     fn check_room(&self, bytes: u64) -> Result<(), StorageError> {
@@ -350,6 +394,10 @@ impl Storage for MemoryStorage {
 impl Upkeep for MemoryStorage {
     fn allow_new_format(&self) {}
 
+    fn allow_companions(&self, head_of: HeadOf) {
+        self.state.lock().head_of = Some(head_of);
+    }
+
     fn drop_spans(&self, _: &[Span]) -> Result<bool, StorageError> {
         Ok(false)
     }
@@ -384,7 +432,7 @@ impl Upkeep for MemoryStorage {
 
     fn remains(&self, span: &Span) -> Result<Vec<Vec<u8>>, StorageError> {
         let (from, to) = span.bounds();
-        Ok(self.chunk(from, to, false).into_iter().map(|(key, _)| key).collect())
+        Ok(self.chunk(from, to, false).into_iter().map(|(key, _)| key.to_vec()).collect())
     }
 
     fn forget_lost(&self, id: u64, span: &Span) -> Result<(), StorageError> {

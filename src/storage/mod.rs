@@ -30,6 +30,7 @@ mod space;
 pub mod span;
 pub mod upkeep;
 
+use std::any::Any;
 use std::io::{self, ErrorKind};
 use std::ops::Bound;
 use std::path::Path;
@@ -108,6 +109,26 @@ fn unreadable_at(path: &Path) -> impl Fn(io::Error) -> StorageError {
 /// Gets each key and value of a scan, and returns whether the scan goes on.
 pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> bool;
 
+/// How far a read may go.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reach {
+    /// It fails with [`StorageError::NotCached`] instead of waiting for the disk.
+    Memory,
+    Disk,
+}
+
+/// What [`Storage::peek`] has found.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Peeked {
+    /// The few bytes that [`upkeep::HeadOf`] has taken from the value.
+    Head(Vec<u8>),
+    Value(Vec<u8>),
+}
+
+/// Writes that are in a file already, and don't count yet. Only the storage that has made it knows what is inside. To drop it deletes
+/// the file.
+pub type PreparedTable = Box<dyn Any + Send + Sync>;
+
 /// A key and its value.
 pub type KeyValue = (Vec<u8>, Vec<u8>);
 
@@ -122,6 +143,15 @@ pub trait Storage: Send + Sync {
         self.get(key)
     }
 
+    /// Does the same as [`Storage::get`] for a caller that is content with the head of the value, which can be much cheaper to read.
+    fn peek(&self, key: &[u8], reach: Reach) -> Result<Option<Peeked>, StorageError> {
+        let value = match reach {
+            Reach::Memory => self.get_cached(key)?,
+            Reach::Disk => self.get(key)?,
+        };
+        Ok(value.map(Peeked::Value))
+    }
+
     /// Calls `visit` with each key and value between `from` and `to`, in byte order, or backwards if
     /// `reverse` is set. Ends when `visit` returns false. Writes that are made in the meantime may or may not
     /// be included.
@@ -133,6 +163,19 @@ pub trait Storage: Send + Sync {
         visit: Visit<'_>,
     ) -> Result<(), StorageError>;
 
+    /// Does the same as [`Storage::scan`], but fails with [`StorageError::NotCached`] instead of waiting for the disk or skipping many
+    /// deletes. It may have visited some keys by then.
+    fn scan_cached(
+        &self,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        reverse: bool,
+        visit: Visit<'_>,
+    ) -> Result<(), StorageError> {
+        let _ = (from, to, reverse, visit);
+        Err(StorageError::NotCached)
+    }
+
     /// Applies `batch`. Readers see the changes at once. They are durable after the next [`Storage::sync`].
     fn write(&self, batch: &Batch) -> Result<(), StorageError>;
 
@@ -140,6 +183,22 @@ pub trait Storage: Send + Sync {
     fn try_write(&self, batch: &Batch) -> Result<bool, StorageError> {
         let _ = batch;
         Ok(false)
+    }
+
+    /// Writes puts with rising keys to a file of their own, for [`Storage::add_table`]. Any thread may do that while others write.
+    /// `None` if the storage can't, or if it is not worth a file.
+    fn prepare_table(&self, puts: &Batch) -> Option<PreparedTable> {
+        let _ = puts;
+        None
+    }
+
+    /// Syncs, and then adds the puts of a table durably, as if they were older than all other writes. Nothing may write meanwhile.
+    ///
+    /// Returns the keys in the table's range that other writes hide, in their order. These may be deletes, so a get does not find all of
+    /// them. Returns `None` and adds nothing if the storage has changed too much since the table was made.
+    fn add_table(&self, table: PreparedTable) -> Result<Option<Vec<Vec<u8>>>, StorageError> {
+        drop(table);
+        Ok(None)
     }
 
     /// Checks whether the disk has room for a client's value of `bytes` bytes. Returns [`StorageError::Full`]

@@ -268,9 +268,12 @@ pub fn split_record_key(storage_key: &[u8]) -> Option<(PartitionId, KeyspaceId, 
 
 /// Whether [`split_record_key`] would accept this key, if its slot is right. This needs neither a hash nor an allocation.
 pub fn has_form_of_record_key(storage_key: &[u8]) -> bool {
-    let Some(mut rest) = split_range(storage_key).and(storage_key.get(RANGE_BYTES + SLOT_BYTES..)) else {
-        return false;
-    };
+    split_range(storage_key).is_some() && has_form_of_suffix(&storage_key[RANGE_BYTES..])
+}
+
+/// Does the same as [`has_form_of_record_key`] for [`split_suffix`].
+pub fn has_form_of_suffix(suffix: &[u8]) -> bool {
+    let Some(mut rest) = suffix.get(SLOT_BYTES..) else { return false };
     for length in 0..=PARTITION_KEY_BYTES {
         rest = match rest {
             [ESCAPE, END, sort_key @ ..] => return length > 0 && sort_key.len() <= SORT_KEY_BYTES,
@@ -303,6 +306,16 @@ pub fn split_suffix(suffix: &[u8]) -> Option<Key> {
             }
         }
     }
+}
+
+/// The *term prefix* of the key of an index entry, which all entries for the same term share. It ends with the first zero after the
+/// id of the index and two more bytes, which are a length in an index per key. `None` if the key has no such zero.
+///
+/// Each key that begins with a term prefix has that term prefix. Files depend on this function, so it must not change.
+pub fn term_prefix(key: &[u8]) -> Option<&[u8]> {
+    const SKIPPED_BYTES: usize = 1 + 8 + 2;
+    let rest = key.get(SKIPPED_BYTES..).filter(|_| key[0] == INDEX_TAG)?;
+    Some(&key[..=SKIPPED_BYTES + rest.iter().position(|byte| *byte == 0)?])
 }
 
 /// The smallest key that is greater than all keys with this prefix; `None` if there is no such key.

@@ -219,3 +219,20 @@ fn the_form_of_a_record_key_has_the_limits_of_a_key() {
     assert!(!has_form(&[1], &[0; SORT_KEY_BYTES + 1]));
     assert!(!has_form(&[], &[1]));
 }
+
+proptest::proptest! {
+    /// Keys of zeros and ones have many term prefixes in common.
+    #[test]
+    fn each_key_that_begins_with_a_term_prefix_has_that_term_prefix(
+        entry in proptest::collection::vec(0..2_u8, 0..6),
+        more in proptest::collection::vec(0..2_u8, 0..4),
+    ) {
+        let key = [&[INDEX_TAG][..], &[0; 8], &entry].concat();
+        let prefix = term_prefix(&key);
+        proptest::prop_assert_eq!(prefix.is_some(), entry.iter().skip(2).any(|byte| *byte == 0));
+        if let Some(prefix) = prefix {
+            let longer = [prefix, &more].concat();
+            proptest::prop_assert!(key.starts_with(prefix) && term_prefix(&longer) == Some(prefix));
+        }
+    }
+}

@@ -30,10 +30,17 @@ pub struct CheckedFiles {
     pub next: Option<Vec<u8>>,
 }
 
+/// Takes the key and the value of a record, and returns the *head* of the value: the few bytes that an overwrite needs. `None` if it has
+/// none, or is damaged.
+pub type HeadOf = for<'a> fn(&[u8], &'a [u8]) -> Option<&'a [u8]>;
+
 /// A method that can fail may wait for the disk. The others never do.
 pub trait Upkeep: Send + Sync {
     /// From now on the files may have the format of level 7. Files that have it keep it without this call.
     fn allow_new_format(&self);
+
+    /// From now on tables may have the companion files of level 11, with the heads of their values. Each start must allow this anew.
+    fn allow_companions(&self, head_of: HeadOf);
 
     /// Removes all keys and lost ranges in the spans, durably, without a write for each key. Nothing may write to them meanwhile.
     /// It can take as long as a step of the compaction. Returns false if the format or a full disk does not allow it. The caller must

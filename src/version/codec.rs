@@ -133,6 +133,12 @@ pub fn decode_lww(bytes: &Bytes) -> Result<Option<LwwVersion>, BadBytes> {
     Ok(Some(LwwVersion { stamp, node, payload, expires_at, request }))
 }
 
+/// Does the same as [`decode_record`], but the value of an `lww` record is not copied, and keeps all of `bytes` in memory.
+pub fn decode_shared(bytes: &Bytes) -> Result<Record, BadBytes> {
+    let lww = if lww_head(bytes).is_some() { decode_lww(bytes)? } else { None };
+    lww.map_or_else(|| decode_record(bytes), |version| Ok(Record::Lww(version)))
+}
+
 /// How `postcard` encodes the first variant of [`Record`]. The fields of the version follow in their order.
 const LWW: u8 = 0;
 /// How `postcard` encodes the third variant of [`Record`].
@@ -163,6 +169,18 @@ pub fn lww_order(bytes: &[u8]) -> Option<LwwOrder> {
     postcard::take_from_bytes(version).ok().map(|(order, _)| order)
 }
 
+/// The bytes of the stamp and the node in an encoded record. Returns `None` if it is not an `lww` record.
+pub fn lww_head(bytes: &[u8]) -> Option<&[u8]> {
+    let [RECORD_MARKER, FORMAT_VERSION, LWW, version @ ..] = bytes else { return None };
+    let (_, rest) = postcard::take_from_bytes::<LwwOrder>(version).ok()?;
+    Some(&version[..version.len() - rest.len()])
+}
+
+/// Decodes the result of [`lww_head`].
+pub fn order_of_head(head: &[u8]) -> Option<LwwOrder> {
+    postcard::from_bytes(head).ok()
+}
+
 /// The content of a client's context. A `siblings` keyspace uses the dots, an `lww` keyspace the stamp.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientContext {
@@ -187,11 +205,19 @@ fn checksum(bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
 
 /// Encodes a context for a client, with its checksum.
 pub fn encode_context(context: &ClientContext) -> Vec<u8> {
-    assert!(context.dots.is_canonical(), "a client gets a context that every node refuses");
     // A buffer without spare room becomes `Bytes` without a second allocation.
     let body = postcard::serialize_with_flavor(context, Size::default()).expect("counting can't fail");
-    let bytes = Vec::with_capacity([CONTEXT_MARKER, FORMAT_VERSION].len() + body + CHECKSUM_BYTES);
-    sealed_context(append(CONTEXT_MARKER, context, bytes))
+    encode_context_in(
+        Vec::with_capacity([CONTEXT_MARKER, FORMAT_VERSION].len() + body + CHECKSUM_BYTES),
+        context,
+    )
+}
+
+/// Does the same as [`encode_context`] in a buffer that was used before.
+pub fn encode_context_in(mut buffer: Vec<u8>, context: &ClientContext) -> Vec<u8> {
+    assert!(context.dots.is_canonical(), "a client gets a context that every node refuses");
+    buffer.clear();
+    sealed_context(append(CONTEXT_MARKER, context, buffer))
 }
 
 /// Appends a checksum to `bytes`. Session tokens use it too.

@@ -16,6 +16,8 @@ const KEYSPACE: &str = "default";
 const RESTORE: &str = "bench";
 /// The most that one import may have.
 const RECORDS: usize = 1_000;
+/// Most data of a real cluster is older than the ten minutes in which a write may be repeated, and a refill stores that data more cheaply.
+const AGE: Duration = Duration::from_hours(1);
 const IN_FLIGHT: usize = 4;
 /// A node refuses imports while its merges are behind. That must not end a long fill.
 const RETRIES: usize = 60;
@@ -32,7 +34,7 @@ pub async fn fill(
     let mut imports = JoinSet::new();
     for first in numbers.clone().step_by(RECORDS) {
         // A stamp has the milliseconds above a counter of 16 bits.
-        let stamps = (SystemTime::UNIX_EPOCH.elapsed()?.as_millis() as u64) << 16..;
+        let stamps = ((SystemTime::UNIX_EPOCH.elapsed()? - AGE).as_millis() as u64) << 16..;
         let records = (first..numbers.end).take(RECORDS).zip(stamps);
         let records = records.map(|(number, stamp)| record(key(number), stamp, &value)).collect();
         if imports.len() == IN_FLIGHT

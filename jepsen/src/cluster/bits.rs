@@ -14,9 +14,10 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
 /// The kinds of places, and how often each is drawn.
-const KINDS: [(&str, u32); 10] = [
+const KINDS: [(&str, u32); 11] = [
     // This file exists only after a clean stop, so it has few chances.
     ("stamps", 10),
+    ("companion", 5),
     ("table-data", 10),
     ("table-index", 2),
     ("table-filter", 2),
@@ -87,6 +88,7 @@ fn parts_of(path: &Path) -> Vec<Part> {
         _ if name.parse::<u64>().is_ok() => {
             return sections(&bytes).into_iter().flatten().map(part).collect();
         }
+        _ if name.ends_with(".heads") => "companion",
         _ => "other",
     };
     // A new file of the log is filled with zeros.

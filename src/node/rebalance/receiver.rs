@@ -193,7 +193,7 @@ impl ReceiverParts {
         let prefix = schema::range_prefix(tree.partition, tree.keyspace);
         let incoming = |(suffix, bytes): (Vec<u8>, bytes::Bytes)| {
             schema::split_suffix(&suffix).ok_or("it has a key that can't be decoded")?;
-            let record = codec::decode_record(&bytes).map_err(|bad| bad.to_string())?;
+            let record = codec::decode_shared(&bytes).map_err(|bad| bad.to_string())?;
             let storage_key = [&prefix[..], &suffix].concat();
             Ok(Incoming {
                 storage_key,

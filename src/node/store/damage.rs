@@ -7,7 +7,7 @@
 //! 3. The healer asks the other replicas for the record, and has it restored from their answers.
 //!
 //! As long as nobody has noticed the damage, a newer `lww` version may replace the record without reading it
-//! (`src/replica/stamp_cache.rs`). Nothing is lost by that.
+//! (`stored::previous`). Nothing is lost by that.
 //!
 //! Once the damage is known, a new write replaces the record only if this node has the only replica and the keyspace is `lww`.
 //! The new version has a greater stamp than all that this node has made or acknowledged, so it replaces

@@ -149,6 +149,7 @@ impl Writer {
             Job::Adopt(consents, done) => group.add(self.adopt(&consents), done),
             Job::BoundPromises(promises, done) => group.add(self.bound_promises(&promises), done),
             Job::Page(page, from, done) => group.add(self.store_page(&page, from), done),
+            Job::Table(page, table, done) => group.add(self.add_table(&page, table), done),
             Job::Gap(keyspace, gap, done) => group.add(self.list_gap(keyspace, gap), done),
             Job::Build(step, done) => group.add(self.build_index(&step), done),
             Job::Purge(doomed, done) => group.add(self.purge(&doomed), done),

@@ -24,12 +24,13 @@ use crate::ring::transition::partition_copy;
 use crate::ring::transition::stake::Refusal;
 use crate::rpc::messages::{PeerRefusal, VoteReply};
 use crate::storage::span::Span;
-use crate::storage::{Batch, Write, schema};
+use crate::storage::{Batch, PreparedTable, Write, schema};
 use crate::tombstone::due::DeadRecord;
 use crate::types::error::Cause;
 use crate::types::ids::{KeyspaceId, MapVersion, PartitionId, RequestId, TreeId};
 use crate::types::time::{Mono, WallMs};
 use crate::version::cas::version::{BallotNumber, CasVersion};
+use crate::version::fingerprint::HashedChange;
 use crate::version::hlc::Stamp;
 use crate::version::record::Record;
 
@@ -72,6 +73,8 @@ pub enum Job {
     BoundPromises(Arc<Mutex<Promises>>, Done<Option<BallotNumber>>),
     /// Merge records of a page that came from another node, from the record with this number on.
     Page(Arc<IncomingPage>, usize, Done<PagePart>),
+    /// Add a table with records of a page (`page_table.rs`).
+    Table(Arc<IncomingPage>, PageTable, Done<AddedTable>),
     /// Write a part of the node's own state.
     Write(Batch, Done<()>),
     /// Add a gap to the journal of the keyspace, if it has a feed.
@@ -141,6 +144,7 @@ pub enum Origin {
 }
 
 /// A record that came from another node.
+#[derive(Clone)]
 pub struct Incoming {
     /// Its storage key.
     pub storage_key: Vec<u8>,
@@ -211,6 +215,7 @@ pub struct Vote {
 }
 
 /// How far a transfer is with a page.
+#[derive(Clone)]
 pub enum PagePosition {
     /// The refill of a lost disk stores its position like this.
     Refill(Write),
@@ -238,7 +243,24 @@ pub struct StoredPage {
     pub took: Duration,
 }
 
+/// Records of a page that are in a file already.
+pub struct PageTable {
+    pub file: PreparedTable,
+    /// The position of each in the page, and what it adds to the Merkle tree if its key is new.
+    pub records: Vec<(usize, HashedChange)>,
+}
+
+/// What a [`PageTable`] has stored.
+#[derive(Debug, Default)]
+pub struct AddedTable {
+    /// The positions of the records in their page, in order. The others must still be merged one by one.
+    pub stored: Vec<usize>,
+    /// How long the commit thread worked on it.
+    pub took: Duration,
+}
+
 /// A page of a transfer.
+#[derive(Clone)]
 pub struct IncomingPage {
     /// The tree that the records belong to.
     pub tree: TreeId,
@@ -264,6 +286,7 @@ pub fn refuse(job: Job, cause: Cause) {
         Job::Accept(_, done) => done(Err(cause)),
         Job::BoundPromises(_, done) => done(Err(cause)),
         Job::Page(_, _, done) => done(Err(cause)),
+        Job::Table(_, _, done) => done(Err(cause)),
         Job::Write(_, done) | Job::Gap(_, _, done) | Job::Build(_, done) => done(Err(cause)),
         Job::Tend(_, done) => done(Err(cause)),
         Job::Purge(_, done) => done(Err(cause)),
@@ -308,7 +331,7 @@ pub fn check(job: &Job) {
         | Job::Accept(Vote { storage_key, .. }, _)
         | Job::SetAside(storage_key, _)
         | Job::Restore(storage_key, ..) => check_record(storage_key),
-        Job::Page(page, ..) => {
+        Job::Page(page, ..) | Job::Table(page, ..) => {
             let prefix = schema::range_prefix(page.tree.partition, page.tree.keyspace);
             assert!(
                 page.records.iter().all(|incoming| incoming.storage_key.starts_with(&prefix)),
@@ -338,7 +361,9 @@ pub fn stamp_of(job: &Job) -> Option<Stamp> {
         Job::Adopt(consents, _) => consents.iter().flat_map(|consent| &consent.stamps).max().copied(),
         Job::Apply(incoming, _) => Some(incoming.record.stamp()),
         Job::Accept(vote, _) => Some(vote.version.register.stamp),
-        Job::Page(page, ..) => page.records.iter().map(|incoming| incoming.record.stamp()).max(),
+        Job::Page(page, ..) | Job::Table(page, ..) => {
+            page.records.iter().map(|incoming| incoming.record.stamp()).max()
+        }
         Job::Restore(_, held, _) => held.iter().map(Record::stamp).max(),
         Job::Mend(mending, _) => mending.keys.iter().flat_map(|(_, record)| record).map(Record::stamp).max(),
         Job::If(_, job) => stamp_of(job),
@@ -375,7 +400,7 @@ pub fn dropped_keyspace(job: &Job, map: &ClusterMap) -> Option<KeyspaceId> {
 
 fn tree_of(job: &Job) -> Option<TreeId> {
     let storage_key: &[u8] = match job {
-        Job::Page(page, ..) => return Some(page.tree),
+        Job::Page(page, ..) | Job::Table(page, ..) => return Some(page.tree),
         Job::If(_, job) => return tree_of(job),
         Job::Offer(write, _) => &write.storage_key,
         Job::Mint(write, ..) => &write.storage_key,

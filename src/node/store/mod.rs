@@ -56,6 +56,7 @@ mod offer_votes;
 pub mod offers;
 pub mod open_puts;
 pub mod page;
+mod page_table;
 pub mod partition_copies;
 mod prefetch;
 mod prefetched;

@@ -19,11 +19,12 @@ use super::disks::{CHECKED_TWICE_BYTES, has_room_for};
 use super::group::Group;
 use super::job::{OfferedWrite, VoteTo};
 use super::offer_batch::OfferBatch;
-use super::writer::{Writer, load_cause};
+use super::writer::{Writer, load_cause, storage_cause};
 use crate::quorum::consent::{Answer, Kind, Known, Standing};
 use crate::replica::request_memory::Location;
 use crate::replica::request_packs::Testimony;
 use crate::replica::requests::{RememberedRequest, WriteOutcome};
+use crate::replica::stored::Previous;
 use crate::replica::{open_offers, stored};
 use crate::storage::Batch;
 use crate::types::error::Cause;
@@ -229,12 +230,15 @@ impl Writer {
         known: &Known,
         cached: Option<LwwOrder>,
     ) -> Result<(Option<LwwOrder>, bool), Cause> {
-        // The stamp cache has no request ids. A record of this write would have been counted, or be hidden by a firm consent.
+        let previous = stored::previous(&*self.storage, &write.storage_key, cached).map_err(storage_cause)?;
+        // The stamp cache and the heads have no request ids. A record of this write would have been counted, or be hidden by a firm consent.
         let may_hold_the_write = known.counted.is_some() || !known.firm.is_empty();
-        if !may_hold_the_write && cached.is_some() {
-            return Ok((cached, false));
+        if let Previous::Version(order) = previous
+            && !may_hold_the_write
+        {
+            return Ok((Some(order), false));
         }
-        let found = stored::load(&*self.storage, &write.storage_key).map_err(|error| {
+        let found = previous.load(&*self.storage, &write.storage_key).map_err(|error| {
             if let stored::LoadError::Damaged(_) = error {
                 self.suspect(&write.storage_key);
                 self.version_came(&write.storage_key);

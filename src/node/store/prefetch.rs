@@ -19,8 +19,9 @@ use super::prefetched::{Prefetched, Values};
 use super::writer::Writer;
 use crate::node::host::env::Clock;
 use crate::replica::stamp_cache::StampCache;
-use crate::storage::{Storage, StorageError, Write, schema};
+use crate::storage::{Peeked, Reach, Storage, StorageError, Write, schema};
 use crate::types::limits::READ_THREADS;
+use crate::types::policy::Conflicts;
 use crate::version::record::Record;
 
 /// No further read begins when the values of a group have this many bytes.
@@ -39,9 +40,30 @@ pub(super) struct Prefetcher {
     read_us: u64,
 }
 
+/// What a job needs of a record. An `lww` write needs only its head, unless an index must know the old value.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Need {
+    Value,
+    Head,
+}
+
+impl Need {
+    fn read(self, storage: &dyn Storage, key: &[u8], reach: Reach) -> Result<Option<Peeked>, StorageError> {
+        match (self, reach) {
+            (Need::Head, _) => storage.peek(key, reach),
+            (Need::Value, Reach::Memory) => Ok(storage.get_cached(key)?.map(Peeked::Value)),
+            (Need::Value, Reach::Disk) => Ok(storage.get(key)?.map(Peeked::Value)),
+        }
+    }
+}
+
+fn bytes_of(found: Option<&Peeked>) -> usize {
+    found.map_or(0, |(Peeked::Head(bytes) | Peeked::Value(bytes))| bytes.len())
+}
+
 /// The reads that have not begun. Each has its own sender, so the channel closes when the last one has ended or panicked.
 struct Backlog {
-    reads: Vec<(Vec<u8>, mpsc::Sender<()>)>,
+    reads: Vec<(Vec<u8>, Need, mpsc::Sender<()>)>,
     values: Values,
     bytes: usize,
     /// The sum over all threads, in microseconds.
@@ -76,26 +98,27 @@ impl Prefetcher {
         if keys.len() + values.len() < 2 {
             return;
         }
-        let is_read_twice = keys.iter().copied().chain(values.keys().map(Vec::as_slice)).any(is_indexed);
+        let is_read_twice =
+            keys.iter().map(|(key, _)| *key).chain(values.keys().map(Vec::as_slice)).any(is_indexed);
         self.view.is_read_twice.store(is_read_twice, Ordering::Relaxed);
         values.reserve(keys.len());
         let mut bytes = 0;
         let mut missed = Vec::new();
-        for key in keys {
+        for (key, need) in keys {
             if bytes >= BYTES_MAX || values.contains_key(key) {
                 continue;
             }
-            match self.view.get_cached(key) {
+            match need.read(&*self.view.storage, key, Reach::Memory) {
                 Ok(value) => {
-                    bytes += value.as_ref().map_or(0, Vec::len);
+                    bytes += bytes_of(value.as_ref());
                     values.insert(key.to_vec(), value);
                 }
-                Err(StorageError::NotCached) => missed.push(key),
+                Err(StorageError::NotCached) => missed.push((key, need)),
                 Err(_) => {}
             }
         }
         missed.sort_unstable();
-        missed.dedup();
+        missed.dedup_by_key(|(key, _)| *key);
         if missed.len() > 1 {
             values = self.read_disk(&writer.clock, &missed, values, bytes);
         }
@@ -108,9 +131,15 @@ impl Prefetcher {
     }
 
     /// Adds the values of `keys` to `values`, which have `bytes` bytes so far.
-    fn read_disk(&mut self, clock: &Arc<dyn Clock>, keys: &[&[u8]], values: Values, bytes: usize) -> Values {
+    fn read_disk(
+        &mut self,
+        clock: &Arc<dyn Clock>,
+        keys: &[(&[u8], Need)],
+        values: Values,
+        bytes: usize,
+    ) -> Values {
         let (running, ended) = mpsc::channel();
-        let reads = keys.iter().map(move |key| (key.to_vec(), running.clone())).collect();
+        let reads = keys.iter().map(move |(key, need)| (key.to_vec(), *need, running.clone())).collect();
         let backlog = Arc::new(Mutex::new(Backlog { reads, values, bytes, took_us: 0 }));
         let count = keys.len() as u64;
         let threads = count * self.read_us.min(THREAD_WORK_US) / THREAD_WORK_US;
@@ -132,14 +161,14 @@ impl Prefetcher {
 
 fn work_off(backlog: &Mutex<Backlog>, storage: &dyn Storage, clock: &dyn Clock) {
     loop {
-        let Some((key, _running)) = backlog.lock().reads.pop() else { return };
+        let Some((key, need, _running)) = backlog.lock().reads.pop() else { return };
         let began = clock.mono();
-        let found = storage.get(&key);
+        let found = need.read(storage, &key, Reach::Disk);
         let took_us = clock.mono().micros_since(began);
         let mut backlog = backlog.lock();
         backlog.took_us += took_us;
         if let Ok(value) = found {
-            backlog.bytes += value.as_ref().map_or(0, Vec::len);
+            backlog.bytes += bytes_of(value.as_ref());
             backlog.values.insert(key, value);
         }
         if backlog.bytes >= BYTES_MAX {
@@ -176,34 +205,35 @@ fn add_keys<'a>(
     job: &'a Job,
     stamps: &StampCache,
     is_indexed: &impl Fn(&[u8]) -> bool,
-    keys: &mut Vec<&'a [u8]>,
+    keys: &mut Vec<(&'a [u8], Need)>,
 ) {
-    let unless_replaced = |incoming: &'a Incoming| {
-        let replaces = match &*incoming.record {
-            Record::Lww(new) => stamps.get(&incoming.storage_key).is_some_and(|stored| stored < new.order()),
-            Record::Siblings(_) | Record::Cas(_) => false,
-        };
-        (!replaces || is_indexed(&incoming.storage_key)).then_some(&incoming.storage_key[..])
+    let whole = |key: &'a [u8]| (key, Need::Value);
+    let for_lww = |key: &'a [u8]| match stamps.get(key) {
+        _ if is_indexed(key) => Some(whole(key)),
+        Some(_) => None,
+        None => Some((key, Need::Head)),
+    };
+    let for_copy = |Incoming { storage_key: key, record, .. }: &'a Incoming| match &**record {
+        Record::Lww(new) if stamps.get(key).is_none_or(|stored| stored < new.order()) => for_lww(key),
+        Record::Lww(_) | Record::Siblings(_) | Record::Cas(_) => Some(whole(key)),
     };
     match job {
-        Job::Mint(write, ..)
-            if write.stands_in
-                || (stamps.get(&write.storage_key).is_some() && !is_indexed(&write.storage_key)) => {}
-        Job::Offer(write, _)
-            if stamps.get(&write.storage_key).is_some() && !is_indexed(&write.storage_key) => {}
-        Job::Offer(write, _) => keys.push(&write.storage_key),
-        Job::Mint(write, ..) => keys.push(&write.storage_key),
-        Job::Apply(incoming, _) => keys.extend(unless_replaced(incoming)),
-        Job::Accept(vote, _) => keys.push(&vote.storage_key),
-        Job::Page(page, from, _) => keys.extend(next_turn(page, *from).iter().filter_map(unless_replaced)),
-        Job::Purge(doomed, _) => keys.extend(doomed.iter().map(|dead| &dead.storage_key[..])),
-        Job::Build(step, _) => keys.extend(step.storage_keys.iter().map(Vec::as_slice)),
+        Job::Mint(write, ..) if write.stands_in => {}
+        Job::Mint(write, ..) if write.conflicts == Conflicts::Lww => keys.extend(for_lww(&write.storage_key)),
+        Job::Mint(write, ..) => keys.push(whole(&write.storage_key)),
+        Job::Offer(write, _) => keys.extend(for_lww(&write.storage_key)),
+        Job::Apply(incoming, _) => keys.extend(for_copy(incoming)),
+        Job::Accept(vote, _) => keys.push(whole(&vote.storage_key)),
+        Job::Page(page, from, _) => keys.extend(next_turn(page, *from).iter().filter_map(for_copy)),
+        Job::Purge(doomed, _) => keys.extend(doomed.iter().map(|dead| whole(&dead.storage_key))),
+        Job::Build(step, _) => keys.extend(step.storage_keys.iter().map(|key| whole(key))),
         Job::Write(batch, _) => {
-            keys.extend(batch.writes.iter().map(Write::key).filter(|key| is_indexed(key)))
+            keys.extend(batch.writes.iter().map(Write::key).filter(|key| is_indexed(key)).map(whole));
         }
         Job::If(_, job) => add_keys(job, stamps, is_indexed, keys),
         Job::SetAside(..) | Job::Restore(..) | Job::Mend(..) | Job::Tend(..) | Job::Adopt(..) => {}
         Job::Follow(..)
+        | Job::Table(..)
         | Job::PartitionCopy(..)
         | Job::Forget(..)
         | Job::BoundPromises(..)

@@ -15,11 +15,11 @@ use parking_lot::Mutex;
 
 use super::attempt;
 use crate::storage::upkeep::Upkeep;
-use crate::storage::{Batch, Storage, StorageError, Visit};
+use crate::storage::{Batch, Peeked, PreparedTable, Reach, Storage, StorageError, Visit};
 use crate::types::disk::DiskSpace;
 
-/// The results of gets, by key.
-pub(super) type Values = HashMap<Vec<u8>, Option<Vec<u8>>, foldhash::fast::RandomState>;
+/// The results of gets and peeks, by key.
+pub(super) type Values = HashMap<Vec<u8>, Option<Peeked>, foldhash::fast::RandomState>;
 
 pub(super) struct Prefetched {
     pub storage: Arc<dyn Storage>,
@@ -33,6 +33,13 @@ impl Prefetched {
     pub fn new(storage: Arc<dyn Storage>) -> Prefetched {
         Prefetched { storage, values: Mutex::default(), is_read_twice: false.into() }
     }
+
+    fn known(&self, key: &[u8]) -> Option<Option<Peeked>> {
+        match self.is_read_twice.load(Ordering::Relaxed) {
+            true => self.values.lock().get(key).cloned(),
+            false => self.values.lock().remove(key),
+        }
+    }
 }
 
 impl Storage for Prefetched {
@@ -40,11 +47,24 @@ impl Storage for Prefetched {
         if !attempt::may_wait() {
             return attempt::step(|| self.storage.get_cached(key));
         }
-        let known = match self.is_read_twice.load(Ordering::Relaxed) {
-            true => self.values.lock().get(key).cloned(),
-            false => self.values.lock().remove(key),
-        };
-        known.map_or_else(|| self.storage.get(key), Ok)
+        match self.known(key) {
+            Some(None) => Ok(None),
+            Some(Some(Peeked::Value(value))) => Ok(Some(value)),
+            Some(Some(Peeked::Head(_))) | None => self.storage.get(key),
+        }
+    }
+
+    fn peek(&self, key: &[u8], reach: Reach) -> Result<Option<Peeked>, StorageError> {
+        if !attempt::may_wait() {
+            return attempt::step(|| self.storage.peek(key, Reach::Memory));
+        }
+        self.known(key).map_or_else(|| self.storage.peek(key, reach), Ok)
+    }
+
+    fn add_table(&self, table: PreparedTable) -> Result<Option<Vec<Vec<u8>>>, StorageError> {
+        attempt::needs_commit_thread()?;
+        self.values.lock().clear();
+        self.storage.add_table(table)
     }
 
     fn write(&self, batch: &Batch) -> Result<(), StorageError> {

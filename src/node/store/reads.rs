@@ -26,11 +26,19 @@ use crate::storage::{Storage, StorageError, cached};
 use crate::types::error::Cause;
 use crate::types::limits::RETRY_DELAY;
 
+/// A client's read that scans more than this runs on another thread. This much takes about half a millisecond.
+const SCAN_AT_ONCE_BYTES: usize = 256 << 10;
+
 impl Committer {
-    /// Runs `read` now. Returns `None` if it needs the disk. Then it must have had no effect.
+    /// Runs `read` now. Returns `None` if it needs the disk or scans much. Then it must have had no effect.
+    /// The storage that it gets has no [`Storage::upkeep`].
     pub fn read_cached<T>(&self, read: impl FnOnce(&dyn Storage) -> T) -> Option<T> {
+        self.attempt_read(SCAN_AT_ONCE_BYTES, read)
+    }
+
+    fn attempt_read<T>(&self, scan_bytes: usize, read: impl FnOnce(&dyn Storage) -> T) -> Option<T> {
         match self.readers.pool {
-            Some(_) => cached::attempt(self.storage(), read),
+            Some(_) => cached::attempt(self.storage(), scan_bytes, read),
             None => Some(read(self.storage())),
         }
     }
@@ -78,11 +86,23 @@ impl Committer {
         &self,
         read: impl Fn(&Committer, &dyn Storage) -> T + Send + 'static,
     ) -> T {
-        if let Some(found) = self.read_cached(|storage| read(self, storage)) {
-            return found;
+        // Its scans always run with the lower priority.
+        match self.attempt_read(0, |storage| read(self, storage)) {
+            Some(found) => found,
+            None => self.on_background_thread(read).await,
+        }
+    }
+
+    /// Runs `work` once, on a thread that may wait for the disk. In a simulation it runs at once.
+    pub(super) async fn on_background_thread<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Committer, &dyn Storage) -> T + Send + 'static,
+    ) -> T {
+        if self.readers.pool.is_none() {
+            return work(self, self.storage());
         }
         let committer = self.clone();
-        match in_background(move || read(&committer, committer.storage()))
+        match in_background(move || work(&committer, committer.storage()))
             .await
             .map_err(JoinError::try_into_panic)
         {

@@ -86,10 +86,12 @@ impl Committer {
 
     /// Lets the engine write the files of this level. `identity.toml` must have the level already, so that older releases refuse them.
     pub fn allow_table_format(&self, level: ReleaseLevel) {
-        if level.brings().compressed_tables
-            && let Some(upkeep) = self.writer().storage.upkeep()
-        {
+        let Some(upkeep) = self.writer().storage.upkeep() else { return };
+        if level.brings().compressed_tables {
             upkeep.allow_new_format();
+        }
+        if level.brings().companions {
+            upkeep.allow_companions(crate::replica::stored::head_of);
         }
     }
 

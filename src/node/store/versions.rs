@@ -1,10 +1,10 @@
 //! What the writer does to make a new version (`src/replica/mint.rs`), and when other nodes may have it.
 
 use super::disks::CHECKED_TWICE_BYTES;
-use super::writer::{Writer, mint_cause};
+use super::writer::{Writer, mint_cause, storage_cause};
 use crate::replica::mint::{self, Mint, MintError, Minted};
 use crate::replica::request_packs::Testimony;
-use crate::replica::stored::LoadError;
+use crate::replica::stored::{self, LoadError, Previous};
 use crate::storage::StorageError;
 use crate::types::error::Cause;
 use crate::types::limits::SIBLINGS_WARN;
@@ -30,14 +30,21 @@ impl Writer {
             let minter = self.minter.lock();
             if write.is_outdated(self.clock.mono()) { Err(Cause::NotBegun) } else { Ok(minter) }
         };
-        let may_use_cache = write.conflicts == Conflicts::Lww && !write.stands_in;
-        let minted = match may_use_cache.then(|| self.cached_version(&write.storage_key)).flatten() {
-            Some(stored) => Ok(mint::mint_above(stored, &mut *minter()?, now, write)),
-            // Requests need the minter too, so it is not locked while the record is read.
-            None => match mint::replaced_by(&*self.storage, write) {
+        // Requests need the minter too, so it is not locked while the record is read.
+        let minted = if write.conflicts == Conflicts::Lww && !write.stands_in {
+            let key = &write.storage_key;
+            match stored::previous(&*self.storage, key, self.cached_version(key)).map_err(storage_cause)? {
+                Previous::Version(stored) => Ok(mint::mint_above(stored, &mut *minter()?, now, write)),
+                previous => match previous.load(&*self.storage, key) {
+                    Ok(old) => mint::mint_onto(old, &mut *minter()?, now, write),
+                    Err(error) => Err(error.into()),
+                },
+            }
+        } else {
+            match mint::replaced_by(&*self.storage, write) {
                 Ok(old) => mint::mint_onto(old, &mut *minter()?, now, write),
                 Err(error) => Err(error),
-            },
+            }
         };
         match minted {
             Err(MintError::Load(LoadError::Damaged(why))) => self.mint_onto_damaged(why, write),

@@ -30,6 +30,7 @@
 //! - The tables take memory: up to about three times the size of the largest segment of the log.
 
 mod files;
+mod scans;
 mod segment;
 mod syncs;
 mod tables;
@@ -45,10 +46,11 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use self::files::Log;
 use self::segment::Segment;
-use self::tables::{Chunk, Table, Tables};
+use self::tables::{Table, Tables};
 use super::engine::{DiskEngine, Engine, Entry};
+use super::span::Span;
 use super::upkeep::Upkeep;
-use super::{Batch, Storage, StorageError, Visit, is_empty_range};
+use super::{Batch, Peeked, PreparedTable, Reach, Storage, StorageError, Visit};
 use crate::types::disk::DiskSpace;
 use crate::types::time::Mono;
 
@@ -375,6 +377,14 @@ impl<E: Engine + ?Sized> Storage for Logged<E> {
         written.map_or_else(|| self.engine.read_cached(key), Ok)
     }
 
+    fn peek(&self, key: &[u8], reach: Reach) -> Result<Option<Peeked>, StorageError> {
+        let written = self.read_tables().get(key).map(|entry| entry.value().map(<[u8]>::to_vec));
+        match written {
+            Some(written) => Ok(written.map(Peeked::Value)),
+            None => self.engine.read_head(key, reach),
+        }
+    }
+
     fn scan(
         &self,
         from: Bound<&[u8]>,
@@ -382,41 +392,31 @@ impl<E: Engine + ?Sized> Storage for Logged<E> {
         reverse: bool,
         visit: Visit<'_>,
     ) -> Result<(), StorageError> {
-        let mut from = from.map(<[u8]>::to_vec);
-        let mut to = to.map(<[u8]>::to_vec);
-        let mut goes_on = true;
-        while goes_on && !is_empty_range(as_slice(&from), as_slice(&to)) {
-            // The tables are read before the engine. Otherwise a key could move to the engine in between, and be missed.
-            let Chunk { entries, has_more } =
-                self.read_tables().chunk(as_slice(&from), as_slice(&to), reverse);
-            let last = entries.last().filter(|_| has_more).map(|entry| entry.key().to_vec());
-            let (part_from, part_to) = match &last {
-                None => (as_slice(&from), as_slice(&to)),
-                Some(last) if reverse => (Bound::Included(&last[..]), as_slice(&to)),
-                Some(last) => (as_slice(&from), Bound::Included(&last[..])),
-            };
-            let mut waiting = entries.into_iter().peekable();
-            self.engine.read_range(part_from, part_to, reverse, &mut |key, value| {
-                let comes_first = |waiting: &[u8]| if reverse { waiting > key } else { waiting < key };
-                while goes_on && let Some(entry) = waiting.next_if(|entry| comes_first(entry.key())) {
-                    goes_on = entry.value().is_none_or(|value| visit(entry.key(), value));
-                }
-                if goes_on {
-                    goes_on = match waiting.next_if(|entry| entry.key() == key) {
-                        Some(entry) => entry.value().is_none_or(|value| visit(key, value)),
-                        None => visit(key, value),
-                    };
-                }
-                goes_on
-            })?;
-            while goes_on && let Some(entry) = waiting.next() {
-                goes_on = entry.value().is_none_or(|value| visit(entry.key(), value));
-            }
-            let Some(last) = last else { return Ok(()) };
-            let rest = Bound::Excluded(last);
-            *(if reverse { &mut to } else { &mut from }) = rest;
-        }
-        Ok(())
+        self.scan_within(Reach::Disk, (from, to), reverse, visit)
+    }
+
+    fn scan_cached(
+        &self,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        reverse: bool,
+        visit: Visit<'_>,
+    ) -> Result<(), StorageError> {
+        self.scan_within(Reach::Memory, (from, to), reverse, visit)
+    }
+
+    fn prepare_table(&self, puts: &Batch) -> Option<PreparedTable> {
+        self.engine.write_table(puts)
+    }
+
+    fn add_table(&self, table: PreparedTable) -> Result<Option<Vec<Vec<u8>>>, StorageError> {
+        self.sync()?;
+        let logged = |span: &Span| {
+            let tables = self.read_tables();
+            // A start would repeat the older writes of a shared segment. One of them could be a delete that hides a put of the table.
+            (!tables.shares_segment()).then(|| tables.keys_in(span))
+        };
+        self.engine.ingest(table, &logged).map_err(|error| self.fail(error))
     }
 
     fn write(&self, batch: &Batch) -> Result<(), StorageError> {
@@ -453,10 +453,6 @@ impl<E: Engine + ?Sized> Storage for Logged<E> {
     fn disk_space(&self) -> Option<DiskSpace> {
         self.engine.space()
     }
-}
-
-fn as_slice(bound: &Bound<Vec<u8>>) -> Bound<&[u8]> {
-    bound.as_ref().map(Vec::as_slice)
 }
 
 #[cfg(test)]

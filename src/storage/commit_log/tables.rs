@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use crate::storage::Batch;
 use crate::storage::engine::Entry;
+use crate::storage::span::Span;
 
 /// How many entries a scan copies at a time.
 const CHUNK: usize = 64;
@@ -143,10 +144,25 @@ impl Tables {
         found.or_else(|| self.frozen.as_ref()?.entries.get(key)).map(|found| &found.0)
     }
 
+    fn both(&self) -> impl Iterator<Item = &Table> {
+        std::iter::once(&self.active).chain(self.frozen.as_deref())
+    }
+
+    /// Whether the log has older writes than those of the tables.
+    pub fn shares_segment(&self) -> bool {
+        self.both().any(|table| table.shares_segment)
+    }
+
+    /// The keys that were set or deleted in `span`, which must not be empty. A key of both tables comes twice.
+    pub fn keys_in(&self, span: &Span) -> Vec<Vec<u8>> {
+        let (from, to) = span.bounds();
+        self.both().flat_map(|table| table.range(from, to)).map(|entry| entry.key().to_vec()).collect()
+    }
+
     /// The first entries between the bounds, or the last ones if `reverse` is set.
     pub fn chunk(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, reverse: bool) -> Chunk {
         let mut entries: Vec<&Entry> = Vec::new();
-        for table in std::iter::once(&self.active).chain(self.frozen.as_deref()) {
+        for table in self.both() {
             match reverse {
                 true => entries.extend(table.range(from, to).rev().take(CHUNK)),
                 false => entries.extend(table.range(from, to).take(CHUNK)),

@@ -3,7 +3,7 @@
 use super::Logged;
 use crate::storage::engine::Engine;
 use crate::storage::span::Span;
-use crate::storage::upkeep::{CheckedFiles, LostRange, Upkeep};
+use crate::storage::upkeep::{CheckedFiles, HeadOf, LostRange, Upkeep};
 use crate::storage::{Storage as _, StorageError};
 
 impl<E: Engine + ?Sized> Logged<E> {
@@ -15,15 +15,17 @@ impl<E: Engine + ?Sized> Logged<E> {
     fn may_replay(&self, spans: &[Span]) -> bool {
         let tables = self.read_tables();
         let mut bounds = spans.iter().filter(|span| span.from < span.to).map(Span::bounds);
-        tables.active.shares_segment
-            || tables.frozen.as_ref().is_some_and(|frozen| frozen.shares_segment)
-            || bounds.any(|(from, to)| !tables.chunk(from, to, false).entries.is_empty())
+        tables.shares_segment() || bounds.any(|(from, to)| !tables.chunk(from, to, false).entries.is_empty())
     }
 }
 
 impl<E: Engine + ?Sized> Upkeep for Logged<E> {
     fn allow_new_format(&self) {
         self.behind().allow_new_format();
+    }
+
+    fn allow_companions(&self, head_of: HeadOf) {
+        self.behind().allow_companions(head_of);
     }
 
     fn drop_spans(&self, spans: &[Span]) -> Result<bool, StorageError> {

@@ -1,4 +1,4 @@
-//! Records that arrive in bulk and in order, as those of a refill do, go straight into the oldest run. So no merge writes them again.
+//! Records that arrive in the commit log in bulk and in order, as the small ones of a refill do, go straight into the oldest run. So no merge writes them again.
 //!
 //! A flush looks for *stretches*: spans in which it brings much more than all runs have. It merges each with what the runs have there,
 //! puts the result into the oldest run, and cuts the span out of the others. That is a step of a merge of all runs (`job.rs`), and

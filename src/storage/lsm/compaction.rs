@@ -13,7 +13,7 @@ use crate::storage::StorageError;
 use crate::storage::engine::CompactionStep;
 use crate::storage::span::Span;
 
-/// Bulk writes (`bulk.rs`) leave tables of a few MiB in the oldest run. Above this number they are joined. Tests must reach it.
+/// Bulk writes (`bulk.rs`, `ingest.rs`) leave tables of a few MiB in the oldest run. Above this number they are joined. Tests must reach it.
 const SMALL_TABLES_MAX: usize = if cfg!(test) { 32 } else { 2_048 };
 
 #[derive(Default)]

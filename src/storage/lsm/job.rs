@@ -19,7 +19,7 @@
 use std::ops::RangeInclusive;
 
 use super::edit::Edit;
-use super::format::{Item, Kind};
+use super::format::{Item, Kind, Walk};
 use super::merge::Merge;
 use super::plan::{Size, weight};
 use super::room::Disk;
@@ -144,7 +144,8 @@ impl Step<'_> {
     /// Where the step begins. It skips the tables of the target that would come out as they are, so cold data is not rewritten.
     fn first_key(&self, rest: &Span) -> Result<Vec<u8>, StorageError> {
         let newer =
-            Merge::new(self.newer.iter().map(|(_, run)| run.range(rest.bounds(), false)), false).next()?;
+            Merge::new(self.newer.iter().map(|(_, run)| run.range(rest.bounds(), Walk::FORWARD)), false)
+                .next()?;
         let newer = newer.as_ref().map_or(&*rest.to, Item::key);
         let stays = |table: &Table| {
             let size = table.size();

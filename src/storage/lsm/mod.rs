@@ -12,7 +12,8 @@
 //! | `tree`, `edit`, `manifest`, `old_manifest` | how the tables change so that a crash does no harm |
 //! | `plan`, `compaction`, `job` | what is merged next, and the steps of a merge |
 //! | `ranges`, `threads` | how a large flush, or a merge that is behind, uses several threads |
-//! | `bulk` | sorted records that need no merge |
+//! | `bulk`, `ingest` | sorted records that need no merge, from the commit log or past it |
+//! | `companions` | small files beside the tables, which spare overwrites and queries a read |
 //! | `blobs` | large values |
 //! | `garbage` | how much space deleted keys take |
 //! | `room`, `trim` | a full disk |
@@ -34,9 +35,11 @@
 mod blobs;
 mod bulk;
 mod compaction;
+mod companions;
 mod edit;
 mod format;
 mod garbage;
+mod ingest;
 mod job;
 mod manifest;
 mod merge;
@@ -63,20 +66,21 @@ use parking_lot::Mutex;
 use self::blobs::{Collector, blob_of};
 use self::bulk::{MERGE_WAIT, PIECE_BYTES, Stretch};
 use self::compaction::{Compaction, excess_runs};
-use self::format::{Content, Item, KEY_BYTES_MAX, Kind, Wanted};
+use self::companions::Companions;
+use self::format::{Content, Item, KEY_BYTES_MAX, Kind, Walk, Wanted};
 use self::garbage::Garbage;
 use self::plan::Reason;
 use self::room::Disk;
 use self::rows::{ROW_CACHE_PART, Rows};
 use self::snapshot::BLOBS;
-use self::table::Table;
+use self::table::{Bounds, Table};
 use self::threads::THREADS_MAX;
 use self::tree::Tree;
-use super::engine::{CompactionStep, DiskEngine, Engine, Entry};
+use super::engine::{CompactionStep, DiskEngine, Engine, Entry, KeysIn};
 use super::space::{AMPLE_BYTES, Allowance};
 use super::span::Span;
 use super::upkeep::{LostRange, Upkeep};
-use super::{Batch, StorageError, Visit, is_empty_range};
+use super::{Batch, Peeked, PreparedTable, Reach, StorageError, Visit, is_empty_range};
 use crate::types::disk::DiskSpace;
 use crate::types::time::Mono;
 
@@ -86,7 +90,9 @@ const FOLDER: &str = "db";
 
 /// The engine in a directory.
 pub struct Lsm {
+    /// This must come first. It is dropped before the companions, whose files then stay.
     tree: Tree,
+    companions: Companions,
     disk: Disk,
     rows: Rows,
     /// The entries of the next flush.
@@ -121,6 +127,7 @@ impl Lsm {
         let row_bytes = cache_bytes / ROW_CACHE_PART;
         let engine = Lsm {
             tree: Tree::open(&folder, cache_bytes - row_bytes, open_files)?,
+            companions: Companions::default(),
             disk: Disk::of(&folder)?,
             rows: Rows::new(row_bytes),
             next_table: Mutex::default(),
@@ -145,6 +152,15 @@ impl Lsm {
     pub fn with_threads(mut self, threads: usize) -> Lsm {
         self.disk.threads = threads.clamp(1, THREADS_MAX);
         self
+    }
+
+    fn scan(&self, bounds: Bounds<'_>, walk: Walk, visit: Visit<'_>) -> Result<(), StorageError> {
+        if !is_empty_range(bounds.0, bounds.1)
+            && let Some(span) = self.tree.snapshot().scan(bounds, walk, &self.companions, visit)?
+        {
+            *self.in_the_way.lock() = Some(span);
+        }
+        Ok(())
     }
 
     /// Helps the compaction if runs come faster than it merges them, with one step for each run that is too many. So writes become
@@ -234,6 +250,18 @@ impl Engine for Lsm {
         self.rows.get(key, || self.get(&Wanted::new(key).cache_only(true)))
     }
 
+    fn read_head(&self, key: &[u8], reach: Reach) -> Result<Option<Peeked>, StorageError> {
+        if let Some(value) = self.rows.cached(key) {
+            return Ok(Some(Peeked::Value(value)));
+        }
+        let wanted = Wanted::new(key).cache_only(reach == Reach::Memory);
+        let snapshot = self.tree.snapshot();
+        if snapshot.lost_at(key).next().is_some() {
+            return Ok(self.get(&wanted)?.map(Peeked::Value));
+        }
+        snapshot.peek(&wanted, &self.companions)
+    }
+
     fn read_range(
         &self,
         from: Bound<&[u8]>,
@@ -241,12 +269,25 @@ impl Engine for Lsm {
         reverse: bool,
         visit: Visit<'_>,
     ) -> Result<(), StorageError> {
-        if !is_empty_range(from, to)
-            && let Some(span) = self.tree.snapshot().scan((from, to), reverse, visit)?
-        {
-            *self.in_the_way.lock() = Some(span);
-        }
-        Ok(())
+        self.scan((from, to), Walk { reverse, is_cache_only: false }, visit)
+    }
+
+    fn read_cached_range(
+        &self,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        reverse: bool,
+        visit: Visit<'_>,
+    ) -> Result<(), StorageError> {
+        self.scan((from, to), Walk { reverse, is_cache_only: true }, visit)
+    }
+
+    fn write_table(&self, puts: &Batch) -> Option<PreparedTable> {
+        Some(Box::new(self.prepare_ingestion(puts)?))
+    }
+
+    fn ingest(&self, table: PreparedTable, logged: KeysIn<'_>) -> Result<Option<Vec<Vec<u8>>>, StorageError> {
+        self.add_ingestion(*table.downcast().expect("this engine has made the table"), logged)
     }
 
     fn check(&self, batch: &Batch) -> Result<(), StorageError> {
@@ -300,7 +341,7 @@ impl Engine for Lsm {
     }
 
     fn file_bytes(&self) -> u64 {
-        self.tree.snapshot().file_bytes()
+        self.tree.snapshot().file_bytes() + self.companions.file_bytes()
     }
 
     fn space(&self) -> Option<DiskSpace> {
@@ -329,6 +370,7 @@ impl DiskEngine for Lsm {
             _ if self.file_bytes() >= least => Reason::Deletes,
             _ => Reason::Size,
         };
+        let has_new_companions = self.companions.step(&self.tree.snapshot(), &self.disk);
         let mut compaction = self.compaction.lock();
         compaction.in_the_way = self.in_the_way.lock().take();
         let changes = self.changes.load(Ordering::Acquire);
@@ -344,6 +386,7 @@ impl DiskEngine for Lsm {
             {
                 self.compact_anyway().map(|()| CompactionStep::More)
             }
+            Ok(CompactionStep::Idle) if has_new_companions => Ok(CompactionStep::More),
             merged => merged,
         }
     }

@@ -17,8 +17,8 @@ use crate::storage::{StorageError, failed_at};
 
 /// A merge makes tables of at least this many bytes, however small the disk is.
 const TABLE_BYTES_MIN: u64 = 64 << 10;
-/// Several threads write only while they leave this many bytes free. Tests must reach that on a small disk too.
-const FREE_BESIDE_THREADS: u64 = if cfg!(test) { 1 << 20 } else { AMPLE_BYTES };
+/// Several threads, and files that only make things faster, must leave this many bytes free. Tests must reach that on a small disk too.
+const FREE_BESIDE_EXTRAS: u64 = if cfg!(test) { 1 << 20 } else { AMPLE_BYTES };
 
 /// The disk that has the tables.
 pub(super) struct Disk {
@@ -48,6 +48,11 @@ impl Disk {
 
     pub fn room(&self) -> Result<Room, StorageError> {
         Room::of(&self.folder)
+    }
+
+    /// Whether files may be written that the engine could do without. They must not take the room that merges need.
+    pub fn has_room_for_extras(&self) -> bool {
+        self.room().is_ok_and(|room| room.has(FREE_BESIDE_EXTRAS))
     }
 
     /// Runs `write`, which makes tables of about `bytes` bytes. They may use the reserve. If that is not enough, the spare file
@@ -82,7 +87,7 @@ impl Disk {
             return Ok(1);
         }
         let room = self.room()?;
-        let fits = |threads: &usize| room.has(FREE_BESIDE_THREADS + 4 * *threads as u64 * bytes);
+        let fits = |threads: &usize| room.has(FREE_BESIDE_EXTRAS + 4 * *threads as u64 * bytes);
         Ok((2..=self.threads).rev().find(fits).unwrap_or(1))
     }
 

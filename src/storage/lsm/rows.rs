@@ -54,15 +54,20 @@ impl Rows {
         }
     }
 
+    /// The value of `key`, if it is cached.
+    pub fn cached(&self, key: &[u8]) -> Option<Vec<u8>> {
+        let entry = self.cache.get(&self.hasher.hash_one(key)).filter(|entry| entry.key() == key)?;
+        entry.value().map(<[u8]>::to_vec)
+    }
+
     /// Returns the value of `key`. If it is not cached, calls `read`, which must look into the newest tables.
     pub fn get(
         &self,
         key: &[u8],
         read: impl FnOnce() -> Result<Option<Vec<u8>>, StorageError>,
     ) -> Result<Option<Vec<u8>>, StorageError> {
-        let hash = self.hasher.hash_one(key);
-        if let Some(entry) = self.cache.get(&hash).filter(|entry| entry.key() == key) {
-            return Ok(entry.value().map(<[u8]>::to_vec));
+        if let Some(value) = self.cached(key) {
+            return Ok(Some(value));
         }
         let updates = || self.updates.read();
         let updates_before = *updates();
@@ -71,7 +76,7 @@ impl Rows {
             // The lock is held during the insert. So an update that begins later finds the entry, and replaces it.
             let updates_now = updates();
             if *updates_now == updates_before {
-                self.cache.insert(hash, Entry::with_value(key, value));
+                self.cache.insert(self.hasher.hash_one(key), Entry::with_value(key, value));
             }
         }
         Ok(found)

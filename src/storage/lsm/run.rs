@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 
-use super::format::{Item, Items, Wanted};
+use super::format::{Item, Items, Walk, Wanted};
 use super::plan::Size;
 use super::table::{Bounds, Table};
 use crate::storage::StorageError;
@@ -59,10 +59,10 @@ impl Run {
     }
 
     /// See [`Table::range`].
-    pub fn range<'a>(&'a self, bounds: Bounds<'a>, reverse: bool) -> Items<'a> {
+    pub fn range<'a>(&'a self, bounds: Bounds<'a>, walk: Walk) -> Items<'a> {
         let tables = self.overlapping(bounds).iter();
-        let items = move |table: &'a Table| table.range(bounds, reverse);
-        if reverse { Box::new(tables.rev().flat_map(items)) } else { Box::new(tables.flat_map(items)) }
+        let items = move |table: &'a Table| table.range(bounds, walk);
+        if walk.reverse { Box::new(tables.rev().flat_map(items)) } else { Box::new(tables.flat_map(items)) }
     }
 
     /// See [`Table::read`].

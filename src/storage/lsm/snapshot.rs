@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::format::{Content, Item, Wanted};
+use super::companions::Companions;
+use super::format::{Content, Item, Walk, Wanted};
 use super::merge::Merge;
 use super::run::Run;
 use super::table::{Bounds, Table};
 use crate::storage::span::Span;
-use crate::storage::{StorageError, Visit};
+use crate::storage::{Peeked, StorageError, Visit, schema};
 
 /// To skip this many deletes takes a scan about half a millisecond.
 pub(super) const DELETES_IN_THE_WAY: usize = 1_024;
@@ -69,6 +70,24 @@ impl Snapshot {
         found.map_or(Ok(None), |item| self.with_value(&item, wanted.is_cache_only, <[u8]>::to_vec))
     }
 
+    /// Does what [`crate::storage::Storage::peek`] does. The key must lie in no lost span.
+    pub fn peek(&self, wanted: &Wanted<'_>, companions: &Companions) -> Result<Option<Peeked>, StorageError> {
+        for Table { file, .. } in self.newest_first().filter_map(|(_, run)| run.table_for(wanted.key)) {
+            if !file.may_have(wanted)? {
+                continue;
+            }
+            if let Some(companion) = companions.of(file)
+                && let Some(head) = companion.head(wanted)?
+            {
+                return Ok(Some(Peeked::Head(head)));
+            }
+            if let Some(item) = file.search(wanted)? {
+                return self.with_value(&item, wanted.is_cache_only, |value| Peeked::Value(value.to_vec()));
+            }
+        }
+        Ok(None)
+    }
+
     pub fn lost_at(&self, key: &[u8]) -> impl Iterator<Item = &Table> {
         self.lost.iter().filter(|lost| lost.span.contains(key))
     }
@@ -94,18 +113,42 @@ impl Snapshot {
     }
 
     /// The newest items that are left, also in lost spans.
-    pub fn items<'a>(&'a self, bounds: Bounds<'a>, reverse: bool) -> Merge<'a> {
-        Merge::new(self.newest_first().map(|(_, run)| run.range(bounds, reverse)), reverse)
+    pub fn items<'a>(&'a self, bounds: Bounds<'a>, walk: Walk) -> Merge<'a> {
+        Merge::new(self.newest_first().map(|(_, run)| run.range(bounds, walk)), walk.reverse)
+    }
+
+    /// Does the same as [`Snapshot::items`]. If all keys between the bounds have one term prefix, it skips the runs that lack it.
+    fn filtered_items<'a>(
+        &'a self,
+        bounds: Bounds<'a>,
+        walk: Walk,
+        companions: &Companions,
+    ) -> Result<Merge<'a>, StorageError> {
+        let Some(prefix) = common_term_prefix(bounds) else { return Ok(self.items(bounds, walk)) };
+        let prefix = Wanted::new(prefix).cache_only(walk.is_cache_only);
+        let mut rows = Vec::new();
+        for (_, run) in self.newest_first() {
+            for table in run.overlapping(bounds) {
+                let lacks_it = companions.of(&table.file).map(|companion| companion.lacks_term(&prefix));
+                if lacks_it.transpose()? != Some(true) {
+                    rows.push(run.range(bounds, walk));
+                    break;
+                }
+            }
+        }
+        Ok(Merge::new(rows.into_iter(), walk.reverse))
     }
 
     /// Calls `visit` with each key and its newest value between the bounds, until it returns false. If the scan had to skip
-    /// [`DELETES_IN_THE_WAY`] deletes in a row, it returns their span.
+    /// [`DELETES_IN_THE_WAY`] deletes in a row, it returns their span, or gives up if it may not wait.
     pub fn scan(
         &self,
         bounds: Bounds<'_>,
-        reverse: bool,
+        walk: Walk,
+        companions: &Companions,
         visit: Visit<'_>,
     ) -> Result<Option<Span>, StorageError> {
+        let Walk { reverse, is_cache_only } = walk;
         let lost = self.lost.iter().filter_map(|lost| lost.span.within(bounds));
         let edge = if reverse { lost.map(|span| span.to).max() } else { lost.map(|span| span.from).min() };
         let sound = match edge.as_deref() {
@@ -113,8 +156,9 @@ impl Snapshot {
             Some(edge) => (bounds.0, Bound::Excluded(edge)),
             None => bounds,
         };
-        let mut items = self.items(sound, reverse);
+        let mut items = self.filtered_items(sound, walk, companions)?;
         let mut skipped: Option<(Item, usize)> = None;
+        let mut deletes = 0;
         let mut in_the_way = None;
         loop {
             let item = match items.next()? {
@@ -122,12 +166,16 @@ impl Snapshot {
                 None if edge.is_some() => return Err(StorageError::Lost),
                 None => break,
             };
-            match self.with_value(&item, false, |value| visit(item.key(), value))? {
+            match self.with_value(&item, is_cache_only, |value| visit(item.key(), value))? {
                 Some(true) => skipped = None,
                 Some(false) => break,
                 None => {
                     let (first, count) = skipped.get_or_insert_with(|| (item.clone(), 0));
                     *count += 1;
+                    deletes += 1;
+                    if is_cache_only && deletes >= DELETES_IN_THE_WAY {
+                        return Err(StorageError::NotCached);
+                    }
                     if *count >= DELETES_IN_THE_WAY {
                         in_the_way = Some((first.clone(), item));
                     }
@@ -136,4 +184,17 @@ impl Snapshot {
         }
         Ok(in_the_way.map(|(a, b)| Span::through(a.key().min(b.key()), a.key().max(b.key()))))
     }
+}
+
+/// The term prefix of all keys between the bounds, if they have the same.
+fn common_term_prefix(bounds: Bounds<'_>) -> Option<&[u8]> {
+    let (Bound::Included(from) | Bound::Excluded(from), Bound::Included(to) | Bound::Excluded(to)) = bounds
+    else {
+        return None;
+    };
+    let prefix = schema::term_prefix(from)?;
+    // A term prefix ends with 0, so the first key after all that have it ends with 1 instead.
+    let is_just_after =
+        matches!(bounds.1, Bound::Excluded(_)) && to.strip_suffix(&[1]) == prefix.strip_suffix(&[0]);
+    (is_just_after || to.starts_with(prefix)).then_some(prefix)
 }

@@ -6,7 +6,7 @@
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
-use super::format::{Folder, Item, Items, Kind, TableFile};
+use super::format::{Folder, Item, Items, Kind, TableFile, Walk};
 use super::plan::Size;
 use crate::storage::StorageError;
 use crate::storage::span::{Span, successor};
@@ -52,9 +52,9 @@ impl Table {
     }
 
     /// The items between the bounds, through the cache.
-    pub fn range(&self, bounds: Bounds<'_>, reverse: bool) -> Items<'_> {
+    pub fn range(&self, bounds: Bounds<'_>, walk: Walk) -> Items<'_> {
         match self.span.within(bounds) {
-            Some(span) => self.file.range(&span, reverse),
+            Some(span) => self.file.range(span, walk),
             None => Box::new(std::iter::empty()),
         }
     }
@@ -111,13 +111,13 @@ impl Table {
 
     /// Whether the table reaches beyond `span`, and surely has no item in it.
     pub fn has_gap(&self, span: &Span) -> bool {
-        self.span.without(span).next().is_some() && self.range(span.bounds(), false).next().is_none()
+        self.span.without(span).next().is_some() && self.range(span.bounds(), Walk::FORWARD).next().is_none()
     }
 
     /// What is left without the keys in `hole`: up to two tables. Damage does not stop this, and only makes their sizes too large.
     pub fn without(&self, hole: &Span) -> impl Iterator<Item = Table> {
         let narrow = |mut span: Span| {
-            if let Ok(first) = self.file.range(&span, false).next()? {
+            if let Ok(first) = self.file.range(span.clone(), Walk::FORWARD).next()? {
                 span.from = first.key().to_vec();
             }
             let part = Some(self.blocks_of(&span).unwrap_or(self.blocks()));

@@ -1,9 +1,12 @@
 //! Tests of the engine alone, with tables so small that a few thousand writes make many runs.
 
+mod companions;
 mod damage;
 mod faults;
 mod faulty_disk;
+mod ingest;
 mod parallel;
+mod reach;
 mod size;
 
 use std::collections::BTreeMap;
@@ -100,6 +103,15 @@ fn scan(
     Ok(found)
 }
 
+fn scan_cached(engine: &Lsm, (from, to): Bounds<'_>, reverse: bool) -> Result<Vec<KeyValue>, StorageError> {
+    let mut found = Vec::new();
+    engine.read_cached_range(from, to, reverse, &mut |key, value| {
+        found.push((key.to_vec(), value.to_vec()));
+        true
+    })?;
+    Ok(found)
+}
+
 fn all(engine: &Lsm) -> Result<Model, StorageError> {
     scan(engine, Bound::Unbounded, Bound::Unbounded, false).map(Model::from_iter)
 }
@@ -138,6 +150,8 @@ fn compare(engine: &Lsm, model: &Model, keys: u32, random: &mut StdRng) {
     if reverse {
         expected.reverse();
     }
+    let cached = scan_cached(engine, (from, to), reverse);
+    assert!(cached.as_ref() == Ok(&expected) || cached == Err(StorageError::NotCached), "{cached:?}");
     assert_eq!(scan(engine, from, to, reverse), Ok(expected));
 }
 

@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 use parking_lot::{Mutex, RwLock};
 
 use super::edit::Edit;
-use super::format::Folder;
+use super::format::{COMPANION_SUFFIX, Folder};
 use super::manifest::{CHECKPOINT_PREFIX, Manifest};
 use super::snapshot::Snapshot;
 use crate::storage::{StorageError, failed_at, file_ops};
@@ -64,6 +64,7 @@ impl Tree {
         if let Some(name) = needed.difference(&present).next() {
             return Err(missing(&format!("the table {name}")));
         }
+        needed.extend(snapshot.tables().map(|(_, table)| format!("{}{COMPANION_SUFFIX}", table.id())));
         snapshot.lost.iter().for_each(|lost| folder.note_used(lost.id()));
         folder.note_used(snapshot.runs.keys().next_back().copied().unwrap_or(0));
         needed
@@ -106,6 +107,11 @@ impl Tree {
         Ok(())
     }
 
+    /// Whether a start could find a change that has failed.
+    pub fn is_in_doubt(&self) -> bool {
+        !self.stored.lock().in_doubt.is_empty()
+    }
+
     /// If the manifest on the disk is damaged, writes it anew from memory, and returns what was wrong.
     pub fn mend_manifest(&self) -> Result<Option<String>, StorageError> {
         let mut stored = self.stored.lock();
@@ -128,12 +134,13 @@ impl Drop for Tree {
     }
 }
 
-/// The names of all tables and checkpoints. Their ids are not given again.
+/// The names of all tables, companions and checkpoints. Their ids are not given again.
 fn numbered_files(folder: &Folder) -> std::io::Result<BTreeSet<String>> {
     let mut names = BTreeSet::new();
     for entry in fs::read_dir(&folder.path)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
-        let number = name.strip_prefix(CHECKPOINT_PREFIX).unwrap_or(&name);
+        let number =
+            name.strip_prefix(CHECKPOINT_PREFIX).or(name.strip_suffix(COMPANION_SUFFIX)).unwrap_or(&name);
         if let Some(id) = number.parse::<u64>().ok().filter(|id| id.to_string() == number) {
             folder.note_used(id);
             names.insert(name);

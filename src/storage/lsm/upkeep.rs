@@ -3,11 +3,11 @@
 use std::sync::atomic::Ordering;
 
 use super::Lsm;
-use super::format::Wanted;
+use super::format::{Walk, Wanted};
 use super::salvage::salvage;
 use crate::storage::StorageError;
 use crate::storage::span::Span;
-use crate::storage::upkeep::{CheckedFiles, LostRange, Upkeep};
+use crate::storage::upkeep::{CheckedFiles, HeadOf, LostRange, Upkeep};
 
 /// How many keys one call of [`Upkeep::remains`] returns.
 const REMAINS: usize = 256;
@@ -70,6 +70,10 @@ impl Lsm {
 impl Upkeep for Lsm {
     fn allow_new_format(&self) {
         self.tree.folder.is_new_format.store(true, Ordering::Release);
+    }
+
+    fn allow_companions(&self, head_of: HeadOf) {
+        self.companions.head_of.get_or_init(|| head_of);
     }
 
     fn drop_spans(&self, spans: &[Span]) -> Result<bool, StorageError> {
@@ -156,7 +160,7 @@ impl Upkeep for Lsm {
 
     fn remains(&self, span: &Span) -> Result<Vec<Vec<u8>>, StorageError> {
         let snapshot = self.tree.snapshot();
-        let mut items = snapshot.items(span.bounds(), false);
+        let mut items = snapshot.items(span.bounds(), Walk::FORWARD);
         let mut keys = Vec::new();
         while keys.len() < REMAINS
             && let Some(item) = items.next()?

@@ -1,6 +1,6 @@
 //! Tests of pages of transfers in the commit thread: what is merged, what a crash leaves, and what is refused.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use super::*;
@@ -197,5 +197,68 @@ async fn a_page_replaces_no_newer_record_wherever_that_lies() {
         let older = names.map(|name| (name, record(5, false)));
         assert_eq!(store(&older).await.map(|stored| stored.new), Ok(2));
         assert_eq!(stored_record(&storage, newer), Some(record(9, false)));
+    }
+}
+
+/// Adds the table of a page, and calls `meanwhile` after its file is written. Returns the positions of the records that it has stored.
+fn store_table(writer: &Writer, page: IncomingPage, meanwhile: impl FnOnce()) -> Result<Vec<usize>, Cause> {
+    let table = writer.prepare_table(&*writer.storage, &page).expect("the page has settled records");
+    meanwhile();
+    let (send, receive) = std::sync::mpsc::channel();
+    let job = Job::Table(Arc::new(page), table, Box::new(move |done| drop(send.send(done))));
+    let group = writer.write_group(&mut vec![job]).expect("not failed");
+    writer.sync_and_acknowledge(group);
+    receive.try_recv().expect("done").map(|added| added.stored)
+}
+
+#[test]
+fn a_table_takes_the_settled_records_of_new_keys_and_survives_a_crash_with_its_tree() {
+    let (storage, _maps, writer) = writer();
+    let now = writer.clock.wall().0;
+    let mut expiring = record(6, false);
+    if let Record::Lww(version) = &mut expiring {
+        version.expires_at = Some(WallMs(now + 60_000));
+    }
+    let mut given = [
+        ("new", record(5, false)),
+        ("deleted there", record(6, true)),
+        ("expiring", expiring),
+        ("written meanwhile", record(5, false)),
+        ("young", record(now, false)),
+    ];
+    given.sort_by_key(|(name, _)| storage_key(name));
+    let for_ever = Mono(u64::MAX);
+    let late = store_table(&writer, page(&given, Position::End, Mono(0)), || {});
+    assert_eq!((late, stored_record(&storage, "new")), (Err(Cause::NotBegun), None));
+
+    let stored = store_table(&writer, page(&given, Position::End, for_ever), || {
+        store(
+            &writer,
+            page(&[("written meanwhile", record(4, false))], Position::default(), for_ever),
+            false,
+        );
+    });
+    let names: BTreeSet<&str> = stored.expect("added").into_iter().map(|at| given[at].0).collect();
+    assert_eq!(names, BTreeSet::from(["expiring", "new"]));
+    storage.crash_with(0);
+    assert_eq!(stored_record(&storage, "new"), Some(record(5, false)));
+    assert_eq!(stored_record(&storage, "written meanwhile"), Some(record(4, false)));
+    assert_eq!(stored_record(&storage, "young"), None);
+    assert_eq!(
+        storage.get(&schema::dead_key(WallMs(now + 60_000), &storage_key("expiring"))),
+        Ok(Some(Vec::new()))
+    );
+    assert_eq!(writer.forest.lock().root(TREE), rebuilt(&storage, &writer));
+    assert_eq!(writer.forest.lock().root(TREE).map(|(_, records)| records), Some(3));
+}
+
+#[test]
+fn a_disk_whose_sync_is_longer_than_a_turn_gets_no_table() {
+    let (_storage, _maps, writer) = writer();
+    let given = page(&[("new", record(5, false))], Position::End, Mono(u64::MAX));
+    let given = IncomingPage { turn: Duration::from_millis(2), ..given };
+    for (sync_us, has_table) in [(500, true), (5_000, false)] {
+        writer.sync_us.store(sync_us, std::sync::atomic::Ordering::Relaxed);
+        assert_eq!(writer.prepare_table(&*writer.storage, &given).is_some(), has_table);
     }
 }

@@ -10,7 +10,7 @@ use lsm_tree::table::{Block, IndexBlock};
 use lsm_tree::{Checksum, CompressionType};
 use serde::{Deserialize, Serialize};
 
-use super::folder::{Folder, TREE};
+use super::folder::{Folder, TREE, companion_id};
 use crate::storage::lsm::plan::Size;
 use crate::storage::span::Span;
 use crate::storage::{StorageError, file_ops};
@@ -75,6 +75,7 @@ impl Drop for TableFile {
         if self.folder.deletes_files.load(Ordering::Acquire) {
             // If this fails, the next start deletes the file.
             let _ = file_ops::remove(&self.folder.path_of(self.info.id));
+            let _ = std::fs::remove_file(self.folder.path_of(companion_id(self.info.id)));
         }
     }
 }

@@ -13,6 +13,14 @@ use crate::storage::{StorageError, failed_at};
 
 /// The number of the tree in the keys of the caches. Each engine has its own caches.
 pub(super) const TREE: u64 = 0;
+/// The name of a companion is that of its table with this at the end.
+pub const COMPANION_SUFFIX: &str = ".heads";
+/// Set in the id under which the caches know a companion. The counter of ids never comes that far.
+const COMPANION_BIT: u64 = 1 << 63;
+
+pub(super) fn companion_id(table: u64) -> u64 {
+    table | COMPANION_BIT
+}
 
 pub struct Folder {
     pub path: PathBuf,
@@ -54,7 +62,8 @@ impl Folder {
     }
 
     pub(super) fn path_of(&self, id: u64) -> PathBuf {
-        self.path.join(id.to_string())
+        let suffix = if id & COMPANION_BIT == 0 { "" } else { COMPANION_SUFFIX };
+        self.path.join(format!("{}{suffix}", id & !COMPANION_BIT))
     }
 
     /// The error for a file that can't be read. A salvage gives data up, so errors that may pass don't count as damage.
@@ -69,7 +78,9 @@ impl Folder {
             },
             _ => format!("{}: a block or its checksum is wrong", path.display()),
         };
-        self.suspects.lock().insert(id, why.clone());
+        if id & COMPANION_BIT == 0 {
+            self.suspects.lock().insert(id, why.clone());
+        }
         StorageError::Corrupt(why)
     }
 }

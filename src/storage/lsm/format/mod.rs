@@ -4,13 +4,17 @@
 //! key is not in the file. It also keeps a cache of blocks, and one of open files.
 
 mod blocks;
+mod companion;
 mod file;
 mod folder;
 mod item;
+mod range;
 mod search;
 mod write;
 
+pub(super) use self::companion::Companion;
 pub(super) use self::file::{FileInfo, TableFile};
-pub(super) use self::folder::{Folder, unwritable};
+pub(super) use self::folder::{COMPANION_SUFFIX, Folder, unwritable};
 pub(super) use self::item::{Content, Item, Items, KEY_BYTES_MAX, Wanted};
+pub(super) use self::range::Walk;
 pub(super) use self::write::Kind;

@@ -1,5 +1,6 @@
 //! Finds keys in a file through its filter, its index and the block cache.
 
+use std::io::IoSliceMut;
 use std::ops::Range;
 
 use lsm_tree::file_accessor::FileAccessor;
@@ -8,13 +9,16 @@ use lsm_tree::table::block::decoder::ParsedItem as _;
 use lsm_tree::table::filter::block::FilterBlock;
 use lsm_tree::table::util::load_block;
 use lsm_tree::table::{Block, DataBlock, IndexBlock, KeyedBlockHandle};
-use lsm_tree::{CompressionType, SeqNo, Slice};
+use lsm_tree::{CompressionType, SeqNo};
+use rustix::io::{ReadWriteFlags, preadv2};
 
 use super::file::{Opened, TableFile};
 use super::folder::TREE;
-use super::item::{Item, Items, Wanted};
+use super::item::{Item, Wanted};
 use crate::storage::StorageError;
-use crate::storage::span::Span;
+
+/// A larger block is left to a thread that may wait, because it takes long to check and to decompress.
+const PAGE_CACHE_BLOCK_BYTES_MAX: u32 = 64 << 10;
 
 /// What the index says of a block of items.
 pub struct IndexEntry {
@@ -43,24 +47,48 @@ fn handle_for(index: &IndexBlock, key: &[u8]) -> Option<KeyedBlockHandle> {
     blocks.map(|block| block.materialize(index.as_slice())).find(|block| **block.end_key() >= *key)
 }
 
+/// The last block whose keys all come before `key`.
+fn handle_before(index: &IndexBlock, key: &[u8]) -> Option<KeyedBlockHandle> {
+    let mut blocks = index.iter();
+    blocks.seek_upper(key, SeqNo::MAX);
+    blocks.rev().map(|block| block.materialize(index.as_slice())).find(|block| **block.end_key() < *key)
+}
+
 impl TableFile {
-    fn load(
+    pub(super) fn load(
         &self,
         at: &KeyedBlockHandle,
         kind: BlockType,
         is_cache_only: bool,
     ) -> Result<Block, StorageError> {
         let id = (TREE, self.info.id).into();
-        match self.folder.blocks.get_block(id, at.offset()) {
-            Some(block) => return Ok(block),
-            None if is_cache_only => return Err(StorageError::NotCached),
-            None => {}
+        if let Some(block) = self.folder.blocks.get_block(id, at.offset()) {
+            return Ok(block);
         }
         let compression = if kind == BlockType::Data { self.compression() } else { CompressionType::None };
+        if is_cache_only {
+            let block = self.read_page_cache(at, compression).filter(|block| block.header.block_type == kind);
+            let block = block.ok_or(StorageError::NotCached)?;
+            self.folder.blocks.insert_block(id, at.offset(), block.clone());
+            return Ok(block);
+        }
         let files = FileAccessor::DescriptorTable(self.folder.open_files.clone());
         let path = &self.opened(false)?.table.path;
         load_block(id, path, &files, &self.folder.blocks, at.as_ref(), kind, compression)
             .map_err(|error| self.unreadable(error))
+    }
+
+    /// Reads a block if the file is open and the page cache has all of it. After any failure the caller reads again on a thread that
+    /// may wait, so only that read reports damage. Some file systems, such as tmpfs, always refuse this kind of read.
+    fn read_page_cache(&self, at: &KeyedBlockHandle, compression: CompressionType) -> Option<Block> {
+        if at.size() > PAGE_CACHE_BLOCK_BYTES_MAX {
+            return None;
+        }
+        let file = self.folder.open_files.access_for_table(&(TREE, self.info.id).into())?;
+        let mut bytes = vec![0; at.size() as usize];
+        let buffers = &mut [IoSliceMut::new(&mut bytes)];
+        let read = preadv2(&*file, buffers, *at.offset(), ReadWriteFlags::NOWAIT).ok()?;
+        Block::from_reader(&mut &bytes[..read], compression).ok()
     }
 
     pub(super) fn compression(&self) -> CompressionType {
@@ -78,7 +106,11 @@ impl TableFile {
         }
     }
 
-    fn handle_for(&self, key: &[u8], is_cache_only: bool) -> Result<Option<KeyedBlockHandle>, StorageError> {
+    pub(super) fn handle_for(
+        &self,
+        key: &[u8],
+        is_cache_only: bool,
+    ) -> Result<Option<KeyedBlockHandle>, StorageError> {
         let Opened { table, index, .. } = self.opened(is_cache_only)?;
         match handle_for(index, key) {
             Some(part) if table.regions.index.is_some() => {
@@ -88,23 +120,33 @@ impl TableFile {
         }
     }
 
-    /// `lsm_tree` can't search its cache alone, so this follows the steps of its search.
-    pub fn get(&self, wanted: &Wanted<'_>) -> Result<Option<Item>, StorageError> {
-        if !self.may_have(wanted)? {
-            return Ok(None);
+    pub(super) fn handle_before(
+        &self,
+        key: &[u8],
+        is_cache_only: bool,
+    ) -> Result<Option<KeyedBlockHandle>, StorageError> {
+        let Opened { table, index, .. } = self.opened(is_cache_only)?;
+        if table.regions.index.is_none() {
+            return Ok(handle_before(index, key));
         }
+        for part in handle_for(index, key).into_iter().chain(handle_before(index, key)) {
+            let part = IndexBlock::new(self.load(&part, BlockType::Index, is_cache_only)?);
+            if let Some(found) = handle_before(&part, key) {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
+    }
+
+    pub fn get(&self, wanted: &Wanted<'_>) -> Result<Option<Item>, StorageError> {
+        if self.may_have(wanted)? { self.search(wanted) } else { Ok(None) }
+    }
+
+    /// Does not ask the filter. `lsm_tree` can't search its cache alone, so this follows the steps of its search.
+    pub fn search(&self, wanted: &Wanted<'_>) -> Result<Option<Item>, StorageError> {
         let Some(at) = self.handle_for(wanted.key, wanted.is_cache_only)? else { return Ok(None) };
         let block = DataBlock::new(self.load(&at, BlockType::Data, wanted.is_cache_only)?);
         Ok(block.point_read(wanted.key, SeqNo::MAX).map(Item))
-    }
-
-    pub fn range(&self, span: &Span, reverse: bool) -> Items<'_> {
-        let items = match self.opened(false) {
-            Ok(opened) => opened.table.range(Slice::from(&*span.from)..Slice::from(&*span.to)),
-            Err(error) => return Box::new(std::iter::once(Err(error))),
-        };
-        let items = items.map(|item| item.map(Item).map_err(|error| self.unreadable(error)));
-        if reverse { Box::new(items.rev()) } else { Box::new(items) }
     }
 
     /// The block in which `key` would be; `None` if it comes after all blocks.

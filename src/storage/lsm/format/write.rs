@@ -16,6 +16,8 @@ use crate::storage::{StorageError, file_ops, forget_cached};
 
 /// A block ends with the item that fills it to this size. Larger blocks compress better, but a get must decompress a whole one.
 const BLOCK_BYTES: u32 = 16 << 10;
+/// A search for a head that misses the page cache then reads one or two pages.
+const COMPANION_BLOCK_BYTES: u32 = 4 << 10;
 /// Every eighth key of a block is stored whole. The others leave out what they have in common with it.
 const WHOLE_KEY_EVERY: u8 = 8;
 /// A filter then errs for about one key in a thousand. A new key asks the filters of all runs, and each error reads the disk.
@@ -31,6 +33,8 @@ pub enum Kind {
     Merged,
     /// Like `Merged`, and each item has a block of its own. So the index lists all keys.
     Blobs,
+    /// Like `Merged`, with smaller blocks.
+    Companion,
 }
 
 impl Folder {
@@ -44,10 +48,19 @@ impl Folder {
         if items.peek().is_none() {
             return Ok(None);
         }
-        let id = self.new_id();
+        self.write_as(self.new_id(), items, kind).map(Some)
+    }
+
+    /// There must be at least one item.
+    pub(super) fn write_as(
+        self: &Arc<Folder>,
+        id: u64,
+        items: impl Iterator<Item = Result<Item, StorageError>>,
+        kind: Kind,
+    ) -> Result<(TableFile, Span), StorageError> {
         let path = self.path_of(id);
         // If the removal fails too, the next start deletes the file.
-        self.write_file(&path, id, items, kind).inspect_err(|_| _ = file_ops::remove(&path)).map(Some)
+        self.write_file(&path, id, items, kind).inspect_err(|_| _ = file_ops::remove(&path))
     }
 
     fn write_file(
@@ -66,7 +79,11 @@ impl Folder {
             .use_data_block_restart_interval(WHOLE_KEY_EVERY)
             .use_bloom_policy(BloomConstructionPolicy::BitsPerKey(FILTER_BITS_PER_KEY));
         if self.is_new_format() {
-            let block_bytes = if kind == Kind::Blobs { 1 } else { BLOCK_BYTES };
+            let block_bytes = match kind {
+                Kind::Fresh | Kind::Merged => BLOCK_BYTES,
+                Kind::Blobs => 1,
+                Kind::Companion => COMPANION_BLOCK_BYTES,
+            };
             writer = writer.use_data_block_compression(CompressionType::Lz4).use_data_block_size(block_bytes);
         }
         if kind != Kind::Fresh {

@@ -7,7 +7,7 @@
 //! Only after a [`Fault::Lie`] may the storage refuse to start or to read. Two lies can't be noticed, because they leave the very
 //! files that an honest crash before the acknowledgement leaves:
 //! 1. The write or the sync of the last group of batches is lost, and the power is cut before anything else in the log is synced.
-//! 2. The new manifest of a drop is lost, and no later one replaces it. The dropped keys are back.
+//! 2. The new manifest of a drop or of an ingested table is lost, and no later one replaces it. That change is undone.
 //!
 //! A second workload has flushes and merges of several ranges. One thread writes them in turn, as if no other could be started.
 //!
@@ -46,6 +46,8 @@ enum Step {
     Merge,
     /// Drops so many spans that the manifest needs a checkpoint.
     DropSpans,
+    /// Adds a table of new keys past the log.
+    Ingest,
     NewFormat,
     Kill,
     Stop,
@@ -55,7 +57,7 @@ use Step::*;
 const WORKLOAD: &[&[Step]] = &[
     &[Fill, Commit, Small, Small, Commit, Flush, Small, Flush, Merge, Small, Commit, Small, Kill],
     &[Large, Commit, Stop, NewFormat, Small, Large, Flush, Fill, Commit, DropSpans, Small, Commit, Kill],
-    &[Large, Small, Flush, Merge, Fill, DropSpans, Large, Large, Large, Commit, Small, Commit],
+    &[Large, Small, Flush, Merge, Fill, DropSpans, Small, Ingest, Large, Large, Large, Commit, Small, Commit],
 ];
 /// The third flush puts the merge behind. The kill leaves runs that were cut in several places.
 const WORKLOAD_OF_RANGES: &[&[Step]] = &[
@@ -151,6 +153,17 @@ impl Client {
         storage.write(&deletes)
     }
 
+    fn ingest(&mut self, storage: &Logged<Lsm>) -> Result<(), StorageError> {
+        let mut puts = Batch::new();
+        (KEYS + 1..KEYS + 9).for_each(|number| puts.put(key(number), [7; 100]));
+        self.note(&puts);
+        if storage.prepare_table(&puts).map(|table| storage.add_table(table)) == Some(Ok(Some(Vec::new()))) {
+            self.acknowledge();
+            return Ok(());
+        }
+        storage.write(&puts)
+    }
+
     /// `running` is `None` after the process has ended. The next step starts it.
     fn step(&mut self, step: Step, dir: &Path, running: &mut Option<Logged<Lsm>>) -> Result<(), Failure> {
         let storage = match running {
@@ -174,6 +187,7 @@ impl Client {
                 while storage.engine().compact(Mono(0), u64::MAX)? != CompactionStep::Idle {}
             }
             DropSpans => self.drop_spans(storage)?,
+            Ingest => self.ingest(storage)?,
             NewFormat => {
                 self.is_new_format = true;
                 storage.allow_new_format();
@@ -231,7 +245,7 @@ fn trial(plan: Plan, threads: usize, disk: &RefCell<FaultyDisk>, dir: &Path) -> 
         if was_sound && plan.fault == Fault::Lie {
             match (step, &*hit) {
                 (Commit, "write log/" | "sync log/") => unproven = Some(before..client.acknowledged),
-                (DropSpans, "rename db/manifest" | "sync db") => {
+                (DropSpans | Ingest, "rename db/manifest" | "sync db") => {
                     client.acknowledged -= 1;
                     break;
                 }

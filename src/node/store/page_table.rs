@@ -1,0 +1,115 @@
+//! Stores records of a page as a table of the engine, past the commit log. A background thread seals and hashes them, and writes the
+//! file. The commit thread only adds that file, and tells the Merkle tree.
+//!
+//! The table lies below all other writes. So a key that was written before, even while the file was made, keeps its record. The storage
+//! reports these keys, and the caller merges their records one by one.
+//!
+//! Invariants:
+//! 1. A table is durable as soon as it counts. So all that a write of its records would have brought is synced before: the bound of the
+//!    clock, the entry of the journal, the marks of the tree's regions, and the entries in the list of dead records.
+//! 2. A table has no record that needs anything else in the same batch: no `lww` version whose request id may still be repeated,
+//!    and no record of a keyspace with an index. Nor has it a record that is dead already: the purge could find its entry in the list
+//!    before the record is there, and delete that entry.
+//! 3. The tree counts a record of the table exactly if no other write hides it.
+//!
+//! Caveat: the stamp cache does not hear of these records, so the first overwrite of each reads its head.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::job::{AddedTable, IncomingPage, PageTable};
+use super::writer::Writer;
+use crate::antientropy::tree::Region;
+use crate::replica::stored;
+use crate::storage::{Batch, Storage, StorageError, schema};
+use crate::types::error::Cause;
+use crate::types::limits::REQUEST_MEMORY;
+use crate::version::codec;
+use crate::version::fingerprint::HashedChange;
+use crate::version::record::{Change, Record};
+
+impl Writer {
+    fn has_index(&self, page: &IncomingPage) -> bool {
+        self.copies.lock().map().modes.indexes.contains_key(&page.tree.keyspace)
+    }
+
+    /// Writes the file. `None` if the page is not worth one.
+    pub(super) fn prepare_table(&self, storage: &dyn Storage, page: &IncomingPage) -> Option<PageTable> {
+        let is_sorted = page.records.is_sorted_by(|left, right| left.storage_key < right.storage_key);
+        // Other writes wait for three syncs while the table is added, which is too long on a slow disk.
+        let is_disk_slow = u128::from(self.sync_us.load(Ordering::Relaxed)) > page.turn.as_micros();
+        if !is_sorted || is_disk_slow || self.has_index(page) {
+            return None;
+        }
+        let now = self.clock.wall();
+        let settled_before = now.0.saturating_sub(REQUEST_MEMORY.as_millis() as u64);
+        let mut puts = Batch::new();
+        let mut records = Vec::with_capacity(page.records.len());
+        for (position, incoming) in page.records.iter().enumerate() {
+            let key = &incoming.storage_key;
+            let record = &*incoming.record;
+            let is_young = matches!(record, Record::Lww(version) if version.stamp.wall().0 >= settled_before);
+            if is_young || record.dead_since().is_some_and(|since| since <= now) {
+                continue;
+            }
+            let value = match record.without_vote() {
+                Some(copy) => stored::encode(key, None, &codec::encode_record(&copy)),
+                None => stored::encode(key, None, &incoming.bytes),
+            };
+            puts.put(key.clone(), value);
+            let change =
+                Change { before: None, after: Some(record.digest()), dead_since: record.dead_since() };
+            records.push((position, HashedChange::of(key, change)));
+        }
+        Some(PageTable { file: storage.prepare_table(&puts)?, records })
+    }
+
+    /// Lets the records of the table count, unless the storage refuses it.
+    pub(super) fn add_table(&self, page: &IncomingPage, table: PageTable) -> Result<AddedTable, Cause> {
+        let began = self.clock.mono();
+        if began >= page.until {
+            return Err(Cause::NotBegun);
+        }
+        let mut stored = Vec::new();
+        if !self.has_index(page) {
+            self.list_page(page)?;
+            self.write(&self.announce(page, &table))?;
+            // The storage would sync too, but then others would wait longer for the forest.
+            self.storage.sync().map_err(|error| self.in_doubt(&error))?;
+            let mut forest = self.forest.lock();
+            if let Some(hidden) = self.storage.add_table(table.file).map_err(|error| self.in_doubt(&error))? {
+                for (position, change) in table.records {
+                    let key = &page.records[position].storage_key;
+                    if hidden.binary_search(key).is_err() {
+                        forest.written(began, key, change);
+                        stored.push(position);
+                    }
+                }
+            }
+        }
+        Ok(AddedTable { stored, took: Duration::from_micros(self.clock.mono().micros_since(began)) })
+    }
+
+    /// The marks and entries of invariant 1. They do no harm if their record does not come.
+    fn announce(&self, page: &IncomingPage, table: &PageTable) -> Batch {
+        let forest = self.forest.lock();
+        let mut batch = Batch::new();
+        let mut last_region = None;
+        for (position, change) in &table.records {
+            let key = &page.records[*position].storage_key;
+            let region = schema::split_slot(key).map(|(_, _, slot)| Region::of_slot(slot));
+            if std::mem::replace(&mut last_region, region) != region {
+                batch.writes.extend(forest.before_write(key));
+            }
+            if let Some(since) = change.dead_since {
+                batch.put(schema::dead_key(since, key), Vec::new());
+            }
+        }
+        batch
+    }
+
+    fn in_doubt(&self, error: &StorageError) -> Cause {
+        self.fail(error.to_string());
+        Cause::InDoubt(error.to_string())
+    }
+}

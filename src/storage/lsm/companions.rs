@@ -1,0 +1,70 @@
+//! Gives the files of tables their companions (`format/companion.rs`), a few with each step of the compaction.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::RwLock;
+
+use super::format::{Companion, TableFile};
+use super::room::Disk;
+use super::snapshot::Snapshot;
+use crate::storage::upkeep::HeadOf;
+
+/// A file with fewer raw bytes is cheap to search, and stays in the caches. Tests must reach the limit.
+const FILE_BYTES_MIN: u64 = if cfg!(test) { 1_000 } else { 128 << 10 };
+/// A step ends when it has read this many raw bytes, or has looked at this many files.
+const STEP_BYTES: u64 = 64 << 20;
+const STEP_FILES: usize = 32;
+
+/// The companions that are open.
+#[derive(Default)]
+pub(super) struct Companions {
+    /// Until this is set, no companion is made or used.
+    pub head_of: OnceLock<HeadOf>,
+    /// By the ids of the tables' files. `None` if it could not be made; the next start tries again.
+    open: RwLock<HashMap<u64, Option<Arc<Companion>>, foldhash::fast::RandomState>>,
+}
+
+impl Companions {
+    pub fn of(&self, file: &TableFile) -> Option<Arc<Companion>> {
+        self.open.read().get(&file.info.id)?.clone()
+    }
+
+    pub fn file_bytes(&self) -> u64 {
+        self.open.read().values().flatten().map(|companion| companion.bytes()).sum()
+    }
+
+    /// Opens or writes some companions, those of the newest runs first. Returns whether there were any. Only one step may run at a time.
+    pub fn step(&self, snapshot: &Snapshot, disk: &Disk) -> bool {
+        let Some(head_of) = self.head_of.get() else { return false };
+        let files = || snapshot.newest_first().flat_map(|(_, run)| &run.tables).map(|table| &table.file);
+        let live: HashSet<u64> = files().map(|file| file.info.id).collect();
+        // To drop a companion deletes its file, so that happens without the lock.
+        let gone: Vec<_> = self.open.write().extract_if(|id, _| !live.contains(id)).collect();
+        drop(gone);
+
+        let has_room = disk.has_room_for_extras();
+        let is_due = |file: &&Arc<TableFile>| {
+            file.info.size.raw_bytes >= FILE_BYTES_MIN && !self.open.read().contains_key(&file.info.id)
+        };
+        let mut read_bytes = 0;
+        let mut count = 0;
+        for file in files().filter(is_due) {
+            let companion = match Companion::open(file) {
+                Some(companion) => Some(companion),
+                None if !has_room => continue,
+                None => {
+                    read_bytes += file.info.size.raw_bytes;
+                    let written = Companion::write(file, *head_of);
+                    written.inspect_err(|error| tracing::debug!(%error, "a table gets no companion")).ok()
+                }
+            };
+            self.open.write().insert(file.info.id, companion.map(Arc::new));
+            count += 1;
+            if read_bytes >= STEP_BYTES || count >= STEP_FILES {
+                break;
+            }
+        }
+        count > 0
+    }
+}
