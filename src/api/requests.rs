@@ -12,7 +12,7 @@ use crate::types::time::{ClockReading, WallMs};
 use crate::version::cas::program_reply::ProgramReply;
 use crate::version::cas::receipts::time_of;
 use crate::version::hlc::Stamp;
-use crate::version::record::Live;
+use crate::version::record::{Live, Values};
 
 /// The request of a client to write a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -206,7 +206,7 @@ pub struct ScanEntry {
     /// The key of the entry.
     pub key: Key,
     /// The values of the key. There are several if concurrent writes made siblings.
-    pub siblings: Vec<Live>,
+    pub siblings: Values,
     /// The context that covers all versions of the key.
     pub context: Bytes,
 }

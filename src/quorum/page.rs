@@ -3,8 +3,11 @@
 //! The pages of several replicas are merged only up to the last key that all of them cover. A replica whose
 //! page is full says nothing about the keys after the last one in its page.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use bytes::Bytes;
 
 use super::read::Readable;
 use crate::canary::{self, Canary};
@@ -33,8 +36,8 @@ fn merge_records<'a>(records: impl Iterator<Item = &'a Arc<Record>>, answers: us
 
 /// Whether a replica whose record is `have` lacks something that the record `merged` has. This compares the
 /// digests of the two. So a replica that has only removed the value of an expired version lacks nothing.
-fn lacks(merged: &Arc<Record>, have: Option<&Arc<Record>>) -> bool {
-    have.is_none_or(|have| !Arc::ptr_eq(have, merged) && have.digest() != merged.digest())
+fn lacks(merged: &Record, have: Option<&Record>) -> bool {
+    have.is_none_or(|have| !std::ptr::eq(have, merged) && have != merged && have.digest() != merged.digest())
 }
 
 impl Readable for Single {
@@ -53,38 +56,57 @@ impl Readable for Single {
     }
 
     fn missing(&self, answer: &Single) -> Option<Arc<Record>> {
-        self.as_ref().filter(|merged| lacks(merged, answer.as_ref())).cloned()
+        self.as_ref().filter(|merged| lacks(merged, answer.as_deref())).cloned()
     }
 }
 
+/// A hash of a page. Two pages with equal digests have the same keys with the same versions, and end in the same way.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PageDigest(pub [u8; 16]);
+
 /// A page of records. Each key in it is a *suffix*: the part of the storage key after partition and keyspace.
-#[derive(Debug, Clone, PartialEq)]
+/// A clone is cheap.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordPage {
-    /// The records of the page, by key.
-    pub entries: BTreeMap<Vec<u8>, Arc<Record>>,
-    /// Whether the replica has more records after the last one in this page (for a reverse scan: before the
-    /// first).
+    /// A hash of the keys and versions, if the page is the coordinator's own.
+    pub digest: Option<PageDigest>,
+    /// The records of the page with their keys, in the order of the scan.
+    pub entries: Arc<Vec<(Bytes, Record)>>,
+    /// Whether the replica has more records after the last one in this page.
     pub more: bool,
     /// Whether the scan goes from the last key to the first.
     pub reverse: bool,
 }
 
 impl RecordPage {
+    /// The order of two keys in the scan.
+    fn compare(&self, left: &[u8], right: &[u8]) -> Ordering {
+        if self.reverse { right.cmp(left) } else { left.cmp(right) }
+    }
+
+    /// Whether each key follows the one before, as a merge expects.
+    pub fn is_in_order(&self) -> bool {
+        self.entries.is_sorted_by(|(left, _), (right, _)| self.compare(left, right).is_lt())
+    }
+
+    /// The place of a key among the entries.
+    pub fn position(&self, suffix: &[u8]) -> Option<usize> {
+        self.entries.binary_search_by(|(key, _)| self.compare(key, suffix)).ok()
+    }
+
     /// Whether this page ends before the key `suffix`, and so says nothing about it.
     fn ends_before(&self, suffix: &[u8]) -> bool {
-        if !self.more {
-            return false;
-        }
-        if self.reverse {
-            self.entries.first_key_value().is_none_or(|(first, _)| suffix < first.as_slice())
-        } else {
-            self.entries.last_key_value().is_none_or(|(last, _)| suffix > last.as_slice())
-        }
+        self.more && self.entries.last().is_none_or(|(last, _)| self.compare(last, suffix).is_lt())
+    }
+
+    /// A replica that confirms the coordinator's page answers with a clone of it.
+    fn is_clone_of(&self, other: &RecordPage) -> bool {
+        Arc::ptr_eq(&self.entries, &other.entries) && self.more == other.more
     }
 }
 
 impl Readable for RecordPage {
-    type Repair = Vec<(Vec<u8>, Arc<Record>)>;
+    type Repair = Vec<(Bytes, Arc<Record>)>;
     /// The session of a client requires no versions (no *floor*) from a page, because it remembers single
     /// keys and no ranges.
     type Floor = std::convert::Infallible;
@@ -94,36 +116,47 @@ impl Readable for RecordPage {
     }
 
     fn merge(answers: &[&RecordPage]) -> Option<RecordPage> {
-        let reverse = answers.first()?.reverse;
+        let first = *answers.first()?;
+        let reverse = first.reverse;
         assert!(
             answers.iter().all(|page| page.reverse == reverse),
             "the pages of two directions cover different keys, so a merge would leave out records"
         );
-        let mut by_key: BTreeMap<&Vec<u8>, Vec<&Arc<Record>>> = BTreeMap::new();
+        if answers.iter().all(|page| page.is_clone_of(first)) {
+            return Some(first.clone());
+        }
+        let mut by_key: BTreeMap<&Bytes, Vec<Arc<Record>>> = BTreeMap::new();
         let mut cut = false;
-        for (key, record) in answers.iter().flat_map(|page| &page.entries) {
+        for (key, record) in answers.iter().flat_map(|page| page.entries.iter()) {
             if answers.iter().any(|page| page.ends_before(key)) {
                 cut = true;
             } else {
-                by_key.entry(key).or_default().push(record);
+                by_key.entry(key).or_default().push(Arc::new(record.clone()));
             }
         }
-        let mut entries = BTreeMap::new();
+        let mut entries = Vec::with_capacity(by_key.len());
         for (key, records) in by_key {
-            let merged = merge_records(records.into_iter(), answers.len())?;
-            entries.extend(merged.map(|record| (key.clone(), record)));
+            let merged = merge_records(records.iter(), answers.len())?;
+            entries.extend(merged.map(|record| (key.clone(), Arc::unwrap_or_clone(record))));
+        }
+        if reverse {
+            entries.reverse();
         }
         let more = cut || answers.iter().any(|page| page.more);
-        Some(RecordPage { entries, more, reverse })
+        Some(RecordPage { digest: None, entries: Arc::new(entries), more, reverse })
     }
 
     fn missing(&self, answer: &RecordPage) -> Option<Self::Repair> {
-        let missing: Vec<_> = self
-            .entries
-            .iter()
-            .filter(|(key, merged)| lacks(merged, answer.entries.get(*key)))
-            .map(|(key, merged)| (key.clone(), merged.clone()))
-            .collect();
+        if self.is_clone_of(answer) {
+            return None;
+        }
+        let mut missing = Vec::new();
+        for (key, merged) in self.entries.iter() {
+            let have = answer.position(key).map(|at| &answer.entries[at].1);
+            if lacks(merged, have) {
+                missing.push((key.clone(), Arc::new(merged.clone())));
+            }
+        }
         (!missing.is_empty()).then_some(missing)
     }
 }
@@ -135,20 +168,26 @@ mod tests {
     use crate::version::hlc::Stamp;
     use crate::version::record::{LwwVersion, Payload};
 
-    fn record(stamp: u64) -> Arc<Record> {
+    fn record(stamp: u64) -> Record {
         let payload = Payload::Tombstone;
-        Arc::new(Record::Lww(LwwVersion {
+        Record::Lww(LwwVersion {
             stamp: Stamp(stamp),
             node: NodeId(1),
             payload,
             expires_at: None,
             request: None,
-        }))
+        })
     }
 
     fn page(entries: &[(&str, u64)], more: bool, reverse: bool) -> RecordPage {
-        let entries = entries.iter().map(|(k, s)| (k.as_bytes().to_vec(), record(*s))).collect();
-        RecordPage { entries, more, reverse }
+        let mut entries: Vec<_> =
+            entries.iter().map(|(k, s)| (Bytes::from(k.to_string()), record(*s))).collect();
+        if reverse {
+            entries.reverse();
+        }
+        let page = RecordPage { digest: None, entries: Arc::new(entries), more, reverse };
+        assert!(page.is_in_order());
+        page
     }
 
     #[test]
@@ -168,6 +207,16 @@ mod tests {
         let merged = RecordPage::merge(&[&a, &b]).expect("one policy");
         assert_eq!(merged, page(&[("c", 1), ("d", 1)], true, true));
         assert_eq!(merged.missing(&a), None);
+    }
+
+    #[test]
+    fn a_confirmed_page_is_its_own_merge_until_another_replica_differs() {
+        let own = page(&[("a", 1), ("b", 1)], false, false);
+        let merged = RecordPage::merge(&[&own, &own.clone()]).expect("one policy");
+        assert!(merged.is_clone_of(&own) && merged.missing(&own).is_none());
+        let late = page(&[("a", 1), ("b", 2)], false, false);
+        let merged = RecordPage::merge(&[&own, &own.clone(), &late]).expect("one policy");
+        assert_eq!(merged.missing(&own), Some(vec![("b".into(), Arc::new(record(2)))]));
     }
 
     /// Test of the known failure F18: the empty page of one replica removes nothing from the page of another.

@@ -195,7 +195,7 @@ impl BuildStep {
             let page = scan::page(storage, &request)?;
             let prefix = schema::range_prefix(partition, keyspace);
             storage_keys.extend(page.entries.iter().map(|(suffix, _)| [&prefix[..], suffix].concat()));
-            end.after = page.entries.last().filter(|_| page.more).map(|(suffix, _)| suffix.clone());
+            end.after = page.entries.last().filter(|_| page.more).map(|(suffix, _)| suffix.to_vec());
             end.partitions += u32::from(!page.more);
             bytes += page.entries.iter().map(|(_, record)| record.len()).sum::<usize>();
             // A step goes on through small partitions, because a sync and a rest follow it.

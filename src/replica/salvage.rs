@@ -130,6 +130,7 @@ pub fn sound_page(storage: &dyn Storage, mut span: Span) -> Result<(PageBytes, S
         skipped.has_range |= is_partial;
         span.from = covered.to;
         if !entries.is_empty() {
+            let entries = entries.into_iter().map(|(suffix, record)| (suffix.into(), record)).collect();
             return Ok((PageBytes { entries, more: span.from < span.to }, skipped));
         }
     }

@@ -5,7 +5,8 @@
 //! checksum of everything in it that could be stored. If it is wrong, the connection ends, and the requests that were
 //! open are sent again like after any broken connection.
 //!
-//! The covered fields belong to the protocol. A change of them needs a new release level (`src/ring/release.rs`).
+//! The covered fields belong to the protocol. A change of them needs a new release level (`src/ring/release.rs`),
+//! unless the field is sent only to a node that has asked for it.
 
 use bytes::Bytes;
 use crc32fast::Hasher;
@@ -101,6 +102,10 @@ pub fn of_answers(answers: &[proto::Answer], frame: &[u8]) -> u32 {
             })) => add(&mut sum, record),
             Some(answer::Kind::Page(page) | answer::Kind::Records(page)) => {
                 add_entries(&mut sum, &page.entries);
+                // Only a node that knows this field gets it.
+                if page.same {
+                    sum.update(&[1]);
+                }
             }
             Some(answer::Kind::Transferred(page)) => {
                 add_entries(&mut sum, &page.entries);

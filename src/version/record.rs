@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use super::cas::version::{CasBallot, CasVersion, Register};
 use super::dvv::{Context, Dot};
@@ -124,6 +125,9 @@ pub struct Live {
     /// Only a `cas` keyspace has other kinds than plain bytes.
     pub kind: ValueKind,
 }
+
+/// The values of one key. Only siblings make several.
+pub type Values = SmallVec<[Live; 1]>;
 
 /// The error for two records of one key that have different conflict policies. They can't be merged, and one
 /// of them must be damaged.
@@ -243,6 +247,11 @@ impl Record {
 
     /// The values that a reader gets at time `now`. There are none if the key is deleted or expired.
     pub fn live(&self, now: WallMs) -> Vec<Live> {
+        self.values(now).into_vec()
+    }
+
+    /// Does the same as [`Record::live`] without an allocation for a single value.
+    pub fn values(&self, now: WallMs) -> Values {
         match self {
             Record::Lww(v) => live(&v.payload, v.stamp, v.expires_at, now).into_iter().collect(),
             Record::Cas(v) => {

@@ -210,6 +210,25 @@ async fn a_node_serves_while_many_reads_wait_for_its_disk() {
     assert_no_forbidden_reads(&disks);
 }
 
+/// All replicas are needed here, so the read arms no hedge.
+#[tokio::test]
+async fn a_scan_asks_the_other_replicas_although_its_own_disk_stands_still() {
+    let cluster = Cluster::made(3);
+    let (_nodes, disks) = start(&cluster, "").await;
+    let mut kv = kv(cluster.nodes[0].client);
+    write(&mut kv, "cold").await;
+    disks.iter().for_each(|disk| disk.stall(true));
+    let answers = Some(proto::scan_request::Answers::R(3));
+    let timeout_ms = PATIENCE.as_secs() * 1_000;
+    let request = proto::ScanRequest { key: "cold".into(), answers, timeout_ms, ..Default::default() };
+    let scan = tokio::spawn(async move { kv.scan(request).await?.into_inner().message().await });
+    for disk in &disks {
+        disk.has_stalled(1).await;
+    }
+    disks.iter().for_each(|disk| disk.stall(false));
+    assert_eq!(scan.await.expect("no panic").expect("a scan").expect("a page").entries.len(), 1);
+}
+
 #[tokio::test]
 async fn too_many_reads_are_refused_and_abandoned_ones_never_reach_the_disk() {
     let cluster = Cluster::made(1);

@@ -120,7 +120,7 @@ fn operation(operation: proto::Operation) {
         Some(Asked::Fetch(fetch, _)) => again!(Fetch, fetch),
         Some(Asked::FindRequest(find, _)) => again!(FindRequest, find),
         Some(Asked::Page(request, _)) => {
-            page(&request);
+            page(&request.page);
             again!(Page, request);
         }
         Some(Asked::Forward(forward, _)) => {
@@ -161,12 +161,13 @@ fn page(request: &PageRequest) {
         put(&storage, &at, stored::encode(&at, None, &codec::encode_record(&record)));
     }
     let page = scan::page(&storage, request).expect("nothing is damaged");
+    assert_eq!(scan::digest(&storage, request), Ok(page.digest()));
     assert!(page.entries.len() <= request.items.clamp(1, limits::SCAN_PAGE_ITEMS));
     for (suffix, _) in &page.entries {
         assert!(schema::split_suffix(suffix).is_some());
         let inside = match &request.from {
-            Bound::Included(from) => suffix >= from,
-            Bound::Excluded(from) => suffix > from,
+            Bound::Included(from) => suffix[..] >= from[..],
+            Bound::Excluded(from) => suffix[..] > from[..],
             Bound::Unbounded => true,
         };
         assert!(inside, "a page has only records after its start");

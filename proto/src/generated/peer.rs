@@ -507,6 +507,9 @@ pub struct FetchPage {
     pub reverse: bool,
     #[prost(uint32, tag = "7")]
     pub items: u32,
+    /// The digest of the page that the caller has, or empty. Older releases ignore it.
+    #[prost(bytes = "bytes", tag = "8")]
+    pub have: ::prost::bytes::Bytes,
 }
 /// A client's write, sent to the node that must coordinate it. That node never forwards it again. The
 /// operation's keyspace_id is the keyspace that the name means to the sender; a node that does not know this
@@ -804,6 +807,9 @@ pub struct Page {
     /// Whether there are more records after the last entry.
     #[prost(bool, tag = "2")]
     pub more: bool,
+    /// The page has the digest that FetchPage has named, and the other fields are not set.
+    #[prost(bool, tag = "3")]
+    pub same: bool,
 }
 /// The answer to TransferRecords.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -63,7 +63,7 @@ fn query_request(
 }
 
 fn row(Row { term, key, found }: Row) -> proto::QueryRow {
-    let entry = kv::scan_entry(ScanEntry { key, siblings: found.siblings, context: found.context });
+    let entry = kv::scan_entry(ScanEntry { key, siblings: found.siblings.into(), context: found.context });
     proto::QueryRow { term, entry: Some(entry) }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_core::Stream;
+use futures_util::stream;
 use tokio::sync::{mpsc, watch};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -239,6 +240,20 @@ impl<H: KvHandler> Kv for KvService<H> {
         let request = kv::scan_request(message, call.time).map_err(convert::invalid)?;
         let first =
             self.node.scan_page(&call.caller, request.clone()).await.map_err(|f| convert::status(&f))?;
+        // Most scans have only one page, which needs neither a task nor a channel.
+        if first
+            .cursor
+            .clone()
+            .and_then(|cursor| request.clone().next_page(first.entries.len(), cursor))
+            .is_none()
+        {
+            let bytes = first.entries.iter().map(ScanEntry::bytes).sum();
+            let held = hold(&*self.node, Some(&call.admitted), bytes).map_err(|f| convert::status(&f))?;
+            let mut response =
+                Response::new(Box::pin(stream::iter([Ok(kv::scan_response(first))])) as Self::ScanStream);
+            response.extensions_mut().insert(held);
+            return Ok(response);
+        }
         let (send, receive) = mpsc::channel::<Page>(SCAN_PAGES_AHEAD);
         let (left, pages_left) = watch::channel(0);
         tokio::spawn(send_pages(self.node.clone(), call, request, first, send, pages_left));

@@ -23,6 +23,7 @@ use crate::rpc::messages::{PeerRefusal, Reason};
 use crate::storage::{StorageError, schema};
 use crate::types::ids::{NodeId, TreeId};
 use crate::types::limits::SCAN_PAGE_BYTES;
+use bytes::Bytes;
 
 fn storage_error(error: StorageError) -> PeerRefusal {
     PeerRefusal::storage(error.to_string())
@@ -129,7 +130,7 @@ impl OwnTrees {
                     page.more = true;
                     return Ok(page);
                 }
-                page.entries.push((key[prefix..].to_vec(), copy.bytes));
+                page.entries.push((Bytes::copy_from_slice(&key[prefix..]), copy.bytes));
             }
         }
         Ok(page)

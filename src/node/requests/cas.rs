@@ -239,10 +239,12 @@ impl Coordinator {
     ) -> Result<RecordPage, Failure> {
         let open = page.entries.iter().filter(|(_, merged)| self.decided(route, merged).is_none());
         let keys =
-            open.filter_map(|(suffix, _)| Some((suffix.clone(), schema::split_suffix(suffix)?))).collect();
+            open.filter_map(|(suffix, _)| Some((suffix.to_vec(), schema::split_suffix(suffix)?))).collect();
         for (suffix, decision) in self.consensus.settle(route, keys, deadline).await {
             let found = decision?.result.found;
-            if let Some(Record::Cas(version)) = page.entries.get_mut(&suffix).map(Arc::make_mut) {
+            if let Some(at) = page.position(&suffix)
+                && let (_, Record::Cas(version)) = &mut Arc::make_mut(&mut page.entries)[at]
+            {
                 Arc::make_mut(version).register = found;
             }
         }

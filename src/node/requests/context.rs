@@ -4,7 +4,7 @@
 //! A write keeps only the latest [`PAST_REQUESTS`] request ids of its context. So a client gets no more than these, and that of its own
 //! write. All ids of many siblings would be over the limits of a context and of HTTP's headers.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use crate::replica::requests::WriteOutcome;
 use crate::ring::route::Route;
@@ -38,11 +38,37 @@ pub fn context_of_write(seen: ClientContext, outcome: WriteOutcome, id: Option<R
     codec::encode_context(&context).into()
 }
 
-/// The context that covers all versions of a record.
-pub fn context_of(record: &Record, key_tag: u32) -> Bytes {
+fn seen_in(record: &Record, key_tag: u32) -> ClientContext {
     let mut context = ClientContext { key_tag, dots: record.context(), stamp: record.stamp() };
     context.dots.keep_late_requests(WallMs(0), PAST_REQUESTS);
-    codec::encode_context(&context).into()
+    context
+}
+
+/// The context that covers all versions of a record.
+pub fn context_of(record: &Record, key_tag: u32) -> Bytes {
+    codec::encode_context(&seen_in(record, key_tag)).into()
+}
+
+/// Makes the contexts of many rows, which share their allocations.
+#[derive(Default)]
+pub struct Contexts {
+    encoded: Vec<u8>,
+    shared: BytesMut,
+}
+
+impl Contexts {
+    /// An allocation has room for about 130 contexts of `lww` records.
+    const SHARED_BYTES: usize = 4 << 10;
+
+    /// Does the same as [`context_of`].
+    pub fn of(&mut self, record: &Record, key_tag: u32) -> Bytes {
+        self.encoded = codec::encode_context_in(std::mem::take(&mut self.encoded), &seen_in(record, key_tag));
+        if self.shared.capacity() < self.encoded.len() {
+            self.shared = BytesMut::with_capacity(Self::SHARED_BYTES);
+        }
+        self.shared.extend_from_slice(&self.encoded);
+        self.shared.split().freeze()
+    }
 }
 
 /// The context of a `cas` key. A plain put that brings it back is refused, so that a program made for `siblings` loses no update.

@@ -25,7 +25,7 @@ use crate::rpc::link::{NoAnswer, NotSent};
 use crate::rpc::messages::Reason;
 use crate::telemetry::top::timeline::Stage;
 use crate::types::error::{Cause, Failure};
-use crate::types::ids::NodeId;
+use crate::types::ids::{NodeId, Nodes};
 use crate::types::limits::HEDGE_AFTER;
 use crate::types::time::Mono;
 
@@ -78,10 +78,12 @@ pub struct RunningRead<R: Reading> {
     knows_newer_map: Option<NodeId>,
     /// After this time nothing that was read may be stored any more. It might bring back what was purged.
     until: Mono,
-    /// The own copy, if it was read at once and is durable.
+    /// The own copy as soon as it is read. It may not be durable yet.
     own: Option<R::Answer>,
     /// Since when the read of the own copy waits for the disk.
     at_own_disk: Option<Mono>,
+    /// The replicas that are asked when the own copy has come from the disk, or when that takes too long.
+    postponed: Nodes,
     deadline: Mono,
     /// When one more replica is asked.
     hedge: Mono,
@@ -145,6 +147,7 @@ impl<R: Reading> Driver for RunningRead<R> {
             until: now + node.message_age,
             own: None,
             at_own_disk: None,
+            postponed: Nodes::new(),
             deadline: NEVER,
             hedge: NEVER,
         }
@@ -161,7 +164,8 @@ impl<R: Reading> Driver for RunningRead<R> {
             Wake::Begun => self.events.push(Event::Start),
             Wake::News(News::Answered(number, answer)) => self.answered(node, now, number, answer),
             Wake::News(News::Own(own)) => self.own_came(node, own),
-            Wake::News(News::OwnFailed(cause)) => self.own_failed(node, cause),
+            Wake::News(News::OwnRead(own)) => self.own_read(node, now, own),
+            Wake::News(News::OwnFailed(cause)) => self.own_failed(node, now, cause),
             Wake::News(News::Stored(number, stored)) => self.stored(number, stored),
             Wake::Alarm if self.is_given_up() => return None,
             Wake::Alarm => self.ring(node, now),
@@ -171,7 +175,8 @@ impl<R: Reading> Driver for RunningRead<R> {
                 return None;
             }
         }
-        Some(self.deadline.min(self.hedge))
+        let waits_since = self.at_own_disk.filter(|_| !self.postponed.is_empty());
+        Some(self.deadline.min(self.hedge).min(waits_since.map_or(NEVER, |since| since + HEDGE_AFTER)))
     }
 
     fn end(self, node: &Coordinator, now: Mono) {
@@ -211,6 +216,11 @@ impl<R: Reading> RunningRead<R> {
                 Effect::ArmDeadline(at) => self.deadline = at,
                 Effect::ArmHedge(at) => self.hedge = at,
                 Effect::Fetch(replica) if replica == node.me => self.fetch_own(node, now),
+                Effect::Fetch(replica)
+                    if R::WAITS_FOR_OWN && self.at_own_disk.is_some() && !self.is_own_disk_slow(now) =>
+                {
+                    self.postponed.push(replica);
+                }
                 Effect::Fetch(replica) => self.fetch(node, now, replica),
                 Effect::Repair(replica, generation, repair) if self.may_repair => {
                     self.repair(node, replica, generation, self.reading.stores(repair));
@@ -244,20 +254,33 @@ impl<R: Reading> RunningRead<R> {
         self.trace.end(Stage::of_copy(*node, me), now, is_answered);
     }
 
-    /// The deadline or the time for a hedge has come.
+    /// The deadline has come, or the time for a hedge or for the postponed questions.
     fn ring(&mut self, node: &Coordinator, now: Mono) {
         if self.deadline <= now {
             return self.events.push(Event::Deadline);
         }
+        self.ask_postponed(node, now);
+        if now < self.hedge {
+            return;
+        }
         // Reads avoid other replicas that are slow, but always begin with the own copy. So the budget would not be enough.
-        let is_own_disk_slow = self.at_own_disk.is_some_and(|since| since + HEDGE_AFTER <= now);
-        if is_own_disk_slow || self.take_hedge(node, now) {
+        if self.is_own_disk_slow(now) || self.take_hedge(node, now) {
             node.metrics.hedges.inc();
             self.hedge = NEVER;
             self.events.push(Event::HedgeDue);
         } else {
             node.metrics.hedges_refused.inc();
             self.hedge = now + HEDGE_AFTER;
+        }
+    }
+
+    fn is_own_disk_slow(&self, now: Mono) -> bool {
+        self.at_own_disk.is_some_and(|since| since + HEDGE_AFTER <= now)
+    }
+
+    fn ask_postponed(&mut self, node: &Coordinator, now: Mono) {
+        for replica in std::mem::take(&mut self.postponed) {
+            self.fetch(node, now, replica);
         }
     }
 

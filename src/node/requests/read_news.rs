@@ -23,6 +23,8 @@ use crate::version::record::Record;
 pub trait Reading: Clone + Send + Sync + 'static {
     /// Whether the answers show how fast a replica is.
     const IS_TIMED: bool;
+    /// Whether other replicas are asked only when the own copy has come from the disk, so that they need not send the same again.
+    const WAITS_FOR_OWN: bool;
     /// Why the read sends records to replicas that lack them.
     const REPAIRS: StoreReason;
     /// What the state machine gets from a replica.
@@ -34,6 +36,10 @@ pub trait Reading: Clone + Send + Sync + 'static {
     fn tree_and_owners(&self) -> (TreeId, OwnersVersion);
     /// Whether this node answers as a fallback, with the hints that it keeps.
     fn reads_own_hints(&self) -> bool {
+        false
+    }
+    /// Whether the own copy must not be tried with the caches first, because that read has effects.
+    fn needs_disk(&self) -> bool {
         false
     }
     /// Reads the own copy. It may be called a second time, on another thread (`src/node/store/reads.rs`).
@@ -72,7 +78,9 @@ impl<R: Reading> Order for ReadOrder<R> {
 pub enum News<R: Reading> {
     /// Another replica has answered the question with this number.
     Answered(usize, Result<R::Encoded, NoAnswer>),
-    /// The own copy has come from the disk, or has been synced. `None` if its sync has failed.
+    /// The own copy has come from the disk.
+    OwnRead(Shown<R::Answer>),
+    /// The own copy has been synced. `None` if its sync has failed.
     Own(Option<R::Answer>),
     OwnFailed(Cause),
     /// A replica has answered about one record of the repair with this number.

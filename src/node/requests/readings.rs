@@ -1,9 +1,9 @@
 //! The two kinds of read: of one key, and of a page of a partition.
 
-use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::read_news::Reading;
@@ -21,7 +21,7 @@ use crate::replica::stored::LoadError;
 use crate::ring::transition::owners_version::OwnersVersion;
 use crate::rpc::link::{NoAnswer, NotSent, PeerLink};
 use crate::rpc::messages::owners::BasedOn;
-use crate::rpc::messages::records::{Fetch, FetchAnswer, FetchReason, StoreReason};
+use crate::rpc::messages::records::{Fetch, FetchAnswer, FetchPage, FetchReason, PageAnswer, StoreReason};
 use crate::storage::schema::{self, StoredKey};
 use crate::storage::span::successor;
 use crate::storage::{Storage, StorageError};
@@ -54,6 +54,7 @@ pub struct KeyReading {
 
 impl Reading for KeyReading {
     const IS_TIMED: bool = true;
+    const WAITS_FOR_OWN: bool = false;
     const REPAIRS: StoreReason = StoreReason::Read;
     type Answer = Single;
     type Encoded = FetchAnswer;
@@ -148,27 +149,33 @@ impl PageReading {
 }
 
 fn decode_page(page: PageBytes, reverse: bool) -> Result<RecordPage, BadBytes> {
-    let mut entries = BTreeMap::new();
+    let mut entries = Vec::with_capacity(page.entries.len());
     for (suffix, bytes) in page.entries {
-        if schema::split_suffix(&suffix).is_none() {
+        if !schema::has_form_of_suffix(&suffix) {
             return Err(BadBytes::Body("storage key"));
         }
-        entries.insert(suffix, Arc::new(codec::decode_record(&bytes)?));
+        entries.push((suffix, codec::decode_shared(&bytes)?));
     }
-    Ok(RecordPage { entries, more: page.more, reverse })
+    let page = RecordPage { digest: None, entries: Arc::new(entries), more: page.more, reverse };
+    if page.is_in_order() { Ok(page) } else { Err(BadBytes::Body("page")) }
 }
 
 impl Reading for PageReading {
     // How long a page takes depends on its size, so it says nothing about the replica.
     const IS_TIMED: bool = false;
+    const WAITS_FOR_OWN: bool = true;
     // Keys of the page may be written all the time. The read must not begin again because of each of them.
     const REPAIRS: StoreReason = StoreReason::Repair;
     type Answer = RecordPage;
-    type Encoded = PageBytes;
+    type Encoded = PageAnswer;
 
     fn tree_and_owners(&self) -> (TreeId, OwnersVersion) {
         let PageRequest { partition, keyspace, .. } = self.request;
         (TreeId { partition, keyspace }, self.owners)
+    }
+
+    fn needs_disk(&self) -> bool {
+        self.skipped.is_some()
     }
 
     fn read_own(&self, committer: &Committer, storage: &dyn Storage) -> Result<Shown<RecordPage>, Cause> {
@@ -178,28 +185,32 @@ impl Reading for PageReading {
         });
         let page = page.or_else(|bad| self.around_damage(storage, bad));
         let page = page.map_err(|bad| Cause::Storage(bad.to_string()))?;
+        let digest = Some(page.digest());
         let page = decode_page(page, self.request.reverse).map_err(|bad| Cause::Storage(bad.to_string()))?;
-        Ok(committer.once_all_synced(page))
+        Ok(committer.once_all_synced(RecordPage { digest, ..page }))
     }
 
     fn ask(
         &self,
         _node: NodeId,
         link: &PeerLink,
-        _own: Option<&RecordPage>,
-        mailbox: Mailbox<Result<PageBytes, NoAnswer>>,
+        own: Option<&RecordPage>,
+        mailbox: Mailbox<Result<PageAnswer, NoAnswer>>,
     ) -> Result<(), NotSent> {
-        let request = BasedOn { owners: self.owners, request: self.request.clone() };
-        link.ask(request, None, |heard| mailbox.send(heard.answer))
+        let request = FetchPage { page: self.request.clone(), have: own.and_then(|own| own.digest) };
+        link.ask(BasedOn { owners: self.owners, request }, None, |heard| mailbox.send(heard.answer))
     }
 
-    fn accept(&self, answer: PageBytes, _own: Option<RecordPage>) -> Option<RecordPage> {
-        decode_page(answer, self.request.reverse).ok()
+    fn accept(&self, answer: PageAnswer, own: Option<RecordPage>) -> Option<RecordPage> {
+        match answer {
+            PageAnswer::Page(page) => decode_page(page, self.request.reverse).ok(),
+            PageAnswer::Same => own,
+        }
     }
 
-    fn stores(&self, repair: Vec<(Vec<u8>, Arc<Record>)>) -> Vec<(StoredKey, Arc<Record>)> {
+    fn stores(&self, repair: Vec<(Bytes, Arc<Record>)>) -> Vec<(StoredKey, Arc<Record>)> {
         let PageRequest { partition, keyspace, .. } = self.request;
-        let key = |suffix: Vec<u8>| Some(StoredKey::new(partition, keyspace, schema::split_suffix(&suffix)?));
+        let key = |suffix: Bytes| Some(StoredKey::new(partition, keyspace, schema::split_suffix(&suffix)?));
         repair.into_iter().filter_map(|(suffix, record)| Some((key(suffix)?, record))).collect()
     }
 }

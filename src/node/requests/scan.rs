@@ -1,9 +1,10 @@
 //! Runs scans: returns the records of a partition page by page, with a cursor that says where the next page
 //! begins.
 //!
-//! A page is a read like a get. `r` home replicas answer, and their pages are merged up to the last key that
-//! all of them cover. Differences are repaired before the reply. A scan of a whole keyspace goes through the
-//! partitions in order.
+//! A page is a read like a get. The coordinator reads its own page, and the other replicas usually confirm its digest. Otherwise
+//! the pages of `r` home replicas are merged up to the last key that all of them cover, and differences are repaired before the reply.
+//!
+//! A scan of a whole keyspace goes through the partitions in order. While they are small, it reads several at a time.
 //!
 //! Caveats:
 //! - Each page is consistent by itself, but the scan as a whole is no snapshot. It may miss writes that are
@@ -14,18 +15,21 @@ use std::ops::{Bound, RangeBounds as _};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesOrdered;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::Coordinator;
 use super::cas::majority;
-use super::context::context_of;
 use super::read_driver::Repairs;
 use super::readings::PageReading;
+use super::rows::Rows;
 use crate::api::guard::Permitted;
 use crate::api::requests::POSITION_CURSOR;
 use crate::api::{LeftOut, ScanEntry, ScanPage, ScanRequest};
 use crate::quorum::page::RecordPage;
+use crate::quorum::read::Plan;
 use crate::replica::salvage::Skipped;
 use crate::replica::scan::PageRequest;
 use crate::ring::route::Route;
@@ -33,15 +37,15 @@ use crate::storage::schema;
 use crate::types::error::{Failure, Invalid};
 use crate::types::hash;
 use crate::types::ids::{KeyspaceId, PartitionId};
-use crate::types::key::Position;
-use crate::types::limits::{SCAN_PAGE_BYTES, SCAN_PAGE_ITEMS};
+use crate::types::limits::{HEDGE_AFTER, SCAN_PAGE_BYTES, SCAN_PAGE_ITEMS};
 use crate::types::policy::{Conflicts, Level};
-use crate::types::time::WallMs;
-use crate::version::codec;
+use crate::types::time::{Mono, WallMs};
 
 /// The least number of records that are fetched after a first fetch has not filled the page. Most of them may be tombstones,
 /// which are not returned.
 const SCAN_FETCH_MIN: usize = 128;
+/// The most partitions that one scan reads at a time. Each may bring a whole page.
+const PARTITIONS_AT_ONCE: usize = 16;
 const CURSOR_MARKER: u8 = b'S';
 const CURSOR_VERSION: u8 = 1;
 
@@ -121,10 +125,23 @@ fn key_range(partition_key: &[u8], request: &ScanRequest) -> (Bound<Vec<u8>>, Bo
 struct Progress {
     partition: PartitionId,
     last: PartitionId,
-    after: Option<Vec<u8>>,
+    after: Option<Bytes>,
     entries: Vec<ScanEntry>,
+    /// The most entries that the page may get.
+    most: usize,
     left_out: Vec<LeftOut>,
+    /// The keys and values of all records so far. Dead ones count too, because they stay in memory with the live ones.
     bytes: usize,
+    /// How many partitions were read to their end for this page.
+    finished: usize,
+}
+
+/// Where a scan is after a page of a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Reached {
+    Middle,
+    NextPartition,
+    End,
 }
 
 impl Progress {
@@ -134,8 +151,55 @@ impl Progress {
         if let Some(suffix) = record {
             self.left_out.push(LeftOut { partition, key: schema::split_suffix(&suffix) });
             self.bytes += suffix.len();
-            self.after = Some(suffix);
+            self.after = Some(suffix.into());
         }
+    }
+
+    /// Adds the live records of a page of the present partition, as far as there is room.
+    fn take(&mut self, page: &RecordPage, rows: &mut Rows<'_>, now: WallMs) -> Reached {
+        self.entries.reserve(page.entries.len().min(self.most - self.entries.len()));
+        for (suffix, record) in page.entries.iter() {
+            if self.entries.len() >= self.most {
+                return Reached::Middle;
+            }
+            self.after = Some(suffix.clone());
+            let entry = rows.entry(suffix, record, now);
+            self.bytes +=
+                entry.as_ref().map_or(suffix.len(), |entry| entry.key.bytes()) + record.payload_bytes();
+            self.entries.extend(entry);
+        }
+        if page.more {
+            return Reached::Middle;
+        }
+        if self.partition >= self.last {
+            return Reached::End;
+        }
+        self.partition = PartitionId(self.partition.0 + 1);
+        self.after = None;
+        self.finished += 1;
+        Reached::NextPartition
+    }
+
+    fn is_full(&self) -> bool {
+        self.entries.len().max(self.left_out.len()) >= self.most || self.bytes >= SCAN_PAGE_BYTES
+    }
+
+    /// The partitions to read next, each with the key after which it begins. They are as many as will probably fit into the page,
+    /// but no more than have ended so far. So little is read in vain if the next one is large.
+    fn next_reads(&self) -> impl Iterator<Item = (PartitionId, Option<Bytes>)> + use<> {
+        let fitting = |used: usize, most: usize| self.finished * most.saturating_sub(used) / used.max(1);
+        let fitting = fitting(self.entries.len(), self.most).min(fitting(self.bytes, SCAN_PAGE_BYTES));
+        let count = fitting.min(self.finished).clamp(1, PARTITIONS_AT_ONCE);
+        let mut after = self.after.clone();
+        (self.partition.0..=self.last.0).take(count).map(move |number| (PartitionId(number), after.take()))
+    }
+
+    /// `question` is given unless the scan has ended.
+    fn into_page(self, question: Option<u32>) -> ScanPage {
+        let Progress { partition, after, entries, left_out, .. } = self;
+        let cursor =
+            |question| Cursor { question, partition: partition.0, after: after.map(Vec::from) }.encode();
+        ScanPage { entries, left_out, cursor: question.map(cursor) }
     }
 }
 
@@ -150,48 +214,52 @@ impl Coordinator {
         let question = question(&request, route.keyspace.id);
         let mut progress = self.begin(&request, &route, question)?;
         let deadline = self.clock.mono() + request.timeout;
-        let most = request.limit.unwrap_or(u64::MAX).min(SCAN_PAGE_ITEMS as u64);
-        let most = usize::try_from(most).unwrap_or(SCAN_PAGE_ITEMS);
         // After a quarter of the time the page is returned, even if it is empty. So a scan over many
         // tombstones or empty partitions makes progress with each request, instead of starting again after a
         // timeout.
         let send_at = self.clock.mono() + request.timeout / 4;
-        let mut items = most;
+        let mut items = progress.most;
+        let mut rows = Rows::new(&request.keyspace);
         loop {
-            let (page, skipped) =
-                match self.partition_page(&request, &route, &progress, items, deadline).await {
+            let asked = route.clone();
+            let read =
+                |(partition, after)| self.partition_page(&request, &asked, partition, after, items, deadline);
+            let mut pages: FuturesOrdered<_> = progress.next_reads().map(read).collect();
+            while let Some(page) = pages.next().await {
+                let (page, skipped) = match page {
                     Err(failure) if Self::may_read_again(&failure) => {
                         // The owners of this partition have changed. The page is read again from the new ones.
                         let at = route.in_partition(progress.partition);
                         let knows = failure.silent.first().copied();
                         let newer = self.newer_route(&at, knows, deadline).await.ok_or(failure)?;
                         route = Route { map: newer.map, keyspace: newer.keyspace, ..route };
-                        continue;
+                        break;
                     }
                     page => page?,
                 };
-            progress.skip(skipped);
-            let (more, cut) = self.take(&mut progress, page, most, &route);
-            let at_end = !more && !cut && progress.partition == progress.last;
-            if at_end {
-                return Ok(ScanPage { entries: progress.entries, left_out: progress.left_out, cursor: None });
+                progress.skip(skipped);
+                let reached = progress.take(&page, &mut rows, self.expired_by(&route));
+                if reached == Reached::End {
+                    return Ok(progress.into_page(None));
+                }
+                if progress.is_full() || self.clock.mono() >= send_at {
+                    return Ok(progress.into_page(Some(question)));
+                }
+                if reached == Reached::Middle {
+                    break;
+                }
             }
-            if !more && !cut {
-                assert!(
-                    progress.partition < progress.last,
-                    "a scan goes on after its last partition, and never ends"
-                );
-                progress.partition = PartitionId(progress.partition.0 + 1);
-                progress.after = None;
-            }
-            let full = progress.entries.len().max(progress.left_out.len()) >= most
-                || progress.bytes >= SCAN_PAGE_BYTES;
-            if full || self.clock.mono() >= send_at {
-                let Progress { partition, after, entries, left_out, .. } = progress;
-                let cursor = Cursor { question, partition: partition.0, after };
-                return Ok(ScanPage { entries, left_out, cursor: Some(cursor.encode()) });
-            }
-            items = (most - progress.entries.len()).max(SCAN_FETCH_MIN);
+            drop(pages);
+            items = (progress.most - progress.entries.len()).max(SCAN_FETCH_MIN);
+        }
+    }
+
+    /// The time by which the values of a page count as expired.
+    fn expired_by(&self, route: &Route) -> WallMs {
+        match route.keyspace.conflicts {
+            Conflicts::Lww | Conflicts::Siblings => self.clock.wall(),
+            // The page is settled, and only the coordinator of a key may let its value expire.
+            Conflicts::Cas => WallMs(0),
         }
     }
 
@@ -201,7 +269,10 @@ impl Coordinator {
             Some(_) => (route.partition, route.partition),
             None => (PartitionId(0), PartitionId(u16::try_from(last_partition).unwrap_or(u16::MAX))),
         };
+        let most = request.limit.unwrap_or(u64::MAX).min(SCAN_PAGE_ITEMS as u64);
         let mut progress = Progress {
+            most: usize::try_from(most).unwrap_or(SCAN_PAGE_ITEMS),
+            finished: 0,
             partition: first,
             last,
             after: None,
@@ -219,7 +290,7 @@ impl Coordinator {
                 return Err(Invalid::new("cursor", "points outside the scan").into());
             }
             progress.partition = PartitionId(cursor.partition);
-            progress.after = cursor.after;
+            progress.after = cursor.after.map(Bytes::from);
         }
         Ok(progress)
     }
@@ -228,20 +299,21 @@ impl Coordinator {
         self: &Arc<Self>,
         request: &ScanRequest,
         route: &Route,
-        progress: &Progress,
+        partition: PartitionId,
+        after: Option<Bytes>,
         items: usize,
-        deadline: crate::types::time::Mono,
+        deadline: Mono,
     ) -> Result<(RecordPage, Skipped), Failure> {
         let (mut from, mut to) = match &request.partition_key {
             Some(key) => key_range(key, request),
             None => (Bound::Unbounded, Bound::Unbounded),
         };
-        if let Some(after) = progress.after.clone() {
-            *(if request.reverse { &mut to } else { &mut from }) = Bound::Excluded(after);
+        if let Some(after) = after {
+            *(if request.reverse { &mut to } else { &mut from }) = Bound::Excluded(after.into());
         }
-        let at = route.in_partition(progress.partition);
+        let at = route.in_partition(partition);
         let page = PageRequest {
-            partition: progress.partition,
+            partition,
             keyspace: route.keyspace.id,
             from,
             to,
@@ -252,61 +324,24 @@ impl Coordinator {
         let skipped =
             (request.skip_damaged && at.homes[..] == [self.me]).then(Arc::<Mutex<Skipped>>::default);
         let reading = PageReading { request: page, owners: at.owners(), skipped: skipped.clone() };
+        // The usual time of a get says nothing about a page.
+        let plan = |r| {
+            self.read_plan(&at, r, 0, &[], deadline).map(|plan| Plan { hedge_after: HEDGE_AFTER, ..plan })
+        };
         let page = match route.keyspace.conflicts {
             Conflicts::Lww | Conflicts::Siblings => {
-                let plan = self.read_plan(&at, request.r, 0, &[], deadline)?;
+                let plan = plan(request.r)?;
                 self.read_records(plan, reading, Repairs::AsConfigured).await?.answer
             }
             Conflicts::Cas => {
                 majority(&at, "r", request.r, None)?;
-                let plan = self.read_plan(&at, Some(Level::Quorum), 0, &[], deadline)?;
+                let plan = plan(Some(Level::Quorum))?;
                 let merged = self.read_records(plan, reading, Repairs::Never).await?.answer;
                 self.settle_page(&at, merged, deadline).await?
             }
         };
         Ok((page, skipped.map(|noted| noted.lock().clone()).unwrap_or_default()))
     }
-
-    /// Adds the live records of `page` to the entries. Returns whether the partition has more records, and
-    /// whether some records of the page were left for the next one.
-    fn take(&self, progress: &mut Progress, page: RecordPage, most: usize, route: &Route) -> (bool, bool) {
-        let now = match route.keyspace.conflicts {
-            Conflicts::Lww | Conflicts::Siblings => self.clock.wall(),
-            // The page is settled, and only the coordinator of a key may let its value expire.
-            Conflicts::Cas => WallMs(0),
-        };
-        let records: Vec<_> = match page.reverse {
-            true => page.entries.into_iter().rev().collect(),
-            false => page.entries.into_iter().collect(),
-        };
-        for (suffix, record) in records {
-            if progress.entries.len() >= most {
-                return (page.more, true);
-            }
-            progress.after = Some(suffix.clone());
-            progress.entries.extend(entry(&suffix, &record, now, route, &mut progress.bytes));
-        }
-        (page.more, false)
-    }
-}
-
-/// The live values of a record with their key; `None` if the record is deleted or expired.
-fn entry(
-    suffix: &[u8],
-    record: &crate::version::record::Record,
-    now: WallMs,
-    route: &Route,
-    bytes: &mut usize,
-) -> Option<ScanEntry> {
-    let siblings = record.live(now);
-    let key = schema::split_suffix(suffix)?;
-    if siblings.is_empty() {
-        return None;
-    }
-    let position = Position::of(&route.keyspace.name, key.partition_key());
-    let context = context_of(record, codec::key_tag(position, key.sort_key()));
-    *bytes += key.bytes() + record.payload_bytes();
-    Some(ScanEntry { key, siblings, context })
 }
 
 #[cfg(test)]
@@ -345,6 +380,23 @@ mod tests {
         }
         let outside = request("b", Some("c"), None);
         assert!(!covers(&outside, "b") && !covers(&outside, "c"));
+    }
+
+    #[test]
+    fn several_partitions_are_read_at_a_time_only_while_they_are_small() {
+        let count = |partition, finished, bytes| {
+            let (entries, left_out) = (Vec::new(), Vec::new());
+            let (partition, last) = (PartitionId(partition), PartitionId(255));
+            Progress { partition, last, after: None, entries, most: 100, left_out, bytes, finished }
+                .next_reads()
+                .count()
+        };
+        assert_eq!(
+            [0, 1, 2, 7, 99].map(|finished| count(100, finished, 0)),
+            [1, 1, 2, 7, PARTITIONS_AT_ONCE]
+        );
+        assert_eq!(count(253, 99, 0), 3, "the keyspace ends");
+        assert_eq!(count(100, 8, SCAN_PAGE_BYTES / 5 * 4), 2, "only a fifth of the page is free");
     }
 
     #[test]

@@ -209,10 +209,10 @@ impl Peers {
                     replica.find_request(from, key, find, reply);
                 });
             }
-            Asked::Page(page, reply) => {
-                let tree = TreeId { partition: page.partition, keyspace: page.keyspace };
+            Asked::Page(fetch, reply) => {
+                let tree = TreeId { partition: fetch.page.partition, keyspace: fetch.page.keyspace };
                 match self.ownership.check_home_of(from, tree) {
-                    Ok(()) => replica.page(from, page, reply),
+                    Ok(()) => replica.page(from, fetch, reply),
                     Err(refusal) => reply.refuse(refusal),
                 }
             }

@@ -31,13 +31,13 @@ use crate::replica::fetch::{self, Have};
 use crate::replica::partition_copies::Condition;
 use crate::replica::refill::{NOT_HEARD, REFILLING, Refill};
 use crate::replica::requests::RememberedRequest;
-use crate::replica::scan::{self, PageBytes, PageRequest};
+use crate::replica::scan;
 use crate::ring::layout::ClusterMap;
 use crate::ring::transition::owners_version::OwnersVersion;
 use crate::ring::transition::stake;
 use crate::rpc::messages::owners::{AskCopies, Copies};
 use crate::rpc::messages::records::{
-    Fetch, FetchAnswer, FetchReason, FindRequest, Store, StoreAnswer, StoreReason,
+    Fetch, FetchAnswer, FetchPage, FetchReason, FindRequest, PageAnswer, Store, StoreAnswer, StoreReason,
 };
 use crate::rpc::messages::tombstones::{DeadRecords, HoldDead, PurgeDead};
 use crate::rpc::messages::{PeerRefusal, PeerRequest, Reason, Reply};
@@ -469,19 +469,22 @@ impl Replica {
     }
 
     /// Reads a page of a partition.
-    pub fn page(self: &Arc<Self>, from: &Sender, request: PageRequest, reply: Reply<PageRequest>) {
+    pub fn page(self: &Arc<Self>, from: &Sender, request: FetchPage, reply: Reply<FetchPage>) {
         self.answer_with(from, reply, move |replica, from, storage| {
             replica.read_page(storage, from, &request)
         });
     }
 
-    fn read_page(&self, storage: &dyn Storage, from: &Sender, request: &PageRequest) -> Found<PageBytes> {
+    fn read_page(&self, storage: &dyn Storage, from: &Sender, fetch: &FetchPage) -> Found<PageAnswer> {
+        let request = &fetch.page;
         if self.refill.lacks_range(Some((request.partition, request.keyspace))) {
             return Err(refilling());
         }
         let tree = Some(TreeId { partition: request.partition, keyspace: request.keyspace });
         self.check_read(from, tree)?;
-        let page = scan::page(storage, request);
+        let is_same = fetch.have.is_some_and(|have| scan::digest(storage, request) == Ok(have));
+        let page =
+            if is_same { Ok(PageAnswer::Same) } else { scan::page(storage, request).map(PageAnswer::Page) };
         self.check_read(from, tree)?;
         let page = page.map_err(|bad| {
             bad.storage_key.iter().for_each(|key| self.committer.suspect(key, &bad.error));

@@ -17,16 +17,23 @@ use crate::types::policy::Durability;
 pub enum Shown<T> {
     /// It may be shown at once.
     Now(T),
-    /// It may be shown when this future ends. `None` means that it never may, for example because its sync has failed.
-    Later(BoxFuture<'static, Option<T>>),
+    /// It may be shown when this future ends with true. False means that it never may, for example because its sync has failed.
+    Later(T, BoxFuture<'static, bool>),
 }
 
 impl<T: Send + 'static> Shown<T> {
     /// Converts what is shown.
-    pub fn map<U>(self, convert: impl FnOnce(T) -> U + Send + 'static) -> Shown<U> {
+    pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> Shown<U> {
         match self {
             Shown::Now(found) => Shown::Now(convert(found)),
-            Shown::Later(found) => Shown::Later(Box::pin(async move { found.await.map(convert) })),
+            Shown::Later(found, is_synced) => Shown::Later(convert(found), is_synced),
+        }
+    }
+
+    /// What was found, even if it is not durable yet. It may only be compared with what other replicas have.
+    pub fn for_comparison(&self) -> &T {
+        match self {
+            Shown::Now(found) | Shown::Later(found, _) => found,
         }
     }
 
@@ -34,8 +41,9 @@ impl<T: Send + 'static> Shown<T> {
     pub async fn wait(self) -> Result<T, Cause> {
         match self {
             Shown::Now(found) => Ok(found),
-            Shown::Later(found) => {
-                found.await.ok_or_else(|| Cause::Storage("a write could not be stored durably".into()))
+            Shown::Later(found, is_synced) => {
+                let found = is_synced.await.then_some(found);
+                found.ok_or_else(|| Cause::Storage("a write could not be stored durably".into()))
             }
         }
     }
@@ -44,7 +52,9 @@ impl<T: Send + 'static> Shown<T> {
     pub fn then(self, show: impl FnOnce(Option<T>) + Send + 'static) {
         match self {
             Shown::Now(found) => show(Some(found)),
-            Shown::Later(found) => drop(tokio::spawn(async move { show(found.await) })),
+            Shown::Later(found, is_synced) => {
+                tokio::spawn(async move { show(is_synced.await.then_some(found)) });
+            }
         }
     }
 }
@@ -58,7 +68,7 @@ impl Committer {
     fn once_synced<T: Send + 'static>(&self, group: Option<u64>, found: T) -> Shown<T> {
         let Some(group) = group else { return Shown::Now(found) };
         let committer = self.clone();
-        Shown::Later(Box::pin(async move { committer.wait_synced(group).await.then_some(found) }))
+        Shown::Later(found, Box::pin(async move { committer.wait_synced(group).await }))
     }
 
     /// Reads the record under a storage key. It is shown when it is synced.

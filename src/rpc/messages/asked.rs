@@ -10,7 +10,7 @@ use super::index::ListBuilds;
 use super::offers::{AwaitPuts, ListConsents, Offer};
 use super::owners::AskCopies;
 use super::peer_request::{AnswerSlot, PeerRefusal, PeerRequest, Reply, VoteReply};
-use super::records::{self, Fetch, FindRequest, Store};
+use super::records::{self, Fetch, FetchPage, FindRequest, Store};
 use super::salvage::Salvage;
 use super::status::{AskHints, AskStanding, AskWorkers, Ping, RunRepair};
 use super::tombstones::{self, HoldDead, PurgeDead};
@@ -19,7 +19,6 @@ use super::transfer::TransferRecords;
 use super::trees::{CompareLists, CompareNodes, CompareRoots, FetchRecords};
 use crate::proto::{self, operation};
 use crate::replica::index::ListEntries;
-use crate::replica::scan::PageRequest;
 use crate::types::ids::KeyspaceId;
 use crate::types::key::Key;
 use crate::version::cas::version::BallotNumber;
@@ -32,7 +31,7 @@ pub enum Asked {
     AwaitPuts(Reply<AwaitPuts>),
     Store(Store, Reply<Store>),
     Fetch(Fetch, Reply<Fetch>),
-    Page(PageRequest, Reply<PageRequest>),
+    Page(FetchPage, Reply<FetchPage>),
     FindRequest(FindRequest, Reply<FindRequest>),
     Forward(Box<Forward>, Reply<Forward>),
     CompareRoots(CompareRoots, Reply<CompareRoots>),

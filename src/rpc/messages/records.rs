@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::peer_request::{PeerRefusal, PeerRequest, on_key, on_keyspace};
 use crate::proto::{self, answer, fetched, operation};
+use crate::quorum::page::PageDigest;
 use crate::replica::requests::RememberedRequest;
 use crate::replica::scan::{PageBytes, PageRequest};
 use crate::storage::schema::StoredKey;
@@ -332,21 +333,39 @@ impl PeerRequest for FindRequest {
     }
 }
 
+/// Asks another node for a page of its records.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FetchPage {
+    pub page: PageRequest,
+    /// The digest of the page that the asking node has. An equal page is not sent again, except by an older release.
+    pub have: Option<PageDigest>,
+}
+
+/// The answer to [`FetchPage`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PageAnswer {
+    Page(PageBytes),
+    /// The node has the same keys and versions as the asking node.
+    Same,
+}
+
 /// Decodes the request for a page of records.
-pub fn read_page(keyspace: KeyspaceId, page: proto::FetchPage) -> Result<PageRequest, PeerRefusal> {
+pub fn read_page(keyspace: KeyspaceId, page: proto::FetchPage) -> Result<FetchPage, PeerRefusal> {
+    let have = <[u8; 16]>::try_from(&page.have[..]).ok().map(PageDigest);
     let bound = |suffix: Option<Bytes>, is_excluded: bool| match suffix.map(|s| s.to_vec()) {
         None => Bound::Unbounded,
         Some(suffix) if is_excluded => Bound::Excluded(suffix),
         Some(suffix) => Bound::Included(suffix),
     };
-    Ok(PageRequest {
+    let page = PageRequest {
         partition: partition(page.partition)?,
         keyspace,
         from: bound(page.from, page.after),
         to: bound(page.to, !page.including),
         reverse: page.reverse,
         items: usize::try_from(page.items).unwrap_or(usize::MAX),
-    })
+    };
+    Ok(FetchPage { page, have })
 }
 
 /// Decodes a partition. Whether the cluster map has it is checked later.
@@ -355,63 +374,67 @@ pub(super) fn partition(number: u32) -> Result<PartitionId, PeerRefusal> {
     id.map_err(|_| PeerRefusal::bad_request(format!("partition: {number} is out of range")))
 }
 
-/// The keys (without partition and keyspace) and the encoded forms of some records.
-pub(super) type Entries = Vec<(Vec<u8>, Bytes)>;
-
-pub(super) fn entries_to_wire(entries: Entries) -> Vec<proto::PageEntry> {
-    let entry = |(suffix, record): (Vec<u8>, Bytes)| proto::PageEntry { suffix: suffix.into(), record };
+/// Each entry has a key (without partition and keyspace) and the encoded form of its record.
+pub(super) fn entries_to_wire<K: Into<Bytes>>(entries: Vec<(K, Bytes)>) -> Vec<proto::PageEntry> {
+    let entry = |(suffix, record): (K, Bytes)| proto::PageEntry { suffix: suffix.into(), record };
     entries.into_iter().map(entry).collect()
 }
 
-pub(super) fn entries_of_wire(entries: Vec<proto::PageEntry>) -> Entries {
-    entries.into_iter().map(|entry| (entry.suffix.to_vec(), entry.record)).collect()
+pub(super) fn entries_of_wire<K: From<Bytes>>(entries: Vec<proto::PageEntry>) -> Vec<(K, Bytes)> {
+    entries.into_iter().map(|entry| (entry.suffix.into(), entry.record)).collect()
 }
 
 pub(super) fn page_to_wire(page: PageBytes) -> proto::Page {
     assert!(!page.more || !page.entries.is_empty(), "the other node would ask for this page for ever");
-    proto::Page { entries: entries_to_wire(page.entries), more: page.more }
+    proto::Page { entries: entries_to_wire(page.entries), more: page.more, same: false }
 }
 
 pub(super) fn page_of_wire(page: proto::Page) -> PageBytes {
     PageBytes { entries: entries_of_wire(page.entries), more: page.more }
 }
 
-impl PeerRequest for PageRequest {
-    type Answer = PageBytes;
+impl PeerRequest for FetchPage {
+    type Answer = PageAnswer;
     type Context = ();
 
     fn context(&self) {}
 
     fn into_wire(self) -> proto::Operation {
-        let (from, after) = match self.from {
+        let FetchPage { page: request, have } = self;
+        let (from, after) = match request.from {
             Bound::Included(suffix) => (Some(suffix), false),
             Bound::Excluded(suffix) => (Some(suffix), true),
             Bound::Unbounded => (None, false),
         };
-        let (to, including) = match self.to {
+        let (to, including) = match request.to {
             Bound::Included(suffix) => (Some(suffix), true),
             Bound::Excluded(suffix) => (Some(suffix), false),
             Bound::Unbounded => (None, false),
         };
         let page = proto::FetchPage {
-            partition: u32::from(self.partition.0),
+            partition: u32::from(request.partition.0),
             from: from.map(Bytes::from),
             after,
             to: to.map(Bytes::from),
             including,
-            reverse: self.reverse,
-            items: u32::try_from(self.items).unwrap_or(u32::MAX),
+            reverse: request.reverse,
+            items: u32::try_from(request.items).unwrap_or(u32::MAX),
+            have: have.map(|digest| Bytes::copy_from_slice(&digest.0)).unwrap_or_default(),
         };
-        on_keyspace(self.keyspace, operation::Kind::Page(page))
+        on_keyspace(request.keyspace, operation::Kind::Page(page))
     }
 
-    fn write_answer((): (), answer: PageBytes) -> answer::Kind {
-        answer::Kind::Page(page_to_wire(answer))
+    fn write_answer((): (), answer: PageAnswer) -> answer::Kind {
+        answer::Kind::Page(match answer {
+            PageAnswer::Page(page) => page_to_wire(page),
+            PageAnswer::Same => proto::Page { same: true, ..proto::Page::default() },
+        })
     }
 
-    fn read_answer((): (), answer: answer::Kind) -> Option<PageBytes> {
+    fn read_answer((): (), answer: answer::Kind) -> Option<PageAnswer> {
         match answer {
-            answer::Kind::Page(page) => Some(page_of_wire(page)),
+            answer::Kind::Page(page) if page.same => Some(PageAnswer::Same),
+            answer::Kind::Page(page) => Some(PageAnswer::Page(page_of_wire(page))),
             _ => None,
         }
     }

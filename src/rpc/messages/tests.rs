@@ -15,6 +15,7 @@ use super::forward::Forward;
 use super::hello::{Hello, HelloRefusal, Release, Welcome};
 use super::peer_request::{AnswerSlot, PeerRequest, Reason, Reply, Sent, on_key};
 use super::records::{Fetch, FetchAnswer, FetchReason, FindRequest, Store, StoreAnswer, StoreReason};
+use super::records::{FetchPage, PageAnswer};
 use super::status::{AskHints, AskStanding, AskWorkers, RunRepair, Standing};
 use super::tombstones::{DeadRecords, HoldDead, PurgeDead};
 use super::transfer::{TransferRecords, Transferred};
@@ -28,6 +29,7 @@ use crate::antientropy::tree::{Salt, Sum, TreeNode};
 use crate::api::{Idempotency, Operation, WriteDone, WriteRequest};
 use crate::hinted::kept::KeptHints;
 use crate::proto::{self, answer, operation};
+use crate::quorum::page::PageDigest;
 use crate::replica::quarantine::DamageReport;
 use crate::replica::refill::RefillView;
 use crate::replica::requests::{RememberedRequest, WriteOutcome};
@@ -147,7 +149,9 @@ fn requests_about_records_arrive() {
             reverse: true,
             items: 12,
         };
-        assert_travels!(Page, page, PageBytes { entries: vec![(vec![1], "R".into())], more: true });
+        let found = PageBytes { entries: vec![("k".into(), "R".into())], more: true };
+        assert_travels!(Page, FetchPage { page: page.clone(), have: None }, PageAnswer::Page(found));
+        assert_travels!(Page, FetchPage { page, have: Some(PageDigest([7; 16])) }, PageAnswer::Same);
     }
 }
 
@@ -179,7 +183,7 @@ fn requests_about_trees_arrive() {
             CompareLists { tree: TREE, salt, lists: lists.clone() },
             compared.to_vec()
         );
-        let page = PageBytes { entries: vec![(vec![1], "R".into())], more: false };
+        let page = PageBytes { entries: vec![("k".into(), "R".into())], more: false };
         assert_travels!(FetchRecords, FetchRecords { tree: TREE, salt, nodes: lists }, page);
     }
 }

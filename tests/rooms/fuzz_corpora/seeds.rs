@@ -336,6 +336,7 @@ fn operations() -> proto::Operations {
         including: true,
         reverse: false,
         items: 2,
+        ..Default::default()
     };
     let dead = || proto::DeadRecords {
         partition: 3,
@@ -470,7 +471,7 @@ fn answers() -> proto::Answers {
         Kind::Superseded(9 << 16),
         fetched(fetched::Kind::Record(encode_record(&siblings()).into())),
         fetched(fetched::Kind::Same(true)),
-        Kind::Page(proto::Page { entries: vec![entry], more: true }),
+        Kind::Page(proto::Page { entries: vec![entry], more: true, same: false }),
         Kind::Forwarded(proto::Forwarded { kind: Some(forwarded::Kind::Failed(failed)) }),
         Kind::Refused(proto::Refusal { reason: 2, message: "layout version 3".into() }),
     ];

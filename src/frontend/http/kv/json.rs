@@ -62,7 +62,10 @@ impl Json {
     }
 
     /// Appends an array with one row for each value of each key.
-    pub fn rows(&mut self, keys: impl IntoIterator<Item = (Key, Vec<Live>)>) -> &mut Json {
+    pub fn rows(
+        &mut self,
+        keys: impl IntoIterator<Item = (Key, impl IntoIterator<Item = Live>)>,
+    ) -> &mut Json {
         let rows =
             keys.into_iter().flat_map(|(key, all)| all.into_iter().map(move |live| (key.clone(), live)));
         self.array(rows, |json, (key, live)| json.row(&key, live, None))

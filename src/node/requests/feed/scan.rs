@@ -20,6 +20,7 @@ use crate::node::requests::Coordinator;
 use crate::replica::scan::{PageBytes, PageRequest};
 use crate::ring::route::Route;
 use crate::rpc::messages::owners::BasedOn;
+use crate::rpc::messages::records::{FetchPage, PageAnswer};
 use crate::storage::schema;
 use crate::types::error::{Cause, Failure};
 use crate::types::ids::NodeId;
@@ -56,20 +57,27 @@ impl Coordinator {
     ) -> Result<BTreeMap<NodeId, PageBytes>, Failure> {
         let inquiry = |node: &NodeId| Inquiry {
             node: *node,
-            request: BasedOn { owners: route.owners(), request: request.clone() },
+            request: BasedOn {
+                owners: route.owners(),
+                request: FetchPage { page: request.clone(), have: None },
+            },
             is_patient: cursor.relies_on_scan(*node),
         };
         let inquiries = route.homes.iter().map(inquiry).collect();
-        let answers =
-            self.ask_each(inquiries, |this, asked| async move {
-                this.own_page(asked.owners, asked.request).await
+        let answers = self
+            .ask_each(inquiries, |this, asked| async move {
+                this.own_page(asked.owners, asked.request.page).await.map(PageAnswer::Page)
             })
             .await;
         let mut refusals = Refusals::default();
-        let answers = answers
-            .into_iter()
-            .filter_map(|(node, page)| Some((node, page.map_err(|why| refusals.add(node, &why)).ok()?)));
-        let pages: BTreeMap<NodeId, PageBytes> = answers.collect();
+        let mut pages = BTreeMap::new();
+        for (node, answer) in answers {
+            match answer {
+                Ok(PageAnswer::Page(page)) => drop(pages.insert(node, page)),
+                Ok(PageAnswer::Same) => refusals.add(node, "it has confirmed a page that was not named"),
+                Err(why) => refusals.add(node, &why),
+            }
+        }
         for list in route.replicas.lists() {
             let required = owners_for_mark(list.quorum).into();
             let received = list.nodes.iter().filter(|node| pages.contains_key(node)).count() as u32;
@@ -95,7 +103,7 @@ impl Coordinator {
         let covered: BTreeSet<NodeId> = pages.keys().copied().collect();
         // A full page says nothing about the keys after its last one.
         let ends = pages.values().filter(|page| page.more).filter_map(|page| page.entries.last());
-        let more_after = ends.map(|(suffix, _)| Bytes::copy_from_slice(suffix)).min();
+        let more_after = ends.map(|(suffix, _)| suffix.clone()).min();
         let mut copies: BTreeMap<Bytes, SmallVec<[(NodeId, Bytes); 3]>> = BTreeMap::new();
         for (node, page) in pages {
             for (suffix, record) in page
@@ -103,7 +111,7 @@ impl Coordinator {
                 .into_iter()
                 .filter(|(suffix, _)| more_after.as_ref().is_none_or(|end| suffix[..] <= **end))
             {
-                copies.entry(suffix.into()).or_default().push((node, record));
+                copies.entry(suffix).or_default().push((node, record));
             }
         }
         let open_since = WallMs(self.clock.wall().0.saturating_sub(2 * TIMEOUT_MAX.as_millis() as u64));

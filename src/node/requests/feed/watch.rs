@@ -32,6 +32,7 @@ use crate::types::policy::Conflicts;
 use crate::types::time::{Mono, WallMs};
 use crate::version::codec;
 use crate::version::hlc::Stamp;
+use crate::version::record::Values;
 use crate::version::restored::hashed;
 
 /// The time between two rounds of a reader that has caught up. A change waits for half of it on average.
@@ -358,7 +359,7 @@ impl Watch {
             return Ok(KeyChange::Whole(key, codec::without_receipts(record).map_err(|_| damaged())?));
         }
         if record.is_empty() {
-            return Ok(KeyChange::Values(ScanEntry { key, siblings: Vec::new(), context: Bytes::new() }));
+            return Ok(KeyChange::Values(ScanEntry { key, siblings: Values::new(), context: Bytes::new() }));
         }
         let record = codec::decode_record(&record).map_err(|_| damaged())?;
         let now = match record.conflicts() {
@@ -368,7 +369,7 @@ impl Watch {
         };
         let tag = codec::key_tag(Position::of(&self.request.keyspace, key.partition_key()), key.sort_key());
         Ok(KeyChange::Values(ScanEntry {
-            siblings: record.live(now),
+            siblings: record.values(now),
             context: context_of(&record, tag),
             key,
         }))

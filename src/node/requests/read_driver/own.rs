@@ -16,17 +16,13 @@ use crate::types::time::Mono;
 impl<R: Reading> RunningRead<R> {
     /// The event comes when the copy may be shown.
     pub(super) fn fetch_own(&mut self, node: &Coordinator, now: Mono) {
+        if self.reading.needs_disk() {
+            return self.fetch_from_disk(node, now);
+        }
         let committer = &node.committer;
         match committer.read_cached(|storage| read_own(&self.reading, committer, storage)) {
-            Some(Ok(Shown::Now(own))) => {
-                self.own = Some(own.clone());
-                self.own_came(node, Some(own));
-            }
-            Some(Ok(unsynced)) => {
-                let address = self.address.clone();
-                unsynced.then(move |own| address.send(News::Own(own)));
-            }
-            Some(Err(cause)) => self.own_failed(node, cause),
+            Some(Ok(own)) => self.own_read(node, now, own),
+            Some(Err(cause)) => self.own_failed(node, now, cause),
             None => self.fetch_from_disk(node, now),
         }
     }
@@ -45,18 +41,33 @@ impl<R: Reading> RunningRead<R> {
                 read_own(&reading, committer, storage)
             });
             match read.await.flatten() {
-                Ok(found) => found.then(move |own| address.send(News::Own(own))),
+                Ok(own) => address.send(News::OwnRead(own)),
                 Err(cause) => address.send(News::OwnFailed(cause)),
             }
         });
     }
 
-    pub(super) fn own_came(&mut self, node: &Coordinator, own: Option<R::Answer>) {
+    /// Questions may name the own copy before it is synced. A replica that confirms it has it on its own disk.
+    pub(super) fn own_read(&mut self, node: &Coordinator, now: Mono, own: Shown<R::Answer>) {
+        self.own = Some(own.for_comparison().clone());
         self.at_own_disk = None;
+        self.ask_postponed(node, now);
+        match own {
+            Shown::Now(own) => self.own_came(node, Some(own)),
+            unsynced @ Shown::Later(..) => {
+                let address = self.address.clone();
+                unsynced.then(move |own| address.send(News::Own(own)));
+            }
+        }
+    }
+
+    pub(super) fn own_came(&mut self, node: &Coordinator, own: Option<R::Answer>) {
         self.events.push(own.map_or(Event::Failed(node.me), |own| Event::Answered(node.me, own)));
     }
 
-    pub(super) fn own_failed(&mut self, node: &Coordinator, cause: Cause) {
+    pub(super) fn own_failed(&mut self, node: &Coordinator, now: Mono, cause: Cause) {
+        self.at_own_disk = None;
+        self.ask_postponed(node, now);
         match cause {
             Cause::OwnersChanged(_) => {
                 let (tree, owners) = self.reading.tree_and_owners();

@@ -206,7 +206,7 @@ fn a_get_waits_for_the_sync_of_the_withdrawal_that_has_uncovered_its_version() {
         .write_group(&mut vec![Job::Offer(withdrawal, VoteTo::Function(Box::new(drop)))])
         .expect("not failed");
     let found = node.committer.fetch_for_get(&*node.storage, &node.write.storage_key);
-    assert!(matches!(found, Ok(Some(Shown::Later(_)))));
+    assert!(matches!(found, Ok(Some(Shown::Later(..)))));
     writer.sync_and_acknowledge(group);
     assert_eq!(node.get(), Some(5));
 }
