@@ -1,7 +1,7 @@
 //! The *companion* of a table's file: a second, much smaller file that spares reads of the first. It has two kinds of item:
 //!
 //! - The head of each larger record (`HeadOf`), under the key of the record. An overwrite reads that instead of the record. The heads
-//!   of 20 GB have about 600 MB, so they stay in the page cache long after the records have outgrown it. The idea is that of leveled.
+//!   of records of 1 KB take about a fiftieth of their space, so they stay in the page cache long after the records have outgrown it. The idea is that of leveled.
 //! - Each term prefix of the index entries, without a value. So a query asks a Bloom filter, and skips a run that lacks its term.
 //!
 //! A companion is made from the finished table, and no manifest names it. So no flush and no merge depends on it, and tables of older
