@@ -90,7 +90,7 @@ impl PageBytes {
 
 /// Reads one page of records from the storage. All its entries share one allocation.
 pub fn page(storage: &dyn Storage, request: &PageRequest) -> Result<PageBytes, BadPage> {
-    /// The first allocation has room for this many records like the first, because many pages are shorter than they may be.
+    /// The first allocation has room for this many records of the size of the first record, because many pages are shorter than they may be.
     const EXPECTED_RECORDS: usize = 64;
     let expected = request.items.min(EXPECTED_RECORDS);
     let mut buffer = Vec::new();
@@ -106,7 +106,7 @@ pub fn page(storage: &dyn Storage, request: &PageRequest) -> Result<PageBytes, B
         buffer.extend_from_slice(record);
         places.push((start..start + suffix.len(), buffer.len()));
     })?;
-    // The values of a scan keep the whole buffer in memory.
+    // Each returned value is a slice of this buffer, and keeps all of it in memory. So a mostly unused buffer is made smaller.
     if buffer.len() < buffer.capacity() / 2 {
         buffer.shrink_to_fit();
     }

@@ -213,7 +213,7 @@ pub fn encode_context(context: &ClientContext) -> Vec<u8> {
     )
 }
 
-/// Does the same as [`encode_context`] in a buffer that was used before.
+/// Encodes a context with its checksum into `buffer`, whose old content is dropped. This saves an allocation for each row of a scan.
 pub fn encode_context_in(mut buffer: Vec<u8>, context: &ClientContext) -> Vec<u8> {
     assert!(context.dots.is_canonical(), "a client gets a context that every node refuses");
     buffer.clear();

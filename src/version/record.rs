@@ -250,7 +250,7 @@ impl Record {
         self.values(now).into_vec()
     }
 
-    /// Does the same as [`Record::live`] without an allocation for a single value.
+    /// The values that a reader gets at time `now`. Unlike [`Record::live`], this allocates no memory if there is only one.
     pub fn values(&self, now: WallMs) -> Values {
         match self {
             Record::Lww(v) => live(&v.payload, v.stamp, v.expires_at, now).into_iter().collect(),

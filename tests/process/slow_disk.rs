@@ -210,7 +210,7 @@ async fn a_node_serves_while_many_reads_wait_for_its_disk() {
     assert_no_forbidden_reads(&disks);
 }
 
-/// All replicas are needed here, so the read arms no hedge.
+/// With `r = 3` no replica is left for a hedged request, so the timer for hedges is not set. The other replicas must still be asked.
 #[tokio::test]
 async fn a_scan_asks_the_other_replicas_although_its_own_disk_stands_still() {
     let cluster = Cluster::made(3);

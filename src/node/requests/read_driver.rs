@@ -78,7 +78,7 @@ pub struct RunningRead<R: Reading> {
     knows_newer_map: Option<NodeId>,
     /// After this time nothing that was read may be stored any more. It might bring back what was purged.
     until: Mono,
-    /// The own copy as soon as it is read. It may not be durable yet.
+    /// What the coordinator has read from its own storage. It may not be synced yet, so it is used only to let other replicas confirm it.
     own: Option<R::Answer>,
     /// Since when the read of the own copy waits for the disk.
     at_own_disk: Option<Mono>,

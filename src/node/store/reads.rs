@@ -26,7 +26,7 @@ use crate::storage::{Storage, StorageError, cached};
 use crate::types::error::Cause;
 use crate::types::limits::RETRY_DELAY;
 
-/// A client's read that scans more than this runs on another thread. This much takes about half a millisecond.
+/// A client's read that scans more bytes than this runs on another thread, so that it does not delay other requests.
 const SCAN_AT_ONCE_BYTES: usize = 256 << 10;
 
 impl Committer {
@@ -86,7 +86,7 @@ impl Committer {
         &self,
         read: impl Fn(&Committer, &dyn Storage) -> T + Send + 'static,
     ) -> T {
-        // Its scans always run with the lower priority.
+        // A limit of 0 bytes sends each scan to a background thread, which has a lower priority.
         match self.attempt_read(0, |storage| read(self, storage)) {
             Some(found) => found,
             None => self.on_background_thread(read).await,

@@ -1,4 +1,4 @@
-//! Merges the tables of the commit log into a scan of the engine.
+//! Scans a range of keys. The newest writes are only in the commit log's memtables, so these are merged with the engine's keys.
 
 use std::ops::Bound;
 

@@ -140,7 +140,8 @@ impl Snapshot {
     }
 
     /// Calls `visit` with each key and its newest value between the bounds, until it returns false. If the scan had to skip
-    /// [`DELETES_IN_THE_WAY`] deletes in a row, it returns their span, or gives up if it may not wait.
+    /// [`DELETES_IN_THE_WAY`] deletes in a row, it returns their span, so that a compaction can remove them. A scan that may use only
+    /// the caches fails as [`StorageError::NotCached`] after so many deletes.
     pub fn scan(
         &self,
         bounds: Bounds<'_>,

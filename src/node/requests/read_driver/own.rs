@@ -47,7 +47,8 @@ impl<R: Reading> RunningRead<R> {
         });
     }
 
-    /// Questions may name the own copy before it is synced. A replica that confirms it has it on its own disk.
+    /// Other replicas may be asked to confirm the coordinator's copy before that copy is synced. That is safe, because a replica
+    /// confirms only what is durable on its own disk.
     pub(super) fn own_read(&mut self, node: &Coordinator, now: Mono, own: Shown<R::Answer>) {
         self.own = Some(own.for_comparison().clone());
         self.at_own_disk = None;

@@ -1,7 +1,8 @@
 //! The *companion* of a table's file: a second, much smaller file that spares reads of the first. It has two kinds of item:
 //!
 //! - The head of each larger record (`HeadOf`), under the key of the record. An overwrite reads that instead of the record. The heads
-//!   of records of 1 KB take about a fiftieth of their space, so they stay in the page cache long after the records have outgrown it. The idea is that of leveled.
+//!   of records of 1 KB take about a fiftieth of their space, so they stay in the page cache long after the records have
+//!   outgrown it. The idea comes from leveled, a storage engine of Riak.
 //! - Each term prefix of the index entries, without a value. So a query asks a Bloom filter, and skips a run that lacks its term.
 //!
 //! A companion is made from the finished table, and no manifest names it. So no flush and no merge depends on it, and tables of older
@@ -24,7 +25,7 @@ use crate::storage::{StorageError, schema};
 const ABOUT: &[u8] = &[0];
 /// A companion of another format is made anew.
 const FORMAT: u8 = 1;
-/// Smaller values get no head, so that heads add at most about a tenth to the files.
+/// A value with fewer bytes gets no head in the companion. Its head would be nearly as costly to store and to read as the value.
 const VALUE_BYTES_MIN: usize = 256;
 
 pub struct Companion {

@@ -1,4 +1,5 @@
-//! Reads the items of a file in a span of keys, through the block cache. The iterator of `lsm_tree` can't be kept from the disk.
+//! Reads the items of a file in a span of keys, through the block cache. The iterator of `lsm_tree` is not used, because
+//! it has no mode that fails instead of waiting for the disk.
 
 use lsm_tree::table::block::BlockType;
 use lsm_tree::table::block::decoder::ParsedItem as _;
@@ -55,7 +56,7 @@ impl Cursor<'_> {
         if let Some(block) = self.file.handle_for(edge, is_cache_only)? {
             is_end = self.take_from(&block)?;
         }
-        // The block in which the end of the span would be may begin only there.
+        // In a reverse scan, all keys of that block may lie after the span. The last key of the span is then in the block before.
         if reverse
             && !is_end
             && self.chunk.is_empty()
@@ -81,7 +82,7 @@ impl Cursor<'_> {
         let block = DataBlock::new(self.file.load(at, BlockType::Data, self.walk.is_cache_only)?);
         let mut items = block.iter();
         if !self.walk.reverse {
-            // The result of this seek says only whether the key itself is there.
+            // `seek` returns false if the block lacks this exact key. It moves to the next greater key then, so that is no failure.
             items.seek(&self.rest.from);
         } else if !items.seek_upper_exclusive(&self.rest.to) {
             return Ok(false);

@@ -79,7 +79,7 @@ impl TableFile {
     }
 
     /// Reads a block if the file is open and the page cache has all of it. After any failure the caller reads again on a thread that
-    /// may wait, so only that read reports damage. Some file systems, such as tmpfs, always refuse this kind of read.
+    /// may wait, so only that read reports damage. A file system may also refuse this kind of read.
     fn read_page_cache(&self, at: &KeyedBlockHandle, compression: CompressionType) -> Option<Block> {
         if at.size() > PAGE_CACHE_BLOCK_BYTES_MAX {
             return None;
