@@ -7,7 +7,6 @@ use parking_lot::RwLock;
 
 use super::format::{Companion, TableFile};
 use super::room::Disk;
-use super::snapshot::Snapshot;
 use crate::storage::upkeep::HeadOf;
 
 /// A file with fewer raw bytes is cheap to search, and stays in the caches. Tests must reach the limit.
@@ -34,11 +33,11 @@ impl Companions {
         self.open.read().values().flatten().map(|companion| companion.bytes()).sum()
     }
 
-    /// Opens or writes some companions, those of the newest runs first. Returns whether there were any. Only one step may run at a time.
-    pub fn step(&self, snapshot: &Snapshot, disk: &Disk) -> bool {
+    /// Opens or writes the companions of some of `files`, which are all files of the tables, with the most urgent first. Returns
+    /// whether there were any. Only one step may run at a time.
+    pub fn step(&self, files: &[Arc<TableFile>], disk: &Disk) -> bool {
         let Some(head_of) = self.head_of.get() else { return false };
-        let files = || snapshot.newest_first().flat_map(|(_, run)| &run.tables).map(|table| &table.file);
-        let live: HashSet<u64> = files().map(|file| file.info.id).collect();
+        let live: HashSet<u64> = files.iter().map(|file| file.info.id).collect();
         // To drop a companion deletes its file, so that happens without the lock.
         let gone: Vec<_> = self.open.write().extract_if(|id, _| !live.contains(id)).collect();
         drop(gone);
@@ -49,14 +48,17 @@ impl Companions {
         };
         let mut read_bytes = 0;
         let mut count = 0;
-        for file in files().filter(is_due) {
+        for file in files.iter().filter(is_due) {
             let companion = match Companion::open(file) {
                 Some(companion) => Some(companion),
                 None if !has_room => continue,
                 None => {
                     read_bytes += file.info.size.raw_bytes;
                     let written = Companion::write(file, *head_of);
-                    written.inspect_err(|error| tracing::debug!(%error, "a table gets no companion")).ok()
+                    if let Err(error) = &written {
+                        tracing::debug!(target: "quoral::storage::lsm::companions", %error, "a table gets no companion");
+                    }
+                    written.ok()
                 }
             };
             self.open.write().insert(file.info.id, companion.map(Arc::new));

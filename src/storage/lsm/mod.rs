@@ -370,7 +370,7 @@ impl DiskEngine for Lsm {
             _ if self.file_bytes() >= least => Reason::Deletes,
             _ => Reason::Size,
         };
-        let has_new_companions = self.companions.step(&self.tree.snapshot(), &self.disk);
+        let has_new_companions = self.companions.step(&self.tree.snapshot().files_newest_first(), &self.disk);
         let mut compaction = self.compaction.lock();
         compaction.in_the_way = self.in_the_way.lock().take();
         let changes = self.changes.load(Ordering::Acquire);

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use super::companions::Companions;
-use super::format::{Content, Item, Walk, Wanted};
+use super::format::{Content, Item, TableFile, Walk, Wanted};
 use super::merge::Merge;
 use super::run::Run;
 use super::table::{Bounds, Table};
@@ -31,6 +31,10 @@ impl Snapshot {
     /// The runs without the blobs, with their ids.
     pub fn newest_first(&self) -> impl DoubleEndedIterator<Item = (u64, &Run)> {
         self.runs.range(BLOBS + 1..).rev().map(|(id, run)| (*id, &**run))
+    }
+
+    pub fn files_newest_first(&self) -> Vec<Arc<TableFile>> {
+        self.newest_first().flat_map(|(_, run)| &run.tables).map(|table| table.file.clone()).collect()
     }
 
     /// A run that does not exist is empty.

@@ -118,6 +118,7 @@ impl Companion {
             Err(StorageError::NotCached) => Err(StorageError::NotCached),
             Err(StorageError::Corrupt(why)) => {
                 tracing::warn!(
+                    target: "quoral::storage::lsm::format::companion",
                     why,
                     "the companion of a table is damaged, and is no longer used; no data is lost"
                 );
