@@ -139,7 +139,7 @@ fn counts(
                 count.write += usize::from(node.writes && !node.refuses_writes(partition));
             };
             match is_sloppy {
-                true => members.iter().for_each(add),
+                true => members.iter().filter(|node| !is_cut(node)).for_each(add),
                 false => owners.iter().map(member).filter(|node| !is_cut(node)).for_each(add),
             }
             count
@@ -326,6 +326,22 @@ mod tests {
         assert_eq!(lacking(4), (0, 0));
         // Node 1 reads the partitions of 2, 3 and 4 from two owners, but neither of these finds a second one for a write.
         assert_eq!(lacking(3), (0, 4));
+    }
+
+    #[test]
+    fn a_sloppy_write_does_not_pass_a_cut_link() {
+        let mut map = samples::map(4);
+        map.keyspaces[0].sloppy = true;
+        map.keyspaces[0].w = 3;
+        let working = (1..=4).map(|id| (NodeId(id), Handicaps::default())).collect();
+        let unwritable = |cuts: &[(u64, u64)]| {
+            let cuts = cuts.iter().map(|(near, far)| (NodeId(*near), NodeId(*far))).collect();
+            let bridges = Bridges { from: NodeId(1), links: [].into(), cuts };
+            map.served(&working, Some(&bridges))[0].unwritable
+        };
+        assert_eq!(unwritable(&[]), 0);
+        // Node 1 forwards the writes of four partitions, and their owners reach only node 1.
+        assert_eq!(unwritable(&[(2, 3), (3, 2), (2, 4), (4, 2), (3, 4), (4, 3)]), 4);
     }
 
     #[test]
