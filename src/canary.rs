@@ -167,6 +167,8 @@ pub enum Canary {
     FirmOfferBelowBound,
     /// Rule 7 of consent: a version that a withdrawal lets gets see is not counted.
     WithdrawalUncounted,
+    /// Rule 7 of consent: a withdrawal undoes the consent to another attempt that has the same stamp.
+    WithdrawalOfOther,
 }
 
 impl Canary {

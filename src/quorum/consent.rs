@@ -17,7 +17,8 @@
 //!    it consents, unless it may have lost what it knew of the id.
 //! 7. A coordinator withdraws a firm offer that has failed. The replica then forgets its consent, and counts the version that the
 //!    consent has hidden. Otherwise two attempts could block each other for as long as the third replica is away.
-//!    Two attempts can draw the same stamp, so a withdrawal undoes only one consent, and nothing that a counted stamp hides.
+//!    Two coordinators can draw the same stamp, so a withdrawal undoes only a consent that was given to its sender. The replica
+//!    knows that from its memory, because a coordinator sends nothing more once the connection has broken.
 //! 8. When a get has returned a version, a majority has counted its stamp, and no greater offer of that write can succeed. So a replica
 //!    that learns of this withdraws its consents to such offers by itself (`src/node/requests/unhide.rs`).
 
@@ -26,7 +27,7 @@ use smallvec::SmallVec;
 
 use super::recall::Memory;
 use crate::canary::{self, Canary};
-use crate::types::ids::{RequestId, TreeId};
+use crate::types::ids::{Nonce, RequestId, TreeId};
 use crate::version::hlc::Stamp;
 
 /// What a coordinator wants from a replica. The order of the variants belongs to the protocol between nodes.
@@ -51,6 +52,17 @@ pub struct Offer {
     pub stamp: Stamp,
     /// Whether the message brings the version. Only [`Kind::Quick`] and [`Kind::Count`] can.
     pub has_version: bool,
+}
+
+/// Who has sent an [`Offer`]. One process never draws the same stamp twice, so this and the stamp name one attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Offerer {
+    /// A put that this process coordinates.
+    OwnPut,
+    /// A put that the process with this nonce coordinates.
+    PeerPut(Nonce),
+    /// The replica itself, after a get. It may withdraw any consent (rule 8).
+    Get,
 }
 
 /// How a replica has decided about an [`Offer`], and what it knows after that.
@@ -124,6 +136,8 @@ pub struct Known {
     /// The stamps of its firm consents, in ascending order. The last one is also a stamp that it has counted, if a lower version
     /// of the write must stay hidden.
     pub firm: SmallVec<[Stamp; 2]>,
+    /// Those of the firm consents that it has given itself since its start, each with its receiver (rule 7).
+    pub given: Vec<(Stamp, Offerer)>,
     /// The greatest stamp that it has counted.
     pub counted: Option<Stamp>,
 }
@@ -136,13 +150,13 @@ pub fn is_hidden(version: Stamp, firm: Option<Stamp>) -> bool {
 impl Known {
     /// Decides about an offer, and notes the result. The caller must store the version if the vote says `has_stored`. It must make
     /// that, `firm` and `counted` durable before it sends the vote.
-    pub fn vote(&mut self, offer: Offer, standing: &Standing) -> Vote {
+    pub fn vote(&mut self, offer: Offer, from: Offerer, standing: &Standing) -> Vote {
         let Offer { kind, stamp, has_version } = offer;
         let is_accepted = match kind {
             Kind::Quick => self.consents_quickly(stamp, standing),
             Kind::Firm => self.consents_firmly(stamp, standing),
             Kind::Count => self.may_count(stamp) || canary::is_on(Canary::OverruledCounted),
-            Kind::Withdraw => true,
+            Kind::Withdraw => self.may_withdraw(stamp, from),
         };
         let may_store = kind == Kind::Count || (kind == Kind::Quick && standing.memory == Memory::Whole);
         let has_stored = is_accepted && has_version && may_store;
@@ -150,7 +164,10 @@ impl Known {
             match kind {
                 Kind::Quick if !has_stored => self.quick = Some(stamp),
                 Kind::Quick | Kind::Count => self.count(offer, standing),
-                Kind::Firm => self.add_firm(stamp),
+                Kind::Firm => {
+                    self.add_firm(stamp);
+                    self.given.push((stamp, from));
+                }
                 Kind::Withdraw => self.withdraw(stamp, standing),
             }
         }
@@ -207,10 +224,17 @@ impl Known {
         is_open && is_greatest && is_above_bound
     }
 
+    fn may_withdraw(&self, stamp: Stamp, from: Offerer) -> bool {
+        from == Offerer::Get
+            || self.given.contains(&(stamp, from))
+            || canary::is_on(Canary::WithdrawalOfOther)
+    }
+
     fn count(&mut self, offer: Offer, standing: &Standing) {
         self.counted = self.counted.max(Some(offer.stamp));
         self.quick = None;
         self.firm.clear();
+        self.given.clear();
         // A lower version of the write can still become the record.
         if !offer.has_version && standing.record < offer.stamp {
             self.firm.push(offer.stamp);
@@ -218,6 +242,7 @@ impl Known {
     }
 
     fn withdraw(&mut self, stamp: Stamp, standing: &Standing) {
+        self.given.retain(|(given, _)| *given != stamp);
         if let Ok(at) = self.firm.binary_search(&stamp)
             && self.counted != Some(stamp)
         {

@@ -17,8 +17,7 @@
 //!    was stored, it says `NO`.
 //! 7. When `w` acknowledgements have become impossible, the client gets the error at once, not at the
 //!    deadline.
-//! 8. The machine runs until each replica has answered or the deadline has passed. Then it says `Finished`,
-//!    once. It also waits for the votes on a firm offer, to withdraw them, up to [`LATE_VOTES_WITHIN`] after the deadline.
+//! 8. The machine runs until each replica has answered or the deadline has passed. Then it says `Finished`, once.
 //! 9. If a version was made, each home replica that has not acknowledged by then gets a hint, whatever
 //!    the client was told. It gets none from the coordinator if a fallback already keeps one for it. A version that was overruled
 //!    (rule 5) becomes no hint, because the replicas would hide it.
@@ -48,7 +47,7 @@ pub mod offers;
 pub mod plan;
 
 pub use self::events::{Answer, Done, Effect, Event};
-use self::offers::{LATE_VOTES_WITHIN, Offers, Outcome, Progress};
+use self::offers::{Offers, Outcome, Progress};
 use self::plan::Plan;
 use super::consent::{Kind, Offer, Vote};
 use super::tally::{Tally, Verdict, are_distinct};
@@ -88,8 +87,6 @@ pub struct Put {
     ever_made: bool,
     /// Whether the coordinator is still storing its own copy of the current round.
     stores: bool,
-    /// Whether the deadline has passed, and the put only waits for votes on its firm offers.
-    is_overdue: bool,
     replied: bool,
     finished: bool,
 }
@@ -110,7 +107,6 @@ impl Put {
             made: false,
             ever_made: false,
             stores: false,
-            is_overdue: false,
             replied: false,
             finished: false,
         }
@@ -243,10 +239,6 @@ impl Put {
         effects: &mut Vec<Effect>,
     ) {
         let offers = self.offers.as_mut().expect("only a put with offers gets votes");
-        offers.withdraw_late(from, offer, vote, effects);
-        if !self.made && self.replied {
-            return self.finish_when_withdrawn(effects);
-        }
         if !self.made {
             offers.voted(&self.plan, from, offer, vote, effects);
             return self.advance_offers(now, effects);
@@ -287,37 +279,19 @@ impl Put {
             Some(Outcome::Repeated { stamp, is_final }) => {
                 self.replied = true;
                 effects.push(Effect::Repeated { stamp, is_final });
-                self.finish_when_withdrawn(effects);
+                self.finish(effects);
             }
             Some(Outcome::Failed) if self.may_be_stored() => self.give_up(Cause::TooFewAcks, effects),
             Some(Outcome::Failed) => self.give_up(Cause::Unavailable, effects),
         }
     }
 
-    fn reach_deadline(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+    fn reach_deadline(&mut self, effects: &mut Vec<Effect>) {
         // Even if the coordinator's own copy is not stored yet, its shard may still store it.
         // So the write may be applied.
         let failure = self.failure(Cause::TooFewAcks, Applied::Maybe);
         self.reply(Err(failure), effects);
-        if !self.made
-            && !self.is_overdue
-            && let Some(offers) = &mut self.offers
-        {
-            self.is_overdue = true;
-            offers.end(effects);
-            if offers.may_have_to_withdraw() {
-                return effects.push(Effect::Arm(now + LATE_VOTES_WITHIN));
-            }
-        }
         self.finish(effects);
-    }
-
-    /// A repeat or a failed put stays until it has withdrawn its firm offers. A consent that remained would hide the version of
-    /// another attempt.
-    fn finish_when_withdrawn(&mut self, effects: &mut Vec<Effect>) {
-        if !self.offers.as_ref().is_some_and(Offers::may_have_to_withdraw) {
-            self.finish(effects);
-        }
     }
 
     /// Stores the version of the last offer on the replicas (rule 4).
@@ -411,13 +385,7 @@ impl Put {
         let applied = if in_doubt { Applied::Maybe } else { Applied::No };
         let failure = self.failure(cause, applied);
         self.reply(Err(failure), effects);
-        match &mut self.offers {
-            Some(offers) if !self.made => {
-                offers.end(effects);
-                self.finish_when_withdrawn(effects);
-            }
-            _ => self.finish(effects),
-        }
+        self.finish(effects);
     }
 
     fn answered(&mut self, from: NodeId, round: u8, answer: Answer, effects: &mut Vec<Effect>) {
@@ -542,7 +510,6 @@ impl Machine for Put {
         }
         match event {
             Event::Start => self.start(now, effects),
-            Event::Drawn(_) if self.replied => {}
             Event::Drawn(stamp) => {
                 self.offers.as_mut().expect("only offers draw stamps").drawn(&self.plan, stamp, effects);
             }
@@ -566,7 +533,7 @@ impl Machine for Put {
                 }
             }
             Event::MapChanged(plan) => self.map_changed(now, *plan, effects),
-            Event::Deadline => self.reach_deadline(now, effects),
+            Event::Deadline => self.reach_deadline(effects),
         }
     }
 

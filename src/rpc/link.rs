@@ -219,13 +219,13 @@ impl PeerLink {
         &self,
         offer: &Offer,
         owners: OwnersVersion,
-        until: Mono,
+        until: Option<Mono>,
         mailbox: Mailbox<Result<consent::Answer, NoAnswer>>,
     ) -> Result<(), NotSent> {
         let value = offer.version.as_ref().map_or(0, |version| version.value.len());
         let bytes = ENTRY_BYTES + offer.storage_key.len() + value;
         self.send(bytes, Waiter::Vote(mailbox), |id, envelope| {
-            frames::add_offer(envelope.frame(bytes), Head::new(id, owners, Some(until)), offer);
+            frames::add_offer(envelope.frame(bytes), Head::new(id, owners, until), offer);
         })
     }
 

@@ -41,6 +41,8 @@ const VOTE_BYTES: usize = 40;
 pub struct Sender {
     /// The node that has sent the request.
     pub node: NodeId,
+    /// Names the present process of that node.
+    pub nonce: Nonce,
     /// The founding id in its cluster map. Older releases name none.
     pub founding: Option<FoundingId>,
     /// The layout version that the request is based on.
@@ -221,20 +223,21 @@ fn answer_bytes(answer: &proto::Answer) -> usize {
 
 /// Decodes the requests of one message, and passes them to the handler.
 fn take_message<H: PeerHandler>(
-    node: &H,
-    id: NodeId,
+    linked: &Linked<H>,
     message: proto::Operations,
     answers: &mpsc::UnboundedSender<Sent>,
     under_way: &Arc<AtomicUsize>,
 ) -> Result<(), BadFrame> {
+    let Linked { handler: node, id, nonce } = linked;
     let clocks = PeerClocks::read(&message);
     let sender = Sender {
-        node: id,
+        node: *id,
+        nonce: *nonce,
         founding: founding_of(message.founding_id),
         layout_version: LayoutVersion(message.layout_version),
         owners: None,
         sent: clocks.clocks.up,
-        now: node.observe_clock(id, clocks),
+        now: node.observe_clock(*id, clocks),
         until: None,
     };
     // Returns the object that answers a request, or refuses the request.
@@ -334,14 +337,14 @@ impl<H: PeerHandler> Peer for PeerService<H> {
                         connection.keep();
                     }
                 }
-                let Some(Linked { id, .. }) = &sender else { break };
+                let Some(linked @ Linked { id, .. }) = &sender else { break };
                 if has_checksums.load(Ordering::Acquire)
                     && message.checksum != checksum::of_requests(&message.operations, &message.frame)
                 {
                     tracing::error!(from = %id, "a message was damaged on its way; the connection ends");
                     break;
                 }
-                if let Err(error) = take_message(&*node, *id, message, &send, &under_way) {
+                if let Err(error) = take_message(linked, message, &send, &under_way) {
                     tracing::error!(from = %id, %error, "a message is refused; the connection ends");
                     break;
                 }
@@ -393,6 +396,7 @@ mod tests {
         let at = |seconds: u64| Mono(1 + seconds * 1_000_000);
         let from = |sent, now, until: Option<u64>| Sender {
             node: NodeId(1),
+            nonce: Nonce(1),
             founding: None,
             layout_version: LayoutVersion(1),
             owners: None,

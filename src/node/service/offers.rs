@@ -17,7 +17,8 @@ impl Replica {
         let Offer { storage_key, terms: Terms { kind, stamp, id, fingerprint, age }, version } = offer;
         let epoch = from.owners.expect("each request in a frame names the owners").epoch;
         let offer = consent::Offer { kind, stamp, has_version: version.is_some() };
-        let write = OfferedWrite { storage_key, tree, epoch, id, fingerprint, age, offer, version };
+        let offerer = consent::Offerer::PeerPut(from.nonce);
+        let write = OfferedWrite { storage_key, tree, epoch, id, fingerprint, age, offer, offerer, version };
         let Some(version) = &write.version else {
             return self.committer.submit(Job::Offer(write, VoteTo::Peer(reply)));
         };

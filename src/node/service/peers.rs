@@ -34,6 +34,7 @@ use crate::node::host::tasks::spawn_boxed;
 use crate::node::peers::hello::{Handshakes, OTHER_FOUNDING};
 use crate::node::rebalance::source::Source;
 use crate::node::requests::Coordinator;
+use crate::quorum::consent::Kind;
 use crate::replica::fetch::Have;
 use crate::ring::aside::Completeness;
 use crate::ring::decree;
@@ -120,7 +121,7 @@ impl Peers {
 
     /// The tree of a key from a frame, if this node is its home replica. A refusal is counted.
     fn own_tree(&self, from: &Sender, storage_key: &[u8]) -> Result<TreeId, PeerRefusal> {
-        let tree = tree_of(storage_key).expect("the keys of a frame are checked when it is decoded");
+        let tree = tree_of_frame(storage_key);
         let checked = self.ownership.check_home_of(from, tree);
         checked.map(|()| tree).inspect_err(|_| _ = self.coordinator.metrics.peer_refusals.inc())
     }
@@ -180,6 +181,11 @@ impl Peers {
     fn answer_now(&self, from: &Sender, request: Asked) {
         let replica = &self.replica;
         match request {
+            // A withdrawal is right under any cluster map.
+            Asked::Offer(offer, reply) if offer.terms.kind == Kind::Withdraw => {
+                let tree = tree_of_frame(&offer.storage_key);
+                replica.offer(from, tree, offer, reply);
+            }
             Asked::Offer(offer, reply) => match self.own_tree(from, &offer.storage_key) {
                 Ok(tree) => replica.offer(from, tree, offer, reply),
                 Err(refusal) => reply.finish(Err(refusal)),
@@ -417,4 +423,8 @@ impl PeerHandler for Peers {
             }
         })
     }
+}
+
+fn tree_of_frame(storage_key: &[u8]) -> TreeId {
+    tree_of(storage_key).expect("the keys of a frame are checked when it is decoded")
 }

@@ -172,6 +172,7 @@ pub struct OfferedWrite {
     /// The request id is no older than this, if that is known.
     pub age: Option<Duration>,
     pub offer: consent::Offer,
+    pub offerer: consent::Offerer,
     /// The `lww` version, if the offer has it.
     pub version: Option<SealedVersion>,
 }

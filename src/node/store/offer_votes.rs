@@ -160,7 +160,7 @@ impl Writer {
         facts: Facts,
         changes: &mut Changes<'a>,
     ) -> Result<Voted, Cause> {
-        let OfferedWrite { storage_key, tree, id, fingerprint, offer, version, .. } = write;
+        let OfferedWrite { storage_key, tree, id, fingerprint, offer, offerer, version, .. } = write;
         let Facts { mut known, standing, outcomes, cached } = facts;
         if let Some(version) = version
             && version.value.len() >= CHECKED_TWICE_BYTES
@@ -180,7 +180,8 @@ impl Writer {
         let before = known.clone();
         let (record, holds_the_write) = self.stored_version(write, &known, cached)?;
         let record_stamp = record.map(|(stamp, _)| stamp).unwrap_or_default();
-        let vote = known.vote(*offer, &Standing { record: record_stamp, holds_the_write, ..standing });
+        let vote =
+            known.vote(*offer, *offerer, &Standing { record: record_stamp, holds_the_write, ..standing });
 
         let writes_before = changes.batch.writes.len();
         if let Some(version) = version
@@ -200,7 +201,7 @@ impl Writer {
                 self.unsynced.lock().add([&storage_key[..]]);
             }
         }
-        if (known.quick, &known.firm) != (before.quick, &before.firm) {
+        if (known.quick, &known.firm, &known.given) != (before.quick, &before.firm, &before.given) {
             changes.consents.push((write, known));
         }
         let has_writes = newly_counted.is_some() || changes.batch.writes.len() > writes_before;

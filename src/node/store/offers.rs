@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 use super::Committer;
 use super::job::{Job, OfferedWrite, VoteTo};
 use super::writer::Writer;
-use crate::quorum::consent::{self, FirmConsents, Kind, Known, Offer, Standing, Vote};
+use crate::quorum::consent::{self, FirmConsents, Kind, Known, Offer, Offerer, Standing, Vote};
 use crate::quorum::recall::Memory;
 use crate::replica::fetch::Copy;
 use crate::replica::open_offers::{self, OpenOffers};
@@ -87,7 +87,8 @@ impl Committer {
             if !offers.is_untouched(write.id) || !self.locate_request(write.id).is_nowhere() {
                 return None;
             }
-            let vote = known.vote(write.offer, &moment.with_forgotten(standing, write, &offers));
+            let vote =
+                known.vote(write.offer, write.offerer, &moment.with_forgotten(standing, write, &offers));
             offers.set(write.id, write.tree, known, writer.clock.mono());
             vote
         };
@@ -156,6 +157,7 @@ impl Committer {
                 fingerprint: Fingerprint::of(storage_key, payload),
                 age: None,
                 offer: Offer { kind: Kind::Withdraw, stamp, has_version: false },
+                offerer: Offerer::Get,
                 version: None,
             };
             self.ask(|done| Job::Offer(write, VoteTo::Function(done))).await?;

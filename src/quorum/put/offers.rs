@@ -22,7 +22,7 @@
 //! 4. If a vote names a counted stamp, an earlier attempt was stored. The coordinator asks the replicas to count that stamp too. When a
 //!    majority has, the put ends as a repeat. Only if too few of them can count it does the coordinator make a firm offer.
 //! 5. If another attempt is in the way, the coordinator withdraws its firm offer, pauses, and begins again, up to [`TRIES_MAX`] times.
-//!    Only a replica that has consented gets the withdrawal. Another one may have consented to another attempt with the very same stamp.
+//!    Each replica that has not refused gets the withdrawal at once, because its vote may be late or lost.
 //! 6. A replica may have lost what it knew of the request id, with its disk or because it is a new owner. Enough of the consents must
 //!    come from replicas that have not. One whose memory is only short is believed when no replica objects, and all others are away.
 //! 7. A put with fallbacks that finds no majority in time stores its version nevertheless, and says `sloppy`.
@@ -30,16 +30,13 @@
 //! Caveats:
 //! - A replica that is believed by rule 6 can be wrong, if the client has not said how old its request id is, or if its message was held up.
 //!   Then the write can take effect twice. A message that was held up can also mislead rule 5 of `consent.rs`.
-//! - If a coordinator dies with a firm offer open, or never gets a vote on it, that consent is not withdrawn. If a replica is away too, the
-//!   two others may be unable to count the same stamp. Then repeats and gets of the key fail, until that replica is back, the key is
-//!   written, or the request id is forgotten.
-//! - A consent also stays if it comes more than [`LATE_VOTES_WITHIN`] after the deadline, or if the replica has a newer map and
-//!   refuses the withdrawal. With consents that stay, a majority may hide a lower stamp that another replica has stored. Then gets of the key fail although
-//!   all nodes are up, until a repeat, a repair or the next write replaces that version, or the request id is forgotten.
+//! - A firm consent is not withdrawn if the coordinator dies, or its connection to the replica breaks, while the offer is open. If a
+//!   replica is away too, the two others may be unable to count the same stamp. Then repeats and gets of the key fail, until that replica
+//!   is back, the key is written, or the request id is forgotten.
+//! - New owners copy such consents, so a majority may hide a lower stamp that another replica has stored. Then gets of the key fail
+//!   although all nodes are up, until a repeat, a repair or the next write replaces that version, or the request id is forgotten.
 //!
 //! `tests/rooms/model/repeats` searches the orders of events. The firm offer resembles the first phase of Paxos (Lamport 1998).
-
-use std::time::Duration;
 
 use smallvec::SmallVec;
 
@@ -55,9 +52,6 @@ use crate::version::hlc::Stamp;
 
 /// The most quick offers of one put.
 pub const TRIES_MAX: u8 = 10;
-/// How long after its deadline a put waits for votes on its firm offers, so that it can withdraw the consents. The client
-/// does not wait for this.
-pub const LATE_VOTES_WITHIN: Duration = Duration::from_secs(1);
 
 /// How the offers of a put have ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,8 +101,6 @@ pub struct Offers {
     silent: Nodes,
     /// The greatest stamp that any vote has named as counted.
     earlier: Option<Stamp>,
-    /// The votes that have not come yet on firm offers which are withdrawn.
-    unheard: Vec<(NodeId, Stamp)>,
     tries: u8,
     /// Whether the present offer still waits for replicas that could make the next one needless.
     is_patient: bool,
@@ -127,7 +119,6 @@ impl Offers {
             replicas: reachable.map(|node| (node, Progress::Awaited)).collect(),
             silent,
             earlier: None,
-            unheard: Vec::new(),
             tries: 0,
             is_patient: true,
             is_patience_armed: false,
@@ -235,42 +226,11 @@ impl Offers {
         }
         self.offer.kind = Kind::Withdraw;
         for (to, progress) in &self.replicas {
-            match progress {
-                Progress::Voted(vote) if vote.is_accepted => {
-                    effects.push(Effect::Offer { to: *to, offer: self.offer });
-                }
-                Progress::Awaited => self.unheard.push((*to, self.offer.stamp)),
-                Progress::Voted(_) | Progress::Failed => {}
+            let has_refused = matches!(progress, Progress::Voted(vote) if !vote.is_accepted);
+            if !has_refused {
+                effects.push(Effect::Offer { to: *to, offer: self.offer });
             }
         }
-    }
-
-    /// Withdraws the present offer, and makes no further one.
-    pub fn end(&mut self, effects: &mut Vec<Effect>) {
-        self.withdraw(effects);
-        self.stage = Stage::Ended;
-    }
-
-    /// If this is a late consent to a firm offer that is withdrawn, withdraws it too. Call this for each vote.
-    pub fn withdraw_late(
-        &mut self,
-        from: NodeId,
-        offer: Offer,
-        vote: Option<Vote>,
-        effects: &mut Vec<Effect>,
-    ) {
-        if offer.kind != Kind::Firm || !self.unheard.contains(&(from, offer.stamp)) {
-            return;
-        }
-        self.unheard.retain(|unheard| *unheard != (from, offer.stamp));
-        if vote.is_some_and(|vote| vote.is_accepted) {
-            effects.push(Effect::Offer { to: from, offer: Offer { kind: Kind::Withdraw, ..offer } });
-        }
-    }
-
-    /// Whether a consent can still come that must be withdrawn.
-    pub fn may_have_to_withdraw(&self) -> bool {
-        !self.unheard.is_empty()
     }
 
     /// Judges the votes so far, and makes the next offer if one is due. Call this after each event.

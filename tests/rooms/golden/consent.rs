@@ -1,9 +1,11 @@
 //! The words of the scripts for `src/quorum/consent.rs`, and those for offers and votes, which the scripts of puts use too.
 //!
 //! The line `consent` makes a replica. `record` is the stamp of another write that it holds, and `lost` is `Standing::lost_up_to`.
+//! An offer comes from one coordinator, unless it ends with `from=other` or `from=get`.
 
-use quoral::quorum::consent::{Kind, Known, Offer, Standing, Vote, is_hidden};
+use quoral::quorum::consent::{Kind, Known, Offer, Offerer, Standing, Vote, is_hidden};
 use quoral::quorum::recall::Memory;
+use quoral::types::ids::Nonce;
 use quoral::types::time::Mono;
 use quoral::version::hlc::Stamp;
 
@@ -26,6 +28,15 @@ fn memory(words: &[&str]) -> Memory {
         Some("short") => Memory::Short,
         Some("lost") => Memory::Lost,
         Some(other) => panic!("no memory: {other:?}"),
+    }
+}
+
+fn offerer(words: &[&str]) -> Offerer {
+    match options(words).get("from").map(String::as_str) {
+        None => Offerer::PeerPut(Nonce(1)),
+        Some("other") => Offerer::PeerPut(Nonce(2)),
+        Some("get") => Offerer::Get,
+        Some(other) => panic!("no sender: {other:?}"),
     }
 }
 
@@ -83,9 +94,9 @@ impl Replica {
         }
     }
 
-    fn vote(&mut self, offer: Offer) -> String {
+    fn vote(&mut self, offer: Offer, from: Offerer) -> String {
         self.standing.clock = self.standing.clock.max(offer.stamp);
-        let vote = self.known.vote(offer, &self.standing);
+        let vote = self.known.vote(offer, from, &self.standing);
         let mut text = String::from(if vote.is_accepted { "accepts" } else { "refuses" });
         if vote.has_stored {
             self.store(offer.stamp);
@@ -116,12 +127,13 @@ impl Scripted for Replica {
             }
             ["restart", ..] => {
                 self.known.quick = None;
+                self.known.given.clear();
                 self.standing.forgotten_up_to = option(words, "bound").expect("the bound of the clock");
                 self.standing.clock = self.standing.forgotten_up_to;
                 self.standing.may_be_forgotten = !words.contains(&"before-the-id");
                 Vec::new()
             }
-            _ => vec![self.vote(offer(words))],
+            _ => vec![self.vote(offer(words), offerer(words))],
         }
     }
 }

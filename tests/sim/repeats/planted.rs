@@ -9,7 +9,7 @@ use quoral::node::store::job::{Job, OfferedWrite, VoteTo};
 use quoral::proto::GetRequest;
 use quoral::proto::get_request::Answers;
 use quoral::proto::kv_client::KvClient;
-use quoral::quorum::consent::{Answer, Kind, Offer};
+use quoral::quorum::consent::{Answer, Kind, Offer, Offerer};
 use quoral::replica::requests::Fingerprint;
 use quoral::replica::sealed::SealedVersion;
 use quoral::ring::release::ReleaseLevel;
@@ -69,6 +69,7 @@ impl Planter {
             id: RequestId(id),
             age: None,
             offer: Offer { kind, stamp, has_version: version.is_some() },
+            offerer: Offerer::OwnPut,
             version,
         };
         let (send, answers) = std::sync::mpsc::channel();

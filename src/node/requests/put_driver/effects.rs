@@ -7,7 +7,7 @@ use crate::mailbox::{Answered, Mailbox};
 use crate::node::requests::Coordinator;
 use crate::node::requests::put_news::{News, PutDone, PutEnd};
 use crate::node::store::job::{Incoming, Job, OfferedWrite, Origin, VoteTo};
-use crate::quorum::consent::{self, Kind, Offer};
+use crate::quorum::consent::{self, Kind, Offer, Offerer};
 use crate::quorum::put::{Answer, Effect, Event};
 use crate::replica::mint::Minted;
 use crate::replica::partition_copies::Condition;
@@ -134,6 +134,7 @@ impl RunningPut {
             fingerprint,
             age: self.terms.age(now),
             offer,
+            offerer: Offerer::OwnPut,
             version: self.version_of(offer),
         };
         if offer.kind == Kind::Withdraw {
@@ -155,14 +156,15 @@ impl RunningPut {
             terms,
             version: self.version_of(offer),
         };
+        // A replica refuses what comes after this time, and a withdrawal is often sent at the deadline.
+        let until = (offer.kind != Kind::Withdraw).then_some(self.until);
         let mailbox = self.expect_vote(to, offer);
         let link = self
             .links
             .iter()
             .find(|(home, link, connection)| *home == to && link.connection() == *connection);
-        let is_sent = link.is_some_and(|(_, link, _)| {
-            link.offer(&request, self.route.owners(), self.until, mailbox).is_ok()
-        });
+        let is_sent = link
+            .is_some_and(|(_, link, _)| link.offer(&request, self.route.owners(), until, mailbox).is_ok());
         if is_sent {
             self.trace.begin(Stage::Replica(to), now);
         } else {

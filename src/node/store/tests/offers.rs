@@ -5,7 +5,7 @@ mod batches;
 use super::*;
 use crate::node::store::job::{OfferedWrite, VoteTo};
 use crate::node::store::shown::Shown;
-use crate::quorum::consent::{Answer, FirmConsents, Kind, Offer, Vote};
+use crate::quorum::consent::{Answer, FirmConsents, Kind, Offer, Offerer, Vote};
 use crate::quorum::inquiry;
 use crate::replica::fetch::Have;
 use crate::replica::requests::{Fingerprint, RememberedRequest, WriteOutcome};
@@ -38,6 +38,7 @@ impl Node {
             crate::replica::mint::stored_number(&*storage, schema::META_CLOCK_BOUND).expect("readable");
         let mut parts = samples::parts(storage.clone(), watch::channel(Arc::new(map(3))).1);
         parts.clock = clock;
+        parts.quarantine = crate::replica::quarantine::Quarantine::load(&*storage).expect("readable");
         parts.minter.clock_mut().observe(Stamp(bound));
         parts.minter.clock_mut().lease();
         let zero = zero.unwrap_or(Stamp::at(parts.clock.wall()));
@@ -98,6 +99,7 @@ impl Node {
             fingerprint: self.fingerprint(),
             age: None,
             offer: Offer { kind, stamp, has_version },
+            offerer: Offerer::OwnPut,
         }
     }
 
@@ -162,7 +164,11 @@ fn a_firm_consent_hides_a_lower_copy_until_it_is_withdrawn_even_over_a_restart()
     assert!(matches!(node.receive(5, Origin::Read), Err(Cause::NotServing(_))));
     assert_eq!(node.get(), None);
     assert!(!node.vote(ID, Kind::Count, 5, true).is_accepted);
-    assert_eq!(node.vote(ID, Kind::Withdraw, 9, false).counted, Some(node.stamp(5)));
+    assert!(!node.vote(ID, Kind::Withdraw, 9, false).is_accepted, "the restart has ended that put");
+    let after_get =
+        OfferedWrite { offerer: Offerer::Get, ..node.offered(ID, Kind::Withdraw, node.stamp(9), false) };
+    let answer = node.run(|done| Job::Offer(after_get, VoteTo::Function(done)));
+    assert!(matches!(answer, Ok(Answer::Vote(vote)) if vote.counted == Some(node.stamp(5))), "{answer:?}");
     assert_eq!(node.restarted().get(), Some(5));
 }
 

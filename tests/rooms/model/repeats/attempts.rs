@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use quoral::machine::Machine;
-use quoral::quorum::consent::{Kind, Offer, Vote};
+use quoral::quorum::consent::{Kind, Offer, Offerer, Vote};
 use quoral::quorum::put::plan::{Plan, Second};
 use quoral::quorum::put::{Effect, Event, Put};
 use quoral::types::error::Applied;
-use quoral::types::ids::{LayoutVersion, NodeId, Nodes};
+use quoral::types::ids::{LayoutVersion, NodeId, Nodes, Nonce};
 use quoral::types::time::Mono;
 use quoral::version::hlc::Stamp;
 
@@ -183,7 +183,9 @@ impl Cluster {
         if node == me && offer.has_version && !self.setup.keeps(Rule::OwnCopyIsDurable) {
             replica.synced_record = Some(replica.record);
         }
-        let vote = replica.vote(&self.setup, offer, version);
+        // The attempts of one process have different stamps, so each may as well be a process of its own.
+        let process = Nonce(index.try_into().expect("few attempts"));
+        let vote = replica.vote(&self.setup, offer, Offerer::PeerPut(process), version);
         if vote.has_stored {
             self.note_stored(version);
         }

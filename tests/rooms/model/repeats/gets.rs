@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quoral::machine::Machine;
-use quoral::quorum::consent::{Kind, Offer};
+use quoral::quorum::consent::{Kind, Offer, Offerer};
 use quoral::quorum::read::{Effect, Event, Plan, Read, Readable, Second};
 use quoral::types::ids::{LayoutVersion, NodeId};
 use quoral::types::time::Mono;
@@ -132,7 +132,8 @@ impl Cluster {
         replica.take_copy(&self.setup, last);
         for stamp in replica.known[Write::W as usize].firm.clone() {
             if stamp > last.stamp {
-                replica.vote(&self.setup, Offer { kind: Kind::Withdraw, stamp, has_version: false }, last);
+                let withdrawal = Offer { kind: Kind::Withdraw, stamp, has_version: false };
+                replica.vote(&self.setup, withdrawal, Offerer::Get, last);
             }
         }
     }

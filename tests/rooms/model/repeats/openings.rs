@@ -199,6 +199,12 @@ fn a_withdrawal_leaves_the_consents_of_another_attempt_with_the_same_stamp() {
     let drawn = [Deliver(2, A), Deliver(1, B), Patience(2)];
     let voted = [Deliver(1, A), Deliver(1, B), Deliver(2, B), Deliver(2, A), Deliver(1, B)];
     check(setup, &[&stored, &begun, &drawn, &voted], 4, &[], &[]);
+
+    // The put of `B` ends before it hears the refusal of `A`, so it sends `A` a withdrawal.
+    let agreed = [Deliver(1, A), Deliver(1, B)];
+    let withdrawn = [Step::Deadline(2), Deliver(2, A), Deliver(2, A), Get(AC), Rival(AC, 3, 0)];
+    let setup = Setup { has_deadlines: true, ..setup };
+    check(setup, &[&stored, &begun, &drawn, &agreed, &withdrawn], 3, &[Canary::WithdrawalOfOther], &[]);
 }
 
 /// `X` has the same stamp as `W`, and loses against it. The repeat reads from the two replicas that hold `X`.

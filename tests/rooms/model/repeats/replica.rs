@@ -1,6 +1,6 @@
 //! One replica. The real [`Known`] decides, and this file does what `src/node/store/offer_votes.rs` and `copies.rs` do around it.
 
-use quoral::quorum::consent::{self, Kind, Known, Offer, Standing, Vote};
+use quoral::quorum::consent::{self, Kind, Known, Offer, Offerer, Standing, Vote};
 use quoral::quorum::recall::Memory;
 use quoral::version::hlc::Stamp;
 
@@ -58,7 +58,7 @@ impl Replica {
     }
 
     /// Votes on an offer. `version` has the stamp of the offer, and is stored if the vote says so.
-    pub fn vote(&mut self, setup: &Setup, offer: Offer, version: Version) -> Vote {
+    pub fn vote(&mut self, setup: &Setup, offer: Offer, from: Offerer, version: Version) -> Vote {
         if offer.kind != Kind::Withdraw && setup.keeps(Rule::ClockFollowsConsents) {
             self.clock = self.clock.max(offer.stamp);
         }
@@ -72,7 +72,7 @@ impl Replica {
             clock: self.clock,
             memory: self.memory[id],
         };
-        let vote = self.known[id].vote(offer, &standing);
+        let vote = self.known[id].vote(offer, from, &standing);
         if vote.has_stored {
             self.merge(version);
         }
@@ -130,6 +130,7 @@ impl Replica {
         }
         for known in &mut self.known {
             known.quick = None;
+            known.given.clear();
             if !setup.keeps(Rule::FirmConsentsAreDurable) {
                 known.firm.clear();
             }
