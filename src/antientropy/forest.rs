@@ -131,6 +131,8 @@ pub struct Forest {
     /// The regions in doubt whose sums are not known, for example after a crash. They must be rebuilt from
     /// their records.
     in_rebuild: BTreeSet<(TreeId, u8)>,
+    /// The regions whose rebuild has left out a damaged record since the start of the node.
+    with_damage: BTreeSet<(TreeId, u8)>,
     rebuild: Option<Rebuild>,
     is_stalled: bool,
 }
@@ -302,6 +304,9 @@ impl Forest {
         let Some(mut rebuild) = self.rebuild.take() else { return Ok(()) };
         step.result?;
         let (tree_id, number) = rebuild.at;
+        if step.has_damage {
+            self.with_damage.insert(rebuild.at);
+        }
         let region = self.trees.entry(tree_id).or_default().region_mut(number);
         let read = step.fingerprints.iter().filter(|(key, _)| !rebuild.written.contains_key(key));
         let written =
@@ -403,6 +408,14 @@ impl Forest {
     /// The sum of a tree node that is not a bucket; `None` while a region of the tree is being rebuilt.
     pub fn sum(&self, tree_id: TreeId, node: TreeNode) -> Option<Sum> {
         self.is_whole(tree_id).then(|| self.trees.get(&tree_id).map_or(Sum::default(), |tree| tree.sum(node)))
+    }
+
+    /// The sum of the leaf that has this slot; `None` if it may leave out a stored record.
+    pub fn complete_leaf(&self, tree_id: TreeId, slot: u16) -> Option<Sum> {
+        if self.with_damage.contains(&(tree_id, Region::of_slot(slot))) {
+            return None;
+        }
+        self.sum(tree_id, TreeNode::leaf_of(slot))
     }
 
     /// The sums of a tree node's children, in order; `None` while a region of the tree is being rebuilt. Also

@@ -70,6 +70,8 @@ pub struct PageDigest(pub [u8; 16]);
 pub struct RecordPage {
     /// A hash of the keys and versions, if the page is the coordinator's own.
     pub digest: Option<PageDigest>,
+    /// The sum of the Merkle leaf that has the whole page, if the page is the coordinator's own and the leaf has not changed meanwhile.
+    pub leaf_sum: Option<u128>,
     /// The records of the page with their keys, in the order of the scan.
     pub entries: Arc<Vec<(Bytes, Record)>>,
     /// Whether the replica has more records after the last one in this page.
@@ -143,7 +145,7 @@ impl Readable for RecordPage {
             entries.reverse();
         }
         let more = cut || answers.iter().any(|page| page.more);
-        Some(RecordPage { digest: None, entries: Arc::new(entries), more, reverse })
+        Some(RecordPage { digest: None, leaf_sum: None, entries: Arc::new(entries), more, reverse })
     }
 
     fn missing(&self, answer: &RecordPage) -> Option<Self::Repair> {
@@ -185,7 +187,7 @@ mod tests {
         if reverse {
             entries.reverse();
         }
-        let page = RecordPage { digest: None, entries: Arc::new(entries), more, reverse };
+        let page = RecordPage { digest: None, leaf_sum: None, entries: Arc::new(entries), more, reverse };
         assert!(page.is_in_order());
         page
     }

@@ -5,6 +5,7 @@
 //!
 //! The coordinator usually has the same page. It then names it by a [`PageDigest`], and the replica only compares the keys and
 //! versions of its own records with that. It neither copies them nor tests their checksums, so it leaves their damage to the scrub.
+//! It does not read them at all if the page lies in one leaf of the Merkle tree, and the sums of that leaf are equal.
 
 use std::ops::{Bound, Range};
 
@@ -14,7 +15,7 @@ use super::stored::{self, LoadError};
 use crate::quorum::page::PageDigest;
 use crate::storage::{Storage, StorageError, schema};
 use crate::types::hash;
-use crate::types::ids::{KeyspaceId, PartitionId};
+use crate::types::ids::{KeyspaceId, PartitionId, TreeId};
 use crate::types::limits::{SCAN_PAGE_BYTES, SCAN_PAGE_ITEMS};
 use crate::version::codec;
 
@@ -34,6 +35,22 @@ pub struct PageRequest {
     pub reverse: bool,
     /// How many records the page may have at most: from 1 to `SCAN_PAGE_ITEMS`.
     pub items: usize,
+}
+
+impl PageRequest {
+    pub fn tree(&self) -> TreeId {
+        TreeId { partition: self.partition, keyspace: self.keyspace }
+    }
+
+    /// The slot of all keys between the bounds, if they have the same one. That holds for the rows of one partition key.
+    pub fn slot(&self) -> Option<u16> {
+        let slot_of = |bound: &Bound<Vec<u8>>| match bound {
+            Bound::Included(suffix) | Bound::Excluded(suffix) => suffix.first_chunk().copied(),
+            Bound::Unbounded => None,
+        };
+        let slot = slot_of(&self.from)?;
+        (slot_of(&self.to)? == slot).then_some(u16::from_be_bytes(slot))
+    }
 }
 
 /// Encoded records in the order of the scan.
@@ -250,6 +267,16 @@ mod tests {
             !confirms(&[("a", 1), ("b", 2)]) && !confirms(&[("a", 1), ("c", 1)]) && !confirms(&[("a", 1)])
         );
         assert!(!confirms(&[("a", 1), ("b", 1), ("c", 1)]), "this replica has more");
+    }
+
+    #[test]
+    fn a_page_has_a_slot_only_if_both_bounds_lie_in_it() {
+        let slot = |from: &[u8], to: &[u8]| {
+            PageRequest { from: Bound::Included(from.into()), to: Bound::Excluded(to.into()), ..FIRST_TWO }
+                .slot()
+        };
+        assert_eq!(slot(&[1, 2, 3], &[1, 2, 4]), Some(0x0102));
+        assert_eq!([slot(&[1, 2, 3], &[1, 3]), slot(&[1], &[1, 2]), FIRST_TWO.slot()], [None; 3]);
     }
 
     #[test]

@@ -196,5 +196,5 @@ fn a_get_stays_within_its_counts() {
 #[test]
 fn a_scan_stays_within_its_counts() {
     apart!();
-    assert_within(Verb::Scan, &Counts { allocations: 189.0, hashes: 158.5, clock_readings: 7.8 });
+    assert_within(Verb::Scan, &Counts { allocations: 185.0, hashes: 157.5, clock_readings: 7.8 });
 }

@@ -510,6 +510,9 @@ pub struct FetchPage {
     /// The digest of the page that the caller has, or empty. Older releases ignore it.
     #[prost(bytes = "bytes", tag = "8")]
     pub have: ::prost::bytes::Bytes,
+    /// The caller's sum of the Merkle leaf that has the whole page, or empty. Older releases ignore it.
+    #[prost(bytes = "bytes", tag = "9")]
+    pub leaf_sum: ::prost::bytes::Bytes,
 }
 /// A client's write, sent to the node that must coordinate it. That node never forwards it again. The
 /// operation's keyspace_id is the keyspace that the name means to the sender; a node that does not know this
@@ -807,7 +810,7 @@ pub struct Page {
     /// Whether there are more records after the last entry.
     #[prost(bool, tag = "2")]
     pub more: bool,
-    /// The page has the digest that FetchPage has named, and the other fields are not set.
+    /// The page equals that of the caller, and the other fields are not set.
     #[prost(bool, tag = "3")]
     pub same: bool,
 }

@@ -141,6 +141,11 @@ impl<H: KvHandler> DirectCalls for KvService<H> {
     }
 }
 
+/// The request for the page after this one; `None` if the scan has ended.
+fn request_after(request: Valid<ScanRequest>, page: &ScanPage) -> Option<Valid<ScanRequest>> {
+    request.next_page(page.entries.len(), page.cursor.clone()?)
+}
+
 /// Sends the pages of a scan, beginning with `page`. If the client has too many unread bytes for a page, the
 /// scan waits until the client has read all pages before it. If the page still does not fit, the scan ends
 /// with an error, and the client can continue after its last page.
@@ -154,7 +159,7 @@ async fn send_pages<H: KvHandler>(
 ) {
     let mut sent_pages = 0;
     loop {
-        let next = page.cursor.clone().and_then(|cursor| request.next_page(page.entries.len(), cursor));
+        let next = request_after(request, &page);
         let bytes = page.entries.iter().map(ScanEntry::bytes).sum();
         let mut held = hold(&*node, Some(&call.admitted), bytes);
         if held.is_err() {
@@ -241,12 +246,7 @@ impl<H: KvHandler> Kv for KvService<H> {
         let first =
             self.node.scan_page(&call.caller, request.clone()).await.map_err(|f| convert::status(&f))?;
         // Most scans have only one page, which needs neither a task nor a channel.
-        if first
-            .cursor
-            .clone()
-            .and_then(|cursor| request.clone().next_page(first.entries.len(), cursor))
-            .is_none()
-        {
+        if request_after(request.clone(), &first).is_none() {
             let bytes = first.entries.iter().map(ScanEntry::bytes).sum();
             let held = hold(&*self.node, Some(&call.admitted), bytes).map_err(|f| convert::status(&f))?;
             let mut response =

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::read_news::Reading;
+use crate::antientropy::tree::Sum;
 use crate::mailbox::Mailbox;
 use crate::node::hinted::Hints;
 use crate::node::store::Committer;
@@ -128,6 +129,8 @@ pub struct PageReading {
     pub request: PageRequest,
     /// The version of the owners.
     pub owners: OwnersVersion,
+    /// Whether equal leaves of the Merkle trees prove equal pages. They don't for `cas` records, whose sums leave out the votes.
+    pub compares_leaves: bool,
     /// If this is given, the own copy is read around its damage, which is noted here. The page must go forward to the end of the
     /// partition, and have no other replica.
     pub skipped: Option<Arc<Mutex<Skipped>>>,
@@ -156,7 +159,8 @@ fn decode_page(page: PageBytes, reverse: bool) -> Result<RecordPage, BadBytes> {
         }
         entries.push((suffix, codec::decode_shared(&bytes)?));
     }
-    let page = RecordPage { digest: None, entries: Arc::new(entries), more: page.more, reverse };
+    let page =
+        RecordPage { digest: None, leaf_sum: None, entries: Arc::new(entries), more: page.more, reverse };
     if page.is_in_order() { Ok(page) } else { Err(BadBytes::Body("page")) }
 }
 
@@ -170,8 +174,7 @@ impl Reading for PageReading {
     type Encoded = PageAnswer;
 
     fn tree_and_owners(&self) -> (TreeId, OwnersVersion) {
-        let PageRequest { partition, keyspace, .. } = self.request;
-        (TreeId { partition, keyspace }, self.owners)
+        (self.request.tree(), self.owners)
     }
 
     fn needs_disk(&self) -> bool {
@@ -179,7 +182,11 @@ impl Reading for PageReading {
     }
 
     fn read_own(&self, committer: &Committer, storage: &dyn Storage) -> Result<Shown<RecordPage>, Cause> {
+        let leaf_before = if self.compares_leaves { committer.leaf_sum(&self.request) } else { None };
         let page = scan::page(storage, &self.request);
+        // A write during the read could be in the sum and not in the page, or the other way round.
+        let leaf_sum =
+            leaf_before.filter(|_| committer.leaf_sum(&self.request) == leaf_before).map(|sum| sum.0);
         let page = page.inspect_err(|bad| {
             bad.storage_key.iter().for_each(|storage_key| committer.suspect(storage_key, &bad.error));
         });
@@ -187,7 +194,7 @@ impl Reading for PageReading {
         let page = page.map_err(|bad| Cause::Storage(bad.to_string()))?;
         let digest = Some(page.digest());
         let page = decode_page(page, self.request.reverse).map_err(|bad| Cause::Storage(bad.to_string()))?;
-        Ok(committer.once_all_synced(RecordPage { digest, ..page }))
+        Ok(committer.once_all_synced(RecordPage { digest, leaf_sum, ..page }))
     }
 
     fn ask(
@@ -197,7 +204,11 @@ impl Reading for PageReading {
         own: Option<&RecordPage>,
         mailbox: Mailbox<Result<PageAnswer, NoAnswer>>,
     ) -> Result<(), NotSent> {
-        let request = FetchPage { page: self.request.clone(), have: own.and_then(|own| own.digest) };
+        let request = FetchPage {
+            page: self.request.clone(),
+            have: own.and_then(|own| own.digest),
+            leaf_sum: own.and_then(|own| own.leaf_sum).map(Sum),
+        };
         link.ask(BasedOn { owners: self.owners, request }, None, |heard| mailbox.send(heard.answer))
     }
 

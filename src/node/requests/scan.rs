@@ -1,7 +1,7 @@
 //! Runs scans: returns the records of a partition page by page, with a cursor that says where the next page
 //! begins.
 //!
-//! A page is a read like a get. The coordinator reads its own page, and the other replicas usually confirm its digest. Otherwise
+//! A page is a read like a get. The coordinator reads its own page, and the other replicas usually confirm it by a hash. Otherwise
 //! the pages of `r` home replicas are merged up to the last key that all of them cover, and differences are repaired before the reply.
 //!
 //! A scan of a whole keyspace goes through the partitions in order. While they are small, it reads several at a time.
@@ -323,7 +323,9 @@ impl Coordinator {
         };
         let skipped =
             (request.skip_damaged && at.homes[..] == [self.me]).then(Arc::<Mutex<Skipped>>::default);
-        let reading = PageReading { request: page, owners: at.owners(), skipped: skipped.clone() };
+        let compares_leaves = route.keyspace.conflicts != Conflicts::Cas;
+        let reading =
+            PageReading { request: page, owners: at.owners(), compares_leaves, skipped: skipped.clone() };
         // The usual time of a get says nothing about a page.
         let plan = |r| {
             self.read_plan(&at, r, 0, &[], deadline).map(|plan| Plan { hedge_after: HEDGE_AFTER, ..plan })

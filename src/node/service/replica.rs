@@ -480,9 +480,11 @@ impl Replica {
         if self.refill.lacks_range(Some((request.partition, request.keyspace))) {
             return Err(refilling());
         }
-        let tree = Some(TreeId { partition: request.partition, keyspace: request.keyspace });
+        let tree = Some(request.tree());
         self.check_read(from, tree)?;
-        let is_same = fetch.have.is_some_and(|have| scan::digest(storage, request) == Ok(have));
+        let is_same_leaf = fetch.leaf_sum.is_some_and(|sum| self.committer.leaf_sum(request) == Some(sum));
+        let is_same =
+            is_same_leaf || fetch.have.is_some_and(|have| scan::digest(storage, request) == Ok(have));
         let page =
             if is_same { Ok(PageAnswer::Same) } else { scan::page(storage, request).map(PageAnswer::Page) };
         self.check_read(from, tree)?;

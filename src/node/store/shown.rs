@@ -6,8 +6,10 @@
 use futures_core::future::BoxFuture;
 
 use super::Committer;
+use crate::antientropy::tree::Sum;
 use crate::quorum::consent;
 use crate::replica::fetch::{self, Copy, Have};
+use crate::replica::scan::PageRequest;
 use crate::replica::stored::LoadError;
 use crate::storage::Storage;
 use crate::types::error::Cause;
@@ -88,7 +90,7 @@ impl Committer {
         }
         // The cache may still name a version that was lost with a damaged file. This comes first: if the loss is noticed later, the
         // healing asks the coordinator later too, and gets the version from there.
-        if self.storage().upkeep().is_some_and(|upkeep| !upkeep.lost().is_empty()) {
+        if self.has_lost_ranges() {
             return false;
         }
         let endings = writer.offers.lock().endings();
@@ -101,6 +103,22 @@ impl Committer {
         let is_shown = !consent::is_hidden(stamp, firm) && offers.endings() == endings;
         drop(offers);
         is_shown && self.unsynced_group(key).is_none()
+    }
+
+    /// The sum of the Merkle leaf that has all records of a page. Two replicas with the same sum have the same keys and versions there.
+    /// Returns `None` if there is no such leaf, if its sum may leave out a damaged record, or if a write is changing the trees.
+    pub fn leaf_sum(&self, page: &PageRequest) -> Option<Sum> {
+        let slot = page.slot()?;
+        let writer = self.writer();
+        // The forest knows only of the damage since the start. This comes first, because a record can be healed at any time.
+        if !writer.quarantine.lock().waiting().is_empty() || self.has_lost_ranges() {
+            return None;
+        }
+        writer.forest.try_lock()?.complete_leaf(page.tree(), slot)
+    }
+
+    fn has_lost_ranges(&self) -> bool {
+        self.storage().upkeep().is_some_and(|upkeep| !upkeep.lost().is_empty())
     }
 
     /// Does the same as [`Committer::fetch`] for a get, and decodes no receipts. Returns `None` if the record is hidden.

@@ -31,25 +31,26 @@ impl Writer {
             if write.is_outdated(self.clock.mono()) { Err(Cause::NotBegun) } else { Ok(minter) }
         };
         // Requests need the minter too, so it is not locked while the record is read.
-        let minted = if write.conflicts == Conflicts::Lww && !write.stands_in {
-            let key = &write.storage_key;
+        let key = &write.storage_key;
+        let old = if write.conflicts == Conflicts::Lww && !write.stands_in {
             match stored::previous(&*self.storage, key, self.cached_version(key)).map_err(storage_cause)? {
-                Previous::Version(stored) => Ok(mint::mint_above(stored, &mut *minter()?, now, write)),
-                previous => match previous.load(&*self.storage, key) {
-                    Ok(old) => mint::mint_onto(old, &mut *minter()?, now, write),
-                    Err(error) => Err(error.into()),
-                },
+                Previous::Version(stored) => {
+                    let minted = mint::mint_above(stored, &mut *minter()?, now, write);
+                    return self.write_minted(key, minted);
+                }
+                previous => previous.load(&*self.storage, key).map_err(MintError::from),
             }
         } else {
-            match mint::replaced_by(&*self.storage, write) {
-                Ok(old) => mint::mint_onto(old, &mut *minter()?, now, write),
-                Err(error) => Err(error),
-            }
+            mint::replaced_by(&*self.storage, write)
+        };
+        let minted = match old {
+            Ok(old) => mint::mint_onto(old, &mut *minter()?, now, write),
+            Err(error) => Err(error),
         };
         match minted {
             Err(MintError::Load(LoadError::Damaged(why))) => self.mint_onto_damaged(why, write),
             Err(error) => Err(mint_cause(error)),
-            Ok(minted) => self.write_minted(&write.storage_key, minted),
+            Ok(minted) => self.write_minted(key, minted),
         }
     }
 

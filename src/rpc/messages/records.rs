@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::peer_request::{PeerRefusal, PeerRequest, on_key, on_keyspace};
+use crate::antientropy::tree::Sum;
 use crate::proto::{self, answer, fetched, operation};
 use crate::quorum::page::PageDigest;
 use crate::replica::requests::RememberedRequest;
@@ -339,6 +340,8 @@ pub struct FetchPage {
     pub page: PageRequest,
     /// The digest of the page that the asking node has. An equal page is not sent again, except by an older release.
     pub have: Option<PageDigest>,
+    /// The sum of the Merkle leaf that has this whole page, on the asking node.
+    pub leaf_sum: Option<Sum>,
 }
 
 /// The answer to [`FetchPage`].
@@ -352,6 +355,7 @@ pub enum PageAnswer {
 /// Decodes the request for a page of records.
 pub fn read_page(keyspace: KeyspaceId, page: proto::FetchPage) -> Result<FetchPage, PeerRefusal> {
     let have = <[u8; 16]>::try_from(&page.have[..]).ok().map(PageDigest);
+    let leaf_sum = page.leaf_sum[..].try_into().ok().map(u128::from_be_bytes).map(Sum);
     let bound = |suffix: Option<Bytes>, is_excluded: bool| match suffix.map(|s| s.to_vec()) {
         None => Bound::Unbounded,
         Some(suffix) if is_excluded => Bound::Excluded(suffix),
@@ -365,7 +369,7 @@ pub fn read_page(keyspace: KeyspaceId, page: proto::FetchPage) -> Result<FetchPa
         reverse: page.reverse,
         items: usize::try_from(page.items).unwrap_or(usize::MAX),
     };
-    Ok(FetchPage { page, have })
+    Ok(FetchPage { page, have, leaf_sum })
 }
 
 /// Decodes a partition. Whether the cluster map has it is checked later.
@@ -400,7 +404,7 @@ impl PeerRequest for FetchPage {
     fn context(&self) {}
 
     fn into_wire(self) -> proto::Operation {
-        let FetchPage { page: request, have } = self;
+        let FetchPage { page: request, have, leaf_sum } = self;
         let (from, after) = match request.from {
             Bound::Included(suffix) => (Some(suffix), false),
             Bound::Excluded(suffix) => (Some(suffix), true),
@@ -420,6 +424,7 @@ impl PeerRequest for FetchPage {
             reverse: request.reverse,
             items: u32::try_from(request.items).unwrap_or(u32::MAX),
             have: have.map(|digest| Bytes::copy_from_slice(&digest.0)).unwrap_or_default(),
+            leaf_sum: leaf_sum.map(|sum| Bytes::copy_from_slice(&sum.0.to_be_bytes())).unwrap_or_default(),
         };
         on_keyspace(request.keyspace, operation::Kind::Page(page))
     }

@@ -150,8 +150,17 @@ fn requests_about_records_arrive() {
             items: 12,
         };
         let found = PageBytes { entries: vec![("k".into(), "R".into())], more: true };
-        assert_travels!(Page, FetchPage { page: page.clone(), have: None }, PageAnswer::Page(found));
-        assert_travels!(Page, FetchPage { page, have: Some(PageDigest([7; 16])) }, PageAnswer::Same);
+        assert_travels!(
+            Page,
+            FetchPage { page: page.clone(), have: None, leaf_sum: None },
+            PageAnswer::Page(found)
+        );
+        let leaf_sum = Some(crate::antientropy::tree::Sum(u128::MAX - 1));
+        assert_travels!(
+            Page,
+            FetchPage { page, have: Some(PageDigest([7; 16])), leaf_sum },
+            PageAnswer::Same
+        );
     }
 }
 

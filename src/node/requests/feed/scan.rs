@@ -59,7 +59,7 @@ impl Coordinator {
             node: *node,
             request: BasedOn {
                 owners: route.owners(),
-                request: FetchPage { page: request.clone(), have: None },
+                request: FetchPage { page: request.clone(), have: None, leaf_sum: None },
             },
             is_patient: cursor.relies_on_scan(*node),
         };

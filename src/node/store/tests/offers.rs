@@ -1,6 +1,7 @@
 //! What the commit thread stores when it votes on offers, and what readers see then.
 
 mod batches;
+mod leaves;
 
 use super::*;
 use crate::node::store::job::{OfferedWrite, VoteTo};
