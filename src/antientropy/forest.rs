@@ -354,6 +354,10 @@ impl Forest {
             let key = schema::region_key(tree_id.partition, tree_id.keyspace, *number);
             let region = self.trees.get(tree_id).and_then(|tree| tree.region(*number));
             match region.filter(|region| region.items() > 0) {
+                // The next start must find the damage again, or it would take these sums for complete.
+                _ if self.with_damage.contains(&(*tree_id, *number)) => {
+                    batch.writes.push(StoredRegion::InDoubt.write(key));
+                }
                 Some(region) => batch.writes.push(StoredRegion::Whole(region.clone()).write(key)),
                 None => batch.delete(key),
             }

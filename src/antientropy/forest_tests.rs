@@ -230,3 +230,21 @@ fn a_list_is_of_its_node_and_bounded() {
     }
     assert_eq!(seen, 300);
 }
+
+#[test]
+fn a_leaf_that_leaves_out_a_damaged_record_is_not_complete_after_a_restart_either() {
+    let storage = MemoryStorage::new();
+    let (tree_id, slot) = split(&key(0)).expect("the key of a record");
+    let mut batch = Batch::new();
+    batch.put(key(0), &b"junk"[..]);
+    storage.write(&batch).expect("written");
+    let mut forest = Forest::default();
+    forest.written_blindly(&key(0));
+    for _ in 0..2 {
+        rebuild_all(&mut forest, &storage);
+        assert!(forest.is_whole(tree_id));
+        assert_eq!(forest.complete_leaf(tree_id, slot), None);
+        store(&mut forest, &storage, usize::MAX);
+        forest = Forest::load(&storage).expect("readable");
+    }
+}

@@ -17,8 +17,8 @@
 //!    it consents, unless it may have lost what it knew of the id.
 //! 7. A coordinator withdraws a firm offer that has failed. The replica then forgets its consent, and counts the version that the
 //!    consent has hidden. Otherwise two attempts could block each other for as long as the third replica is away.
-//!    Two coordinators can draw the same stamp, so a withdrawal undoes only a consent that was given to its sender. The replica
-//!    knows that from its memory, because a coordinator sends nothing more once the connection has broken.
+//!    Two coordinators can draw the same stamp, so a withdrawal undoes only a consent that was given to its sender. The
+//!    sender need not be stored: a restart breaks the connection, and a put sends nothing on a new one.
 //! 8. When a get has returned a version, a majority has counted its stamp, and no greater offer of that write can succeed. So a replica
 //!    that learns of this withdraws its consents to such offers by itself (`src/node/requests/unhide.rs`).
 
@@ -136,7 +136,7 @@ pub struct Known {
     /// The stamps of its firm consents, in ascending order. The last one is also a stamp that it has counted, if a lower version
     /// of the write must stay hidden.
     pub firm: SmallVec<[Stamp; 2]>,
-    /// Those of the firm consents that it has given itself since its start, each with its receiver (rule 7).
+    /// The firm consents that it has given since its start, each with the offerer (rule 7). Those that it took over are not here.
     pub given: Vec<(Stamp, Offerer)>,
     /// The greatest stamp that it has counted.
     pub counted: Option<Stamp>,

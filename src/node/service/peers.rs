@@ -9,7 +9,7 @@
 //!    makes no peer request late.
 //! 4. A peer request about a key is refused if this node does not own the key (`src/node/cluster/ownership.rs`),
 //!    or if its keyspace was dropped. If a keyspace is made again under the same name, it has another id. So
-//!    it is never mistaken for the old one.
+//!    it is never mistaken for the old one. Only the withdrawal of an offer needs no owner.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -84,7 +84,7 @@ pub struct Peers {
     pub workers: Arc<OwnWorkers>,
     /// Whether this node is admitted.
     pub is_admitted: Arc<AtomicBool>,
-    /// The peer requests that are based on a newer cluster map than the one here.
+    /// The peer requests that are based on a newer cluster map than the one here, and the withdrawals that must stay behind them.
     pub ahead: mpsc::UnboundedSender<(Sender, Asked)>,
 }
 
@@ -341,7 +341,9 @@ impl PeerHandler for Peers {
     }
 
     fn answer(&self, from: Sender, request: Asked) {
-        match self.is_ahead(&from) {
+        // A withdrawal must not overtake its offer, which may still wait for a map that has come since.
+        let is_withdrawal = matches!(&request, Asked::Offer(offer, _) if offer.terms.kind == Kind::Withdraw);
+        match is_withdrawal || self.is_ahead(&from) {
             // If the task has ended, the node stops.
             true => drop(self.ahead.send((from, request))),
             false => self.answer_now(&from, request),

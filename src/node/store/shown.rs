@@ -110,7 +110,8 @@ impl Committer {
     pub fn leaf_sum(&self, page: &PageRequest) -> Option<Sum> {
         let slot = page.slot()?;
         let writer = self.writer();
-        // The forest knows only of the damage since the start. This comes first, because a record can be healed at any time.
+        // Sums that an older release has stored may leave out damaged records. This is checked before the sum is read, because a
+        // record that is healed in between would be missing from both.
         if !writer.quarantine.lock().waiting().is_empty() || self.has_lost_ranges() {
             return None;
         }

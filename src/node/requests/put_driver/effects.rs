@@ -156,7 +156,7 @@ impl RunningPut {
             terms,
             version: self.version_of(offer),
         };
-        // A replica refuses what comes after this time, and a withdrawal is often sent at the deadline.
+        // A withdrawal stores no version, so it may arrive at any time.
         let until = (offer.kind != Kind::Withdraw).then_some(self.until);
         let mailbox = self.expect_vote(to, offer);
         let link = self
