@@ -8,7 +8,7 @@
 //! 3. Each accepted call has its own task, which ends early if the client cancels the call.
 //! 4. If the message of a call is not complete when the time of the call is up, the call is refused, and
 //!    nothing was begun. Session streams have no time limit, and the records of another site have [`MESSAGE_AGE_MAX`].
-//! 5. If a client reads nothing of what waits for it for [`TAKEN_WITHIN`], the call or stream is ended, so
+//! 5. If a client does not read the next piece of an answer within [`TAKEN_WITHIN`], the call or stream is ended, so
 //!    that other clients can use the memory that it occupies on this node.
 //! 6. If a connection does not answer a ping, it is closed, and its calls end. A connection that does not
 //!    begin to speak HTTP/2 is closed, too. `src/net/connections.rs` limits the number of connections.
@@ -70,6 +70,8 @@ const FRAMES_BUDGET: usize = 128 << 20;
 /// How many bytes of an answer a stream buffers for sending. These bytes no longer count as unread by the
 /// client.
 const SEND_BUFFER: usize = 16 << 10;
+/// A larger answer is handed to the connection in pieces of this size. Each piece costs a wake-up and a system call.
+const PIECE_BYTES: usize = 128 << 10;
 /// How many refused calls of a connection are remembered, and for how long. Frames that still arrive for them
 /// are ignored.
 const REFUSED_STREAMS: usize = 4 * STREAMS as usize;
@@ -480,12 +482,23 @@ async fn send_body(
     }
 }
 
+/// Returns when at most [`SEND_BUFFER`] bytes of `data` are left to send, so the caller can count the rest as unread until then.
 async fn send_data(mut data: Bytes, stream: &mut SendStream<Bytes>) -> Result<(), h2::Error> {
     while !data.is_empty() {
         stream.reserve_capacity(data.len());
         if stream.capacity() >= data.len() {
             return stream.send_data(data, false);
         }
+        stream.send_data(data.split_to(data.len().min(PIECE_BYTES)), false)?;
+        await_room(stream).await?;
+    }
+    Ok(())
+}
+
+/// Waits until the stream could take another byte. Ends the stream if that takes [`TAKEN_WITHIN`].
+async fn await_room(stream: &mut SendStream<Bytes>) -> Result<(), h2::Error> {
+    stream.reserve_capacity(1);
+    while stream.capacity() == 0 {
         let room = poll_fn(|cx| match stream.poll_reset(cx) {
             Poll::Ready(Ok(reason)) => Poll::Ready(Some(Err(reason.into()))),
             Poll::Ready(Err(error)) => Poll::Ready(Some(Err(error))),
@@ -495,8 +508,7 @@ async fn send_data(mut data: Bytes, stream: &mut SendStream<Bytes>) -> Result<()
             stream.send_reset(Reason::CANCEL);
             return Err(Reason::CANCEL.into());
         };
-        let Some(room) = room else { return Err(Reason::CANCEL.into()) };
-        stream.send_data(data.split_to(room?.min(data.len())), false)?;
+        room.ok_or(Reason::CANCEL)??;
     }
     Ok(())
 }

@@ -239,11 +239,18 @@ async fn an_answer_larger_than_its_window_comes_whole() {
 
 #[tokio::test(start_paused = true)]
 async fn what_is_not_taken_for_long_is_given_up() {
+    // The smaller answer is one piece, so the connection gets all of it at once.
+    for bytes in [1 << 20, 100_000] {
+        is_given_up(bytes).await;
+    }
+}
+
+async fn is_given_up(bytes: usize) {
     let (client, gate, begun) = start(3).await;
     gate.send_replace(true);
     let began = Instant::now();
     // The service sends the value back, and the client reads only as much as its window allows.
-    let (response, _sent) = call(&client, Bytes::from(vec![7; 1 << 20])).await;
+    let (response, _sent) = call(&client, Bytes::from(vec![7; bytes])).await;
     let mut body = response.await.expect("an answer").into_body();
     let mut taken = 0;
     let error = loop {
