@@ -156,7 +156,7 @@ mod tests {
                 let before = stored.map(Digest::of_lww);
                 let plain = Change { before, after: Some(record.digest()), dead_since: record.dead_since() };
                 prop_assert_eq!(change, Some(HashedChange::of(KEY, plain)));
-                prop_assert_eq!(batch.writes, [Write::Put(KEY.to_vec(), stored::encode(KEY, None, &bytes).into())]);
+                prop_assert_eq!(batch.writes, [Write::Put(KEY.to_vec(), stored::encode_unmarked(KEY, &record).into())]);
             }
         }
 

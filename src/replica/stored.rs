@@ -89,16 +89,18 @@ pub fn encode(key: &[u8], line: Option<Line>, record_bytes: &[u8]) -> Vec<u8> {
 const UNMARKED_HEAD_BYTES: usize = schema::SEAL_BYTES + 1;
 
 /// Does the same as [`encode`] for a record without a local mark that is not encoded yet, so its values are copied only once.
+/// The value has the faster checksum, so it may be stored only from level 11 on.
 pub fn encode_unmarked(key: &[u8], record: &Record) -> Vec<u8> {
     let mut value = codec::encode_record_after(&[0; UNMARKED_HEAD_BYTES], record);
-    schema::seal_in_place(key, &mut value);
+    schema::seal_in_place(schema::XXH3_VALUE_VERSION, key, &mut value);
     value
 }
 
 /// The encoded record in a value of [`encode_unmarked`]; `None` if the value has another form. Its checksum is not tested.
 pub fn unmarked_record(value: &Bytes) -> Option<Bytes> {
     let head = value.first_chunk::<UNMARKED_HEAD_BYTES>()?;
-    matches!(head, [schema::VALUE_MARKER, schema::VALUE_VERSION, .., 0]).then(|| value.slice(head.len()..))
+    matches!(head, [schema::VALUE_MARKER, schema::XXH3_VALUE_VERSION, .., 0])
+        .then(|| value.slice(head.len()..))
 }
 
 /// Splits a stored value into the local mark and the encoded record.

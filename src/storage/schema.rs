@@ -48,6 +48,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::types::hash;
 use crate::types::ids::{KeyspaceId, NodeId, PartitionId, RequestId};
@@ -443,8 +444,10 @@ fn push_partition_key(out: &mut Vec<u8>, partition_key: &[u8]) {
 
 /// First byte of a stored value.
 pub const VALUE_MARKER: u8 = b'Q';
-/// The format version of stored values: the one that is written, and the newest that can be read.
+/// The format version of stored values that all releases can read. Its checksum is BLAKE3.
 pub const VALUE_VERSION: u8 = 1;
+/// The same format with XXH3 as its checksum, which is many times faster than BLAKE3. Releases below level 11 take it for damage.
+pub const XXH3_VALUE_VERSION: u8 = 2;
 const CHECKSUM_BYTES: usize = 8;
 /// The number of bytes that [`seal`] puts before the body.
 pub const SEAL_BYTES: usize = 2 + CHECKSUM_BYTES;
@@ -467,7 +470,7 @@ impl fmt::Display for Damaged {
         match self {
             Damaged::Marker => write!(f, "not a stored value: wrong marker"),
             Damaged::Version(got) => {
-                write!(f, "a stored value of format {got}, this release reads up to {VALUE_VERSION}")
+                write!(f, "a stored value of format {got}, this release reads up to {XXH3_VALUE_VERSION}")
             }
             Damaged::Checksum => write!(f, "a stored value whose checksum does not match"),
         }
@@ -484,16 +487,16 @@ pub fn seal_parts(key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
     let mut out = Vec::with_capacity(SEAL_BYTES + parts.iter().map(|part| part.len()).sum::<usize>());
     out.resize(SEAL_BYTES, 0);
     parts.iter().for_each(|part| out.extend_from_slice(part));
-    seal_in_place(key, &mut out);
+    seal_in_place(VALUE_VERSION, key, &mut out);
     out
 }
 
 /// Overwrites the first [`SEAL_BYTES`] bytes of `value` with the seal of the rest, which is the body.
-pub fn seal_in_place(key: &[u8], value: &mut [u8]) {
+pub fn seal_in_place(version: u8, key: &[u8], value: &mut [u8]) {
     let (seal, body) = value.split_at_mut(SEAL_BYTES);
     let (head, sum) = seal.split_at_mut(SEAL_BYTES - CHECKSUM_BYTES);
-    head.copy_from_slice(&[VALUE_MARKER, VALUE_VERSION]);
-    sum.copy_from_slice(&checksum(VALUE_VERSION, key, body));
+    head.copy_from_slice(&[VALUE_MARKER, version]);
+    sum.copy_from_slice(&checksum(version, key, body));
 }
 
 /// The body of `value`, which was read from `key`. Checks marker, version and checksum.
@@ -502,7 +505,7 @@ pub fn open<'a>(key: &[u8], value: &'a [u8]) -> Result<&'a [u8], Damaged> {
     let Some((version, rest)) = rest.split_first() else { return Err(Damaged::Checksum) };
     match rest.split_first_chunk::<CHECKSUM_BYTES>() {
         Some((found, body)) if *found == checksum(*version, key, body) => match *version {
-            VALUE_VERSION => Ok(body),
+            VALUE_VERSION | XXH3_VALUE_VERSION => Ok(body),
             newer => Err(Damaged::Version(newer)),
         },
         _ => Err(Damaged::Checksum),
@@ -510,6 +513,9 @@ pub fn open<'a>(key: &[u8], value: &'a [u8]) -> Result<&'a [u8], Damaged> {
 }
 
 fn checksum(version: u8, key: &[u8], body: &[u8]) -> [u8; CHECKSUM_BYTES] {
+    if version == XXH3_VALUE_VERSION {
+        return xxh3_64_with_seed(body, xxh3_64(key)).to_be_bytes();
+    }
     let mut hasher = hash::Hasher::new();
     hasher.update(&[version]).update(&(key.len() as u64).to_be_bytes()).update(key).update(body);
     hasher.finish()

@@ -175,8 +175,13 @@ fn format_is_fixed() {
     let by_hand = blake3::hash(b"\x01\0\0\0\0\0\0\0\x01kbody");
     let expected = [b"Q\x01", &by_hand.as_bytes()[..8], b"body"].concat();
     assert_eq!(seal(b"k", b"body"), expected);
-    let newer = [&b"Q\x02"[..], &checksum(2, b"k", b"body"), b"body"].concat();
-    assert_eq!(open(b"k", &newer), Err(Damaged::Version(2)), "written by a newer release, so not damaged");
+    let by_hand = xxh3_64_with_seed(b"body", xxh3_64(b"k"));
+    let mut faster = [&b"Q\x02"[..], &by_hand.to_be_bytes(), b"body"].concat();
+    assert_eq!((open(b"k", &faster), open(b"l", &faster)), (Ok(&b"body"[..]), Err(Damaged::Checksum)));
+    faster[SEAL_BYTES] ^= 1;
+    assert_eq!(open(b"k", &faster), Err(Damaged::Checksum));
+    let newer = [&b"Q\x03"[..], &checksum(3, b"k", b"body"), b"body"].concat();
+    assert_eq!(open(b"k", &newer), Err(Damaged::Version(3)), "written by a newer release, so not damaged");
 }
 
 #[test]

@@ -6,7 +6,7 @@
 //! A scan is a call of its own, for one page of 50 rows with 1 000 bytes each.
 //!
 //! The client is not counted. The simulated network and disk stand in for sockets and the commit log, and their allocations are counted.
-//! The hashes are those of BLAKE3, without the checksums of messages and the hashes of tables in memory, such as the stamp cache.
+//! The hashes are those of BLAKE3, without the faster checksums (CRC-32 and XXH3) and the hashes of tables in memory, such as the stamp cache.
 //! The clock readings are those of a node's `Clock`, without those of tokio's own `Instant`.
 
 use std::pin::pin;
@@ -184,17 +184,17 @@ fn assert_within(verb: Verb, bounds: &Counts) {
 #[test]
 fn a_put_stays_within_its_counts() {
     apart!();
-    assert_within(Verb::Put, &Counts { allocations: 30.5, hashes: 10.4, clock_readings: 10.9 });
+    assert_within(Verb::Put, &Counts { allocations: 30.5, hashes: 9.4, clock_readings: 10.9 });
 }
 
 #[test]
 fn a_get_stays_within_its_counts() {
     apart!();
-    assert_within(Verb::Get, &Counts { allocations: 20.0, hashes: 5.05, clock_readings: 6.8 });
+    assert_within(Verb::Get, &Counts { allocations: 20.0, hashes: 4.05, clock_readings: 6.8 });
 }
 
 #[test]
 fn a_scan_stays_within_its_counts() {
     apart!();
-    assert_within(Verb::Scan, &Counts { allocations: 185.0, hashes: 157.5, clock_readings: 7.8 });
+    assert_within(Verb::Scan, &Counts { allocations: 185.0, hashes: 106.5, clock_readings: 7.8 });
 }
