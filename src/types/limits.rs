@@ -314,7 +314,7 @@ pub const CLIENT_CONNECTIONS: usize = 10_000;
 pub const TABLE_FILES_MIN: usize = 128;
 /// The most tables that the storage engine keeps open. That is enough for about 100 GB.
 pub const TABLE_FILES_MAX: usize = 20_000;
-/// When a client reads nothing of an answer for this long, its call is ended.
+/// When a client does not read the next piece of an answer for this long, its call is ended.
 pub const TAKEN_WITHIN: Duration = TIMEOUT_MAX;
 /// How many bytes a get of a session reserves for its answer before it begins. So 128 such gets can run at a
 /// time.

@@ -489,7 +489,11 @@ async fn send_data(mut data: Bytes, stream: &mut SendStream<Bytes>) -> Result<()
         if stream.capacity() >= data.len() {
             return stream.send_data(data, false);
         }
-        stream.send_data(data.split_to(data.len().min(PIECE_BYTES)), false)?;
+        // The last byte is kept back, so that the wait is never for more window than the answer needs.
+        let piece = data.split_to((data.len() - 1).min(PIECE_BYTES));
+        if !piece.is_empty() {
+            stream.send_data(piece, false)?;
+        }
         await_room(stream).await?;
     }
     Ok(())

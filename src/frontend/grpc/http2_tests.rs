@@ -238,8 +238,22 @@ async fn an_answer_larger_than_its_window_comes_whole() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_answer_that_fills_its_window_exactly_ends_well() {
+    let (client, gate, _) = start(1).await;
+    gate.send_replace(true);
+    let window = 65_535;
+    let (response, _sent) = call(&client, Bytes::from(vec![7; window])).await;
+    let mut body = response.await.expect("an answer").into_body();
+    let mut taken = 0;
+    while let Some(data) = body.data().await {
+        taken += data.expect("it is not given up").len();
+    }
+    assert_eq!(taken, window);
+}
+
+#[tokio::test(start_paused = true)]
 async fn what_is_not_taken_for_long_is_given_up() {
-    // The smaller answer is one piece, so the connection gets all of it at once.
+    // The smaller answer is one piece, so the connection gets nearly all of it at once.
     for bytes in [1 << 20, 100_000] {
         is_given_up(bytes).await;
     }
