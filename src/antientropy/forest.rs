@@ -5,7 +5,8 @@
 //! sums, "in doubt" is written in their place. Some time later the new sums are stored ([`Forest::store`]).
 //! After a crash storage has the first few of the unsynced writes. So if the stored region has sums, no later
 //! write to its records has survived, and the sums are right. If it is in doubt, it is rebuilt from its
-//! records, which lie side by side; no other region is. A clean stop stores all sums.
+//! records, which lie side by side; no other region is. A clean stop stores all sums,
+//! except those that have left out a damaged record.
 //!
 //! A job holds the forest's lock from a write until it has told the forest. A region is rebuilt in steps, which read
 //! without that lock while writes continue. A write to a key that the rebuild has passed changes the sums at once. A write to a later
@@ -123,7 +124,7 @@ pub fn key_fingerprint(storage_key: &[u8], salt: Salt) -> u64 {
 #[derive(Debug, Default)]
 pub struct Forest {
     trees: BTreeMap<TreeId, Tree>,
-    /// The regions that are stored as "in doubt".
+    /// The regions that are stored as "in doubt" until their sums are next stored.
     in_doubt: RegionSet,
     /// The regions in doubt whose sums are correct in memory, in the order of their first write since the
     /// sums were stored. Their sums will be stored later.

@@ -31,8 +31,9 @@
 //! In a stored partition key the byte 0 is written as `00 ff`, and `00 01` ends the key. So no partition key
 //! is a prefix of another one, and their order is that of their bytes. The sort key is last and needs no end.
 //!
-//! A value is `Q`, a format version, 8 bytes of a blake3 hash, then the body. The hash covers the version,
-//! the length of the storage key, the storage key, and the body. So it also finds a value that was stored
+//! A value is `Q`, a format version, 8 bytes of a hash, then the body. In format 1 that is BLAKE3 of the version,
+//! the length of the storage key, the storage key, and the body. In format 2 it is XXH3 of the body, seeded with
+//! XXH3 of the storage key. So it also finds a value that was stored
 //! under a wrong key. The engine has checksums of its own, but they protect only its pages, not the way from
 //! there to this code.
 //!

@@ -92,13 +92,20 @@ pub struct Peers {
 /// fetches that map from the asking node.
 pub async fn answer_ahead(peers: Arc<Peers>, mut ahead: mpsc::UnboundedReceiver<(Sender, Asked)>) {
     while let Some((from, request)) = ahead.recv().await {
-        if peers.is_ahead(&from)
+        if peers.is_ahead(&from, &request)
             && let Err(problem) = peers.maps.pull(&peers.replica.links, from.node).await
         {
             tracing::debug!(from = %from.node, problem, "the newer cluster map can't be fetched now");
         }
         // If that has failed, the peer request is refused.
-        peers.answer_now(&from, request);
+        match request {
+            // An older release can't read what a vote stores, and may open the data directory until its level has risen.
+            Asked::Offer(_, reply) if !peers.maps.current().level.brings().offers => {
+                let why = "the format level of offers has not reached this node yet";
+                reply.finish(Err(PeerRefusal::new(Reason::NotServing, why)));
+            }
+            request => peers.answer_now(&from, request),
+        }
     }
 }
 
@@ -174,8 +181,10 @@ impl Peers {
     }
 
     /// Whether a peer request is based on a newer cluster map than the one here.
-    fn is_ahead(&self, from: &Sender) -> bool {
-        from.owners.is_some_and(|owners| owners.known_since() > self.maps.current().version)
+    fn is_ahead(&self, from: &Sender, request: &Asked) -> bool {
+        let map = self.maps.current();
+        let has_newer_level = matches!(request, Asked::Offer(..)) && !map.level.brings().offers;
+        has_newer_level || from.owners.is_some_and(|owners| owners.known_since() > map.version)
     }
 
     fn answer_now(&self, from: &Sender, request: Asked) {
@@ -343,7 +352,7 @@ impl PeerHandler for Peers {
     fn answer(&self, from: Sender, request: Asked) {
         // A withdrawal must not overtake its offer, which may still wait for a map that has come since.
         let is_withdrawal = matches!(&request, Asked::Offer(offer, _) if offer.terms.kind == Kind::Withdraw);
-        match is_withdrawal || self.is_ahead(&from) {
+        match is_withdrawal || self.is_ahead(&from, &request) {
             // If the task has ended, the node stops.
             true => drop(self.ahead.send((from, request))),
             false => self.answer_now(&from, request),
