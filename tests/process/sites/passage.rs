@@ -70,9 +70,12 @@ async fn siblings_that_merge_to_more_than_an_import_reach_a_site_that_lacks_them
     let add = format!("site add us --as eu --keyspace siblings --at {}", us.address());
     eu.shell.exits(0, &add);
     let each = IMPORT_BYTES.div_ceil(2 * VALUE_BYTES_MAX);
+    // A debug build unpacks a run of equal bytes so slowly that the mirror's read would time out. Random bytes are only copied.
+    let mut value = vec![0; VALUE_BYTES_MAX];
+    rand::fill(&mut value[..]);
     for site in [&eu, &us] {
         for _ in 0..each {
-            let put = site.client.keyspace("siblings").put("big", vec![1; VALUE_BYTES_MAX]);
+            let put = site.client.keyspace("siblings").put("big", value.clone());
             put.timeout(WITHIN).await.expect("a put");
         }
     }
