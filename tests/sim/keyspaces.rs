@@ -322,3 +322,19 @@ fn no_late_write_survives_a_drop() {
         assert_eq!((left, cluster.hints()), (vec![0, 0, 0], 0), "seed {seed}, of {before}");
     }
 }
+
+/// The voter needs longer for a sync than the proposer waits after a decision.
+#[test]
+fn a_voter_with_a_slow_disk_votes_on_one_change_after_the_other() {
+    apart!();
+    let mut cluster = calm(1, 3);
+    cluster.crash(2, 0, false);
+    cluster.hosts[1].storage.set_sync_takes(Duration::from_millis(600));
+    let node = cluster.hosts[0].name.clone();
+    cluster.client("operator", async move {
+        for name in ["one", "two", "three"] {
+            create(node.clone(), name, 2).await.expect("a keyspace");
+        }
+    });
+    cluster.run_clients();
+}

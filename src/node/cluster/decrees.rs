@@ -385,6 +385,11 @@ impl Maps {
                 };
                 call(&links, to, decree, STEP_TIMEOUT).await
             };
+            // A voter with a slow disk may not have stored the last map in time. It would be behind in each further ballot too.
+            if matches!(reply, Some(Reply::Behind(_))) {
+                let map = maps.current().encode().into();
+                call(&links, to, Decree::Learn { map }, STEP_TIMEOUT).await;
+            }
             let event = match reply {
                 Some(reply) => Event::Reply { from: to, ballot, reply },
                 None => Event::Failed { from: to, ballot },
