@@ -70,7 +70,7 @@ const FRAMES_BUDGET: usize = 128 << 20;
 /// How many bytes of an answer a stream buffers for sending. These bytes no longer count as unread by the
 /// client.
 const SEND_BUFFER: usize = 16 << 10;
-/// A larger answer is handed to the connection in pieces of this size. Each piece costs a wake-up and a system call.
+/// The most bytes of an answer that are passed to h2 at a time. Smaller pieces would need more wake-ups and system calls.
 const PIECE_BYTES: usize = 128 << 10;
 /// How many refused calls of a connection are remembered, and for how long. Frames that still arrive for them
 /// are ignored.

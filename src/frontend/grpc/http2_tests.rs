@@ -253,7 +253,7 @@ async fn an_answer_that_fills_its_window_exactly_ends_well() {
 
 #[tokio::test(start_paused = true)]
 async fn what_is_not_taken_for_long_is_given_up() {
-    // The smaller answer is one piece, so the connection gets nearly all of it at once.
+    // The second size is below `PIECE_BYTES`. The timeout must also work for an answer that is passed to h2 in one step.
     for bytes in [1 << 20, 100_000] {
         is_given_up(bytes).await;
     }

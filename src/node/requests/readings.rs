@@ -129,7 +129,8 @@ pub struct PageReading {
     pub request: PageRequest,
     /// The version of the owners.
     pub owners: OwnersVersion,
-    /// Whether equal leaves of the Merkle trees prove equal pages. They don't for `cas` records, whose sums leave out the votes.
+    /// Whether a replica may confirm the page by comparing one sum of its Merkle tree, without reading records. This is false for
+    /// `cas` keyspaces: their scans must also compare the state of Paxos, which the Merkle tree does not cover.
     pub compares_leaves: bool,
     /// If this is given, the own copy is read around its damage, which is noted here. The page must go forward to the end of the
     /// partition, and have no other replica.

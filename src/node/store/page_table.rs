@@ -5,7 +5,7 @@
 //! reports these keys, and the caller merges their records one by one.
 //!
 //! Invariants:
-//! 1. A table is durable as soon as it counts. So the bookkeeping for its records is synced before the table is added: the upper
+//! 1. Once a table is added, its records survive a crash. So the bookkeeping for its records is synced before the table is added: the upper
 //!    bound of this node's clock, the entry for the change feed, the "in doubt" marks of the Merkle tree, and the expiry times.
 //! 2. A table has no record that needs anything else in the same batch: no `lww` version whose request id may still be repeated,
 //!    and no record of a keyspace with an index. Nor has it a record that is dead already: the purge could find its entry in the list

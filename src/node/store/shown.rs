@@ -106,12 +106,13 @@ impl Committer {
     }
 
     /// The sum of the Merkle leaf that has all records of a page. Two replicas with the same sum have the same keys and versions there.
-    /// Returns `None` if there is no such leaf, if its sum may leave out a damaged record, or if a write is changing the trees.
+    /// Returns `None` if the sum can't be trusted: the page spans several leaves, this node has damaged records that the sum may
+    /// not include, or a write is updating the Merkle trees right now.
     pub fn leaf_sum(&self, page: &PageRequest) -> Option<Sum> {
         let slot = page.slot()?;
         let writer = self.writer();
-        // Sums that an older release has stored may leave out damaged records. This is checked before the sum is read, because a
-        // record that is healed in between would be missing from both.
+        // A sum that an older release has stored does not include damaged records. So damage is checked first, and then the sum is
+        // read. In the other order, a record could be healed in between, and the old, incomplete sum would be returned.
         if !writer.quarantine.lock().waiting().is_empty() || self.has_lost_ranges() {
             return None;
         }

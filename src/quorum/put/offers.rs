@@ -22,7 +22,8 @@
 //! 4. If a vote names a counted stamp, an earlier attempt was stored. The coordinator asks the replicas to count that stamp too. When a
 //!    majority has, the put ends as a repeat. Only if too few of them can count it does the coordinator make a firm offer.
 //! 5. If another attempt is in the way, the coordinator withdraws its firm offer, pauses, and begins again, up to [`TRIES_MAX`] times.
-//!    Each replica that has not refused gets the withdrawal at once, because its vote may be late or lost.
+//!    It sends the withdrawal to all replicas except those that have refused the offer. A replica that has not answered may have
+//!    consented nevertheless, because its answer can be late or lost.
 //! 6. A replica may have lost what it knew of the request id, with its disk or because it is a new owner. Enough of the consents must
 //!    come from replicas that have not. One whose memory is only short is believed when no replica objects, and all others are away.
 //! 7. A put with fallbacks that finds no majority in time stores its version nevertheless, and says `sloppy`.

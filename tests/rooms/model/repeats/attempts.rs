@@ -183,7 +183,8 @@ impl Cluster {
         if node == me && offer.has_version && !self.setup.keeps(Rule::OwnCopyIsDurable) {
             replica.synced_record = Some(replica.record);
         }
-        // The attempts of one process have different stamps, so each may as well be a process of its own.
+        // The model gives each attempt its own process id. Real attempts can share one, but then their stamps differ, so a replica
+        // can still tell them apart.
         let process = Nonce(index.try_into().expect("few attempts"));
         let vote = replica.vote(&self.setup, offer, Offerer::PeerPut(process), version);
         if vote.has_stored {
