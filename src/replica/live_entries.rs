@@ -64,6 +64,8 @@ impl LiveEntries<'_> {
             let is_full = |count: usize, bytes: usize| {
                 count >= request.most.max(1).into() || bytes >= QUERY_LISTED_BYTES
             };
+            // A lone entry costs at most one get if it has expired, while its check would cost each replica a read.
+            let is_sampled = entries.len() > 1 || more;
             for (at, entry) in entries.into_iter().enumerate() {
                 if is_full(listed.len(), listed_bytes) {
                     return Ok((listed, true));
@@ -72,7 +74,7 @@ impl LiveEntries<'_> {
                     listed.push(entry);
                     return Ok((listed, true));
                 }
-                let is_checked = has_met_expired || at % SAMPLE == 0;
+                let is_checked = has_met_expired || (is_sampled && at % SAMPLE == 0);
                 if is_checked && self.has_expired(storage, request, &entry, &mut checked) {
                     has_met_expired = true;
                 } else {
