@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 pub mod canary;
+pub mod dynamodb;
 pub mod effort;
 pub mod feed;
 pub mod gossip;

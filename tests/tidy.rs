@@ -20,13 +20,14 @@ mod manual;
 mod reader;
 
 /// Rooms and their layers. A room imports itself and rooms of a lower number.
-const LAYERS: [(&str, u8); 34] = [
+const LAYERS: [(&str, u8); 35] = [
     ("effort", 0),
     ("mailbox", 0),
     ("canary", 0),
     ("machine", 0),
     ("types", 0),
     ("redis", 1),
+    ("dynamodb", 1),
     ("version", 2),
     ("ring", 2),
     ("quorum", 3),

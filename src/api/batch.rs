@@ -65,7 +65,9 @@ impl ItemDone {
             | Operation::Add { .. }
             | Operation::Touch { .. }
             | Operation::Typed { .. }
-            | Operation::Redis(_) => ItemDone::Conditional,
+            | Operation::Redis(_)
+            | Operation::Item(_)
+            | Operation::LoadItem(_) => ItemDone::Conditional,
         }
     }
 

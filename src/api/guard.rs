@@ -198,7 +198,9 @@ impl Guard {
     /// Logs a login that has failed, and makes the error for the caller.
     pub fn refuse_login(&self, caller: &Caller, why: &NoLogin) -> Failure {
         self.audit.refuse(caller.address, event(Identity::Anonymous, caller, "login"), why.to_string());
-        if matches!(why, NoLogin::UnknownToken | NoLogin::UnknownUser(_)) && (self.may_be_behind)() {
+        if matches!(why, NoLogin::UnknownToken | NoLogin::UnknownUser(_) | NoLogin::UnknownAccessKey)
+            && (self.may_be_behind)()
+        {
             // A client does not repeat a refused login, but after this error it asks another node.
             let state = "starting or cut off, and does not know this login: it is new, revoked or wrong";
             return Failure::early(Cause::NotServing(state.into()));
@@ -357,6 +359,22 @@ impl Guard {
             &format!("`read` or `write` for keyspace {keyspace:?}"),
         )?;
         known.ok_or_else(|| Failure::early(Cause::UnknownKeyspace(keyspace.into())))
+    }
+
+    /// Checks that a caller may learn the schema of a table, or that `map` has no such table. A right on all keyspaces allows both.
+    pub fn know_table(
+        &self,
+        map: &ClusterMap,
+        caller: &Caller,
+        what: &'static str,
+        name: &str,
+    ) -> Result<(), Failure> {
+        let who = self.identify(map, caller).map_err(|why| self.refuse_login(caller, &why))?;
+        if who.may(Need::Know(map.keyspace(name).map_or(map.next_keyspace, |known| known.id))) {
+            return Ok(());
+        }
+        let event = Event { keyspace: Some(name.to_owned()), ..event(who, caller, what) };
+        Err(self.deny(caller, event, &format!("`read` or `write` for keyspace {name:?}")))
     }
 
     /// Checks each item of a batch, and replaces those that are not allowed by their refusal. There is an entry for each item.

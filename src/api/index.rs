@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use crate::quorum::query::Row;
 use crate::types::index::{Build, Index};
+use crate::types::key::Key;
 use crate::types::policy::Level;
 use crate::version::entries::Filter;
 
@@ -19,8 +20,17 @@ pub struct QueryRequest {
     pub limit: Option<u64>,
     pub reverse: bool,
     pub cursor: Bytes,
+    /// Set exactly if the index is that of a DynamoDB table, whose terms other clients could not make.
+    pub of_table: Option<TableQuery>,
     pub r: Option<Level>,
     pub timeout: Duration,
+}
+
+/// What a query of a DynamoDB client has in place of the first cursor.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TableQuery {
+    /// The query begins after the entry of this term and key, which need not exist.
+    pub after: Option<(String, Key)>,
 }
 
 /// It can have a cursor and no rows.

@@ -54,7 +54,7 @@ use crate::telemetry::metrics::Metrics;
 use crate::telemetry::workers::{Work, WorkReport};
 use crate::tombstone::due::DueTombstones;
 use crate::types::error::{Cause, Failure, Invalid};
-use crate::types::ids::{LinkId, MapVersion, NodeId};
+use crate::types::ids::{KeyspaceId, LinkId, MapVersion, NodeId};
 use crate::types::policy::{Conflicts, Keyspace};
 use crate::types::time::WallMs;
 
@@ -200,6 +200,14 @@ pub trait SiteHandler: Guarded {
 pub trait RedisHandler: KvHandler {
     /// This node first, then the other members that answer and serve Redis clients, each with the `host:port` for them.
     fn redis_nodes(&self) -> Vec<(NodeId, String)>;
+}
+
+/// Serves DynamoDB clients. These two calls check no rights, so the front end must filter what it tells of them.
+pub trait TableHandler: IndexHandler + ClusterHandler {
+    /// Asks the other members for a newer cluster map, and returns the newest one.
+    fn fetch_map(&self) -> BoxFuture<'_, Arc<ClusterMap>>;
+    /// The names of a table's indexes that too few nodes have built for a query.
+    fn building_indexes(&self, map: Arc<ClusterMap>, table: KeyspaceId) -> BoxFuture<'_, BTreeSet<String>>;
 }
 
 /// What the command `status` shows about one node.
@@ -435,8 +443,16 @@ pub enum ChangeNodesError {
 pub struct UserRequest {
     pub name: String,
     pub change: UserChange,
-    /// The lifetime of a new token for the user, if one is wanted. `Some(None)` means for ever.
-    pub token: Option<Option<Duration>>,
+    pub token: Option<NewToken>,
+}
+
+/// A token that a user gets together with a change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NewToken {
+    /// `None` means for ever.
+    pub lifetime: Option<Duration>,
+    /// Whether it can also sign DynamoDB requests.
+    pub can_sign: bool,
 }
 
 /// The result of a change of a user.

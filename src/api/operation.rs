@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::dynamodb::write::{Change, ItemWrite};
 use crate::redis::value::is_valid;
 use crate::types::error::Invalid;
 use crate::types::limits::BATCH_BYTES;
@@ -29,6 +30,10 @@ pub enum Operation {
     Typed { kind: ValueKind, value: Bytes, condition: Option<Precondition> },
     /// Runs Redis commands.
     Redis(Arc<Program>),
+    /// Writes an item of a DynamoDB table.
+    Item(Arc<ItemWrite>),
+    /// Puts the stored JSON of an item into a DynamoDB table.
+    LoadItem(Bytes),
 }
 
 impl Operation {
@@ -55,7 +60,9 @@ impl Operation {
             | Operation::Add { .. }
             | Operation::Touch { .. }
             | Operation::Typed { .. }
-            | Operation::Redis(_) => None,
+            | Operation::Redis(_)
+            | Operation::Item(_)
+            | Operation::LoadItem(_) => None,
         }
     }
 
@@ -65,29 +72,37 @@ impl Operation {
             Operation::Delete => true,
             Operation::If { payload, .. } => *payload == Payload::Tombstone,
             Operation::Redis(program) => matches!(program.verb(), "del" | "unlink"),
-            Operation::Put(_) | Operation::Add { .. } | Operation::Touch { .. } | Operation::Typed { .. } => {
-                false
-            }
+            Operation::Item(write) => write.change == Change::Delete,
+            Operation::Put(_)
+            | Operation::LoadItem(_)
+            | Operation::Add { .. }
+            | Operation::Touch { .. }
+            | Operation::Typed { .. } => false,
         }
     }
 
     /// The name of the operation in the audit log and in `top`.
     pub fn verb(&self) -> &'static str {
         match self {
-            Operation::Put(_) | Operation::Typed { .. } => "put",
+            Operation::Put(_) | Operation::Typed { .. } | Operation::LoadItem(_) => "put",
             Operation::Delete => "delete",
             Operation::If { payload: Payload::Value(_), .. } => "put if",
             Operation::If { payload: Payload::Tombstone, .. } => "delete if",
             Operation::Add { .. } => "add",
             Operation::Touch { .. } => "touch",
             Operation::Redis(program) => program.verb(),
+            Operation::Item(write) => write.verb(),
         }
     }
 
     /// What the key must hold for the write to take effect. The bounds of an `add` are not a condition.
     pub fn condition(&self) -> Option<&Precondition> {
         match self {
-            Operation::Put(_) | Operation::Delete | Operation::Redis(_) => None,
+            Operation::Put(_)
+            | Operation::Delete
+            | Operation::Redis(_)
+            | Operation::Item(_)
+            | Operation::LoadItem(_) => None,
             Operation::If { condition, .. } => Some(condition),
             Operation::Add { condition, .. }
             | Operation::Touch { condition, .. }
@@ -98,19 +113,26 @@ impl Operation {
     /// Whether the answer tells something about what is stored.
     pub fn reads(&self) -> bool {
         match self {
-            Operation::Put(_) | Operation::Delete => false,
+            Operation::Put(_) | Operation::Delete | Operation::LoadItem(_) => false,
             Operation::If { .. } | Operation::Add { .. } | Operation::Touch { .. } => true,
             Operation::Typed { condition, .. } => condition.is_some(),
             Operation::Redis(program) => program.reads(),
+            Operation::Item(write) => write.reads(),
         }
     }
 
     /// The length of the new value, in bytes. It is 0 if the operation brings none.
     pub fn value_bytes(&self) -> usize {
         match self {
-            Operation::Put(value) | Operation::Typed { value, .. } => value.len(),
+            Operation::Put(value) | Operation::Typed { value, .. } | Operation::LoadItem(value) => {
+                value.len()
+            }
             Operation::If { payload, .. } => payload.bytes(),
-            Operation::Delete | Operation::Add { .. } | Operation::Touch { .. } | Operation::Redis(_) => 0,
+            Operation::Delete
+            | Operation::Add { .. }
+            | Operation::Touch { .. }
+            | Operation::Redis(_)
+            | Operation::Item(_) => 0,
         }
     }
 
@@ -120,10 +142,11 @@ impl Operation {
 
     /// The size of the new value and the condition together, or that of the Redis program, in bytes.
     pub fn bytes(&self) -> usize {
-        if let Operation::Redis(program) = self {
-            return program.bytes();
+        match self {
+            Operation::Redis(program) => program.bytes(),
+            Operation::Item(write) => write.bytes(),
+            _ => self.value_bytes() + self.condition_bytes(),
         }
-        self.value_bytes() + self.condition_bytes()
     }
 
     /// Refuses an operation that is too large, or that could never take effect.

@@ -113,7 +113,7 @@ pub struct ConditionalDone {
     pub current: Option<Live>,
     /// The sum of an `add`, or the number that is there.
     pub number: i64,
-    /// Set exactly if the operation was a Redis program. If its reply is lost, the write fails.
+    /// Set exactly if the operation was a Redis program or the write of an item. If its reply is lost, the write fails.
     pub reply: Option<ProgramReply>,
 }
 
@@ -191,10 +191,21 @@ pub struct ScanRequest {
     pub skip_damaged: bool,
     /// The cursor that the client sent, to continue an earlier scan. Empty to begin a new one.
     pub cursor: Bytes,
+    /// Narrows a scan of the whole keyspace.
+    pub segment: Option<ScanSegment>,
     /// How many replicas must answer for each page. If it is not given, the keyspace decides.
     pub r: Option<Level>,
     /// The time within which each page must be read.
     pub timeout: Duration,
+}
+
+/// A part of a keyspace.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ScanSegment {
+    pub first: PartitionId,
+    pub last: PartitionId,
+    /// The part begins after this key of the first partition. The key need not exist.
+    pub after: Option<Key>,
 }
 
 /// The first byte of a cursor that names a partition and a slot in it, each in two bytes. The scan of a whole keyspace begins there.

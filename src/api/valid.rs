@@ -15,7 +15,7 @@ use crate::ring::layout::DEFAULT_KEYSPACE;
 use crate::types::error::{Failure, Invalid};
 use crate::types::key::check_partition_key;
 use crate::types::limits;
-use crate::types::policy::check_name;
+use crate::types::policy::{check_long_name, check_name};
 
 /// A request that keeps all rules of this file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub fn keyspace(name: String) -> Result<String, Invalid> {
     if name.is_empty() {
         return Ok(DEFAULT_KEYSPACE.into());
     }
-    check_name("keyspace", &name)?;
+    check_long_name("keyspace", &name)?;
     Ok(name)
 }
 
@@ -128,7 +128,7 @@ impl Valid<ScanRequest> {
 impl QueryRequest {
     /// What depends on the index, and the cursor, are checked by the coordinator.
     pub fn validate(self) -> Result<Valid<QueryRequest>, Invalid> {
-        check_name("index", &self.index)?;
+        check_long_name("index", &self.index)?;
         self.partition_key.iter().try_for_each(|key| check_partition_key(key))?;
         let filter = &self.filter;
         for (field, term) in

@@ -9,7 +9,7 @@ use super::error::BackupError;
 use super::history::{History, Selection};
 use super::hold::{BACKUP_WITHIN, Hold, Needs};
 use super::manifest::{Job, JobName, Saved};
-use super::names::{ChainName, ManifestName, hash};
+use super::names::{ChainName, ManifestName, hash, label};
 use super::observer::Observer;
 use super::store::Store;
 use crate::proto::KeyspaceInfo;
@@ -68,13 +68,15 @@ impl Base {
             }
         }
         drop(files);
-        let mut chains = chains(store).await?;
-        chains.retain(|chain| wanted.iter().any(|info| info.name == chain.keyspace));
+        let chains = chains(store).await?;
+        let by_label: BTreeMap<String, &String> =
+            wanted.iter().map(|info| (label(&info.name), &info.name)).collect();
         let mut stopped = BTreeMap::new();
         for chain in &chains {
-            let finished = last.keyspaces.get(&chain.keyspace).map_or(searched_to, |(number, _)| *number);
+            let Some(&name) = by_label.get(&chain.label) else { continue };
+            let finished = last.keyspaces.get(name).map_or(searched_to, |(number, _)| *number);
             if chain.backup > finished {
-                stopped.insert(chain.keyspace.clone(), chain.clone());
+                stopped.insert(name.clone(), chain.clone());
             }
         }
         last.keyspaces.retain(|name, _| wanted.iter().any(|info| info.name == *name && info.feed));
@@ -131,7 +133,7 @@ async fn take_younger_chains(
     last: &mut Selection,
 ) -> Result<bool, BackupError> {
     let is_younger = |chain: &ChainName, last: &Selection| {
-        last.keyspaces.get(&chain.keyspace).is_some_and(|(_, saved)| *chain > saved.chain)
+        last.keyspaces.values().any(|(_, saved)| chain.label == saved.chain.label && *chain > saved.chain)
     };
     let numbers: BTreeSet<u32> =
         chains.iter().filter(|chain| is_younger(chain, last)).map(|chain| chain.backup).collect();

@@ -5,16 +5,19 @@ use std::collections::BTreeSet;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::names::{ChainName, ManifestName, SegmentName, check_hash, hash};
+use super::names::{ChainName, ManifestName, SegmentName, check_hash, hash, label};
+use crate::dynamodb::table::Table;
 use crate::types::index::Index;
-use crate::types::limits::{ACCESS_BYTES, N_MAX};
-use crate::types::policy::{Conflicts, check_name};
+use crate::types::limits::{ACCESS_BYTES, N_MAX, NAME_BYTES};
+use crate::types::policy::{Conflicts, check_long_name, check_name};
 use crate::types::time::WallMs;
 
 /// The version of manifests and segments. A new kind of record needs a new version too.
 pub const FORMAT: u32 = 1;
 /// The version of a segment that has a collection. Other files keep the first one, so that older releases read them.
 pub const COLLECTIONS_FORMAT: u32 = 2;
+/// The version of a manifest that has a DynamoDB table or a long name. An older release would restore a table without its schema.
+pub const TABLES_FORMAT: u32 = 3;
 /// Users and rights are much longer in JSON than in the cluster map.
 pub const MANIFEST_BYTES: usize = 32 * ACCESS_BYTES;
 /// Changes of this size never end a chain. Otherwise each backup of a small keyspace would begin a new one.
@@ -90,6 +93,9 @@ pub struct Settings {
     /// Releases below level 8 don't write these, and restore the keyspace without them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub indexes: Vec<Index>,
+    /// The schema of a DynamoDB table. It has the table's indexes, so `indexes` is empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub table: Option<Table>,
 }
 
 /// The end of a chain at some moment, with all that is needed to extend it.
@@ -160,6 +166,16 @@ impl Manifest {
         Manifest { complete: false, ..self }
     }
 
+    /// The oldest format that can hold this manifest.
+    pub fn needed_format(&self) -> u32 {
+        let leaves_out_long_name = self.left_out.iter().any(|name| name.len() > NAME_BYTES);
+        if leaves_out_long_name || self.keyspaces.iter().any(Saved::has_table_or_long_name) {
+            TABLES_FORMAT
+        } else {
+            FORMAT
+        }
+    }
+
     pub fn encode(&self) -> (ManifestName, Vec<u8>) {
         let mut bytes = serde_json::to_vec(self).expect("JSON can hold each field");
         bytes.push(b'\n');
@@ -168,18 +184,18 @@ impl Manifest {
 
     /// The error continues a sentence that begins with the file.
     pub fn decode(name: ManifestName, bytes: &[u8]) -> Result<Manifest, String> {
-        check_hash(bytes, name.hash).map_err(|damage| match check_format(bytes, FORMAT) {
+        check_hash(bytes, name.hash).map_err(|damage| match check_format(bytes, TABLES_FORMAT) {
             Ok(()) => damage,
             Err(newer) => format!("{damage}. Or it {newer}"),
         })?;
-        let manifest: Manifest = from_json(bytes, FORMAT)?;
+        let manifest: Manifest = from_json(bytes, TABLES_FORMAT)?;
         if (manifest.number, manifest.ended_ms) != (name.number, name.ended) {
             return Err("was renamed: it has another number or time than its name".into());
         }
         check_name("cluster", &manifest.cluster).map_err(|invalid| format!("is not valid: {invalid}"))?;
         let mut left_out = manifest.left_out.iter();
         left_out
-            .try_for_each(|name| check_name("left_out", name))
+            .try_for_each(|name| check_long_name("left_out", name))
             .map_err(|invalid| format!("is not valid: {invalid}"))?;
         let is_sorted = manifest.keyspaces.is_sorted_by(|a, b| a.name < b.name);
         if !is_sorted || !manifest.keyspaces.iter().all(Saved::is_valid) {
@@ -192,10 +208,18 @@ impl Manifest {
 }
 
 impl Saved {
+    /// Whether it needs [`TABLES_FORMAT`], and a cluster at level 12.
+    pub fn has_table_or_long_name(&self) -> bool {
+        let mut names = self.settings.indexes.iter().map(|index| &index.name).chain([&self.name]);
+        self.settings.table.is_some() || names.any(|name| name.len() > NAME_BYTES)
+    }
+
     fn is_valid(&self) -> bool {
         let Settings { n, r, w, ref audit, .. } = self.settings;
         let has_quorums = n <= N_MAX.into() && (1..=n).contains(&r) && (1..=n).contains(&w);
-        self.name == self.chain.keyspace
+        check_long_name("name", &self.name).is_ok()
+            && label(&self.name) == self.chain.label
+            && self.settings.table.iter().all(|table| table.validate().is_ok())
             && has_quorums
             && ["off", "writes", "all"].contains(&audit.as_str())
             && self.settings.indexes.iter().all(|index| index.validate().is_ok())
@@ -228,9 +252,10 @@ impl Manifest {
                 audit: "off".into(),
                 feed: true,
                 indexes: Vec::new(),
+                table: None,
             },
             mark_ms: ended_ms,
-            chain: ChainName { backup: number, began: ended_ms, nonce: 0, keyspace: name.to_string() },
+            chain: ChainName { backup: number, began: ended_ms, nonce: 0, label: label(name) },
             tip: Tip::default(),
             incremental: false,
             records: 0,
@@ -261,7 +286,7 @@ mod tests {
         let (name, bytes) = manifest.encode();
         assert_eq!(Manifest::decode(name, &bytes), Ok(manifest));
         for (from, to, why) in [
-            ("\"format\":1", "\"format\":2", "newer"),
+            ("\"format\":1", "\"format\":4", "newer"),
             ("\"number\":1", "\"number\":2", "renamed"),
             ("-carts", "-carts/../../..", "not a name inside"),
             ("\"segment\":null", "\"segment\":\"../../other\"", "not a name inside"),

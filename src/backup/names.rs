@@ -7,7 +7,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::text::escape::excerpt;
-use crate::types::policy::check_name;
+use crate::types::policy::check_long_name;
 use crate::types::time::WallMs;
 
 pub const MANIFESTS: &str = "manifests";
@@ -18,6 +18,16 @@ pub const HOLD: &str = "hold-";
 /// The first 128 bits of BLAKE3.
 pub fn hash(bytes: &[u8]) -> u128 {
     u128::from_be_bytes(*blake3::hash(bytes).as_bytes().first_chunk().expect("a hash has 32 bytes"))
+}
+
+/// How the folder of a chain names its keyspace. A file name has at most 255 bytes, so a long name ends with its hash instead. Such a
+/// label is longer than any name that stays whole, so two keyspaces never have the same one.
+pub fn label(keyspace: &str) -> String {
+    const WHOLE_BYTES: usize = 128;
+    if keyspace.len() <= WHOLE_BYTES {
+        return keyspace.to_owned();
+    }
+    format!("{keyspace:.WHOLE_BYTES$}.{:032x}", hash(keyspace.as_bytes()))
 }
 
 pub fn check_hash(bytes: &[u8], expected: u128) -> Result<(), String> {
@@ -45,7 +55,8 @@ pub struct ChainName {
     pub backup: u32,
     pub began: WallMs,
     pub nonce: u32,
-    pub keyspace: String,
+    /// The [`label`] of the keyspace.
+    pub label: String,
 }
 
 /// A file in the folder of a chain.
@@ -81,8 +92,8 @@ impl ChainName {
         let backup = parts.next()?.parse().ok()?;
         let began = WallMs(parts.next()?.parse().ok()?);
         let nonce = u32::from_str_radix(parts.next()?, 16).ok()?;
-        let keyspace = parts.next().filter(|name| check_name("keyspace", name).is_ok())?.to_owned();
-        spelled(ChainName { backup, began, nonce, keyspace }, text)
+        let label = parts.next().filter(|name| check_long_name("keyspace", name).is_ok())?.to_owned();
+        spelled(ChainName { backup, began, nonce, label }, text)
     }
 
     pub fn path(&self) -> String {
@@ -112,7 +123,7 @@ impl fmt::Display for ManifestName {
 
 impl fmt::Display for ChainName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:08}-{}-{:08x}-{}", self.backup, self.began.0, self.nonce, self.keyspace)
+        write!(f, "{:08}-{}-{:08x}-{}", self.backup, self.began.0, self.nonce, self.label)
     }
 }
 

@@ -225,7 +225,7 @@ impl Pruner<'_> {
         let is_abandoned = |chain: &ChainName| match &self.wish {
             Wish::Old { keep_ms, scope } => {
                 let until = chain.began.0.saturating_add(millis(BACKUP_WITHIN).max(*keep_ms));
-                scope.has(&chain.keyspace) && (self.with_stopped || until < plan.now.0)
+                scope.has_chain(chain) && (self.with_stopped || until < plan.now.0)
             }
             Wish::Named { .. } => false,
         };

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use super::hold::Needs;
 use super::manifest::{Job, JobName, Manifest};
-use super::names::{ChainName, ManifestName};
+use super::names::{ChainName, ManifestName, label};
 use crate::types::time::WallMs;
 
 /// What the rule needs of a manifest. Those of a whole place are in memory at once.
@@ -33,6 +33,8 @@ pub struct Backup {
 #[derive(Debug, Clone)]
 pub struct Part {
     pub chain: Arc<ChainName>,
+    /// The name of the keyspace, if the label of the chain has only its beginning.
+    long_name: Option<Box<str>>,
     /// The number of its last file.
     pub files: u32,
     pub is_damaged: bool,
@@ -73,6 +75,12 @@ enum Content<'a> {
     AllKeyspaces,
 }
 
+impl Part {
+    pub fn keyspace(&self) -> &str {
+        self.long_name.as_deref().unwrap_or(&self.chain.label)
+    }
+}
+
 impl Backup {
     /// `chains` lets the backups of a chain share its name.
     pub fn of(name: ManifestName, manifest: Manifest, chains: &mut BTreeSet<Arc<ChainName>>) -> Backup {
@@ -83,13 +91,14 @@ impl Backup {
             let chain = chains.get(&saved.chain).cloned().unwrap_or_else(|| Arc::new(saved.chain));
             chains.insert(chain.clone());
             let files = saved.tip.segment.map_or(0, |last| last.number);
-            parts.push(Part { chain, files, is_damaged: false });
+            let long_name = if saved.name == chain.label { None } else { Some(saved.name.into()) };
+            parts.push(Part { chain, long_name, files, is_damaged: false });
         }
         Backup { name, mark, cluster, complete, has_users: users.is_some(), job, parts }
     }
 
     pub fn keyspaces(&self) -> impl Iterator<Item = &str> {
-        self.parts.iter().map(|part| part.chain.keyspace.as_str())
+        self.parts.iter().map(Part::keyspace)
     }
 
     fn contents(&self) -> impl Iterator<Item = Content<'_>> {
@@ -103,7 +112,7 @@ impl Verdict {
     pub fn takes(&self, part: &Part) -> bool {
         match self {
             Verdict::Stays | Verdict::Newest(_) | Verdict::Restored => false,
-            Verdict::Shrinks(kept) => !kept.contains(&part.chain.keyspace),
+            Verdict::Shrinks(kept) => !kept.contains(part.keyspace()),
             Verdict::Goes => true,
         }
     }
@@ -112,6 +121,10 @@ impl Verdict {
 impl Scope {
     pub fn has(&self, keyspace: &str) -> bool {
         self.keyspaces.as_ref().is_none_or(|own| own.contains(keyspace))
+    }
+
+    pub fn has_chain(&self, chain: &ChainName) -> bool {
+        self.keyspaces.as_ref().is_none_or(|own| own.iter().any(|name| label(name) == chain.label))
     }
 
     fn owns(&self, backup: &Backup, now: WallMs) -> bool {
@@ -190,7 +203,7 @@ pub fn decide(backups: &[Backup], wish: &Wish, restores: &BTreeSet<u128>, now: W
         let is_restored = verdict != Verdict::Stays && restored.contains(&backup.name);
         let verdict = if is_restored { Verdict::Restored } else { verdict };
         let good = backup.parts.iter().filter(|part| !part.is_damaged && !verdict.takes(part));
-        has_good.extend(good.map(|part| (cluster, part.chain.keyspace.as_str())));
+        has_good.extend(good.map(|part| (cluster, part.keyspace())));
         verdicts.push(verdict);
     }
     verdicts
@@ -202,7 +215,7 @@ pub fn relied_on(backups: &[Backup], verdicts: &[Verdict]) -> Vec<(ManifestName,
     let mut newest: BTreeMap<_, (ManifestName, &Part, Option<u32>)> = BTreeMap::new();
     for (backup, verdict) in backups.iter().zip(verdicts) {
         for part in &backup.parts {
-            let key = (&backup.cluster, &part.chain.keyspace);
+            let key = (&backup.cluster, &part.chain.label);
             if !verdict.takes(part) && !part.is_damaged {
                 newest.entry(key).or_insert((backup.name, part, None));
             } else if let Some((_, good, shared)) = newest.get_mut(&key).filter(|_| verdict.takes(part)) {
@@ -227,7 +240,7 @@ pub fn unneeded(
     let mut saved_by = BTreeMap::new();
     for (backup, verdict) in backups.iter().zip(verdicts) {
         for part in &backup.parts {
-            saved_by.entry(&part.chain.keyspace).or_insert(backup.name.number);
+            saved_by.entry(&part.chain.label).or_insert(backup.name.number);
             if verdict.takes(part) {
                 ended.insert(&*part.chain);
             } else {
@@ -237,7 +250,7 @@ pub fn unneeded(
     }
     let all_saved_by = backups.iter().find(|backup| backup.complete).map(|backup| backup.name.number);
     chains.retain(|chain| {
-        let is_replaced = Some(chain.backup) <= saved_by.get(&chain.keyspace).copied().max(all_saved_by);
+        let is_replaced = Some(chain.backup) <= saved_by.get(&chain.label).copied().max(all_saved_by);
         (ended.contains(chain) || is_replaced || is_abandoned(chain))
             && !holds.iter().any(|hold| hold.has(chain))
     });

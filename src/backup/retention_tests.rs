@@ -97,7 +97,7 @@ proptest! {
             let verdicts = decide(&seen, &wish(code, &seen), &BTreeSet::new(), WallMs(now));
             for (backup, verdict) in seen.iter().zip(&verdicts) {
                 let manifest = rest.iter_mut().find(|one| one.number == backup.name.number).expect("it stays in the list");
-                let is_taken = |name: &String| backup.parts.iter().any(|part| part.chain.keyspace == *name && verdict.takes(part));
+                let is_taken = |name: &String| backup.parts.iter().any(|part| part.keyspace() == name && verdict.takes(part));
                 manifest.keyspaces.retain(|saved| !is_taken(&saved.name));
             }
         }
@@ -137,7 +137,7 @@ proptest! {
     ) {
         let seen = backups(&all);
         let verdicts = decide(&seen, &wish(code, &seen), &BTreeSet::new(), WallMs(20));
-        let chain = |backup, at: usize, nonce| ChainName { backup, began: WallMs(0), nonce, keyspace: KEYSPACES[at].into() };
+        let chain = |backup, at: usize, nonce| ChainName { backup, began: WallMs(0), nonce, label: KEYSPACES[at].into() };
         let held: BTreeSet<_> = held.into_iter().map(|(backup, at)| chain(backup, at, 0)).collect();
         let [running, stopped] = [chain(1, 0, 7), chain(all[0].number + 1, 0, 8)];
         let chains = chains_of(&all).into_iter().chain([running, stopped]).collect();

@@ -63,7 +63,7 @@ pub enum IndexVerb {
 }
 
 /// The same index for `quoral-client`.
-pub fn new_index(Index { name, field, is_number, is_per_key }: &Index) -> NewIndex {
+pub fn new_index(Index { name, field, is_number, is_per_key, .. }: &Index) -> NewIndex {
     let new = if *is_number { NewIndex::number(name, field) } else { NewIndex::text(name, field) };
     if *is_per_key { new.per_key() } else { new }
 }
@@ -140,7 +140,13 @@ impl IndexVerb {
         };
         match self {
             IndexVerb::Create { name, field, number, per_key, wait } => {
-                let index = Index { name: name.clone(), field, is_number: number, is_per_key: per_key };
+                let index = Index {
+                    name: name.clone(),
+                    field,
+                    is_number: number,
+                    is_per_key: per_key,
+                    attributes: None,
+                };
                 index.validate()?;
                 keyspace.create_index(new_index(&index)).await?;
                 if wait {

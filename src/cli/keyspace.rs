@@ -187,6 +187,7 @@ impl CreateArgs {
         let request = proto::CreateKeyspaceRequest {
             feed: self.feed,
             restoring: String::new(),
+            table: String::new(),
             name: self.name,
             conflicts: self.conflicts,
             n: self.n.unwrap_or(0),
@@ -351,6 +352,7 @@ fn to_json(keyspace: &proto::KeyspaceInfo) -> Value {
         "audit": audit(keyspace),
         "feed": keyspace.feed,
         "restoring": (!keyspace.restoring.is_empty()).then_some(&keyspace.restoring),
+        "dynamodb": !keyspace.table.is_empty(),
     })
 }
 
@@ -383,6 +385,7 @@ fn to_text(keyspaces: &[proto::KeyspaceInfo]) -> String {
     };
     add_if_used("AUDIT", "off", audit);
     add_if_used("FEED", "no", |keyspace| if keyspace.feed { "yes" } else { "no" });
+    add_if_used("DYNAMODB", "no", |keyspace| if keyspace.table.is_empty() { "no" } else { "yes" });
     add_if_used("RESTORING", "no", |keyspace| if keyspace.restoring.is_empty() { "no" } else { "yes" });
     columns::table(&head, &rows)
 }
@@ -400,6 +403,7 @@ mod tests {
         let keyspace = proto::KeyspaceInfo {
             feed: false,
             restoring: String::new(),
+            table: String::new(),
             audit: "off".into(),
             id: 2,
             name: "carts".into(),
@@ -413,7 +417,7 @@ mod tests {
         let json = to_json(&keyspace);
         let expected = json!({
             "conflicts": "siblings", "id": 2, "n": 3, "name": "carts", "r": 2, "sloppy": true,
-            "ttl_ms": 5_400_000, "w": 2, "audit": "off", "feed": false, "restoring": null,
+            "ttl_ms": 5_400_000, "w": 2, "audit": "off", "feed": false, "restoring": null, "dynamodb": false,
         });
         assert_eq!(json, expected);
         assert_eq!(

@@ -36,6 +36,8 @@ use super::reader::{self, Batch, Chunk, Location, Options, Reader};
 use super::repeats::Repeats;
 use super::request::{conflicts, keyspace};
 use super::sender::Sender;
+use crate::dynamodb::table::Table;
+use crate::proto::KeyspaceInfo;
 use crate::text::rows::Row;
 use crate::types::key::Key;
 use crate::types::limits;
@@ -54,6 +56,7 @@ const TICK: Duration = Duration::from_millis(100);
   quoral load rows.ndjson
   quoral load rows.ndjson --endpoints 127.0.0.1:7400,127.0.0.1:7410
   quoral load products.csv.gz --key-field sku
+  quoral load orders.json --dynamodb --keyspace Orders
   quoral load orders.json --dynamodb --key-field pk --sort-field sk
   jq -Rc '{key: ., value: \"\"}' /usr/share/dict/words | quoral load -
 
@@ -81,8 +84,10 @@ pub struct LoadArgs {
     /// Take the expiry time from this field or column, in seconds since 1970.
     #[arg(long, value_name = "NAME", requires = "key_field", value_parser = NonEmptyStringValueParser::new())]
     expiry_field: Option<String>,
-    /// Read DynamoDB's typed JSON or its console's CSV, and store plain JSON.
-    #[arg(long, requires = "key_field")]
+    /// Read DynamoDB's typed JSON or its console's CSV.
+    ///
+    /// A DynamoDB table keeps all types, and knows its keys. Any other keyspace gets plain JSON, and needs --key-field.
+    #[arg(long)]
     dynamodb: bool,
     /// Number of rows in flight.
     #[arg(long, value_name = "ROWS", default_value_t = 64)]
@@ -193,11 +198,6 @@ impl LoadArgs {
         // The file is opened before the cluster is asked, so that a wrong name is reported at once.
         let export = if self.piped() { None } else { Export::at(&self.file)? };
         let export = export.as_ref();
-        if export.is_some() && self.key_field.is_none() {
-            return Err(CliError::usage(
-                "an export of DynamoDB does not name its keys: add --key-field, and --sort-field if the table has a sort key",
-            ));
-        }
         let size =
             std::fs::metadata(&self.file).ok().filter(|m| m.is_file() && !self.piped()).map(|m| m.len());
         let size = export.map(|export| export.bytes).or(size);
@@ -211,9 +211,9 @@ impl LoadArgs {
         };
         let checkpoint =
             size.map(|_| Checkpoint::of(export.map_or(&self.file, |export| &export.manifest), owner));
-        let reader = self.reader(file, export, checkpoint.as_ref())?;
+        let reader = self.reader(file, export, self.options(export, &info)?, checkpoint.as_ref())?;
         let conflicts = conflicts(&info)?;
-        let sender = Arc::new(Sender::new(global, &known.endpoints, conflicts, self.w, self.row_timeout)?);
+        let sender = Arc::new(Sender::new(global, &known.endpoints, &info, self.w, self.row_timeout)?);
         let from = reader.point().clone();
         let share = size.map_or(0.0, |size| from.offset as f64 / (size as f64 * reader.expansion()).max(1.0));
         let mut load = Load {
@@ -227,7 +227,7 @@ impl LoadArgs {
                 Conflicts::Lww | Conflicts::Cas => Some(Repeats::default()),
                 Conflicts::Siblings => None,
             },
-            unused_expiry_field: self.expiry_field.clone(),
+            unused_expiry_field: if info.table.is_empty() { self.expiry_field.clone() } else { None },
             is_resumed: from.rows > 0,
             waiting: VecDeque::new(),
             in_flight: JoinSet::new(),
@@ -267,22 +267,38 @@ impl LoadArgs {
         }
     }
 
-    /// Makes a reader that begins at the checkpoint of an earlier load of this file, or at the start if there
-    /// is no checkpoint.
-    fn reader(
-        &self,
-        file: Stream,
-        export: Option<&Export>,
-        checkpoint: Option<&Checkpoint>,
-    ) -> Result<Reader, CliError> {
+    fn options(&self, export: Option<&Export>, keyspace: &KeyspaceInfo) -> Result<Options, CliError> {
         let options = Options {
             skip_bad: self.skip_bad,
             key_field: self.key_field.clone(),
             sort_field: self.sort_field.clone(),
             expiry_field: self.expiry_field.clone(),
             dynamodb: self.dynamodb || export.is_some(),
+            table_key: None,
             items: export.map(|export| export.items),
         };
+        let name = &keyspace.name;
+        match Table::from_json(&keyspace.table)? {
+            Some(table) => options
+                .for_table(table)
+                .map_err(|why| CliError::usage(format!("{name:?} is a DynamoDB table, {why}"))),
+            None if options.dynamodb && self.key_field.is_none() => Err(CliError::usage(format!(
+                "{name:?} is not a DynamoDB table, so the keys of the items are not known: name a table with --keyspace, \
+                 or add --key-field, and --sort-field if they have a sort key"
+            ))),
+            None => Ok(options),
+        }
+    }
+
+    /// Makes a reader that begins at the checkpoint of an earlier load of this file, or at the start if there
+    /// is no checkpoint.
+    fn reader(
+        &self,
+        file: Stream,
+        export: Option<&Export>,
+        options: Options,
+        checkpoint: Option<&Checkpoint>,
+    ) -> Result<Reader, CliError> {
         let begin =
             |file| Reader::new(file, options.clone()).map_err(|error| CliError::io(&self.name(), &error));
         let mut reader = begin(file)?;

@@ -17,6 +17,7 @@ pub mod export;
 mod foreign;
 mod json;
 mod table;
+mod table_row;
 
 use std::io::{self, ErrorKind};
 use std::{fmt, thread};
@@ -27,6 +28,8 @@ use self::json::Json;
 use self::table::Table;
 use super::checkpoint::LoadPoint;
 use super::input::{Stream, Text, invalid};
+use crate::dynamodb::keys::KeySchema;
+use crate::dynamodb::table::Table as Schema;
 use crate::text::escape::excerpt;
 use crate::text::rows::{self, Row};
 use crate::types::error::Invalid;
@@ -89,28 +92,62 @@ pub struct Options {
     pub expiry_field: Option<String>,
     /// The rows are items of DynamoDB. This and the two fields above need `key_field`.
     pub dynamodb: bool,
+    /// Set if the items go into a DynamoDB table, and keep their types.
+    pub table_key: Option<KeySchema>,
     /// How many rows a manifest has promised.
     pub items: Option<u64>,
 }
 
 impl Options {
+    /// The options for a load into a DynamoDB table. Without `dynamodb`, the rows must be those of a dump of such a table.
+    pub fn for_table(self, schema: Schema) -> Result<Options, &'static str> {
+        if !self.dynamodb {
+            return if self.key_field.is_some() {
+                Err("which takes only typed items: add --dynamodb")
+            } else {
+                Ok(self)
+            };
+        }
+        let key_field = Some(schema.key.partition.name.clone());
+        let sort_field = schema.key.sort.as_ref().map(|sort| sort.name.clone());
+        let differs = |given: &Option<String>, own: &Option<String>| given.is_some() && given != own;
+        if differs(&self.key_field, &key_field)
+            || differs(&self.sort_field, &sort_field)
+            || differs(&self.expiry_field, &schema.ttl_attribute)
+        {
+            return Err(
+                "whose schema names its keys and its TTL: leave out --key-field, --sort-field and --expiry-field",
+            );
+        }
+        Ok(Options { key_field, sort_field, table_key: Some(schema.key), ..self })
+    }
+
+    fn row_of_item(&self, item: &dynamodb::Item) -> Result<Row, Invalid> {
+        match &self.table_key {
+            Some(key) => table_row::of(item, key),
+            None => {
+                self.refine(rows::parse(dynamodb::plain(item).get().as_bytes(), self.key_field.as_deref())?)
+            }
+        }
+    }
+
     fn row_of_json(&self, json: &[u8]) -> Result<Row, Invalid> {
-        let item = self.dynamodb.then(|| dynamodb::from_json(json)).transpose()?;
-        self.refine(rows::parse(
-            item.as_ref().map_or(json, |item| item.get().as_bytes()),
-            self.key_field.as_deref(),
-        )?)
+        if self.dynamodb {
+            return self.row_of_item(&dynamodb::from_json(json)?);
+        }
+        self.refine(rows::parse(json, self.key_field.as_deref())?)
     }
 
     fn row_of_cells(&self, cells: Vec<(String, &str)>) -> Result<Row, Invalid> {
         let key_field = self.key_field.as_deref();
-        self.refine(match self.dynamodb {
-            true => rows::parse(
-                console::item(cells, key_field, self.sort_field.as_deref())?.get().as_bytes(),
-                key_field,
-            )?,
-            false => rows::from_cells(cells, key_field)?,
-        })
+        if !self.dynamodb {
+            return self.refine(rows::from_cells(cells, key_field)?);
+        }
+        if self.table_key.is_some() && !console::has_types(&cells, key_field) {
+            let problem = "has no types, so a table would get strings in place of numbers; load an export, or the output of `aws dynamodb scan`";
+            return Err(Invalid::new("the CSV of today's console", problem));
+        }
+        self.row_of_item(&console::item(cells, key_field, self.sort_field.as_deref())?)
     }
 
     /// The separator of this line, if the line is a header.

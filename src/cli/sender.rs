@@ -26,12 +26,14 @@ use tokio::time::{Instant, sleep};
 use super::client::{self, Worst};
 use super::global::Global;
 use super::output::{CliError, Exit};
+use super::request::conflicts;
 use super::request::{client_key, client_level, millis, put_level};
 use crate::clock::{Clock as _, SystemClock};
 use crate::proto;
 use crate::text::rows::Row;
 use crate::types::limits::LOAD_ROWS_NAMED;
 use crate::types::policy::{Conflicts, Level};
+use crate::wire::conditional::ITEM_TYPE;
 
 /// The first pause before a row is sent again. The pause doubles with each attempt.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
@@ -44,6 +46,8 @@ pub struct Sender {
     pipeline: Pipeline,
     keyspace: Keyspace,
     conflicts: Conflicts,
+    /// Whether the keyspace is a DynamoDB table, which refuses plain puts.
+    is_table: bool,
     w: Option<Level>,
     /// The longest time for one attempt to send a row.
     timeout: Duration,
@@ -80,16 +84,18 @@ impl Sender {
     pub fn new(
         global: &Global,
         endpoints: &[String],
-        conflicts: Conflicts,
+        keyspace: &proto::KeyspaceInfo,
         w: Option<Level>,
         row_timeout: Duration,
     ) -> Result<Sender, CliError> {
+        let conflicts = conflicts(keyspace)?;
         let client = client::routed(endpoints, global.timeout(), &global.access()?)?;
         Ok(Sender {
             pipeline: client.pipeline(),
             keyspace: client.keyspace(global.keyspace()),
             client,
             conflicts,
+            is_table: !keyspace.table.is_empty(),
             w,
             timeout: global.timeout(),
             row_timeout,
@@ -155,8 +161,8 @@ impl Sender {
             self.left_out.fetch_add(1, Ordering::Relaxed);
             return Ok(false);
         }
-        if let Some(collection) = row.kind.collection() {
-            return self.put_typed(row, collection, ttl, end).await.map(|()| true);
+        if let Some(kind) = row.kind.collection().or(self.is_table.then_some(ITEM_TYPE)) {
+            return self.put_typed(row, kind, ttl, end).await.map(|()| true);
         }
         if self.conflicts == Conflicts::Siblings {
             let found = self.pipeline.get(self.keyspace.get(key.clone()).timeout(self.within(end))).await?;
@@ -189,7 +195,7 @@ impl Sender {
     async fn put_typed(
         &self,
         row: &Row,
-        collection: &str,
+        kind: &str,
         ttl: Option<Duration>,
         end: Instant,
     ) -> Result<(), CliError> {
@@ -202,14 +208,13 @@ impl Sender {
             acks: self.w.map(put_level),
             ..Default::default()
         };
-        let request = &proto::PutTypedRequest { put: Some(put), r#type: collection.into() };
+        let request = &proto::PutTypedRequest { put: Some(put), r#type: kind.into() };
         let send =
             |attempt: Attempt| async move { attempt.kv().put_typed(attempt.request(request.clone())).await };
         match self.client.call_within(Op::Write, self.within(end), send).await {
             Err(error) if error.code == Code::Unimplemented => {
-                let message = format!(
-                    "a {collection} needs a cluster at format level 9, but a node runs an older release"
-                );
+                let message =
+                    format!("a {kind} needs a cluster at format level 9, but a node runs an older release");
                 Err(CliError { message, ..error.into() })
             }
             answer => Ok(answer.map(drop)?),

@@ -93,13 +93,18 @@ To replace a token without a pause: add one, give it to the programs, and then
 revoke the old one.")]
 pub enum TokenVerb {
     /// Make one more token, and print it.
-    #[command(after_help = "Examples:\n  quoral user token add shop --expires 90d")]
+    #[command(
+        after_help = "Examples:\n  quoral user token add shop --expires 90d\n  quoral user token add shop --dynamodb"
+    )]
     Add {
         /// Name of the user.
         name: String,
         /// Lifetime of the token, such as 12h or 90d. [default: for ever]
         #[arg(long, value_name = "TIME", value_parser = parse_lifetime)]
         expires: Option<Duration>,
+        /// Let the token sign DynamoDB requests too: its id is the access key, and the token is the secret key.
+        #[arg(long)]
+        dynamodb: bool,
     },
     /// List the ids of a user's tokens, and when they expire.
     #[command(after_help = "Examples:\n  quoral user token list shop")]
@@ -194,10 +199,14 @@ impl UserVerb {
 impl TokenVerb {
     async fn run(self, global: &Global, client: &Client) -> CliResult {
         match self {
-            TokenVerb::Add { name, expires } => {
-                let request = proto::AddTokenRequest { name, expires_in_ms: expires.map_or(0, millis) };
+            TokenVerb::Add { name, expires, dynamodb } => {
+                let request =
+                    proto::AddTokenRequest { name, expires_in_ms: expires.map_or(0, millis), dynamodb };
                 let send = |mut users: Users, request| async move { users.add_token(request).await };
                 let changed = client.call_users(Op::Write, request, send).await;
+                if dynamodb && let Ok(changed) = &changed {
+                    note_signing(changed)?;
+                }
                 report(global, changed, Change::Allows, tokens_now)
             }
             TokenVerb::List { name } => {
@@ -215,6 +224,19 @@ impl TokenVerb {
             }
         }
     }
+}
+
+/// Says how an SDK uses a new token. A node of an older release makes the token, but ignores that it shall sign.
+fn note_signing(changed: &proto::UserChanged) -> Result<(), CliError> {
+    let id = plain(&changed.token_id);
+    let mut tokens = changed.user.iter().flat_map(|user| &user.tokens);
+    if !tokens.any(|token| token.id == changed.token_id && token.dynamodb) {
+        return Err(CliError::error(format!(
+            "--dynamodb: the node runs an older release, so token {id} can't sign requests: revoke it, and upgrade the cluster"
+        )));
+    }
+    output::note(format!("AWS_ACCESS_KEY_ID is {id}, and AWS_SECRET_ACCESS_KEY is the token"));
+    Ok(())
 }
 
 impl WhoamiArgs {

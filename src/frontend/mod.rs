@@ -2,9 +2,11 @@
 //!
 //! Each frontend turns its messages into the validated requests of `api`, and calls the traits that `api`
 //! declares. [`grpc`] serves clients and operators, [`http`] serves monitoring programs, browsers and clients without gRPC,
-//! and [`redis`] programs that were written for Redis. [`admission`] decides which calls are accepted, before their messages are decoded.
+//! and [`redis`] and [`dynamodb`] programs that were written for those databases.
+//! [`admission`] decides which calls are accepted, before their messages are decoded.
 
 pub mod admission;
+pub mod dynamodb;
 pub mod grpc;
 pub mod http;
 pub mod redis;

@@ -14,6 +14,7 @@
 //! 3. No configuration is written and no node is started before this process has locked the directory and
 //!    found all ports free.
 
+mod dynamodb;
 mod redis;
 mod running;
 mod secrets;
@@ -25,6 +26,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use self::dynamodb::DynamodbArgs;
 use self::redis::RedisArgs;
 use self::running::{Running, clients, own_name, print_ready};
 use self::secrets::Secrets;
@@ -41,6 +43,7 @@ use crate::cli::signals::Signals;
   quoral dev --nodes 5 --dir /tmp/q --base-port 8400
   quoral dev --secure
   quoral dev --redis
+  quoral dev --dynamodb
   quoral dev --sites 2
 
 Node k has DIR/nK/quoral.toml, DIR/nK/data and DIR/nK/log, and the ports 7400
@@ -76,6 +79,8 @@ pub struct DevArgs {
     sites: Option<usize>,
     #[command(flatten)]
     redis: RedisArgs,
+    #[command(flatten)]
+    dynamodb: DynamodbArgs,
 }
 
 /// The largest number of nodes in a dev cluster. More processes would test the machine and not Quoral.
@@ -91,6 +96,7 @@ impl DevArgs {
             partitions: self.partitions,
             secure: self.secure,
             redis: self.redis,
+            dynamodb: self.dynamodb,
         };
         if let Some(count) = sites::count(&self.dir, self.sites)? {
             return sites::run(&self.dir, wanted, count, &mut signals).await;
@@ -110,7 +116,7 @@ impl DevArgs {
             cluster.wait_ready(&site).await?;
             let clients = clients(&site, &cluster.left_out);
             if let Some(secrets) = &secrets {
-                secrets.ensure_token(&clients).await?;
+                secrets.ensure_token(&clients, site.nodes[0].dynamodb.listen.is_some()).await?;
             }
             redis::create_keyspaces(&clients, secrets.as_ref(), &site.nodes[0].redis).await
         };
@@ -161,6 +167,8 @@ fn announce(site: &Site, left_out: &BTreeSet<usize>, secrets: Option<&Secrets>) 
             login.unwrap_or_default()
         )
     });
+    let dynamodb = first.and_then(|node| node.dynamodb.listen);
+    let dynamodb = dynamodb.map_or(String::new(), |at| dynamodb::instructions(at, site.is_secure));
     let text = format!(
         "ready\n\n\
          {} in {}; Ctrl-C stops {}. In another shell:\n\
@@ -168,7 +176,7 @@ fn announce(site: &Site, left_out: &BTreeSet<usize>, secrets: Option<&Secrets>) 
          \x20 {me}{flag} put greeting hello\n\
          \x20 {me}{flag} get greeting\n\
          \x20 {me}{flag} status\n\
-         {others}{redis}{page}",
+         {others}{redis}{dynamodb}{page}",
         columns::count(clients.len() as u64, "node", "nodes"),
         site.dir.display(),
         if clients.len() == 1 { "it" } else { "them" },

@@ -10,7 +10,7 @@
 //! | 3 | An unreadable record removes no entry. Versions beside a damage mark get entries | an acknowledged write is missed |
 //! | 4 | Each node builds alone, after it has stored the map. It waits at damage, and lists nothing before the end | old records are missed |
 //! | 5 | A node that loses entries builds again, and notes that before it forgets the loss | holes stay unnoticed |
-//! | 6 | The id of an index is the map version that created it | a new index answers with the entries of a dropped one |
+//! | 6 | The id of an index has the map version that created it | a new index answers with the entries of a dropped one |
 //! | 7 | All owners are asked, and `r` of each list of each partition must answer, with a complete copy and in the same epoch | moves and refills hide keys |
 //! | 8 | Listings are united only up to the earliest end of one that has more | the cursor jumps over keys |
 //! | 9 | A candidate becomes a row if a get finds its very term in a live value. A failed get fails the page | stale, undecided or missing rows |

@@ -21,23 +21,23 @@ use crate::ring::modes::Modes;
 use crate::ring::partition::Partitions;
 use crate::storage::span::{Span, successor};
 use crate::storage::{Batch, Storage, StorageError, Write, schema};
-use crate::types::ids::{KeyspaceId, MapVersion, PartitionId};
-use crate::types::index::Index;
+use crate::types::ids::{KeyspaceId, PartitionId};
+use crate::types::index::{Index, IndexId};
 use crate::types::key::Key;
 use crate::types::limits::{INDEX_KEY_BYTES, INDEX_STEP, QUERY_LISTED_BYTES, SWEEP_BYTES, SWEEP_RANGES};
 use crate::types::time::WallMs;
 use crate::version::entries::entry;
 use crate::version::record::Record;
-use crate::version::terms::Terms;
+use crate::version::terms::{Indexed, Terms};
 
 const PREFIX_BYTES: usize = 1 + 8;
 
-fn key_of(id: MapVersion, entry: &[u8]) -> Vec<u8> {
+fn key_of(id: IndexId, entry: &[u8]) -> Vec<u8> {
     [&[schema::INDEX_TAG][..], &id.0.to_be_bytes(), entry].concat()
 }
 
 /// All that is stored of one index.
-pub fn span(id: MapVersion) -> Span {
+pub fn span(id: IndexId) -> Span {
     Span::of_prefix(&key_of(id, &[]))
 }
 
@@ -56,16 +56,29 @@ fn values(record: Option<Record>) -> BTreeSet<Bytes> {
     all.into_iter().take(most).map(|live| live.value).collect()
 }
 
+/// The values that a write adds to a record, takes from it, and leaves in it.
+struct Replacement<'a> {
+    added: Vec<Indexed<'a>>,
+    lost: Vec<Indexed<'a>>,
+    kept: Vec<Indexed<'a>>,
+}
+
+impl<'a> Replacement<'a> {
+    fn new(old: &'a BTreeSet<Bytes>, new: &'a BTreeSet<Bytes>) -> Replacement<'a> {
+        let indexed = |value: &'a Bytes| Indexed::new(value);
+        Replacement {
+            added: new.difference(old).map(indexed).collect(),
+            lost: old.difference(new).map(indexed).collect(),
+            kept: old.intersection(new).map(indexed).collect(),
+        }
+    }
+}
+
 impl Changes {
-    fn entries<'a>(
-        &mut self,
-        index: &Index,
-        key: &Key,
-        values: impl Iterator<Item = &'a Bytes>,
-    ) -> BTreeSet<Vec<u8>> {
+    fn entries(&mut self, index: &Index, key: &Key, values: &[Indexed<'_>]) -> BTreeSet<Vec<u8>> {
         let mut entries = BTreeSet::new();
         for value in values {
-            let Terms { terms, is_broken, is_cut } = Terms::of(index, value);
+            let Terms { terms, is_broken, is_cut } = value.terms(index);
             self.broken_values += u64::from(is_broken);
             let most = INDEX_KEY_BYTES / key.bytes().max(1);
             self.cut_arrays += u64::from(is_cut || terms.len() > most);
@@ -75,21 +88,14 @@ impl Changes {
     }
 
     /// Siblings that stay are parsed only if a term may be lost. Otherwise each put would pay for all of them.
-    fn replace(
-        &mut self,
-        id: MapVersion,
-        index: &Index,
-        key: &Key,
-        old: &BTreeSet<Bytes>,
-        new: &BTreeSet<Bytes>,
-    ) {
+    fn replace(&mut self, id: IndexId, index: &Index, key: &Key, values: &Replacement<'_>) {
         let uncounted = &mut Changes::default();
-        let added = self.entries(index, key, new.difference(old));
-        let mut lost = uncounted.entries(index, key, old.difference(new));
+        let added = self.entries(index, key, &values.added);
+        let mut lost = uncounted.entries(index, key, &values.lost);
         let puts = added.iter().filter(|entry| !lost.remove(*entry));
         self.writes.extend(puts.map(|entry| Write::Put(key_of(id, entry), Bytes::new())));
         if !lost.is_empty() {
-            let kept = uncounted.entries(index, key, old.intersection(new));
+            let kept = uncounted.entries(index, key, &values.kept);
             self.writes.extend(lost.difference(&kept).map(|entry| Write::Delete(key_of(id, entry))));
         }
     }
@@ -121,7 +127,10 @@ pub fn changes(storage: &dyn Storage, modes: &Modes, batch: &Batch) -> Changes {
             continue;
         }
         let (old, new) = (values(old), values(new));
-        indexes.iter().for_each(|(id, index)| changes.replace(*id, index, &key, &old, &new));
+        let values = Replacement::new(&old, &new);
+        for (id, index) in indexes {
+            changes.replace(*id, index, &key, &values);
+        }
     }
     changes
 }
@@ -137,7 +146,7 @@ pub struct Progress {
 
 impl Progress {
     /// If the stored value is damaged, the build begins again.
-    pub fn load(storage: &dyn Storage, id: MapVersion) -> Result<Progress, StorageError> {
+    pub fn load(storage: &dyn Storage, id: IndexId) -> Result<Progress, StorageError> {
         let key = key_of(id, &[]);
         let value = storage.get(&key)?;
         let body = value.as_deref().and_then(|value| schema::open(&key, value).ok());
@@ -149,7 +158,7 @@ impl Progress {
         self.partitions >= partitions.count()
     }
 
-    fn write(&self, id: MapVersion) -> Write {
+    fn write(&self, id: IndexId) -> Write {
         let key = key_of(id, &[]);
         let body = postcard::to_extend(self, Vec::new()).expect("a Vec takes any progress");
         Write::Put(key.clone(), schema::seal(&key, &body).into())
@@ -160,7 +169,7 @@ impl Progress {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BuildStep {
     pub keyspace: KeyspaceId,
-    pub id: MapVersion,
+    pub id: IndexId,
     pub storage_keys: Vec<Vec<u8>>,
     /// The progress after all of them.
     pub end: Progress,
@@ -172,7 +181,7 @@ impl BuildStep {
         storage: &dyn Storage,
         partitions: Partitions,
         keyspace: KeyspaceId,
-        id: MapVersion,
+        id: IndexId,
     ) -> Result<Option<BuildStep>, BadPage> {
         let mut end = Progress::load(storage, id)?;
         if end.is_complete(partitions) {
@@ -217,7 +226,7 @@ impl BuildStep {
         for storage_key in &self.storage_keys {
             let Some((partition, _, key)) = schema::split_record_key(storage_key) else { continue };
             let record = stored::load(storage, storage_key)?.map(|stored| stored.record);
-            changes.replace(self.id, index, &key, &BTreeSet::new(), &values(record));
+            changes.replace(self.id, index, &key, &Replacement::new(&BTreeSet::new(), &values(record)));
             if changes.writes.len() >= INDEX_STEP {
                 let after = Some(storage_key[schema::RANGE_BYTES..].to_vec());
                 end = Progress { partitions: partition.0.into(), after };
@@ -232,7 +241,7 @@ impl BuildStep {
 /// Makes the indexes that had keys in a lost range begin again. It must be written before the loss is forgotten.
 pub fn after_loss(modes: &Modes, lost: &Span) -> Batch {
     let is_hit =
-        |id: &MapVersion| lost.within(span(*id).bounds()).is_some() && !canary::is_on(Canary::LossUnbuilt);
+        |id: &IndexId| lost.within(span(*id).bounds()).is_some() && !canary::is_on(Canary::LossUnbuilt);
     let hit = modes.all_indexes().map(|(_, id, _)| id).filter(is_hit);
     Batch { writes: hit.map(|id| Write::Delete(key_of(id, &[]))).collect() }
 }
@@ -250,7 +259,7 @@ pub enum Unlisted {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListEntries {
     pub keyspace: KeyspaceId,
-    pub id: MapVersion,
+    pub id: IndexId,
     pub range: Range<Vec<u8>>,
     pub reverse: bool,
     pub most: u16,
@@ -284,14 +293,17 @@ impl ListEntries {
     }
 }
 
-/// Deletes for the first keys of dropped indexes after the key `after`. The batch is empty if there are none. An id above the
-/// version of the map is left alone: after a crash, entries can be newer than the stored map.
+/// Deletes for the first keys of dropped indexes after the key `after`. The batch is empty if there are none. The id of a
+/// later map is left alone: after a crash, entries can be newer than the stored map.
 pub fn sweep(storage: &dyn Storage, map: &ClusterMap, after: &[u8]) -> Result<Batch, StorageError> {
-    let mut kept: BTreeSet<MapVersion> = map.modes.all_indexes().map(|(_, id, _)| id).collect();
-    kept.insert(MapVersion(map.version.0.saturating_add(1)));
+    let mut kept: Vec<Span> = map.modes.all_indexes().map(|(_, id, _)| span(id)).collect();
+    for later in IndexId::after(map.version) {
+        kept.push(Span { from: span(*later.start()).from, to: span(*later.end()).to });
+    }
+    kept.sort_unstable_by(|a, b| a.from.cmp(&b.from));
     let mut batch = Batch::new();
     let mut from = successor(after).max(vec![schema::INDEX_TAG]);
-    for kept in kept.into_iter().map(span) {
+    for kept in kept {
         if batch.is_empty() && from < kept.from {
             lost::scan_around(storage, &Span { from: from.clone(), to: kept.from }, &mut |key, _| {
                 batch.delete(key);

@@ -24,6 +24,9 @@ pub struct Access {
     pub audited: BTreeMap<KeyspaceId, Audited>,
     /// Whether all nodes have required TLS and logins. Then a node without the cluster key does not serve.
     pub is_locked: bool,
+    /// The keys of the tokens that can sign DynamoDB requests. The encoded map has them at its end.
+    #[serde(skip)]
+    pub signing_keys: BTreeMap<TokenHash, SigningKey>,
 }
 
 /// Something that a user may do. `K` names a keyspace: by id in the map, and by name in requests and answers.
@@ -105,6 +108,17 @@ pub struct TokenHash(pub [u8; 32]);
 impl fmt::Debug for TokenHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("TokenHash")
+    }
+}
+
+/// Checks the signatures of one token (`src/net/tls/sigv4.rs`). Unlike the hash it can also make them, so it must not get into an
+/// answer, a log or a backup.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SigningKey(pub [u8; 32]);
+
+impl fmt::Debug for SigningKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SigningKey")
     }
 }
 

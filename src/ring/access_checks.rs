@@ -1,10 +1,11 @@
 //! Puts users and rights (`access.rs`) into a cluster map, and checks that they fit it.
 //!
 //! Invariants, which the decoder of the map checks:
-//! 1. Each token belongs to a user.
+//! 1. Each token belongs to a user, and each signing key to a token.
 //! 2. Rights and audit settings name only keyspaces that exist. They name them by id, so a new keyspace with the name of a
 //!    dropped one inherits nothing.
-//! 3. Only a cluster of level 4 or later has any of this, and only one of level 9 or later has the right `scripts`.
+//! 3. Only a cluster of level 4 or later has any of this, and only one of level 9 or later has the right `scripts`. Signing keys
+//!    need level 12.
 
 use std::sync::Arc;
 
@@ -40,6 +41,9 @@ impl ClusterMap {
         {
             return too_low("the right `scripts` needs level 9");
         }
+        if !self.level.brings().dynamodb && !access.signing_keys.is_empty() {
+            return too_low("tokens for DynamoDB clients need level 12");
+        }
         let size = postcard::serialize_with_flavor(access, postcard::ser_flavors::Size::default());
         Invalid::check_max("users", size.unwrap_or(usize::MAX), limits::ACCESS_BYTES, "bytes")?;
         for (name, rights) in &access.users {
@@ -53,6 +57,7 @@ impl ClusterMap {
         let mut keyspaces = scopes.filter_map(|scope| scope.keyspace).chain(access.audited.keys().copied());
         let is_whole = keyspaces.all(|id| self.keyspace_by_id(id).is_some())
             && access.tokens.values().all(|token| access.users.contains_key(&token.user))
+            && access.signing_keys.keys().all(|hash| access.tokens.contains_key(hash))
             && access.audited.values().all(|audited| *audited != Audited::Off);
         if is_whole {
             Ok(())

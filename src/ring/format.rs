@@ -4,8 +4,8 @@
 //! Format 1 is that of the first releases. It has no plans, and one list of owners for each partition. Format 2 has
 //! everything but the level of the cluster (`src/ring/release.rs`). Format 3 has that too, and at its end the weights and
 //! zones that an abort restores, if there are any. Format 4 always has these, and then users and rights (`src/ring/access.rs`).
-//! Format 5 adds the modes of keyspaces (`src/ring/modes.rs`), and is used only while one has a mode. Format 6 adds indexes in the same way, and
-//! format 7 sites.
+//! Format 5 adds the modes of keyspaces (`src/ring/modes.rs`), and is used only while one has a mode. Format 6 adds indexes in the same way,
+//! format 7 sites, and format 8 DynamoDB tables and the keys for signed requests.
 //!
 //! A map is written in the oldest format that has room for it. So format 2 begins when an operator first wants to
 //! change the nodes of the cluster, and format 3 when the cluster reaches level 2, which means that all members can
@@ -40,6 +40,8 @@ const FOURTH_FORMAT: u8 = 4;
 const FIFTH_FORMAT: u8 = 5;
 /// The newest format of a map without sites.
 const SIXTH_FORMAT: u8 = 6;
+/// The newest format of a map without tables and signing keys.
+const SEVENTH_FORMAT: u8 = 7;
 
 /// A layout in format 1.
 #[derive(Serialize, Deserialize)]
@@ -110,23 +112,7 @@ impl ClusterMap {
                 postcard::to_extend(self, vec![MAP_MARKER, SECOND_FORMAT])
             }
             None if *self.access != Access::default() || *self.modes != Modes::default() => {
-                let none = BTreeMap::new();
-                let former = self.plans.change.as_ref().map_or(&none, |change| &change.former);
-                let fourth = (self.level, self, former, &self.access);
-                match *self.modes == Modes::default() {
-                    true => postcard::to_extend(&fourth, vec![MAP_MARKER, FOURTH_FORMAT]),
-                    false if !self.modes.sites.is_empty() => postcard::to_extend(
-                        &(fourth, &self.modes, &self.modes.indexes, &self.modes.sites),
-                        vec![MAP_MARKER, MAP_FORMAT],
-                    ),
-                    false if self.modes.indexes.is_empty() => {
-                        postcard::to_extend(&(fourth, &self.modes), vec![MAP_MARKER, FIFTH_FORMAT])
-                    }
-                    false => postcard::to_extend(
-                        &(fourth, &self.modes, &self.modes.indexes),
-                        vec![MAP_MARKER, SIXTH_FORMAT],
-                    ),
-                }
+                self.encode_with_access()
             }
             None => {
                 let map = postcard::to_extend(&(self.level, self), vec![MAP_MARKER, THIRD_FORMAT]);
@@ -138,6 +124,38 @@ impl ClusterMap {
         };
         // Encoding can't fail: a Vec grows as needed, and serializing these types never returns an error.
         encoded.expect("a Vec takes any serializable body")
+    }
+
+    /// From format 4 on, each format appends its parts to those of the one before.
+    fn encode_with_access(&self) -> postcard::Result<Vec<u8>> {
+        let ClusterMap { access, modes, .. } = self;
+        let format = if !modes.tables.is_empty() || !access.signing_keys.is_empty() {
+            MAP_FORMAT
+        } else if !modes.sites.is_empty() {
+            SEVENTH_FORMAT
+        } else if !modes.indexes.is_empty() {
+            SIXTH_FORMAT
+        } else if **modes != Modes::default() {
+            FIFTH_FORMAT
+        } else {
+            FOURTH_FORMAT
+        };
+        let none = BTreeMap::new();
+        let former = self.plans.change.as_ref().map_or(&none, |change| &change.former);
+        let mut bytes = postcard::to_extend(&(self.level, self, former, access), vec![MAP_MARKER, format])?;
+        if format > FOURTH_FORMAT {
+            bytes = postcard::to_extend(modes, bytes)?;
+        }
+        if format > FIFTH_FORMAT {
+            bytes = postcard::to_extend(&modes.indexes, bytes)?;
+        }
+        if format > SIXTH_FORMAT {
+            bytes = postcard::to_extend(&modes.sites, bytes)?;
+        }
+        if format > SEVENTH_FORMAT {
+            bytes = postcard::to_extend(&(&modes.tables, &access.signing_keys), bytes)?;
+        }
+        Ok(bytes)
     }
 
     /// Decodes a cluster map and checks all its invariants.
@@ -177,6 +195,13 @@ impl ClusterMap {
                     }
                     if *format > SIXTH_FORMAT {
                         (Arc::make_mut(&mut map.modes).sites, rest) = postcard::take_from_bytes(rest)?;
+                    }
+                    if *format > SEVENTH_FORMAT {
+                        let tables;
+                        (tables, rest) = postcard::take_from_bytes(rest)?;
+                        Arc::make_mut(&mut map.modes).add_decoded(tables);
+                        (Arc::make_mut(&mut map.access).signing_keys, rest) =
+                            postcard::take_from_bytes(rest)?;
                     }
                     Ok((map, rest))
                 })

@@ -173,6 +173,7 @@ fn keyspaces(before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
             map.modes.feeds.get(&of.id).copied(),
             map.modes.restoring.get(&of.id).cloned(),
             map.modes.indexes.get(&of.id).cloned(),
+            map.modes.tables.get(&of.id).cloned(),
         )
     };
     let dropped = before.keyspaces.iter().filter(|known| after.keyspace_by_id(known.id).is_none());

@@ -190,8 +190,8 @@ impl Edit {
         access.audited.extend(audit.map(|audit| (old.id, audit)));
         access.audited.retain(|_, audit| *audit != Audited::Off);
         let mut next = ClusterMap { modes, ..map.with_access(access)? };
-        next.check_modes()?;
         next.keyspaces.iter_mut().filter(|keyspace| keyspace.id == new.id).for_each(|k| *k = new.clone());
+        next.check_modes()?;
         next.plans.keep_quorums(&old, &new);
         Ok(Next::Propose(next, new))
     }
@@ -205,18 +205,13 @@ impl Edit {
                 None => Err(Edit::gone(map, name)),
             };
         };
+        map.modes.check_droppable(&old)?;
         // The keyspace still exists, so no earlier proposal of this change was decided.
         let is_default = name == DEFAULT_KEYSPACE;
         let mut next = if is_default { map.with_successor(&old)? } else { map.next_version()? };
         next.keyspaces.retain(|keyspace| keyspace.id != old.id);
         next.layout.owners.remove(old.id);
-        next.modes = next.modes.updated(
-            old.id,
-            &ModesUpdate { feed: Some(false), restoring: Some(String::new()) },
-            next.version,
-        );
-        Arc::make_mut(&mut next.modes).indexes.remove(&old.id);
-        Arc::make_mut(&mut next.modes).sites.remove(&old.id);
+        Arc::make_mut(&mut next.modes).forget(old.id);
         Arc::make_mut(&mut next.access).forget(old.id);
         if let Some(change) = &mut next.plans.change {
             change.quorums.remove(&old.id);
@@ -245,7 +240,7 @@ impl ClusterMap {
         };
         let mut map = self.clone();
         map.keyspaces.iter_mut().filter(|keyspace| keyspace.id == id).for_each(|old| old.name.clear());
-        let modes = ModesUpdate { feed: None, restoring: Some(restoring) };
+        let modes = ModesUpdate { restoring: Some(restoring), ..ModesUpdate::default() };
         let mut next = map.with_keyspace(NewKeyspace {
             name,
             conflicts,

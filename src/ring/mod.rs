@@ -62,6 +62,7 @@ pub mod samples;
 pub mod served;
 mod share;
 pub mod sites;
+mod tables;
 pub mod transition;
 pub mod upgrade;
 mod votes;

@@ -1,5 +1,5 @@
 //! Which keyspaces have a feed, and which are closed for a restore. The cluster map has this from level 6 on, and their
-//! indexes from level 8 on, and their sites from level 10 on.
+//! indexes from level 8 on, their sites from level 10 on, and the schemas of DynamoDB tables from level 12 on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,11 +8,14 @@ use serde::{Deserialize, Serialize};
 
 use super::release::ReleaseLevel;
 use super::sites::{self, SiteChange, Sites};
+use super::tables;
 use crate::canary::{self, Canary};
+use crate::dynamodb::limits::SCHEMA_BYTES;
+use crate::dynamodb::table::Table;
 use crate::types::error::Invalid;
 use crate::types::ids::{KeyspaceId, MapVersion};
-use crate::types::index::Index;
-use crate::types::limits::{INDEXES_MAX, INDEXES_OF_KEYSPACE};
+use crate::types::index::{Index, IndexId};
+use crate::types::limits::{INDEXES_MAX, INDEXES_OF_KEYSPACE, NAME_BYTES};
 use crate::types::policy::{Keyspace, check_name};
 
 /// Keyspaces without a mode are left out.
@@ -22,12 +25,15 @@ pub struct Modes {
     pub feeds: BTreeMap<KeyspaceId, MapVersion>,
     /// The name of the restore that may fill each closed keyspace.
     pub restoring: BTreeMap<KeyspaceId, String>,
-    /// The indexes by the versions that created them. The encoded map has them behind the other modes.
+    /// The encoded map has the indexes behind the other modes.
     #[serde(skip)]
-    pub indexes: BTreeMap<KeyspaceId, BTreeMap<MapVersion, Index>>,
+    pub indexes: BTreeMap<KeyspaceId, BTreeMap<IndexId, Index>>,
     /// The other sites of each keyspace. In the encoded map they follow the indexes.
     #[serde(skip)]
     pub sites: BTreeMap<KeyspaceId, Sites>,
+    /// The keyspaces that are DynamoDB tables. In the encoded map they follow the sites.
+    #[serde(skip)]
+    pub tables: BTreeMap<KeyspaceId, Arc<Table>>,
 }
 
 /// A change of one keyspace's indexes.
@@ -54,6 +60,8 @@ pub struct ModesUpdate {
     pub feed: Option<bool>,
     /// The empty name opens the keyspace.
     pub restoring: Option<String>,
+    /// The whole schema, if the keyspace is a DynamoDB table.
+    pub table: Option<Arc<Table>>,
 }
 
 impl Modes {
@@ -67,7 +75,44 @@ impl Modes {
         }
         next.restoring.extend(update.restoring.clone().map(|name| (keyspace, name)));
         next.restoring.retain(|_, name| !name.is_empty());
+        if let Some(table) = &update.table {
+            let indexes = next.indexes.entry(keyspace).or_default();
+            *indexes = tables::indexes(table, indexes, version);
+            next.indexes.retain(|_, indexes| !indexes.is_empty());
+            next.tables.insert(keyspace, table.clone());
+        }
         Arc::new(next)
+    }
+
+    /// Removes all modes of a keyspace that is dropped.
+    pub(super) fn forget(&mut self, keyspace: KeyspaceId) {
+        let Modes { feeds, restoring, indexes, sites, tables } = self;
+        feeds.remove(&keyspace);
+        restoring.remove(&keyspace);
+        indexes.remove(&keyspace);
+        sites.remove(&keyspace);
+        tables.remove(&keyspace);
+    }
+
+    /// Adds the tables of an encoded map, after its indexes.
+    pub(super) fn add_decoded(&mut self, decoded: BTreeMap<KeyspaceId, Arc<Table>>) {
+        for (keyspace, table) in &decoded {
+            if let Some(indexes) = self.indexes.get_mut(keyspace) {
+                tables::complete(table, indexes);
+            }
+        }
+        self.tables = decoded;
+    }
+
+    /// Refuses to drop a table with deletion protection. One whose restore is not complete has nothing to protect yet.
+    pub fn check_droppable(&self, keyspace: &Keyspace) -> Result<(), Invalid> {
+        let is_protected = self.tables.get(&keyspace.id).is_some_and(|table| table.is_protected);
+        if !is_protected || self.restoring.contains_key(&keyspace.id) {
+            return Ok(());
+        }
+        let problem =
+            "is a DynamoDB table that is protected against deletion: disable that with UpdateTable first";
+        Err(Invalid::new("keyspace", format!("{:?} {problem}", keyspace.name)))
     }
 
     /// Makes a change for the map with this `version`.
@@ -82,7 +127,8 @@ impl Modes {
                 Some((_, known)) if known == new => {}
                 Some((_, known)) => return Err(IndexError::Exists(known.clone())),
                 None => {
-                    let id = if canary::is_on(Canary::IndexIdReused) { MapVersion(1) } else { version };
+                    let id =
+                        if canary::is_on(Canary::IndexIdReused) { IndexId(1) } else { IndexId::of(version) };
                     self.indexes.entry(keyspace).or_default().insert(id, new.clone());
                 }
             },
@@ -102,23 +148,23 @@ impl Modes {
     }
 
     /// The indexes of a keyspace with their ids, the oldest first.
-    pub fn indexes_of(&self, keyspace: KeyspaceId) -> impl Iterator<Item = (MapVersion, &Index)> {
+    pub fn indexes_of(&self, keyspace: KeyspaceId) -> impl Iterator<Item = (IndexId, &Index)> {
         self.indexes.get(&keyspace).into_iter().flatten().map(|(id, index)| (*id, index))
     }
 
     /// The same for all keyspaces.
-    pub fn all_indexes(&self) -> impl Iterator<Item = (KeyspaceId, MapVersion, &Index)> + Send {
+    pub fn all_indexes(&self) -> impl Iterator<Item = (KeyspaceId, IndexId, &Index)> + Send {
         let of = |keyspace| self.indexes_of(keyspace).map(move |(id, index)| (keyspace, id, index));
         self.indexes.keys().copied().flat_map(of)
     }
 
     /// The index with this name, and its id.
-    pub fn index(&self, keyspace: KeyspaceId, name: &str) -> Option<(MapVersion, &Index)> {
+    pub fn index(&self, keyspace: KeyspaceId, name: &str) -> Option<(IndexId, &Index)> {
         self.indexes_of(keyspace).find(|(_, index)| index.name == name)
     }
 
     /// `None` if it was dropped, or is newer than this map.
-    pub fn index_by_id(&self, keyspace: KeyspaceId, id: MapVersion) -> Option<&Index> {
+    pub fn index_by_id(&self, keyspace: KeyspaceId, id: IndexId) -> Option<&Index> {
         self.indexes.get(&keyspace)?.get(&id)
     }
 
@@ -138,6 +184,7 @@ impl Modes {
         version: MapVersion,
         keyspaces: &[Keyspace],
     ) -> Result<(), Invalid> {
+        self.check_tables(level, keyspaces)?;
         self.check_indexes(level, version)?;
         if *self != Modes::default() {
             check_level(level)?;
@@ -151,6 +198,7 @@ impl Modes {
                 .chain(self.restoring.keys())
                 .chain(self.indexes.keys())
                 .chain(self.sites.keys())
+                .chain(self.tables.keys())
                 .all(is_known)
         {
             return Err(Invalid::new("modes", "name an unknown keyspace, or an impossible version"));
@@ -166,17 +214,41 @@ impl Modes {
         self.restoring.values().try_for_each(|name| check_name("restoring", name))
     }
 
+    fn check_tables(&self, level: ReleaseLevel, keyspaces: &[Keyspace]) -> Result<(), Invalid> {
+        if !level.brings().dynamodb {
+            if !self.tables.is_empty() {
+                return Err(too_low(level, "DynamoDB tables need level 12"));
+            }
+            let of_indexes = self.all_indexes().map(|(_, _, index)| &index.name);
+            let mut names = keyspaces.iter().map(|keyspace| &keyspace.name).chain(of_indexes);
+            if names.any(|name| name.len() > NAME_BYTES) {
+                return Err(too_low(level, "names of over 64 characters need level 12"));
+            }
+        }
+        let mut bytes = 0;
+        for keyspace in keyspaces {
+            let Some(table) = self.tables.get(&keyspace.id) else { continue };
+            let indexes = Vec::from_iter(self.indexes_of(keyspace.id).map(|(_, index)| index));
+            tables::check(keyspace, table, &indexes)?;
+            bytes += table.to_json().len();
+        }
+        Invalid::check_max("the size of all schemas and tags", bytes, SCHEMA_BYTES, "bytes")
+    }
+
     fn check_indexes(&self, level: ReleaseLevel, version: MapVersion) -> Result<(), Invalid> {
         if !self.indexes.is_empty() && !level.brings().indexes {
             return Err(too_low(level, "indexes need level 8"));
         }
         let mut ids = BTreeSet::new();
-        for indexes in self.indexes.values() {
-            Invalid::check_max("keyspace", indexes.len(), INDEXES_OF_KEYSPACE, "indexes")?;
-            indexes.values().try_for_each(Index::validate)?;
+        let is_given = |id: &IndexId| !IndexId::after(version).iter().any(|later| later.contains(id));
+        for (keyspace, indexes) in &self.indexes {
+            if !self.tables.contains_key(keyspace) {
+                Invalid::check_max("keyspace", indexes.len(), INDEXES_OF_KEYSPACE, "indexes")?;
+                indexes.values().try_for_each(Index::validate)?;
+            }
             let names: BTreeSet<&String> = indexes.values().map(|index| &index.name).collect();
             if names.len() != indexes.len().max(1)
-                || !indexes.keys().all(|id| *id <= version && ids.insert(*id))
+                || !indexes.keys().all(|id| is_given(id) && ids.insert(*id))
             {
                 return Err(Invalid::new("indexes", "have a name twice, or an impossible id"));
             }

@@ -63,13 +63,15 @@ pub struct Brings {
     /// Whether the tables of `lsm` have companions (`src/storage/lsm/format/companion.rs`). An older release would not delete them with
     /// their tables. The level of the data directory decides.
     pub companions: bool,
+    /// Whether there can be DynamoDB tables with their writes, keys for signed requests, and names of over 64 characters.
+    pub dynamodb: bool,
 }
 
 impl ReleaseLevel {
     /// The level of the first releases, and of each first map. It is also the oldest that this release speaks.
     pub const FIRST: ReleaseLevel = ReleaseLevel(1);
     /// The level of this release.
-    pub const NEWEST: ReleaseLevel = ReleaseLevel(11);
+    pub const NEWEST: ReleaseLevel = ReleaseLevel(12);
 
     /// The level that a message names. Releases of the first level do not name it, which is read as 0.
     pub fn of_wire(level: u32) -> ReleaseLevel {
@@ -87,7 +89,8 @@ impl ReleaseLevel {
                 4 | 5 => 4,
                 6 | 7 => 5,
                 8 | 9 => 6,
-                _ => 7,
+                10 | 11 => 7,
+                _ => 8,
             },
             identity_format: if level >= 2 { 3 } else { 2 },
             request_packs: level >= 3,
@@ -103,6 +106,7 @@ impl ReleaseLevel {
             offers: level >= 11,
             frames: level >= 11,
             companions: level >= 11,
+            dynamodb: level >= 12,
         }
     }
 }

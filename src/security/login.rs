@@ -127,6 +127,12 @@ pub enum NoLogin {
         "the certificate names the user {0:?}, who does not exist: `quoral user add --no-token` adds one"
     )]
     UnknownUser(Arc<str>),
+    #[error(
+        "the access key is not the id of a token for DynamoDB clients: `quoral user token add USER --dynamodb` makes one"
+    )]
+    UnknownAccessKey,
+    #[error("the signature is not valid: {0}")]
+    BadSignature(&'static str),
 }
 
 /// Who a caller is.

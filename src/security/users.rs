@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::ring::access::{Access, Right, Token, TokenHash, check_user_name};
+use crate::ring::access::{Access, Right, SigningKey, Token, TokenHash, check_user_name};
 use crate::ring::layout::ClusterMap;
 use crate::types::error::Invalid;
 use crate::types::ids::TokenId;
-use crate::types::policy::check_name;
+use crate::types::policy::check_long_name;
 
 /// What an administrator wants for one user.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,6 +55,8 @@ pub struct UserEdit {
     pub change: UserChange,
     /// A new token, which the user gets together with the change.
     pub token: Option<(TokenHash, Token)>,
+    /// Set if the new token can sign DynamoDB requests.
+    pub signing_key: Option<SigningKey>,
 }
 
 /// Why a user was not changed.
@@ -83,7 +85,7 @@ pub fn named_rights(map: &ClusterMap, rights: &BTreeSet<Right>) -> Vec<Right<Str
 
 fn resolved(map: &ClusterMap, rights: &[Right<String>]) -> Result<BTreeSet<Right>, UserError> {
     let id = |name: &String| {
-        check_name("keyspace", name)?;
+        check_long_name("keyspace", name)?;
         map.keyspace(name).map(|known| known.id).ok_or_else(|| UserError::UnknownKeyspace(name.clone()))
     };
     rights.iter().map(|right| right.rename(id)).collect()
@@ -133,6 +135,10 @@ impl UserEdit {
             }
         }
         access.tokens.extend(self.token.clone());
+        if let (Some((hash, _)), Some(key)) = (&self.token, self.signing_key) {
+            access.signing_keys.insert(*hash, key);
+        }
+        access.signing_keys.retain(|hash, _| access.tokens.contains_key(hash));
         Ok(access)
     }
 }
@@ -163,7 +169,7 @@ mod tests {
                 Token { id: TokenId(n.into()), user: "shop".into(), created: WallMs(1), expires: None },
             )
         });
-        UserEdit { name: "shop".into(), change, token }
+        UserEdit { name: "shop".into(), change, token, signing_key: None }
     }
 
     #[test]

@@ -7,8 +7,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use crate::types::ids::MapVersion;
-use crate::types::index::Build;
+use crate::types::index::{Build, IndexId};
 
 /// [`IndexMetrics::new`] has their help texts.
 #[derive(Debug)]
@@ -19,7 +18,7 @@ pub struct IndexMetrics {
     pub cut_arrays: Counter,
     pub unbuilt: Gauge,
     /// By the id of the index, as the last turn of the build has left them. So operators can ask without a read of the disk.
-    pub builds: Mutex<BTreeMap<MapVersion, Build>>,
+    pub builds: Mutex<BTreeMap<IndexId, Build>>,
 }
 
 impl IndexMetrics {

@@ -10,6 +10,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
+use super::dynamodb::DynamodbMetrics;
 use super::finished::{Finished, RequestOutcome, Verb};
 use super::indexes::IndexMetrics;
 use super::keyspaces::KeyspaceMetrics;
@@ -172,6 +173,7 @@ pub struct Metrics {
     pub scrub: ScrubMetrics,
     /// Queries are counted as scans too.
     pub indexes: IndexMetrics,
+    pub dynamodb: DynamodbMetrics,
     /// The metrics of connections, lost log lines and panics.
     pub process: ProcessMetrics,
     /// Other nodes to which there is a working connection.
@@ -440,6 +442,7 @@ impl Default for Metrics {
             ),
             repair: RepairMetrics::new(registry.sub_registry_with_prefix("repair")),
             scrub: ScrubMetrics::new(registry.sub_registry_with_prefix("scrub")),
+            dynamodb: DynamodbMetrics::new(registry.sub_registry_with_prefix("dynamodb")),
             indexes: IndexMetrics::new(registry.sub_registry_with_prefix("index")),
             process: ProcessMetrics::new(&mut registry),
             links: register!(

@@ -15,6 +15,7 @@
 //! Caveat: a log line is lost if it can't be written in time. The log says how many were lost.
 
 pub mod audit;
+pub mod dynamodb;
 pub mod finished;
 pub mod history;
 pub mod indexes;

@@ -20,6 +20,7 @@ pub enum Port {
     Peer,
     Http,
     Redis,
+    Dynamodb,
 }
 
 /// Labels of the metrics about connections.

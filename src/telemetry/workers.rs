@@ -37,11 +37,13 @@ pub enum Work {
     Backup,
     /// Builds new indexes, and deletes the entries of dropped ones.
     Indexes,
+    /// Deletes the items of DynamoDB tables whose TTL has ended.
+    Expiry,
 }
 
 impl Work {
     /// All kinds, in the order in which they are shown.
-    pub const ALL: [Work; 12] = [
+    pub const ALL: [Work; 13] = [
         Work::AntiEntropy,
         Work::Hints,
         Work::Refill,
@@ -54,6 +56,7 @@ impl Work {
         Work::Compaction,
         Work::Backup,
         Work::Indexes,
+        Work::Expiry,
     ];
 
     /// The name that operators see.
@@ -71,6 +74,7 @@ impl Work {
             Work::Compaction => "compaction",
             Work::Backup => "backup",
             Work::Indexes => "indexes",
+            Work::Expiry => "expired items",
         }
     }
 
@@ -88,6 +92,7 @@ impl Work {
             Work::DroppedKeyspaces | Work::Healing => "records",
             Work::Scrub | Work::Backup | Work::Indexes => "partitions",
             Work::LostRanges => "ranges",
+            Work::Expiry => "tables",
             Work::Compaction => "",
         }
     }

@@ -45,8 +45,10 @@ pub const RECORD_BYTES_MAX: usize = 48 << 20;
 pub const MESSAGE_BYTES_MAX: usize = 1 << 30;
 /// The name of a cluster whose configuration has none. A node with this name in its configuration joins any cluster.
 pub const CLUSTER_NAME_DEFAULT: &str = "quoral";
-/// The longest name of a keyspace, node or zone, in bytes.
+/// The longest name of a cluster, node, zone, site or user.
 pub const NAME_BYTES: usize = 64;
+/// The longest name of a keyspace or an index, as in DynamoDB. One over [`NAME_BYTES`] needs level 12.
+pub const LONG_NAME_BYTES: usize = 255;
 /// The most keyspaces in a cluster map. There is a limit because the map is always sent as a whole.
 pub const KEYSPACES_MAX: usize = 1_000;
 /// The most keyspaces whose requests the metrics count by name. Each costs Prometheus nine series for each node.

@@ -157,7 +157,7 @@ impl Keyspace {
     /// Checks that the policy is consistent and possible in a cluster with this number of nodes. The error
     /// names the field, the limit and the value.
     pub fn validate(&self, nodes: usize) -> Result<(), Invalid> {
-        check_name("name", &self.name)?;
+        check_long_name("name", &self.name)?;
         if self.n == 0 {
             return Err(Invalid::new("n", "is 0, must be at least 1"));
         }
@@ -200,12 +200,18 @@ pub fn check_cas_quorum(field: &str, asked: u8, n: u8, is_sloppy: bool) -> Resul
     Ok(())
 }
 
-/// Checks the name of a keyspace, node or zone: 1 to 64 characters of `a-z A-Z 0-9 . _ -`.
+/// Checks the name of a cluster, node, zone or site: 1 to 64 characters of `a-z A-Z 0-9 . _ -`.
 pub fn check_name(field: &str, name: &str) -> Result<(), Invalid> {
+    Invalid::check_max(field, name.len(), limits::NAME_BYTES, "bytes")?;
+    check_long_name(field, name)
+}
+
+/// Checks the name of a keyspace or an index: 1 to 255 of the same characters.
+pub fn check_long_name(field: &str, name: &str) -> Result<(), Invalid> {
     if name.is_empty() {
         return Err(Invalid::new(field, "must not be empty"));
     }
-    Invalid::check_max(field, name.len(), limits::NAME_BYTES, "bytes")?;
+    Invalid::check_max(field, name.len(), limits::LONG_NAME_BYTES, "bytes")?;
     match name.chars().find(|c| !(c.is_ascii_alphanumeric() || "._-".contains(*c))) {
         Some(c) => Err(Invalid::new(
             field,

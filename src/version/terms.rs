@@ -6,16 +6,17 @@
 //! 2. The time is linear in the size of the value, and nesting uses no stack.
 //! 3. Numbers are compared exactly, as decimals. As `f64`, 64-bit ids and times in nanoseconds would lose their order.
 
+use std::cell::OnceCell;
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
+use crate::dynamodb::keys;
+use crate::dynamodb::value::Item;
+use crate::types::decimal::sortable;
 use crate::types::index::Index;
 use crate::types::limits::INDEX_ELEMENTS;
-
-/// Makes the exponents from -5000 to 4999 four digits. Other numbers have no term.
-const EXPONENT_BIAS: i64 = 5_000;
 
 /// A string, or the spelling of a number or a boolean.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,33 +39,6 @@ impl Term {
     }
 }
 
-/// Writes a decimal number as its sign, its exponent and its significant digits. A negative one has the complements of these digits.
-fn sortable(text: &str) -> Option<String> {
-    let unsigned = text.strip_prefix('-').unwrap_or(text);
-    let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
-    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let digits = [whole, fraction].concat();
-    if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
-        return None;
-    }
-    let exponent = i64::from(exponent.parse::<i32>().ok()?);
-    let significant = digits.trim_start_matches('0');
-    if significant.is_empty() {
-        return Some("0".into());
-    }
-    let exponent = exponent + significant.len() as i64 - fraction.len() as i64 + EXPONENT_BIAS;
-    if !(0..2 * EXPONENT_BIAS).contains(&exponent) {
-        return None;
-    }
-    let magnitude = format!("{exponent:04}{}", significant.trim_end_matches('0'));
-    if unsigned.len() == text.len() {
-        return Some(format!("1{magnitude}"));
-    }
-    // The colon sorts after each digit, so -1 comes after -1.5.
-    let complement = magnitude.bytes().map(|digit| char::from(b'9' - digit + b'0'));
-    Some(['-'].into_iter().chain(complement).chain([':']).collect())
-}
-
 /// What an index makes of one value.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Terms {
@@ -76,9 +50,33 @@ pub struct Terms {
     pub is_cut: bool,
 }
 
+/// A value for several indexes. If it is the item of a table, it is parsed only once.
+#[derive(Debug)]
+pub struct Indexed<'a> {
+    value: &'a [u8],
+    item: OnceCell<Option<Item>>,
+}
+
+impl<'a> Indexed<'a> {
+    pub fn new(value: &'a [u8]) -> Indexed<'a> {
+        Indexed { value, item: OnceCell::new() }
+    }
+
+    pub fn terms(&self, index: &Index) -> Terms {
+        let Some(attributes) = &index.attributes else { return Terms::of_field(index, self.value) };
+        let item = self.item.get_or_init(|| Item::from_json(self.value).ok());
+        let term = item.as_ref().and_then(|item| Term::new(index, keys::term(attributes, item)?));
+        Terms { terms: term.into_iter().collect(), is_broken: item.is_none(), is_cut: false }
+    }
+}
+
 impl Terms {
     /// If an object has a name twice, the last one counts.
     pub fn of(index: &Index, value: &[u8]) -> Terms {
+        Indexed::new(value).terms(index)
+    }
+
+    fn of_field(index: &Index, value: &[u8]) -> Terms {
         let broken = Terms { is_broken: true, ..Terms::default() };
         let Ok(text) = std::str::from_utf8(value) else { return broken };
         // Some editors begin a file with a byte order mark.

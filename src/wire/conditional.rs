@@ -23,6 +23,9 @@ pub enum ConditionalMessage {
     PutTyped(proto::PutTypedRequest),
 }
 
+/// The `type` with which `PutTyped` loads an item into a DynamoDB table.
+pub const ITEM_TYPE: &str = "item";
+
 /// A condition of a newer release has no kind here. It is refused like a missing one, and never ignored.
 fn precondition(message: Option<proto::Precondition>) -> Result<Precondition, Invalid> {
     match message.and_then(|message| message.kind) {
@@ -73,7 +76,12 @@ impl ConditionalMessage {
                 let put = put.ok_or_else(|| missing("put"))?;
                 let value = put.value.clone();
                 let write = as_put(put)?;
-                (write, Operation::Typed { kind: ValueKind::named(&r#type)?, value, condition: None })
+                match r#type.as_str() {
+                    ITEM_TYPE => (write, Operation::LoadItem(value)),
+                    name => {
+                        (write, Operation::Typed { kind: ValueKind::named(name)?, value, condition: None })
+                    }
+                }
             }
             ConditionalMessage::DeleteIf(proto::DeleteIfRequest { delete, condition }) => {
                 let write = kv::delete_request(delete.ok_or_else(|| missing("delete"))?, of_call)?;

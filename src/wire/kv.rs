@@ -158,6 +158,7 @@ pub fn scan_request(
         reverse: message.reverse,
         skip_damaged: message.skip_damaged,
         cursor: message.cursor,
+        segment: None,
         r,
         timeout: valid::timeout(message.timeout_ms, of_call),
     }

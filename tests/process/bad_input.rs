@@ -116,7 +116,7 @@ async fn requests_over_a_limit_name_it() {
     assert_refused(&put_error(&kv, request).await, Code::NotFound, &["keyspace", "nosuch"]);
     let e = kv.clone().get(proto::GetRequest { keyspace: "nosuch".into(), ..get("k") }).await;
     assert_refused(&e.expect_err("unknown"), Code::NotFound, &["keyspace", "nosuch"]);
-    for (name, part) in [("a b", "' '"), ("x/y", "'/'"), ("ümlaut", "ü"), (&"x".repeat(65), "64")] {
+    for (name, part) in [("a b", "' '"), ("x/y", "'/'"), ("ümlaut", "ü"), (&"x".repeat(256), "255")] {
         let request = proto::PutRequest { keyspace: name.into(), ..put("k", "v") };
         assert_refused(&put_error(&kv, request).await, invalid, &["keyspace", part]);
     }
@@ -151,13 +151,13 @@ async fn bad_keyspaces_are_refused() {
     let mut cluster = Cluster::start(3);
     let mut admin = ClusterClient::new(client::channel(cluster.nodes[0].client));
     let new = |name: &str| proto::CreateKeyspaceRequest { name: name.into(), ..Default::default() };
-    let long = "x".repeat(65);
+    let long = "x".repeat(256);
     let cases: Vec<(proto::CreateKeyspaceRequest, Vec<&str>)> = vec![
         (new(""), vec!["name"]),
         (new("a b"), vec!["name", "' '"]),
         (new("a/b"), vec!["name", "'/'"]),
         (new("a\0b"), vec!["name"]),
-        (new(&long), vec!["name", "64", "65"]),
+        (new(&long), vec!["name", "255", "256"]),
         (
             proto::CreateKeyspaceRequest { conflicts: "newest".into(), ..new("k") },
             vec!["conflicts", "newest"],

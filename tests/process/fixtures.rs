@@ -2,7 +2,7 @@
 //!
 //! `tests/process/fixtures/make` makes them with the program of a release, and says what is in them. The tests expect the
 //! answers that this program gave. `upgrades.rs` has the fixture of level 1. Levels 4 to 6 have none for the engines,
-//! because they change none of these bytes. [`users`], [`cas`], [`feed`] and [`index`] have what they add.
+//! because they change none of these bytes. [`users`], [`cas`], [`feed`], [`index`] and [`dynamodb`] have what they add.
 //!
 //! Why the age of a fixture does not matter:
 //! 1. A node remembers request ids for ten minutes from its start, whenever they were stored.
@@ -11,6 +11,7 @@
 //! 3. A tombstone is purged only after two confirmations that are ten minutes apart, and no test runs that long.
 
 mod cas;
+mod dynamodb;
 mod feed;
 mod formats;
 mod index;
@@ -64,10 +65,15 @@ fn fixtures(kind: &str) -> impl Iterator<Item = Fixture> {
         "users" => &[4, 5, 6],
         "cas" => &[5, 6],
         "feed" => &[6],
-        "index" => &[],
+        "index" | "dynamodb" => &[],
         _ => &[3],
     };
-    for level in older.iter().copied().chain(if kind == "index" { 8 } else { 7 }..=ReleaseLevel::NEWEST.0) {
+    let each_from = match kind {
+        "index" => 8,
+        "dynamodb" => 12,
+        _ => 7,
+    };
+    for level in older.iter().copied().chain(each_from..=ReleaseLevel::NEWEST.0) {
         let start = format!("level-{level}-");
         assert!(names.iter().any(|name| name.starts_with(&start)), "no {start}*{kind}: run {FOLDER}/make");
     }

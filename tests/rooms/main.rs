@@ -8,6 +8,7 @@
 //! - [`cas`]: properties of the drafts, receipts and promises of `cas` keyspaces, with seeded random input.
 //! - [`feed`]: the same for journals, cursors, modes and restored records.
 //! - [`index`]: terms, entries and declarations of indexes, and a scene for each of their rules.
+//! - [`dynamodb`]: numbers, items, expressions and tables of DynamoDB.
 //! - [`storage_conformance`], [`storage_model`], [`storage_disk`], [`storage_file_systems`]: the storage engines, also
 //!   after crashes.
 //! - [`storage_space`]: the space of deleted data comes back.
@@ -15,6 +16,7 @@
 
 mod canaries;
 mod cas;
+mod dynamodb;
 mod feed;
 mod fuzz_corpora;
 mod golden;

@@ -15,6 +15,7 @@ use quoral::frontend::grpc::goaway::GoAway;
 use quoral::frontend::grpc::http2::{self, KeepAlive, Services};
 use quoral::frontend::grpc::{malformed, server};
 use quoral::frontend::http::health::{self, HttpState};
+use quoral::frontend::http::routes::HttpRoutes;
 use quoral::frontend::http::server as http_server;
 use quoral::net::transport::Connection;
 use quoral::ring::access::{Access, Right, Token, TokenHash};
@@ -162,8 +163,12 @@ async fn serve(port: Port, is_decrypted: bool, mut connection: Connection, handl
         Port::Http => {
             let (accepted, connections) = mpsc::channel(1);
             accepted.send(connection).await.expect("there is room");
-            http_server::serve(connections, health::router(Arc::new(handlers)), None, GoAway::default())
-                .await;
+            http_server::serve(
+                connections,
+                Arc::new(HttpRoutes { pages: health::router(Arc::new(handlers)), api: None }),
+                GoAway::default(),
+            )
+            .await;
         }
         Port::Client => {
             let (direct, guard) = (handlers.clone(), handlers.guard.clone());

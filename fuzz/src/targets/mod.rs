@@ -13,6 +13,7 @@ pub mod connections;
 pub mod contexts;
 pub mod credentials;
 pub mod datagrams;
+pub mod dynamodb;
 pub mod hints;
 pub mod parts;
 pub mod peer_messages;
@@ -26,7 +27,7 @@ use quoral::types::ids::{Incarnation, NodeId};
 pub type Run = fn(&[u8]);
 
 /// The targets by name.
-pub const TARGETS: [(&str, Run); 10] = [
+pub const TARGETS: [(&str, Run); 11] = [
     ("records", records::run),
     ("peer_messages", peer_messages::run),
     ("client_requests", client_requests::run),
@@ -37,6 +38,7 @@ pub const TARGETS: [(&str, Run); 10] = [
     ("datagrams", datagrams::run),
     ("credentials", credentials::run),
     ("redis", redis::run),
+    ("dynamodb", dynamodb::run),
 ];
 
 /// The contexts in the corpora are for this key.

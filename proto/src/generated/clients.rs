@@ -237,6 +237,7 @@ pub struct PutTypedRequest {
     #[prost(message, optional, tag = "1")]
     pub put: ::core::option::Option<PutRequest>,
     /// As in Sibling, or "string". INVALID_ARGUMENT is returned unless `put.value` is the encoding of such a value.
+    /// From level 12 on, "item" loads an item into a DynamoDB table, with the key and the value that a scan of such a table returns.
     #[prost(string, tag = "2")]
     pub r#type: ::prost::alloc::string::String,
 }
@@ -2348,6 +2349,9 @@ pub struct KeyspaceInfo {
     /// text names the restore.
     #[prost(string, tag = "11")]
     pub restoring: ::prost::alloc::string::String,
+    /// The schema as JSON, if the keyspace is a DynamoDB table. Otherwise it is empty.
+    #[prost(string, tag = "12")]
+    pub table: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateKeyspaceRequest {
@@ -2371,9 +2375,12 @@ pub struct CreateKeyspaceRequest {
     /// As in KeyspaceInfo. A release below level 6 ignores both, so look at the answer.
     #[prost(bool, tag = "8")]
     pub feed: bool,
-    /// A name, with the same rules as that of a keyspace.
+    /// A name of up to 64 letters, digits and the characters `._-`.
     #[prost(string, tag = "9")]
     pub restoring: ::prost::alloc::string::String,
+    /// As in KeyspaceInfo. Restores use it. A release below level 12 ignores it.
+    #[prost(string, tag = "10")]
+    pub table: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateKeyspaceResponse {
@@ -4027,6 +4034,9 @@ pub struct TokenInfo {
     pub created_ms: u64,
     #[prost(uint64, tag = "3")]
     pub expires_ms: u64,
+    /// As in AddTokenRequest.
+    #[prost(bool, tag = "4")]
+    pub dynamodb: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UserInfo {
@@ -4093,6 +4103,10 @@ pub struct AddTokenRequest {
     /// 0 means that the token does not expire.
     #[prost(uint64, tag = "2")]
     pub expires_in_ms: u64,
+    /// Whether the token can also sign DynamoDB requests: its id is the access key, and the token is the secret key. A release
+    /// below level 12 ignores this, so look at the answer.
+    #[prost(bool, tag = "3")]
+    pub dynamodb: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevokeTokenRequest {

@@ -253,6 +253,7 @@ impl Cluster {
             field: of.field,
             is_number: of.number,
             is_per_key: of.per_key,
+            attributes: None,
         };
         Ok(listed.into_iter().filter_map(|info| info.index).map(index).collect())
     }
@@ -263,6 +264,15 @@ impl Cluster {
             "{what}, which needs a cluster at format level 9 (`quoral status --wide` says what it waits for)"
         );
         self.check(|view| (!ReleaseLevel(view.release_level).brings().redis).then(|| text.clone())).await
+    }
+
+    /// Fails if the cluster is below level 12. An older node would create a table without its schema.
+    pub async fn check_tables(&self, name: &str) -> Result<(), CliError> {
+        let text = format!(
+            "the backup of {name:?} has a DynamoDB table or a long name, which needs a cluster at format level 12 \
+             (`quoral status --wide` says what it waits for)"
+        );
+        self.check(|view| (!ReleaseLevel(view.release_level).brings().dynamodb).then(|| text.clone())).await
     }
 
     /// Fails if the cluster is too old for indexes, or if `name` keeps indexes beside which these can't be declared.

@@ -12,6 +12,7 @@ use crate::backup::manifest::{Saved, Settings};
 use crate::cli::columns::count;
 use crate::cli::mirrored;
 use crate::cli::output::{CliError, Exit, note};
+use crate::dynamodb::table::Table;
 use crate::proto::{CreateKeyspaceRequest, KeyspaceInfo, UpdateKeyspaceRequest};
 use crate::ring::layout::DEFAULT_KEYSPACE;
 use crate::text::escape::excerpt;
@@ -226,6 +227,7 @@ impl Destination {
                         ttl_ms,
                         feed: false,
                         restoring,
+                        table: self.settings.table.as_ref().map(Table::to_json).unwrap_or_default(),
                     })
                     .await
             }

@@ -26,7 +26,7 @@ use crate::cli::progress::thousands;
 use crate::cli::request::millis;
 use crate::proto::KeyspaceInfo;
 use crate::ring::layout::DEFAULT_KEYSPACE;
-use crate::types::policy::check_name;
+use crate::types::policy::check_long_name;
 use crate::types::time::WallMs;
 
 /// Restore keyspaces; exits 4 if that would overwrite data.
@@ -65,7 +65,7 @@ pub struct RestoreArgs {
 impl RestoreArgs {
     pub(super) async fn run(self, global: &Global, store: &Store) -> CliResult {
         let new_name = self.new_name.as_deref();
-        new_name.map_or(Ok(()), |name| check_name("--as", name))?;
+        new_name.map_or(Ok(()), |name| check_long_name("--as", name))?;
         let cluster = Cluster::of(global).await?;
         let restore = Restore {
             cluster: &cluster,
@@ -309,6 +309,9 @@ impl Restore<'_> {
         let mut work = Vec::new();
         for destination in destinations {
             let source = Source::verify(self.store, &destination.saved).await.map_err(suggest_earlier)?;
+            if destination.saved.has_table_or_long_name() {
+                self.cluster.check_tables(&destination.saved.name).await?;
+            }
             if source.has_collection() {
                 let name = &destination.saved.name;
                 self.cluster.check_redis(&format!("the backup of {name:?} has a hash, list or set")).await?;

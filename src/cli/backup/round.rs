@@ -231,6 +231,7 @@ impl Round<'_> {
             job: None,
         };
         let failure = self.save_all(&base, &mut manifest).await?;
+        manifest.format = manifest.needed_format();
         if manifest.keyspaces.is_empty() {
             return Err(match failure {
                 Some(failure) => failure.into(),

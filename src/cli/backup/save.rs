@@ -11,13 +11,14 @@ use super::waits::for_nodes;
 use crate::backup::base::Base;
 use crate::backup::chain::Chain;
 use crate::backup::manifest::{Saved, Settings, Tip};
-use crate::backup::names::{ChainName, SegmentName};
+use crate::backup::names::{ChainName, SegmentName, label};
 use crate::backup::segment::{Draft, Event};
 use crate::backup::store::{Store, joined};
 use crate::cli::columns::show_size;
 use crate::cli::output::{CliError, Exit, context_text, note, parse_base64};
 use crate::cli::progress::{Progress, thousands};
 use crate::cli::request::{conflicts, millis};
+use crate::dynamodb::table::Table;
 use crate::feed::cursor::Cursor;
 use crate::proto;
 use crate::text::escape::excerpt;
@@ -58,6 +59,7 @@ impl Saver<'_> {
     pub async fn save(&self, info: &proto::KeyspaceInfo) -> Result<Saved, CliError> {
         let last = self.base.last.get(&info.name).map(|(_, last)| last);
         let proto::KeyspaceInfo { ref name, n, r, w, sloppy, ttl_ms, feed, .. } = *info;
+        let table = Table::from_json(&info.table)?;
         let settings = Settings {
             conflicts: conflicts(info)?,
             n,
@@ -67,14 +69,15 @@ impl Saver<'_> {
             ttl_ms,
             audit: info.audit.clone(),
             feed,
-            indexes: self.cluster.indexes(name).await?,
+            indexes: if table.is_some() { Vec::new() } else { self.cluster.indexes(name).await? },
+            table,
         };
         let new = |scan_only| {
             let chain = ChainName {
                 backup: self.base.number,
                 began: self.cluster.clock(),
                 nonce: self.base.nonce,
-                keyspace: name.clone(),
+                label: label(name),
             };
             (chain, Tip { scan_only, ..Tip::default() })
         };
@@ -92,8 +95,16 @@ impl Saver<'_> {
             }
             let incarnations = incarnations(&parse_base64("cursor", &base.unwrap_or(&tip).cursor)?);
             let Saver { cluster, store, .. } = *self;
-            let mut writer =
-                Writer { cluster, store, chain, tip, incarnations, draft: Draft::default(), upload: None };
+            let mut writer = Writer {
+                cluster,
+                store,
+                keyspace: name,
+                chain,
+                tip,
+                incarnations,
+                draft: Draft::default(),
+                upload: None,
+            };
             let outcome = writer.follow(n).await;
             // After an error of the cluster, this keeps the work for the next attempt.
             let written = writer.settle().await;
@@ -181,6 +192,7 @@ async fn stopped_at(chain: &Chain, known: &Tip, info: &proto::KeyspaceInfo, now:
 struct Writer<'a> {
     cluster: &'a Cluster,
     store: &'a Store,
+    keyspace: &'a str,
     chain: ChainName,
     tip: Tip,
     /// Those of the last backup, or of the beginning of the scan.
@@ -195,7 +207,7 @@ impl Writer<'_> {
     async fn follow(&mut self, n: u32) -> Result<Outcome, CliError> {
         let cluster = self.cluster;
         let mut stream = cluster.routed.watch_raw(proto::WatchRequest {
-            keyspace: self.chain.keyspace.clone(),
+            keyspace: self.keyspace.to_owned(),
             begin: proto::WatchFrom::Start.into(),
             cursor: parse_base64("cursor", &self.tip.cursor)?.into(),
             whole: true,
@@ -210,7 +222,7 @@ impl Writer<'_> {
         let mut stalled = Duration::ZERO;
         loop {
             let asked = Instant::now();
-            let message = match for_nodes("backup", &self.chain.keyspace, stream.next()).await {
+            let message = match for_nodes("backup", self.keyspace, stream.next()).await {
                 Err(error) if error.is_gap() => return Ok(Outcome::Gap(error.message)),
                 Err(error) if error.code == tonic::Code::Unavailable && !self.tip.scan_only => {
                     return Ok(Outcome::Stalled(error.message));
@@ -233,8 +245,7 @@ impl Writer<'_> {
             let share = cluster.share(&message);
             let waits =
                 if stalled < STALL_SHOWN_AFTER { "" } else { "; waiting for replicas (see `quoral status`)" };
-            let text =
-                format!("{}, {} records{waits}", self.chain.keyspace, thousands(self.tip.records - before));
+            let text = format!("{}, {} records{waits}", self.keyspace, thousands(self.tip.records - before));
             progress.get_or_insert_with(|| Progress::new("backup", share.unwrap_or(0.0))).tell(&text, share);
         }
     }
@@ -265,7 +276,7 @@ impl Writer<'_> {
                 self.flush().await?;
             }
             if record.len() > RECORD_BYTES_MAX {
-                note_large(&self.chain.keyspace, key, sort, record.len());
+                note_large(self.keyspace, key, sort, record.len());
             }
             let size = self.draft.push(Event { is_scanned: message.scanned, key, sort, record });
             let bytes =

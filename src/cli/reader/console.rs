@@ -6,7 +6,7 @@
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::value::RawValue;
 
-use super::dynamodb::{Item, Number, Typed, plain};
+use super::dynamodb::{Item, Number, Typed};
 use crate::text::escape::excerpt;
 use crate::text::rows::is_named;
 use crate::types::error::Invalid;
@@ -19,16 +19,23 @@ pub fn typed_key_names(name: &str) -> [String; 3] {
     ["S", "N", "B"].map(|kind| format!("{name} ({kind})"))
 }
 
-/// Converts a row to plain JSON. An empty cell is an attribute that the item lacks.
+fn is_field(name: &str, field: Option<&str>) -> bool {
+    field.is_some_and(|field| is_named(name, field))
+}
+
+/// The header was found by the column of the key. If that does not have the plain name, it has a type.
+pub fn has_types(cells: &[(String, &str)], key_field: Option<&str>) -> bool {
+    !cells.iter().any(|(column, _)| is_field(column, key_field))
+}
+
+/// An empty cell is an attribute that the item lacks.
 pub fn item(
     cells: Vec<(String, &str)>,
     key_field: Option<&str>,
     sort_field: Option<&str>,
-) -> Result<Box<RawValue>, Invalid> {
+) -> Result<Item, Invalid> {
     Invalid::check_max("item", cells.iter().map(|(_, cell)| cell.len()).sum(), VALUE_BYTES_MAX, "bytes")?;
-    let is_field = |name: &str, field: Option<&str>| field.is_some_and(|field| is_named(name, field));
-    // The header was found by the column of the key. If that does not have the plain name, it has a type.
-    let has_types = !cells.iter().any(|(column, _)| is_field(column, key_field));
+    let has_types = has_types(&cells, key_field);
     let mut item = Item::new();
     for (column, cell) in cells.iter().filter(|(_, cell)| !cell.is_empty()) {
         let (name, value) = match name_and_type(column) {
@@ -45,7 +52,7 @@ pub fn item(
         }
         item.insert(name.to_owned(), value);
     }
-    Ok(plain(&item))
+    Ok(item)
 }
 
 fn name_and_type(column: &str) -> Option<(&str, &str)> {
@@ -70,7 +77,9 @@ fn of_type(kind: &str, cell: &str) -> Option<Typed> {
         "NULL" => Typed::Null(IgnoredAny),
         "L" => Typed::L(json(cell)?),
         "M" => Typed::M(json(cell)?),
-        "SS" | "BS" => Typed::Ss(members(cell)?),
+        "B" => Typed::B(cell.to_owned()),
+        "SS" => Typed::Ss(members(cell)?),
+        "BS" => Typed::Bs(members(cell)?),
         "NS" => {
             let members: Vec<Box<RawValue>> = members(cell)?;
             Typed::Ns(members.iter().map(|member| number(member.get())).collect::<Option<_>>()?)

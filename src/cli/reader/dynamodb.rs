@@ -1,4 +1,4 @@
-//! Turns the items of DynamoDB into plain JSON, with their attributes sorted by name.
+//! Reads the items of DynamoDB, and turns them into plain JSON, with their attributes sorted by name.
 //!
 //! Numbers stay text, because DynamoDB has 38 digits. Bytes stay base64, and sets become arrays.
 
@@ -21,8 +21,10 @@ pub type Item = BTreeMap<String, Typed>;
 #[derive(Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Typed {
-    #[serde(alias = "B", alias = "s", alias = "b")]
+    #[serde(alias = "s")]
     S(String),
+    #[serde(alias = "b")]
+    B(String),
     #[serde(alias = "n")]
     N(Number),
     #[serde(alias = "bOOL")]
@@ -33,8 +35,10 @@ pub enum Typed {
     M(Item),
     #[serde(alias = "l")]
     L(Vec<Typed>),
-    #[serde(alias = "BS", alias = "sS", alias = "bS")]
+    #[serde(alias = "sS")]
     Ss(Vec<String>),
+    #[serde(alias = "bS")]
+    Bs(Vec<String>),
     #[serde(alias = "nS")]
     Ns(Vec<Number>),
 }
@@ -42,13 +46,13 @@ pub enum Typed {
 impl Serialize for Typed {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         match self {
-            Typed::S(text) => text.serialize(to),
+            Typed::S(text) | Typed::B(text) => text.serialize(to),
             Typed::N(number) => number.serialize(to),
             Typed::Bool(is_true) => is_true.serialize(to),
             Typed::Null(_) => to.serialize_unit(),
             Typed::M(map) => map.serialize(to),
             Typed::L(list) => list.serialize(to),
-            Typed::Ss(texts) => texts.serialize(to),
+            Typed::Ss(texts) | Typed::Bs(texts) => texts.serialize(to),
             Typed::Ns(numbers) => numbers.serialize(to),
         }
     }
@@ -56,7 +60,7 @@ impl Serialize for Typed {
 
 #[derive(Deserialize, Serialize)]
 #[serde(try_from = "String")]
-pub struct Number(Box<RawValue>);
+pub struct Number(pub Box<RawValue>);
 
 impl TryFrom<String> for Number {
     type Error = String;
@@ -94,8 +98,8 @@ pub fn ignores_expiry(at_ms: u64) -> bool {
     now_ms().saturating_sub(at_ms) > 5 * 365 * 86_400_000
 }
 
-/// Converts one item from DynamoDB's typed JSON to plain JSON. The item may be wrapped as in an export or in a batch of writes.
-pub fn from_json(json: &[u8]) -> Result<Box<RawValue>, Invalid> {
+/// Reads one item in DynamoDB's typed JSON. The item may be wrapped as in an export or in a batch of writes.
+pub fn from_json(json: &[u8]) -> Result<Item, Invalid> {
     let wrapped = serde_json::from_slice::<Wrapped<&RawValue>>(json)
         .or_else(|_| serde_json::from_slice(json).map(|request: Request<_>| request.put_request));
     // Serde also reads a struct from an array, and would take the first of several items for the wrapped one.
@@ -103,7 +107,7 @@ pub fn from_json(json: &[u8]) -> Result<Box<RawValue>, Invalid> {
     let json = wrapped.map_or(json, |outer| outer.item.get().as_bytes());
     Invalid::check_max("item", json.len(), VALUE_BYTES_MAX, "bytes")?;
     let error = match serde_json::from_slice(json) {
-        Ok(item) => return Ok(plain(&item)),
+        Ok(item) => return Ok(item),
         Err(error) => excerpt(error.to_string().as_bytes()),
     };
     let problem = foreign::of_row(json).map_or_else(

@@ -107,7 +107,7 @@ pub fn expiry(token: &proto::TokenInfo) -> String {
 pub fn tokens_json(user: &proto::UserInfo) -> Value {
     let one = |token: &proto::TokenInfo| {
         let expires_ms = (token.expires_ms > 0).then_some(token.expires_ms);
-        json!({ "id": token.id, "created_ms": token.created_ms, "expires_ms": expires_ms })
+        json!({ "id": token.id, "created_ms": token.created_ms, "expires_ms": expires_ms, "dynamodb": token.dynamodb })
     };
     user.tokens.iter().map(one).collect()
 }

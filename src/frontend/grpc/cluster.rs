@@ -28,7 +28,7 @@ use crate::types::error::{Cause, Failure, Invalid, quoted};
 use crate::types::ids::MapVersion;
 use crate::types::index::Build;
 use crate::types::key::Key;
-use crate::types::policy::check_name;
+use crate::types::policy::check_long_name;
 use crate::wire::reports;
 
 /// The gRPC service `Cluster` of one node.
@@ -327,7 +327,7 @@ impl<H: ClusterHandler> Cluster for ClusterService<H> {
     ) -> Result<Response<proto::DropKeyspaceResponse>, Status> {
         let (call, proto::DropKeyspaceRequest { name, if_version }) = split(request)?;
         let by = self.admin(&call.caller, "drop keyspace")?;
-        let named = check_name("name", &name);
+        let named = check_long_name("name", &name);
         named.map_err(convert::invalid)?;
         let dropped =
             self.node.change_keyspace(by, KeyspaceChange::Drop(name), if_version.map(MapVersion)).await;

@@ -1,6 +1,7 @@
 //! What only gRPC for clients and operators has: deadlines in headers, errors as a status, and the messages about keyspaces.
 //! `src/wire` has the messages that nodes also send each other.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
@@ -8,13 +9,15 @@ use tonic::codegen::http::HeaderMap;
 use tonic::{Code, Status};
 
 use crate::api::{NewKeyspaceRequest, RepairProgress, RepairRequest};
+use crate::dynamodb::limits::SCHEMA_BYTES;
+use crate::dynamodb::table::Table;
 use crate::proto;
 use crate::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate};
 use crate::ring::layout::{ClusterMap, Member};
 use crate::ring::modes::ModesUpdate;
 use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::limits;
-use crate::types::policy::{Conflicts, Keyspace, check_name};
+use crate::types::policy::{Conflicts, Keyspace, check_long_name, check_name};
 use crate::wire::failure::{code, failure_detail};
 use crate::wire::reports::node_repair;
 
@@ -31,7 +34,7 @@ const RETRY_TYPE: &str = "type.googleapis.com/google.rpc.RetryInfo";
 pub fn repair_request(message: proto::RepairRequest) -> Result<RepairRequest, Invalid> {
     let proto::RepairRequest { keyspace, partition } = message;
     if !keyspace.is_empty() {
-        check_name("keyspace", &keyspace)?;
+        check_long_name("keyspace", &keyspace)?;
     }
     Ok(RepairRequest { keyspace: (!keyspace.is_empty()).then_some(keyspace), partition })
 }
@@ -60,7 +63,7 @@ fn parse_grpc_timeout(text: &str) -> Option<Duration> {
 
 fn modes(feed: Option<bool>, restoring: Option<String>) -> Result<ModesUpdate, Invalid> {
     restoring.iter().filter(|name| !name.is_empty()).try_for_each(|name| check_name("restoring", name))?;
-    Ok(ModesUpdate { feed, restoring })
+    Ok(ModesUpdate { feed, restoring, table: None })
 }
 
 /// Validates the request for a new keyspace.
@@ -70,7 +73,10 @@ pub fn new_keyspace(message: proto::CreateKeyspaceRequest) -> Result<NewKeyspace
         Ok(count) => Ok(Some(count)),
         Err(_) => Err(Invalid::new(field, format!("is {count}, over the limit of {}", limits::N_MAX))),
     };
-    check_name("name", &message.name)?;
+    check_long_name("name", &message.name)?;
+    Invalid::check_max("table", message.table.len(), SCHEMA_BYTES, "bytes")?;
+    let table = Table::from_json(&message.table)?.map(Arc::new);
+    let restoring = Some(message.restoring).filter(|name| !name.is_empty());
     Ok(NewKeyspaceRequest {
         conflicts: match message.conflicts.as_str() {
             "" => Conflicts::Lww,
@@ -82,7 +88,7 @@ pub fn new_keyspace(message: proto::CreateKeyspaceRequest) -> Result<NewKeyspace
         sloppy: message.sloppy,
         ttl_ms: (message.ttl_ms > 0).then_some(message.ttl_ms),
         name: message.name,
-        modes: modes(message.feed.then_some(true), Some(message.restoring).filter(|name| !name.is_empty()))?,
+        modes: ModesUpdate { table, ..modes(message.feed.then_some(true), restoring)? },
     })
 }
 
@@ -92,7 +98,7 @@ pub fn keyspace_update(message: proto::UpdateKeyspaceRequest) -> Result<Keyspace
         let over = |_| Invalid::new(field, format!("is {count}, over the limit of {}", limits::N_MAX));
         u8::try_from(count).map_err(over)
     };
-    check_name("name", &message.name)?;
+    check_long_name("name", &message.name)?;
     let update = KeyspaceUpdate {
         site: None,
         r: message.r.map(|r| small("r", r)).transpose()?,
@@ -148,6 +154,7 @@ pub fn keyspace_info(map: &ClusterMap, keyspace: &Keyspace) -> proto::KeyspaceIn
         audit: map.access.audited(keyspace.id).to_string(),
         feed: map.modes.feeds.contains_key(&keyspace.id),
         restoring: map.modes.restoring.get(&keyspace.id).cloned().unwrap_or_default(),
+        table: map.modes.tables.get(&keyspace.id).map(|table| table.to_json()).unwrap_or_default(),
     }
 }
 

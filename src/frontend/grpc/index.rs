@@ -56,6 +56,7 @@ fn query_request(
         limit: (limit > 0).then_some(limit),
         reverse,
         cursor,
+        of_table: None,
         r,
         timeout: valid::timeout(timeout_ms, of_call),
     }
@@ -69,7 +70,7 @@ fn row(Row { term, key, found }: Row) -> proto::QueryRow {
 
 /// HTTP makes its JSON from the same message as the command line.
 pub fn info(IndexView { index, partitions, builds, .. }: IndexView) -> proto::IndexInfo {
-    let Index { name, field, is_number: number, is_per_key: per_key } = index;
+    let Index { name, field, is_number: number, is_per_key: per_key, .. } = index;
     let builds = builds.into_iter().map(|(node, build)| {
         let Build { partitions: partitions_built, problem } =
             build.unwrap_or_else(|problem| Build { partitions: 0, problem });
@@ -112,7 +113,7 @@ impl<H: IndexHandler> Indexes for IndexService<H> {
     ) -> Result<Response<proto::CreateIndexResponse>, Status> {
         let (call, proto::CreateIndexRequest { keyspace, index }) = split(request)?;
         let proto::IndexDefinition { name, field, number, per_key } = index.unwrap_or_default();
-        let index = Index { name, field, is_number: number, is_per_key: per_key };
+        let index = Index { name, field, is_number: number, is_per_key: per_key, attributes: None };
         let map_version = self.change(&call.caller, keyspace, IndexChange::Create(index)).await?;
         Ok(Response::new(proto::CreateIndexResponse { map_version }))
     }

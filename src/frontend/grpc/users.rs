@@ -9,7 +9,7 @@ use tonic::{Code, Request, Response, Status};
 use super::call::split;
 use super::convert;
 use crate::api::guard::AsAdmin;
-use crate::api::{ChangeUserError, ClusterHandler, UserRequest};
+use crate::api::{ChangeUserError, ClusterHandler, NewToken, UserRequest};
 use crate::proto::{self, users_server::Users};
 use crate::ring::access::{Right, Scope, Token, check_user_name};
 use crate::ring::layout::ClusterMap;
@@ -18,7 +18,7 @@ use crate::security::token::Secret;
 use crate::security::users::{UserChange, UserError, named_rights};
 use crate::types::error::Invalid;
 use crate::types::limits::PARTITION_KEY_BYTES;
-use crate::types::policy::check_name;
+use crate::types::policy::check_long_name;
 
 /// The gRPC service `Users` of one node.
 pub struct UsersService<H>(pub Arc<H>);
@@ -31,7 +31,7 @@ fn read_right(message: proto::UserRight) -> Result<Right<String>, Invalid> {
     let scope = || {
         Invalid::check_max("prefix", prefix.len(), PARTITION_KEY_BYTES, "bytes")?;
         let keyspace =
-            (keyspace != "*").then(|| check_name("keyspace", &keyspace).map(|()| keyspace.clone()));
+            (keyspace != "*").then(|| check_long_name("keyspace", &keyspace).map(|()| keyspace.clone()));
         Ok(Scope { keyspace: keyspace.transpose()?, prefix: prefix.to_vec() })
     };
     match &*right {
@@ -75,10 +75,12 @@ fn user_info<'a>(
         keyspace: right.scope().map_or("", |scope| scope.keyspace.as_deref().unwrap_or("*")).into(),
         prefix: right.scope().map(|scope| scope.prefix.clone()).unwrap_or_default().into(),
     };
+    let signing = || map.access.signing_keys.keys().filter_map(|hash| map.access.tokens.get(hash));
     let token = |token: &Token| proto::TokenInfo {
         id: token.id.to_string(),
         created_ms: token.created.0,
         expires_ms: token.expires.map_or(0, |at| at.0),
+        dynamodb: signing().any(|other| other == token),
     };
     let mut tokens: Vec<_> = tokens.map(token).collect();
     // The map has them in the order of their hashes.
@@ -184,7 +186,8 @@ impl<H: ClusterHandler> Users for UsersService<H> {
             if without_token && expires_in_ms > 0 {
                 return Err(Invalid::new("expires_in_ms", "is the lifetime of a token, but none is made"));
             }
-            let token = (!without_token).then(|| lifetime(expires_in_ms));
+            let token =
+                (!without_token).then(|| NewToken { lifetime: lifetime(expires_in_ms), can_sign: false });
             Ok(UserRequest { name, change: UserChange::Add(read_rights(rights)?), token })
         };
         self.change(request, read).await
@@ -212,8 +215,9 @@ impl<H: ClusterHandler> Users for UsersService<H> {
     }
 
     async fn add_token(&self, request: Request<proto::AddTokenRequest>) -> Changed {
-        let read = |proto::AddTokenRequest { name, expires_in_ms }| {
-            Ok(UserRequest { name, change: UserChange::AddToken, token: Some(lifetime(expires_in_ms)) })
+        let read = |proto::AddTokenRequest { name, expires_in_ms, dynamodb }| {
+            let token = NewToken { lifetime: lifetime(expires_in_ms), can_sign: dynamodb };
+            Ok(UserRequest { name, change: UserChange::AddToken, token: Some(token) })
         };
         self.change(request, read).await
     }

@@ -70,6 +70,7 @@ mod tests {
 
     use crate::api::guard::Guard;
     use crate::frontend::grpc::goaway::GoAway;
+    use crate::frontend::http::routes::HttpRoutes;
     use crate::frontend::http::server::serve;
     use crate::net::samples::port;
     use crate::net::transport::Connection;
@@ -115,7 +116,11 @@ mod tests {
         let (to, port) = open_port();
         let state = Arc::new(Fake(Mutex::new(Err("waiting for peers".into())), Guard::open()));
         let go_away = GoAway::default();
-        tokio::spawn(serve(port, router(state.clone()), None, go_away.clone()));
+        tokio::spawn(serve(
+            port,
+            Arc::new(HttpRoutes { pages: router(state.clone()), api: None }),
+            go_away.clone(),
+        ));
         let answer = ask(&to, "/readyz").await;
         assert!(answer.starts_with("HTTP/1.1 503") && answer.ends_with("waiting for peers\n"), "{answer}");
         assert!(ask(&to, "/healthz").await.starts_with("HTTP/1.1 200"));
@@ -133,7 +138,11 @@ mod tests {
     async fn slow_clients_lose_their_connections() {
         let (to, port) = open_port();
         let state = Arc::new(Fake(Mutex::new(Ok("ready".into())), Guard::open()));
-        tokio::spawn(serve(port, router(state), None, GoAway::default()));
+        tokio::spawn(serve(
+            port,
+            Arc::new(HttpRoutes { pages: router(state), api: None }),
+            GoAway::default(),
+        ));
         // The answer to the last one does not fit into the pipe, and is never read.
         for said in ["", "GET /hea", "GET /metrics HTTP/1.1\r\nhost: q\r\n\r\n"] {
             let (mut near, far) = tokio::io::duplex(64);
@@ -150,7 +159,11 @@ mod tests {
     async fn connections_that_are_held_make_nobody_wait() {
         let (to, port) = open_port();
         let state = Arc::new(Fake(Mutex::new(Ok("ready".into())), Guard::open()));
-        let served = tokio::spawn(serve(port, router(state), None, GoAway::default()));
+        let served = tokio::spawn(serve(
+            port,
+            Arc::new(HttpRoutes { pages: router(state), api: None }),
+            GoAway::default(),
+        ));
         let began = tokio::time::Instant::now();
         let mut held = Vec::new();
         for number in 0..3 * HTTP_CONNECTIONS {

@@ -15,9 +15,9 @@ use crate::wire::failure::{code, code_name};
 /// The answer to a request that has failed.
 #[derive(Debug, Clone, Serialize)]
 pub struct Problem {
-    status: u16,
+    pub status: u16,
     title: &'static str,
-    detail: String,
+    pub detail: String,
     /// The name of the gRPC code.
     code: &'static str,
     applied: &'static str,

@@ -1,18 +1,16 @@
-//! Serves the connections of the HTTP port, with HTTP/1.1. They come from `src/net`, so this also runs in the simulator.
+//! Serves the connections of the HTTP port and the DynamoDB port, with HTTP/1.1. They come from `src/net`, so this also runs in the simulator.
 //!
 //! Rules:
-//! 1. A connection stays on trial (`src/net/connections.rs`) unless it reads or writes keys. The port has `HTTP_CONNECTIONS`
+//! 1. A connection stays on trial (`src/net/connections.rs`) unless it reads or writes keys. The HTTP port has `HTTP_CONNECTIONS`
 //!    more permits than those clients can get, so a health check always finds one.
 //! 2. A client has [`HTTP_IDLE`] to read its answer and send the next headers, however slowly its bytes move.
 //! 3. When the node stops, clients of keys get their last answer and are then closed. Health checks are still answered.
-//! 4. Each request for the router has its `Caller` as an extension.
 
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::http::{HeaderValue, Request, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use hyper::body::Incoming;
@@ -23,13 +21,12 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::io::InspectReader;
-use tower::ServiceExt as _;
 
-use super::kv::{ClientPermit, KvApi};
+use super::permit::ClientPermit;
 use super::problem::Problem;
 use super::request_line::RequestLine;
 use crate::frontend::grpc::goaway::GoAway;
-use crate::net::transport::Connection;
+use crate::net::transport::{BoxFuture, Connection};
 use crate::security::login::Caller;
 use crate::types::limits::{HTTP_HEAD_BYTES, HTTP_IDLE, TIMEOUT_MAX};
 
@@ -39,9 +36,15 @@ const ANSWERED_WITHIN: Duration = TIMEOUT_MAX.saturating_mul(3);
 /// and a client that still sends a refused body would not learn the reason.
 const LINGER: Duration = Duration::from_secs(5);
 
-struct Routes {
-    pages: Router,
-    api: Option<KvApi>,
+/// Answers the requests of a port.
+pub trait Routes: Send + Sync {
+    /// `caller` has only what the connection has shown, and nothing from the headers.
+    fn answer<'a>(
+        &'a self,
+        permit: &'a ClientPermit,
+        caller: &'a Caller,
+        request: Request<Incoming>,
+    ) -> BoxFuture<'a, Response>;
 }
 
 /// What the requests of one connection share.
@@ -54,6 +57,20 @@ struct Client {
 }
 
 impl Client {
+    async fn answer(&self, routes: &dyn Routes, request: Request<Incoming>) -> Result<Response, Infallible> {
+        *self.deadline.lock() = Instant::now() + ANSWERED_WITHIN;
+        let mut response = if self.line.has_fragment(&request) {
+            let why = "URL: has a #, which no request may have; the character itself is written %23";
+            ([(header::CONNECTION, "close")], Problem::new(StatusCode::BAD_REQUEST, why)).into_response()
+        } else {
+            routes.answer(&self.permit, &self.caller, request).await
+        };
+        response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        *self.deadline.lock() = Instant::now() + HTTP_IDLE;
+        self.line.clear();
+        Ok(response)
+    }
+
     async fn overdue(&self) {
         loop {
             let deadline = *self.deadline.lock();
@@ -66,20 +83,14 @@ impl Client {
     }
 }
 
-/// Serves `pages` and `api` until the port is closed.
-pub async fn serve(
-    mut connections: mpsc::Receiver<Connection>,
-    pages: Router,
-    api: Option<KvApi>,
-    go_away: GoAway,
-) {
-    let routes = Arc::new(Routes { pages, api });
+/// Serves `routes` until the port is closed.
+pub async fn serve(mut connections: mpsc::Receiver<Connection>, routes: Arc<dyn Routes>, go_away: GoAway) {
     while let Some(connection) = connections.recv().await {
         tokio::spawn(serve_one(connection, routes.clone(), go_away.clone()));
     }
 }
 
-async fn serve_one(connection: Connection, routes: Arc<Routes>, go_away: GoAway) {
+async fn serve_one(connection: Connection, routes: Arc<dyn Routes>, go_away: GoAway) {
     let Connection { mut stream, caller, permit } = connection;
     let client = Client {
         caller,
@@ -96,7 +107,7 @@ async fn serve_one(connection: Connection, routes: Arc<Routes>, go_away: GoAway)
         .writev(true)
         .serve_connection(
             TokioIo::new(InspectReader::new(&mut stream, |arrived| client.line.add(arrived))),
-            service_fn(|request| routes.answer(&client, request)),
+            service_fn(|request| client.answer(&*routes, request)),
         );
     let served = async {
         let mut served = pin!(served);
@@ -121,32 +132,4 @@ async fn serve_one(connection: Connection, routes: Arc<Routes>, go_away: GoAway)
         () = client.overdue() => return,
     }
     let _ = timeout(LINGER, tokio::io::copy(&mut stream, &mut tokio::io::sink())).await;
-}
-
-impl Routes {
-    async fn answer(&self, client: &Client, mut request: Request<Incoming>) -> Result<Response, Infallible> {
-        *client.deadline.lock() = Instant::now() + ANSWERED_WITHIN;
-        let caller = client
-            .caller
-            .with_header(request.headers().get(header::AUTHORIZATION).map(HeaderValue::as_bytes));
-        let mut response = match (KvApi::has_path(request.uri().path()), &self.api) {
-            _ if client.line.has_fragment(&request) => {
-                let why = "URL: has a #, which no request may have; the character itself is written %23";
-                ([(header::CONNECTION, "close")], Problem::new(StatusCode::BAD_REQUEST, why)).into_response()
-            }
-            (true, Some(api)) => api.answer(&client.permit, caller, request).await,
-            (true, None) => {
-                let why = "this node serves no keys by HTTP: its configuration needs `api = true` in the section [http]";
-                Problem::new(StatusCode::NOT_FOUND, why).into_response()
-            }
-            (false, _) => {
-                request.extensions_mut().insert(caller);
-                self.pages.clone().oneshot(request).await?
-            }
-        };
-        response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-        *client.deadline.lock() = Instant::now() + HTTP_IDLE;
-        client.line.clear();
-        Ok(response)
-    }
 }

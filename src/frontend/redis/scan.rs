@@ -65,6 +65,7 @@ async fn page(scope: &Scope, from: u32, count: usize) -> Result<Page, Failure> {
                 reverse: false,
                 skip_damaged: false,
                 cursor: cursor.clone(),
+                segment: None,
                 r: None,
                 timeout,
             };

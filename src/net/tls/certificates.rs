@@ -184,7 +184,7 @@ impl Material {
         match port {
             Port::Peer => self.peer_port.clone(),
             Port::Client => self.client_port.clone(),
-            Port::Http => self.http_port.clone(),
+            Port::Http | Port::Dynamodb => self.http_port.clone(),
             Port::Redis => self.redis_port.clone(),
         }
     }
@@ -201,8 +201,8 @@ impl Material {
             (Port::Peer, Some(certificate)) => {
                 self.nodes.key_of_node(certificate).map(Credential::ClusterKey).map_err(refused)
             }
-            (Port::Client | Port::Http | Port::Redis, None) => Ok(Credential::None),
-            (Port::Client | Port::Http | Port::Redis, Some(certificate)) => {
+            (Port::Client | Port::Http | Port::Redis | Port::Dynamodb, None) => Ok(Credential::None),
+            (Port::Client | Port::Http | Port::Redis | Port::Dynamodb, Some(certificate)) => {
                 Ok(match self.nodes.key_of_holder(certificate) {
                     Some(key) => Credential::ClusterKey(key),
                     None => {

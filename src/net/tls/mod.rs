@@ -21,6 +21,7 @@ pub mod datagrams;
 mod files;
 pub mod key;
 pub mod network;
+pub mod sigv4;
 mod socket;
 pub mod x509;
 
@@ -241,6 +242,7 @@ impl Tls {
                 Port::Peer => "connect to the peer port",
                 Port::Http => "connect to the HTTP port",
                 Port::Redis => "connect to the Redis port",
+                Port::Dynamodb => "connect to the DynamoDB port",
             };
             self.refuse(from, what, certificates::explain(&error));
         }
@@ -260,7 +262,9 @@ impl Tls {
                         "plain text, but the port requires TLS",
                     ));
                 }
-                (Mode::Required, Port::Client | Port::Http | Port::Redis) => Transport::Forbidden,
+                (Mode::Required, Port::Client | Port::Http | Port::Redis | Port::Dynamodb) => {
+                    Transport::Forbidden
+                }
                 (Mode::Optional | Mode::Off, _) => Transport::Plain,
             };
             if port == Port::Peer {

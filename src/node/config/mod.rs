@@ -38,9 +38,9 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 pub use self::parts::{
-    BootstrapConfig, BootstrapNode, ClockConfig, Config, HintsConfig, HttpConfig, LimitsConfig, ListenConfig,
-    LogConfig, LogFormat, NodeConfig, RedisConfig, RepairConfig, RuntimeConfig, SecurityConfig,
-    StorageConfig, UpgradeConfig,
+    BootstrapConfig, BootstrapNode, ClockConfig, Config, DynamodbConfig, HintsConfig, HttpConfig,
+    LimitsConfig, ListenConfig, LogConfig, LogFormat, NodeConfig, RedisConfig, RepairConfig, RuntimeConfig,
+    SecurityConfig, StorageConfig, UpgradeConfig,
 };
 use self::values::Values;
 pub use self::values::{Problem, Source};
@@ -56,7 +56,7 @@ struct Key {
 }
 
 /// All keys, in the order in which `config show` prints them.
-const KEYS: [Key; 58] = {
+const KEYS: [Key; 59] = {
     const fn key(
         section: &'static str,
         name: &'static str,
@@ -141,6 +141,12 @@ const KEYS: [Key; 58] = {
             "loose_transactions",
             "whether to allow MULTI and RENAME over several keys, although they are not atomic",
             |c| c.redis.loose_transactions.to_string(),
+        ),
+        key(
+            "dynamodb",
+            "listen",
+            "address for DynamoDB clients, such as 127.0.0.1:8000; off if empty",
+            |c| quote(c.dynamodb.listen.map_or_else(String::new, |at| at.to_string())),
         ),
         key("bootstrap", "cluster", "name of the cluster", |c| quote(&c.bootstrap.cluster)),
         key("bootstrap", "partitions", "number of partitions, a power of two; can't be changed later", |c| {
@@ -321,7 +327,7 @@ const KEYS: [Key; 58] = {
         key(
             "security",
             "cert_file",
-            "your own certificate for the client, HTTP and Redis ports, in PEM",
+            "your own certificate for the client, HTTP, Redis and DynamoDB ports, in PEM",
             |c| quote_path(&c.security.cert_file),
         ),
         key("security", "cert_key_file", "the private key of cert_file", |c| {

@@ -21,6 +21,8 @@ pub struct Config {
     pub http: HttpConfig,
     /// `[redis]`
     pub redis: RedisConfig,
+    /// `[dynamodb]`
+    pub dynamodb: DynamodbConfig,
     /// `[bootstrap]`
     pub bootstrap: BootstrapConfig,
     /// `[limits]`
@@ -50,6 +52,13 @@ pub struct HttpConfig {
     pub api: bool,
     /// Names that the header `Host` may have, besides those that the node knows for itself.
     pub hosts: Vec<String>,
+}
+
+/// The front end for DynamoDB clients.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct DynamodbConfig {
+    /// `None` switches it off, and is the default.
+    pub listen: Option<SocketAddr>,
 }
 
 /// The front end for Redis clients.
@@ -128,7 +137,9 @@ impl Config {
     pub fn ports(&self) -> Vec<(&'static str, SocketAddr)> {
         let ListenConfig { client, peer, http, .. } = self.listen;
         let always = [("listen.client", client), ("listen.peer", peer), ("listen.http", http)];
-        always.into_iter().chain(self.redis.listen.map(|at| ("redis.listen", at))).collect()
+        let redis = self.redis.listen.map(|at| ("redis.listen", at));
+        let dynamodb = self.dynamodb.listen.map(|at| ("dynamodb.listen", at));
+        always.into_iter().chain(redis).chain(dynamodb).collect()
     }
 
     /// Whether other machines may be able to reach one of the ports.

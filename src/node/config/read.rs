@@ -13,8 +13,9 @@ use std::path::Path;
 use std::str::FromStr;
 
 use super::parts::{
-    BootstrapConfig, BootstrapNode, ClockConfig, Config, HintsConfig, HttpConfig, LimitsConfig, ListenConfig,
-    LogConfig, LogFormat, NodeConfig, RedisConfig, RepairConfig, RuntimeConfig, StorageConfig, UpgradeConfig,
+    BootstrapConfig, BootstrapNode, ClockConfig, Config, DynamodbConfig, HintsConfig, HttpConfig,
+    LimitsConfig, ListenConfig, LogConfig, LogFormat, NodeConfig, RedisConfig, RepairConfig, RuntimeConfig,
+    StorageConfig, UpgradeConfig,
 };
 use super::values::{Source, Values};
 use super::{memory, security};
@@ -116,11 +117,13 @@ pub(crate) fn read(values: &mut Values, file: &Path) -> Option<Config> {
         hosts: values.texts("http.hosts", security::host_name),
     };
     let redis = read_redis(values, listen.as_ref());
+    let dynamodb = DynamodbConfig { listen: optional_port(values, "dynamodb.listen") };
     let config = Config {
         node: node?,
         listen: listen?,
         http,
         redis,
+        dynamodb,
         bootstrap: bootstrap?,
         limits,
         clock,
@@ -182,12 +185,16 @@ fn read_listen(values: &mut Values) -> Option<ListenConfig> {
     Some(listen)
 }
 
+/// The address of a port that the empty text switches off.
+fn optional_port(values: &mut Values, key: &'static str) -> Option<SocketAddr> {
+    values.parsed(key, |text| (!text.is_empty()).then(|| listen_address(text)).transpose()).flatten()
+}
+
 fn read_redis(values: &mut Values, ports: Option<&ListenConfig>) -> RedisConfig {
-    let listen =
-        values.parsed("redis.listen", |text| (!text.is_empty()).then(|| listen_address(text)).transpose());
+    let listen = optional_port(values, "redis.listen");
     let given =
         values.parsed("redis.advertise", |text| (!text.is_empty()).then(|| host_port(text)).transpose());
-    let advertise = listen.flatten().zip(ports).map(|(at, ports)| {
+    let advertise = listen.zip(ports).map(|(at, ports)| {
         let client = ports.advertised_client();
         let host = client.rsplit_once(':').filter(|_| at.ip().is_unspecified()).map(|(host, _)| host);
         given
@@ -202,7 +209,7 @@ fn read_redis(values: &mut Values, ports: Option<&ListenConfig>) -> RedisConfig 
         values.refuse("redis.databases", "names a keyspace twice, so FLUSHDB would empty two databases");
     }
     RedisConfig {
-        listen: listen.flatten(),
+        listen,
         advertise: advertise.unwrap_or_default(),
         databases,
         create_keyspaces: values.flag("redis.create_keyspaces").unwrap_or(false),

@@ -79,6 +79,7 @@ impl Config {
         let ips = [listen.client, listen.http]
             .into_iter()
             .chain(self.redis.listen)
+            .chain(self.dynamodb.listen)
             .map(|at| at.ip())
             .filter(|ip| !ip.is_unspecified());
         let mut names: BTreeSet<String> = ["localhost", "127.0.0.1", "::1"].map(str::to_owned).into();

@@ -85,7 +85,8 @@ impl Consensus {
         }))
     }
 
-    fn is_reachable(&self, node: NodeId) -> bool {
+    /// Whether `node` is this one, or its link is up.
+    pub fn is_reachable(&self, node: NodeId) -> bool {
         node == self.me || self.links.up(node).is_some()
     }
 

@@ -6,7 +6,7 @@ use crate::replica::request_memory::RequestMemory;
 use crate::ring::samples::map;
 use crate::storage::memory::MemoryStorage;
 use crate::types::ids::{NodeId, PartitionId, TreeId};
-use crate::types::index::Index;
+use crate::types::index::{Index, IndexId};
 use crate::types::key::Key;
 use crate::types::limits::REQUEST_MEMORY;
 use crate::types::time::Mono;
@@ -86,8 +86,9 @@ fn a_reader_gets_a_gap_at_any_lost_row_even_if_the_clock_went_back() {
 fn only_an_index_that_has_lost_keys_is_built_again() {
     let mut map = map(3);
     let keyspace = map.keyspaces[0].id;
-    let declared = Index { name: "i".into(), field: "f".into(), is_number: false, is_per_key: false };
-    let ids = [2, 3].map(MapVersion);
+    let declared =
+        Index { name: "i".into(), field: "f".into(), is_number: false, is_per_key: false, attributes: None };
+    let ids = [2, 3].map(IndexId);
     std::sync::Arc::make_mut(&mut map.modes)
         .indexes
         .insert(keyspace, ids.map(|id| (id, declared.clone())).into());

@@ -46,6 +46,7 @@ use crate::node::hinted::Hints;
 use crate::node::host::env::{Clock as _, ClusterClock, Env};
 use crate::node::host::files;
 use crate::node::host::tasks::Tasks;
+use crate::node::maintenance::expiry::Expiry;
 use crate::node::maintenance::journals::trim_journals;
 use crate::node::maintenance::lost::heal_lost_ranges;
 use crate::node::maintenance::request_ids::forget_requests;
@@ -360,6 +361,8 @@ impl Node {
         node.tasks.spawn("cluster maps", core.maps.clone().follow(core.links.clone(), gossip));
         node.tasks.spawn("sweeper", core.sweeper().run());
         node.tasks.spawn("indexes", core.indexer().run());
+        let consensus = node.service.coordinator.consensus.clone();
+        node.tasks.spawn("expiry", Expiry { consensus, admission: core.admission.clone() }.run());
         node.tasks.spawn("request ids", forget_requests(core.committer.clone()));
         let trim = trim_journals(core.committer.clone(), config.storage.journal_bytes, core.metrics.clone());
         node.tasks.spawn("journals", trim);

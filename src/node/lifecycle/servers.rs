@@ -1,4 +1,4 @@
-//! The servers of a node: gRPC for clients and operators, gRPC for other nodes, HTTP, and the Redis protocol.
+//! The servers of a node: gRPC for clients and operators, gRPC for other nodes, HTTP, and the protocols of Redis and DynamoDB.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::frontend::grpc::{malformed, server};
 use crate::frontend::http::kv::KvApi;
 use crate::frontend::http::origin::OwnHosts;
 use crate::frontend::redis::creator::KeyspaceCreator;
-use crate::frontend::{http, redis};
+use crate::frontend::{dynamodb, http, redis};
 use crate::net::connections::BoundedListener;
 use crate::net::tls::Tls;
 use crate::node::config::{Config, RedisConfig};
@@ -40,6 +40,8 @@ use crate::types::limits::TIMEOUT_MAX;
 const HTTP_API_PART: usize = 5;
 /// The same for `redis.listen`. Most Redis clients open a connection for each request in flight.
 const REDIS_PART: usize = 2;
+/// The same for `dynamodb.listen`, of the connections that these two leave.
+const DYNAMODB_PART: usize = 2;
 
 /// The ports of a node. They are bound before anything else is done.
 pub struct Ports {
@@ -51,6 +53,7 @@ pub struct Ports {
     /// How many connections of the HTTP port may read and write keys. It is 0 without `http.api`.
     api_permits: usize,
     redis: Option<(BoundedListener, RedisConfig)>,
+    dynamodb: Option<BoundedListener>,
 }
 
 /// Binds the ports.
@@ -70,7 +73,13 @@ pub async fn bind(
     let for_clients = |port: BoundedListener| {
         if config.security.mode == Mode::Required { port.requiring_logins() } else { port }
     };
-    let client_permits = shares.client - api_permits - redis_permits;
+    let other_permits = shares.client - api_permits - redis_permits;
+    let dynamodb_permits = config.dynamodb.listen.map_or(0, |_| other_permits / DYNAMODB_PART);
+    let client_permits = other_permits - dynamodb_permits;
+    let dynamodb = match config.dynamodb.listen {
+        Some(at) => Some(for_clients(listen("dynamodb.listen", at, Port::Dynamodb, dynamodb_permits).await?)),
+        None => None,
+    };
     let redis = match config.redis.listen {
         Some(at) => Some(for_clients(listen("redis.listen", at, Port::Redis, redis_permits).await?)),
         None => None,
@@ -80,6 +89,7 @@ pub async fn bind(
             listen("listen.client", config.listen.client, Port::Client, client_permits).await?,
         ),
         redis: redis.map(|port| (port, config.redis.clone())),
+        dynamodb,
         tls: env.tls.clone(),
         peer: listen("listen.peer", config.listen.peer, Port::Peer, shares.peer).await?,
         http: listen("listen.http", config.listen.http, Port::Http, shares.http + api_permits).await?,
@@ -122,6 +132,19 @@ pub async fn serve(
     let peers = service::builder()
         .add_service(service::server(handlers.peers))
         .add_service(server::health(peer_health));
+    if let Some(port) = ports.dynamodb {
+        let routes = dynamodb::Port::new(
+            handlers.clients.clone(),
+            handlers.call_admission.clone(),
+            handlers.probes.clone(),
+        );
+        let (connections, accept) = port.into_channel(ports.tls.clone());
+        tasks.spawn("dynamodb connections", accept);
+        tasks.spawn(
+            "dynamodb server",
+            http::server::serve(connections, Arc::new(routes), handlers.go_away.clone()),
+        );
+    }
     let pages = http::health::router(handlers.probes)
         .merge(http::page::router(handlers.clients.clone(), ports.hosts.clone()));
     let api = (ports.api_permits > 0).then(|| {
@@ -171,6 +194,7 @@ pub async fn serve(
     });
     let (connections, accept) = ports.http.into_channel(ports.tls);
     tasks.spawn("http connections", accept);
-    tasks.spawn("http server", http::server::serve(connections, pages, api, handlers.go_away));
+    let routes = Arc::new(http::routes::HttpRoutes { pages, api });
+    tasks.spawn("http server", http::server::serve(connections, routes, handlers.go_away));
     Ok(())
 }

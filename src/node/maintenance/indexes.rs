@@ -20,7 +20,7 @@ use crate::telemetry::metrics::Metrics;
 use crate::telemetry::workers::{Work, WorkState};
 use crate::types::error::{Cause, Failure};
 use crate::types::ids::{KeyspaceId, MapVersion};
-use crate::types::index::Build;
+use crate::types::index::{Build, IndexId};
 use crate::types::limits::SWEEP_REST_MAX;
 
 /// The job, with what it uses of the node.
@@ -81,7 +81,7 @@ impl Indexer {
         }
     }
 
-    fn publish(&self, builds: BTreeMap<MapVersion, Build>, partitions: u32) {
+    fn publish(&self, builds: BTreeMap<IndexId, Build>, partitions: u32) {
         let unbuilt =
             Vec::from_iter(builds.values().map(|build| build.partitions).filter(|done| *done < partitions));
         if !unbuilt.is_empty() {
@@ -97,12 +97,7 @@ impl Indexer {
     }
 
     /// Returns the partitions that were done before this step, and whether there was work.
-    async fn build(
-        &self,
-        map: &ClusterMap,
-        keyspace: KeyspaceId,
-        id: MapVersion,
-    ) -> (u32, Result<bool, Cause>) {
+    async fn build(&self, map: &ClusterMap, keyspace: KeyspaceId, id: IndexId) -> (u32, Result<bool, Cause>) {
         let partitions = map.partitions;
         let read = self.committer.read_in_background(move |_, storage| {
             let done = Progress::load(storage, id).unwrap_or_default().partitions;

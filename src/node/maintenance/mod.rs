@@ -7,6 +7,7 @@
 //! - [`lost`] heals the ranges of records that were lost with a damaged file.
 //! - [`request_ids`] deletes the remembered outcomes of old requests.
 //! - [`indexes`] builds new indexes, and deletes the entries of dropped ones.
+//! - [`expiry`] deletes the items of DynamoDB tables whose TTL has ended.
 //!
 //! The first three read through the whole storage or a large part of it. So they work in small steps with a
 //! pause after each, and the pauses are longer while clients are served. None of them uses
@@ -29,6 +30,7 @@
 //! other replicas for its pages (`src/replica/salvage.rs`), `src/replica/range_heal.rs` decides, and `src/node/store/lost.rs` writes them.
 
 pub mod cas_purge;
+pub mod expiry;
 pub mod indexes;
 pub mod journals;
 pub mod keyspaces;

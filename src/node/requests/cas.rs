@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use super::Coordinator;
 use super::context::{client_context, context_of_stamp};
+use super::items;
 use super::read_driver::Repairs;
 use crate::api::{ConditionalDone, GetDone, GetRequest, Idempotency, Operation, WriteDone, WriteRequest};
 use crate::quorum::page::RecordPage;
@@ -109,6 +110,7 @@ impl Coordinator {
         route: &Route,
         deadline: Mono,
     ) -> Result<WriteDone, Failure> {
+        items::check_write(&request, route)?;
         let w = majority(route, "w", request.w, request.sloppy)?;
         client_context(&request.context, route, &request.key)?;
         // Such a put would seem to replace only what its client has read. Older clients add a context to each delete by themselves.
@@ -125,11 +127,11 @@ impl Coordinator {
         let tells_value = match &request.operation {
             // If the first attempt found the key absent, a retry must not return a later value, because it has not touched that.
             Operation::Touch { gets_value: true, condition } => effect.is_some() || condition.is_some(),
-            Operation::Redis(_) if reply == Some(ProgramReply::Lost) => {
+            Operation::Redis(_) | Operation::Item(_) if reply == Some(ProgramReply::Lost) => {
                 let text = "an earlier attempt was carried out, but its reply is lost";
                 return Err(Failure::with_text(Cause::TooFewAcks, text).in_doubt());
             }
-            Operation::Redis(_) => false,
+            Operation::Redis(_) | Operation::Item(_) => false,
             _ => effect.is_none(),
         };
         // Below level 8 a coordinator does not return the value that it has touched, so this node reads the key.
@@ -162,6 +164,7 @@ impl Coordinator {
         let copy = Bytes::copy_from_slice;
         let mutation = match &request.operation {
             Operation::Put(value)
+            | Operation::LoadItem(value)
             | Operation::If { payload: Payload::Value(value), keeps_ttl: false, .. } => {
                 Mutation::Put(copy(value))
             }
@@ -181,6 +184,7 @@ impl Coordinator {
                 check_level(route)?;
                 Mutation::PutTyped(*kind, copy(value))
             }
+            Operation::Item(write) => Mutation::Item(write.clone()),
             Operation::Redis(program) => {
                 check_level(route)?;
                 Mutation::Redis(program.clone())

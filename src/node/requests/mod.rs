@@ -42,6 +42,7 @@ pub mod feed;
 pub mod forward;
 pub mod get;
 pub mod inquiry_driver;
+mod items;
 pub mod lease_driver;
 pub mod needs;
 pub mod put_driver;

@@ -27,18 +27,19 @@ use crate::storage::span::successor;
 use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::hash;
 use crate::types::ids::{MapVersion, NodeId, TreeId};
-use crate::types::index::Index;
+use crate::types::index::{Index, IndexId};
 use crate::types::key::Key;
 use crate::types::limits::{QUERY_GETS, SCAN_PAGE_ITEMS};
 use crate::types::policy::{Conflicts, Level};
 use crate::types::time::{Mono, WallMs};
 use crate::version::entries::{self, Bounds};
+use crate::version::terms::Term;
 
 /// A marker and a version. A hash of the query and an entry follow.
 const CURSOR_FORMAT: [u8; 2] = [b'I', 1];
 
 /// How each cursor of a query begins.
-fn cursor_head(id: MapVersion, range: &Range<Vec<u8>>, reverse: bool) -> Vec<u8> {
+fn cursor_head(id: IndexId, range: &Range<Vec<u8>>, reverse: bool) -> Vec<u8> {
     let query = postcard::to_extend(&(id, range, reverse), Vec::new()).expect("a Vec takes any range");
     [&CURSOR_FORMAT[..], &hash::of::<4>(&query)].concat()
 }
@@ -51,7 +52,13 @@ fn rest(
     range: Range<Vec<u8>>,
 ) -> Result<Range<Vec<u8>>, Invalid> {
     let bad = |problem: &str| Invalid::new("cursor", format!("{problem} ({} bytes)", request.cursor.len()));
-    match request.cursor.strip_prefix(head).map(<[u8]>::to_vec) {
+    let last = match request.of_table.as_ref().and_then(|query| query.after.as_ref()) {
+        Some((term, key)) if request.cursor.is_empty() => {
+            Term::new(index, term.clone()).map(|term| entries::entry(index, &term, key))
+        }
+        _ => request.cursor.strip_prefix(head).map(<[u8]>::to_vec),
+    };
+    match last {
         None if request.cursor.is_empty() => Ok(range),
         None if request.cursor.starts_with(&CURSOR_FORMAT) => Err(bad("belongs to another query")),
         None => Err(bad("is not the cursor of a query")),
@@ -75,10 +82,16 @@ fn needs(
         Conflicts::Lww | Conflicts::Siblings => route.r(request.r).map(|_| request.r)?,
         Conflicts::Cas => majority(route, "r", request.r, None).map(|_| Some(Level::Quorum))?,
     };
+    if index.attributes.is_some() != request.of_table.is_some() {
+        let problem = format!("{:?} belongs to a DynamoDB table: query it with DynamoDB's API", index.name);
+        return Err(Invalid::new("index", problem));
+    }
     let bad_key = |problem| Err(Invalid::new("key", problem));
     match (index.is_per_key, &request.partition_key) {
         (true, Some(_)) => of_partition(route, route.partition, r),
         (false, None) => known.of_keyspace(route, r),
+        // DynamoDB can scan a local index.
+        (true, None) if request.of_table.is_some() => known.of_keyspace(route, r),
         (true, None) => bad_key(format!("is missing, but {:?} is an index per key", index.name)),
         (false, Some(_)) => {
             bad_key(format!("is given, but {:?} is no index per key; `eq` looks up a term", index.name))

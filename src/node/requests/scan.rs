@@ -265,9 +265,12 @@ impl Coordinator {
 
     fn begin(&self, request: &ScanRequest, route: &Route, question: u32) -> Result<Progress, Failure> {
         let last_partition = route.map.partitions.count() - 1;
-        let (first, last) = match request.partition_key {
-            Some(_) => (route.partition, route.partition),
-            None => (PartitionId(0), PartitionId(u16::try_from(last_partition).unwrap_or(u16::MAX))),
+        let (first, last, after) = match (&request.partition_key, &request.segment) {
+            (Some(_), _) => (route.partition, route.partition, None),
+            (None, Some(segment)) => (segment.first, segment.last, segment.after.as_ref()),
+            (None, None) => {
+                (PartitionId(0), PartitionId(u16::try_from(last_partition).unwrap_or(u16::MAX)), None)
+            }
         };
         let most = request.limit.unwrap_or(u64::MAX).min(SCAN_PAGE_ITEMS as u64);
         let mut progress = Progress {
@@ -275,7 +278,7 @@ impl Coordinator {
             finished: 0,
             partition: first,
             last,
-            after: None,
+            after: after.map(|key| schema::record_suffix(key).into()),
             entries: Vec::new(),
             left_out: Vec::new(),
             bytes: 0,
@@ -361,6 +364,7 @@ mod tests {
             reverse: false,
             skip_damaged: false,
             cursor: Bytes::new(),
+            segment: None,
             r: None,
             timeout: std::time::Duration::from_secs(1),
         }

@@ -26,6 +26,7 @@ pub fn describe_keyspace_change(change: &KeyspaceChange) -> (&str, Option<String
                 setting("ttl_ms", new.ttl_ms),
                 setting("feed", new.modes.feed),
                 setting("restoring", new.modes.restoring.as_ref()),
+                setting("table", new.modes.table.as_ref().map(|table| table.to_json())),
             ],
         ),
         KeyspaceChange::Update(name, update) => (
@@ -38,6 +39,7 @@ pub fn describe_keyspace_change(change: &KeyspaceChange) -> (&str, Option<String
                 setting("audit", update.audit),
                 setting("feed", update.modes.feed),
                 setting("restoring", update.modes.restoring.as_ref()),
+                setting("table", update.modes.table.as_ref().map(|table| table.to_json())),
                 update.index.as_ref().map(|change| match change {
                     IndexChange::Create(index) => format!("index={index}"),
                     IndexChange::Drop(name) => format!("drop_index={name}"),

@@ -23,19 +23,18 @@ use crate::rpc::messages::{PeerRefusal, Reason, Reply};
 use crate::rpc::service::Sender;
 use crate::security::login::Caller;
 use crate::types::error::{Failure, Invalid};
-use crate::types::ids::MapVersion;
-use crate::types::index::{Build, Index};
+use crate::types::index::{Build, Index, IndexId};
 use crate::types::limits::{QUERY_GETS, SCAN_PAGE_BYTES, TIMEOUT_MAX};
-use crate::types::policy::check_name;
+use crate::types::policy::check_long_name;
 
 /// How long an operator waits for the builds of a node.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 /// The name of a member, and its builds or why it has not answered.
-type Builds = (String, Result<BTreeMap<MapVersion, Build>, String>);
+type Builds = (String, Result<BTreeMap<IndexId, Build>, String>);
 
 pub(super) fn index_views(map: &ClusterMap, members: &[Builds]) -> Vec<IndexView> {
-    let view = |(keyspace, id, index): (_, MapVersion, &Index)| {
+    let view = |(keyspace, id, index): (_, IndexId, &Index)| {
         let build = |(name, builds): &Builds| {
             let build = builds.as_ref().map(|builds| builds.get(&id).cloned().unwrap_or_default());
             (name.clone(), build.map_err(String::clone))
@@ -71,10 +70,10 @@ impl NodeService {
 }
 
 fn check(keyspace: &str, change: &IndexChange) -> Result<(), Invalid> {
-    check_name("keyspace", keyspace)?;
+    check_long_name("keyspace", keyspace)?;
     match change {
         IndexChange::Create(index) => index.validate(),
-        IndexChange::Drop(name) => check_name("name", name),
+        IndexChange::Drop(name) => check_long_name("name", name),
     }
 }
 

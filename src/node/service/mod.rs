@@ -54,6 +54,7 @@ pub mod repair;
 pub mod replica;
 pub mod sites;
 pub mod standing;
+mod tables;
 mod top;
 pub mod users;
 mod versions;

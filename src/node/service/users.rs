@@ -9,6 +9,7 @@ use super::clients::NodeService;
 use crate::api::guard::AsAdmin;
 use crate::api::{ChangeUserError, UserChanged, UserRequest};
 use crate::net::tls::network::secure_random;
+use crate::net::tls::sigv4;
 use crate::node::cluster::upgrades::member_levels;
 use crate::ring::access::{Access, Token};
 use crate::ring::layout::ClusterMap;
@@ -66,10 +67,13 @@ impl NodeService {
         request: UserRequest,
     ) -> Result<UserChanged, ChangeUserError> {
         let UserRequest { name, change, token } = request;
-        let (secret, token) = token.map(|lifetime| self.new_token(&name, lifetime)).transpose()?.unzip();
+        let can_sign = token.is_some_and(|token| token.can_sign);
+        let (secret, token) = token.map(|token| self.new_token(&name, token.lifetime)).transpose()?.unzip();
+        let signing_key = if can_sign { secret.as_ref().map(sigv4::signing_key) } else { None };
         let made = secret.as_ref().map(|secret| format!("; new token {}", secret.id)).unwrap_or_default();
         let entry = by.begin(None, Some(format!("{name}: {change}{made}")));
-        let edit = UserEdit { name, change, token: secret.as_ref().map(Secret::hash).zip(token) };
+        let edit =
+            UserEdit { name, change, token: secret.as_ref().map(Secret::hash).zip(token), signing_key };
         let result = self.decide(&edit).await;
         entry.finish(&result);
         result?;

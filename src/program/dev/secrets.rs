@@ -42,11 +42,11 @@ impl Secrets {
         Ok(Secrets(folder))
     }
 
-    /// Makes sure that the token file has a token that the cluster takes.
-    pub async fn ensure_token(&self, endpoints: &[String]) -> Result<(), CliError> {
+    /// Makes sure that the token file has a token that the cluster takes. With `dynamodb`, it must be able to sign requests.
+    pub async fn ensure_token(&self, endpoints: &[String], dynamodb: bool) -> Result<(), CliError> {
         let deadline = Instant::now() + USER_WITHIN;
         loop {
-            match self.try_token(endpoints).await {
+            match self.try_token(endpoints, dynamodb).await {
                 Err(error) if error.reached == output::Reached::Nobody || Instant::now() >= deadline => {
                     return Err(CliError {
                         message: format!("user {USER} can't be added: {error}"),
@@ -67,7 +67,7 @@ impl Secrets {
         })
     }
 
-    async fn try_token(&self, endpoints: &[String]) -> Result<(), CliError> {
+    async fn try_token(&self, endpoints: &[String], dynamodb: bool) -> Result<(), CliError> {
         let file = self.0.join(TOKEN_FILE);
         let with_key = Credentials::new().key_file(self.0.join(KEY_FILE));
         let client = |credentials: Credentials| {
@@ -79,10 +79,14 @@ impl Secrets {
                 Err(error) if error.exit == Exit::Denied && error.reached == output::Reached::Node => {}
                 // The user has given the nodes a certificate of another authority, so the token can't be checked here.
                 Err(error) if error.exit == Exit::Denied => return Ok(()),
+                Ok(me)
+                    if dynamodb
+                        && !me.user.iter().flat_map(|user| &user.tokens).any(|token| token.dynamodb) => {}
                 other => return other.map(drop),
             }
         }
-        let token = new_token(&Client::connect(endpoints, TIMEOUT_DEFAULT, &self.access()?)?).await?;
+        let token =
+            new_token(&Client::connect(endpoints, TIMEOUT_DEFAULT, &self.access()?)?, dynamodb).await?;
         if file.exists() {
             output::note(format!(
                 "{}: the cluster does not take this token, so it is replaced",
@@ -101,18 +105,18 @@ impl Secrets {
     }
 }
 
-/// Adds the user, or gives it one more token if it exists.
-async fn new_token(client: &Client) -> Result<String, CliError> {
+/// Adds the user unless it exists, and gives it a token.
+async fn new_token(client: &Client, dynamodb: bool) -> Result<String, CliError> {
     let rights = vec![proto::UserRight { right: "admin".into(), ..Default::default() }];
-    let request = proto::AddUserRequest { name: USER.into(), rights, ..Default::default() };
+    let request =
+        proto::AddUserRequest { name: USER.into(), rights, without_token: true, ..Default::default() };
     let add_user = |mut users: Users, request| async move { users.add_user(request).await };
-    let changed = match client.call_users(Op::Write, request, add_user).await {
-        Err(error) if error.code == "ALREADY_EXISTS" => {
-            let request = proto::AddTokenRequest { name: USER.into(), expires_in_ms: 0 };
-            let add_token = |mut users: Users, request| async move { users.add_token(request).await };
-            client.call_users(Op::Write, request, add_token).await?
-        }
-        other => other?,
-    };
-    Ok(changed.token)
+    if let Err(error) = client.call_users(Op::Write, request, add_user).await
+        && error.code != "ALREADY_EXISTS"
+    {
+        return Err(error);
+    }
+    let request = proto::AddTokenRequest { name: USER.into(), expires_in_ms: 0, dynamodb };
+    let add_token = |mut users: Users, request| async move { users.add_token(request).await };
+    Ok(client.call_users(Op::Write, request, add_token).await?.token)
 }

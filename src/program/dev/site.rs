@@ -14,12 +14,15 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use super::dynamodb::DynamodbArgs;
 use super::redis::RedisArgs;
 use super::secrets::KEY_FROM_NODE;
 use crate::cli::outfile;
 use crate::cli::output::CliError;
 use crate::net::transport::{Network, TcpNetwork};
-use crate::node::config::{BootstrapNode, Config, RedisConfig, RuntimeConfig, environment, memory};
+use crate::node::config::{
+    BootstrapNode, Config, DynamodbConfig, RedisConfig, RuntimeConfig, environment, memory,
+};
 use crate::types::ids::NodeId;
 
 /// The options of the command line. `None` means the value of the existing cluster, or the default for a new
@@ -31,6 +34,7 @@ pub(super) struct Wanted {
     /// `false` leaves a secure cluster as it is.
     pub secure: bool,
     pub redis: RedisArgs,
+    pub dynamodb: DynamodbArgs,
 }
 
 /// The locked directory of a dev cluster, and the nodes that it has.
@@ -58,6 +62,7 @@ pub(super) struct SiteNode {
     peer: SocketAddr,
     pub http: SocketAddr,
     pub redis: RedisConfig,
+    pub dynamodb: DynamodbConfig,
     /// Environment variables that override the node's configuration file, for this start only.
     pub variables: BTreeMap<String, String>,
 }
@@ -132,14 +137,9 @@ impl Site {
             };
             let mut node = SiteNode::new(number, &config, file, missing);
             let redis = wanted.redis.apply(number, &mut node.redis)?;
-            if let Some(text) = node.missing.as_mut().filter(|_| !redis.is_empty()) {
-                *text += &format!("\n[redis]\n{redis}");
-            } else {
-                let variable = |(key, value): (String, toml::Value)| {
-                    (format!("QUORAL_REDIS_{}", key.to_uppercase()), value.to_string())
-                };
-                node.variables = redis.into_iter().map(variable).collect();
-            }
+            node.configure("redis", redis);
+            let dynamodb = wanted.dynamodb.apply(number, &mut node.dynamodb)?;
+            node.configure("dynamodb", dynamodb);
             site.nodes.push(node);
         }
         Ok(site)
@@ -167,9 +167,9 @@ impl Site {
         let mut taken = Vec::new();
         for node in &self.nodes {
             let always = [("clients", node.client), ("peers", node.peer), ("HTTP", node.http)];
-            for (what, at) in
-                always.into_iter().chain(node.redis.listen.map(|at| ("Redis, see --redis-port", at)))
-            {
+            let redis = node.redis.listen.map(|at| ("Redis, see --redis-port", at));
+            let dynamodb = node.dynamodb.listen.map(|at| ("DynamoDB, see --dynamodb-port", at));
+            for (what, at) in always.into_iter().chain(redis).chain(dynamodb) {
                 let mut result = TcpNetwork.listen(at).await.map(|_| ());
                 if result.is_ok() && what == "peers" {
                     result = TcpNetwork.bind(at).await.map(|_| ());
@@ -201,7 +201,21 @@ impl SiteNode {
             peer: config.listen.peer,
             http: config.listen.http,
             redis: config.redis.clone(),
+            dynamodb: config.dynamodb.clone(),
             variables: BTreeMap::new(),
+        }
+    }
+
+    /// Adds keys to the file of a new node. A node that has a file gets them as variables, for this start only.
+    fn configure(&mut self, section: &str, keys: toml::Table) {
+        match &mut self.missing {
+            Some(text) if !keys.is_empty() => *text += &format!("\n[{section}]\n{keys}"),
+            _ => {
+                for (key, value) in keys {
+                    self.variables
+                        .insert(format!("QUORAL_{section}_{key}").to_uppercase(), value.to_string());
+                }
+            }
         }
     }
 
@@ -343,7 +357,14 @@ mod tests {
     use super::*;
 
     fn wanted(nodes: Option<u16>, base_port: Option<u16>, partitions: Option<u32>) -> Wanted {
-        Wanted { nodes, base_port, partitions, secure: false, redis: RedisArgs::default() }
+        Wanted {
+            nodes,
+            base_port,
+            partitions,
+            secure: false,
+            redis: RedisArgs::default(),
+            dynamodb: DynamodbArgs::default(),
+        }
     }
 
     fn made(dir: &Path, wanted: &Wanted) -> Site {

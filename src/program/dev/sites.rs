@@ -85,6 +85,9 @@ async fn open(dir: &Path, mut wanted: Wanted, count: usize) -> Result<Vec<Member
     if wanted.redis.is_on() {
         return Err(CliError::usage("--redis: Redis clients need a `cas` keyspace, which can't have sites"));
     }
+    if wanted.dynamodb.is_on() {
+        return Err(CliError::usage("--dynamodb: a table is a `cas` keyspace, which can't have sites"));
+    }
     let mut members = Vec::new();
     for name in NAMES.into_iter().take(count) {
         let site = Site::open(&dir.join(name), &wanted)?;
@@ -140,7 +143,7 @@ impl Member {
         self.running.wait_ready(&self.site).await?;
         let endpoints = self.endpoints();
         if let Some(secrets) = secrets {
-            secrets.ensure_token(&endpoints).await?;
+            secrets.ensure_token(&endpoints, false).await?;
         }
         let access = secrets.map_or(Ok(Access::default()), Secrets::access)?;
         let client = Client::connect(&endpoints, TIMEOUT_DEFAULT, &access)?;

@@ -89,14 +89,13 @@ impl Proposer {
         Proposer { interpreter, ..self }
     }
 
-    /// How long the Redis programs may take that the step for this event runs. Only a step that makes a draft runs any.
+    /// How long the commands may take that the step for this event runs. Only a step that makes a draft runs any.
     pub fn effort(&self, event: &Event) -> Effort {
         let effort_on = |base: &Option<Arc<CasVersion>>, commands: usize| {
             let absent = Register::ABSENT;
             let register = base.as_ref().map_or(&absent, |base| &base.register);
             let next = self.batch.iter().chain(&self.queue).take(commands);
-            let programs = next.filter_map(|pending| pending.command.program());
-            programs.map(|program| program.effort(register)).max().unwrap_or_default()
+            next.map(|pending| pending.command.effort(register)).max().unwrap_or_default()
         };
         match (event, &self.round) {
             (Event::Begin(_), _) => {

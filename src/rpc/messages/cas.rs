@@ -117,7 +117,7 @@ impl Propose {
 #[derive(Serialize, Deserialize)]
 struct SentDecision {
     outcome: Result<Outcome, Obstacle>,
-    /// For a Redis program, the value here is its reply. It is empty if the program must be split, and a tombstone if the reply
+    /// If the command has a reply, that is the value here. It is empty if the program must be split, and a tombstone if the reply
     /// is lost.
     found: Register,
     ballot: Option<CasBallot>,
@@ -135,9 +135,9 @@ impl SentDecision {
         SentDecision { outcome: result.outcome, found, ballot }
     }
 
-    fn into_decision(self, is_program: bool) -> Decision {
+    fn into_decision(self, has_reply: bool) -> Decision {
         let SentDecision { outcome, found, ballot } = self;
-        if !is_program {
+        if !has_reply {
             return Decision { result: CommandResult { outcome, found, reply: None }, ballot };
         }
         let reply = match found.payload {
@@ -151,11 +151,11 @@ impl SentDecision {
 
 impl PeerRequest for Propose {
     type Answer = Result<Decision, Failure>;
-    /// Whether the command is a Redis program. The bytes of the answer don't show that.
+    /// Whether the command has a reply. The bytes of the answer don't show that.
     type Context = bool;
 
     fn context(&self) -> bool {
-        self.command.program().is_some()
+        self.command.has_reply()
     }
 
     fn into_wire(self) -> proto::Operation {
@@ -169,12 +169,12 @@ impl PeerRequest for Propose {
         }
     }
 
-    fn read_answer(is_program: bool, answer: answer::Kind) -> Option<Self::Answer> {
+    fn read_answer(has_reply: bool, answer: answer::Kind) -> Option<Self::Answer> {
         match answer {
             answer::Kind::Forwarded(proto::Forwarded { kind: Some(forwarded::Kind::Failed(failed)) }) => {
                 Some(Err(failure_of_forward(failed)))
             }
-            answer => read_answer(answer).map(|sent: SentDecision| Ok(sent.into_decision(is_program))),
+            answer => read_answer(answer).map(|sent: SentDecision| Ok(sent.into_decision(has_reply))),
         }
     }
 }

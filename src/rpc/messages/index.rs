@@ -10,8 +10,8 @@ use super::peer_request::{PeerRequest, on_keyspace};
 use crate::proto::{self, answer, operation};
 use crate::quorum::query::Listing;
 use crate::replica::index::ListEntries;
-use crate::types::ids::{KeyspaceId, MapVersion};
-use crate::types::index::Build;
+use crate::types::ids::KeyspaceId;
+use crate::types::index::{Build, IndexId};
 use crate::types::limits::QUERY_LISTED_BYTES;
 
 /// Asks how far a node has built all indexes.
@@ -19,4 +19,4 @@ use crate::types::limits::QUERY_LISTED_BYTES;
 pub struct ListBuilds;
 
 postcard_request!(ListEntries, Listing, 4 * QUERY_LISTED_BYTES);
-postcard_request!(ListBuilds, BTreeMap<MapVersion, Build>, 4 * QUERY_LISTED_BYTES);
+postcard_request!(ListBuilds, BTreeMap<IndexId, Build>, 4 * QUERY_LISTED_BYTES);

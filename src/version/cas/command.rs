@@ -6,13 +6,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::program::Program;
+use super::program::{Effort, Program};
 use super::program_reply::ProgramReply;
 use super::receipts::{Attempt, Obstacle, Outcome};
 use super::version::Register;
+use crate::dynamodb::write::ItemWrite;
 use crate::types::hash;
 use crate::types::value_kind::ValueKind;
 use crate::version::hlc::Stamp;
+
+/// Parsing and writing an item of this many bytes can take about a millisecond.
+const QUICK_ITEM_BYTES: usize = 32 << 10;
 
 /// What a key must hold for a command to take effect.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -71,6 +75,8 @@ pub enum Mutation {
     PutTyped(ValueKind, Bytes),
     /// Redis commands. The write's time to live applies only if they leave a value without one. It needs level 9.
     Redis(Arc<Program>),
+    /// A write to an item of a DynamoDB table. It needs level 12.
+    Item(Arc<ItemWrite>),
 }
 
 /// One attempt of a client's write.
@@ -99,6 +105,7 @@ impl CasWrite {
                 Some(value.len())
             }
             Mutation::Redis(program) => program.grows().then(|| program.bytes()),
+            Mutation::Item(write) => write.grows().then(|| write.bytes()),
             Mutation::Delete | Mutation::Add(_) | Mutation::Touch | Mutation::GetAndTouch => None,
         }
     }
@@ -119,16 +126,29 @@ impl Command {
         match self {
             Command::Read => 0,
             Command::Write(CasWrite { mutation: Mutation::Redis(program), .. }) => program.bytes(),
+            Command::Write(CasWrite { mutation: Mutation::Item(write), .. }) => write.bytes(),
             Command::Write(write) => {
                 write.room().unwrap_or(0) + write.condition.as_ref().map_or(0, Precondition::bytes)
             }
         }
     }
 
-    /// The Redis program, if this command has one.
-    pub fn program(&self) -> Option<&Program> {
-        let Command::Write(CasWrite { mutation: Mutation::Redis(program), .. }) = self else { return None };
-        Some(program)
+    /// Whether the coordinator computes a reply for the client, as it does for Redis and DynamoDB.
+    pub fn has_reply(&self) -> bool {
+        matches!(self, Command::Write(CasWrite { mutation: Mutation::Redis(_) | Mutation::Item(_), .. }))
+    }
+
+    /// How long the command may take on this value.
+    pub fn effort(&self, register: &Register) -> Effort {
+        let Command::Write(CasWrite { mutation, .. }) = self else { return Effort::Quick };
+        match mutation {
+            Mutation::Redis(program) => program.effort(register),
+            Mutation::Item(write) if write.parses() => {
+                let bytes = write.bytes() + register.payload.bytes();
+                if bytes > QUICK_ITEM_BYTES { Effort::Bulky } else { Effort::Quick }
+            }
+            _ => Effort::Quick,
+        }
     }
 }
 
@@ -138,9 +158,9 @@ pub struct CommandResult {
     /// A read has [`Outcome::Unchanged`].
     pub outcome: Result<Outcome, Obstacle>,
     /// What the key holds after the command, if that is a get and touch, or its outcome is [`Outcome::Unchanged`].
-    /// Otherwise, and for each Redis program, it is [`Register::ABSENT`].
+    /// Otherwise, and for each command with a reply, it is [`Register::ABSENT`].
     pub found: Register,
-    /// Set exactly if the command is a Redis program.
+    /// Set exactly if [`Command::has_reply`].
     pub reply: Option<ProgramReply>,
 }
 

@@ -9,6 +9,7 @@ use super::program::{Interpreter, Program};
 use super::program_reply::ProgramReply;
 use super::receipts::{Attempt, Obstacle, Outcome, Receipts, ReplyNote, Serial};
 use super::version::{CasBallot, CasVersion, Register};
+use crate::dynamodb::write::{Effect, ItemWrite};
 use crate::redis::slot::Decoded;
 use crate::types::time::{ClockReading, WallMs};
 use crate::types::value_kind::ValueKind;
@@ -37,7 +38,7 @@ pub struct Draft {
     is_aging: bool,
     is_changed: bool,
     interpreter: Interpreter,
-    /// The reply of the Redis program that has just run.
+    /// The reply of the command that has just run.
     reply: Option<ProgramReply>,
 }
 
@@ -75,7 +76,7 @@ impl Draft {
         };
         // Without a version of this process, the pinned receipts would never grow old.
         self.is_changed |= outcome == Err(Obstacle::TooManyPinned) && !self.is_aging;
-        if command.program().is_some() {
+        if command.has_reply() {
             let reply = match (self.reply.take(), outcome) {
                 (Some(reply), _) => reply,
                 (None, Ok(Outcome::Replied(note))) => note.reply(),
@@ -133,6 +134,7 @@ impl Draft {
             (Mutation::Delete, _) => self.set(Payload::Tombstone, None),
             (Mutation::Add(addition), _) => return self.add(*addition, kept),
             (Mutation::Redis(program), _) => return self.run_program(program, write.attempt, anew),
+            (Mutation::Item(item_write), _) => return self.write_item(item_write, write.attempt),
             (Mutation::Touch | Mutation::GetAndTouch, None) => return Outcome::Unchanged,
         };
         Outcome::Applied { stamp, sum: 0 }
@@ -142,11 +144,7 @@ impl Draft {
         let seed = self.now.stamp.0.rotate_left(32) ^ attempt.id.0 as u64;
         let mut decoded = std::mem::take(&mut self.decoded);
         let ran = program.run_next(&self.register, &mut decoded, self.now.wall, seed, self.interpreter);
-        // A retry leaves a receipt even if it changes nothing. A later attempt that finds this receipt needs the reply.
-        let is_noted = ran.change.is_some() || attempt.droppable().is_none();
-        let outcome =
-            if is_noted { Outcome::Replied(ReplyNote::of_program(&ran.reply)) } else { Outcome::Unchanged };
-        self.reply = Some(ran.reply);
+        let outcome = self.note_reply(ran.reply, ran.change.is_some(), attempt);
         match ran.change {
             Some(Some(new)) => {
                 _ = self.set_typed(new.kind, Payload::Value(new.bytes), new.expires_at.or(expiry))
@@ -155,6 +153,26 @@ impl Draft {
             None => {}
         }
         self.decoded = decoded;
+        outcome
+    }
+
+    fn write_item(&mut self, write: &ItemWrite, attempt: Attempt) -> Outcome {
+        let (reply, effect) = write.run(self.register.value());
+        let outcome = self.note_reply(ProgramReply::Encoded(reply.encode()), effect != Effect::Keep, attempt);
+        match effect {
+            Effect::Keep => {}
+            Effect::Store(json) => _ = self.set(Payload::Value(json), None),
+            Effect::Delete => _ = self.set(Payload::Tombstone, None),
+        }
+        outcome
+    }
+
+    fn note_reply(&mut self, reply: ProgramReply, changes_key: bool, attempt: Attempt) -> Outcome {
+        // A retry leaves a receipt even if it changes nothing. A later attempt that finds this receipt needs the reply.
+        let is_noted = changes_key || attempt.droppable().is_none();
+        let outcome =
+            if is_noted { Outcome::Replied(ReplyNote::of_program(&reply)) } else { Outcome::Unchanged };
+        self.reply = Some(reply);
         outcome
     }
 

@@ -1,12 +1,12 @@
-//! What a Redis program tells its client. It has no encoding of its own: `receipts.rs` has the stored one, and
+//! What a Redis program or the write of an item tells its client. It has no encoding of its own: `receipts.rs` has the stored one, and
 //! `src/rpc/messages/cas.rs` the one that nodes send.
 
 use bytes::Bytes;
 
-/// The reply of a Redis program, or the reason why there is none.
+/// A reply, or the reason why there is none.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ProgramReply {
-    /// The reply in RESP, as the client gets it.
+    /// The reply in RESP, as the client gets it, or an encoded `ItemReply`.
     Encoded(Bytes),
     /// One of several pipelined commands has exceeded a limit. Nothing was changed, and the commands must be sent one by one.
     MustSplit,

@@ -71,7 +71,7 @@ pub enum Outcome {
     NotANumber,
     /// The sum of an `add` needs more than 64 bits.
     Overflow,
-    /// A Redis program changed its key, or changed nothing and must not run again.
+    /// A Redis program or the write of an item changed its key, or changed nothing and must not run again.
     Replied(ReplyNote),
 }
 

@@ -59,7 +59,9 @@ impl Reference {
         match &write.mutation {
             Mutation::Put(value) | Mutation::Update(value) => self.set(now, Some(value.to_vec()), expires_at),
             Mutation::Delete => self.set(now, None, None),
-            Mutation::PutTyped(..) | Mutation::Redis(_) => unreachable!("this model has only plain bytes"),
+            Mutation::PutTyped(..) | Mutation::Redis(_) | Mutation::Item(_) => {
+                unreachable!("this model has only plain bytes")
+            }
             Mutation::Touch | Mutation::GetAndTouch if self.value.is_none() => return Outcome::Unchanged,
             Mutation::Touch | Mutation::GetAndTouch => self.set(now, self.value.clone(), expires_at),
             Mutation::Add(addition) => {

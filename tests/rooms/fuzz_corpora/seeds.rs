@@ -68,6 +68,7 @@ pub fn of(target: &str) -> Seeds {
         "datagrams" => strangers::datagrams(),
         "credentials" => strangers::credentials(),
         "redis" => redis(),
+        "dynamodb" => dynamodb(),
         other => panic!("there are no seeds for {other}"),
     }
 }
@@ -91,6 +92,29 @@ fn redis() -> Seeds {
         (group, commands.collect::<String>().into_bytes())
     };
     types.map(seed).into()
+}
+
+fn dynamodb() -> Seeds {
+    let seeds = [
+        ("item", r#"{"a":{"L":[{"NS":["1e3","-.5"]},{"M":{"b":{"B":"AA=="}}},{"BOOL":true}]}}"#),
+        ("projection", "l[1].b, n"),
+        (
+            "update",
+            "SET l[3] = list_append(if_not_exists(x, :l), l), x = n - :n REMOVE l[0] ADD n :n DELETE t :t",
+        ),
+        (
+            "condition",
+            "NOT (n BETWEEN :n AND size(l) OR s IN (:s, t)) AND contains(t, :s) AND attribute_type(s, :s)",
+        ),
+        ("scan", r#"{"TableName":"abc","Limit":1,"ScanFilter":{"a":{"ComparisonOperator":"NULL"}}}"#),
+        ("batch", r#"{"RequestItems":{"abc":[{"PutRequest":{"Item":{"a":{"S":"b"}}}}]}}"#),
+        (
+            "table",
+            r#"{"TableName":"abc","BillingMode":"PAY_PER_REQUEST","KeySchema":[{"AttributeName":"a","KeyType":"HASH"}],
+            "AttributeDefinitions":[{"AttributeName":"a","AttributeType":"S"}]}"#,
+        ),
+    ];
+    seeds.map(|(name, text)| (name, text.into())).into()
 }
 
 fn dot(node: u64, epoch: u64, counter: u64) -> Dot {
@@ -238,6 +262,7 @@ fn client_requests() -> Seeds {
     let keyspace = proto::CreateKeyspaceRequest {
         feed: false,
         restoring: String::new(),
+        table: String::new(),
         name: "carts".into(),
         conflicts: "siblings".into(),
         n: 3,
@@ -308,6 +333,7 @@ fn map_with_users() -> ClusterMap {
         tokens: [(TokenHash([7; 32]), token)].into(),
         audited: [(carts, Audited::Writes)].into(),
         is_locked: true,
+        ..Access::default()
     };
     map.with_access(access).expect("valid")
 }

@@ -14,7 +14,7 @@ use quoral::types::index::Index;
 use quoral::types::key::Key;
 
 pub fn text_index() -> Index {
-    Index { name: "by_f".into(), field: "f".into(), is_number: false, is_per_key: false }
+    Index { name: "by_f".into(), field: "f".into(), is_number: false, is_per_key: false, attributes: None }
 }
 
 pub fn key(name: &str) -> Key {

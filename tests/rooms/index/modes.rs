@@ -5,8 +5,8 @@ use quoral::ring::layout::{ClusterMap, NewKeyspace};
 use quoral::ring::modes::{IndexChange, Modes};
 use quoral::ring::release::ReleaseLevel;
 use quoral::ring::samples::{self, changed};
-use quoral::types::ids::{KeyspaceId, MapVersion};
-use quoral::types::index::Index;
+use quoral::types::ids::KeyspaceId;
+use quoral::types::index::{Index, IndexId};
 use quoral::types::policy::Conflicts;
 
 use super::{change, text_index};
@@ -61,7 +61,7 @@ fn a_map_with_impossible_indexes_is_refused() {
     let is_read = |all: &[(u32, u64)]| {
         let mut modes = Modes::default();
         for (keyspace, id) in all {
-            modes.indexes.entry(KeyspaceId(*keyspace)).or_default().insert(MapVersion(*id), text_index());
+            modes.indexes.entry(KeyspaceId(*keyspace)).or_default().insert(IndexId(*id), text_index());
         }
         ClusterMap::decode(&ClusterMap { modes: modes.into(), ..map_at(8) }.encode()).is_ok()
     };

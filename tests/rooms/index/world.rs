@@ -13,8 +13,8 @@ use quoral::ring::samples;
 use quoral::storage::memory::MemoryStorage;
 use quoral::storage::span::successor;
 use quoral::storage::{Batch, Storage, schema};
-use quoral::types::ids::{KeyspaceId, MapVersion, NodeId, PartitionId};
-use quoral::types::index::Index;
+use quoral::types::ids::{KeyspaceId, NodeId, PartitionId};
+use quoral::types::index::{Index, IndexId};
 use quoral::types::key::Key;
 use quoral::types::time::{Mono, WallMs};
 use quoral::version::codec;
@@ -71,7 +71,7 @@ impl World {
         self.change(IndexChange::Create(Index { field: field.into(), ..text_index() }));
     }
 
-    pub fn index(&self) -> (MapVersion, &Index) {
+    pub fn index(&self) -> (IndexId, &Index) {
         self.map.modes.index(KEYSPACE, &text_index().name).expect("an index")
     }
 

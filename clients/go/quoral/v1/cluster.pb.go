@@ -2747,7 +2747,9 @@ type KeyspaceInfo struct {
 	Feed bool `protobuf:"varint,10,opt,name=feed,proto3" json:"feed,omitempty"`
 	// If this is not empty, the keyspace is closed: requests of clients get INVALID_ARGUMENT, and `Import` may fill it. The
 	// text names the restore.
-	Restoring     string `protobuf:"bytes,11,opt,name=restoring,proto3" json:"restoring,omitempty"`
+	Restoring string `protobuf:"bytes,11,opt,name=restoring,proto3" json:"restoring,omitempty"`
+	// The schema as JSON, if the keyspace is a DynamoDB table. Otherwise it is empty.
+	Table         string `protobuf:"bytes,12,opt,name=table,proto3" json:"table,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2859,6 +2861,13 @@ func (x *KeyspaceInfo) GetRestoring() string {
 	return ""
 }
 
+func (x *KeyspaceInfo) GetTable() string {
+	if x != nil {
+		return x.Table
+	}
+	return ""
+}
+
 type CreateKeyspaceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -2873,8 +2882,10 @@ type CreateKeyspaceRequest struct {
 	TtlMs  uint64 `protobuf:"varint,7,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
 	// As in KeyspaceInfo. A release below level 6 ignores both, so look at the answer.
 	Feed bool `protobuf:"varint,8,opt,name=feed,proto3" json:"feed,omitempty"`
-	// A name, with the same rules as that of a keyspace.
-	Restoring     string `protobuf:"bytes,9,opt,name=restoring,proto3" json:"restoring,omitempty"`
+	// A name of up to 64 letters, digits and the characters `._-`.
+	Restoring string `protobuf:"bytes,9,opt,name=restoring,proto3" json:"restoring,omitempty"`
+	// As in KeyspaceInfo. Restores use it. A release below level 12 ignores it.
+	Table         string `protobuf:"bytes,10,opt,name=table,proto3" json:"table,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2968,6 +2979,13 @@ func (x *CreateKeyspaceRequest) GetFeed() bool {
 func (x *CreateKeyspaceRequest) GetRestoring() string {
 	if x != nil {
 		return x.Restoring
+	}
+	return ""
+}
+
+func (x *CreateKeyspaceRequest) GetTable() string {
+	if x != nil {
+		return x.Table
 	}
 	return ""
 }
@@ -5148,7 +5166,7 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\amembers\x18\x04 \x03(\v2\x17.quoral.v1.LayoutMemberR\amembers\x12:\n" +
 	"\n" +
 	"partitions\x18\x05 \x03(\v2\x1a.quoral.v1.PartitionOwnersR\n" +
-	"partitions\"\xf1\x01\n" +
+	"partitions\"\x87\x02\n" +
 	"\fKeyspaceInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1c\n" +
@@ -5161,7 +5179,8 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\x05audit\x18\t \x01(\tR\x05audit\x12\x12\n" +
 	"\x04feed\x18\n" +
 	" \x01(\bR\x04feed\x12\x1c\n" +
-	"\trestoring\x18\v \x01(\tR\trestoring\"\xd4\x01\n" +
+	"\trestoring\x18\v \x01(\tR\trestoring\x12\x14\n" +
+	"\x05table\x18\f \x01(\tR\x05table\"\xea\x01\n" +
 	"\x15CreateKeyspaceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
 	"\tconflicts\x18\x02 \x01(\tR\tconflicts\x12\f\n" +
@@ -5171,7 +5190,9 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\x06sloppy\x18\x06 \x01(\bR\x06sloppy\x12\x15\n" +
 	"\x06ttl_ms\x18\a \x01(\x04R\x05ttlMs\x12\x12\n" +
 	"\x04feed\x18\b \x01(\bR\x04feed\x12\x1c\n" +
-	"\trestoring\x18\t \x01(\tR\trestoring\"n\n" +
+	"\trestoring\x18\t \x01(\tR\trestoring\x12\x14\n" +
+	"\x05table\x18\n" +
+	" \x01(\tR\x05table\"n\n" +
 	"\x16CreateKeyspaceResponse\x123\n" +
 	"\bkeyspace\x18\x01 \x01(\v2\x17.quoral.v1.KeyspaceInfoR\bkeyspace\x12\x1f\n" +
 	"\vmap_version\x18\x02 \x01(\x04R\n" +

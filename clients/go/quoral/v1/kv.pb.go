@@ -863,6 +863,7 @@ type PutTypedRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Put   *PutRequest            `protobuf:"bytes,1,opt,name=put,proto3" json:"put,omitempty"`
 	// As in Sibling, or "string". INVALID_ARGUMENT is returned unless `put.value` is the encoding of such a value.
+	// From level 12 on, "item" loads an item into a DynamoDB table, with the key and the value that a scan of such a table returns.
 	Type          string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -11,10 +11,13 @@ use bytes::Bytes;
 
 use crate::api::{GetRequest, Idempotency, IndexHandler, Operation, WriteRequest, valid};
 use crate::frontend::admission::{AdmittedCall, CallAdmission, Reads, overloaded};
+use crate::frontend::http::body::{BodyLimits, RequestBody};
+use crate::frontend::http::problem::Problem;
 use crate::frontend::http::query::{Query, percent_decoded};
 use crate::security::login::Caller;
 use crate::types::error::{Failure, Invalid};
 use crate::types::key::Key;
+use crate::types::limits::TIMEOUT_MAX;
 use crate::types::policy::{Conflicts, Level};
 
 /// A request whose login and origin were accepted.
@@ -53,6 +56,18 @@ impl HttpCall {
 
     pub fn timeout(&self) -> Result<Duration, Invalid> {
         Ok(valid::timeout(self.query.millis("timeout")?.unwrap_or(0), None))
+    }
+
+    /// `field` names the body in errors.
+    pub async fn read(
+        &self,
+        body: &mut RequestBody,
+        field: &'static str,
+        bytes: usize,
+    ) -> Result<Bytes, Problem> {
+        let time = if self.query.bytes("timeout").is_some() { self.timeout()? } else { TIMEOUT_MAX };
+        let limits = BodyLimits { field, bytes, time, admission: &self.admission, client: self.client() };
+        body.read(&self.headers, limits).await
     }
 
     pub fn level(&self, name: &str) -> Result<Option<Level>, Invalid> {

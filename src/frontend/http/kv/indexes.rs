@@ -35,6 +35,7 @@ pub async fn create(call: HttpCall, in_path: &str) -> Result<Response, Problem> 
         field: field.into(),
         is_number: call.query.flag("number")?.unwrap_or(false),
         is_per_key: call.query.flag("per_key")?.unwrap_or(false),
+        attributes: None,
     };
     change(call, IndexChange::Create(index)).await
 }

@@ -8,9 +8,8 @@
 //! 3. A write runs in a task of its own, so it goes on to its end when its connection does not.
 //! 4. No path is normalized. All after the keyspace is the key, with its slashes and dots.
 
-mod answer;
+pub(crate) mod answer;
 mod batch;
-mod body;
 mod call;
 mod etag;
 mod headers;
@@ -20,25 +19,25 @@ mod key;
 mod operation;
 mod scan;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, Request, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use hyper::body::Incoming;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 
-use self::body::RequestBody;
 use self::call::HttpCall;
+use super::body::RequestBody;
 use super::origin::OwnHosts;
+use super::permit::ClientPermit;
 use super::problem::Problem;
 use super::query::{Query, percent_decoded};
 use crate::api::IndexHandler;
 use crate::frontend::admission::CallAdmission;
-use crate::net::permit::ConnectionPermit;
 use crate::security::login::Caller;
 use crate::types::limits::BATCH_BYTES;
-use crate::types::policy::check_name;
+use crate::types::policy::check_long_name;
 use crate::version::record::Payload;
 
 const PREFIX: &str = "/v1/";
@@ -51,35 +50,6 @@ pub struct KvApi {
     admission: Arc<CallAdmission>,
     hosts: OwnHosts,
     permits: Arc<Semaphore>,
-}
-
-/// The permit of a connection at the port. From the first request for keys on, no new connection replaces it.
-pub(super) struct ClientPermit {
-    at_port: Option<ConnectionPermit>,
-    kept: OnceLock<OwnedSemaphorePermit>,
-}
-
-impl ClientPermit {
-    pub fn new(at_port: Option<ConnectionPermit>) -> ClientPermit {
-        ClientPermit { at_port, kept: OnceLock::new() }
-    }
-
-    pub fn is_kept(&self) -> bool {
-        self.kept.get().is_some()
-    }
-
-    fn keep(&self, permits: &Arc<Semaphore>) -> Result<(), Problem> {
-        if !self.is_kept() {
-            let why = "this node has as many connections of HTTP clients as it may have; nothing was applied";
-            let permit = permits
-                .clone()
-                .try_acquire_owned()
-                .map_err(|_| Problem::new(StatusCode::SERVICE_UNAVAILABLE, why))?;
-            self.kept.get_or_init(|| permit);
-            self.at_port.iter().for_each(ConnectionPermit::keep);
-        }
-        Ok(())
-    }
 }
 
 impl KvApi {
@@ -131,14 +101,14 @@ impl KvApi {
             });
         };
         self.hosts.check(self.node.guard(), &caller, &headers)?;
-        permit.keep(&self.permits)?;
+        permit.keep_within(&self.permits)?;
         let (keyspace, key) =
             path.split_once('/').map_or((path, None), |(keyspace, key)| (keyspace, Some(key)));
         let of_indexes = keyspace.strip_suffix(indexes::SUFFIX);
         let keyspace = of_indexes.unwrap_or(keyspace);
         let call = |parameters: &[&'static str]| -> Result<HttpCall, Problem> {
             let keyspace = String::from_utf8_lossy(&percent_decoded("keyspace", keyspace)?).into_owned();
-            check_name("keyspace", &keyspace)?;
+            check_long_name("keyspace", &keyspace)?;
             let query = Query::parse(uri.query(), parameters)?;
             Ok(HttpCall {
                 node: self.node.clone(),
@@ -163,7 +133,7 @@ impl KvApi {
             (Method::PUT, Some(key)) => {
                 let call = call(key::PUT_PARAMETERS)?;
                 let key = call.key(key)?;
-                let value = body.read(&call, "value", self.node.value_limit()).await?;
+                let value = call.read(body, "value", self.node.value_limit()).await?;
                 answer::of_task(tokio::spawn(key::write(call, key, Payload::Value(value)))).await?
             }
             (Method::DELETE, Some(key)) => {
@@ -174,7 +144,7 @@ impl KvApi {
             (Method::GET | Method::HEAD, None) => scan::page(call(scan::PARAMETERS)?).await,
             (Method::POST, None) => {
                 let call = call(batch::PARAMETERS)?;
-                let json = body.read(&call, "body", BATCH_BYTES).await?;
+                let json = call.read(body, "body", BATCH_BYTES).await?;
                 answer::of_task(tokio::spawn(batch::run(Arc::new(call), json))).await?
             }
             (Method::POST, Some("")) => Err(Problem::new(
@@ -184,7 +154,7 @@ impl KvApi {
             (Method::POST, Some(key)) => {
                 let call = call(operation::PARAMETERS)?;
                 let key = call.key(key)?;
-                let has_body = !body.read(&call, "body", self.node.value_limit()).await?.is_empty();
+                let has_body = !call.read(body, "body", self.node.value_limit()).await?.is_empty();
                 answer::of_task(tokio::spawn(operation::run(call, key, has_body))).await?
             }
             (_, Some(_)) => Ok(only("GET, HEAD, PUT, DELETE, POST")),

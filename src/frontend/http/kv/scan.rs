@@ -39,6 +39,7 @@ pub async fn page(call: HttpCall) -> Result<Response, Problem> {
         reverse: call.query.flag("reverse")?.unwrap_or(false),
         skip_damaged: false,
         cursor: base64_in_url("cursor", &call.query.bytes("cursor").unwrap_or_default())?,
+        segment: None,
         r: call.level("r")?,
         timeout: call.timeout()?,
     };
@@ -74,6 +75,7 @@ async fn query(call: &HttpCall, index: &str) -> Result<Response, Problem> {
         limit: call.query.parsed("limit", "a whole number above 0")?.map(NonZeroU64::get),
         reverse: call.query.flag("reverse")?.unwrap_or(false),
         cursor: base64_in_url("cursor", &call.query.bytes("cursor").unwrap_or_default())?,
+        of_table: None,
         r: call.level("r")?,
         timeout: call.timeout()?,
     };

@@ -15,6 +15,7 @@ use crate::node::peers::ask::AskError;
 use crate::node::peers::refusals::Refusals;
 use crate::node::requests::Coordinator;
 use crate::node::requests::cas::check_level;
+use crate::node::requests::items;
 use crate::node::store::job::{Incoming, Job, Origin};
 use crate::replica::partition_copies::Condition;
 use crate::ring::route::Route;
@@ -68,6 +69,11 @@ impl Coordinator {
                 .map_err(|bad| Invalid::new(format!("records[{at}]"), bad.to_string()))?;
             if record.is_collection() {
                 check_level(route)?;
+            }
+            if let Some(table) = route.map.modes.tables.get(&route.keyspace.id) {
+                for live in record.live(WallMs(0)) {
+                    items::check_stored(table, &key, &live.value)?;
+                }
             }
             let partition = route.map.partitions.of(Position::of(&route.keyspace.name, key.partition_key()));
             checked.push((StoredKey::new(partition, route.keyspace.id, key), Arc::new(record)));

@@ -460,7 +460,7 @@ class LayoutResponse(_message.Message):
     def __init__(self, cluster_id: _Optional[str] = ..., map_version: _Optional[int] = ..., layout_version: _Optional[int] = ..., members: _Optional[_Iterable[_Union[LayoutMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[PartitionOwners, _Mapping]]] = ...) -> None: ...
 
 class KeyspaceInfo(_message.Message):
-    __slots__ = ("id", "name", "conflicts", "n", "r", "w", "sloppy", "ttl_ms", "audit", "feed", "restoring")
+    __slots__ = ("id", "name", "conflicts", "n", "r", "w", "sloppy", "ttl_ms", "audit", "feed", "restoring", "table")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     CONFLICTS_FIELD_NUMBER: _ClassVar[int]
@@ -472,6 +472,7 @@ class KeyspaceInfo(_message.Message):
     AUDIT_FIELD_NUMBER: _ClassVar[int]
     FEED_FIELD_NUMBER: _ClassVar[int]
     RESTORING_FIELD_NUMBER: _ClassVar[int]
+    TABLE_FIELD_NUMBER: _ClassVar[int]
     id: int
     name: str
     conflicts: str
@@ -483,10 +484,11 @@ class KeyspaceInfo(_message.Message):
     audit: str
     feed: bool
     restoring: str
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., conflicts: _Optional[str] = ..., n: _Optional[int] = ..., r: _Optional[int] = ..., w: _Optional[int] = ..., sloppy: bool = ..., ttl_ms: _Optional[int] = ..., audit: _Optional[str] = ..., feed: bool = ..., restoring: _Optional[str] = ...) -> None: ...
+    table: str
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., conflicts: _Optional[str] = ..., n: _Optional[int] = ..., r: _Optional[int] = ..., w: _Optional[int] = ..., sloppy: bool = ..., ttl_ms: _Optional[int] = ..., audit: _Optional[str] = ..., feed: bool = ..., restoring: _Optional[str] = ..., table: _Optional[str] = ...) -> None: ...
 
 class CreateKeyspaceRequest(_message.Message):
-    __slots__ = ("name", "conflicts", "n", "r", "w", "sloppy", "ttl_ms", "feed", "restoring")
+    __slots__ = ("name", "conflicts", "n", "r", "w", "sloppy", "ttl_ms", "feed", "restoring", "table")
     NAME_FIELD_NUMBER: _ClassVar[int]
     CONFLICTS_FIELD_NUMBER: _ClassVar[int]
     N_FIELD_NUMBER: _ClassVar[int]
@@ -496,6 +498,7 @@ class CreateKeyspaceRequest(_message.Message):
     TTL_MS_FIELD_NUMBER: _ClassVar[int]
     FEED_FIELD_NUMBER: _ClassVar[int]
     RESTORING_FIELD_NUMBER: _ClassVar[int]
+    TABLE_FIELD_NUMBER: _ClassVar[int]
     name: str
     conflicts: str
     n: int
@@ -505,7 +508,8 @@ class CreateKeyspaceRequest(_message.Message):
     ttl_ms: int
     feed: bool
     restoring: str
-    def __init__(self, name: _Optional[str] = ..., conflicts: _Optional[str] = ..., n: _Optional[int] = ..., r: _Optional[int] = ..., w: _Optional[int] = ..., sloppy: bool = ..., ttl_ms: _Optional[int] = ..., feed: bool = ..., restoring: _Optional[str] = ...) -> None: ...
+    table: str
+    def __init__(self, name: _Optional[str] = ..., conflicts: _Optional[str] = ..., n: _Optional[int] = ..., r: _Optional[int] = ..., w: _Optional[int] = ..., sloppy: bool = ..., ttl_ms: _Optional[int] = ..., feed: bool = ..., restoring: _Optional[str] = ..., table: _Optional[str] = ...) -> None: ...
 
 class CreateKeyspaceResponse(_message.Message):
     __slots__ = ("keyspace", "map_version")

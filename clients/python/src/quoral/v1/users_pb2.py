@@ -14,7 +14,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15quoral/v1/users.proto\x12\tquoral.v1\"<\n\tUserRight\x12\r\n\x05right\x18\x01 \x01(\t\x12\x10\n\x08keyspace\x18\x02 \x01(\t\x12\x0e\n\x06prefix\x18\x03 \x01(\x0c\"?\n\tTokenInfo\x12\n\n\x02id\x18\x01 \x01(\t\x12\x12\n\ncreated_ms\x18\x02 \x01(\x04\x12\x12\n\nexpires_ms\x18\x03 \x01(\x04\"d\n\x08UserInfo\x12\x0c\n\x04name\x18\x01 \x01(\t\x12$\n\x06rights\x18\x02 \x03(\x0b\x32\x14.quoral.v1.UserRight\x12$\n\x06tokens\x18\x03 \x03(\x0b\x32\x14.quoral.v1.TokenInfo\"\x0f\n\rWhoAmIRequest\"B\n\x0eWhoAmIResponse\x12\r\n\x05login\x18\x01 \x01(\t\x12!\n\x04user\x18\x02 \x01(\x0b\x32\x13.quoral.v1.UserInfo\" \n\x10ListUsersRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"7\n\x11ListUsersResponse\x12\"\n\x05users\x18\x01 \x03(\x0b\x32\x13.quoral.v1.UserInfo\"r\n\x0e\x41\x64\x64UserRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12$\n\x06rights\x18\x02 \x03(\x0b\x32\x14.quoral.v1.UserRight\x12\x15\n\rexpires_in_ms\x18\x03 \x01(\x04\x12\x15\n\rwithout_token\x18\x04 \x01(\x08\"!\n\x11RemoveUserRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"C\n\rRightsRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12$\n\x06rights\x18\x02 \x03(\x0b\x32\x14.quoral.v1.UserRight\"6\n\x0f\x41\x64\x64TokenRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x15\n\rexpires_in_ms\x18\x02 \x01(\x04\"4\n\x12RevokeTokenRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08token_id\x18\x02 \x01(\t\"|\n\x0bUserChanged\x12!\n\x04user\x18\x01 \x01(\x0b\x32\x13.quoral.v1.UserInfo\x12\r\n\x05token\x18\x02 \x01(\t\x12\x10\n\x08token_id\x18\x03 \x01(\t\x12\x13\n\x0bmap_version\x18\x04 \x01(\x04\x12\x14\n\x0cnodes_behind\x18\x05 \x03(\t2\x99\x04\n\x05Users\x12=\n\x06WhoAmI\x12\x18.quoral.v1.WhoAmIRequest\x1a\x19.quoral.v1.WhoAmIResponse\x12\x46\n\tListUsers\x12\x1b.quoral.v1.ListUsersRequest\x1a\x1c.quoral.v1.ListUsersResponse\x12<\n\x07\x41\x64\x64User\x12\x19.quoral.v1.AddUserRequest\x1a\x16.quoral.v1.UserChanged\x12\x42\n\nRemoveUser\x12\x1c.quoral.v1.RemoveUserRequest\x1a\x16.quoral.v1.UserChanged\x12?\n\x0bGrantRights\x12\x18.quoral.v1.RightsRequest\x1a\x16.quoral.v1.UserChanged\x12@\n\x0cRevokeRights\x12\x18.quoral.v1.RightsRequest\x1a\x16.quoral.v1.UserChanged\x12>\n\x08\x41\x64\x64Token\x12\x1a.quoral.v1.AddTokenRequest\x1a\x16.quoral.v1.UserChanged\x12\x44\n\x0bRevokeToken\x12\x1d.quoral.v1.RevokeTokenRequest\x1a\x16.quoral.v1.UserChangedB!\n\tquoral.v1P\x01Z\x12quoral/v1;quoralv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15quoral/v1/users.proto\x12\tquoral.v1\"<\n\tUserRight\x12\r\n\x05right\x18\x01 \x01(\t\x12\x10\n\x08keyspace\x18\x02 \x01(\t\x12\x0e\n\x06prefix\x18\x03 \x01(\x0c\"Q\n\tTokenInfo\x12\n\n\x02id\x18\x01 \x01(\t\x12\x12\n\ncreated_ms\x18\x02 \x01(\x04\x12\x12\n\nexpires_ms\x18\x03 \x01(\x04\x12\x10\n\x08\x64ynamodb\x18\x04 \x01(\x08\"d\n\x08UserInfo\x12\x0c\n\x04name\x18\x01 \x01(\t\x12$\n\x06rights\x18\x02 \x03(\x0b\x32\x14.quoral.v1.UserRight\x12$\n\x06tokens\x18\x03 \x03(\x0b\x32\x14.quoral.v1.TokenInfo\"\x0f\n\rWhoAmIRequest\"B\n\x0eWhoAmIResponse\x12\r\n\x05login\x18\x01 \x01(\t\x12!\n\x04user\x18\x02 \x01(\x0b\x32\x13.quoral.v1.UserInfo\" \n\x10ListUsersRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"7\n\x11ListUsersResponse\x12\"\n\x05users\x18\x01 \x03(\x0b\x32\x13.quoral.v1.UserInfo\"r\n\x0e\x41\x64\x64UserRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12$\n\x06rights\x18\x02 \x03(\x0b\x32\x14.quoral.v1.UserRight\x12\x15\n\rexpires_in_ms\x18\x03 \x01(\x04\x12\x15\n\rwithout_token\x18\x04 \x01(\x08\"!\n\x11RemoveUserRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"C\n\rRightsRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12$\n\x06rights\x18\x02 \x03(\x0b\x32\x14.quoral.v1.UserRight\"H\n\x0f\x41\x64\x64TokenRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x15\n\rexpires_in_ms\x18\x02 \x01(\x04\x12\x10\n\x08\x64ynamodb\x18\x03 \x01(\x08\"4\n\x12RevokeTokenRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08token_id\x18\x02 \x01(\t\"|\n\x0bUserChanged\x12!\n\x04user\x18\x01 \x01(\x0b\x32\x13.quoral.v1.UserInfo\x12\r\n\x05token\x18\x02 \x01(\t\x12\x10\n\x08token_id\x18\x03 \x01(\t\x12\x13\n\x0bmap_version\x18\x04 \x01(\x04\x12\x14\n\x0cnodes_behind\x18\x05 \x03(\t2\x99\x04\n\x05Users\x12=\n\x06WhoAmI\x12\x18.quoral.v1.WhoAmIRequest\x1a\x19.quoral.v1.WhoAmIResponse\x12\x46\n\tListUsers\x12\x1b.quoral.v1.ListUsersRequest\x1a\x1c.quoral.v1.ListUsersResponse\x12<\n\x07\x41\x64\x64User\x12\x19.quoral.v1.AddUserRequest\x1a\x16.quoral.v1.UserChanged\x12\x42\n\nRemoveUser\x12\x1c.quoral.v1.RemoveUserRequest\x1a\x16.quoral.v1.UserChanged\x12?\n\x0bGrantRights\x12\x18.quoral.v1.RightsRequest\x1a\x16.quoral.v1.UserChanged\x12@\n\x0cRevokeRights\x12\x18.quoral.v1.RightsRequest\x1a\x16.quoral.v1.UserChanged\x12>\n\x08\x41\x64\x64Token\x12\x1a.quoral.v1.AddTokenRequest\x1a\x16.quoral.v1.UserChanged\x12\x44\n\x0bRevokeToken\x12\x1d.quoral.v1.RevokeTokenRequest\x1a\x16.quoral.v1.UserChangedB!\n\tquoral.v1P\x01Z\x12quoral/v1;quoralv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -25,29 +25,29 @@ if _descriptor._USE_C_DESCRIPTORS == False:
   _globals['_USERRIGHT']._serialized_start=36
   _globals['_USERRIGHT']._serialized_end=96
   _globals['_TOKENINFO']._serialized_start=98
-  _globals['_TOKENINFO']._serialized_end=161
-  _globals['_USERINFO']._serialized_start=163
-  _globals['_USERINFO']._serialized_end=263
-  _globals['_WHOAMIREQUEST']._serialized_start=265
-  _globals['_WHOAMIREQUEST']._serialized_end=280
-  _globals['_WHOAMIRESPONSE']._serialized_start=282
-  _globals['_WHOAMIRESPONSE']._serialized_end=348
-  _globals['_LISTUSERSREQUEST']._serialized_start=350
-  _globals['_LISTUSERSREQUEST']._serialized_end=382
-  _globals['_LISTUSERSRESPONSE']._serialized_start=384
-  _globals['_LISTUSERSRESPONSE']._serialized_end=439
-  _globals['_ADDUSERREQUEST']._serialized_start=441
-  _globals['_ADDUSERREQUEST']._serialized_end=555
-  _globals['_REMOVEUSERREQUEST']._serialized_start=557
-  _globals['_REMOVEUSERREQUEST']._serialized_end=590
-  _globals['_RIGHTSREQUEST']._serialized_start=592
-  _globals['_RIGHTSREQUEST']._serialized_end=659
-  _globals['_ADDTOKENREQUEST']._serialized_start=661
-  _globals['_ADDTOKENREQUEST']._serialized_end=715
-  _globals['_REVOKETOKENREQUEST']._serialized_start=717
-  _globals['_REVOKETOKENREQUEST']._serialized_end=769
-  _globals['_USERCHANGED']._serialized_start=771
-  _globals['_USERCHANGED']._serialized_end=895
-  _globals['_USERS']._serialized_start=898
-  _globals['_USERS']._serialized_end=1435
+  _globals['_TOKENINFO']._serialized_end=179
+  _globals['_USERINFO']._serialized_start=181
+  _globals['_USERINFO']._serialized_end=281
+  _globals['_WHOAMIREQUEST']._serialized_start=283
+  _globals['_WHOAMIREQUEST']._serialized_end=298
+  _globals['_WHOAMIRESPONSE']._serialized_start=300
+  _globals['_WHOAMIRESPONSE']._serialized_end=366
+  _globals['_LISTUSERSREQUEST']._serialized_start=368
+  _globals['_LISTUSERSREQUEST']._serialized_end=400
+  _globals['_LISTUSERSRESPONSE']._serialized_start=402
+  _globals['_LISTUSERSRESPONSE']._serialized_end=457
+  _globals['_ADDUSERREQUEST']._serialized_start=459
+  _globals['_ADDUSERREQUEST']._serialized_end=573
+  _globals['_REMOVEUSERREQUEST']._serialized_start=575
+  _globals['_REMOVEUSERREQUEST']._serialized_end=608
+  _globals['_RIGHTSREQUEST']._serialized_start=610
+  _globals['_RIGHTSREQUEST']._serialized_end=677
+  _globals['_ADDTOKENREQUEST']._serialized_start=679
+  _globals['_ADDTOKENREQUEST']._serialized_end=751
+  _globals['_REVOKETOKENREQUEST']._serialized_start=753
+  _globals['_REVOKETOKENREQUEST']._serialized_end=805
+  _globals['_USERCHANGED']._serialized_start=807
+  _globals['_USERCHANGED']._serialized_end=931
+  _globals['_USERS']._serialized_start=934
+  _globals['_USERS']._serialized_end=1471
 # @@protoc_insertion_point(module_scope)

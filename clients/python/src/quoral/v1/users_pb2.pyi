@@ -16,14 +16,16 @@ class UserRight(_message.Message):
     def __init__(self, right: _Optional[str] = ..., keyspace: _Optional[str] = ..., prefix: _Optional[bytes] = ...) -> None: ...
 
 class TokenInfo(_message.Message):
-    __slots__ = ("id", "created_ms", "expires_ms")
+    __slots__ = ("id", "created_ms", "expires_ms", "dynamodb")
     ID_FIELD_NUMBER: _ClassVar[int]
     CREATED_MS_FIELD_NUMBER: _ClassVar[int]
     EXPIRES_MS_FIELD_NUMBER: _ClassVar[int]
+    DYNAMODB_FIELD_NUMBER: _ClassVar[int]
     id: str
     created_ms: int
     expires_ms: int
-    def __init__(self, id: _Optional[str] = ..., created_ms: _Optional[int] = ..., expires_ms: _Optional[int] = ...) -> None: ...
+    dynamodb: bool
+    def __init__(self, id: _Optional[str] = ..., created_ms: _Optional[int] = ..., expires_ms: _Optional[int] = ..., dynamodb: bool = ...) -> None: ...
 
 class UserInfo(_message.Message):
     __slots__ = ("name", "rights", "tokens")
@@ -86,12 +88,14 @@ class RightsRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., rights: _Optional[_Iterable[_Union[UserRight, _Mapping]]] = ...) -> None: ...
 
 class AddTokenRequest(_message.Message):
-    __slots__ = ("name", "expires_in_ms")
+    __slots__ = ("name", "expires_in_ms", "dynamodb")
     NAME_FIELD_NUMBER: _ClassVar[int]
     EXPIRES_IN_MS_FIELD_NUMBER: _ClassVar[int]
+    DYNAMODB_FIELD_NUMBER: _ClassVar[int]
     name: str
     expires_in_ms: int
-    def __init__(self, name: _Optional[str] = ..., expires_in_ms: _Optional[int] = ...) -> None: ...
+    dynamodb: bool
+    def __init__(self, name: _Optional[str] = ..., expires_in_ms: _Optional[int] = ..., dynamodb: bool = ...) -> None: ...
 
 class RevokeTokenRequest(_message.Message):
     __slots__ = ("name", "token_id")

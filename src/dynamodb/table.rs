@@ -1,0 +1,211 @@
+//! The schema of a table. The cluster map stores the fields in this order, and backups store them under these names.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::error::{BadInput, echo};
+use super::keys::KeySchema;
+use super::limits::{
+    GLOBAL_INDEXES, KEY_NAME_BYTES, LOCAL_INDEXES, PROJECTED_ATTRIBUTES, TAG_KEY_CHARS, TAG_VALUE_CHARS, TAGS,
+};
+use super::value::Item;
+use crate::types::attribute::{KeyAttribute, ScalarType, TermAttributes};
+use crate::types::error::Invalid;
+use crate::types::index::Index;
+use crate::types::key::Key;
+use crate::types::policy::check_long_name;
+use crate::types::time::WallMs;
+
+/// The name of the index of a table's TTL attribute. No request can name it, because of its brackets.
+pub const EXPIRY_INDEX: &str = "(TTL)";
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Table {
+    /// The `TableId`. It also tells a node whether its own `CreateTable` has won, or one with the same name on another node.
+    pub id: String,
+    pub created_ms: WallMs,
+    pub key: KeySchema,
+    pub indexes: Vec<TableIndex>,
+    /// The attribute that says when an item expires, in seconds since 1970.
+    pub ttl_attribute: Option<String>,
+    /// Whether the table can't be deleted.
+    pub is_protected: bool,
+    pub capacity: Capacity,
+    /// The `TableClass`, which is only remembered.
+    pub class: Option<String>,
+    pub tags: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TableIndex {
+    pub name: String,
+    pub key: KeySchema,
+    pub is_local: bool,
+    /// Whether `UpdateTable` has added it. The table is active while such an index is built.
+    pub is_added: bool,
+    /// The attributes that queries return besides the keys. `None` means all.
+    pub projected: Option<Vec<String>>,
+    pub capacity: Capacity,
+}
+
+/// Settings that limit nothing. They are remembered because tools such as Terraform compare them with what they have set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Capacity {
+    /// `None` with the billing mode `PAY_PER_REQUEST`.
+    pub provisioned: Option<Units>,
+    pub on_demand: Option<Units>,
+    pub warm: Option<Units>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Units {
+    pub read: Option<i64>,
+    pub write: Option<i64>,
+}
+
+fn declare(name: &str, is_per_key: bool, attributes: TermAttributes) -> Index {
+    let names = attributes.hashed.iter().chain(&attributes.ordered).map(|attribute| attribute.name.as_str());
+    let field = Vec::from_iter(names).join(", ");
+    Index { name: name.to_owned(), field, is_number: false, is_per_key, attributes: Some(attributes.into()) }
+}
+
+fn check_count(what: &str, count: usize, most: usize) -> Result<(), BadInput> {
+    if count > most {
+        return Err(BadInput::parameter(format!("Number of {what} exceeds per-table limit of {most}")));
+    }
+    Ok(())
+}
+
+impl TableIndex {
+    /// A local index is an index per key, so its terms need not have the partition key.
+    pub fn term_attributes(&self) -> TermAttributes {
+        let hashed = if self.is_local { None } else { Some(self.key.partition.clone()) };
+        TermAttributes { hashed, ordered: self.key.sort.clone() }
+    }
+
+    fn validate(&self, table: &KeySchema) -> Result<(), BadInput> {
+        let name = &self.name;
+        check_long_name("IndexName", name).map_err(BadInput::parameter)?;
+        if !self.is_local {
+            return Ok(());
+        }
+        let problem = if table.sort.is_none() {
+            "Table KeySchema does not have a range key, which is required when specifying a LocalSecondaryIndex".into()
+        } else if self.key.sort.is_none() {
+            format!("Index KeySchema does not have a range key for index: {name}")
+        } else if self.key.partition != table.partition {
+            format!(
+                "Index KeySchema does not have the same leading hash key as table KeySchema for index: {name}"
+            )
+        } else {
+            return Ok(());
+        };
+        Err(BadInput::parameter(problem))
+    }
+}
+
+impl Table {
+    /// Reads the field `table` of a gRPC message, which is empty for a keyspace that is not a table.
+    pub fn from_json(json: &str) -> Result<Option<Table>, Invalid> {
+        if json.is_empty() {
+            return Ok(None);
+        }
+        let read = || -> Result<Table, BadInput> {
+            let table: Table = serde_json::from_str(json)?;
+            table.validate()?;
+            Ok(table)
+        };
+        read().map(Some).map_err(|why| Invalid::new("table", why.to_string()))
+    }
+
+    pub fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("JSON can hold each field")
+    }
+
+    pub fn index(&self, name: &str) -> Option<&TableIndex> {
+        self.indexes.iter().find(|index| index.name == name)
+    }
+
+    fn key_schemas(&self) -> impl Iterator<Item = &KeySchema> {
+        [&self.key].into_iter().chain(self.indexes.iter().map(|index| &index.key))
+    }
+
+    /// The key attributes of the table and of its indexes.
+    pub fn key_attributes(&self) -> BTreeSet<&KeyAttribute> {
+        self.key_schemas().flat_map(KeySchema::attributes).collect()
+    }
+
+    /// The indexes that each node keeps for this table.
+    pub fn declared_indexes(&self) -> Vec<Index> {
+        let secondary = |index: &TableIndex| declare(&index.name, index.is_local, index.term_attributes());
+        let mut declared: Vec<Index> = self.indexes.iter().map(secondary).collect();
+        if let Some(name) = self.ttl_attribute.clone() {
+            let ordered = Some(KeyAttribute { name, kind: ScalarType::Number });
+            declared.push(declare(EXPIRY_INDEX, false, TermAttributes { hashed: None, ordered }));
+        }
+        declared
+    }
+
+    /// Checks that `item` may be put into the table, and returns its key.
+    pub fn admit(&self, item: &Item) -> Result<Key, BadInput> {
+        let key = self.key.key_of(item)?;
+        for index in &self.indexes {
+            index.key.check_indexable(item)?;
+        }
+        Ok(key)
+    }
+
+    pub fn validate(&self) -> Result<(), BadInput> {
+        let local = self.indexes.iter().filter(|index| index.is_local).count();
+        check_count("LocalSecondaryIndexes", local, LOCAL_INDEXES)?;
+        check_count("GlobalSecondaryIndexes", self.indexes.len() - local, GLOBAL_INDEXES)?;
+        let mut names = BTreeSet::new();
+        for index in &self.indexes {
+            index.validate(&self.key)?;
+            if !names.insert(&index.name) {
+                return Err(BadInput::parameter(format!("Duplicate index name: {}", index.name)));
+            }
+        }
+        self.validate_attributes()?;
+        check_count("tags", self.tags.len(), TAGS)?;
+        for (key, value) in &self.tags {
+            if !(1..=TAG_KEY_CHARS).contains(&key.chars().count()) || value.chars().count() > TAG_VALUE_CHARS
+            {
+                return Err(BadInput::parameter(format!(
+                    "A tag needs a key of 1 to {TAG_KEY_CHARS} characters, and a value of up to {TAG_VALUE_CHARS}. Key: {}",
+                    echo(key)
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn validate_attributes(&self) -> Result<(), BadInput> {
+        if self.key_schemas().any(|key| key.sort.as_ref() == Some(&key.partition)) {
+            let text = "Both the Hash Key and the Range Key element in the KeySchema have the same name";
+            return Err(BadInput::new(text));
+        }
+        let mut names = BTreeSet::new();
+        for KeyAttribute { name, .. } in self.key_attributes() {
+            if !names.insert(name) {
+                return Err(BadInput::parameter(format!(
+                    "Cannot change the type of attribute {}",
+                    echo(name)
+                )));
+            }
+        }
+        let projected = || self.indexes.iter().flat_map(|index| &index.projected).flatten();
+        check_count("projected attributes in all indexes", projected().count(), PROJECTED_ATTRIBUTES)?;
+        for name in names.into_iter().chain(projected()).chain(&self.ttl_attribute) {
+            if !(1..=KEY_NAME_BYTES).contains(&name.len()) {
+                let problem =
+                    format!("The attribute name '{}' must have 1 to {KEY_NAME_BYTES} bytes", echo(name));
+                return Err(BadInput::parameter(problem));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,114 @@
+//! One request whose sender is known, and how it finds its table.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep_until};
+
+use super::error::{ApiError, ErrorType};
+use crate::api::TableHandler;
+use crate::api::guard::AsAdmin;
+use crate::dynamodb::table::Table;
+use crate::lua::threads;
+use crate::ring::layout::ClusterMap;
+use crate::security::login::Caller;
+use crate::types::ids::KeyspaceId;
+use crate::version::cas::program::Effort;
+
+/// The least time between two fetches of the cluster map. Each asks all other nodes.
+const FETCH_EVERY: Duration = Duration::from_millis(20);
+/// More JSON is parsed on another thread, because a node may have only one for all its requests and peers.
+const INLINE_BYTES: usize = 64 << 10;
+
+/// What the calls of one node take turns for.
+#[derive(Default)]
+pub struct Turns {
+    /// When the last complete fetch of the cluster map began.
+    fetched: Mutex<Option<Instant>>,
+    /// Held during a change of a table. Otherwise the changes would compete for the next cluster map.
+    pub change: Mutex<()>,
+}
+
+pub struct Call {
+    pub node: Arc<dyn TableHandler>,
+    pub turns: Arc<Turns>,
+    pub caller: Caller,
+    /// Such as `PutItem`.
+    pub operation: &'static str,
+    /// The region for which the client has signed. ARNs repeat it.
+    pub region: String,
+    /// The header `Host`.
+    pub host: String,
+}
+
+/// A table as one cluster map has it.
+pub struct KnownTable {
+    pub name: String,
+    pub id: KeyspaceId,
+    pub schema: Arc<Table>,
+    pub map: Arc<ClusterMap>,
+}
+
+/// Runs `work`, which parses this many bytes. Large work waits in a queue, which also bounds the memory of parsed items.
+pub async fn parsing<T: Send + 'static>(bytes: usize, work: impl FnOnce() -> T + Send + 'static) -> T {
+    if bytes <= INLINE_BYTES { work() } else { threads::run_with(Effort::Bulky, work).await }
+}
+
+impl KnownTable {
+    pub fn find(map: &Arc<ClusterMap>, name: &str) -> Option<KnownTable> {
+        let id = map.keyspace(name)?.id;
+        Some(KnownTable {
+            name: name.to_owned(),
+            id,
+            schema: map.modes.tables.get(&id)?.clone(),
+            map: map.clone(),
+        })
+    }
+}
+
+impl Call {
+    pub fn admin(&self) -> Result<AsAdmin, ApiError> {
+        Ok(self.node.guard().admin(&self.caller, self.operation)?)
+    }
+
+    /// A map with all changes that were acknowledged before now. Calls that wait at the same time share one fetch.
+    pub async fn newest_map(&self) -> Result<Arc<ClusterMap>, ApiError> {
+        let asked = Instant::now();
+        let mut fetched = self.turns.fetched.lock().await;
+        if fetched.is_none_or(|began| began <= asked) {
+            sleep_until(fetched.map_or(asked, |began| began + FETCH_EVERY)).await;
+            let began = Instant::now();
+            self.node.fetch_map().await;
+            *fetched = Some(began);
+        }
+        if (self.node.guard().may_be_behind)() {
+            let text = "This node is starting or is cut off from the others, so it may not know all tables";
+            return Err(ErrorType::ServiceUnavailable.with(text));
+        }
+        Ok(self.node.map())
+    }
+
+    /// Finds a table, if the caller may know of it.
+    pub async fn table(&self, name: &str) -> Result<KnownTable, ApiError> {
+        match KnownTable::find(&self.node.map(), name) {
+            Some(table) => {
+                self.node.guard().know_table(&table.map, &self.caller, self.operation, name)?;
+                Ok(table)
+            }
+            None => Box::pin(self.newest_table(name)).await,
+        }
+    }
+
+    /// Like [`Call::table`], but it always asks the other nodes first.
+    pub async fn newest_table(&self, name: &str) -> Result<KnownTable, ApiError> {
+        let map = self.newest_map().await?;
+        self.node.guard().know_table(&map, &self.caller, self.operation, name)?;
+        KnownTable::find(&map, name).ok_or_else(ApiError::not_found)
+    }
+
+    /// Must follow each read. The node has looked the table up by its name, which may belong to another keyspace by now.
+    pub fn check_same(&self, table: &KnownTable) -> Result<(), ApiError> {
+        if self.node.map().has_dropped(table.id) { Err(ApiError::not_found()) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,136 @@
+//! The names and values for which `#name` and `:value` stand in the expressions of one request.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::dynamodb::error::{BadInput, echo};
+use crate::dynamodb::limits::{ATTRIBUTE_NAME_BYTES, EXPRESSION_BYTES, OPERAND_BYTES};
+use crate::dynamodb::value::Value;
+use crate::frontend::dynamodb::fields::{Field, Fields};
+
+pub const NAMES: &str = "ExpressionAttributeNames";
+pub const VALUES: &str = "ExpressionAttributeValues";
+
+/// What is left of [`OPERAND_BYTES`].
+pub struct Room(usize);
+
+pub struct Placeholders {
+    names: BTreeMap<String, String>,
+    values: BTreeMap<String, Arc<Value>>,
+    unused: BTreeSet<String>,
+    pub room: Room,
+}
+
+pub fn is_word_character(character: char) -> bool {
+    character.is_ascii_alphanumeric() || character == '_'
+}
+
+impl Room {
+    fn take(&mut self, bytes: usize) -> Result<(), BadInput> {
+        let too_large = || {
+            BadInput::new(format!("The names and values of the expressions have over {OPERAND_BYTES} bytes"))
+        };
+        self.0 = self.0.checked_sub(bytes).ok_or_else(too_large)?;
+        Ok(())
+    }
+
+    pub fn value(&mut self, field: Field<'_>) -> Result<Arc<Value>, BadInput> {
+        let value = Value::from_json(field.json.as_bytes(), self.0)?;
+        self.take(value.size())?;
+        Ok(Arc::new(value))
+    }
+
+    /// Checks the name of an attribute. An update could otherwise store an item that can't be parsed.
+    pub fn name(&mut self, name: String) -> Result<String, BadInput> {
+        if !(1..=ATTRIBUTE_NAME_BYTES).contains(&name.len()) {
+            return Err(BadInput::parameter(format!(
+                "An attribute name must have 1 to {ATTRIBUTE_NAME_BYTES} bytes"
+            )));
+        }
+        self.take(name.len())?;
+        Ok(name)
+    }
+}
+
+/// The entries of one of the two parameters, whose keys begin with `sign`.
+fn definitions<'a>(
+    fields: &mut Fields<'a>,
+    parameter: &'static str,
+    sign: char,
+) -> Result<Vec<(String, Field<'a>)>, BadInput> {
+    let Some(field) = fields.take(parameter) else { return Ok(Vec::new()) };
+    // Each must be used, and a use takes three bytes in one of at most three expressions.
+    let entries = field.entries(EXPRESSION_BYTES)?;
+    if entries.is_empty() {
+        return Err(BadInput::new(format!("{parameter} must not be empty")));
+    }
+    for (key, _) in &entries {
+        if !key.strip_prefix(sign).is_some_and(|word| !word.is_empty() && word.chars().all(is_word_character))
+        {
+            return Err(BadInput::new(format!(
+                "{parameter} contains invalid key: Syntax error; key: \"{}\"",
+                echo(key)
+            )));
+        }
+    }
+    Ok(entries)
+}
+
+impl Placeholders {
+    pub fn read(fields: &mut Fields<'_>) -> Result<Placeholders, BadInput> {
+        let mut for_definitions = Room(OPERAND_BYTES);
+        let mut names = BTreeMap::new();
+        for (key, field) in definitions(fields, NAMES, '#')? {
+            names.insert(key, for_definitions.name(field.text()?)?);
+        }
+        let mut values = BTreeMap::new();
+        for (key, field) in definitions(fields, VALUES, ':')? {
+            let value = for_definitions.value(field).map_err(|why| match why {
+                BadInput::Invalid(why) => {
+                    BadInput::new(format!("{VALUES} contains invalid value: {why} for key {}", echo(&key)))
+                }
+                BadInput::Malformed(_) => why,
+            })?;
+            values.insert(key, value);
+        }
+        let unused = names.keys().chain(values.keys()).cloned().collect();
+        Ok(Placeholders { names, values, unused, room: Room(OPERAND_BYTES) })
+    }
+
+    pub fn name(&mut self, key: &str) -> Result<String, BadInput> {
+        let Some(name) = self.names.get(key) else {
+            return Err(BadInput::new(format!(
+                "An expression attribute name used in the document path is not defined; attribute name: {key}"
+            )));
+        };
+        self.unused.remove(key);
+        self.room.take(name.len())?;
+        Ok(name.clone())
+    }
+
+    pub fn value(&mut self, key: &str) -> Result<Arc<Value>, BadInput> {
+        let Some(value) = self.values.get(key) else {
+            return Err(BadInput::new(format!(
+                "An expression attribute value used in expression is not defined; attribute value: {key}"
+            )));
+        };
+        self.unused.remove(key);
+        self.room.take(value.size())?;
+        Ok(value.clone())
+    }
+
+    pub fn check_all_used(&self) -> Result<(), BadInput> {
+        for (parameter, sign) in [(NAMES, '#'), (VALUES, ':')] {
+            let keys =
+                Vec::from_iter(self.unused.iter().map(|key| echo(key)).filter(|key| key.starts_with(sign)));
+            if !keys.is_empty() {
+                let keys = keys.join(", ");
+                return Err(BadInput::new(format!(
+                    "Value provided in {parameter} unused in expressions: keys: {{{}}}",
+                    echo(&keys)
+                )));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,113 @@
+//! `GetItem`. Each read asks a majority of the replicas, so `ConsistentRead` only changes the capacity that is reported.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::api::GetRequest;
+use crate::api::valid::Valid;
+use crate::dynamodb::error::BadInput;
+use crate::dynamodb::limits::{HASH_KEY_BYTES, KEY_NAME_BYTES};
+use crate::dynamodb::path::Projection;
+use crate::dynamodb::value::Item;
+use crate::frontend::dynamodb::answer::{Answer, CapacityDetail, read_units};
+use crate::frontend::dynamodb::call::{Call, KnownTable, parsing};
+use crate::frontend::dynamodb::error::ApiError;
+use crate::frontend::dynamodb::expression::{Expressions, Kind};
+use crate::frontend::dynamodb::fields::{Field, Fields};
+use crate::types::limits::TIMEOUT_DEFAULT;
+
+/// The start key of an index has four attributes, and no key has more.
+const KEY_BYTES: usize = 4 * (KEY_NAME_BYTES + HASH_KEY_BYTES);
+
+pub struct GetItem {
+    table: String,
+    key: Item,
+    options: GetOptions,
+}
+
+/// What a batch says once for all keys of a table.
+pub struct GetOptions {
+    projection: Option<Arc<Projection>>,
+    is_consistent: bool,
+    capacity: Option<CapacityDetail>,
+}
+
+pub struct Found {
+    pub json: Option<Bytes>,
+    /// This is right only if the capacity was wanted.
+    pub units: f64,
+}
+
+/// Reads a key, which is checked against the schema later. Until then a batch must not keep a hundred large items.
+pub fn read_key(field: Field<'_>) -> Result<Item, BadInput> {
+    let key = field.item()?;
+    if key.size() > KEY_BYTES {
+        return Err(BadInput::parameter(format!(
+            "Size of the key is {} bytes, which no schema allows",
+            key.size()
+        )));
+    }
+    Ok(key)
+}
+
+pub fn request(table: &KnownTable, key: &Item) -> Result<Valid<GetRequest>, ApiError> {
+    let keyspace = table.name.clone();
+    let key = table.schema.key.key_named(key)?;
+    Ok(GetRequest { keyspace, key, r: None, sloppy: None, session: None, timeout: TIMEOUT_DEFAULT }
+        .validate()?)
+}
+
+impl GetOptions {
+    pub fn read(fields: &mut Fields<'_>, capacity: Option<CapacityDetail>) -> Result<GetOptions, BadInput> {
+        Ok(GetOptions {
+            projection: Expressions::read(fields, &[Kind::Projection])?.projection.map(Arc::new),
+            is_consistent: fields.optional("ConsistentRead", Field::flag)?.unwrap_or(false),
+            capacity,
+        })
+    }
+
+    pub async fn get(
+        &self,
+        call: &Call,
+        table: &KnownTable,
+        request: Valid<GetRequest>,
+    ) -> Result<Found, ApiError> {
+        let stored = call.node.get(&call.caller, request).await?.siblings.pop().map(|live| live.value);
+        call.check_same(table)?;
+        let is_consistent = self.is_consistent;
+        let stored = match stored {
+            Some(stored) if self.projection.is_some() || self.capacity.is_some() => stored,
+            json => return Ok(Found { json, units: read_units(0, is_consistent) }),
+        };
+        let projection = self.projection.clone();
+        parsing(stored.len(), move || {
+            let item = Item::from_json(&stored)?;
+            let json = projection.map_or(stored, |projection| projection.of(&item).to_json());
+            Ok(Found { json: Some(json), units: read_units(item.size(), is_consistent) })
+        })
+        .await
+    }
+}
+
+impl GetItem {
+    pub fn read(fields: &mut Fields<'_>) -> Result<GetItem, BadInput> {
+        let table = fields.table_name()?;
+        let [capacity] = fields.choices([CapacityDetail::PARAMETER])?;
+        let key = read_key(fields.required("Key")?)?;
+        Ok(GetItem { table, key, options: GetOptions::read(fields, CapacityDetail::of(capacity))? })
+    }
+
+    pub async fn run(self, call: Call) -> Result<Answer, ApiError> {
+        let table = call.table(&self.table).await?;
+        let found = self.options.get(&call, &table, request(&table, &self.key)?).await?;
+        let mut answer = Answer::default();
+        if let Some(json) = &found.json {
+            answer.add_json("Item", json);
+        }
+        if let Some(detail) = self.options.capacity {
+            answer.add("ConsumedCapacity", detail.consumed(&table.name, found.units));
+        }
+        Ok(answer)
+    }
+}

@@ -1,0 +1,7 @@
+//! The operations that name their items by key.
+
+mod batch;
+pub mod batch_get;
+pub mod batch_write;
+pub mod get;
+pub mod write;

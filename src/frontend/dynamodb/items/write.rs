@@ -1,0 +1,219 @@
+//! `PutItem`, `UpdateItem` and `DeleteItem`.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::get::read_key;
+use crate::api::valid::Valid;
+use crate::api::{Idempotency, Operation, WriteRequest};
+use crate::dynamodb::condition::Condition;
+use crate::dynamodb::error::BadInput;
+use crate::dynamodb::table::Table;
+use crate::dynamodb::update::Update;
+use crate::dynamodb::value::Item;
+use crate::dynamodb::write::{Change, ItemReply, ItemUpdate, ItemWrite, Returned, Wanted};
+use crate::frontend::dynamodb::answer::{Answer, CapacityDetail};
+use crate::frontend::dynamodb::call::{Call, KnownTable};
+use crate::frontend::dynamodb::error::{ApiError, ErrorType};
+use crate::frontend::dynamodb::expression::{Expressions, Kind};
+use crate::frontend::dynamodb::fields::{Field, Fields};
+use crate::types::key::Key;
+use crate::types::limits::TIMEOUT_DEFAULT;
+use crate::version::cas::program_reply::ProgramReply;
+
+pub const COLLECTION_METRICS: (&str, &[&str]) = ("ReturnItemCollectionMetrics", &["SIZE", "NONE"]);
+
+/// A write that was not yet checked against the schema of its table.
+pub enum Intent {
+    /// `outline` has all that a schema looks at.
+    Put {
+        json: Bytes,
+        outline: Item,
+    },
+    Delete {
+        key: Item,
+    },
+    Update {
+        key: Item,
+        update: Update,
+        creates_item: bool,
+    },
+}
+
+pub struct WriteItem {
+    options: Options,
+    intent: Intent,
+    condition: Option<Condition>,
+}
+
+struct Options {
+    table: String,
+    wanted: Wanted,
+    capacity: Option<CapacityDetail>,
+    wants_collection: bool,
+}
+
+pub struct Written {
+    attributes: Option<Bytes>,
+    pub units: f64,
+}
+
+impl Intent {
+    pub fn put(item: Field<'_>) -> Result<Intent, BadInput> {
+        let item = item.item()?;
+        Ok(Intent::Put { json: item.to_stored()?, outline: item.into_outline() })
+    }
+
+    pub fn delete(key: Field<'_>) -> Result<Intent, BadInput> {
+        Ok(Intent::Delete { key: read_key(key)? })
+    }
+
+    /// The member `ItemCollectionMetrics`, which only a table with a local index has. Programs watch it because Amazon limits a
+    /// collection to 10 GB. There is no such limit here, so the size is not measured.
+    pub fn collection_metrics(&self, schema: &Table) -> Option<Vec<u8>> {
+        if !schema.indexes.iter().any(|index| index.is_local) {
+            return None;
+        }
+        let (Intent::Put { outline: key, .. } | Intent::Delete { key } | Intent::Update { key, .. }) = self;
+        let mut metrics = Answer::of("SizeEstimateRangeGB", [0.0, 1.0]);
+        metrics.add_json("ItemCollectionKey", &key.only([schema.key.partition.name.as_str()]).to_json());
+        Some(metrics.close())
+    }
+
+    fn check(self, schema: &Table) -> Result<(Key, Change), BadInput> {
+        match self {
+            Intent::Put { json, outline } => Ok((schema.admit(&outline)?, Change::Put(json))),
+            Intent::Delete { key } => Ok((schema.key.key_named(&key)?, Change::Delete)),
+            Intent::Update { key, update, creates_item } => {
+                if let Some(name) = schema.key.names().find(|name| update.touches(name)) {
+                    return Err(BadInput::parameter(format!(
+                        "Cannot update attribute {name}. This attribute is part of the key"
+                    )));
+                }
+                schema.key.key_named(&key)?;
+                let index_keys = schema.indexes.iter().map(|index| &index.key);
+                let index_keys =
+                    index_keys.filter(|key| key.names().any(|name| update.touches(name))).cloned().collect();
+                let initial = if creates_item { Some(key.to_json()) } else { None };
+                Ok((schema.admit(&key)?, Change::Update(ItemUpdate { update, initial, index_keys })))
+            }
+        }
+    }
+
+    pub fn request(
+        self,
+        call: &Call,
+        table: &KnownTable,
+        condition: Option<Condition>,
+        wanted: Wanted,
+    ) -> Result<Valid<WriteRequest>, ApiError> {
+        let (key, change) = self.check(&table.schema)?;
+        let request = WriteRequest {
+            keyspace: table.name.clone(),
+            key,
+            operation: Operation::Item(Arc::new(ItemWrite { table: table.id, change, condition, wanted })),
+            context: Bytes::new(),
+            w: None,
+            ttl_ms: None,
+            sloppy: None,
+            session: None,
+            timeout: TIMEOUT_DEFAULT,
+            idempotency: Idempotency::default(),
+        };
+        Ok(request.validate(call.node.value_limit())?)
+    }
+}
+
+pub async fn send(call: &Call, request: Valid<WriteRequest>) -> Result<Written, ApiError> {
+    let done = call.node.write(&call.caller, request).await?;
+    let reply = match done.conditional.and_then(|done| done.reply) {
+        Some(ProgramReply::Encoded(reply)) => ItemReply::decode(&reply),
+        Some(ProgramReply::MustSplit | ProgramReply::Lost) | None => None,
+    };
+    match reply {
+        Some(ItemReply::Applied { attributes, write_units }) => {
+            Ok(Written { attributes, units: write_units as f64 })
+        }
+        Some(ItemReply::ConditionFailed(item)) => {
+            Err(ApiError { item, ..ErrorType::ConditionalCheckFailed.with("The conditional request failed") })
+        }
+        Some(ItemReply::Refused(why)) => Err(ErrorType::Validation.with(why)),
+        None => {
+            Err(ErrorType::InternalServerError.with("The write may have been applied, but its reply is lost"))
+        }
+    }
+}
+
+impl Options {
+    fn read(fields: &mut Fields<'_>) -> Result<Options, BadInput> {
+        let table = fields.table_name()?;
+        let [capacity, collection, returned, on_failure] = fields.choices([
+            CapacityDetail::PARAMETER,
+            COLLECTION_METRICS,
+            ("ReturnValues", &["ALL_NEW", "UPDATED_OLD", "ALL_OLD", "NONE", "UPDATED_NEW"]),
+            ("ReturnValuesOnConditionCheckFailure", &["ALL_OLD", "NONE"]),
+        ])?;
+        let attributes = match returned {
+            Some("ALL_OLD") => Returned::AllOld,
+            Some("ALL_NEW") => Returned::AllNew,
+            Some("UPDATED_OLD") => Returned::UpdatedOld,
+            Some("UPDATED_NEW") => Returned::UpdatedNew,
+            _ => Returned::Nothing,
+        };
+        let capacity = CapacityDetail::of(capacity);
+        let wanted = Wanted {
+            attributes,
+            item_on_failure: on_failure == Some("ALL_OLD"),
+            capacity: capacity.is_some(),
+        };
+        Ok(Options { table, wanted, capacity, wants_collection: collection == Some("SIZE") })
+    }
+}
+
+impl WriteItem {
+    pub fn put(fields: &mut Fields<'_>) -> Result<WriteItem, BadInput> {
+        WriteItem::whole(Options::read(fields)?, Intent::put(fields.required("Item")?)?, fields)
+    }
+
+    pub fn delete(fields: &mut Fields<'_>) -> Result<WriteItem, BadInput> {
+        WriteItem::whole(Options::read(fields)?, Intent::delete(fields.required("Key")?)?, fields)
+    }
+
+    /// Completes a put or a delete.
+    fn whole(options: Options, intent: Intent, fields: &mut Fields<'_>) -> Result<WriteItem, BadInput> {
+        if !matches!(options.wanted.attributes, Returned::Nothing | Returned::AllOld) {
+            return Err(BadInput::new("ReturnValues can only be ALL_OLD or NONE"));
+        }
+        Ok(WriteItem { options, intent, condition: Expressions::read(fields, &[Kind::Condition])?.condition })
+    }
+
+    pub fn update(fields: &mut Fields<'_>) -> Result<WriteItem, BadInput> {
+        let options = Options::read(fields)?;
+        let key = read_key(fields.required("Key")?)?;
+        let Expressions { update, condition, is_legacy, .. } =
+            Expressions::read(fields, &[Kind::Update, Kind::Condition])?;
+        let update = update.unwrap_or_default();
+        let creates_item = !(is_legacy && update.only_removes());
+        Ok(WriteItem { options, intent: Intent::Update { key, update, creates_item }, condition })
+    }
+
+    pub async fn run(self, call: Call) -> Result<Answer, ApiError> {
+        let WriteItem { options, intent, condition } = self;
+        let table = call.table(&options.table).await?;
+        let mut answer = Answer::default();
+        if options.wants_collection
+            && let Some(metrics) = intent.collection_metrics(&table.schema)
+        {
+            answer.add_json("ItemCollectionMetrics", &metrics);
+        }
+        let written = send(&call, intent.request(&call, &table, condition, options.wanted)?).await?;
+        if let Some(attributes) = &written.attributes {
+            answer.add_json("Attributes", attributes);
+        }
+        if let Some(detail) = options.capacity {
+            answer.add("ConsumedCapacity", detail.consumed(&table.name, written.units));
+        }
+        Ok(answer)
+    }
+}

@@ -1,0 +1,116 @@
+//! All operations: how each is parsed and run, or why it is refused.
+
+use super::answer::Answer;
+use super::call::Call;
+use super::error::{ApiError, ErrorType};
+use super::fields::{Field, Fields};
+use super::items::batch_get::BatchGet;
+use super::items::batch_write::BatchWrite;
+use super::items::get::GetItem;
+use super::items::write::WriteItem;
+use super::search::Search;
+use super::tables::create::CreateTable;
+use super::tables::list::ListTables;
+use super::tables::tags::{self, TagChange};
+use super::tables::time_to_live::{self, TtlChange};
+use super::tables::update::UpdateTable;
+use super::tables::{change, constant, description};
+use crate::dynamodb::error::{BadInput, echo};
+use crate::frontend::admission::Reads;
+use crate::net::transport::BoxFuture;
+
+const TARGET_PREFIX: &str = "DynamoDB_20120810.";
+
+type Running = BoxFuture<'static, Result<Answer, ApiError>>;
+type Read = fn(&mut Fields<'_>) -> Result<Request, BadInput>;
+
+/// A request that is valid as far as can be told without its table.
+pub struct Request(Box<dyn FnOnce(Call) -> Running + Send>);
+
+pub struct Operation {
+    pub name: &'static str,
+    /// Set if the operation only reads items.
+    pub(super) reads: Option<Reads>,
+    read: Read,
+}
+
+const fn operation(name: &'static str, read: Read) -> Operation {
+    Operation { name, reads: None, read }
+}
+
+const fn reading(name: &'static str, reads: Reads, read: Read) -> Operation {
+    Operation { name, reads: Some(reads), read }
+}
+
+/// Binds the parameters of a request to the function that runs it.
+fn request<T: Send + 'static, F>(
+    parsed: Result<T, BadInput>,
+    run: fn(T, Call) -> F,
+) -> Result<Request, BadInput>
+where
+    F: Future<Output = Result<Answer, ApiError>> + Send + 'static,
+{
+    let parameters = parsed?;
+    Ok(Request(Box::new(move |call| Box::pin(run(parameters, call)))))
+}
+
+pub static OPERATIONS: [Operation; 21] = [
+    reading("GetItem", Reads::Get, |fields| request(GetItem::read(fields), GetItem::run)),
+    operation("PutItem", |fields| request(WriteItem::put(fields), WriteItem::run)),
+    operation("UpdateItem", |fields| request(WriteItem::update(fields), WriteItem::run)),
+    operation("DeleteItem", |fields| request(WriteItem::delete(fields), WriteItem::run)),
+    reading("Query", Reads::Scan, |fields| request(Search::query(fields), Search::run)),
+    reading("Scan", Reads::Scan, |fields| request(Search::scan(fields), Search::run)),
+    reading("BatchGetItem", Reads::Batch, |fields| request(BatchGet::read(fields), BatchGet::run)),
+    operation("BatchWriteItem", |fields| request(BatchWrite::read(fields), BatchWrite::run)),
+    operation("CreateTable", |fields| request(CreateTable::read(fields), CreateTable::run)),
+    operation("DescribeTable", |fields| request(fields.table_name(), description::describe)),
+    operation("UpdateTable", |fields| request(UpdateTable::read(fields), UpdateTable::run)),
+    operation("DeleteTable", |fields| request(fields.table_name(), change::delete)),
+    operation("ListTables", |fields| request(ListTables::read(fields), ListTables::run)),
+    operation("UpdateTimeToLive", |fields| request(TtlChange::read(fields), TtlChange::run)),
+    operation("DescribeTimeToLive", |fields| request(fields.table_name(), time_to_live::describe)),
+    operation("TagResource", |fields| request(TagChange::tag(fields), TagChange::run)),
+    operation("UntagResource", |fields| request(TagChange::untag(fields), TagChange::run)),
+    operation("ListTagsOfResource", |fields| request(tags::resource(fields), tags::list)),
+    operation("DescribeContinuousBackups", |fields| request(fields.table_name(), constant::backups)),
+    operation("DescribeLimits", |_| request(Ok(()), constant::limits)),
+    operation("DescribeEndpoints", |_| request(Ok(()), constant::endpoints)),
+];
+
+/// What to use in place of the operations that are left out, by a word in their names. The first match counts.
+const ADVICE: [(&[&str], &str); 8] = [
+    (&["Execute"], "PartiQL is left out; use GetItem, Query, PutItem and the other operations on items"),
+    (&["Transact"], "there are no transactions over several items; use a ConditionExpression on one item"),
+    (&["Stream"], "`quoral watch` shows the changes of a table"),
+    (&["Backup", "Restore"], "use `quoral backup`"),
+    (&["Export", "Import"], "use `quoral dump` and `quoral load --dynamodb`"),
+    (&["GlobalTable", "Replica"], "a table lives in one cluster, whose nodes may be in several zones"),
+    (&["Policy"], "`quoral user grant` gives rights on a table"),
+    (&["Insights"], "`quoral top` shows the busiest keys"),
+];
+
+impl Operation {
+    /// Finds the operation that the header `X-Amz-Target` names.
+    pub fn of_target(target: &str) -> Result<&'static Operation, ApiError> {
+        let name = target.strip_prefix(TARGET_PREFIX);
+        if let Some(operation) = OPERATIONS.iter().find(|operation| Some(operation.name) == name) {
+            return Ok(operation);
+        }
+        let advice = ADVICE.iter().find(|(words, _)| words.iter().any(|word| target.contains(word)));
+        let advice = advice.map_or("docs/dynamodb.md lists the operations", |(_, advice)| advice);
+        let name = echo(name.unwrap_or(target));
+        Err(ErrorType::UnknownOperation
+            .with(format!("Quoral does not support the operation {name:?}: {advice}")))
+    }
+
+    pub fn parse(&self, body: &[u8]) -> Result<Request, BadInput> {
+        Field::body(body)?.object(self.read)
+    }
+}
+
+impl Request {
+    pub(super) fn run(self, call: Call) -> Running {
+        self.0(call)
+    }
+}

@@ -1,0 +1,157 @@
+//! The HTTP of DynamoDB's API: each request is a `POST /` with JSON, and the header `X-Amz-Target` names its operation.
+//! `GET /` is a health check for load balancers.
+//!
+//! A request counts as a call only when its body is complete, so slow senders don't use up the limit on calls. A write runs in a
+//! task of its own, so it goes on to its end when its connection does not.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use axum::http::request::Parts;
+use axum::http::{HeaderName, HeaderValue, Method, Request, StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use hyper::body::Incoming;
+
+use super::call::{Call, Turns, parsing};
+use super::error::{ApiError, ErrorType};
+use super::operations::Operation;
+use super::signature::{Claim, TARGET, text};
+use crate::api::TableHandler;
+use crate::dynamodb::limits::MESSAGE_BYTES;
+use crate::frontend::admission::{CallAdmission, hold_parts, overloaded};
+use crate::frontend::http::body::{BodyLimits, RequestBody};
+use crate::frontend::http::health::HttpState;
+use crate::frontend::http::kv::answer::{of_task, unread};
+use crate::frontend::http::permit::ClientPermit;
+use crate::frontend::http::server::Routes;
+use crate::net::transport::BoxFuture;
+use crate::security::login::Caller;
+use crate::telemetry::dynamodb::DynamodbLabels;
+use crate::types::limits::TIMEOUT_MAX;
+
+const CONTENT_TYPE: &str = "application/x-amz-json-1.0";
+const CHECKSUM: HeaderName = HeaderName::from_static("x-amz-crc32");
+const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
+
+pub struct Port {
+    node: Arc<dyn TableHandler>,
+    admission: Arc<CallAdmission>,
+    health: Arc<dyn HttpState>,
+    turns: Arc<Turns>,
+    answers: AtomicU64,
+}
+
+impl Routes for Port {
+    fn answer<'a>(
+        &'a self,
+        permit: &'a ClientPermit,
+        caller: &'a Caller,
+        request: Request<Incoming>,
+    ) -> BoxFuture<'a, Response> {
+        Box::pin(async move {
+            let (head, body) = request.into_parts();
+            let mut body = RequestBody::new(body);
+            let is_root = head.uri.path() == "/" && head.uri.query().is_none_or(str::is_empty);
+            let mut response = match head.method {
+                Method::POST if is_root => self.post(permit, caller, &head, &mut body).await,
+                Method::GET | Method::HEAD if is_root => match self.health.ready() {
+                    Ok(how) => format!("healthy: {how}\n").into_response(),
+                    Err(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response(),
+                },
+                _ => {
+                    (StatusCode::NOT_FOUND, "this is Quoral's DynamoDB port, which takes POST / and GET /\n")
+                        .into_response()
+                }
+            };
+            if !body.is_read() || !permit.is_kept() {
+                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
+            response
+        })
+    }
+}
+
+impl Port {
+    pub fn new(
+        node: Arc<dyn TableHandler>,
+        admission: Arc<CallAdmission>,
+        health: Arc<dyn HttpState>,
+    ) -> Port {
+        Port { node, admission, health, turns: Arc::default(), answers: AtomicU64::new(0) }
+    }
+
+    async fn post(
+        &self,
+        permit: &ClientPermit,
+        caller: &Caller,
+        head: &Parts,
+        body: &mut RequestBody,
+    ) -> Response {
+        let (operation, result) = match Operation::of_target(text(&head.headers, TARGET)) {
+            Ok(operation) => (operation.name, self.run(operation, permit, caller, head, body).await),
+            Err(error) => ("unknown", Err(error)),
+        };
+        let outcome = result.as_ref().map_or_else(|error| error.kind.name(), |_| "ok");
+        self.node.metrics().dynamodb.requests.get_or_create(&DynamodbLabels { operation, outcome }).inc();
+        result.unwrap_or_else(|error| {
+            let json = error.body().close();
+            let held = self.node.hold(json.len(), true);
+            (error.kind.status(), self.respond(json, held)).into_response()
+        })
+    }
+
+    async fn run(
+        &self,
+        operation: &'static Operation,
+        permit: &ClientPermit,
+        connection: &Caller,
+        head: &Parts,
+        body: &mut RequestBody,
+    ) -> Result<Response, ApiError> {
+        let guard = self.node.guard();
+        let claim = Claim::of(guard, connection, &head.headers)?;
+        // With the port, a program would get a share of the node for each of its connections.
+        let client = SocketAddr::new(connection.address.ip(), 0);
+        let limits = BodyLimits {
+            field: "request",
+            bytes: MESSAGE_BYTES,
+            time: TIMEOUT_MAX,
+            admission: &self.admission,
+            client,
+        };
+        let json = body.read(&head.headers, limits).await?;
+        let call = Call {
+            node: self.node.clone(),
+            turns: self.turns.clone(),
+            operation: operation.name,
+            region: claim.region().to_owned(),
+            host: text(&head.headers, header::HOST.as_str()).to_owned(),
+            caller: claim.verify(guard, &json)?,
+        };
+        permit.keep();
+        if self.node.is_starting() {
+            return Err(ErrorType::ServiceUnavailable.with("This node is starting"));
+        }
+        let admitted = self.admission.enter(client, operation.reads).ok_or_else(overloaded)?;
+        let running = parsing(json.len(), move || operation.parse(&json)).await?.run(call);
+        if operation.reads.is_some() {
+            let json = running.await?.close();
+            let held = hold_parts(&*self.node, Some(&admitted), json.len())?;
+            return Ok(self.respond(json, held));
+        }
+        // The answer to a write is never refused, because the write has been applied.
+        let json = of_task(tokio::spawn(running)).await??.close();
+        let held = (self.node.hold(json.len(), true), admitted);
+        Ok(self.respond(json, held))
+    }
+
+    /// The answer keeps `held` until its last byte is written.
+    fn respond(&self, json: Vec<u8>, held: impl Send + 'static) -> Response {
+        let checksum = crc32fast::hash(&json);
+        let mut response = unread(CONTENT_TYPE, json.into(), held);
+        response.headers_mut().insert(CHECKSUM, checksum.into());
+        response.headers_mut().insert(REQUEST_ID, self.answers.fetch_add(1, Ordering::Relaxed).into());
+        response
+    }
+}

@@ -1,0 +1,47 @@
+//! `Query` and `Scan`, of a table or of an index.
+//!
+//! `request` reads the parameters, and `source` turns them into a scan or a query of `api`. The pages of those may be empty, or end
+//! at a tombstone. But a page of DynamoDB must end at an item, whose key is its cursor. So `page` collects as many as it needs.
+
+mod key_range;
+mod page;
+mod request;
+mod source;
+
+use tokio::time::Instant;
+
+use self::page::Page;
+pub use self::request::Search;
+use self::source::Source;
+use super::answer::Answer;
+use super::call::{Call, parsing};
+use super::error::{ApiError, ErrorType};
+use crate::types::limits::{TIMEOUT_DEFAULT, TIMEOUT_MAX};
+
+impl Search {
+    pub async fn run(self, call: Call) -> Result<Answer, ApiError> {
+        let mut table = call.table(&self.table).await?;
+        if self.index_in(&table.schema).is_err() {
+            table = call.newest_table(&self.table).await?;
+        }
+        self.check(&table.schema)?;
+        let mut source = Source::of(&self, &table)?;
+        let mut page = Page::new(self, table.schema.clone())?;
+        let began = Instant::now();
+        while let Some(next) = source {
+            let stored;
+            (stored, source) = next.read(&call, page.room()).await?;
+            call.check_same(&table)?;
+            page = parsing(stored.iter().map(|json| json.len()).sum(), move || page.with(&stored)).await?;
+            let is_late = source.is_some() && page.has_position() && began.elapsed() > TIMEOUT_DEFAULT;
+            if page.room() == 0 || is_late {
+                return Ok(page.into_answer(true));
+            }
+            if source.is_some() && began.elapsed() > TIMEOUT_MAX {
+                let text = "Only deleted items were found for a minute; use segments, or wait until their tombstones are purged";
+                return Err(ErrorType::ServiceUnavailable.with(text));
+            }
+        }
+        Ok(page.into_answer(false))
+    }
+}

@@ -1,0 +1,179 @@
+//! The parameters of `Query` and `Scan`.
+
+use std::ops::Range;
+
+use crate::dynamodb::condition::Condition;
+use crate::dynamodb::error::BadInput;
+use crate::dynamodb::keys::check_exactly;
+use crate::dynamodb::path::Projection;
+use crate::dynamodb::table::{Table, TableIndex};
+use crate::dynamodb::value::Item;
+use crate::frontend::dynamodb::answer::CapacityDetail;
+use crate::frontend::dynamodb::expression::{Expressions, Kind};
+use crate::frontend::dynamodb::fields::{Field, Fields, violation};
+use crate::frontend::dynamodb::items::get::read_key;
+
+const SEGMENTS_MAX: i64 = 1_000_000;
+
+pub struct Search {
+    pub(super) table: String,
+    pub(super) index: Option<String>,
+    pub(super) extent: Extent,
+    pub(super) start: Option<Item>,
+    pub(super) filter: Option<Condition>,
+    pub(super) select: Select,
+    /// How many items are read, before the filter.
+    pub(super) limit: u64,
+    pub(super) is_consistent: bool,
+    pub(super) capacity: Option<CapacityDetail>,
+}
+
+pub enum Extent {
+    Query { condition: Condition, reverse: bool },
+    Scan(Segment),
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Segment {
+    number: u64,
+    total: u64,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Select {
+    All,
+    /// The attributes that the index projects.
+    Projected,
+    Paths(Projection),
+    Count,
+}
+
+impl Segment {
+    fn read(fields: &mut Fields<'_>) -> Result<Segment, BadInput> {
+        let number = fields.optional("Segment", |field| field.integer(0..=SEGMENTS_MAX - 1))?;
+        let total = fields.optional("TotalSegments", |field| field.integer(1..=SEGMENTS_MAX))?;
+        let missing = "parameter is required but was not present in the request when";
+        Err(BadInput::new(match (number, total) {
+            (None, None) => return Ok(Segment { number: 0, total: 1 }),
+            (Some(number), Some(total)) if number < total => {
+                return Ok(Segment { number: number as u64, total: total as u64 });
+            }
+            (Some(number), Some(total)) => format!(
+                "The Segment parameter is zero-based and must be less than parameter TotalSegments: \
+                 Segment: {number} is not less than TotalSegments: {total}"
+            ),
+            (Some(_), None) => format!("The TotalSegments {missing} Segment parameter is present"),
+            (None, Some(_)) => format!("The Segment {missing} parameter TotalSegments is present"),
+        }))
+    }
+
+    /// This segment's share of `count` things. Some shares are empty if there are more segments than things.
+    pub fn share(self, count: u64) -> Range<u64> {
+        (self.number * count).div_ceil(self.total)..((self.number + 1) * count).div_ceil(self.total)
+    }
+}
+
+impl Select {
+    fn of(choice: Option<&str>, projection: Option<Projection>, has_index: bool) -> Result<Select, BadInput> {
+        let paths = "the AttributesToGet or ProjectionExpression";
+        match (choice, projection) {
+            (None | Some("SPECIFIC_ATTRIBUTES"), Some(projection)) => Ok(Select::Paths(projection)),
+            (Some(other), Some(_)) => {
+                Err(BadInput::new(format!("Cannot specify {paths} when choosing to get {other}")))
+            }
+            (Some("SPECIFIC_ATTRIBUTES"), None) => {
+                Err(BadInput::new(format!("Must specify {paths} when choosing to get SPECIFIC_ATTRIBUTES")))
+            }
+            (Some("COUNT"), None) => Ok(Select::Count),
+            (None | Some("ALL_PROJECTED_ATTRIBUTES"), None) if has_index => Ok(Select::Projected),
+            (Some("ALL_PROJECTED_ATTRIBUTES"), None) => Err(BadInput::new(
+                "ALL_PROJECTED_ATTRIBUTES can be used only when Querying using an IndexName",
+            )),
+            (_, None) => Ok(Select::All),
+        }
+    }
+}
+
+impl Search {
+    pub fn query(fields: &mut Fields<'_>) -> Result<Search, BadInput> {
+        let table = fields.table_name()?;
+        let limit = fields.optional("Limit", |field| field.integer(i64::MIN..=i64::MAX))?;
+        if limit.is_some_and(|limit| limit < 1) {
+            return Err(violation(None, "Limit", "Member must have value greater than or equal to 1"));
+        }
+        let mut expressions =
+            Expressions::read(fields, &[Kind::KeyCondition, Kind::QueryFilter, Kind::Projection])?;
+        let Some(condition) = expressions.key_condition.take() else {
+            let text = "Either the KeyConditions or KeyConditionExpression parameter must be specified in the request.";
+            return Err(BadInput::new(text));
+        };
+        let reverse = fields.optional("ScanIndexForward", Field::flag)? == Some(false);
+        Search::complete(table, limit, Extent::Query { condition, reverse }, expressions, fields)
+    }
+
+    pub fn scan(fields: &mut Fields<'_>) -> Result<Search, BadInput> {
+        let table = fields.table_name()?;
+        let limit = fields.optional("Limit", |field| field.integer(1..=i64::MAX))?;
+        let expressions = Expressions::read(fields, &[Kind::ScanFilter, Kind::Projection])?;
+        Search::complete(table, limit, Extent::Scan(Segment::read(fields)?), expressions, fields)
+    }
+
+    fn complete(
+        table: String,
+        limit: Option<i64>,
+        extent: Extent,
+        expressions: Expressions,
+        fields: &mut Fields<'_>,
+    ) -> Result<Search, BadInput> {
+        let [capacity, select] = fields.choices([
+            CapacityDetail::PARAMETER,
+            ("Select", &["SPECIFIC_ATTRIBUTES", "COUNT", "ALL_ATTRIBUTES", "ALL_PROJECTED_ATTRIBUTES"]),
+        ])?;
+        let index = fields.optional("IndexName", Field::name)?;
+        Ok(Search {
+            table,
+            extent,
+            start: fields.optional("ExclusiveStartKey", read_key)?,
+            filter: expressions.condition,
+            select: Select::of(select, expressions.projection, index.is_some())?,
+            index,
+            limit: limit.map_or(u64::MAX, i64::unsigned_abs),
+            is_consistent: fields.optional("ConsistentRead", Field::flag)?.unwrap_or(false),
+            capacity: CapacityDetail::of(capacity),
+        })
+    }
+
+    /// `None` if the table itself is read.
+    pub(super) fn index_in<'a>(&self, table: &'a Table) -> Result<Option<&'a TableIndex>, BadInput> {
+        let Some(name) = &self.index else { return Ok(None) };
+        let missing = || BadInput::new(format!("The table does not have the specified index: {name}"));
+        table.index(name).map(Some).ok_or_else(missing)
+    }
+
+    /// Refuses what Amazon refuses, although some of it would work here. So a program that passes its tests here also runs there.
+    pub(super) fn check(&self, table: &Table) -> Result<(), BadInput> {
+        let index = self.index_in(table)?;
+        if let Some(global) = index.filter(|index| !index.is_local) {
+            if self.is_consistent {
+                return Err(BadInput::new("Consistent reads are not supported on global secondary indexes"));
+            }
+            if self.select == Select::All && global.projected.is_some() {
+                return Err(BadInput::parameter(format!(
+                    "Select type ALL_ATTRIBUTES is not supported for global secondary index {} because its projection type is not ALL",
+                    global.name
+                )));
+            }
+        }
+        let key = index.map_or(&table.key, |index| &index.key);
+        if let (Extent::Query { .. }, Some(filter)) = (&self.extent, &self.filter)
+            && let Some(name) = key.names().find(|name| filter.attributes().any(|used| used == *name))
+        {
+            return Err(BadInput::new(format!(
+                "Filter Expression can only contain non-primary key attributes: Primary key attribute: {name}"
+            )));
+        }
+        let Some(start) = &self.start else { return Ok(()) };
+        check_exactly(table.key.attributes().chain(key.attributes()), start)
+            .map_err(|why| BadInput::new(format!("The provided starting key is invalid: {why}")))
+    }
+}

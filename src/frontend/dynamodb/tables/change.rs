@@ -1,0 +1,67 @@
+//! Changes or deletes a table that exists.
+//!
+//! A change is computed from one version of the cluster map, and is made only to that version. If another change comes first, it
+//! is computed again. So two clients that change one table at the same time don't undo each other's work.
+
+use std::sync::Arc;
+
+use super::description;
+use crate::api::ChangeKeyspaceError;
+use crate::dynamodb::table::Table;
+use crate::frontend::dynamodb::answer::Answer;
+use crate::frontend::dynamodb::call::{Call, KnownTable};
+use crate::frontend::dynamodb::error::{ApiError, ErrorType};
+use crate::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate};
+use crate::ring::modes::ModesUpdate;
+
+const ATTEMPTS: usize = 16;
+
+/// Makes the next schema from the present one. `None` deletes the table.
+type Edit<'a> = &'a (dyn Fn(&Table) -> Result<Option<Table>, ApiError> + Sync);
+
+/// Returns the table as it was before.
+async fn decide(call: &Call, name: &str, edit: Edit<'_>) -> Result<KnownTable, ApiError> {
+    // A caller without the right must not wait for the turn, or learn anything from an error of `edit`.
+    call.admin()?;
+    let _turn = call.turns.change.lock().await;
+    for _ in 0..ATTEMPTS {
+        let before = call.newest_table(name).await?;
+        let after = edit(&before.schema)?.map(Arc::new);
+        let change = match after.clone() {
+            None => KeyspaceChange::Drop(name.to_owned()),
+            table => {
+                let modes = ModesUpdate { table, ..ModesUpdate::default() };
+                KeyspaceChange::Update(name.to_owned(), KeyspaceUpdate { modes, ..KeyspaceUpdate::default() })
+            }
+        };
+        let is_made = || call.node.map().modes.tables.get(&before.id) == after.as_ref();
+        match call.node.change_keyspace(call.admin()?, change, Some(before.map.version)).await {
+            Ok(_) => return Ok(before),
+            Err(ChangeKeyspaceError::Conflict(_) | ChangeKeyspaceError::Unknown(_)) => {}
+            Err(ChangeKeyspaceError::Invalid(invalid)) => return Err(invalid.into()),
+            Err(ChangeKeyspaceError::Failed(_)) if is_made() => return Ok(before),
+            Err(ChangeKeyspaceError::Failed(failure)) => return Err(failure.into()),
+        }
+    }
+    Err(ErrorType::Throttling.with("Other changes of the cluster came first each time; nothing was changed"))
+}
+
+pub async fn update(
+    call: &Call,
+    name: &str,
+    edit: impl Fn(&mut Table) -> Result<(), ApiError> + Sync,
+) -> Result<(), ApiError> {
+    let edited = |table: &Table| {
+        let mut table = table.clone();
+        edit(&mut table)?;
+        table.validate()?;
+        Ok(Some(table))
+    };
+    decide(call, name, &edited).await.map(drop)
+}
+
+/// `DeleteTable`. The table is gone at once, and the nodes free its disk space in the background.
+pub async fn delete(name: String, call: Call) -> Result<Answer, ApiError> {
+    let table = decide(&call, &name, &|_| Ok(None)).await?;
+    Ok(Answer::of("TableDescription", description::of_deleted(&call, &table)))
+}

@@ -1,0 +1,126 @@
+//! `CreateTable`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::definition::{self, Settings};
+use super::{description, tags};
+use crate::api::{CreateKeyspaceError, NewKeyspaceRequest};
+use crate::dynamodb::error::BadInput;
+use crate::dynamodb::limits::{GLOBAL_INDEXES, LOCAL_INDEXES};
+use crate::dynamodb::table::Table;
+use crate::frontend::dynamodb::answer::Answer;
+use crate::frontend::dynamodb::call::{Call, KnownTable};
+use crate::frontend::dynamodb::error::{ApiError, ErrorType};
+use crate::frontend::dynamodb::fields::Fields;
+use crate::ring::modes::ModesUpdate;
+use crate::types::hash;
+use crate::types::policy::Conflicts;
+use crate::types::time::WallMs;
+
+/// How long the request waits for the level of a new cluster, and then for the indexes of the empty table. Both take a moment, and
+/// many tests use a table without waiting until it is active.
+const PATIENCE: Duration = Duration::from_secs(3);
+const ASK_EVERY: Duration = Duration::from_millis(20);
+
+pub struct CreateTable {
+    name: String,
+    /// It has no id and no time yet.
+    table: Table,
+}
+
+/// A UUID that differs from that of any other request, because a connection has one request at a time.
+fn new_id(call: &Call, now: WallMs) -> String {
+    let unique = format!("{} {} {}", call.caller.address, now.0, call.node.map().version);
+    let hex = format!("{:032x}", u128::from_be_bytes(hash::of(unique.as_bytes())));
+    [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
+}
+
+impl CreateTable {
+    pub fn read(fields: &mut Fields<'_>) -> Result<CreateTable, BadInput> {
+        if !fields.has("TableName") {
+            return Err(BadInput::new(
+                "The parameter 'TableName' is required but was not present in the request",
+            ));
+        }
+        let name = fields.table_name()?;
+        let settings = Settings::read(fields)?;
+        let definitions = definition::attribute_definitions(fields.required("AttributeDefinitions")?)?;
+        let key = definition::table_key(fields, &definitions)?;
+        let mut indexes = Vec::new();
+        if let Some(local) = fields.take("LocalSecondaryIndexes") {
+            indexes
+                .extend(local.list(1..=LOCAL_INDEXES, |field| definition::index(field, &definitions, true))?);
+        }
+        if let Some(global) = fields.take("GlobalSecondaryIndexes") {
+            indexes.extend(
+                global.list(1..=GLOBAL_INDEXES, |field| definition::index(field, &definitions, false))?,
+            );
+        }
+        let table = Table {
+            id: String::new(),
+            created_ms: WallMs(0),
+            key,
+            indexes,
+            ttl_attribute: None,
+            is_protected: settings.is_protected.unwrap_or(false),
+            capacity: settings.capacity,
+            class: settings.class.map(str::to_owned),
+            tags: fields.optional("Tags", tags::read)?.unwrap_or_default(),
+        };
+        table.validate()?;
+        if table.key_attributes().len() != definitions.len() {
+            return Err(BadInput::parameter(
+                "Number of attributes in KeySchema does not exactly match number of attributes defined in AttributeDefinitions",
+            ));
+        }
+        definition::check_billing(&table, settings.is_provisioned.unwrap_or(true))?;
+        Ok(CreateTable { name, table })
+    }
+
+    pub async fn run(self, call: Call) -> Result<Answer, ApiError> {
+        let table = self.create(&call).await?;
+        let built = async {
+            while !call.node.building_indexes(table.map.clone(), table.id).await.is_empty() {
+                sleep(ASK_EVERY).await;
+            }
+        };
+        let _ = timeout(PATIENCE, built).await;
+        Ok(Answer::of("TableDescription", description::of(&call, &table).await))
+    }
+
+    async fn create(self, call: &Call) -> Result<KnownTable, ApiError> {
+        let CreateTable { name, table } = self;
+        let by = call.admin()?;
+        let mut maps = call.node.guard().map.clone();
+        let _ = timeout(PATIENCE, maps.wait_for(|map| map.level.brings().dynamodb)).await;
+        let _turn = call.turns.change.lock().await;
+        // A table of this name may just have been deleted through another node.
+        call.newest_map().await?;
+        let created_ms = (call.node.guard().now)();
+        let schema = Arc::new(Table { id: new_id(call, created_ms), created_ms, ..table });
+        let request = NewKeyspaceRequest {
+            name: name.clone(),
+            conflicts: Conflicts::Cas,
+            n: None,
+            r: None,
+            w: None,
+            sloppy: false,
+            ttl_ms: None,
+            modes: ModesUpdate { table: Some(schema.clone()), ..ModesUpdate::default() },
+        };
+        let result = call.node.create_keyspace(by, request).await;
+        let in_use =
+            |what: &str| Err(ErrorType::ResourceInUse.with(format!("{what} already exists: {name}")));
+        match (KnownTable::find(&call.node.map(), &name), result) {
+            (Some(table), _) if table.schema.id == schema.id => Ok(table),
+            (Some(_), _) => in_use("Table"),
+            (None, Err(CreateKeyspaceError::Exists(_))) => in_use("A keyspace that is not a table"),
+            (None, Err(CreateKeyspaceError::Invalid(invalid))) => Err(invalid.into()),
+            (None, Err(CreateKeyspaceError::Failed(failure))) => Err(failure.into()),
+            (None, Ok(_)) => call.newest_table(&name).await,
+        }
+    }
+}

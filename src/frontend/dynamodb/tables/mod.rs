@@ -1,0 +1,11 @@
+//! The operations on whole tables. Each change is one new cluster map, so a table never exists without its indexes.
+
+pub mod change;
+pub mod constant;
+pub mod create;
+mod definition;
+pub mod description;
+pub mod list;
+pub mod tags;
+pub mod time_to_live;
+pub mod update;

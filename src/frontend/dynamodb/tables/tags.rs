@@ -1,0 +1,71 @@
+//! The tags of a table, which are only remembered.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::change;
+use crate::dynamodb::error::{BadInput, echo};
+use crate::dynamodb::limits::TAGS;
+use crate::dynamodb::table::Table;
+use crate::frontend::dynamodb::answer::Answer;
+use crate::frontend::dynamodb::call::Call;
+use crate::frontend::dynamodb::error::{ApiError, ErrorType};
+use crate::frontend::dynamodb::fields::{Field, Fields, name_in_arn, table_name};
+
+/// `TagResource` or `UntagResource`.
+pub struct TagChange {
+    table: String,
+    added: BTreeMap<String, String>,
+    removed: Vec<String>,
+}
+
+pub fn read(field: Field<'_>) -> Result<BTreeMap<String, String>, BadInput> {
+    let tag =
+        |fields: &mut Fields<'_>| Ok((fields.required("Key")?.text()?, fields.required("Value")?.text()?));
+    Ok(field.list(0..=TAGS, |field| field.object(tag))?.into_iter().collect())
+}
+
+/// The name of the table in `ResourceArn`.
+pub fn resource(fields: &mut Fields<'_>) -> Result<String, BadInput> {
+    let arn = fields.required("ResourceArn")?.text()?;
+    let invalid =
+        || BadInput::new(format!("Invalid TableArn: Invalid ResourceArn provided as input {}", echo(&arn)));
+    table_name(name_in_arn(&arn).ok_or_else(invalid)?)
+}
+
+impl TagChange {
+    pub fn tag(fields: &mut Fields<'_>) -> Result<TagChange, BadInput> {
+        Ok(TagChange {
+            table: resource(fields)?,
+            added: read(fields.required("Tags")?)?,
+            removed: Vec::new(),
+        })
+    }
+
+    pub fn untag(fields: &mut Fields<'_>) -> Result<TagChange, BadInput> {
+        let table = resource(fields)?;
+        let removed = fields.required("TagKeys")?.list(0..=TAGS, Field::text)?;
+        Ok(TagChange { table, added: BTreeMap::new(), removed })
+    }
+
+    pub async fn run(self, call: Call) -> Result<Answer, ApiError> {
+        let edit = |table: &mut Table| {
+            table.tags.retain(|key, _| !self.removed.contains(key));
+            table.tags.extend(self.added.clone());
+            Ok(())
+        };
+        change::update(&call, &self.table, edit).await?;
+        Ok(Answer::default())
+    }
+}
+
+/// `ListTagsOfResource`. For an ARN that it does not know, Amazon denies access.
+pub async fn list(name: String, call: Call) -> Result<Answer, ApiError> {
+    let table = call.newest_table(&name).await.map_err(|error| match error.kind {
+        ErrorType::ResourceNotFound => ErrorType::AccessDenied.with(format!("There is no table {name}")),
+        _ => error,
+    })?;
+    let tags = table.schema.tags.iter().map(|(key, value)| json!({ "Key": key, "Value": value }));
+    Ok(Answer::of("Tags", Value::from_iter(tags)))
+}

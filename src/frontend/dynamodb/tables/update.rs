@@ -1,0 +1,126 @@
+//! `UpdateTable`.
+
+use super::definition::{self, Settings};
+use super::{change, description};
+use crate::dynamodb::error::BadInput;
+use crate::dynamodb::limits::GLOBAL_INDEXES;
+use crate::dynamodb::table::{Capacity, Table, TableIndex, Units};
+use crate::frontend::dynamodb::answer::Answer;
+use crate::frontend::dynamodb::call::Call;
+use crate::frontend::dynamodb::error::{ApiError, ErrorType};
+use crate::frontend::dynamodb::fields::Fields;
+use crate::types::attribute::KeyAttribute;
+
+pub struct UpdateTable {
+    name: String,
+    settings: Settings,
+    index_updates: Vec<IndexUpdate>,
+}
+
+enum IndexUpdate {
+    Create(TableIndex),
+    Update(String, Capacity),
+    Delete(String),
+}
+
+/// Replaces the numbers that `given` has.
+fn merge(capacity: &mut Capacity, given: Capacity) {
+    let merged = |old: Option<Units>, new: Option<Units>| match (old, new) {
+        (Some(old), Some(new)) => Some(Units { read: new.read.or(old.read), write: new.write.or(old.write) }),
+        _ => new.or(old),
+    };
+    capacity.provisioned = merged(capacity.provisioned, given.provisioned);
+    capacity.on_demand = merged(capacity.on_demand, given.on_demand);
+    capacity.warm = merged(capacity.warm, given.warm);
+}
+
+fn global_index(table: &Table, name: &str) -> Result<usize, ApiError> {
+    let found = table.indexes.iter().position(|index| index.name == name && !index.is_local);
+    found.ok_or_else(|| {
+        ErrorType::ResourceNotFound.with(format!("Requested resource not found: Global index {name}"))
+    })
+}
+
+impl IndexUpdate {
+    fn read(fields: &mut Fields<'_>, definitions: &[KeyAttribute]) -> Result<IndexUpdate, BadInput> {
+        let name = |fields: &mut Fields<'_>| fields.required("IndexName")?.name();
+        match (fields.take("Create"), fields.take("Update"), fields.take("Delete")) {
+            (Some(create), None, None) => {
+                definition::index(create, definitions, false).map(IndexUpdate::Create)
+            }
+            (None, Some(update), None) => {
+                update.object(|fields| Ok(IndexUpdate::Update(name(fields)?, definition::capacity(fields)?)))
+            }
+            (None, None, Some(delete)) => delete.object(name).map(IndexUpdate::Delete),
+            _ => Err(BadInput::parameter(
+                "A GlobalSecondaryIndexUpdate needs exactly one of Create, Update and Delete",
+            )),
+        }
+    }
+
+    fn apply(&self, table: &mut Table) -> Result<(), ApiError> {
+        match self {
+            IndexUpdate::Create(index) if table.index(&index.name).is_some() => {
+                return Err(BadInput::new("Attempting to create an index which already exists").into());
+            }
+            IndexUpdate::Create(index) => table.indexes.push(TableIndex { is_added: true, ..index.clone() }),
+            IndexUpdate::Update(name, capacity) => {
+                let at = global_index(table, name)?;
+                merge(&mut table.indexes[at].capacity, *capacity);
+            }
+            IndexUpdate::Delete(name) => drop(table.indexes.remove(global_index(table, name)?)),
+        }
+        Ok(())
+    }
+}
+
+impl UpdateTable {
+    pub fn read(fields: &mut Fields<'_>) -> Result<UpdateTable, BadInput> {
+        let name = fields.table_name()?;
+        let definitions =
+            fields.optional("AttributeDefinitions", definition::attribute_definitions)?.unwrap_or_default();
+        if fields.rest().is_empty() {
+            return Err(BadInput::new(
+                "At least one of ProvisionedThroughput, BillingMode, GlobalSecondaryIndexUpdates or another setting is required",
+            ));
+        }
+        let settings = Settings::read(fields)?;
+        let index_updates = match fields.take("GlobalSecondaryIndexUpdates") {
+            Some(list) => list.list(0..=2 * GLOBAL_INDEXES, |field| {
+                field.object(|fields| IndexUpdate::read(fields, &definitions))
+            })?,
+            None => Vec::new(),
+        };
+        Ok(UpdateTable { name, settings, index_updates })
+    }
+
+    fn apply(&self, table: &mut Table) -> Result<(), ApiError> {
+        let before = table.clone();
+        let Settings { is_provisioned, capacity, is_protected, class } = self.settings;
+        let is_provisioned = is_provisioned.unwrap_or(table.capacity.provisioned.is_some());
+        if !is_provisioned {
+            table.capacity.provisioned = None;
+            for index in &mut table.indexes {
+                index.capacity.provisioned = None;
+            }
+        }
+        merge(&mut table.capacity, capacity);
+        table.is_protected = is_protected.unwrap_or(table.is_protected);
+        table.class = class.map(str::to_owned).or(table.class.take());
+        for update in &self.index_updates {
+            update.apply(table)?;
+        }
+        definition::check_billing(table, is_provisioned)?;
+        if capacity.provisioned.is_some() && *table == before {
+            let text = "The provisioned throughput for the table will not change. The requested value equals the current value.";
+            return Err(BadInput::new(text).into());
+        }
+        Ok(())
+    }
+
+    pub async fn run(self, call: Call) -> Result<Answer, ApiError> {
+        change::update(&call, &self.name, |table| self.apply(table)).await?;
+        let table = call.table(&self.name).await?;
+        Ok(Answer::of("TableDescription", description::of(&call, &table).await))
+    }
+}

@@ -1,0 +1,94 @@
+//! Tables and their indexes in the cluster map.
+
+use quoral::dynamodb::table::Table;
+use quoral::replica::index;
+use quoral::ring::keyspaces::{Edit, KeyspaceChange, KeyspaceUpdate};
+use quoral::ring::layout::{ClusterMap, NewKeyspace};
+use quoral::ring::modes::{IndexChange, ModesUpdate};
+use quoral::ring::release::ReleaseLevel;
+use quoral::ring::samples::{self, changed};
+use quoral::storage::memory::MemoryStorage;
+use quoral::storage::{Batch, Storage as _, Write};
+use quoral::types::index::IndexId;
+use quoral::types::policy::Conflicts;
+
+/// A schema as backups store it.
+const SCHEMA: &str = r#"{"id": "1", "created_ms": 1, "key": {"partition": {"name": "id", "kind": "string"}},
+    "indexes": [{"name": "by_n", "key": {"partition": {"name": "n", "kind": "number"}}, "is_local": false, "is_added": false, "capacity": {}}],
+    "ttl_attribute": "until", "is_protected": true, "capacity": {}, "tags": {}}"#;
+
+pub fn table() -> Table {
+    Table::from_json(SCHEMA).expect("valid").expect("a table")
+}
+
+fn modes(table: Table) -> ModesUpdate {
+    ModesUpdate { table: Some(table.into()), ..ModesUpdate::default() }
+}
+
+fn map_at(level: u32) -> ClusterMap {
+    ClusterMap { level: ReleaseLevel(level), ..samples::map(3) }
+}
+
+fn create() -> KeyspaceChange {
+    KeyspaceChange::Create(NewKeyspace {
+        modes: modes(table()),
+        ..NewKeyspace::with_defaults("t", Conflicts::Cas)
+    })
+}
+
+fn replace(table: Table) -> KeyspaceChange {
+    KeyspaceChange::Update("t".into(), KeyspaceUpdate { modes: modes(table), ..KeyspaceUpdate::default() })
+}
+
+fn ids(map: &ClusterMap) -> Vec<IndexId> {
+    map.modes.all_indexes().map(|(_, id, _)| id).collect()
+}
+
+#[test]
+fn only_a_map_with_a_table_has_format_8() {
+    let _guard = crate::canaries::keep_out();
+    let map = changed(&map_at(12), create());
+    assert_eq!(map.encode()[1], 8);
+    assert_eq!(ClusterMap::decode(&map.encode()).as_ref(), Ok(&map));
+    let unprotected = changed(&map, replace(Table { is_protected: false, ..table() }));
+    assert_eq!(changed(&unprotected, KeyspaceChange::Drop("t".into())).encode()[1], 3);
+}
+
+#[test]
+fn changes_that_would_break_a_table_or_an_older_node_are_refused() {
+    let _guard = crate::canaries::keep_out();
+    let map = changed(&map_at(12), create());
+    let update = |ttl_ms, index| {
+        KeyspaceChange::Update("t".into(), KeyspaceUpdate { ttl_ms, index, ..Default::default() })
+    };
+    let long_name = KeyspaceChange::Create(NewKeyspace::with_defaults(&"x".repeat(65), Conflicts::Lww));
+    for (map, change, part) in [
+        (&map_at(11), create(), "tables need level 12"),
+        (&map_at(11), long_name, "64 characters need level 12"),
+        (&map, update(Some(Some(1)), None), "UpdateTimeToLive"),
+        (&map, update(None, Some(IndexChange::Drop("by_n".into()))), "UpdateTable"),
+        (&map, KeyspaceChange::Drop("t".into()), "protected"),
+    ] {
+        let error = Edit::new(change, None).next(map).expect_err(part).to_string();
+        assert!(error.contains(part), "{error}");
+    }
+}
+
+#[test]
+fn the_sweep_takes_a_dropped_index_but_not_one_of_a_later_map() {
+    let _guard = crate::canaries::keep_out();
+    let first = changed(&map_at(12), create());
+    let second = changed(&first, replace(Table { indexes: Vec::new(), ..table() }));
+    let third = changed(&second, replace(table()));
+    let ([dropped, ttl], [kept, later]) = (&ids(&first)[..], &ids(&third)[..]) else {
+        panic!("two indexes each")
+    };
+    assert!(ttl == kept && dropped != later, "an index keeps its id exactly for as long as it exists");
+    let storage = MemoryStorage::new();
+    let writes = [dropped, ttl, later].map(|id| Write::Put(index::span(*id).from, "".into())).into();
+    storage.write(&Batch { writes }).expect("written");
+    let swept = index::sweep(&storage, &second, &[]).expect("readable");
+    assert_eq!(swept.writes, [Write::Delete(index::span(*dropped).from)]);
+    storage.write(&swept).expect("written");
+    assert!(index::sweep(&storage, &second, &[]).expect("readable").is_empty());
+}
