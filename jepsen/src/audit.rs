@@ -121,7 +121,7 @@ impl Audit {
             let mut reader = self.client.clone();
             let mut writer = self.client.clone();
             requests.spawn(async move {
-                let put = writer.put(node, &params, Bytes::from_static(b"0"), Bytes::new());
+                let put = writer.overwrite(node, &params, Bytes::from_static(b"0"));
                 let (get, put) = tokio::join!(reader.get(node, &params), put);
                 (place, get, put)
             });

@@ -8,9 +8,12 @@
 
 mod answer;
 pub mod cas;
+pub mod dynamodb;
 mod feed;
 mod index;
 pub mod redis;
+pub mod servers;
+pub mod table;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -89,8 +92,10 @@ pub struct Client {
     admins: Vec<quoral_client::Client>,
     /// The nodes that may be used now.
     pub targets: Targets,
-    /// The nodes' Redis ports, if they have any.
-    pub redis: redis::Servers,
+    /// The nodes' Redis or DynamoDB ports, if they have any.
+    pub servers: servers::Servers,
+    /// Whether the keyspace of the workload is a DynamoDB table, which takes only items.
+    pub has_table: bool,
 }
 
 /// The nodes that clients use. Clones share the setting.
@@ -153,7 +158,7 @@ impl Client {
         let admins = for_each_node(endpoints, admin)?;
         let targets = Targets::default();
         targets.set((0..endpoints.len()).collect());
-        Ok(Client { nodes, admins, targets, redis: redis::Servers::default() })
+        Ok(Client { nodes, admins, targets, servers: servers::Servers::default(), has_table: false })
     }
 
     fn keys(&self, node: usize, params: &Params) -> (Keyspace, Option<Session>) {

@@ -145,7 +145,7 @@ struct Short {
 
 /// The runs of `--short`. They contain each kind of model, and each kind of fault that takes little time. At
 /// least one nemesis of each run works on any machine.
-const SHORT: [Short; 8] = [
+const SHORT: [Short; 9] = [
     Short {
         workload: "register",
         nemeses: &["kill", "pause", "partition", "key"],
@@ -164,6 +164,7 @@ const SHORT: [Short; 8] = [
     Short { workload: "cas", nemeses: &["kill", "partition", "damage"], seconds: 10, secure: false },
     Short { workload: "redis", nemeses: &["kill", "pause", "partition"], seconds: 10, secure: true },
     Short { workload: "repeats", nemeses: &["clock", "partition", "kill"], seconds: 12, secure: false },
+    Short { workload: "dynamodb", nemeses: &["kill", "partition"], seconds: 10, secure: true },
 ];
 
 fn main() -> ExitCode {

@@ -246,6 +246,7 @@ fn options(settings: &Settings, nemeses: &[Nemesis], plan: &Plan, dir: PathBuf) 
         taps: needs.taps,
         secure: plan.secure || needs.key,
         redis: settings.redis.then_some(KEYSPACE),
+        dynamodb: settings.has_table(),
         seed: plan.seed,
         skew_ms: settings.skew_ms,
         old_binary: plan.old_binary.clone(),
@@ -342,7 +343,7 @@ async fn observe(
         watchers.finish().await?;
     }
     probes::final_writes(&mut reader, count, &members, plan.required.patience).await;
-    troubles.unusable.extend(client.redis.surprises());
+    troubles.unusable.extend(client.servers.surprises());
     Ok(Observed { recorder, acted, troubles, unread })
 }
 
@@ -385,7 +386,8 @@ async fn prepare(cluster: &Cluster, settings: &Settings) -> Result<Client, Strin
     let mut client = Client::new(&cluster.endpoints(), &user, &cluster.operator_credentials())
         .map_err(|e| format!("making the clients: {e}"))?;
     client.targets = cluster.targets().clone();
-    client.redis = cluster.redis_servers();
+    client.servers = cluster.servers();
+    client.has_table = settings.has_table();
     let params = Params { keyspace: KEYSPACE.into(), timeout: Duration::from_secs(5), ..Params::default() };
     for node in cluster.members() {
         loop {
@@ -396,6 +398,13 @@ async fn prepare(cluster: &Cluster, settings: &Settings) -> Result<Client, Strin
                 }
                 _ => tokio::time::sleep(POLL).await,
             }
+        }
+        while client.has_table && !client.servers.is_table_active(node, &params).await {
+            if Instant::now() > end {
+                let surprises = client.servers.surprises();
+                return Err(format!("the table is not active on n{}: {surprises:?}", node + 1));
+            }
+            tokio::time::sleep(POLL).await;
         }
     }
     Ok(client)

@@ -17,7 +17,7 @@ use crate::history::{History, Kind, Operation};
 const NEMESES: [&str; 2] = ["members", "key"];
 /// Parts of the errors that no slow machine explains.
 const NEVER: [&str; 4] = ["cluster map", "Unauthenticated", "PermissionDenied", "certificate"];
-/// What gRPC and the Redis protocol call a request without enough replicas.
+/// What gRPC, DynamoDB's API and the Redis protocol call a request without enough replicas.
 const UNAVAILABLE: [&str; 2] = ["Unavailable", "NOREPLICAS"];
 /// A request that fails sooner than this, in nanoseconds, was refused at once.
 const AT_ONCE: u64 = 300_000_000;

@@ -15,3 +15,14 @@ pub enum Answer<T> {
     /// The outcome is unknown: the operation may have taken effect, or may still do so. The text says why.
     Info(String),
 }
+
+impl<T> Answer<T> {
+    /// The same outcome with another result.
+    pub fn map<U>(self, change: impl FnOnce(T) -> U) -> Answer<U> {
+        match self {
+            Answer::Ok(result) => Answer::Ok(change(result)),
+            Answer::Fail(why) => Answer::Fail(why),
+            Answer::Info(why) => Answer::Info(why),
+        }
+    }
+}

@@ -4,27 +4,15 @@
 //! 2. After `-UNKNOWN`, a timeout or a broken connection the outcome is unknown.
 //! 3. No fault explains any other error. It is noted as a surprise, which makes the run invalid.
 
-use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use rustls::pki_types::{CertificateDer, pem::PemObject as _};
-use rustls::{ClientConfig, RootCertStore};
-use tokio::io::{
-    AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader,
-};
-use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout_at};
-use tokio_rustls::TlsConnector;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::Instant;
 
 use super::answer::{Answer, PATIENCE};
-
-/// The most unexpected replies that are kept. A node's fault repeats, so the first few are enough.
-const MOST_SURPRISES: usize = 10;
+use super::servers::{Connection, Connections, Servers, before};
 
 /// A reply of RESP2.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,51 +25,9 @@ pub enum Reply {
     Error(String),
 }
 
-/// The Redis ports of a cluster. Clones share the surprises.
-#[derive(Clone, Default)]
-pub struct Servers {
-    addresses: Vec<SocketAddr>,
-    /// The file `ca.pem` and the token, if the cluster is secure.
-    login: Option<(PathBuf, String)>,
-    surprises: Arc<Mutex<Vec<String>>>,
-}
-
-impl std::fmt::Debug for Servers {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Servers").field("addresses", &self.addresses).finish_non_exhaustive()
-    }
-}
-
-trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Socket for T {}
-type Connection = BufReader<Box<dyn Socket>>;
-
-/// The open connections of one client, by node.
-#[derive(Default)]
-pub struct Connections(BTreeMap<usize, Connection>);
-
 impl Servers {
-    /// `addresses` are in the order of the nodes.
-    pub fn new(addresses: Vec<SocketAddr>, login: Option<(PathBuf, String)>) -> Servers {
-        Servers { addresses, login, surprises: Arc::default() }
-    }
-
-    /// Notes a reply that a correct node never gives. The command may have done anything.
-    pub fn surprise<T>(&self, node: usize, what: &str) -> Answer<T> {
-        let mut surprises = self.surprises.lock().unwrap_or_else(PoisonError::into_inner);
-        if surprises.len() < MOST_SURPRISES {
-            surprises.push(format!("the Redis port of n{} has answered {what}", node + 1));
-        }
-        Answer::Info(what.to_owned())
-    }
-
-    /// The first surprises of the run.
-    pub fn surprises(&self) -> Vec<String> {
-        self.surprises.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
     /// Sends the commands as one pipeline, and returns an answer for each. The connection stays open if all have a reply.
-    pub async fn send(
+    pub async fn redis(
         &self,
         connections: &mut Connections,
         node: usize,
@@ -91,7 +37,7 @@ impl Servers {
         let end = Instant::now() + timeout + PATIENCE;
         let opened = match connections.0.remove(&node) {
             Some(connection) => Ok(connection),
-            None => before(end, self.connect(node)).await,
+            None => before(end, self.log_in(node)).await,
         };
         let mut connection = match opened {
             Ok(connection) => connection,
@@ -121,30 +67,15 @@ impl Servers {
         }
     }
 
-    async fn connect(&self, node: usize) -> io::Result<Connection> {
-        let address = self.addresses[node];
-        let socket = TcpStream::connect(address).await?;
-        socket.set_nodelay(true)?;
-        let Some((ca_file, token)) = &self.login else { return Ok(BufReader::new(Box::new(socket))) };
-        // The file is read for each connection, because the nemesis `key` replaces it.
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&std::fs::read(ca_file)?).flatten());
-        #[allow(deprecated, reason = "src/net/tls/mod.rs says why the provider is ring")]
-        let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-        let config = config.with_safe_default_protocol_versions().map_err(io::Error::other)?;
-        let config = config.with_root_certificates(roots).with_no_client_auth();
-        let socket = TlsConnector::from(Arc::new(config)).connect(address.ip().into(), socket).await?;
-        let mut connection: Connection = BufReader::new(Box::new(socket));
+    async fn log_in(&self, node: usize) -> io::Result<Connection> {
+        let mut connection = self.connect(node).await?;
+        let Some(token) = self.token() else { return Ok(connection) };
         write(&mut connection, &[vec![b"AUTH", token.as_bytes()]]).await?;
         match self.answer(node, read(&mut connection).await?) {
             Answer::Ok(_) => Ok(connection),
             Answer::Fail(why) | Answer::Info(why) => Err(io::Error::other(why)),
         }
     }
-}
-
-async fn before<T>(end: Instant, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    timeout_at(end, work).await?
 }
 
 async fn write(connection: &mut Connection, commands: &[Vec<&[u8]>]) -> io::Result<()> {
@@ -202,14 +133,14 @@ mod tests {
             socket.write_all(replies).await.expect("the client reads");
         };
         let mut connections = Connections::default();
-        let send = servers.send(&mut connections, 0, &commands, Duration::from_secs(60));
+        let send = servers.redis(&mut connections, 0, &commands, Duration::from_secs(60));
         let (answers, ()) = tokio::join!(send, serve);
         let array = Reply::Array(vec![Reply::Text("\r\n".into()), Reply::Nil, Reply::Int(7)]);
         let [unknown, other, cut] =
             ["UNKNOWN b", "ERR c", "unexpected end of file"].map(|why| Answer::Info(why.into()));
         let refused = Answer::Fail("NOREPLICAS a".into());
         assert_eq!(answers, [Answer::Ok(array), refused, unknown, other, cut.clone(), cut]);
-        assert_eq!(servers.surprises(), ["the Redis port of n1 has answered ERR c"]);
+        assert_eq!(servers.surprises(), ["n1 has answered ERR c"]);
         assert!(connections.0.is_empty());
     }
 }

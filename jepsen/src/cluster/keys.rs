@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::Cluster;
 use super::rotation::{POLL, Rotation, Steps};
 use super::secrets::{Secrets, TOKEN_SECRET_CHARS, of_operator, search};
-use crate::client::redis::Servers;
+use crate::client::servers::Servers;
 use crate::system::Error;
 use crate::system::command::blocking;
 
@@ -37,12 +37,17 @@ impl Cluster {
         let Some(secrets) = self.secrets.clone() else { return Ok(Credentials::new()) };
         let endpoint = self.nodes[0].client.to_string();
         let scripts = self.options.redis.map(|_| "--scripts");
+        let must_sign = self.options.dynamodb;
         blocking(move || {
             let key_file = secrets.key_file();
             let login =
                 ["--endpoints", &endpoint, "--timeout", "15s", "--key-file", &key_file.to_string_lossy()];
             let verb = ["user", "add", "worker", "--read", keyspace, "--write", keyspace];
-            let added = secrets.quoral(&[&login[..], &verb, scripts.as_slice()].concat())?;
+            let mut added = secrets.quoral(&[&login[..], &verb, scripts.as_slice()].concat())?;
+            if must_sign {
+                added = secrets
+                    .quoral(&[&login[..], &["user", "token", "add", "worker", "--dynamodb"]].concat())?;
+            }
             let token =
                 added["token"].as_str().ok_or_else(|| Error::Unable("`user add` gave no token".into()))?;
             secrets.pieces().insert(token[token.len().saturating_sub(TOKEN_SECRET_CHARS)..].to_owned());
@@ -52,12 +57,12 @@ impl Cluster {
         .await
     }
 
-    /// The nodes' Redis ports, with the login of the user of [`Cluster::add_worker`].
+    /// The nodes' Redis or DynamoDB ports, with the login of the user of [`Cluster::add_worker`].
     #[must_use]
-    pub fn redis_servers(&self) -> Servers {
+    pub fn servers(&self) -> Servers {
         let login =
             self.secrets().and_then(|secrets| Some((secrets.ca_file(), secrets.token.get()?.clone())));
-        Servers::new(self.nodes.iter().map(|node| node.redis).collect(), login)
+        Servers::new(self.nodes.iter().map(|node| node.front_end).collect(), login)
     }
 
     /// The logs and data files that contain the token or the text of a private key. Nodes may lose their own disks when the

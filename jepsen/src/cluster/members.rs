@@ -187,9 +187,14 @@ impl Cluster {
             format!("[security]\nkey_file = {:?}\nmode = \"required\"\n\n", secrets.copy_of(node))
         });
         let redis = self.options.redis.map_or_else(String::new, |keyspace| {
-            format!("[redis]\nlisten = \"{}\"\ndatabases = [{keyspace:?}]\n\n", own.redis)
+            format!("[redis]\nlisten = \"{}\"\ndatabases = [{keyspace:?}]\n\n", own.front_end)
         });
-        own.configure(&bootstrap, &(security + &redis + &self.options.config))
+        let dynamodb = if self.options.dynamodb {
+            format!("[dynamodb]\nlisten = \"{}\"\n\n", own.front_end)
+        } else {
+            String::new()
+        };
+        own.configure(&bootstrap, &(security + &redis + &dynamodb + &self.options.config))
     }
 
     /// The list of the cluster's first nodes, with the present addresses of those that are still there.

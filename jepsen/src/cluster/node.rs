@@ -57,8 +57,8 @@ pub struct Node {
     pub peer: SocketAddr,
     /// The address for HTTP, which serves `/readyz`.
     pub http: SocketAddr,
-    /// The address for Redis clients. The node listens there only if the cluster's options say so.
-    pub redis: SocketAddr,
+    /// The address for Redis or DynamoDB clients. The node listens there only if the cluster's options say so.
+    pub front_end: SocketAddr,
     /// The node's namespaces, if it has any.
     pub machine: Option<Machine>,
     /// The node's own disk, if it has one.
@@ -81,10 +81,10 @@ pub struct Node {
 }
 
 impl Node {
-    /// A node that has not been started. `addresses` are those for clients, for other nodes, for HTTP and for Redis.
+    /// A node that has not been started. `addresses` are those for clients, for other nodes, for HTTP and for Redis or DynamoDB.
     #[must_use]
     pub fn new(name: String, id: String, dir: PathBuf, addresses: [SocketAddr; 4]) -> Node {
-        let [client, peer, http, redis] = addresses;
+        let [client, peer, http, front_end] = addresses;
         Node {
             name,
             id,
@@ -94,7 +94,7 @@ impl Node {
             client,
             peer,
             http,
-            redis,
+            front_end,
             machine: None,
             disk: None,
             clock: None,

@@ -43,6 +43,8 @@ pub struct Options {
     pub secure: bool,
     /// The keyspace that the nodes serve to Redis clients, if any.
     pub redis: Option<&'static str>,
+    /// Whether the nodes serve DynamoDB clients instead.
+    pub dynamodb: bool,
     /// The number of partitions of the ring.
     pub partitions: u32,
     /// The seed for the random delays of packets.
@@ -72,6 +74,7 @@ impl Options {
             taps: false,
             secure: false,
             redis: None,
+            dynamodb: false,
             partitions: 32,
             seed: 0,
             config: String::new(),

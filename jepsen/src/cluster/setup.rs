@@ -206,7 +206,7 @@ fn give_ports(nodes: &mut [Node]) -> Result<(), Error> {
         node.client = at(base);
         node.peer = at(base + 1);
         node.http = at(base + 2);
-        node.redis = at(base + 3);
+        node.front_end = at(base + 3);
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ use crate::edn::Edn;
 const LASTING: &str = "lasting";
 const DROPPED: &str = "dropped";
 /// Greater than each term.
-const END: u64 = 1 << 40;
+pub const END: u64 = 1 << 40;
 
 /// The workloads differ in the policy of their keyspace.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,7 +34,7 @@ fn json(key: u64, value: u64) -> Bytes {
     [format!(r#"{{"f":{:?},"value":"#, terms(key, value)).as_bytes(), &digits(value), b"}"].concat().into()
 }
 
-fn key_of(name: &[u8]) -> Option<u64> {
+pub fn key_of(name: &[u8]) -> Option<u64> {
     std::str::from_utf8(name).ok()?.strip_prefix(KEY_PREFIX)?.parse().ok()
 }
 

@@ -8,6 +8,7 @@ mod append;
 mod batch;
 mod cas;
 mod counter;
+mod dynamodb;
 mod index;
 mod keys;
 mod merge;
@@ -60,6 +61,8 @@ pub fn all() -> Vec<Box<dyn Workload>> {
     for redis in redis::Redis::ALL {
         all.push(Box::new(redis));
     }
+    all.push(Box::new(dynamodb::Register));
+    all.push(Box::new(dynamodb::Index));
     all
 }
 

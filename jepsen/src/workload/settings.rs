@@ -101,6 +101,11 @@ impl Settings {
         }
     }
 
+    /// Whether the keyspace is a DynamoDB table, and so the clients use the DynamoDB ports.
+    pub fn has_table(&self) -> bool {
+        !self.keyspace.table.is_empty()
+    }
+
     /// The same with other quorums.
     #[must_use]
     pub fn quorums(mut self, r: u32, w: u32) -> Settings {

@@ -11,10 +11,12 @@ use bytes::Bytes;
 use quoral_client::proto::ClockReading;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
+use serde_json::Value;
 use tokio::time::Instant;
 
 use super::cas::memory::CasMemory;
-use crate::client::redis::{Connections, Reply};
+use crate::client::redis::Reply;
+use crate::client::servers::Connections;
 use crate::client::{Answer, Client, Found, Item, Params, Status, Wrote};
 use crate::edn::Edn;
 use crate::history::{Kind, Process};
@@ -277,7 +279,13 @@ impl Worker {
 
     /// Sends a pipeline of commands to the Redis port of the current node.
     pub async fn redis(&mut self, commands: &[Vec<&[u8]>]) -> Vec<Answer<Reply>> {
-        self.client.redis.send(&mut self.connections, self.node, commands, self.timeout).await
+        self.client.servers.redis(&mut self.connections, self.node, commands, self.timeout).await
+    }
+
+    /// Sends a request about the table to the DynamoDB port of the current node.
+    pub async fn dynamodb(&mut self, operation: &str, request: Value) -> Answer<Value> {
+        let params = self.params(0, None);
+        self.client.servers.dynamodb(&mut self.connections, self.node, &params, operation, request).await
     }
 
     /// Drops the keyspace through the current node.
@@ -315,7 +323,8 @@ impl Worker {
     pub async fn write_at_end(&mut self, key: u64) -> bool {
         let value = self.new_value();
         self.invoke("final-write", key, Edn::from(value), &[]);
-        let answer = self.put(key, None, digits(value), Bytes::new()).await;
+        let params = self.params(key, None);
+        let answer = self.client.overwrite(self.node, &params, digits(value)).await;
         self.complete("final-write", key, Edn::from(value), &answer, &[]);
         matches!(answer, Answer::Ok(_))
     }

@@ -3,7 +3,7 @@
 //! The operations are `:read`, `:write`, `:delete`, `:add` and `:touch`. An invocation may have `:if-absent`, `:if-stamp`,
 //! `:if-value`, `:min`, `:max` and `:ttl-ms`. A write with an answer is `ok`, and has `:applied`. If that is true, it has its
 //! `:stamp`, and an addition has its `:sum`. Otherwise `:found` and `:stamp` say what the key holds. A `:repeat` sends an answered
-//! write again, and must change nothing. Redis replies have no stamps.
+//! write again, and must change nothing. Redis and DynamoDB replies have no stamps.
 //!
 //! `order.rs` judges all four purposes by one model. Registers and counters are also given to the checkers of other keyspaces,
 //! which know no conditions, but share no code with that model.

@@ -18,7 +18,7 @@ use crate::history::{History, Kind, Operation};
 use promises::{Query, Row, Write, Writes};
 
 /// So many neighbouring keys share as many terms.
-const GROUP: u64 = 4;
+pub const GROUP: u64 = 4;
 
 /// The terms of a value. The first one stays until the key is deleted, and the second one changes.
 pub fn terms(key: u64, value: u64) -> [u64; 2] {

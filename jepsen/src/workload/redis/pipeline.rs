@@ -64,7 +64,7 @@ pub async fn step(worker: &mut Worker, key: u64, growing: Growing) {
             }
             Answer::Ok(reply) => {
                 let what = format!("{reply:?} to an addition to {name}, after {last} in the same pipeline");
-                answer = worker.client.redis.surprise(worker.node, &what);
+                answer = worker.client.servers.surprise(worker.node, &what);
             }
             Answer::Fail(_) | Answer::Info(_) => {}
         }

@@ -79,7 +79,8 @@ async fn write(worker: &mut Worker, key: u64, name: &[u8], way: Way, seen: &Repl
                 fields.extend([("applied", Edn::Bool(false)), ("found", shown(reply))]);
             }
             _ => {
-                answer = worker.client.redis.surprise(worker.node, &format!("{reply:?} to a {f} by {way:?}"))
+                answer =
+                    worker.client.servers.surprise(worker.node, &format!("{reply:?} to a {f} by {way:?}"))
             }
         }
     }
