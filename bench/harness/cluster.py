@@ -53,6 +53,8 @@ class Cluster:
     token: str | None = None
     # The keyspace that the nodes serve to Redis clients, on the port with the offset 3.
     redis_keyspace: str | None = None
+    # Whether they serve DynamoDB clients, on the port with the offset 4.
+    serves_dynamodb: bool = False
     # Variables for the next start of a node. Those of the caller win.
     variables: dict[str, str] = field(default_factory=dict)
     # A command that executes the node under its own process id.
@@ -85,10 +87,12 @@ class Cluster:
         bootstrap = f"nodes = [{members}]" if node in self.first else f'join = ["{self.address(1, 1)}"]'
         security = '[security]\nkey_file = "cluster.key"' if self.is_secure else ""
         redis = f'[redis]\nlisten = "{self.address(node, 3)}"\ndatabases = ["{self.redis_keyspace}"]'
+        dynamodb = f'[dynamodb]\nlisten = "{self.address(node, 4)}"' if self.serves_dynamodb else ""
         config = self.folder / f"n{node}.toml"
         config.write_text(f"""
             {security}
             {redis if self.redis_keyspace else ""}
+            {dynamodb}
             [node]
             id = "{self.id_offset + node:016x}"
             name = "n{node}"
