@@ -58,6 +58,8 @@ antiAffinity: preferred
 #   http:
 #     api: true
 #     hosts: [db.example.com]     # services and pods are added
+#   dynamodb:
+#     listen: 0.0.0.0:8000        # the service gets this port too
 # $(POD_NAME) in a value becomes the name of the pod. A text in TOML works too, but not for the sections node, listen and
 # bootstrap.
 config: {}

@@ -12,7 +12,7 @@
   {{- fail "config: must be a map of sections, as values.yaml shows" }}
 {{- else }}
   {{- $owned := list "node.id" "node.name" "node.data_dir" "listen.advertise_peer" "bootstrap.nodes" "bootstrap.join" "bootstrap.rejoin" }}
-  {{- $ports := dict "listen.client" ":7400" "listen.peer" ":7401" "listen.http" ":7402" "redis.listen" ":6379" }}
+  {{- $ports := dict "listen.client" ":7400" "listen.peer" ":7401" "listen.http" ":7402" "redis.listen" ":6379" "dynamodb.listen" ":8000" }}
   {{- range $section, $keys := $config }}
     {{- if not (or (kindIs "map" $keys) (kindIs "invalid" $keys)) }}
       {{- fail (printf "config.%s: must be a section with keys, as values.yaml shows" $section) }}

@@ -17,6 +17,10 @@ spec:
     - name: redis
       port: 6379
     {{- end }}
+    {{- if and (kindIs "map" .Values.config) ((.Values.config).dynamodb).listen }}
+    - name: dynamodb
+      port: 8000
+    {{- end }}
 ---
 # For the nodes: gives each pod a name of its own, also before it is ready.
 apiVersion: v1
