@@ -110,7 +110,11 @@ impl Operand {
 
 fn length(value: &Value) -> Option<usize> {
     match value {
-        Value::Scalar(Scalar::String(text)) => Some(text.encode_utf16().count()),
+        Value::Scalar(Scalar::String(text)) if text.is_ascii() => Some(text.len()),
+        Value::Scalar(Scalar::String(text)) => {
+            // These are UTF-16 code units: one for each character, and another for each that has four bytes in UTF-8.
+            Some(text.chars().count() + text.bytes().filter(|byte| *byte >= 0xf0).count())
+        }
         Value::Scalar(Scalar::Binary(bytes)) => Some(bytes.len()),
         Value::List(list) => Some(list.len()),
         Value::Map(map) => Some(map.len()),
@@ -206,6 +210,13 @@ impl Condition {
     /// The attributes that the condition looks at.
     pub fn attributes(&self) -> impl Iterator<Item = &str> {
         self.tests().flat_map(Test::operands).filter_map(Operand::path).map(|path| path.attribute.as_str())
+    }
+
+    /// The most time that parsing an item and testing it can take, as a multiple of the parsing alone. Each operand may go
+    /// through the whole item.
+    pub fn cost_factor(&self) -> usize {
+        const OPERANDS_PER_PARSE: usize = 8;
+        1 + self.attributes().count() / OPERANDS_PER_PARSE
     }
 
     /// See [`Value::memory`].

@@ -12,8 +12,11 @@ use serde::{Deserialize, Serialize};
 use super::error::BadInput;
 use super::limits::{ITEM_BYTES, NESTING};
 use super::number::Number;
-use super::path::{Path, Projection, Slot};
+use super::path::{Part, Path, Projection, Slot};
 use super::value::{Item, Scalar, Value};
+
+/// Nested calls of `list_append` may copy the largest item about this many times.
+const COPIES_MAX: usize = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Function {
@@ -46,6 +49,13 @@ pub enum Action {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct Update(Vec<(Path, Action)>);
 
+#[derive(Debug, Default)]
+pub struct Updated {
+    pub item: Item,
+    /// What `UPDATED_NEW` returns.
+    pub written: Item,
+}
+
 fn missing() -> BadInput {
     BadInput::new("The provided expression refers to an attribute that does not exist in the item")
 }
@@ -67,7 +77,6 @@ fn number(value: &Value) -> Result<Number, BadInput> {
 
 fn append(front: &Value, back: &Value) -> Result<Value, BadInput> {
     let (Value::List(front), Value::List(back)) = (front, back) else { return Err(wrong_type()) };
-    check_size(front.iter().chain(back).map(|element| element.size() + 1).sum())?;
     Ok(Value::List([&front[..], back].concat()))
 }
 
@@ -97,17 +106,23 @@ fn add(old: &Value, added: &Value) -> Result<Value, BadInput> {
 type Computed<'a> = Result<Cow<'a, Value>, BadInput>;
 
 impl Function {
-    fn of<'a>(self, left: Computed<'a>, right: Computed<'a>) -> Computed<'a> {
+    /// `copied` counts the bytes of all lists that the update has joined.
+    fn of<'a>(self, left: Computed<'a>, right: Computed<'a>, copied: &mut usize) -> Computed<'a> {
         Ok(Cow::Owned(match self {
             Function::IfNotExists => return left.or(right),
             Function::Plus => number(&*left?)?.plus(number(&*right?)?)?.into(),
             Function::Minus => number(&*left?)?.plus(-number(&*right?)?)?.into(),
-            Function::ListAppend => append(&*left?, &*right?)?,
+            Function::ListAppend => {
+                check_size(*copied / COPIES_MAX)?;
+                let (front, back) = (left?, right?);
+                *copied += front.size() + back.size();
+                append(&front, &back)?
+            }
         }))
     }
 }
 
-fn compute<'a>(terms: &'a [Term], item: &'a Item) -> Computed<'a> {
+fn compute<'a>(terms: &'a [Term], item: &'a Item, copied: &mut usize) -> Computed<'a> {
     let mut stack: Vec<Computed<'a>> = Vec::new();
     for term in terms {
         let result = match term {
@@ -116,7 +131,7 @@ fn compute<'a>(terms: &'a [Term], item: &'a Item) -> Computed<'a> {
             Term::Function(function) => {
                 let right = stack.pop().ok_or_else(missing)?;
                 let left = stack.pop().ok_or_else(missing)?;
-                function.of(left, right)
+                function.of(left, right, copied)
             }
         };
         stack.push(result);
@@ -126,9 +141,14 @@ fn compute<'a>(terms: &'a [Term], item: &'a Item) -> Computed<'a> {
 
 impl Action {
     /// What replaces `old`, which is a value of `item`. `None` means nothing.
-    fn result(&self, old: Option<&Value>, item: &Item) -> Result<Option<Value>, BadInput> {
+    fn result(
+        &self,
+        old: Option<&Value>,
+        item: &Item,
+        copied: &mut usize,
+    ) -> Result<Option<Value>, BadInput> {
         Ok(match (self, old) {
-            (Action::Set(terms), _) => Some(compute(terms, item)?.into_owned()),
+            (Action::Set(terms), _) => Some(compute(terms, item, copied)?.into_owned()),
             (Action::Remove, _) | (Action::Delete(_), None) => None,
             (Action::Add(added), None) => Some(Value::clone(added)),
             (Action::Add(added), Some(old)) => Some(add(old, added)?),
@@ -184,38 +204,34 @@ impl Update {
         Projection::new(self.0.iter().map(|(path, _)| path.clone()).collect())
     }
 
-    /// What `UPDATED_NEW` returns. The position of a removed list element would show the element after it.
-    pub fn written_paths(&self) -> Result<Projection, BadInput> {
-        let written = self.0.iter().filter(|(_, action)| *action != Action::Remove);
-        Projection::new(written.map(|(path, _)| path.clone()).collect())
-    }
-
     /// See [`Value::memory`].
     pub fn memory(&self) -> usize {
         self.0.iter().map(|(path, action)| path.memory() + action.memory()).sum()
     }
 
-    /// The item after the update.
-    pub fn apply(&self, old: &Item) -> Result<Item, BadInput> {
+    pub fn apply(&self, old: &Item) -> Result<Updated, BadInput> {
         let mut new = old.clone();
         if self.0.iter().any(|(path, _)| path.slot(&mut new).is_none()) {
             let text = "The document path provided in the update expression is invalid for update";
             return Err(BadInput::new(text));
         }
         let mut removed = Vec::new();
+        let mut written = Vec::new();
         let mut written_bytes = 0;
+        let mut copied = 0;
         for (path, action) in &self.0 {
             let before = path.find(old);
-            match action.result(before, old)? {
+            match action.result(before, old, &mut copied)? {
                 Some(value) => {
                     written_bytes += value.size();
                     check_size(written_bytes)?;
-                    set(&mut new, path, value)?;
+                    written.push(set(&mut new, path, value)?);
                 }
                 None if before.is_some() => removed.push(path),
                 None => {}
             }
         }
+        let written = Projection::new(written)?.of(&new);
         // A removal moves the later elements of its list, so those go first.
         for path in removed.into_iter().rev() {
             match path.slot(&mut new) {
@@ -225,19 +241,23 @@ impl Update {
             }
         }
         check_size(new.size())?;
-        Ok(new)
+        Ok(Updated { item: new, written })
     }
 }
 
-/// A position beyond the end of a list appends.
-fn set(item: &mut Item, path: &Path, value: Value) -> Result<(), BadInput> {
+/// Returns where the value is now, because a position beyond the end of a list appends.
+fn set(item: &mut Item, path: &Path, value: Value) -> Result<Path, BadInput> {
     if path.parts.len() + value.depth() >= NESTING {
         return Err(BadInput::new("Nesting Levels have exceeded supported limits"));
     }
+    let mut written = path.clone();
     match path.slot(item).ok_or_else(missing)? {
         Slot::Map(map, name) => map.insert(name, value),
         Slot::List(list, at) if at < list.len() => list[at] = value,
-        Slot::List(list, _) => list.push(value),
+        Slot::List(list, _) => {
+            written.parts[path.parts.len() - 1] = Part::Index(list.len());
+            list.push(value);
+        }
     }
-    Ok(())
+    Ok(written)
 }

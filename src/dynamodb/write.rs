@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::condition::Condition;
 use super::error::BadInput;
 use super::keys::KeySchema;
-use super::update::Update;
+use super::update::{Update, Updated};
 use super::value::Item;
 use crate::types::ids::KeyspaceId;
 use crate::types::limits::VALUE_BYTES_MAX;
@@ -96,15 +96,15 @@ impl ItemReply {
 
 impl ItemUpdate {
     /// `old` is empty if the item is missing, and so is the result if it stays missing.
-    fn apply(&self, old: &Item) -> Result<Item, BadInput> {
+    fn apply(&self, old: &Item) -> Result<Updated, BadInput> {
         let new = match &self.initial {
             _ if !old.is_empty() => self.update.apply(old)?,
             Some(key) => self.update.apply(&Item::from_json(key)?)?,
-            None => return Ok(Item::default()),
+            None => return Ok(Updated::default()),
         };
         // An item that is older than an index may have an attribute of the wrong type. That must not block other changes.
         for key in &self.index_keys {
-            key.check_indexable(&new.only(key.names().filter(|name| self.update.touches(name))))?;
+            key.check_indexable(&new.item.only(key.names().filter(|name| self.update.touches(name))))?;
         }
         Ok(new)
     }
@@ -163,9 +163,11 @@ impl ItemWrite {
             let item = if self.wanted.item_on_failure { stored.cloned() } else { None };
             return Ok((ItemReply::ConditionFailed(item), Effect::Keep));
         }
-        let new = match &self.change {
-            Change::Put(json) if self.wanted.capacity => Item::from_json(json)?,
-            Change::Put(_) | Change::Delete => Item::default(),
+        let Updated { item: new, written } = match &self.change {
+            Change::Put(json) if self.wanted.capacity => {
+                Updated { item: Item::from_json(json)?, written: Item::default() }
+            }
+            Change::Put(_) | Change::Delete => Updated::default(),
             Change::Update(change) => change.apply(&old)?,
         };
         let effect = match &self.change {
@@ -179,7 +181,7 @@ impl ItemWrite {
             (Returned::AllOld, _) => stored.cloned(),
             (Returned::AllNew, Change::Update(_)) => json(&new),
             (Returned::UpdatedOld, Change::Update(change)) => json(&change.update.changed_paths()?.of(&old)),
-            (Returned::UpdatedNew, Change::Update(change)) => json(&change.update.written_paths()?.of(&new)),
+            (Returned::UpdatedNew, Change::Update(_)) => json(&written),
             (Returned::Nothing, _) | (_, Change::Put(_) | Change::Delete) => None,
         };
         let size = if self.wanted.capacity { old.size().max(new.size()).max(1) } else { 0 };

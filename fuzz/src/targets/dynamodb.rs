@@ -35,7 +35,7 @@ fn evaluate(text: &str, parameter: &str, kind: Kind) {
         assert!(projection.of(&item).size() <= item.size());
     }
     if let Some(Ok(updated)) = update.map(|update| update.apply(&item)) {
-        check_round_trip(&updated);
+        check_round_trip(&updated.item);
     }
     if let Some(condition) = condition {
         condition.holds(&item);

@@ -75,6 +75,7 @@ impl DrillArgs {
             with_users,
             with_data: true,
             replaces_default: false,
+            disables_table_ttl: false,
         }
         .run()
         .await?

@@ -60,6 +60,9 @@ pub struct RestoreArgs {
     /// Permanently delete all keys of `default`, once the backup is checked.
     #[arg(long)]
     replace_default: bool,
+    /// Restore DynamoDB tables with their TTL disabled, so that they keep their expired items.
+    #[arg(long)]
+    disable_table_ttl: bool,
 }
 
 impl RestoreArgs {
@@ -76,6 +79,7 @@ impl RestoreArgs {
             with_users: self.users || self.users_only,
             with_data: !self.users_only,
             replaces_default: self.replace_default,
+            disables_table_ttl: self.disable_table_ttl,
         };
         let report = restore.run().await.map_err(|mut error| {
             if self.users && error.exit == Exit::Conflict {
@@ -105,6 +109,7 @@ pub struct Restore<'a> {
     pub with_users: bool,
     pub with_data: bool,
     pub replaces_default: bool,
+    pub disables_table_ttl: bool,
 }
 
 pub struct Report {
@@ -231,7 +236,8 @@ impl Restore<'_> {
 
     /// The name of this restore in the cluster map. Only the same command with the same backup has the same name.
     fn name(&self, manifest: ManifestName) -> String {
-        let options = format!("{}/{}", self.only.unwrap_or_default(), self.new_name.unwrap_or_default());
+        let ttl = if self.disables_table_ttl { "/no-ttl" } else { "" };
+        let options = format!("{}/{}{ttl}", self.only.unwrap_or_default(), self.new_name.unwrap_or_default());
         format!("{:032x}-{:08x}", manifest.hash, crc32fast::hash(options.as_bytes()))
     }
 
@@ -293,6 +299,11 @@ impl Restore<'_> {
                 existing: found.cloned(),
                 state: State::Missing,
             };
+            if self.disables_table_ttl
+                && let Some(table) = &mut next.settings.table
+            {
+                table.ttl_attribute = None;
+            }
             let is_before_a_closed_one = destinations.iter().any(|later| later.state == State::Begun);
             next.fit(members, is_before_a_closed_one, self.replaces_default)?;
             self.cluster.check_fillable(&next.name, &next.settings).await?;

@@ -16,6 +16,7 @@ use crate::security::login::Caller;
 use crate::types::ids::KeyspaceId;
 use crate::version::cas::program::Effort;
 
+const NOT_FOUND: &str = "Requested resource not found";
 /// The least time between two fetches of the cluster map. Each asks all other nodes.
 const FETCH_EVERY: Duration = Duration::from_millis(20);
 /// More JSON is parsed on another thread, because a node may have only one for all its requests and peers.
@@ -56,6 +57,10 @@ pub async fn parsing<T: Send + 'static>(bytes: usize, work: impl FnOnce() -> T +
 }
 
 impl KnownTable {
+    pub fn is_restoring(&self) -> bool {
+        self.map.modes.restoring.contains_key(&self.id)
+    }
+
     pub fn find(map: &Arc<ClusterMap>, name: &str) -> Option<KnownTable> {
         let id = map.keyspace(name)?.id;
         Some(KnownTable {
@@ -89,26 +94,31 @@ impl Call {
         Ok(self.node.map())
     }
 
-    /// Finds a table, if the caller may know of it.
+    /// Finds a table whose items can be used, if the caller may know of it.
     pub async fn table(&self, name: &str) -> Result<KnownTable, ApiError> {
-        match KnownTable::find(&self.node.map(), name) {
-            Some(table) => {
-                self.node.guard().know_table(&table.map, &self.caller, self.operation, name)?;
-                Ok(table)
-            }
-            None => Box::pin(self.newest_table(name)).await,
+        if let Some(table) = KnownTable::find(&self.node.map(), name)
+            && !table.is_restoring()
+        {
+            self.node.guard().know_table(&table.map, &self.caller, self.operation, name)?;
+            return Ok(table);
         }
+        let table = Box::pin(self.newest_table(name)).await?;
+        if table.is_restoring() {
+            return Err(ErrorType::ResourceNotFound
+                .with(format!("{NOT_FOUND}: the restore of {name} is not complete")));
+        }
+        Ok(table)
     }
 
-    /// Like [`Call::table`], but it always asks the other nodes first.
+    /// Finds a table in the newest map, also one that is being restored.
     pub async fn newest_table(&self, name: &str) -> Result<KnownTable, ApiError> {
         let map = self.newest_map().await?;
         self.node.guard().know_table(&map, &self.caller, self.operation, name)?;
-        KnownTable::find(&map, name).ok_or_else(ApiError::not_found)
+        KnownTable::find(&map, name).ok_or_else(|| ErrorType::ResourceNotFound.with(NOT_FOUND))
     }
 
     /// Must follow each read. The node has looked the table up by its name, which may belong to another keyspace by now.
     pub fn check_same(&self, table: &KnownTable) -> Result<(), ApiError> {
-        if self.node.map().has_dropped(table.id) { Err(ApiError::not_found()) } else { Ok(()) }
+        if self.node.map().has_dropped(table.id) { Err(ApiError::table_gone()) } else { Ok(()) }
     }
 }

@@ -68,8 +68,9 @@ impl ErrorType {
 }
 
 impl ApiError {
-    pub fn not_found() -> ApiError {
-        ErrorType::ResourceNotFound.with("Requested resource not found")
+    /// This node may only just have learnt of the deletion, and of a new table with that name. So the client must try again.
+    pub(super) fn table_gone() -> ApiError {
+        ErrorType::ServiceUnavailable.with("The table was deleted or replaced while the request ran")
     }
 
     pub(super) fn body(&self) -> Answer {
@@ -102,7 +103,7 @@ impl From<Failure> for ApiError {
     fn from(failure: Failure) -> ApiError {
         let kind = match (failure.applied, &failure.cause) {
             (Applied::Maybe, _) => ErrorType::InternalServerError,
-            (_, Cause::UnknownKeyspace(_)) => return ApiError::not_found(),
+            (_, Cause::UnknownKeyspace(_)) => return ApiError::table_gone(),
             (_, Cause::Invalid(_) | Cause::UnknownIndex { .. }) => ErrorType::Validation,
             (_, Cause::NoLogin(_)) => ErrorType::UnrecognizedClient,
             (_, Cause::Denied(_)) => ErrorType::AccessDenied,

@@ -4,7 +4,7 @@
 //! A request counts as a call only when its body is complete, so slow senders don't use up the limit on calls. A write runs in a
 //! task of its own, so it goes on to its end when its connection does not.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -33,6 +33,8 @@ use crate::types::limits::TIMEOUT_MAX;
 const CONTENT_TYPE: &str = "application/x-amz-json-1.0";
 const CHECKSUM: HeaderName = HeaderName::from_static("x-amz-crc32");
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
+/// Bodies on connections without a valid signature so far count as those of one client, because access keys are no secret.
+const STRANGERS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 pub struct Port {
     node: Arc<dyn TableHandler>,
@@ -118,7 +120,7 @@ impl Port {
             bytes: MESSAGE_BYTES,
             time: TIMEOUT_MAX,
             admission: &self.admission,
-            client,
+            client: if claim.is_unproven() && !permit.is_kept() { STRANGERS } else { client },
         };
         let json = body.read(&head.headers, limits).await?;
         let call = Call {
@@ -127,7 +129,7 @@ impl Port {
             operation: operation.name,
             region: claim.region().to_owned(),
             host: text(&head.headers, header::HOST.as_str()).to_owned(),
-            caller: claim.verify(guard, &json)?,
+            caller: claim.verify(guard, json.clone()).await?,
         };
         permit.keep();
         if self.node.is_starting() {

@@ -10,7 +10,9 @@
 use std::time::Duration;
 
 use axum::http::{HeaderMap, header};
+use bytes::Bytes;
 
+use super::call::parsing;
 use super::error::{ApiError, ErrorType};
 use crate::api::guard::Guard;
 use crate::net::tls::sigv4::{self, ALGORITHM};
@@ -98,7 +100,7 @@ impl<'a> Authorization<'a> {
     }
 
     /// The text whose hash is signed. The port accepts only `POST /`.
-    fn canonical_request(&self, headers: &HeaderMap, body: &[u8]) -> String {
+    fn canonical_request(&self, headers: &HeaderMap, body_hash: &str) -> String {
         let mut request = "POST\n/\n\n".to_owned();
         for name in self.signed_headers.split(';') {
             let values = headers.get_all(name).iter().map(|value| {
@@ -106,7 +108,7 @@ impl<'a> Authorization<'a> {
             });
             request += &format!("{name}:{}\n", Vec::from_iter(values).join(","));
         }
-        format!("{request}\n{}\n{}", self.signed_headers, sigv4::sha256_hex(body))
+        format!("{request}\n{}\n{body_hash}", self.signed_headers)
     }
 }
 
@@ -133,7 +135,7 @@ impl<'a> Claim<'a> {
         // A browser sends this header with each POST. Without the check, a web site could use the port through its visitors.
         if headers.contains_key(header::ORIGIN) {
             return Err(
-                ErrorType::AccessDenied.with("A request with the header Origin must be signed with a token")
+                ErrorType::AccessDenied.with("A request from a browser needs a secure cluster and a token")
             );
         }
         Ok(claim)
@@ -148,16 +150,22 @@ impl<'a> Claim<'a> {
         Err(guard.refuse_login(&self.caller, &why).into())
     }
 
+    /// Whether the caller is known only after the body has been read.
+    pub fn is_unproven(&self) -> bool {
+        self.key.is_some()
+    }
+
     pub fn region(&self) -> &'a str {
         let region = self.authorization.and_then(|authorization| authorization.scope.split('/').nth(1));
         region.filter(|region| check_name("region", region).is_ok()).unwrap_or(DEFAULT_REGION)
     }
 
     /// Returns the caller, if the claim is true.
-    pub fn verify(self, guard: &Guard, body: &[u8]) -> Result<Caller, ApiError> {
+    pub async fn verify(self, guard: &Guard, body: Bytes) -> Result<Caller, ApiError> {
         let Some((key, authorization)) = self.key.zip(self.authorization) else { return Ok(self.caller) };
         let Authorization { scope, signature, .. } = authorization;
-        let request = authorization.canonical_request(self.headers, body);
+        let body_hash = parsing(body.len(), move || sigv4::sha256_hex(&body)).await;
+        let request = authorization.canonical_request(self.headers, &body_hash);
         if !sigv4::verify(&key, text(self.headers, DATE), scope, request.as_bytes(), signature) {
             let problem = "it does not match the request. The secret key must be the whole token, and a proxy must keep the header Host";
             return Err(refuse(guard, &self.caller, problem));

@@ -6,7 +6,7 @@
 //! Rules:
 //! 1. Only the first reachable home replica of an item deletes it. If two nodes both do, that only costs time.
 //! 2. The delete has the condition that the attribute is still due. So a stale entry, or a renewal at the same moment, loses nothing.
-//! 3. Each step takes the current cluster map, and none begins while this node knows of a newer one, which may have disabled the TTL.
+//! 3. A step asks the other nodes for a newer cluster map before it deletes. So after the TTL is disabled, only the running step ends.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -87,8 +87,7 @@ impl Expiry {
         let map = maps.current();
         let Some((id, index)) = map.modes.index(keyspace, EXPIRY_INDEX) else { return Ok(()) };
         let cursor = cursors.remove(&id);
-        let may_be_behind = self.admission.check_serving().is_err() || maps.is_behind(links);
-        if may_be_behind || map.modes.restoring.contains_key(&keyspace) {
+        if self.admission.check_serving().is_err() || map.modes.restoring.contains_key(&keyspace) {
             return Ok(());
         }
         let due = Due::at(acceptor.clock.wall());
@@ -116,6 +115,9 @@ impl Expiry {
             {
                 deletes.push(self.delete(route, key, delete.clone()));
             }
+        }
+        if deletes.is_empty() || maps.newest(links).await.modes.index_by_id(keyspace, id).is_none() {
+            return Ok(());
         }
         join_all(deletes).await.into_iter().collect()
     }

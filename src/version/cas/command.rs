@@ -10,6 +10,7 @@ use super::program::{Effort, Program};
 use super::program_reply::ProgramReply;
 use super::receipts::{Attempt, Obstacle, Outcome};
 use super::version::Register;
+use crate::dynamodb::condition::Condition;
 use crate::dynamodb::write::ItemWrite;
 use crate::types::hash;
 use crate::types::value_kind::ValueKind;
@@ -144,7 +145,8 @@ impl Command {
         match mutation {
             Mutation::Redis(program) => program.effort(register),
             Mutation::Item(write) if write.parses() => {
-                let bytes = write.bytes() + register.payload.bytes();
+                let factor = write.condition.as_ref().map_or(1, Condition::cost_factor);
+                let bytes = write.bytes() + factor * register.payload.bytes();
                 if bytes > QUICK_ITEM_BYTES { Effort::Bulky } else { Effort::Quick }
             }
             _ => Effort::Quick,

@@ -3,7 +3,8 @@
 use proptest::prelude::*;
 use quoral::dynamodb::error::BadInput;
 use quoral::dynamodb::value::Item;
-use quoral::frontend::dynamodb::expression::Kind;
+use quoral::frontend::dynamodb::expression::{Expressions, Kind};
+use quoral::frontend::dynamodb::fields::Field;
 use serde_json::json;
 
 use super::{assert_refused, item, parse, seeded};
@@ -14,7 +15,7 @@ fn holds(text: &str) -> bool {
 }
 
 fn updated(old: &Item, text: &str) -> Result<Item, BadInput> {
-    parse(Kind::Update, text)?.update.expect("an update").apply(old)
+    parse(Kind::Update, text)?.update.expect("an update").apply(old).map(|updated| updated.item)
 }
 
 /// A condition with as few brackets as it needs, how tightly its outermost connective binds, and whether it holds.
@@ -44,7 +45,7 @@ proptest! {
 
 #[test]
 fn only_inequality_holds_for_missing_attributes_and_other_types() {
-    let true_ones = "x <> :1; s <> :1; n BETWEEN :1 AND :2; n IN (:a, :1); l[1].m > n; size(l) = :2; contains(t, :a); \
+    let true_ones = "((n) = (:1)); x <> :1; s <> :1; n BETWEEN :1 AND :2; n IN (:a, :1); l[1].m > n; size(l) = :2; contains(t, :a); \
         contains(l, :1); contains(s, :a); begins_with(s, :a); attribute_type(n, :N); attribute_not_exists(l[2])";
     let false_ones = "x = y; x < :1; s < :1; s >= :1; size(n) = :1; contains(n, :1); begins_with(t, :a); attribute_exists(n.m)";
     for (texts, expected) in [(true_ones, true), (false_ones, false)] {
@@ -85,6 +86,39 @@ fn an_update_never_makes_an_item_that_could_not_be_put() {
     ] {
         assert_refused(updated(&old, text), part);
     }
+}
+
+#[test]
+fn an_update_reports_list_elements_where_it_has_written_them() {
+    let update =
+        parse(Kind::Update, "SET l[1] = :a, l[99] = :N REMOVE l[0]").expect("valid").update.expect("one");
+    let updated = update.apply(&item(json!({ "l": [0, 1, 2] }))).expect("applied");
+    assert_eq!(updated.written, item(json!({ "l": ["a", "N"] })));
+}
+
+#[test]
+fn a_tree_of_appends_fails_after_a_few_copies() {
+    let tree = (0..8).fold("l".to_owned(), |inner, _| format!("list_append({inner},{inner})"));
+    let old = item(json!({ "l": ["x".repeat(200_000)] }));
+    assert_refused(updated(&old, &format!("SET b = {tree}")), "Item size");
+    // The copies count although their result is thrown away.
+    assert_refused(
+        updated(&old, &format!("SET a = if_not_exists(l, {tree}), b = list_append(:l, :l)")),
+        "Item size",
+    );
+}
+
+#[test]
+fn numbers_with_many_zeros_count_with_the_length_of_their_json() {
+    let body = json!({
+        "ConditionExpression": format!("a IN ({})", [":v"; 99].join(",")),
+        "ExpressionAttributeValues": { ":v": { "L": vec![json!({ "N": "1e125" }); 1_000] } },
+    });
+    let read = |body: &str| {
+        Field::body(body.as_bytes())?.object(|fields| Expressions::read(fields, &[Kind::Condition]))
+    };
+    assert_refused(read(&body.to_string()), "have over");
+    assert!(read(&body.to_string().replace("1e125", "1")).is_ok());
 }
 
 #[test]

@@ -78,7 +78,8 @@ pub fn parse(parser: &mut Parser<'_>) -> Result<Condition, BadInput> {
         } else if parser.accept("NOT") {
             Waiting::Not
         } else {
-            yard.steps.push(Step::Test(test(parser)?));
+            let test = test(parser, &mut yard)?;
+            yard.steps.push(Step::Test(test));
             yard.close_brackets(parser)?;
             let Some(connective) = connective(parser) else { break };
             yard.complete(connective);
@@ -100,7 +101,7 @@ fn connective(parser: &mut Parser<'_>) -> Option<Waiting> {
     }
 }
 
-fn test(parser: &mut Parser<'_>) -> Result<Test, BadInput> {
+fn test(parser: &mut Parser<'_>, yard: &mut Yard) -> Result<Test, BadInput> {
     if let Some(function) = FUNCTIONS.into_iter().find(|function| function.name() == parser.peek(0))
         && parser.function().is_some()
     {
@@ -108,7 +109,12 @@ fn test(parser: &mut Parser<'_>) -> Result<Test, BadInput> {
         parser.expect(")")?;
         return checked(Test { subject: arguments.remove(0), operator: function, arguments });
     }
+    let follows_bracket = yard.waiting.last() == Some(&Waiting::Bracket(parser.position));
     let subject = operand(parser)?;
+    // In `(a) = :v`, the bracket turns out to enclose only the operand.
+    if follows_bracket && parser.accept(")") {
+        yard.waiting.pop();
+    }
     let operator = COMPARISONS.into_iter().find(|operator| parser.accept(operator.name()));
     let operator = operator.ok_or_else(|| parser.syntax_error())?;
     let arguments = match operator {
@@ -129,6 +135,15 @@ fn test(parser: &mut Parser<'_>) -> Result<Test, BadInput> {
 }
 
 fn operand(parser: &mut Parser<'_>) -> Result<Operand, BadInput> {
+    let has_brackets = parser.accept("(");
+    let operand = bare_operand(parser)?;
+    if has_brackets {
+        parser.expect(")")?;
+    }
+    Ok(operand)
+}
+
+fn bare_operand(parser: &mut Parser<'_>) -> Result<Operand, BadInput> {
     if let Some(value) = parser.value()? {
         return Ok(Operand::Value(value));
     }

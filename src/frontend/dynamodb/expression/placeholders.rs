@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::dynamodb::error::{BadInput, echo};
-use crate::dynamodb::limits::{ATTRIBUTE_NAME_BYTES, EXPRESSION_BYTES, OPERAND_BYTES};
+use crate::dynamodb::limits::{ATTRIBUTE_NAME_BYTES, EXPRESSION_BYTES, ITEM_BYTES, OPERAND_BYTES};
 use crate::dynamodb::value::Value;
 use crate::frontend::dynamodb::fields::{Field, Fields};
 
@@ -16,13 +16,22 @@ pub struct Room(usize);
 
 pub struct Placeholders {
     names: BTreeMap<String, String>,
-    values: BTreeMap<String, Arc<Value>>,
+    /// Each with what one use takes of the room.
+    values: BTreeMap<String, (Arc<Value>, usize)>,
     unused: BTreeSet<String>,
     pub room: Room,
 }
 
 pub fn is_word_character(character: char) -> bool {
     character.is_ascii_alphanumeric() || character == '_'
+}
+
+/// The size of a value, or more if its JSON is very long. The number `1e125` has a size of 2, but travels with all its zeros.
+fn weight(value: &Value) -> usize {
+    const JSON_PER_BYTE: usize = 4;
+    let mut json = Vec::new();
+    value.write_json(&mut json);
+    value.size().max(json.len() / JSON_PER_BYTE)
 }
 
 impl Room {
@@ -35,8 +44,8 @@ impl Room {
     }
 
     pub fn value(&mut self, field: Field<'_>) -> Result<Arc<Value>, BadInput> {
-        let value = Value::from_json(field.json.as_bytes(), self.0)?;
-        self.take(value.size())?;
+        let value = Value::from_json(field.json.as_bytes(), ITEM_BYTES)?;
+        self.take(weight(&value))?;
         Ok(Arc::new(value))
     }
 
@@ -91,7 +100,7 @@ impl Placeholders {
                 }
                 BadInput::Malformed(_) => why,
             })?;
-            values.insert(key, value);
+            values.insert(key, (value.clone(), weight(&value)));
         }
         let unused = names.keys().chain(values.keys()).cloned().collect();
         Ok(Placeholders { names, values, unused, room: Room(OPERAND_BYTES) })
@@ -109,13 +118,13 @@ impl Placeholders {
     }
 
     pub fn value(&mut self, key: &str) -> Result<Arc<Value>, BadInput> {
-        let Some(value) = self.values.get(key) else {
+        let Some((value, weight)) = self.values.get(key) else {
             return Err(BadInput::new(format!(
                 "An expression attribute value used in expression is not defined; attribute value: {key}"
             )));
         };
         self.unused.remove(key);
-        self.room.take(value.size())?;
+        self.room.take(*weight)?;
         Ok(value.clone())
     }
 

@@ -16,6 +16,7 @@ use self::source::Source;
 use super::answer::Answer;
 use super::call::{Call, parsing};
 use super::error::{ApiError, ErrorType};
+use crate::dynamodb::condition::Condition;
 use crate::types::limits::{TIMEOUT_DEFAULT, TIMEOUT_MAX};
 
 impl Search {
@@ -26,19 +27,21 @@ impl Search {
         }
         self.check(&table.schema)?;
         let mut source = Source::of(&self, &table)?;
+        let cost_factor = self.filter.as_ref().map_or(1, Condition::cost_factor);
         let mut page = Page::new(self, table.schema.clone())?;
         let began = Instant::now();
         while let Some(next) = source {
             let stored;
             (stored, source) = next.read(&call, page.room()).await?;
             call.check_same(&table)?;
-            page = parsing(stored.iter().map(|json| json.len()).sum(), move || page.with(&stored)).await?;
+            let bytes: usize = stored.iter().map(|json| json.len()).sum();
+            page = parsing(cost_factor * bytes, move || page.with(&stored)).await?;
             let is_late = source.is_some() && page.has_position() && began.elapsed() > TIMEOUT_DEFAULT;
             if page.room() == 0 || is_late {
                 return Ok(page.into_answer(true));
             }
             if source.is_some() && began.elapsed() > TIMEOUT_MAX {
-                let text = "Only deleted items were found for a minute; use segments, or wait until their tombstones are purged";
+                let text = "Only deleted items were found for a minute; read a smaller range or segment, or wait until their tombstones are purged";
                 return Err(ErrorType::ServiceUnavailable.with(text));
             }
         }

@@ -22,7 +22,7 @@ pub async fn describe(name: String, call: Call) -> Result<Answer, ApiError> {
 
 pub async fn of(call: &Call, table: &KnownTable) -> Value {
     let building = call.node.building_indexes(table.map.clone(), table.id).await;
-    let is_creating = table.map.modes.restoring.contains_key(&table.id)
+    let is_creating = table.is_restoring()
         || table.schema.indexes.iter().any(|index| !index.is_added && building.contains(&index.name));
     with_status(call, table, if is_creating { "CREATING" } else { "ACTIVE" }, &building)
 }
