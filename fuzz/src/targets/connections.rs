@@ -158,7 +158,7 @@ async fn serve(port: Port, is_decrypted: bool, mut connection: Connection, handl
     }
     assert_eq!(connection.caller.credential, Credential::None);
     match port {
-        Port::Redis => unreachable!("it has a target of its own"),
+        Port::Redis | Port::Dynamodb => unreachable!("it has a target of its own"),
         Port::Peer => panic!("the peer port has accepted a stranger"),
         Port::Http => {
             let (accepted, connections) = mpsc::channel(1);

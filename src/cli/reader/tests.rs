@@ -33,7 +33,15 @@ impl Read for Slow {
 }
 
 const fn options(skip_bad: bool) -> Options {
-    Options { table_key: None, skip_bad, key_field: None, sort_field: None, expiry_field: None, dynamodb: false, items: None }
+    Options {
+        table_key: None,
+        skip_bad,
+        key_field: None,
+        sort_field: None,
+        expiry_field: None,
+        dynamodb: false,
+        items: None,
+    }
 }
 
 const STRICT: Options = options(false);

@@ -115,6 +115,7 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
             durability: setup.durability,
         },
         redis: Default::default(),
+        dynamodb: Default::default(),
         listen: ListenConfig {
             client: any(7400),
             peer: any(7401),
