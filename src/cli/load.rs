@@ -278,6 +278,11 @@ impl LoadArgs {
             items: export.map(|export| export.items),
         };
         let name = &keyspace.name;
+        if !keyspace.table.is_empty() && !options.dynamodb && self.key_field.is_none() {
+            output::note(format!(
+                "load: {name} is a DynamoDB table, so without --dynamodb the file must be a dump of one"
+            ));
+        }
         match Table::from_json(&keyspace.table)? {
             Some(table) => options
                 .for_table(table)

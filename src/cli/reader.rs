@@ -103,7 +103,7 @@ impl Options {
     pub fn for_table(self, schema: Schema) -> Result<Options, &'static str> {
         if !self.dynamodb {
             return if self.key_field.is_some() {
-                Err("which takes only typed items: add --dynamodb")
+                Err("which can't take plain JSON or CSV; for items in DynamoDB's typed JSON, use --dynamodb")
             } else {
                 Ok(self)
             };
@@ -145,7 +145,7 @@ impl Options {
         }
         if self.table_key.is_some() && !console::has_types(&cells, key_field) {
             let problem = "has no types, so a table would get strings in place of numbers; load an export, or the output of `aws dynamodb scan`";
-            return Err(Invalid::new("the CSV of today's console", problem));
+            return Err(Invalid::new("header", problem));
         }
         self.row_of_item(&console::item(cells, key_field, self.sort_field.as_deref())?)
     }

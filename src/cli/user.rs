@@ -287,9 +287,14 @@ fn user_json(user: &proto::UserInfo) -> Value {
 }
 
 fn tokens_text(user: &proto::UserInfo) -> String {
-    let row =
-        |token: &proto::TokenInfo| vec![plain(&token.id), WallMs(token.created_ms).utc(), expiry(token)];
-    columns::table(&["TOKEN", "CREATED", "EXPIRES"], &user.tokens.iter().map(row).collect::<Vec<_>>())
+    let has_signing = user.tokens.iter().any(|token| token.dynamodb);
+    let columns = if has_signing { 4 } else { 3 };
+    let row = |token: &proto::TokenInfo| {
+        let can_sign = if token.dynamodb { "yes" } else { "no" };
+        [plain(&token.id), WallMs(token.created_ms).utc(), expiry(token), can_sign.into()][..columns].to_vec()
+    };
+    let head = ["TOKEN", "CREATED", "EXPIRES", "DYNAMODB"];
+    columns::table(&head[..columns], &user.tokens.iter().map(row).collect::<Vec<_>>())
 }
 
 fn rights_now(user: &proto::UserInfo) -> String {

@@ -1,8 +1,10 @@
 """Signatures and rights in a cluster that requires TLS and logins."""
 
 import base64
+import contextlib
 import datetime
 import hashlib
+import http.client
 import json
 from unittest import mock
 
@@ -212,3 +214,15 @@ def test_the_digest_that_signs_does_not_leave_the_nodes(start, tmp_path):
 
     digest = hashlib.sha256(f"AWS4{token}".encode()).digest()
     assert [place for place, content in (seen | backup | logs).items() if reveals(content, digest)] == []
+
+
+def test_the_list_of_tokens_marks_those_that_sign(secure):
+    new_user(secure, "marked")
+    lines = secure.quoral("user", "token", "list", "marked").splitlines()
+    assert [line.split()[-1] for line in lines] == ["DYNAMODB", "no", "yes"]
+
+
+def test_a_request_without_tls_gets_advice_for_sdks(secure):
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", secure.ports[0], timeout=60)) as connection:
+        connection.request("POST", "/", "{}", headers_of("ListTables"))
+        assert "AWS_CA_BUNDLE" in json.load(connection.getresponse())["message"]

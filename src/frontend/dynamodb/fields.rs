@@ -17,7 +17,8 @@ use crate::types::policy::check_long_name;
 
 /// No object of the API has more parameters.
 const PARAMETERS_MAX: usize = 32;
-const NAME_BYTES_MIN: usize = 3;
+/// The shortest name of a table or an index.
+pub const NAME_BYTES_MIN: usize = 3;
 const ARN_BYTES: usize = 1_024;
 
 /// A value in a request.

@@ -17,7 +17,7 @@ use super::error::{ApiError, ErrorType};
 use crate::api::guard::Guard;
 use crate::net::tls::sigv4::{self, ALGORITHM};
 use crate::ring::access::SigningKey;
-use crate::security::login::{Caller, Credential, Mode, NoLogin};
+use crate::security::login::{Caller, Credential, Mode, NoLogin, Transport};
 use crate::types::ids::TokenId;
 use crate::types::policy::check_name;
 use crate::types::time::{WallMs, millis};
@@ -115,6 +115,12 @@ impl<'a> Authorization<'a> {
 impl<'a> Claim<'a> {
     /// `connection` is what the caller has shown in the TLS handshake.
     pub fn of(guard: &Guard, connection: &Caller, headers: &'a HeaderMap) -> Result<Claim<'a>, ApiError> {
+        if connection.transport == Transport::Forbidden {
+            // This is for the audit log. Its own text has advice for other clients.
+            guard.refuse_login(connection, &NoLogin::PlainText);
+            let text = "This node requires TLS: use an https endpoint, and trust the cluster's ca.pem, as with AWS_CA_BUNDLE";
+            return Err(ErrorType::UnrecognizedClient.with(text));
+        }
         let authorization = Authorization::parse(text(headers, header::AUTHORIZATION.as_str()));
         let mut claim = Claim { caller: connection.clone(), headers, authorization, key: None };
         let map = guard.map();

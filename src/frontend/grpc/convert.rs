@@ -11,6 +11,7 @@ use tonic::{Code, Status};
 use crate::api::{NewKeyspaceRequest, RepairProgress, RepairRequest};
 use crate::dynamodb::limits::SCHEMA_BYTES;
 use crate::dynamodb::table::Table;
+use crate::frontend::dynamodb::fields::NAME_BYTES_MIN;
 use crate::proto;
 use crate::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate};
 use crate::ring::layout::{ClusterMap, Member};
@@ -76,6 +77,12 @@ pub fn new_keyspace(message: proto::CreateKeyspaceRequest) -> Result<NewKeyspace
     check_long_name("name", &message.name)?;
     Invalid::check_max("table", message.table.len(), SCHEMA_BYTES, "bytes")?;
     let table = Table::from_json(&message.table)?.map(Arc::new);
+    if table.is_some() && message.name.len() < NAME_BYTES_MIN {
+        return Err(Invalid::new(
+            "name",
+            format!("a DynamoDB table needs at least {NAME_BYTES_MIN} characters"),
+        ));
+    }
     let restoring = Some(message.restoring).filter(|name| !name.is_empty());
     Ok(NewKeyspaceRequest {
         conflicts: match message.conflicts.as_str() {

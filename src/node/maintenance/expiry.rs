@@ -67,7 +67,7 @@ impl Expiry {
                     tracing::warn!(problem = failure.problem(), "expired items can't be deleted now");
                 }
             } else if cursors.is_empty() {
-                workers.idle(Work::Expiry, None);
+                workers.idle(Work::Expiry, (!tables.is_empty()).then(|| acceptor.clock.wall()));
             } else {
                 workers.running(Work::Expiry, (tables.len() - cursors.len()) as u64, cursors.len() as u64);
                 let took = Duration::from_micros(acceptor.clock.mono().micros_since(began));

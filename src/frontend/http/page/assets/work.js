@@ -52,6 +52,7 @@ function repairs(data) {
     all > 0 && task("Proved equal", `${number(proved)} of ${count(all, "partition")}`, proved / all, unproved ? "busy" : "good"),
     running(data, "anti-entropy", "Comparing"), running(data, "scrub", "Scrub"), running(data, "healing", "Healing"),
     running(data, "lost ranges", "Healing lost ranges"), running(data, "indexes", "Indexes"),
+    running(data, "expired items", "Deleting expired items"),
     waits.length > 0 && muted(`Waits for ${names(waits)}.`));
 }
 
