@@ -80,7 +80,7 @@ fn check_count(what: &str, count: usize, most: usize) -> Result<(), BadInput> {
 }
 
 impl TableIndex {
-    /// A local index is an index per key, so its terms need not have the partition key.
+    /// The entries of a local index are already grouped by partition key, so its terms leave that key out.
     pub fn term_attributes(&self) -> TermAttributes {
         let hashed = if self.is_local { None } else { Some(self.key.partition.clone()) };
         TermAttributes { hashed, ordered: self.key.sort.clone() }

@@ -1,7 +1,7 @@
 //! Reads the parameters of a request.
 //!
-//! Nothing is parsed before its reader has named its type and its limit. A member that no reader has taken is an error, so a
-//! parameter that Amazon adds later can't be ignored by accident. A member that is `null` counts as missing.
+//! A parameter stays raw JSON until the operation asks for it with a type and a limit. A parameter that is never asked for is an
+//! error, so one that Amazon adds later can't be ignored by accident. A parameter that is `null` counts as missing.
 
 use std::fmt::{self, Display};
 use std::ops::RangeInclusive;

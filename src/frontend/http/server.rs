@@ -38,7 +38,7 @@ const LINGER: Duration = Duration::from_secs(5);
 
 /// Answers the requests of a port.
 pub trait Routes: Send + Sync {
-    /// `caller` has only what the connection has shown, and nothing from the headers.
+    /// `caller` describes only the connection. The implementation must check the credentials in the headers itself.
     fn answer<'a>(
         &'a self,
         permit: &'a ClientPermit,

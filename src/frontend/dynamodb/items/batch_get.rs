@@ -15,7 +15,7 @@ use crate::frontend::dynamodb::fields::{Fields, violation};
 use crate::types::limits::TIMEOUT_DEFAULT;
 
 const OPERATION: &str = "BatchGetItem";
-/// This bounds how much is read beyond a full answer.
+/// When the answer reaches its size limit, at most this many items have been read for nothing.
 const GETS_AT_ONCE: usize = 25;
 
 pub struct BatchGet {

@@ -196,7 +196,7 @@ impl Source {
         })
     }
 
-    /// Returns the stored JSON of up to `limit` items, and the source of the rest. There may be no item although there is a rest.
+    /// Returns the stored JSON of up to `limit` items, and where to continue. The list can be empty even if more items follow.
     pub async fn read(self, call: &Call, limit: u64) -> Result<(Vec<Bytes>, Option<Source>), ApiError> {
         let limit = Some(limit);
         match self {
