@@ -18,6 +18,16 @@ pub fn successor(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
 
+/// The first 16 bytes of a key, filled up with zeros. If they differ for two keys, they have the order of the keys.
+pub(super) fn leading_bytes(key: &[u8]) -> u128 {
+    if let Some(leading) = key.first_chunk() {
+        return u128::from_be_bytes(*leading);
+    }
+    let mut filled = [0; 16];
+    filled[..key.len()].copy_from_slice(key);
+    u128::from_be_bytes(filled)
+}
+
 impl Span {
     /// Both keys are included.
     pub fn through(first: &[u8], last: &[u8]) -> Span {

@@ -103,20 +103,10 @@ impl Prefetcher {
         self.view.is_read_twice.store(is_read_twice, Ordering::Relaxed);
         values.reserve(keys.len());
         let mut bytes = 0;
-        let mut missed = Vec::new();
-        for (key, need) in keys {
-            if bytes >= BYTES_MAX || values.contains_key(key) {
-                continue;
-            }
-            match need.read(&*self.view.storage, key, Reach::Memory) {
-                Ok(value) => {
-                    bytes += bytes_of(value.as_ref());
-                    values.insert(key.to_vec(), value);
-                }
-                Err(StorageError::NotCached) => missed.push((key, need)),
-                Err(_) => {}
-            }
-        }
+        let missed = self.read_memory(keys, &mut values, &mut bytes);
+        // Recent versions of Linux begin to read the disk when they refuse a read that may not wait. A fast disk has delivered most of
+        // these blocks by now, and to take them here costs much less than to wake other threads.
+        let mut missed = self.read_memory(missed, &mut values, &mut bytes);
         missed.sort_unstable();
         missed.dedup_by_key(|(key, _)| *key);
         if missed.len() > 1 {
@@ -128,6 +118,30 @@ impl Prefetcher {
     /// Drops the values that no job has used.
     pub fn end_group(&self) {
         self.view.values.lock().clear();
+    }
+
+    /// Adds the values that need no wait for the disk to `values`, and their sizes to `bytes`. Returns the other keys.
+    fn read_memory<'a>(
+        &self,
+        keys: Vec<(&'a [u8], Need)>,
+        values: &mut Values,
+        bytes: &mut usize,
+    ) -> Vec<(&'a [u8], Need)> {
+        let mut missed = Vec::new();
+        for (key, need) in keys {
+            if *bytes >= BYTES_MAX || values.contains_key(key) {
+                continue;
+            }
+            match need.read(&*self.view.storage, key, Reach::Memory) {
+                Ok(value) => {
+                    *bytes += bytes_of(value.as_ref());
+                    values.insert(key.to_vec(), value);
+                }
+                Err(StorageError::NotCached) => missed.push((key, need)),
+                Err(_) => {}
+            }
+        }
+        missed
     }
 
     /// Adds the values of `keys` to `values`, which have `bytes` bytes so far.

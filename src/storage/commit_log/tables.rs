@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use crate::storage::Batch;
 use crate::storage::engine::Entry;
-use crate::storage::span::Span;
+use crate::storage::span::{Span, leading_bytes};
 
 /// How many entries a scan copies at a time.
 const CHUNK: usize = 64;
@@ -55,10 +55,7 @@ struct OrderedKey {
 
 impl OrderedKey {
     fn new(key: &[u8]) -> OrderedKey {
-        let mut head = [0; 16];
-        let length = key.len().min(head.len());
-        head[..length].copy_from_slice(&key[..length]);
-        OrderedKey { head: u128::from_be_bytes(head), bytes: key.into() }
+        OrderedKey { head: leading_bytes(key), bytes: key.into() }
     }
 }
 

@@ -23,7 +23,8 @@ use crate::storage::engine::{CompactionStep, Entry};
 use crate::storage::span::{Span, successor};
 use crate::types::time::Mono;
 
-pub(super) const BLOB_BYTES_MIN: usize = 16 << 10;
+/// A value of this size is a blob, so a table that is written past the commit log can't have it.
+pub const BLOB_BYTES_MIN: usize = 16 << 10;
 pub(super) const PREFIX_BYTES: usize = size_of::<u64>();
 /// With more tables than this, neighbours are joined even if all their blobs live.
 const MANY_TABLES: usize = 256;

@@ -7,7 +7,7 @@
 //! | file | what it has |
 //! | --- | --- |
 //! | `format` | the files; the crate `lsm_tree`, on which `fjall` is built, reads and writes them |
-//! | `table`, `run`, `snapshot`, `merge` | all tables at one moment, and how they are read |
+//! | `table`, `run`, `fences`, `snapshot`, `merge` | all tables at one moment, and how they are read |
 //! | `rows` | the cache of values that were used lately |
 //! | `tree`, `edit`, `manifest`, `old_manifest` | how the tables change so that a crash does no harm |
 //! | `plan`, `compaction`, `job` | what is merged next, and the steps of a merge |
@@ -37,6 +37,7 @@ mod bulk;
 mod compaction;
 mod companions;
 mod edit;
+mod fences;
 mod format;
 mod garbage;
 mod ingest;
@@ -63,6 +64,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+pub use self::blobs::BLOB_BYTES_MIN;
 use self::blobs::{Collector, blob_of};
 use self::bulk::{MERGE_WAIT, PIECE_BYTES, Stretch};
 use self::compaction::{Compaction, excess_runs};

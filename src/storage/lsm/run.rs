@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 
+use super::fences::Fences;
 use super::format::{Item, Items, Walk, Wanted};
 use super::plan::Size;
 use super::table::{Bounds, Table};
@@ -12,6 +13,8 @@ use crate::storage::span::Span;
 #[derive(Default)]
 pub(super) struct Run {
     pub tables: Vec<Table>,
+    /// The start and the end of each table, in turns.
+    borders: Fences,
     pub size: Size,
     /// This includes what was cut off.
     pub file_bytes: u64,
@@ -24,6 +27,7 @@ impl Run {
         let files: BTreeMap<u64, u64> =
             tables.iter().map(|table| (table.id(), table.file.info.size.bytes)).collect();
         Run {
+            borders: Fences::new(tables.iter().flat_map(|table| [&*table.span.from, &*table.span.to])),
             size: tables.iter().map(Table::size).sum(),
             file_bytes: files.values().sum(),
             largest_file: files.into_values().max().unwrap_or(0),
@@ -50,8 +54,11 @@ impl Run {
     }
 
     pub fn table_for(&self, key: &[u8]) -> Option<&Table> {
-        let table = self.tables.get(self.tables.partition_point(|table| *table.span.to <= *key));
-        table.filter(|table| *table.span.from <= *key)
+        let passed = self.borders.count_before(key, |border| {
+            let span = &self.tables[border / 2].span;
+            if border % 2 == 0 { *span.from <= *key } else { *span.to <= *key }
+        });
+        (passed % 2 == 1).then(|| &self.tables[passed / 2])
     }
 
     pub fn get(&self, wanted: &Wanted<'_>) -> Result<Option<Item>, StorageError> {

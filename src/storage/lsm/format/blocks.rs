@@ -14,9 +14,9 @@ use lsm_tree::table::block::decoder::ParsedItem as _;
 use lsm_tree::table::{Block, DataBlock};
 use rustix::fs::Advice;
 
-use super::file::{Opened, TableFile};
+use super::file::{Opened, TableFile, handles};
+use super::filter::PartitionedFilter;
 use super::item::Item;
-use super::search::handles;
 use crate::storage::StorageError;
 
 const READ_BYTES: u64 = 512 << 10;
@@ -100,8 +100,8 @@ impl TableFile {
 
     fn check_end(&self, file: &File) -> lsm_tree::Result<()> {
         let Opened { table, index, filter } = Opened::read_own(&self.folder, self.info.id)?;
-        let roots = table.regions.index.map(|_| &index).into_iter().chain(&filter);
-        for part in roots.flat_map(handles) {
+        let of_index = table.regions.index.iter().flat_map(|_| handles(&index));
+        for part in of_index.chain(filter.iter().flat_map(PartitionedFilter::handles)) {
             Block::from_file(file, part.into_inner(), CompressionType::None)?;
         }
         Ok(())

@@ -6,10 +6,12 @@ use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
-use lsm_tree::table::{Block, IndexBlock};
+use lsm_tree::table::block::decoder::ParsedItem as _;
+use lsm_tree::table::{Block, IndexBlock, KeyedBlockHandle};
 use lsm_tree::{Checksum, CompressionType};
 use serde::{Deserialize, Serialize};
 
+use super::filter::PartitionedFilter;
 use super::folder::{Folder, TREE, companion_id};
 use crate::storage::lsm::plan::Size;
 use crate::storage::span::Span;
@@ -71,6 +73,9 @@ impl TableFile {
 
 impl Drop for TableFile {
     fn drop(&mut self) {
+        if let Some(Opened { filter: Some(filter), .. }) = self.opened.get() {
+            self.folder.blocks.unpin(filter.pinned_bytes());
+        }
         self.folder.open_files.remove_for_table(&(TREE, self.info.id).into());
         if self.folder.deletes_files.load(Ordering::Acquire) {
             // If this fails, the next start deletes the file.
@@ -85,8 +90,8 @@ pub struct Opened {
     pub table: lsm_tree::Table,
     /// Leads to the blocks of items in a fresh table, and to the parts of the index in all others.
     pub index: IndexBlock,
-    /// Leads to the parts of the Bloom filter. A fresh table has its whole filter in memory.
-    pub filter: Option<IndexBlock>,
+    /// `None` in a fresh table, whose whole Bloom filter is in `table`.
+    pub filter: Option<PartitionedFilter>,
 }
 
 impl Opened {
@@ -94,14 +99,14 @@ impl Opened {
         let path = folder.path_of(id);
         let file = File::open(&path)?;
         check_section_count(&file)?;
-        let (blocks, files) = (folder.blocks.clone(), Some(folder.open_files.clone()));
+        let (blocks, files) = (folder.no_cache.clone(), Some(folder.open_files.clone()));
         // The checksum of the whole file is never used, because each block has its own.
         let table =
             lsm_tree::Table::recover(path, Checksum::from_raw(0), 0, TREE, blocks, files, true, true)?;
         let read = |at| Block::from_file(&file, at, CompressionType::None).map(IndexBlock::new);
         let index = read(table.regions.tli)?;
         let filter = table.regions.filter_tli.map(read).transpose()?;
-        Ok(Opened { table, index, filter })
+        Ok(Opened { table, index, filter: filter.map(|parts| PartitionedFilter::new(handles(&parts))) })
     }
 
     pub fn read_own(folder: &Folder, id: u64) -> lsm_tree::Result<Opened> {
@@ -132,6 +137,10 @@ impl Opened {
         let span = Span::through(about.key_range.min(), about.key_range.max());
         (TableFile { info, folder: folder.clone(), opened: self.into() }, span)
     }
+}
+
+pub fn handles(index: &IndexBlock) -> impl Iterator<Item = KeyedBlockHandle> {
+    index.iter().map(|block| block.materialize(index.as_slice()))
 }
 
 /// `lsm_tree` allocates memory for the list of a file's sections before it has tested the checksum of their number. So one flipped

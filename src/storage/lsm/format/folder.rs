@@ -9,6 +9,7 @@ use lsm_tree::{Cache, DescriptorTable};
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
+use super::cache::BlockCache;
 use crate::storage::{StorageError, failed_at};
 
 /// The number of the tree in the keys of the caches. Each engine has its own caches.
@@ -24,7 +25,9 @@ pub(super) fn companion_id(table: u64) -> u64 {
 
 pub struct Folder {
     pub path: PathBuf,
-    pub(super) blocks: Arc<Cache>,
+    pub(super) blocks: BlockCache,
+    /// `lsm_tree` demands a cache of its own type, which can't shrink. So it gets one without room.
+    pub(super) no_cache: Arc<Cache>,
     pub(super) open_files: Arc<DescriptorTable>,
     next_id: AtomicU64,
     /// Once it is set, it stays. Until then releases before level 7 must be able to read all files.
@@ -39,7 +42,8 @@ impl Folder {
     pub fn new(path: &Path, cache_bytes: u64, open_files: usize) -> Arc<Folder> {
         Arc::new(Folder {
             path: path.to_path_buf(),
-            blocks: Arc::new(Cache::with_capacity_bytes(cache_bytes)),
+            blocks: BlockCache::new(cache_bytes),
+            no_cache: Arc::new(Cache::with_capacity_bytes(0)),
             open_files: Arc::new(DescriptorTable::new(open_files)),
             next_id: AtomicU64::new(1),
             is_new_format: AtomicBool::new(false),

@@ -1,11 +1,13 @@
 //! The files of tables: sorted items that never change. This is the only folder that names the crate `lsm_tree`.
 //!
 //! That crate makes the format: compressed blocks with checksums, an index, and a Bloom filter that says without a read that a
-//! key is not in the file. It also keeps a cache of blocks, and one of open files.
+//! key is not in the file. It also keeps a cache of open files.
 
 mod blocks;
+mod cache;
 mod companion;
 mod file;
+mod filter;
 mod folder;
 mod item;
 mod range;

@@ -12,7 +12,9 @@ use lsm_tree::table::{Block, DataBlock, IndexBlock, KeyedBlockHandle};
 use lsm_tree::{CompressionType, SeqNo};
 use rustix::io::{ReadWriteFlags, preadv2};
 
-use super::file::{Opened, TableFile};
+use super::cache::BlockId;
+use super::file::{Opened, TableFile, handles};
+use super::filter::Part;
 use super::folder::TREE;
 use super::item::{Item, Wanted};
 use crate::storage::StorageError;
@@ -32,10 +34,6 @@ impl From<KeyedBlockHandle> for IndexEntry {
         let start = *block.offset();
         IndexEntry { last_key: block.end_key().to_vec(), bytes: start..start + u64::from(block.size()) }
     }
-}
-
-pub fn handles(index: &IndexBlock) -> impl Iterator<Item = KeyedBlockHandle> {
-    index.iter().map(|block| block.materialize(index.as_slice()))
 }
 
 /// The block in which `key` would be; `None` if it comes after all blocks of the index.
@@ -61,20 +59,34 @@ impl TableFile {
         kind: BlockType,
         is_cache_only: bool,
     ) -> Result<Block, StorageError> {
-        let id = (TREE, self.info.id).into();
-        if let Some(block) = self.folder.blocks.get_block(id, at.offset()) {
+        if let Some(block) = self.folder.blocks.get(self.block_id(at)) {
             return Ok(block);
         }
+        let block = self.read_block(at, kind, is_cache_only)?;
+        self.folder.blocks.insert(self.block_id(at), block.clone());
+        Ok(block)
+    }
+
+    fn block_id(&self, at: &KeyedBlockHandle) -> BlockId {
+        BlockId { file: self.info.id, offset: *at.offset() }
+    }
+
+    /// Reads past the block cache.
+    fn read_block(
+        &self,
+        at: &KeyedBlockHandle,
+        kind: BlockType,
+        is_cache_only: bool,
+    ) -> Result<Block, StorageError> {
         let compression = if kind == BlockType::Data { self.compression() } else { CompressionType::None };
         if is_cache_only {
             let block = self.read_page_cache(at, compression).filter(|block| block.header.block_type == kind);
-            let block = block.ok_or(StorageError::NotCached)?;
-            self.folder.blocks.insert_block(id, at.offset(), block.clone());
-            return Ok(block);
+            return block.ok_or(StorageError::NotCached);
         }
+        let id = (TREE, self.info.id).into();
         let files = FileAccessor::DescriptorTable(self.folder.open_files.clone());
         let path = &self.opened(false)?.table.path;
-        load_block(id, path, &files, &self.folder.blocks, at.as_ref(), kind, compression)
+        load_block(id, path, &files, &self.folder.no_cache, at.as_ref(), kind, compression)
             .map_err(|error| self.unreadable(error))
     }
 
@@ -97,13 +109,33 @@ impl TableFile {
 
     /// Asks the Bloom filter. A few keys that the file lacks get `true` too.
     pub fn may_have(&self, wanted: &Wanted<'_>) -> Result<bool, StorageError> {
+        let ask = |block: &FilterBlock| {
+            block.maybe_contains_hash(wanted.hash).map_err(|error| self.unreadable(error))
+        };
         let Opened { table, filter, .. } = self.opened(wanted.is_cache_only)?;
-        let part = filter.as_ref().and_then(|parts| handle_for(parts, wanted.key));
-        let part = part.map(|at| self.load(&at, BlockType::Filter, wanted.is_cache_only)).transpose()?;
-        match part.map(FilterBlock::new).as_ref().or(table.pinned_filter_block.as_ref()) {
-            Some(filter) => filter.maybe_contains_hash(wanted.hash).map_err(|error| self.unreadable(error)),
-            None => Ok(true),
+        let Some(part) = filter.as_ref().and_then(|filter| filter.part_for(wanted.key)) else {
+            return table.pinned_filter_block.as_ref().map_or(Ok(true), ask);
+        };
+        match part.pinned.get() {
+            Some(block) => ask(block),
+            None => ask(&self.load_part(part, wanted.is_cache_only)?),
         }
+    }
+
+    fn load_part(&self, part: &Part, is_cache_only: bool) -> Result<FilterBlock, StorageError> {
+        let cache = &self.folder.blocks;
+        if let Some(block) = cache.get(self.block_id(&part.at)) {
+            return Ok(FilterBlock::new(block));
+        }
+        let block = self.read_block(&part.at, BlockType::Filter, is_cache_only)?;
+        let bytes = block.size() as u64;
+        if !cache.pin(bytes) {
+            cache.insert(self.block_id(&part.at), block.clone());
+        } else if part.pinned.set(FilterBlock::new(block.clone())).is_err() {
+            // Another thread has pinned it meanwhile.
+            cache.unpin(bytes);
+        }
+        Ok(FilterBlock::new(block))
     }
 
     pub(super) fn handle_for(
@@ -142,7 +174,7 @@ impl TableFile {
         if self.may_have(wanted)? { self.search(wanted) } else { Ok(None) }
     }
 
-    /// Does not ask the filter. `lsm_tree` can't search its cache alone, so this follows the steps of its search.
+    /// Does not ask the filter. The search of `lsm_tree` is not used, because it knows neither our block cache nor reads that may not wait.
     pub fn search(&self, wanted: &Wanted<'_>) -> Result<Option<Item>, StorageError> {
         let Some(at) = self.handle_for(wanted.key, wanted.is_cache_only)? else { return Ok(None) };
         let block = DataBlock::new(self.load(&at, BlockType::Data, wanted.is_cache_only)?);
@@ -169,5 +201,30 @@ impl TableFile {
         }
         let block = handles(&index).take_while(|block| *block.offset() <= offset).last();
         Ok(block.map(IndexEntry::from).filter(|block| block.bytes.contains(&offset)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::lsm::format::{Content, Folder, Kind};
+
+    #[test]
+    fn parts_of_a_filter_are_pinned_within_the_size_of_the_cache_until_their_file_is_dropped() {
+        const CACHE_BYTES: u64 = 20 << 10;
+        let dir = tempfile::tempdir().expect("a directory");
+        let folder = Folder::new(dir.path(), CACHE_BYTES, 16);
+        let keys = |first: u32| (first..24_000).step_by(2).map(u32::to_be_bytes);
+        let items = keys(0).map(|key| Ok(Item::new(&key, Content::Value(b"value"), 0)));
+        let (file, _) = folder.write(items, Kind::Merged).expect("written").expect("it has items");
+
+        let may_have = |key: &[u8; 4]| file.may_have(&Wanted::new(key)).expect("readable");
+        assert!(keys(0).all(|key| may_have(&key)));
+        assert!(keys(1).filter(may_have).count() < 100);
+        let pinned = folder.blocks.pinned_bytes();
+        assert!((CACHE_BYTES / 4..=CACHE_BYTES / 2).contains(&pinned), "{pinned}");
+        assert!((1..=CACHE_BYTES - pinned).contains(&folder.blocks.cached_bytes()));
+        drop(file);
+        assert_eq!(folder.blocks.pinned_bytes(), 0);
     }
 }

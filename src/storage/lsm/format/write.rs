@@ -29,7 +29,7 @@ const SYNC_BYTES: u64 = 8 << 20;
 pub enum Kind {
     /// Index and filter stay in memory, because every get looks into these few tables.
     Fresh,
-    /// Index and filter have small parts that go through the cache. So the memory of a node hardly grows with its data.
+    /// Index and filter have small parts, which count towards the block cache. So the memory of a node hardly grows with its data.
     Merged,
     /// Like `Merged`, and each item has a block of its own. So the index lists all keys.
     Blobs,
