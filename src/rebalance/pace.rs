@@ -10,6 +10,8 @@
 //! 3. When an operator changes the nodes, the work that the storage engine does later for a page counts too
 //!    ([`TRANSFER_ENGINE_WORK`]). For the refill of a lost disk it does not count. Its data has too few replicas, so speed
 //!    matters more.
+//! 4. Pages are large while no clients are served, no rate is configured, and the last page came quickly. A page may become a table,
+//!    which costs syncs and later a compaction. But a large page holds up other messages, for a long time if the network is slow.
 //!
 //! The time in which a page waits for syncs and for clients' writes does not count as work. Clients do not notice it, and
 //! most of the time of a page is of this kind.
@@ -19,11 +21,15 @@
 use std::time::Duration;
 
 use crate::machine::Machine;
-use crate::types::limits::{TRANSFER_BYTES, TRANSFER_ENGINE_WORK, TRANSFER_REST, TRANSFER_REST_MAX};
+use crate::types::limits::{
+    TRANSFER_BYTES, TRANSFER_ENGINE_WORK, TRANSFER_LARGE, TRANSFER_RECORDS, TRANSFER_REST, TRANSFER_REST_MAX,
+};
 use crate::types::time::Mono;
 
 /// With a configured rate, a page has at most this many bytes, or what the rate allows in a second.
 const BYTES_MIN: u64 = 4 << 10;
+/// A page has come quickly if a large one would arrive within this time at the same speed.
+const LARGE_WITHIN: Duration = Duration::from_millis(500);
 
 /// What can happen to the pace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,18 +62,28 @@ pub struct Pace {
     rate: Option<u64>,
     /// When the transfers will have rested for all pages so far.
     rested: Mono,
+    has_large_pages: bool,
 }
 
 impl Pace {
     /// The pace before the first page. `rate` limits the bytes in a second.
     pub fn new(rate: Option<u64>) -> Pace {
-        Pace { rate, rested: Mono(0) }
+        Pace { rate, rested: Mono(0), has_large_pages: false }
     }
 
     /// The most bytes of a page.
     pub fn bytes(&self) -> usize {
         let rate = self.rate.and_then(|rate| usize::try_from(rate.max(BYTES_MIN)).ok());
-        rate.map_or(TRANSFER_BYTES, |rate| rate.min(TRANSFER_BYTES))
+        rate.map_or(self.page_factor() * TRANSFER_BYTES, |rate| rate.min(TRANSFER_BYTES))
+    }
+
+    /// The most records of a page.
+    pub fn records(&self) -> usize {
+        self.page_factor() * TRANSFER_RECORDS
+    }
+
+    fn page_factor(&self) -> usize {
+        if self.has_large_pages { TRANSFER_LARGE } else { 1 }
     }
 }
 
@@ -77,6 +93,9 @@ impl Machine for Pace {
 
     fn step(&mut self, now: Mono, event: Event, effects: &mut Vec<Effect>) {
         let Event::Stored { bytes, answered_in, stored_in, is_busy, is_planned } = event;
+        let large_takes_us =
+            answered_in.as_micros() * (TRANSFER_LARGE * TRANSFER_BYTES) as u128 / u128::from(bytes.max(1));
+        self.has_large_pages = !is_busy && self.rate.is_none() && large_takes_us <= LARGE_WITHIN.as_micros();
         let later = if is_planned { stored_in * TRANSFER_ENGINE_WORK } else { Duration::ZERO };
         let for_rate = self.rate.map_or(0, |rate| bytes.saturating_mul(1_000_000) / rate.max(1));
         let for_clients = match is_busy {

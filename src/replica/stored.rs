@@ -96,6 +96,14 @@ pub fn encode_unmarked(key: &[u8], record: &Record) -> Vec<u8> {
     value
 }
 
+/// Does the same as [`encode`] for a record without a local mark, with this format version of the stored value.
+pub fn encode_as(version: u8, key: &[u8], record_bytes: &[u8]) -> Vec<u8> {
+    assert_eq!(record_bytes.first(), Some(&codec::RECORD_MARKER), "what is stored could not be read again");
+    let mut value = [&[0; UNMARKED_HEAD_BYTES], record_bytes].concat();
+    schema::seal_in_place(version, key, &mut value);
+    value
+}
+
 /// The encoded record in a value of [`encode_unmarked`]; `None` if the value has another form. Its checksum is not tested.
 pub fn unmarked_record(value: &Bytes) -> Option<Bytes> {
     let head = value.first_chunk::<UNMARKED_HEAD_BYTES>()?;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::stored::{self, LoadError};
 use crate::storage::{Storage, StorageError, schema};
 use crate::types::ids::TreeId;
-use crate::types::limits::{TRANSFER_BYTES, TRANSFER_RECORDS};
+use crate::types::limits::{TRANSFER_BYTES, TRANSFER_LARGE, TRANSFER_RECORDS};
 
 /// Some records of a tree, in the order of their keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -42,8 +42,8 @@ pub fn page(
     let from = if after.is_empty() { Bound::Included(&from[..]) } else { Bound::Excluded(&from[..]) };
     let end = schema::prefix_end(&prefix);
     let to = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-    let records = records.clamp(1, TRANSFER_RECORDS);
-    let bytes = bytes.min(TRANSFER_BYTES);
+    let records = records.clamp(1, TRANSFER_LARGE * TRANSFER_RECORDS);
+    let bytes = bytes.min(TRANSFER_LARGE * TRANSFER_BYTES);
     let mut page = TransferPage::default();
     let mut left_out = LeftOut::new();
     let mut size = 0;
@@ -138,7 +138,7 @@ mod tests {
     #[test]
     fn a_large_record_fits_into_a_page() {
         let storage = MemoryStorage::default();
-        stored(&storage, &[10, 10, 2 * TRANSFER_BYTES, 10, 10]);
+        stored(&storage, &[10, 10, 2 * TRANSFER_LARGE * TRANSFER_BYTES, 10, 10]);
         assert_eq!(pages(&storage, 10, usize::MAX).0, [2, 1, 2]);
         assert_eq!(pages(&storage, 10, 0).0, [1; 5]);
     }

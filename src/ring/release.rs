@@ -63,6 +63,8 @@ pub struct Brings {
     /// Whether the tables of `lsm` have companions (`src/storage/lsm/format/companion.rs`). An older release would not delete them with
     /// their tables. The level of the data directory decides.
     pub companions: bool,
+    /// Whether stored records may have XXH3 as their checksum (`src/storage/schema.rs`).
+    pub xxh3_checksums: bool,
     /// Whether there can be DynamoDB tables with their writes, keys for signed requests, and names of over 64 characters.
     pub dynamodb: bool,
 }
@@ -106,6 +108,7 @@ impl ReleaseLevel {
             offers: level >= 11,
             frames: level >= 11,
             companions: level >= 11,
+            xxh3_checksums: level >= 11,
             dynamodb: level >= 12,
         }
     }

@@ -442,13 +442,15 @@ pub const TRANSFERS: usize = 4;
 pub const TRANSFERS_OF_SOURCE: usize = 2;
 /// The most trees in one peer request about copies.
 pub const COPIES_ASKED: usize = 10_000;
-/// The most records in a page of a transfer.
+/// The most records in a usual page of a transfer.
 pub const TRANSFER_RECORDS: usize = 1_000;
 /// How long the commit thread stores records of a page before the writes that wait have their turn: on an idle node, and
 /// on a node that serves clients. After each turn the records are synced.
 pub const TRANSFER_TURN: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(2));
-/// The most bytes in a page of a transfer. A single record may be larger.
+/// The most bytes in a usual page of a transfer. A single record may be larger.
 pub const TRANSFER_BYTES: usize = 1 << 20;
+/// A large page has this many times the records and the bytes of a usual one.
+pub const TRANSFER_LARGE: usize = 4;
 /// While clients are served, transfers rest for this many times the duration of the work for each page.
 pub const TRANSFER_REST: u32 = 4;
 /// After the commit thread has stored a page, the storage engines have about this many times as much work with it: one takes
@@ -457,9 +459,6 @@ pub const TRANSFER_ENGINE_WORK: u32 = 5;
 /// The longest rest of the transfers for one page. A page that needs a longer one has probably waited for a node or a disk
 /// that stood still. A rest would help no client then, but it would delay the return of lost data.
 pub const TRANSFER_REST_MAX: Duration = Duration::from_secs(1);
-/// How many bytes a node probably copies in a second, as long as none has measured it. A small machine with other nodes
-/// beside it has reached this.
-pub const TRANSFER_SPEED: u64 = 20 << 20;
 /// When a node could not give a page of a tree, it is asked again for that tree after this time.
 pub const TRANSFER_AGAIN: Duration = Duration::from_secs(10);
 
@@ -587,7 +586,7 @@ const _: () = assert!(ENVELOPE_BYTES < MESSAGE_BYTES_MAX && SCAN_PAGE_BYTES < ME
 const _: () = assert!(HINT_WINDOW_BYTES.0 < HINT_WINDOW_BYTES.1 && HINT_WINDOW_BYTES.1 < LINK_BYTES as u64);
 const _: () = assert!(SWEEP_RECORDS <= COMMIT_GROUP && SWEEP_REST.0 < SWEEP_REST.1);
 const _: () = assert!(TRANSFERS_OF_SOURCE <= TRANSFERS);
-const _: () = assert!(TRANSFER_BYTES < MESSAGE_BYTES_MAX);
+const _: () = assert!(TRANSFER_LARGE * TRANSFER_BYTES < MESSAGE_BYTES_MAX);
 const _: () = assert!(HINT_TARGET_BYTES_DEFAULT <= HINT_TOTAL_BYTES_DEFAULT);
 const _: () = assert!(TIMEOUT_MAX.as_millis() < MESSAGE_AGE_MAX.as_millis());
 const _: () = assert!(NODES_MAX < u16::MAX as usize);

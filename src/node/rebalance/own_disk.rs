@@ -8,11 +8,12 @@ use parking_lot::Mutex;
 use crate::node::store::Committer;
 use crate::rebalance::speed::Speed;
 use crate::ring::layout::ClusterMap;
+use crate::ring::transition::room::TRANSFER_SPEED;
 use crate::rpc::messages::disk::DiskReport;
 use crate::storage::StorageError;
 use crate::types::disk::DiskSpace;
 use crate::types::ids::NodeId;
-use crate::types::limits::{TRANSFER_BYTES, TRANSFER_SPEED};
+use crate::types::limits::TRANSFER_BYTES;
 use crate::types::time::Mono;
 
 /// The disk of this node. While it is too full, the node copies no partitions to itself.

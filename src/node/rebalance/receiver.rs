@@ -36,7 +36,7 @@ use crate::storage::{StorageError, schema};
 use crate::telemetry::metrics::Metrics;
 use crate::types::error::Cause;
 use crate::types::ids::{NodeId, TreeId};
-use crate::types::limits::{TRANSFER_RECORDS, TRANSFER_TURN};
+use crate::types::limits::TRANSFER_TURN;
 use crate::types::time::Mono;
 use crate::version::codec;
 
@@ -110,11 +110,11 @@ impl ReceiverParts {
             (None, Some(owners)) => Condition::Agrees(tree, owners),
             (None, None) => return (Outcome::Failed, 0),
         };
-        let bytes = self.with_pace(|pace| pace.bytes());
+        let (records, bytes) = self.with_pace(|pace| (pace.records(), pace.bytes()));
         let began = self.clock.mono();
         // The age of the page counts from here, before any record in it is read.
         let until = began + self.message_age;
-        let request = TransferRecords { tree, after, records: TRANSFER_RECORDS, bytes };
+        let request = TransferRecords { tree, after, records, bytes };
         let sent = match copy.map(|copy| copy.owners) {
             Some(owners) => {
                 let request = BasedOn { owners, request };

@@ -21,6 +21,7 @@ use super::job::{AddedTable, IncomingPage, PageTable};
 use super::writer::Writer;
 use crate::antientropy::tree::Region;
 use crate::replica::stored;
+use crate::storage::lsm::BLOB_BYTES_MIN;
 use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::types::error::Cause;
 use crate::types::limits::REQUEST_MEMORY;
@@ -43,6 +44,8 @@ impl Writer {
         }
         let now = self.clock.wall();
         let settled_before = now.0.saturating_sub(REQUEST_MEMORY.as_millis() as u64);
+        let has_xxh3 = self.level().brings().xxh3_checksums;
+        let format = if has_xxh3 { schema::XXH3_VALUE_VERSION } else { schema::VALUE_VERSION };
         let mut puts = Batch::new();
         let mut records = Vec::with_capacity(page.records.len());
         for (position, incoming) in page.records.iter().enumerate() {
@@ -53,9 +56,12 @@ impl Writer {
                 continue;
             }
             let value = match record.without_vote() {
-                Some(copy) => stored::encode(key, None, &codec::encode_record(&copy)),
-                None => stored::encode(key, None, &incoming.bytes),
+                Some(copy) => stored::encode_as(format, key, &codec::encode_record(&copy)),
+                None => stored::encode_as(format, key, &incoming.bytes),
             };
+            if value.len() >= BLOB_BYTES_MIN {
+                continue;
+            }
             puts.put(key.clone(), value);
             let change =
                 Change { before: None, after: Some(record.digest()), dead_since: record.dead_since() };

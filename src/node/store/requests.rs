@@ -114,7 +114,7 @@ impl Writer {
     }
 
     /// The level of the data directory. It gets the level of a cluster map before that map is used.
-    fn level(&self) -> ReleaseLevel {
+    pub(super) fn level(&self) -> ReleaseLevel {
         (*self.directory_level.lock()).max(self.map.borrow().level)
     }
 

@@ -8,7 +8,11 @@ use super::preview::Moves;
 use crate::ring::layout::ClusterMap;
 use crate::types::disk::DiskSpace;
 use crate::types::ids::NodeId;
-use crate::types::limits::{DISK_PERCENT_MAX, TRANSFER_SPEED};
+use crate::types::limits::DISK_PERCENT_MAX;
+
+/// How many bytes a node probably copies in a second, as long as none has measured it. A small machine with other nodes
+/// beside it has reached this.
+pub const TRANSFER_SPEED: u64 = 20 << 20;
 
 /// What the nodes have told about their disks.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

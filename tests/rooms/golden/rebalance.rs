@@ -58,7 +58,20 @@ fn effect(effect: &Effect) -> String {
 
 pub fn pace(words: &[&str]) -> Box<dyn Scripted> {
     let rate = options(words).get("rate").map(|rate| rate.parse().expect("a number"));
-    Script::boxed(pace_event, pace_effect, pace::Pace::new(rate))
+    Box::new(PaceScript(Script { machine: pace::Pace::new(rate), event: pace_event, effect: pace_effect }))
+}
+
+/// The word `next` shows the size of the next page.
+struct PaceScript(Script<pace::Pace>);
+
+impl Scripted for PaceScript {
+    fn feed(&mut self, now: Mono, words: &[&str]) -> Vec<String> {
+        let pace = &self.0.machine;
+        match words {
+            ["next"] => vec![format!("{} records, {} KiB", pace.records(), pace.bytes() >> 10)],
+            _ => self.0.feed(now, words),
+        }
+    }
 }
 
 fn pace_event(words: &[&str]) -> pace::Event {

@@ -6,6 +6,8 @@ use std::ops::Bound;
 use super::*;
 use crate::node::store::job::{IncomingPage, Origin, PagePosition};
 use crate::rebalance::position::{self, Position};
+use crate::ring::release::ReleaseLevel;
+use crate::storage::lsm::BLOB_BYTES_MIN;
 use crate::types::time::{Mono, WallMs};
 
 const TREE: TreeId = TreeId { partition: PartitionId(3), keyspace: KeyspaceId(1) };
@@ -219,8 +221,13 @@ fn a_table_takes_the_settled_records_of_new_keys_and_survives_a_crash_with_its_t
     if let Record::Lww(version) = &mut expiring {
         version.expires_at = Some(WallMs(now + 60_000));
     }
+    let mut large = record(6, false);
+    if let Record::Lww(version) = &mut large {
+        version.payload = Payload::Value(vec![7; BLOB_BYTES_MIN].into());
+    }
     let mut given = [
         ("new", record(5, false)),
+        ("large", large),
         ("deleted there", record(6, true)),
         ("expiring", expiring),
         ("written meanwhile", record(5, false)),
@@ -260,5 +267,20 @@ fn a_disk_whose_sync_is_longer_than_a_turn_gets_no_table() {
     for (sync_us, has_table) in [(500, true), (5_000, false)] {
         writer.sync_us.store(sync_us, std::sync::atomic::Ordering::Relaxed);
         assert_eq!(writer.prepare_table(&*writer.storage, &given).is_some(), has_table);
+    }
+}
+
+/// An older release would take XXH3 for damage.
+#[test]
+fn a_table_has_the_checksums_that_the_level_of_the_directory_allows() {
+    for (level, format) in [(10, schema::VALUE_VERSION), (11, schema::XXH3_VALUE_VERSION)] {
+        let (storage, maps, writer) = writer();
+        // A new disk begins at the first level, and follows the cluster map.
+        *writer.directory_level.lock() = ReleaseLevel::FIRST;
+        maps.send_replace(Arc::new(ClusterMap { level: ReleaseLevel(level), ..map(3) }));
+        let given = page(&[("new", record(5, false))], Position::End, Mono(u64::MAX));
+        assert_eq!(store_table(&writer, given, || {}), Ok(vec![0]));
+        assert_eq!(storage.get(&storage_key("new")).expect("readable").map(|value| value[1]), Some(format));
+        assert_eq!(stored_record(&storage, "new"), Some(record(5, false)));
     }
 }
