@@ -104,14 +104,17 @@ class Cluster:
         assert ended.returncode > 0, ended.stdout
         return ended.stderr
 
-    def http(self, port, method, path, body=None, headers=None):
-        """Returns the status, the headers and the body of the answer."""
+    def connection(self, port):
         if self.ca_file:
             context = ssl.create_default_context(cafile=self.ca_file)
             connection = http.client.HTTPSConnection("127.0.0.1", port, timeout=PATIENCE, context=context)
         else:
             connection = http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE)
-        with contextlib.closing(connection):
+        return contextlib.closing(connection)
+
+    def http(self, port, method, path, body=None, headers=None):
+        """Returns the status, the headers and the body of the answer."""
+        with self.connection(port) as connection:
             connection.request(method, path, body, headers or {})
             answer = connection.getresponse()
             return answer.status, answer.headers, answer.read()

@@ -103,6 +103,34 @@ def test_a_revoked_token_is_refused_on_its_open_connection(secure):
         client.list_tables()
 
 
+def test_a_body_whose_signature_is_not_checked_yet_takes_no_room_from_known_clients(start):
+    room = 2 << 20
+    with start("--secure", variables=[f"QUORAL_LIMITS_BYTES_IN_FLIGHT={room}"]) as secure:
+        keys = keys_of(secure.token_file.read_text())
+        table = Table([secure.client(keys=keys)]).create()
+        body = "{}".ljust(100_000)
+        headers = signed(secure, keys, "ListTables", body)
+
+        def is_refused():
+            try:
+                return secure.post(headers, body) == (400, "ThrottlingException")
+            except OSError:
+                # The node may close the connection before the whole body is sent.
+                return False
+
+        def put_beside_a_stalled_body():
+            with secure.connection(secure.ports[0]) as stalled:
+                stalled.request("POST", "/", " " * room, headers | {"Content-Length": str(room + 1)})
+                # The node refuses the stalled body instead if its end arrives during a probe.
+                if not any(is_refused() for _ in range(20)):
+                    return False
+                table.put(pk="a", large=body)
+                return True
+
+        wait_until(put_beside_a_stalled_body)
+        assert table.get(pk="a")["large"] == body
+
+
 def test_a_write_that_tells_about_the_item_needs_the_right_to_read(secure, table):
     writer = Table([new_user(secure, "writer", "--write", table.name)], table.name)
     writer.put(pk="a", n=1)

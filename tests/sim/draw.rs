@@ -230,6 +230,7 @@ pub fn draw(seed: u64, canary: Option<Canary>) -> Draw {
         sites: 1,
         has_uncached_nodes: true,
         has_shards: true,
+        serves_dynamodb: false,
     };
     let more = More::draw(seed);
     if more.streams {

@@ -23,6 +23,7 @@ mod cost;
 mod counts;
 mod deletes;
 mod draw;
+mod dynamodb;
 mod feed;
 mod founding;
 mod hints;

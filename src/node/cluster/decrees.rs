@@ -307,6 +307,7 @@ impl Maps {
                 let map = ClusterMap::decode(other);
                 let map = map.map_err(|bad| decided_but(Cause::Storage(bad.to_string())))?;
                 if map == next {
+                    self.adopt(map).await.map_err(decided_but)?;
                     return Ok(ProposalOutcome::Ours);
                 }
                 // If the other map has the same version as ours, ours has lost. A later map does not say

@@ -6,7 +6,8 @@
 //! Rules:
 //! 1. Only the first reachable home replica of an item deletes it. If two nodes both do, that only costs time.
 //! 2. The delete has the condition that the attribute is still due. So a stale entry, or a renewal at the same moment, loses nothing.
-//! 3. A step asks the other nodes for a newer cluster map before it deletes. So after the TTL is disabled, only the running step ends.
+//! 3. A step asks the other nodes for a newer cluster map before it deletes, and deletes nothing if it may lack one. So after the
+//!    TTL is disabled, only the deletes that have begun still finish.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -118,6 +119,9 @@ impl Expiry {
         }
         if deletes.is_empty() || maps.newest(links).await.modes.index_by_id(keyspace, id).is_none() {
             return Ok(());
+        }
+        if maps.is_behind(links) || !maps.reaches_majority(links) {
+            return Err(Failure::early(Cause::NotServing("its cluster map may be outdated".into())));
         }
         join_all(deletes).await.into_iter().collect()
     }

@@ -7,9 +7,12 @@ use quoral::types::ids::{KeyspaceId, Nonce, RequestId};
 use quoral::types::time::{ClockReading, Mono, WallMs};
 use quoral::version::cas::command::{CasWrite, Command, Mutation};
 use quoral::version::cas::draft::{Draft, Moment};
+use quoral::version::cas::program::Effort;
 use quoral::version::cas::program_reply::ProgramReply;
 use quoral::version::cas::receipts::Attempt;
+use quoral::version::cas::version::Register;
 use quoral::version::hlc::Stamp;
+use quoral::version::record::Payload;
 use serde_json::json;
 
 use super::{item, parse, tables};
@@ -27,6 +30,10 @@ fn count(id: u128, is_first: bool, attributes: Returned) -> Command {
         condition: parse(Kind::Condition, "n <> :2").expect("valid").condition,
         wanted: Wanted { attributes, ..Wanted::default() },
     };
+    command(write, id, is_first)
+}
+
+fn command(write: ItemWrite, id: u128, is_first: bool) -> Command {
     let attempt = Attempt { id: RequestId(id), id_time: Some(NOW.wall), is_first };
     Command::Write(CasWrite {
         mutation: Mutation::Item(write.into()),
@@ -51,6 +58,18 @@ fn a_write_that_reaches_a_second_coordinator_is_applied_once() {
         let sent = postcard::to_extend(&command, Vec::new()).expect("encoded");
         assert_eq!(postcard::from_bytes(&sent).as_ref(), Ok(&command));
         assert_eq!(draft.run(&command, None).reply, reply);
+    }
+}
+
+#[test]
+fn a_long_condition_on_a_medium_item_leaves_the_thread_of_the_requests() {
+    let register = Register { payload: Payload::Value(vec![b' '; 10_000].into()), ..Register::ABSENT };
+    for (tests, expected) in [(1, Effort::Quick), (40, Effort::Bulky)] {
+        let text = vec!["contains(n, :1)"; tests].join(" OR ");
+        let condition = parse(Kind::Condition, &text).expect("valid").condition;
+        let write =
+            ItemWrite { table: KeyspaceId(2), change: Change::Delete, condition, wanted: Wanted::default() };
+        assert_eq!(command(write, 1, true).effort(&register), expected);
     }
 }
 

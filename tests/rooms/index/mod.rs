@@ -1,5 +1,6 @@
 //! The pure and the synchronous parts of indexes (`src/quorum/query.rs`).
 
+mod expired;
 mod model;
 mod modes;
 #[path = "../../../jepsen/src/checker/index/promises.rs"]

@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use quoral::node::config::{
-    BootstrapConfig, BootstrapNode, ClockConfig, Config, LimitsConfig, ListenConfig, LogConfig, NodeConfig,
-    RuntimeConfig, SecurityConfig, StorageConfig, UpgradeConfig,
+    BootstrapConfig, BootstrapNode, ClockConfig, Config, DynamodbConfig, LimitsConfig, ListenConfig,
+    LogConfig, NodeConfig, RuntimeConfig, SecurityConfig, StorageConfig, UpgradeConfig,
 };
 use quoral::node::host::env::{CommitMode, Env};
 use quoral::node::lifecycle::error::StartError;
@@ -115,7 +115,7 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
             durability: setup.durability,
         },
         redis: Default::default(),
-        dynamodb: Default::default(),
+        dynamodb: DynamodbConfig { listen: setup.serves_dynamodb.then(|| any(8_000)) },
         listen: ListenConfig {
             client: any(7400),
             peer: any(7401),

@@ -64,6 +64,8 @@ pub struct Setup {
     pub has_uncached_nodes: bool,
     /// Whether the nodes have 1, 2 and 4 shards in turn, and hand some of their groups to the commit thread.
     pub has_shards: bool,
+    /// Whether the nodes serve DynamoDB clients on port 8000.
+    pub serves_dynamodb: bool,
 }
 
 impl Setup {
@@ -91,6 +93,7 @@ impl Setup {
             sites: 1,
             has_uncached_nodes: true,
             has_shards: true,
+            serves_dynamodb: false,
         }
     }
 }

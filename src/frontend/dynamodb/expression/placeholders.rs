@@ -44,9 +44,14 @@ impl Room {
     }
 
     pub fn value(&mut self, field: Field<'_>) -> Result<Arc<Value>, BadInput> {
+        self.value_with_weight(field).map(|(value, _)| value)
+    }
+
+    fn value_with_weight(&mut self, field: Field<'_>) -> Result<(Arc<Value>, usize), BadInput> {
         let value = Value::from_json(field.json.as_bytes(), ITEM_BYTES)?;
-        self.take(weight(&value))?;
-        Ok(Arc::new(value))
+        let weight = weight(&value);
+        self.take(weight)?;
+        Ok((Arc::new(value), weight))
     }
 
     /// Checks the name of an attribute. An update could otherwise store an item that can't be parsed.
@@ -94,13 +99,13 @@ impl Placeholders {
         }
         let mut values = BTreeMap::new();
         for (key, field) in definitions(fields, VALUES, ':')? {
-            let value = for_definitions.value(field).map_err(|why| match why {
+            let weighed = for_definitions.value_with_weight(field).map_err(|why| match why {
                 BadInput::Invalid(why) => {
                     BadInput::new(format!("{VALUES} contains invalid value: {why} for key {}", echo(&key)))
                 }
                 BadInput::Malformed(_) => why,
             })?;
-            values.insert(key, (value.clone(), weight(&value)));
+            values.insert(key, weighed);
         }
         let unused = names.keys().chain(values.keys()).cloned().collect();
         Ok(Placeholders { names, values, unused, room: Room(OPERAND_BYTES) })

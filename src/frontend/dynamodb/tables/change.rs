@@ -19,7 +19,8 @@ const ATTEMPTS: usize = 16;
 /// Makes the next schema from the present one. `None` deletes the table.
 type Edit<'a> = &'a (dyn Fn(&Table) -> Result<Option<Table>, ApiError> + Sync);
 
-/// Returns the table as it was before.
+/// Returns the changed table, or a deleted one as it was. Nothing may fail after the change, because a client takes most errors to
+/// mean that nothing was applied.
 async fn decide(call: &Call, name: &str, edit: Edit<'_>) -> Result<KnownTable, ApiError> {
     // A caller without the right must not wait for the turn, or learn anything from an error of `edit`.
     call.admin()?;
@@ -36,12 +37,16 @@ async fn decide(call: &Call, name: &str, edit: Edit<'_>) -> Result<KnownTable, A
         };
         let is_made = || call.node.map().modes.tables.get(&before.id) == after.as_ref();
         match call.node.change_keyspace(call.admin()?, change, Some(before.map.version)).await {
-            Ok(_) => return Ok(before),
-            Err(ChangeKeyspaceError::Conflict(_) | ChangeKeyspaceError::Unknown(_)) => {}
+            Ok(_) => {}
+            Err(ChangeKeyspaceError::Conflict(_) | ChangeKeyspaceError::Unknown(_)) => continue,
             Err(ChangeKeyspaceError::Invalid(invalid)) => return Err(invalid.into()),
-            Err(ChangeKeyspaceError::Failed(_)) if is_made() => return Ok(before),
+            Err(ChangeKeyspaceError::Failed(_)) if is_made() => {}
             Err(ChangeKeyspaceError::Failed(failure)) => return Err(failure.into()),
         }
+        return Ok(match after {
+            Some(schema) => KnownTable { schema, map: call.node.map(), ..before },
+            None => before,
+        });
     }
     Err(ErrorType::Throttling.with("Other changes of the cluster came first each time; nothing was changed"))
 }
@@ -50,14 +55,14 @@ pub async fn update(
     call: &Call,
     name: &str,
     edit: impl Fn(&mut Table) -> Result<(), ApiError> + Sync,
-) -> Result<(), ApiError> {
+) -> Result<KnownTable, ApiError> {
     let edited = |table: &Table| {
         let mut table = table.clone();
         edit(&mut table)?;
         table.validate()?;
         Ok(Some(table))
     };
-    decide(call, name, &edited).await.map(drop)
+    decide(call, name, &edited).await
 }
 
 /// `DeleteTable`. The table is gone at once, and the nodes free its disk space in the background.

@@ -8,7 +8,7 @@ use crate::frontend::dynamodb::error::{ApiError, ErrorType};
 
 /// `DescribeContinuousBackups`.
 pub async fn backups(name: String, call: Call) -> Result<Answer, ApiError> {
-    call.table(&name).await.map_err(|error| match error.kind {
+    call.newest_table(&name).await.map_err(|error| match error.kind {
         ErrorType::ResourceNotFound => ErrorType::TableNotFound.with(format!("Table not found: {name}")),
         _ => error,
     })?;

@@ -116,11 +116,12 @@ impl CreateTable {
             |what: &str| Err(ErrorType::ResourceInUse.with(format!("{what} already exists: {name}")));
         match (KnownTable::find(&call.node.map(), &name), result) {
             (Some(table), _) if table.schema.id == schema.id => Ok(table),
+            (_, Ok(_)) => Err(ErrorType::InternalServerError
+                .with("The table was created, and another request has deleted it")),
             (Some(_), _) => in_use("Table"),
             (None, Err(CreateKeyspaceError::Exists(_))) => in_use("A keyspace that is not a table"),
             (None, Err(CreateKeyspaceError::Invalid(invalid))) => Err(invalid.into()),
             (None, Err(CreateKeyspaceError::Failed(failure))) => Err(failure.into()),
-            (None, Ok(_)) => call.newest_table(&name).await,
         }
     }
 }

@@ -119,8 +119,7 @@ impl UpdateTable {
     }
 
     pub async fn run(self, call: Call) -> Result<Answer, ApiError> {
-        change::update(&call, &self.name, |table| self.apply(table)).await?;
-        let table = call.newest_table(&self.name).await?;
+        let table = change::update(&call, &self.name, |table| self.apply(table)).await?;
         Ok(Answer::of("TableDescription", description::of(&call, &table).await))
     }
 }

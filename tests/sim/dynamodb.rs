@@ -1,0 +1,155 @@
+//! DynamoDB tables that change while a node is cut off.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use quoral::proto::{UpdateKeyspaceRequest, cluster_client::ClusterClient};
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use crate::cluster::{Cluster, Setup, Weather};
+use crate::keyspaces::channel;
+
+const TABLE: &str = "orders";
+
+/// The HTTP status and the body.
+type Answer = (u16, Value);
+
+async fn post(node: &str, operation: &str, body: &str) -> Answer {
+    let mut stream = turmoil::net::TcpStream::connect((node, 8_000)).await.expect("connected");
+    let request = format!(
+        "POST / HTTP/1.1\r\nHost: {node}\r\nConnection: close\r\nX-Amz-Target: DynamoDB_20120810.{operation}\r\n\
+         Content-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    stream.write_all(request.as_bytes()).await.expect("sent");
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await.expect("received");
+    let (head, body) = answer.split_once("\r\n\r\n").expect("a whole answer");
+    let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
+    (status, serde_json::from_str(body).expect("JSON"))
+}
+
+/// Sends a request for the table. The cell gets the answer while the cluster runs.
+fn send(cluster: &mut Cluster, node: usize, operation: &'static str, mut body: Value) -> Rc<RefCell<Answer>> {
+    body["TableName"] = TABLE.into();
+    let answer = Rc::<RefCell<Answer>>::default();
+    let cell = answer.clone();
+    let node = cluster.hosts[node].name.clone();
+    cluster.client(&format!("call{}", cluster.now_ms()), async move {
+        cell.replace(post(&node, operation, &body.to_string()).await);
+    });
+    answer
+}
+
+fn call(cluster: &mut Cluster, node: usize, operation: &'static str, body: Value) -> Answer {
+    let answer = send(cluster, node, operation, body);
+    cluster.run_clients();
+    answer.take()
+}
+
+/// A request to the first node that must succeed.
+fn done(cluster: &mut Cluster, operation: &'static str, body: Value) -> Value {
+    let (status, body) = call(cluster, 0, operation, body);
+    assert_eq!(status, 200, "{operation}: {body}");
+    body
+}
+
+fn create_table(cluster: &mut Cluster) {
+    let definition = json!({
+        "KeySchema": [{ "AttributeName": "id", "KeyType": "HASH" }],
+        "AttributeDefinitions": [{ "AttributeName": "id", "AttributeType": "S" }],
+        "BillingMode": "PAY_PER_REQUEST",
+    });
+    done(cluster, "CreateTable", definition);
+}
+
+fn with_table() -> Cluster {
+    let weather = Weather { latency_min: 5, latency_max: 10, random_order: false, tick_ms: 2 };
+    let mut cluster = Cluster::new(Setup { serves_dynamodb: true, ..Setup::plain(1, &[0; 3], weather) });
+    cluster.until_ready(10_000);
+    create_table(&mut cluster);
+    cluster
+}
+
+fn key() -> Value {
+    json!({ "id": { "S": "a" } })
+}
+
+#[test]
+fn a_change_that_was_made_succeeds_although_the_other_nodes_die_at_once() {
+    apart!();
+    let cluster = &mut with_table();
+    let before = cluster.newest_map().version;
+    let answer = send(cluster, 0, "UpdateTable", json!({ "DeletionProtectionEnabled": true }));
+    while cluster.maps()[0].1.version == before {
+        assert!(!cluster.step(), "{answer:?}");
+    }
+    for node in [1, 2] {
+        cluster.crash(node, 0, false);
+    }
+    cluster.run_clients();
+    let (status, body) = answer.take();
+    assert_eq!(
+        (status, &body["TableDescription"]["DeletionProtectionEnabled"]),
+        (200, &json!(true)),
+        "{body}"
+    );
+}
+
+#[test]
+fn a_node_that_has_missed_a_replacement_shows_no_old_item_and_asks_for_a_retry() {
+    apart!();
+    let cluster = &mut with_table();
+    done(cluster, "PutItem", json!({ "Item": key() }));
+    cluster.cut_off(2);
+    done(cluster, "DeleteTable", json!({}));
+    create_table(cluster);
+    cluster.heal();
+    let mut answers = (0..200).map(|_| call(cluster, 2, "GetItem", json!({ "Key": key() })));
+    assert_eq!(answers.find(|(status, _)| *status != 503), Some((200, json!({}))));
+}
+
+#[test]
+fn a_table_that_is_being_restored_is_not_active_yet() {
+    apart!();
+    let cluster = &mut with_table();
+    let node = cluster.hosts[0].name.clone();
+    cluster.client("restore", async move {
+        let restoring = Some("backup".into());
+        let request = UpdateKeyspaceRequest { name: TABLE.into(), restoring, ..Default::default() };
+        ClusterClient::new(channel(&node)).update_keyspace(request).await.expect("closed");
+    });
+    cluster.run_clients();
+    assert_eq!(done(cluster, "DescribeTable", json!({}))["Table"]["TableStatus"], "CREATING");
+    done(cluster, "DescribeContinuousBackups", json!({}));
+    let (_, error) = call(cluster, 0, "PutItem", json!({ "Item": key() }));
+    assert_eq!(error["__type"], "com.amazonaws.dynamodb.v20120810#ResourceNotFoundException");
+}
+
+#[test]
+fn a_node_that_has_missed_the_end_of_a_ttl_deletes_nothing() {
+    apart!();
+    const ITEMS: usize = 20;
+    const LIFE_SECONDS: u64 = 6;
+    let cluster = &mut with_table();
+    let set_ttl = |cluster: &mut Cluster, is_enabled: bool| {
+        let specification = json!({ "AttributeName": "ends", "Enabled": is_enabled });
+        done(cluster, "UpdateTimeToLive", json!({ "TimeToLiveSpecification": specification }));
+    };
+    set_ttl(cluster, true);
+    let created_ms = cluster.newest_map().modes.tables.values().next().expect("a table").created_ms;
+    let ends = (created_ms.0 / 1_000 + LIFE_SECONDS).to_string();
+    for id in 0..ITEMS {
+        done(cluster, "PutItem", json!({ "Item": { "id": { "S": id.to_string() }, "ends": { "N": ends } } }));
+    }
+    cluster.cut_off(2);
+    set_ttl(cluster, false);
+    cluster.run_for(LIFE_SECONDS * 1_000);
+    cluster.heal();
+    cluster.run_for(3_000);
+    assert_eq!(done(cluster, "Scan", json!({}))["Count"], ITEMS);
+
+    set_ttl(cluster, true);
+    assert!((0..100).any(|_| done(cluster, "Scan", json!({}))["Count"] == 0), "the items were never due");
+}
