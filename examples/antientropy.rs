@@ -113,7 +113,7 @@ fn rebuild(records: &[(Vec<u8>, [u8; 16])]) {
     let mut rounds = Vec::new();
     for _ in 0..ROUNDS {
         let mut forest = Forest::default();
-        records.iter().for_each(|(key, _)| forest.written_blindly(key));
+        records.iter().for_each(|(key, _)| forest.written_over_damage(key));
         let began = Instant::now();
         while forest.health().in_rebuild > 0 {
             forest.rebuild(Mono(0), &storage, &of, 100_000).expect("memory");

@@ -29,8 +29,10 @@ def compare_sizes(run: Run, large: Cluster, small: Cluster) -> None:
         print(f"=> fill, {name}: {filled[name]}; {files.describe(cluster.data(1))}")
     print(f"=> fill, mean CPU: ratio {filled['large'].cpu_us / filled['small'].cpu_us:.2f}")
     for title, pattern in (("overwrites", "random"), ("new keys", "new")):
-        options = ["--pattern", pattern, "--value-bytes", value_bytes]
-        turns = take_turns(title, clusters, run.rounds or 4, run.seconds or 5, "put", options)
+        options = ["--pattern", pattern, "--value-bytes", value_bytes, "--warmup", 0]
+        # Blind writes leave work for later. So no turn has an uncounted warm-up, and the first one inherits such work too.
+        take_turns(f"warm-up of {title}", clusters, 1, run.seconds or 10, "put", options)
+        turns = take_turns(title, clusters, run.rounds or 4, run.seconds or 10, "put", options)
         many, few = map(mean_cpu_us, turns.values())
         print(f"=> {title}, mean CPU µs: large {many:.1f}, small {few:.1f}; ratio {many / few:.2f}")
     for name, cluster in clusters.items():

@@ -13,8 +13,10 @@
 //! key is counted when the rebuild gets there: if a step is reading, the write's digest replaces what the step has found.
 //!
 //! Invariants:
-//! 1. If a region is not being rebuilt, its sums are those of exactly the records that are stored.
-//! 2. A stored region has the sums after its last write, or says that it is in doubt.
+//! 1. If a region is not being rebuilt, its sums are those of exactly the stored records, and of the versions that its debts name
+//!    (`debts.rs`). Each of these is older than the stored version of its key. So equal sums still mean equal records, unless that
+//!    version was purged meanwhile, which needs all replicas to have had it.
+//! 2. A stored region has the sums after its last write and no debts, or says that it is in doubt.
 //! 3. If any region of a tree is being rebuilt, no sums of that tree are given to anybody.
 //!
 //! The forest does not know what a record is: its caller says what the digest of a stored value is.
@@ -25,6 +27,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::debts::{Debt, Debts, Payment, Replaced};
 use super::rebuild::RebuildStep;
 use super::region_set::RegionSet;
 use super::tree::{REGION_BITS, RecordFingerprint, Region, Salt, Sum, Tree, TreeNode};
@@ -136,6 +139,7 @@ pub struct Forest {
     with_damage: BTreeSet<(TreeId, u8)>,
     rebuild: Option<Rebuild>,
     is_stalled: bool,
+    debts: Debts,
 }
 
 fn split(storage_key: &[u8]) -> Option<(TreeId, u16)> {
@@ -192,12 +196,9 @@ impl Forest {
     pub fn written(&mut self, now: Mono, storage_key: &[u8], change: HashedChange) {
         let Some((tree_id, slot)) = split(storage_key) else { return };
         let number = Region::of_slot(slot);
-        if self.in_doubt.insert(tree_id, number) {
-            self.to_store.push_back((now, tree_id, number));
-        }
-        self.check_invariants();
+        self.store_later(now, tree_id, number);
         let fingerprint = change.after.map(|(_, fingerprint)| fingerprint);
-        if self.in_rebuild.contains(&(tree_id, number)) && !self.is_counted(tree_id, number, storage_key) {
+        if !self.is_counted(tree_id, number, storage_key) {
             if let Some(rebuild) = self.rebuild.as_mut().filter(|rebuild| rebuild.at == (tree_id, number)) {
                 rebuild.written.insert(storage_key.to_vec(), fingerprint);
             }
@@ -207,9 +208,58 @@ impl Forest {
         region.change(slot, change.before, fingerprint);
     }
 
+    fn store_later(&mut self, now: Mono, tree_id: TreeId, number: u8) {
+        if self.in_doubt.insert(tree_id, number) {
+            self.to_store.push_back((now, tree_id, number));
+        }
+        self.check_invariants();
+    }
+
+    pub fn debts(&self) -> &Debts {
+        &self.debts
+    }
+
+    /// Whether a write of this key may leave a debt. A region that has damage, or is rebuilt and may have some, can lack the version that the
+    /// debt would name.
+    pub fn may_owe(&self, storage_key: &[u8]) -> bool {
+        let Some((tree_id, slot)) = split(storage_key) else { return false };
+        let region = (tree_id, Region::of_slot(slot));
+        self.debts.has_room(tree_id)
+            && !self.with_damage.contains(&region)
+            && !self.in_rebuild.contains(&region)
+    }
+
+    /// Notes the debt of a write that [`Forest::written`] has just heard of as if its key were new. Both need the same hold of the lock.
+    pub fn owe(&mut self, now: Mono, debt: Debt) {
+        let Some((tree_id, slot)) = split(&debt.storage_key) else { return };
+        if self.is_counted(tree_id, Region::of_slot(slot), &debt.storage_key) {
+            self.debts.add(now, tree_id, debt);
+        }
+    }
+
+    /// Subtracts the replaced versions, as far as their debts are still open. A region with debts is stored as "in doubt" already.
+    pub fn pay(&mut self, now: Mono, tree_id: TreeId, payments: &[Payment]) {
+        for Payment { debt, replaced } in self.debts.close(now, tree_id, payments) {
+            let slot = debt.slot();
+            let number = Region::of_slot(slot);
+            self.store_later(now, tree_id, number);
+            match *replaced {
+                Replaced::Nothing => {}
+                Replaced::Record(fingerprint) => {
+                    self.trees.entry(tree_id).or_default().region_mut(number).change(
+                        slot,
+                        Some(fingerprint),
+                        None,
+                    );
+                }
+                Replaced::Unreadable => self.doubt(tree_id, number),
+            }
+        }
+    }
+
     /// Notes that a record was replaced whose old digest is not known. So the sums of its region can't be
     /// updated, and the region must be rebuilt.
-    pub fn written_blindly(&mut self, storage_key: &[u8]) {
+    pub fn written_over_damage(&mut self, storage_key: &[u8]) {
         let Some((tree_id, slot)) = split(storage_key) else { return };
         self.doubt(tree_id, Region::of_slot(slot));
     }
@@ -267,10 +317,11 @@ impl Forest {
         assert!(is_known, "the sums of a whole region are replaced by those of a part");
     }
 
-    /// Whether the rebuild of a region has passed this key.
+    /// Whether the sums include this key: its region needs no rebuild, or the rebuild has passed it.
     fn is_counted(&self, tree_id: TreeId, number: u8, storage_key: &[u8]) -> bool {
         let rebuild = self.rebuild.as_ref().filter(|rebuild| rebuild.at == (tree_id, number));
-        rebuild.is_some_and(|rebuild| storage_key < rebuild.next.as_slice())
+        !self.in_rebuild.contains(&(tree_id, number))
+            || rebuild.is_some_and(|rebuild| storage_key < rebuild.next.as_slice())
     }
 
     /// Continues to rebuild regions, for a caller that has the storage to itself. Reads up to `most` records.
@@ -341,6 +392,7 @@ impl Forest {
         self.is_stalled = next.is_none() && !self.in_rebuild.is_empty();
         let (tree_id, number) = *next?;
         *self.trees.entry(tree_id).or_default().region_mut(number) = Region::default();
+        self.debts.cancel(tree_id, |region| region == number);
         let (from, end) = schema::slot_range(tree_id.partition, tree_id.keyspace, Region::slots(number));
         Some(Rebuild { at: (tree_id, number), next: from, end, written: BTreeMap::new() })
     }
@@ -355,8 +407,8 @@ impl Forest {
             let key = schema::region_key(tree_id.partition, tree_id.keyspace, *number);
             let region = self.trees.get(tree_id).and_then(|tree| tree.region(*number));
             match region.filter(|region| region.items() > 0) {
-                // The next start must find the damage again, or it would take these sums for complete.
-                _ if self.with_damage.contains(&(*tree_id, *number)) => {
+                // The next start knows neither the damage nor the debts, and would take these sums for exact.
+                _ if !self.is_exact(*tree_id, *number) => {
                     batch.writes.push(StoredRegion::InDoubt.write(key));
                 }
                 Some(region) => batch.writes.push(StoredRegion::Whole(region.clone()).write(key)),
@@ -365,6 +417,10 @@ impl Forest {
             count += 1;
         }
         (batch, count)
+    }
+
+    fn is_exact(&self, tree_id: TreeId, number: u8) -> bool {
+        !self.with_damage.contains(&(tree_id, number)) && !self.debts.are_in(tree_id, number)
     }
 
     /// Notes that the batch of [`Forest::store`] was written. `count` is the number of regions in that batch.
@@ -382,6 +438,7 @@ impl Forest {
         let tree_ids: BTreeSet<TreeId> = self.trees.keys().chain(self.in_doubt.trees()).copied().collect();
         for tree_id in tree_ids.into_iter().filter(|tree_id| is_gone(*tree_id)) {
             self.trees.remove(&tree_id);
+            self.debts.cancel(tree_id, |_| true);
             self.in_doubt.remove_tree(tree_id);
             self.in_rebuild.retain(|(p, _)| *p != tree_id);
             self.to_store.retain(|(_, p, _)| *p != tree_id);
@@ -415,9 +472,9 @@ impl Forest {
         self.is_whole(tree_id).then(|| self.trees.get(&tree_id).map_or(Sum::default(), |tree| tree.sum(node)))
     }
 
-    /// The sum of the leaf that has this slot; `None` if it may leave out a stored record.
+    /// The sum of the leaf that has this slot; `None` if it may leave out a stored record, or count a replaced one.
     pub fn complete_leaf(&self, tree_id: TreeId, slot: u16) -> Option<Sum> {
-        if self.with_damage.contains(&(tree_id, Region::of_slot(slot))) {
+        if !self.is_exact(tree_id, Region::of_slot(slot)) {
             return None;
         }
         self.sum(tree_id, TreeNode::leaf_of(slot))
@@ -433,10 +490,10 @@ impl Forest {
         Some(node.children().map(|child| tree.map_or(Sum::default(), |tree| tree.sum(child))).collect())
     }
 
-    /// A checksum of the keys and versions of all records; `None` while a region is being rebuilt.
+    /// A checksum of the keys and versions of all records; `None` while a region is being rebuilt or has debts.
     pub fn total(&self) -> Option<Sum> {
         let roots = self.trees.values().map(|tree| tree.sum(TreeNode::ROOT));
-        self.in_rebuild.is_empty().then(|| roots.fold(Sum::default(), Sum::and))
+        (self.in_rebuild.is_empty() && self.debts.is_empty()).then(|| roots.fold(Sum::default(), Sum::and))
     }
 
     /// The ids of all trees that this node has.

@@ -125,7 +125,7 @@ proptest! {
                     let mut batch = Batch { writes: forest.before_write(&key(k)).into_iter().collect() };
                     batch.put(key(k), digest(v).0);
                     storage.write(&batch).expect("written");
-                    forest.written_blindly(&key(k));
+                    forest.written_over_damage(&key(k));
                 }
                 Step::Sync => storage.sync().expect("synced"),
                 Step::Store(most) => store(&mut forest, &storage, most),
@@ -239,7 +239,7 @@ fn a_leaf_that_leaves_out_a_damaged_record_is_not_complete_after_a_restart_eithe
     batch.put(key(0), &b"junk"[..]);
     storage.write(&batch).expect("written");
     let mut forest = Forest::default();
-    forest.written_blindly(&key(0));
+    forest.written_over_damage(&key(0));
     for _ in 0..2 {
         rebuild_all(&mut forest, &storage);
         assert!(forest.is_whole(tree_id));

@@ -69,6 +69,7 @@ pub mod scan;
 pub mod scrub;
 pub mod sealed;
 pub mod stamp_cache;
+pub mod stamp_ceilings;
 pub mod stamp_warm_up;
 pub mod stored;
 pub mod sweep;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::span::Span;
 use super::upkeep::Upkeep;
-use super::{Batch, Peeked, PreparedTable, Reach, StorageError, Visit, Write};
+use super::{Batch, DeferredPeek, Peeked, PreparedTable, Reach, StorageError, Visit, Write};
 use crate::types::disk::DiskSpace;
 use crate::types::time::Mono;
 
@@ -77,6 +77,11 @@ pub trait Engine: Send + Sync {
             Reach::Disk => self.read(key)?,
         };
         Ok(value.map(Peeked::Value))
+    }
+
+    /// Does what [`super::Storage::defer_peek`] does, for any key.
+    fn defer_read(&self) -> Option<DeferredPeek> {
+        None
     }
 
     /// Does what [`super::Storage::scan`] does.

@@ -24,7 +24,9 @@ use parking_lot::Mutex;
 
 use super::span::Span;
 use super::upkeep::{CheckedFiles, HeadOf, LostRange, Upkeep};
-use super::{Batch, KeyValue, Peeked, PreparedTable, Reach, Storage, StorageError, Write, is_empty_range};
+use super::{
+    Batch, DeferredPeek, KeyValue, Peeked, PreparedTable, Reach, Storage, StorageError, Write, is_empty_range,
+};
 
 /// How many entries a scan copies at a time under the lock. The visitor runs without the lock, so it may use
 /// the storage.
@@ -58,6 +60,7 @@ struct State {
     syncs: u64,
     busy_every: Option<u64>,
     tries: u64,
+    defers_peeks: bool,
     /// The index is the id of the loss.
     losses: Vec<Loss>,
     head_of: Option<HeadOf>,
@@ -143,6 +146,11 @@ impl MemoryStorage {
     /// Makes one in `tries` calls of [`Storage::try_write`] and [`Storage::get_cached`] give up, as if it would have to wait for a disk.
     pub fn set_busy_every(&self, tries: u64) {
         self.state.lock().busy_every = Some(tries);
+    }
+
+    /// Makes [`Storage::defer_peek`] work, as if the data were too large for the caches.
+    pub fn set_defers_peeks(&self) {
+        self.state.lock().defers_peeks = true;
     }
 
     /// The number of batches that a crash could lose now.
@@ -281,6 +289,14 @@ impl Storage for MemoryStorage {
         let head_of = self.state.lock().head_of.filter(|_| value.len().is_multiple_of(2));
         let head = head_of.and_then(|head_of| head_of(key, &value)).map(<[u8]>::to_vec);
         Ok(Some(head.map_or(Peeked::Value(value), Peeked::Head)))
+    }
+
+    fn defer_peek(&self, key: &[u8]) -> Option<DeferredPeek> {
+        if !self.state.lock().defers_peeks {
+            return None;
+        }
+        let found = self.peek(key, Reach::Disk).ok()?;
+        Some(Box::new(move |_, _| Ok(found.clone())))
     }
 
     fn scan(

@@ -125,6 +125,10 @@ pub enum Peeked {
     Value(Vec<u8>),
 }
 
+/// Does what [`Storage::peek`] would have done at the time of [`Storage::defer_peek`]. It must be given the same key. Until it is dropped,
+/// it keeps the files of that time on the disk.
+pub type DeferredPeek = Box<dyn Fn(&[u8], Reach) -> Result<Option<Peeked>, StorageError> + Send + Sync>;
+
 /// Writes that are in a file already, and don't count yet. Only the storage that has made it knows what is inside. To drop it deletes
 /// the file.
 pub type PreparedTable = Box<dyn Any + Send + Sync>;
@@ -150,6 +154,13 @@ pub trait Storage: Send + Sync {
             Reach::Disk => self.get(key)?,
         };
         Ok(value.map(Peeked::Value))
+    }
+
+    /// Lets the caller find out later what `key` has now, and reads nothing yet. Nothing may write the key during this call. Returns
+    /// `None` if the storage can't do that, or if it is cheap to read the key at once.
+    fn defer_peek(&self, key: &[u8]) -> Option<DeferredPeek> {
+        let _ = key;
+        None
     }
 
     /// Calls `visit` with each key and value between `from` and `to`, in byte order, or backwards if

@@ -15,6 +15,8 @@ pub struct RepairMetrics {
     pub tree_bytes: Gauge<u64, AtomicU64>,
     /// Regions of Merkle trees that must be rebuilt.
     pub tree_rebuilds: Gauge<u64, AtomicU64>,
+    /// Writes that were stored without a read of the old record (`src/node/store/blind.rs`).
+    pub blind_writes: Counter,
     /// Merkle trees that were compared with those of another node.
     pub compared: Counter,
     /// Merkle trees that were compared with those of another node, and were equal.
@@ -65,6 +67,10 @@ impl RepairMetrics {
             "tombstones_purged",
             "Deleted and expired records that were purged, counted on their first home replica",
         );
+        let blind_writes = counter(
+            "blind_writes",
+            "Writes that were stored without reading the old record. The Merkle tree is corrected some seconds later",
+        );
         let mut gauge = |name: &str, help: &str| {
             let gauge = Gauge::default();
             registry.register(name, help, gauge.clone());
@@ -80,6 +86,7 @@ impl RepairMetrics {
             received_in_vain,
             sent,
             tombstones_purged,
+            blind_writes,
             tombstones_waiting: gauge(
                 "tombstones_waiting",
                 "Deleted and expired records that could be purged and wait for a replica, counted on their \

@@ -18,6 +18,7 @@ mod aside;
 mod backup;
 mod bad_input;
 mod batch;
+mod blind_writes;
 mod cas;
 mod cli;
 mod client;

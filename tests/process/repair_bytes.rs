@@ -68,7 +68,7 @@ fn record_bytes() -> u64 {
 
 /// Runs a request for each key, in batches that are spread over some nodes. All must succeed. What a busy
 /// node refuses is sent again after the delay that the node asks for.
-async fn batches(
+pub async fn batches(
     at: &[SocketAddr],
     keys: Range<u32>,
     request: impl Fn(u32) -> batch_item::Request + Clone + Send + 'static,
@@ -139,7 +139,7 @@ fn repair(at: SocketAddr, keyspace: &str) -> Value {
 }
 
 /// Asserts that all replicas are equal, so that a repair has nothing to do.
-fn assert_equal(at: SocketAddr, keyspace: &str) -> Value {
+pub fn assert_equal(at: SocketAddr, keyspace: &str) -> Value {
     let told = repair(at, keyspace);
     assert_eq!((number(&told, "sent"), &told["equal"]), (0, &told["trees"]), "{told}");
     told

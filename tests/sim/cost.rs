@@ -142,7 +142,7 @@ fn a_large_value_is_copied_as_often_as_before() {
     let base = bytes_for_large_values(few, few, few);
     let copies = |bytes: u64| (bytes - base) as f64 / (many - few) as f64 / LARGE_BYTES as f64;
     assert_near(&[
-        ("copies of a large put", copies(bytes_for_large_values(many, few, few)), 18.8),
+        ("copies of a large put", copies(bytes_for_large_values(many, few, few)), 17.8),
         ("copies of a large get", copies(bytes_for_large_values(few, many, few)), 7.0),
         ("copies of a scan for one row", copies(bytes_for_large_values(few, few, many)), 13.8),
     ]);

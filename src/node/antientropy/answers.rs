@@ -33,6 +33,7 @@ impl OwnTrees {
     /// Compares the roots of trees. If the asking node had an exchange in progress, it has ended.
     pub fn compare_roots(&self, from: NodeId, map: &ClusterMap, request: &CompareRoots) -> RootsCompared {
         self.leave(from);
+        self.committer.pay_debts_of(request.0.iter().map(|root| root.tree));
         let damaged_trees = self.committer.damaged_trees();
         let mut compared = RootsCompared::default();
         self.committer.with_forest(|forest| {

@@ -75,6 +75,8 @@ impl OwnTrees {
         node: TreeNode,
         salt: Salt,
     ) -> Result<Option<Vec<u64>>, StorageError> {
+        // Each leaf with a debt would differ, and all its records would be listed.
+        self.committer.pay_debts_of([tree]);
         let kept = |tree, node| self.committer.with_forest(|forest| kept_children(forest)(tree, node));
         self.with_records(false, |records| children_of(&kept, records, tree, node, salt))
     }

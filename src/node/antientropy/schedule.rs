@@ -370,6 +370,8 @@ impl Repairs {
             of.iter().map(|tree| tree.tree).filter(|tree| self.shares(peer, *tree)).collect();
         let trees = self.parts.trees.clone();
         let roots = self.parts.mode.run_apart(move || {
+            // Otherwise a root would change without a write, and `prove` would take that for the reason of a difference.
+            trees.committer.pay_debts_of(of.iter().copied());
             trees.committer.with_forest(|forest| {
                 let root =
                     |tree: TreeId| trees.root(forest, tree).map(|(sum, items)| TreeRoot { tree, sum, items });

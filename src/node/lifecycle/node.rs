@@ -62,7 +62,7 @@ use crate::node::service::standing::OwnStanding;
 use crate::node::service::users::keep_lock;
 use crate::node::service::workers::OwnWorkers;
 use crate::node::store::interval::sync_at_intervals;
-use crate::node::store::{Committer, trees, warm_up};
+use crate::node::store::{Committer, blind, trees, warm_up};
 use crate::rebalance::position;
 use crate::replica::last_purge;
 use crate::ring::founding::FOUNDING_MAP;
@@ -372,6 +372,7 @@ impl Node {
         node.tasks.spawn("range healer", heal_lost_ranges(scrubber.clone()));
         node.tasks.spawn("scrubber", scrubber.scrub());
         node.tasks.spawn("trees", trees::tend(core.committer.clone(), core.metrics.clone(), core.env.commit));
+        node.tasks.spawn("tree debts", blind::pay_debts(core.committer.clone(), core.env.commit));
         node.tasks.spawn("stamp cache", warm_up::run(core.committer.clone(), core.env.commit));
         let report = report::run(node.service.clone(), core.clock.clone(), core.metrics.clone());
         node.tasks.spawn("report", report);

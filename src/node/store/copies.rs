@@ -113,7 +113,7 @@ impl Writer {
                     || (*origin == Origin::Copy && canary::is_on(Canary::RepairUnlisted));
                 let write = if is_unlisted { Self::write_unlisted } else { Self::write_records };
                 let record = change.map(|change| (&storage_key[..], HashedChange::of(storage_key, change)));
-                write(self, record.as_slice(), batch)?;
+                write(self, record.as_slice(), Vec::new(), batch)?;
             }
             _ => {}
         }

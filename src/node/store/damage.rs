@@ -168,7 +168,7 @@ impl Writer {
             let mut minter = self.minter.lock();
             mint::mint_onto(None, &mut minter, self.clock.wall(), &write)
         };
-        let minted = self.write_minted(&write.storage_key, minted.map_err(mint_cause)?)?;
+        let minted = self.write_minted(&write.storage_key, minted.map_err(mint_cause)?, None)?;
         assert!(minted.stamp >= since, "what has arrived since the damage would win against the new write");
         let KeyText { keyspace, key, sort } = self.key_text(&write.storage_key);
         tracing::warn!(keyspace, key, sort, "a new write replaced a damaged record without any copy");
@@ -227,7 +227,7 @@ impl Writer {
         // rebuilt.
         writes.splice(0..0, forest.before_write(storage_key));
         self.write(&Batch { writes })?;
-        forest.written_blindly(storage_key);
+        forest.written_over_damage(storage_key);
         drop(forest);
         self.metrics.scrub.quarantined.inc();
         self.show_waiting();

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::Committer;
 use super::job::{IncomingPage, Job};
 use super::writer::Writer;
+use crate::antientropy::debts::Debt;
 use crate::feed::entry::{Entry, FeedKey, Gap, JournalId, Pointer};
 use crate::ring::layout::ClusterMap;
 use crate::storage::{Batch, schema};
@@ -79,20 +80,21 @@ impl Writer {
         change: Option<Change>,
     ) -> Result<(), Cause> {
         let record = change.map(|change| (storage_key, HashedChange::of(storage_key, change)));
-        self.write_records(record.as_slice(), batch)
+        self.write_records(record.as_slice(), Vec::new(), batch)
     }
 
     /// Writes a batch that has several records in it, with the entries that their feeds need. `records` must be in the batch's order.
     pub(super) fn write_records(
         &self,
         records: &[(&[u8], HashedChange)],
+        debts: Vec<Debt>,
         batch: &mut Batch,
     ) -> Result<(), Cause> {
         let entries = {
             let copies = self.copies.lock();
             records.iter().filter_map(|(key, change)| entry_of(copies.map(), key, change)).collect()
         };
-        self.append(entries, batch, |batch| self.write_unlisted(records, batch))
+        self.append(entries, batch, |batch| self.write_unlisted(records, debts, batch))
     }
 
     /// Must come before the records, because a crash may keep only the first writes.

@@ -26,6 +26,7 @@
 //! - [`warm_up`] fills the stamp cache after a start, unless [`stamp_file`] has kept it.
 //! - [`drops`] removes whole trees.
 //! - [`trees`] stores and rebuilds the Merkle trees.
+//! - [`blind`] corrects the Merkle trees after writes that have read nothing.
 //! - [`disks`] knows which disks are full.
 //! - [`flusher`] moves writes from the commit log to the storage engine.
 //! - [`compactor`] frees the disk space of deleted data.
@@ -37,6 +38,7 @@
 //! - After a failed sync the node acknowledges nothing any more, until it is restarted.
 
 mod attempt;
+pub mod blind;
 mod commit_thread;
 pub mod compactor;
 mod copies;

@@ -15,11 +15,13 @@
 use std::slice;
 
 use super::attempt;
+use super::blind::Blind;
 use super::disks::{CHECKED_TWICE_BYTES, has_room_for};
 use super::group::Group;
 use super::job::{OfferedWrite, VoteTo};
 use super::offer_batch::OfferBatch;
 use super::writer::{Writer, load_cause, storage_cause};
+use crate::antientropy::debts::Debt;
 use crate::quorum::consent::{Answer, Kind, Known, Standing};
 use crate::replica::request_memory::Location;
 use crate::replica::request_packs::Testimony;
@@ -52,11 +54,24 @@ struct Facts {
     cached: Option<LwwOrder>,
 }
 
+/// What is stored for the key of an offer.
+#[derive(Default)]
+struct StoredVersion {
+    /// `None` if there is no record. A vote treats an older record like none, so this is also `None` before a blind write.
+    order: Option<LwwOrder>,
+    /// Whether the record is a version of the offered write.
+    holds_the_write: bool,
+    /// What the write leaves if it is blind.
+    debt: Option<Debt>,
+}
+
 /// What the votes of a batch will change.
 struct Changes<'a> {
     batch: Batch,
     /// The records that `batch` replaces, by their storage keys.
     records: Vec<(&'a [u8], HashedChange)>,
+    /// One for each of these records that is written blindly.
+    debts: Vec<Debt>,
     /// The request ids and stamps that this node must remember from now on. They are not in `batch` yet.
     outcomes: Vec<RememberedRequest>,
     /// The open consents that differ after the votes.
@@ -127,6 +142,7 @@ impl Writer {
         let mut changes = Changes {
             batch: Batch { writes: Vec::with_capacity(writes.len() + 1) },
             records: Vec::with_capacity(writes.len()),
+            debts: Vec::new(),
             outcomes: Vec::with_capacity(writes.len()),
             consents: Vec::new(),
         };
@@ -135,13 +151,13 @@ impl Writer {
             votes.push(self.decide(write, facts, &mut changes)?);
         }
 
-        let Changes { mut batch, records, outcomes, consents } = changes;
+        let Changes { mut batch, records, debts, outcomes, consents } = changes;
         let _in_order = self.order.lock();
         if !outcomes.is_empty() {
             self.remember(&outcomes, Testimony::Sure, &mut batch);
         }
         if !batch.is_empty() {
-            self.write_records(&records, &mut batch)?;
+            self.write_records(&records, debts, &mut batch)?;
         }
         if !consents.is_empty() {
             let mut offers = self.offers.lock();
@@ -178,7 +194,8 @@ impl Writer {
             return Err(Cause::Overloaded(RETRY_DELAY));
         }
         let before = known.clone();
-        let (record, holds_the_write) = self.stored_version(write, &known, cached)?;
+        let StoredVersion { order: record, holds_the_write, debt } =
+            self.stored_version(write, &known, cached)?;
         let record_stamp = record.map(|(stamp, _)| stamp).unwrap_or_default();
         let vote =
             known.vote(*offer, *offerer, &Standing { record: record_stamp, holds_the_write, ..standing });
@@ -189,6 +206,7 @@ impl Writer {
             && let Some(change) = version.replace_older(storage_key, record, &mut changes.batch)
         {
             changes.records.push((storage_key, change));
+            changes.debts.extend(debt);
         }
         let newly_counted = known.counted.filter(|_| known.counted != before.counted);
         if let Some(stamp) = newly_counted {
@@ -224,20 +242,26 @@ impl Writer {
             .max_by_key(|outcome| outcome.stamp))
     }
 
-    /// The version that is stored for the key of an offer, and whether it belongs to the same write.
     fn stored_version(
         &self,
         write: &OfferedWrite,
         known: &Known,
         cached: Option<LwwOrder>,
-    ) -> Result<(Option<LwwOrder>, bool), Cause> {
-        let previous = stored::previous(&*self.storage, &write.storage_key, cached).map_err(storage_cause)?;
+    ) -> Result<StoredVersion, Cause> {
         // The stamp cache and the heads have no request ids. A record of this write would have been counted, or be hidden by a firm consent.
         let may_hold_the_write = known.counted.is_some() || !known.firm.is_empty();
+        if cached.is_none()
+            && !may_hold_the_write
+            && let Some(Blind { ceiling, debt }) = self.blind(&write.storage_key)
+            && write.offer.stamp > ceiling
+        {
+            return Ok(StoredVersion { debt: Some(debt), ..StoredVersion::default() });
+        }
+        let previous = stored::previous(&*self.storage, &write.storage_key, cached).map_err(storage_cause)?;
         if let Previous::Version(order) = previous
             && !may_hold_the_write
         {
-            return Ok((Some(order), false));
+            return Ok(StoredVersion { order: Some(order), ..StoredVersion::default() });
         }
         let found = previous.load(&*self.storage, &write.storage_key).map_err(|error| {
             if let stored::LoadError::Damaged(_) = error {
@@ -247,8 +271,12 @@ impl Writer {
             load_cause(&error)
         })?;
         match found.map(|found| found.record) {
-            None => Ok((None, false)),
-            Some(Record::Lww(version)) => Ok((Some(version.order()), version.request == Some(write.id))),
+            None => Ok(StoredVersion::default()),
+            Some(Record::Lww(version)) => Ok(StoredVersion {
+                order: Some(version.order()),
+                holds_the_write: version.request == Some(write.id),
+                debt: None,
+            }),
             Some(Record::Siblings(_) | Record::Cas(_)) => {
                 Err(Cause::Storage("the stored record is no `lww` record".into()))
             }

@@ -12,7 +12,7 @@
 //!    before the record is there, and delete that entry.
 //! 3. The tree counts a record of the table exactly if no other write hides it.
 //!
-//! Caveat: the stamp cache does not hear of these records, so the first overwrite of each reads its head.
+//! Caveat: the stamp cache does not hear of these records, so the first overwrite of each needs its head.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -88,6 +88,7 @@ impl Writer {
                     let key = &page.records[position].storage_key;
                     if hidden.binary_search(key).is_err() {
                         forest.written(began, key, change);
+                        self.ceilings.lock().raise(key, page.records[position].record.stamp());
                         stored.push(position);
                     }
                 }

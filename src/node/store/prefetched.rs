@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use super::attempt;
 use crate::storage::upkeep::Upkeep;
-use crate::storage::{Batch, Peeked, PreparedTable, Reach, Storage, StorageError, Visit};
+use crate::storage::{Batch, DeferredPeek, Peeked, PreparedTable, Reach, Storage, StorageError, Visit};
 use crate::types::disk::DiskSpace;
 
 /// The results of gets and peeks, by key.
@@ -59,6 +59,11 @@ impl Storage for Prefetched {
             return attempt::step(|| self.storage.peek(key, Reach::Memory));
         }
         self.known(key).map_or_else(|| self.storage.peek(key, reach), Ok)
+    }
+
+    fn defer_peek(&self, key: &[u8]) -> Option<DeferredPeek> {
+        let is_prefetched = attempt::may_wait() && self.values.lock().contains_key(key);
+        if is_prefetched { None } else { self.storage.defer_peek(key) }
     }
 
     fn add_table(&self, table: PreparedTable) -> Result<Option<Vec<Vec<u8>>>, StorageError> {

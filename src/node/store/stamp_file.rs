@@ -21,8 +21,9 @@ const FILE: &str = "stamps";
 pub(super) const KEYS_MIN: usize = 4_096;
 
 impl Committer {
-    /// Stores the regions that other nodes have written to during the drain. Call this after [`Committer::stop`], and sync then.
+    /// Stores the regions that other nodes have written to during the drain, or that had debts. Call this after [`Committer::stop`], and sync then.
     pub fn store_last_regions(&self) {
+        self.pay_all_debts();
         if let Err(cause) = self.writer().tend(true) {
             tracing::warn!(?cause, "the next start rebuilds some regions of the Merkle trees");
         }

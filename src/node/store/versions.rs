@@ -1,7 +1,9 @@
 //! What the writer does to make a new version (`src/replica/mint.rs`), and when other nodes may have it.
 
+use super::blind::Blind;
 use super::disks::CHECKED_TWICE_BYTES;
 use super::writer::{Writer, mint_cause, storage_cause};
+use crate::antientropy::debts::Debt;
 use crate::replica::mint::{self, Mint, MintError, Minted};
 use crate::replica::request_packs::Testimony;
 use crate::replica::stored::{self, LoadError, Previous};
@@ -9,6 +11,7 @@ use crate::storage::StorageError;
 use crate::types::error::Cause;
 use crate::types::limits::SIBLINGS_WARN;
 use crate::types::policy::{Conflicts, Durability};
+use crate::version::fingerprint::HashedChange;
 use crate::version::record::LwwOrder;
 
 impl Writer {
@@ -33,10 +36,18 @@ impl Writer {
         // Requests need the minter too, so it is not locked while the record is read.
         let key = &write.storage_key;
         let old = if write.conflicts == Conflicts::Lww && !write.stands_in {
-            match stored::previous(&*self.storage, key, self.cached_version(key)).map_err(storage_cause)? {
+            let cached = self.cached_version(key);
+            if cached.is_none()
+                && let Some(Blind { ceiling, debt }) = self.blind(key)
+            {
+                let write = &Mint { above: write.above.max(ceiling), ..write.clone() };
+                let minted = mint::mint_onto(None, &mut *minter()?, now, write).map_err(mint_cause)?;
+                return self.write_minted(key, minted, Some(debt));
+            }
+            match stored::previous(&*self.storage, key, cached).map_err(storage_cause)? {
                 Previous::Version(stored) => {
                     let minted = mint::mint_above(stored, &mut *minter()?, now, write);
-                    return self.write_minted(key, minted);
+                    return self.write_minted(key, minted, None);
                 }
                 previous => previous.load(&*self.storage, key).map_err(MintError::from),
             }
@@ -50,7 +61,7 @@ impl Writer {
         match minted {
             Err(MintError::Load(LoadError::Damaged(why))) => self.mint_onto_damaged(why, write),
             Err(error) => Err(mint_cause(error)),
-            Ok(minted) => self.write_minted(key, minted),
+            Ok(minted) => self.write_minted(key, minted, None),
         }
     }
 
@@ -66,13 +77,19 @@ impl Writer {
             && minted.dot.is_none_or(|dot| dot.actor.incarnation == self.minter.lock().incarnation_at_start())
     }
 
-    pub(super) fn write_minted(&self, storage_key: &[u8], mut minted: Minted) -> Result<Minted, Cause> {
+    pub(super) fn write_minted(
+        &self,
+        storage_key: &[u8],
+        mut minted: Minted,
+        debt: Option<Debt>,
+    ) -> Result<Minted, Cause> {
         // A fallback stores no record but a hint. It remembers the request together with that hint.
         if let Some(entry) = minted.entry.filter(|_| minted.change.is_some()) {
             self.remember(&[entry], Testimony::Unsure, &mut minted.batch);
         }
         let mut batch = std::mem::take(&mut minted.batch);
-        self.write_record(storage_key, &mut batch, minted.change)
+        let record = minted.change.map(|change| (storage_key, HashedChange::of(storage_key, change)));
+        self.write_records(record.as_slice(), Vec::from_iter(debt), &mut batch)
             .inspect_err(|_| self.minter.lock().forget_leases())?;
         if minted.versions > SIBLINGS_WARN {
             self.metrics.many_siblings.inc();

@@ -12,7 +12,7 @@
 //! 3. The metric of remembered request ids agrees with the storage, from the first job on.
 //! 4. Before a record is written, this node's clock is set forward to the stamp of the record, and the new
 //!    bound of the clock is written. So the clock is ahead of every stamp that the node has stored, even
-//!    after a restart. `src/replica/refill.rs` relies on that.
+//!    after a restart. `src/replica/refill.rs` and `blind.rs` rely on that.
 //! 5. A record is written only if its keyspace has not been dropped. To check that, the cluster map is read
 //!    after the job was taken from the queue. So nothing is written after the last sweep of a dropped
 //!    keyspace.
@@ -28,6 +28,7 @@ use tokio::sync::{Notify, watch};
 
 use super::attempt;
 use super::unsynced::Unsynced;
+use crate::antientropy::debts::Debt;
 use crate::antientropy::forest::Forest;
 use crate::canary::{self, Canary};
 use crate::node::host::env::Clock;
@@ -40,6 +41,7 @@ use crate::replica::quarantine::Quarantine;
 use crate::replica::refill::Refill;
 use crate::replica::request_memory::{self, RequestMemory};
 use crate::replica::stamp_cache::StampCache;
+use crate::replica::stamp_ceilings::StampCeilings;
 use crate::replica::stored::{self, LoadError};
 use crate::ring::layout::ClusterMap;
 use crate::ring::release::ReleaseLevel;
@@ -94,6 +96,7 @@ pub struct Writer {
     pub(super) quarantine: Mutex<Quarantine>,
     pub(super) copies: Mutex<PartitionCopies>,
     pub(super) stamps: Mutex<StampCache>,
+    pub(super) ceilings: Mutex<StampCeilings>,
     /// Wakes the task that does what the partition copies want.
     pub(super) copies_due: Notify,
     /// Records that can't be read and are not yet set aside.
@@ -185,6 +188,7 @@ impl Writer {
             order: Mutex::default(),
             offers: Mutex::new(offers),
             refill,
+            ceilings: Mutex::new(StampCeilings::new(minter.clock().bound())),
             minter: Mutex::new(minter),
             forest: Mutex::new(forest),
             quarantine: Mutex::new(quarantine),
@@ -255,9 +259,11 @@ impl Writer {
     }
 
     /// Writes a batch that has these records in it, in this order, and updates their Merkle trees. No feed hears of them.
+    /// Each record that is written blindly must have one of the `debts`.
     pub(super) fn write_unlisted(
         &self,
         records: &[(&[u8], HashedChange)],
+        debts: Vec<Debt>,
         batch: &mut Batch,
     ) -> Result<(), Cause> {
         if records.is_empty() {
@@ -281,6 +287,10 @@ impl Writer {
         let now = self.clock.mono();
         for (storage_key, change) in records {
             forest.written(now, storage_key, *change);
+        }
+        for debt in debts {
+            self.metrics.repair.blind_writes.inc();
+            forest.owe(now, debt);
         }
         Ok(())
     }
@@ -312,6 +322,7 @@ impl Writer {
         });
         if written.is_ok() {
             self.stamps.lock().note(batch);
+            self.ceilings.lock().note(batch);
             self.change_requests(|memory| memory.note(batch, growth, self.clock.mono()));
         }
         written

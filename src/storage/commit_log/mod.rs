@@ -50,7 +50,7 @@ use self::tables::{Table, Tables};
 use super::engine::{DiskEngine, Engine, Entry};
 use super::span::Span;
 use super::upkeep::Upkeep;
-use super::{Batch, Peeked, PreparedTable, Reach, Storage, StorageError, Visit};
+use super::{Batch, DeferredPeek, Peeked, PreparedTable, Reach, Storage, StorageError, Visit};
 use crate::types::disk::DiskSpace;
 use crate::types::time::Mono;
 
@@ -383,6 +383,12 @@ impl<E: Engine + ?Sized> Storage for Logged<E> {
             Some(written) => Ok(written.map(Peeked::Value)),
             None => self.engine.read_head(key, reach),
         }
+    }
+
+    fn defer_peek(&self, key: &[u8]) -> Option<DeferredPeek> {
+        // The log is asked first, because the key could move to the engine in between.
+        let is_logged = self.read_tables().get(key).is_some();
+        if is_logged { None } else { self.engine.defer_read() }
     }
 
     fn scan(

@@ -11,8 +11,9 @@ use crate::storage::upkeep::HeadOf;
 
 /// A file with fewer raw bytes is cheap to search, and stays in the caches. Tests must reach the limit.
 const FILE_BYTES_MIN: u64 = if cfg!(test) { 1_000 } else { 128 << 10 };
-/// A step ends when it has read this many raw bytes, or has looked at this many files.
-const STEP_BYTES: u64 = 64 << 20;
+/// A step ends when it has read this many raw bytes of old files, or has looked at this many files. New files don't count,
+/// because the companions would then fall behind a large merge. Tests must reach the limit.
+const STEP_BYTES: u64 = if cfg!(test) { 20_000 } else { 64 << 20 };
 const STEP_FILES: usize = 32;
 
 /// The companions that are open.
@@ -20,6 +21,8 @@ const STEP_FILES: usize = 32;
 pub(super) struct Companions {
     /// Until this is set, no companion is made or used.
     pub head_of: OnceLock<HeadOf>,
+    /// The greatest id of a file at the first step.
+    last_old_file: OnceLock<u64>,
     /// By the ids of the tables' files. `None` if it could not be made; the next start tries again.
     open: RwLock<HashMap<u64, Option<Arc<Companion>>, foldhash::fast::RandomState>>,
 }
@@ -38,6 +41,7 @@ impl Companions {
     pub fn step(&self, files: &[Arc<TableFile>], disk: &Disk) -> bool {
         let Some(head_of) = self.head_of.get() else { return false };
         let live: HashSet<u64> = files.iter().map(|file| file.info.id).collect();
+        let last_old_file = *self.last_old_file.get_or_init(|| live.iter().copied().max().unwrap_or(0));
         // To drop a companion deletes its file, so that happens without the lock.
         let gone: Vec<_> = self.open.write().extract_if(|id, _| !live.contains(id)).collect();
         drop(gone);
@@ -53,7 +57,9 @@ impl Companions {
                 Some(companion) => Some(companion),
                 None if !has_room => continue,
                 None => {
-                    read_bytes += file.info.size.raw_bytes;
+                    if file.info.id <= last_old_file {
+                        read_bytes += file.info.size.raw_bytes;
+                    }
                     let written = Companion::write(file, *head_of);
                     if let Err(error) = &written {
                         tracing::debug!(target: "quoral::storage::lsm::companions", %error, "a table gets no companion");

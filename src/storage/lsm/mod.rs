@@ -60,7 +60,8 @@ mod upkeep;
 
 use std::ops::Bound;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -82,21 +83,28 @@ use super::engine::{CompactionStep, DiskEngine, Engine, Entry, KeysIn};
 use super::space::{AMPLE_BYTES, Allowance};
 use super::span::Span;
 use super::upkeep::{LostRange, Upkeep};
-use super::{Batch, Peeked, PreparedTable, Reach, StorageError, Visit, is_empty_range};
+use super::{Batch, DeferredPeek, Peeked, PreparedTable, Reach, StorageError, Visit, is_empty_range};
 use crate::types::disk::DiskSpace;
 use crate::types::time::Mono;
 
 /// The folder of the tables. `sled` has a file of this name. So releases that know only `sled` can't open the directory, and
 /// don't take it for an empty one.
 const FOLDER: &str = "db";
+/// Reads are deferred when the files have this many times the size of the caches.
+const DEFERRING_TIMES: u64 = 8;
+/// Deferred reads keep the files that merges replace within some seconds. Hardly any disk merges more bytes than this in that time.
+const KEPT_BYTES_MAX: u64 = 8 << 30;
 
 /// The engine in a directory.
 pub struct Lsm {
     /// This must come first. It is dropped before the companions, whose files then stay.
     tree: Tree,
-    companions: Companions,
+    companions: Arc<Companions>,
     disk: Disk,
     rows: Rows,
+    cache_bytes: u64,
+    /// Whether the data is large, and the disk has room to keep replaced files for a while. Each step of the compaction decides anew.
+    defers_reads: AtomicBool,
     /// The entries of the next flush.
     next_table: Mutex<Vec<Entry>>,
     compaction: Mutex<Compaction>,
@@ -129,9 +137,11 @@ impl Lsm {
         let row_bytes = cache_bytes / ROW_CACHE_PART;
         let engine = Lsm {
             tree: Tree::open(&folder, cache_bytes - row_bytes, open_files)?,
-            companions: Companions::default(),
+            companions: Arc::default(),
             disk: Disk::of(&folder)?,
             rows: Rows::new(row_bytes),
+            cache_bytes,
+            defers_reads: AtomicBool::new(false),
             next_table: Mutex::default(),
             compaction: Mutex::default(),
             garbage: Mutex::default(),
@@ -163,6 +173,12 @@ impl Lsm {
             *self.in_the_way.lock() = Some(span);
         }
         Ok(())
+    }
+
+    fn may_defer_reads(&self) -> bool {
+        let bytes = self.file_bytes();
+        bytes / DEFERRING_TIMES >= self.cache_bytes
+            && self.disk.has_room_for_extras_of(bytes.min(KEPT_BYTES_MAX))
     }
 
     /// Helps the compaction if runs come faster than it merges them, with one step for each run that is too many. So writes become
@@ -264,6 +280,17 @@ impl Engine for Lsm {
         snapshot.peek(&wanted, &self.companions)
     }
 
+    fn defer_read(&self) -> Option<DeferredPeek> {
+        if !self.defers_reads.load(Ordering::Relaxed) {
+            return None;
+        }
+        let snapshot = Some(self.tree.snapshot()).filter(|snapshot| snapshot.lost.is_empty())?;
+        let companions = self.companions.clone();
+        Some(Box::new(move |key, reach| {
+            snapshot.peek(&Wanted::new(key).cache_only(reach == Reach::Memory), &companions)
+        }))
+    }
+
     fn read_range(
         &self,
         from: Bound<&[u8]>,
@@ -358,6 +385,7 @@ impl Engine for Lsm {
 impl DiskEngine for Lsm {
     fn compact(&self, now: Mono, least: u64) -> Result<CompactionStep, StorageError> {
         self.tree.remove_leftovers();
+        self.defers_reads.store(self.may_defer_reads(), Ordering::Relaxed);
         match self.salvage() {
             Ok(true) => return Ok(CompactionStep::More),
             // A merge may make room for it.

@@ -52,7 +52,11 @@ impl Disk {
 
     /// Whether files may be written that the engine could do without. They must not take the room that merges need.
     pub fn has_room_for_extras(&self) -> bool {
-        self.room().is_ok_and(|room| room.has(FREE_BESIDE_EXTRAS))
+        self.has_room_for_extras_of(0)
+    }
+
+    pub fn has_room_for_extras_of(&self, bytes: u64) -> bool {
+        self.room().is_ok_and(|room| room.has(FREE_BESIDE_EXTRAS + bytes))
     }
 
     /// Runs `write`, which makes tables of about `bytes` bytes. They may use the reserve. If that is not enough, the spare file

@@ -243,6 +243,7 @@ pub(super) fn add_host(
     let storage = Arc::new(MemoryStorage::new());
     if setup.has_shards {
         storage.set_busy_every(13);
+        storage.set_defers_peeks();
     }
     let host = Arc::new(Host {
         name: config.node.name.clone(),

@@ -62,7 +62,7 @@ pub struct Setup {
     pub sites: usize,
     /// Whether each third node runs without a stamp cache, so that the reads which a cache saves are tested too.
     pub has_uncached_nodes: bool,
-    /// Whether the nodes have 1, 2 and 4 shards in turn, and hand some of their groups to the commit thread.
+    /// Whether the nodes have 1, 2 and 4 shards in turn, hand some of their groups to the commit thread, and make blind writes.
     pub has_shards: bool,
     /// Whether the nodes serve DynamoDB clients on port 8000.
     pub serves_dynamodb: bool,

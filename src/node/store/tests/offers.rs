@@ -1,6 +1,7 @@
 //! What the commit thread stores when it votes on offers, and what readers see then.
 
 mod batches;
+mod blind;
 mod leaves;
 
 use super::*;

@@ -247,6 +247,7 @@ fn a_table_takes_the_settled_records_of_new_keys_and_survives_a_crash_with_its_t
     });
     let names: BTreeSet<&str> = stored.expect("added").into_iter().map(|at| given[at].0).collect();
     assert_eq!(names, BTreeSet::from(["expiring", "new"]));
+    assert_eq!(writer.ceilings.lock().of(&storage_key("new")), Some(record(5, false).stamp()));
     storage.crash_with(0);
     assert_eq!(stored_record(&storage, "new"), Some(record(5, false)));
     assert_eq!(stored_record(&storage, "written meanwhile"), Some(record(4, false)));

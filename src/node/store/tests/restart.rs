@@ -62,7 +62,7 @@ fn start(storage: Arc<dyn Storage>, number: u64) -> Committer {
 
 fn assert_tree_has_the_records(writer: &Writer) {
     let root = writer.forest.lock().root(TREE);
-    writer.forest.lock().written_blindly(&key(TREE, 0));
+    writer.forest.lock().written_over_damage(&key(TREE, 0));
     rebuild(writer);
     assert_eq!(root.expect("whole"), writer.forest.lock().root(TREE).expect("whole"));
 }
@@ -146,7 +146,7 @@ proptest! {
     fn writes_before_and_after_the_read_of_a_rebuild_count_once(changes in prop::collection::vec((0..8_usize, any::<bool>()), 0..16)) {
         let (storage, _maps, writer) = halted(map(1));
         (1..7).for_each(|number| drop(write(&writer, key(TREE, number), 1)));
-        writer.forest.lock().written_blindly(&key(TREE, 0));
+        writer.forest.lock().written_over_damage(&key(TREE, 0));
         let mut changes = changes.into_iter().zip(2..);
         let mut change = || {
             let Some(((number, is_purged), stamp)) = changes.next() else { return };

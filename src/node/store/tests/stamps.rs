@@ -207,7 +207,7 @@ fn a_record_that_a_rebuilt_tree_has_left_out_is_not_replaced() {
     let node = Node::new(1 << 20);
     node.apply(5, 2, Origin::Write).expect("applied");
     node.damage();
-    node.writer.forest.lock().written_blindly(&node.key);
+    node.writer.forest.lock().written_over_damage(&node.key);
     super::rebuild(&node.writer);
     assert!(node.apply(6, 2, Origin::Write).is_err());
     assert_eq!(node.writer.forest.lock().root(TREE), Some((Sum::default(), 0)));

@@ -74,6 +74,42 @@ fn tables_of_an_older_release_get_heads_and_newer_writes_hide_them() {
 }
 
 #[test]
+fn all_tables_of_a_merge_get_their_heads_in_the_next_step() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut model = Model::new();
+    let engine = open_with_heads(dir.path());
+    settle(&engine);
+    add_merged(&engine, &mut model, large(0..220, 1));
+    engine.compact(Mono(0), u64::MAX).expect("a step");
+    assert_eq!(heads(&engine, &model, 220), 220);
+}
+
+#[test]
+fn a_deferred_read_finds_what_a_merge_has_since_dropped_and_then_frees_its_file() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut model = Model::new();
+    let engine = open_with_heads(dir.path());
+    add_merged(&engine, &mut model, large(0..10, 1));
+    settle(&engine);
+    let before = model[&key(3)].clone();
+    let deferred = engine.defer_read().expect("the data is larger than the cache");
+    assert_eq!(deferred(&key(3), Reach::Disk), Ok(Some(Peeked::Head(before[..4].to_vec()))));
+
+    add(&engine, &mut model, large(0..20, 2));
+    compact(&engine, Reason::Room);
+    settle(&engine);
+    assert_eq!(deferred(&key(3), Reach::Disk), Ok(Some(Peeked::Value(before))));
+    assert_eq!(deferred(&key(15), Reach::Disk), Ok(None));
+    drop(deferred);
+    assert_eq!(table_files(dir.path()), ids(&engine).len());
+
+    drop(engine);
+    let with_cache = open(dir.path()).expect("opened");
+    settle(&with_cache);
+    assert!(with_cache.defer_read().is_none());
+}
+
+#[test]
 fn a_damaged_or_foreign_companion_gives_no_wrong_answer_and_is_made_again() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut model = Model::new();

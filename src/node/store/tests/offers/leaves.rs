@@ -26,7 +26,7 @@ impl Node {
         batch.put(self.write.storage_key.to_vec(), &b"junk"[..]);
         self.storage.write(&batch).expect("written");
         let writer = self.committer.writer();
-        writer.forest.lock().written_blindly(&self.write.storage_key);
+        writer.forest.lock().written_over_damage(&self.write.storage_key);
         assert_eq!(self.leaf_sum(), None, "the region is being rebuilt");
         let step = writer.rebuild(None).expect("readable");
         assert!(writer.rebuild(step).expect("readable").is_none());
