@@ -21,6 +21,8 @@ const PAUSE_FULL: Duration = Duration::from_secs(3);
 const OFFER_EVERY: Duration = Duration::from_secs(10);
 /// After each step the compactor pauses for this many times the duration of the step.
 const REST_TIMES: u32 = 3;
+/// A step seems very long if the process or the disk has stood still. Runs would pile up during a rest of that length.
+const REST_MAX: Duration = Duration::from_secs(5);
 
 /// Compacts for as long as the node runs. The space of deleted data is freed when the engine has at least `least` bytes, or
 /// when the disk is full. If `least` is 0, it is freed only on a full disk.
@@ -42,7 +44,7 @@ pub async fn run(clock: Arc<dyn Clock>, storage: Arc<DiskStorage>, least: u64, m
             engine.engine().compact(began, least)
         });
         let step = step.await;
-        let rest = Duration::from_micros(clock.mono().micros_since(began)) * REST_TIMES;
+        let rest = REST_MAX.min(Duration::from_micros(clock.mono().micros_since(began)) * REST_TIMES);
         let pause = match step {
             Ok(Ok(CompactionStep::Idle)) => {
                 workers.idle(Work::Compaction, None);

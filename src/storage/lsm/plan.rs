@@ -7,7 +7,8 @@
 //! 1. A merge for the sake of size takes the newest runs, and at least [`WIDTH`] of them.
 //! 2. It takes all runs when the newer ones have half the size of the oldest. That bounds the space of overwritten values.
 //! 3. Otherwise it takes as many as it can, so that none is more than a quarter of the result.
-//! 4. A long merge gives way to a merge of newer runs that has at most a quarter of its size.
+//! 4. A long merge gives way to a merge of newer runs that has at most a quarter of its size. If it would take more than [`CROWD`]
+//!    runs, it does so before it begins. Its runs stay until its end, so writes could otherwise wait for all of its long steps.
 //! 5. All runs are merged when their deletes are a quarter as many as the items of the oldest, or when an eighth of the files was cut
 //!    off. Fewer deletes of large values are found by `garbage.rs`.
 //! 6. On a full disk all runs are merged.
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 /// More runs in a merge make writes cheaper, and reads slower.
 pub(super) const WIDTH: usize = 8;
+const CROWD: usize = 3 * WIDTH;
 const GROWTH: u64 = 4;
 /// The largest tables have this many units. A step of a merge writes one on each thread, and newer runs wait meanwhile.
 const TABLE_UNITS_MAX: u64 = 32;
@@ -101,6 +103,15 @@ pub(super) fn most_runs(all_bytes: u64, unit: u64) -> usize {
 impl Shape {
     /// How many of the newest runs are merged next. Reasons after `last_reason` don't count.
     pub fn choose(&self, last_reason: Reason) -> Option<usize> {
+        let count = self.largest_merge(last_reason)?;
+        if count <= CROWD || last_reason == Reason::Room {
+            return Some(count);
+        }
+        let begun = Shape { merging: Some(weight(&self.runs[..count], self.unit)), ..self.clone() };
+        Some(begun.largest_merge(Reason::Size).unwrap_or(count))
+    }
+
+    fn largest_merge(&self, last_reason: Reason) -> Option<usize> {
         if self.merging.is_none() && self.reason_for_all().is_some_and(|reason| reason <= last_reason) {
             return Some(self.runs.len());
         }
@@ -160,6 +171,8 @@ mod tests {
             (8, &[4_400, 9_000], None, Some(10)),
             (8, &[128, 128, 128], Some(600), Some(8)),
             (8, &[], Some(128), None),
+            (30, &[4_400, 9_000], None, Some(30)),
+            (30, &[], None, Some(30)),
         ] {
             let shape = Shape { merging, ..shape(&[&vec![16; fresh], older].concat()) };
             assert_eq!(shape.choose(Reason::Deletes), expected, "{shape:?}");
