@@ -6,34 +6,40 @@ import signal
 
 from . import files
 from .cgroup import memory_limits
-from .cluster import Cluster, Figures
+from .cluster import Cluster
 from .fill import fill
-from .run import Run, take_turns
+from .run import Run
 
 
-def mean_cpu_us(turns: list[Figures]) -> float:
-    """A median would leave out the turns with merges."""
-    return sum(turn["server_cpu_us"] * turn["per_second"] for turn in turns) / sum(turn["per_second"] for turn in turns)
+def cpu_us_of_puts(title: str, cluster: Cluster, seconds: int, options: list[object]) -> float:
+    """Includes the work that the puts leave for later: the reads of blind writes, and merges.
+
+    Short turns would move that work out of the measurement, so each node has a single long one. The other node is not
+    paused meanwhile, because a compaction rests after a step that seems long.
+    """
+    before = cluster.usage()
+    figures = cluster.measure(title, seconds, operation="put", options=[*options, "--warmup", 0])
+    cluster.settle(seconds // 2)
+    used = cluster.usage().since(before)
+    print(f"threads: {used.by_thread()}")
+    return used.seconds * 1e6 / (figures["per_second"] * seconds)
 
 
 def compare_sizes(run: Run, large: Cluster, small: Cluster) -> None:
     value_bytes = run.value_bytes or 1000
+    seconds = run.seconds or 40
     clusters = {"large": large, "small": small}
     filled = {}
     for name, cluster in reversed(clusters.items()):
         # Pages that an earlier run has cached would not count towards the limit.
         files.sync(cluster.folder, evict=True)
-        with cluster.turn():
-            cluster.start_all()
-            filled[name] = fill(cluster, value_bytes)
+        cluster.start_all()
+        filled[name] = fill(cluster, value_bytes)
         print(f"=> fill, {name}: {filled[name]}; {files.describe(cluster.data(1))}")
     print(f"=> fill, mean CPU: ratio {filled['large'].cpu_us / filled['small'].cpu_us:.2f}")
     for title, pattern in (("overwrites", "random"), ("new keys", "new")):
-        options = ["--pattern", pattern, "--value-bytes", value_bytes, "--warmup", 0]
-        # Blind writes leave work for later. So no turn has an uncounted warm-up, and the first one inherits such work too.
-        take_turns(f"warm-up of {title}", clusters, 1, run.seconds or 10, "put", options)
-        turns = take_turns(title, clusters, run.rounds or 4, run.seconds or 10, "put", options)
-        many, few = map(mean_cpu_us, turns.values())
+        options = ["--pattern", pattern, "--value-bytes", value_bytes]
+        many, few = (cpu_us_of_puts(f"{title}, {name}", clusters[name], seconds, options) for name in clusters)
         print(f"=> {title}, mean CPU µs: large {many:.1f}, small {few:.1f}; ratio {many / few:.2f}")
     for name, cluster in clusters.items():
         print(f"=> {name}: {files.describe(cluster.data(1))}; most memory {cluster.most_memory()} MiB")
