@@ -160,10 +160,9 @@ impl Node {
     }
 }
 
-/// An address on which no program listens. It stays bound, or the fake node of another test could get it.
+/// An address on which no program listens. The fake node of another test may get the same port, so the host differs from theirs.
 fn dead() -> String {
-    let socket = Box::leak(Box::new(tokio::net::TcpSocket::new_v4().expect("a socket")));
-    socket.bind(SocketAddr::from(([127, 0, 0, 1], 0))).expect("a port");
+    let socket = std::net::TcpListener::bind("127.0.0.2:0").expect("a port");
     socket.local_addr().expect("its address").to_string()
 }
 
