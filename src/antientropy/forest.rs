@@ -229,7 +229,8 @@ impl Forest {
             && !self.in_rebuild.contains(&region)
     }
 
-    /// Notes the debt of a write that [`Forest::written`] has just heard of as if its key were new. Both need the same hold of the lock.
+    /// Notes the debt of a write that [`Forest::written`] has just heard of as if its key were new. The caller must hold the
+    /// forest's lock across both calls.
     pub fn owe(&mut self, now: Mono, debt: Debt) {
         let Some((tree_id, slot)) = split(&debt.storage_key) else { return };
         if self.is_counted(tree_id, Region::of_slot(slot), &debt.storage_key) {

@@ -10,8 +10,8 @@
 //! 3. When an operator changes the nodes, the work that the storage engine does later for a page counts too
 //!    ([`TRANSFER_ENGINE_WORK`]). For the refill of a lost disk it does not count. Its data has too few replicas, so speed
 //!    matters more.
-//! 4. Pages are large while no clients are served, no rate is configured, and the last page came quickly. A page may become a table,
-//!    which costs syncs and later a compaction. But a large page holds up other messages, for a long time if the network is slow.
+//! 4. Pages are large while no clients are served, no rate is configured, and the last page came quickly. Fewer pages mean fewer table
+//!    files to sync and to compact. But a large page holds up other messages, for a long time if the network is slow.
 //!
 //! The time in which a page waits for syncs and for clients' writes does not count as work. Clients do not notice it, and
 //! most of the time of a page is of this kind.

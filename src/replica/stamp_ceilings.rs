@@ -1,7 +1,7 @@
 //! Upper bounds for the stamps of all stored `lww` records, in a fixed amount of memory. A write above the *ceiling* of its key wins
 //! without a read (`src/node/store/blind.rs`).
 //!
-//! Many keys share a ceiling. With a single one, each write that another one has overtaken on its way would be below it.
+//! Keys share a ceiling by their hash. One ceiling for all keys would not do: writes arrive out of order, so many would be below it.
 //!
 //! Invariant: no stored `lww` record is above its ceiling. So each record that is stored must be noted here before the next write of its key.
 

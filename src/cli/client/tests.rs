@@ -160,7 +160,7 @@ impl Node {
     }
 }
 
-/// An address on which no program listens. The fake node of another test may get the same port, so the host differs from theirs.
+/// An address on which no program listens. It is not on 127.0.0.1, where the fake node of another test could get the freed port.
 fn dead() -> String {
     let socket = std::net::TcpListener::bind("127.0.0.2:0").expect("a port");
     socket.local_addr().expect("its address").to_string()

@@ -7,7 +7,7 @@
 //!   thread pays within seconds. Anti-entropy pays the debts of a tree before it uses the sums.
 //!
 //! The alternative is to compute the changed leaves anew from all their records. But under random writes all leaves change, so each
-//! exchange would have to read the heads of all data. The cost of debts grows only with the number of writes.
+//! round of anti-entropy would have to read the stamps of all records. The cost of debts grows only with the number of writes.
 //!
 //! Invariants, which `src/node/store/tests/offers/blind.rs` checks in a model:
 //! 1. A blind write stores and answers the same as one that reads. It may also replace damage that nobody has noticed.
@@ -33,7 +33,7 @@ use crate::version::fingerprint::RecordFingerprint;
 use crate::version::hlc::Stamp;
 use crate::version::record::Digest;
 
-/// How long a background thread pays debts before other jobs get it.
+/// After paying debts for this long, the job gives its thread back and looks again which trees are due.
 const STEP: Duration = Duration::from_millis(50);
 /// How long a comparison of trees, or a node that stops, pays debts. If some are left at a stop, the next start rebuilds their regions and
 /// the stamp cache.
@@ -94,7 +94,7 @@ impl Writer {
         !due.is_empty()
     }
 
-    /// Begins no further tree after the time `within`.
+    /// Pays the debts of one tree after the other, and stops between two trees when `within` has passed.
     fn pay(&self, trees: impl IntoIterator<Item = TreeId>, within: Duration) {
         let until = self.clock.mono() + within;
         for tree in trees {

@@ -104,7 +104,7 @@ impl Prefetcher {
         values.reserve(keys.len());
         let mut bytes = 0;
         let missed = self.read_memory(keys, &mut values, &mut bytes);
-        // Recent versions of Linux begin to read the disk when they refuse a read that may not wait. A fast disk has delivered most of
+        // When a non-blocking read (`RWF_NOWAIT`) misses the page cache, recent Linux kernels start readahead. A fast disk has delivered most of
         // these blocks by now, and to take them here costs much less than to wake other threads.
         let mut missed = self.read_memory(missed, &mut values, &mut bytes);
         missed.sort_unstable();

@@ -1,4 +1,4 @@
-//! Fence pointers: find the place of a key among many sorted keys, and read little memory for that.
+//! Fence pointers: a binary search in sorted keys that causes few CPU cache misses.
 //!
 //! A read does that twice in each run. A plain binary search would follow a pointer to each key that it compares, and with large data
 //! most of these are misses of the CPU's caches. So the first bytes of all keys lie side by side here.
@@ -37,7 +37,7 @@ mod tests {
 
     use super::*;
 
-    /// Keys that differ only around their sixteenth byte, also by zeros at their ends.
+    /// Keys with a common prefix and 13 to 19 bytes. Many end with zeros, which look like the padding of a shorter key.
     fn any_key(random: &mut StdRng) -> Vec<u8> {
         let mut key = vec![7; 14];
         key.resize_with(random.random_range(13..20), || random.random_range(0..2));

@@ -1,4 +1,4 @@
-//! The block cache, and the memory that it gives up for pinned Bloom filters (`filter.rs`).
+//! The cache for blocks of tables. It shrinks to make room for the Bloom filters that stay in memory (`filter.rs`).
 //!
 //! Invariant: cached and pinned blocks together take no more than the size of the cache, and pinned ones at most half of it.
 
