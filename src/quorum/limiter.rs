@@ -99,7 +99,8 @@ impl KeyShares {
         let mine = self.in_progress.get(&key).copied().unwrap_or(0);
         let keys = self.in_progress.len() + usize::from(mine == 0);
         let share = (limit / 2 / keys).max(limit / 16).max(KEY_REQUESTS_AT_LEAST);
-        if others >= limit / 2 && mine >= share {
+        // Another thread may have let in requests for this key since `others` was counted.
+        if others.max(mine) >= limit / 2 && mine >= share {
             return false;
         }
         self.in_progress.insert(key, mine + 1);
@@ -118,6 +119,13 @@ impl KeyShares {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_outdated_count_does_not_let_a_key_exceed_its_share() {
+        let mut shares = KeyShares::default();
+        assert!((0..15).chain([16]).all(|others| shares.enter(7, others, 32)));
+        assert!(!shares.enter(7, 15, 32));
+    }
 
     /// Simulates a node that can do `speed` requests in a window of 100 ms, while clients send `offered` in
     /// each window. Accepted requests that are not done in a window have to wait for the next one. Returns
