@@ -22,11 +22,13 @@ use tonic_prost::ProstEncoder;
 
 use crate::{
     AddUserRequest, BatchRequest, ChangeSitesRequest, ImportFromSiteRequest, ImportRequest, RightsRequest,
-    SessionRequest,
+    SessionRequest, TransactGetRequest, TransactRequest,
 };
 
 /// The most items in a batch. The server asserts that this is its own limit.
 pub const BATCH_ITEMS: usize = 1_000;
+/// The most keys of a transaction. Only errors use it here, because the server checks it.
+pub const TRANSACTION_KEYS: usize = 100;
 /// A message may keep this many bytes in memory that belong to none of its fields.
 const UNUSED_BYTES: usize = 16 << 10;
 /// The size with which a buffer begins, in bytes.
@@ -98,7 +100,12 @@ impl LongList {
 
     /// What is wrong with the list, without its name.
     pub fn problem(&self) -> String {
-        format!("is {} items, over the limit of {BATCH_ITEMS} items", self.items)
+        match self.field.as_str() {
+            "actions" | "keys" => {
+                format!("is {} keys, over the limit of {TRANSACTION_KEYS} keys", self.items)
+            }
+            _ => format!("is {} items, over the limit of {BATCH_ITEMS} items", self.items),
+        }
     }
 
     fn into_status(self) -> Status {
@@ -112,8 +119,10 @@ impl LongList {
 
 fn decode<U: Message + Default + 'static>(mut bytes: Bytes) -> Result<U, Status> {
     let malformed = |error: DecodeError| Status::internal(error.to_string());
-    let lists: [(TypeId, &str, &[u32]); 6] = [
+    let lists: [(TypeId, &str, &[u32]); 8] = [
         (TypeId::of::<BatchRequest>(), "items", &[2]),
+        (TypeId::of::<TransactRequest>(), "actions", &[2]),
+        (TypeId::of::<TransactGetRequest>(), "keys", &[2]),
         (TypeId::of::<AddUserRequest>(), "items", &[2]),
         (TypeId::of::<RightsRequest>(), "items", &[2]),
         (TypeId::of::<ImportRequest>(), "records", &[2]),
@@ -235,6 +244,8 @@ mod tests {
             (".quoral.v1.ImportRequest", 2),
             (".quoral.v1.NewSite", 3),
             (".quoral.v1.RightsRequest", 2),
+            (".quoral.v1.TransactGetRequest", 2),
+            (".quoral.v1.TransactRequest", 2),
         ];
         assert_eq!(repeated, counted);
     }

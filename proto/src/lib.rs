@@ -19,7 +19,7 @@ pub mod liveness;
 pub mod peer_codec;
 
 #[cfg(feature = "server")]
-pub use codec::{BATCH_ITEMS, LongList};
+pub use codec::{BATCH_ITEMS, LongList, TRANSACTION_KEYS};
 
 include!("generated/clients.rs");
 

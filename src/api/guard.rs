@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use super::batch::{BatchRequest, Item};
 use super::requests::WriteRequest;
 use super::top::{ClusterTop, TopView};
-use super::touch::{KeyRequest, Touch};
+use super::touch::{AtomicRequest, KeyRequest, Touch};
 use super::valid::Valid;
 use crate::ring::access::Audited;
 use crate::ring::layout::ClusterMap;
@@ -155,6 +155,14 @@ impl AsAdmin {
 pub struct Entry(Option<Box<(Event, Arc<Audit>)>>);
 
 impl Entry {
+    /// Writes the lines for all keys of a request, and returns its result.
+    pub fn finish_all<T>(entries: Vec<Entry>, result: Result<T, Failure>) -> Result<T, Failure> {
+        for entry in entries {
+            entry.finish(&result);
+        }
+        result
+    }
+
     /// Writes the line.
     pub fn finish<T, E: Display>(mut self, result: &Result<T, E>) {
         if let Some((event, audit)) = self.0.take().as_deref() {
@@ -394,6 +402,28 @@ impl Guard {
             checked.map_err(|refusal| *item = Err(refusal)).unwrap_or_default()
         };
         let entries = request.items.iter_mut().map(check).collect();
+        Ok((Permitted { request, permit: Permit { next_keyspace: map.next_keyspace } }, entries))
+    }
+
+    /// Checks all keys of a transaction. There is an entry for each.
+    pub fn permit_all<R: AtomicRequest>(
+        &self,
+        caller: &Caller,
+        request: Valid<R>,
+    ) -> Result<(Permitted<R>, Vec<Entry>), Failure> {
+        let map = self.map();
+        let mut request = request.0;
+        let who = self.login(&map, caller)?;
+        let mut entries = Vec::new();
+        for part in request.parts() {
+            match self.check(&map, caller, who, part) {
+                Ok(entry) => entries.push(entry),
+                Err(refusal) => return Entry::finish_all(entries, Err(refusal)),
+            }
+        }
+        if let (Identity::User { name, .. }, Some(id)) = (who, request.request_id()) {
+            *id = own_id(name, *id);
+        }
         Ok((Permitted { request, permit: Permit { next_keyspace: map.next_keyspace } }, entries))
     }
 

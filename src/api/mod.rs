@@ -13,6 +13,7 @@ pub mod page;
 pub mod requests;
 pub mod top;
 pub mod touch;
+pub mod transaction;
 pub mod valid;
 
 use std::collections::BTreeSet;
@@ -32,6 +33,7 @@ pub use self::requests::{
     ScanRequest, WriteDone, WriteRequest,
 };
 use self::top::ClusterTop;
+use self::transaction::{TransactDone, TransactGetRequest, TransactRequest};
 use self::valid::Valid;
 use crate::antientropy::progress::NodeRepair;
 use crate::hinted::kept::KeptHints;
@@ -57,6 +59,7 @@ use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::ids::{KeyspaceId, LinkId, MapVersion, NodeId};
 use crate::types::policy::{Conflicts, Keyspace};
 use crate::types::time::WallMs;
+use crate::version::cas::version::Register;
 
 /// Counts the bytes of an answer against the limits of the client until the client has received them. A
 /// handler puts this object into the extensions of the response.
@@ -118,6 +121,18 @@ pub trait KvHandler: Guarded {
         caller: &'a Caller,
         request: Valid<BatchRequest>,
     ) -> BoxFuture<'a, Result<Vec<ItemOutcome>, Failure>>;
+    /// Runs a transaction. If the future is dropped, it still ends whole or not at all.
+    fn transact<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<TransactRequest>,
+    ) -> BoxFuture<'a, Result<TransactDone, Failure>>;
+    /// Reads keys at one instant, in the order of the request. A deleted key has the stamp of its tombstone.
+    fn transact_get<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<TransactGetRequest>,
+    ) -> BoxFuture<'a, Result<Vec<Register>, Failure>>;
     /// The metrics of the node, in which the frontend counts sessions.
     fn metrics(&self) -> &Metrics;
 }

@@ -152,10 +152,10 @@ impl Operation {
     /// Refuses an operation that is too large, or that could never take effect.
     pub(super) fn check(&self, value_limit: usize) -> Result<(), Invalid> {
         Invalid::check_max("value", self.value_bytes(), value_limit, "bytes")?;
+        if let Operation::Add { addition, .. } = self {
+            addition.check()?;
+        }
         match self {
-            Operation::Add { addition: Addition { min: Some(min), max: Some(max), .. }, .. } if min > max => {
-                return Err(Invalid::new("min", format!("is {min}, over the max of {max}")));
-            }
             Operation::Touch { condition: Some(Precondition::Absent), .. } => {
                 let problem = "must be a stamp or a value, because an absent key can't be touched";
                 return Err(Invalid::new("condition", problem));

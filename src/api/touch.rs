@@ -4,6 +4,7 @@ use super::feed::WatchRequest;
 use super::index::QueryRequest;
 use super::operation::Operation;
 use super::requests::{ExplainRequest, GetRequest, ScanRequest, WriteRequest};
+use super::transaction::{Action, NamedKey, TransactGetRequest, TransactRequest};
 use crate::types::ids::RequestId;
 
 /// What a request does, as far as rights and the audit log care.
@@ -74,6 +75,54 @@ impl KeyRequest for GetRequest {
             partition_key,
             sort_key,
         }
+    }
+}
+
+impl KeyRequest for NamedKey {
+    fn touch(&self) -> Touch<'_> {
+        Touch {
+            verb: "transact get",
+            is_write: false,
+            is_read: true,
+            keyspace: &self.keyspace,
+            partition_key: self.key.partition_key(),
+            sort_key: self.key.sort_key(),
+        }
+    }
+}
+
+impl KeyRequest for Action {
+    fn touch(&self) -> Touch<'_> {
+        Touch {
+            verb: "transact",
+            is_write: !self.mutation.is_check(),
+            is_read: self.reads(),
+            ..self.target.touch()
+        }
+    }
+}
+
+/// A request whose keys are allowed together or not at all.
+pub trait AtomicRequest {
+    fn parts(&mut self) -> &mut [impl KeyRequest];
+    fn request_id(&mut self) -> Option<&mut RequestId> {
+        None
+    }
+}
+
+impl AtomicRequest for TransactRequest {
+    fn parts(&mut self) -> &mut [impl KeyRequest] {
+        &mut self.actions[..]
+    }
+
+    fn request_id(&mut self) -> Option<&mut RequestId> {
+        self.request_id.as_mut()
+    }
+}
+
+impl AtomicRequest for TransactGetRequest {
+    fn parts(&mut self) -> &mut [impl KeyRequest] {
+        &mut self.keys[..]
     }
 }
 

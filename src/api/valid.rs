@@ -11,6 +11,7 @@ use super::batch::{BatchRequest, Item};
 use super::feed::{ImportRequest, SiteImport, WatchRequest};
 use super::index::QueryRequest;
 use super::requests::{ExplainRequest, GetRequest, ScanRequest, WriteRequest};
+use super::transaction::{self, NamedKey, TransactGetRequest, TransactRequest};
 use crate::ring::layout::DEFAULT_KEYSPACE;
 use crate::types::error::{Failure, Invalid};
 use crate::types::key::check_partition_key;
@@ -168,6 +169,36 @@ impl SiteImport {
     pub fn validate(self) -> Result<Valid<SiteImport>, Invalid> {
         Invalid::check_max("records", self.records.len(), limits::BATCH_ITEMS, "records")
             .map(|()| Valid(self))
+    }
+}
+
+fn name_keyspace(key: &mut NamedKey) -> Result<(), Invalid> {
+    key.keyspace = keyspace(std::mem::take(&mut key.keyspace))?;
+    Ok(())
+}
+
+impl TransactRequest {
+    /// `value_limit` is the largest value that the node accepts, in bytes.
+    pub fn validate(mut self, value_limit: usize) -> Result<Valid<TransactRequest>, Invalid> {
+        transaction::check_count("actions", self.actions.len())?;
+        for (position, action) in self.actions.iter_mut().enumerate() {
+            let checked = name_keyspace(&mut action.target).and_then(|()| action.check(value_limit));
+            checked.map_err(|invalid| transaction::in_entry("actions", position, invalid))?;
+        }
+        transaction::check_distinct("actions", self.actions.iter().map(|action| &action.target))?;
+        Invalid::check_max("actions", self.bytes(), limits::BATCH_BYTES, "bytes")?;
+        Ok(Valid(TransactRequest { timeout: self.timeout.min(limits::TIMEOUT_MAX), ..self }))
+    }
+}
+
+impl TransactGetRequest {
+    pub fn validate(mut self) -> Result<Valid<TransactGetRequest>, Invalid> {
+        transaction::check_count("keys", self.keys.len())?;
+        for (position, key) in self.keys.iter_mut().enumerate() {
+            name_keyspace(key).map_err(|invalid| transaction::in_entry("keys", position, invalid))?;
+        }
+        transaction::check_distinct("keys", self.keys.iter())?;
+        Ok(Valid(TransactGetRequest { timeout: self.timeout.min(limits::TIMEOUT_MAX), ..self }))
     }
 }
 

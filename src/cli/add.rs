@@ -47,7 +47,7 @@ pub struct AddArgs {
     request_id: Option<RequestId>,
 }
 
-fn signed(text: &str) -> Result<i64, String> {
+pub(super) fn signed(text: &str) -> Result<i64, String> {
     text.parse().map_err(|_| format!("must be a whole number from {} to {}", i64::MIN, i64::MAX))
 }
 

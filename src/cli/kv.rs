@@ -13,7 +13,7 @@
 use std::ffi::OsString;
 use std::io::{IsTerminal as _, Read};
 use std::os::unix::ffi::OsStringExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -254,14 +254,16 @@ fn read_value(what: &str, from: impl Read) -> Result<Bytes, CliError> {
     Ok(value.into())
 }
 
+pub(super) fn read_file(path: &Path) -> Result<Bytes, CliError> {
+    let name = path.display().to_string();
+    let file = std::fs::File::open(path).map_err(|error| CliError::io(&name, &error))?;
+    read_value(&name, file)
+}
+
 impl PutArgs {
     fn value(&self, global: &Global) -> Result<Bytes, CliError> {
         match (&self.file, &self.value) {
-            (Some(path), _) => {
-                let name = path.display().to_string();
-                let file = std::fs::File::open(path).map_err(|error| CliError::io(&name, &error))?;
-                read_value(&name, file)
-            }
+            (Some(path), _) => read_file(path),
             (None, Some(value)) if value != "-" => Ok(value.clone().into_vec().into()),
             _ => {
                 global.may_read_stdin("put")?;

@@ -50,6 +50,7 @@ pub mod status;
 pub mod systemd;
 pub mod top;
 pub mod touch;
+pub mod transact;
 pub mod user;
 pub mod watch;
 pub mod workers;

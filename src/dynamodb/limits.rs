@@ -34,6 +34,10 @@ pub const SCHEMA_BYTES: usize = 2 << 20;
 
 pub const BATCH_WRITES: usize = 25;
 pub const BATCH_GETS: usize = 100;
+/// The items that a transaction puts.
+pub const TRANSACTION_BYTES: usize = 4 << 20;
+/// A `ClientRequestToken`.
+pub const TOKEN_CHARS: usize = 36;
 /// The body of a request, and the items in the answer to `BatchGetItem`.
 pub const MESSAGE_BYTES: usize = 16 << 20;
 /// A page of a query or a scan ends when it has read items of this size.

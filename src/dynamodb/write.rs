@@ -23,6 +23,8 @@ pub enum Change {
     Put(Bytes),
     Delete,
     Update(ItemUpdate),
+    /// A `ConditionCheck` of a transaction. It needs level 13.
+    Keep,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -117,6 +119,7 @@ impl ItemWrite {
             Change::Put(_) => "PutItem",
             Change::Delete => "DeleteItem",
             Change::Update(_) => "UpdateItem",
+            Change::Keep => "ConditionCheck",
         }
     }
 
@@ -129,7 +132,7 @@ impl ItemWrite {
     pub fn grows(&self) -> bool {
         match &self.change {
             Change::Put(_) => true,
-            Change::Delete => false,
+            Change::Delete | Change::Keep => false,
             Change::Update(change) => !change.update.only_removes(),
         }
     }
@@ -138,7 +141,7 @@ impl ItemWrite {
     pub fn bytes(&self) -> usize {
         let change = match &self.change {
             Change::Put(json) => json.len(),
-            Change::Delete => 0,
+            Change::Delete | Change::Keep => 0,
             Change::Update(change) => change.update.memory(),
         };
         (change + self.condition.as_ref().map_or(0, Condition::memory)).min(VALUE_BYTES_MAX)
@@ -167,14 +170,14 @@ impl ItemWrite {
             Change::Put(json) if self.wanted.capacity => {
                 Updated { item: Item::from_json(json)?, written: Item::default() }
             }
-            Change::Put(_) | Change::Delete => Updated::default(),
+            Change::Put(_) | Change::Delete | Change::Keep => Updated::default(),
             Change::Update(change) => change.apply(&old)?,
         };
         let effect = match &self.change {
             Change::Put(json) => Effect::Store(json.clone()),
             Change::Delete if stored.is_some() => Effect::Delete,
             Change::Update(_) if !new.is_empty() => Effect::Store(new.to_stored()?),
-            Change::Delete | Change::Update(_) => Effect::Keep,
+            Change::Delete | Change::Update(_) | Change::Keep => Effect::Keep,
         };
         let json = |item: &Item| if item.is_empty() { None } else { Some(item.to_json()) };
         let attributes = match (self.wanted.attributes, &self.change) {
@@ -182,7 +185,7 @@ impl ItemWrite {
             (Returned::AllNew, Change::Update(_)) => json(&new),
             (Returned::UpdatedOld, Change::Update(change)) => json(&change.update.changed_paths()?.of(&old)),
             (Returned::UpdatedNew, Change::Update(_)) => json(&written),
-            (Returned::Nothing, _) | (_, Change::Put(_) | Change::Delete) => None,
+            (Returned::Nothing, _) | (_, Change::Put(_) | Change::Delete | Change::Keep) => None,
         };
         let size = if self.wanted.capacity { old.size().max(new.size()).max(1) } else { 0 };
         Ok((ItemReply::Applied { attributes, write_units: size.div_ceil(WRITE_UNIT_BYTES) }, effect))

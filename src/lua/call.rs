@@ -9,7 +9,7 @@ use bytes::Bytes;
 pub struct Call<'a> {
     /// The script's text.
     pub source: &'a [u8],
-    /// The key of the slot, which is the only one that commands may name.
+    /// If there is only one slot, its key, which is then the only one that commands may name.
     pub key: Option<&'a Bytes>,
     /// Gets the first key that a command names.
     pub first_named: &'a OnceCell<Bytes>,

@@ -11,6 +11,7 @@ use mlua::{Error, HookTriggers, Lua, Result, VmState};
 
 use crate::clock::{Clock, SystemClock, thread_time};
 use crate::redis::reply::Reply;
+use crate::types::limits::BATCH_BYTES;
 use crate::types::time::Mono;
 
 /// Other commands on the key wait for a script. Locks and rate limits need a few hundred instructions.
@@ -27,6 +28,14 @@ pub const MAX_DEPTH: usize = 64;
 /// A script can overrun its deadline by this many instructions, each of which may take many milliseconds.
 const INSTRUCTIONS_BETWEEN_CHECKS: u32 = 10;
 
+/// Other nodes recognize [`Stop::OtherKey`] by this text, so it must stay the same in all releases.
+const SECOND_KEY: &str = "a second key, but a script or its transaction can use only one";
+
+/// Whether the encoded reply of a program on one key says that it has changed nothing, because a script needs a second key.
+pub fn is_stop_at_second_key(reply: &[u8]) -> bool {
+    reply.starts_with(b"-CROSSSLOT ") && memchr::memmem::find(reply, SECOND_KEY.as_bytes()).is_some()
+}
+
 /// Why a script was ended without an effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stop {
@@ -34,10 +43,14 @@ pub enum Stop {
     Time,
     Memory,
     Depth,
-    /// The command with this name has a second key.
+    /// The changed values are too large for one transaction.
+    Size,
+    /// The script runs on one key, and the command with this name has another key of `KEYS`.
     OtherKey(&'static str),
-    /// The command with this name has the first key that the script uses, and `KEYS` lacks that key.
+    /// The command with this name has a key that `KEYS` lacks.
     UndeclaredKey(&'static str),
+    /// The command with this name has different keys, and works only on one.
+    DifferentKeys(&'static str),
 }
 
 impl Stop {
@@ -50,10 +63,10 @@ impl Stop {
             Stop::Time => over(format!("{} ms", MAX_TIME.as_millis())),
             Stop::Memory => over(format!("{} MiB of memory", MAX_MEMORY_BYTES >> 20)),
             Stop::Depth => over(format!("{MAX_DEPTH} nested tables in its result")),
-            Stop::OtherKey(name) => {
-                calls(name, "a second key, but a script or its transaction can use only one")
-            }
-            Stop::UndeclaredKey(name) => calls(name, "a key that is not in KEYS, where its only key must be"),
+            Stop::Size => over(format!("{BATCH_BYTES} bytes of new values")),
+            Stop::OtherKey(name) => calls(name, SECOND_KEY),
+            Stop::UndeclaredKey(name) => calls(name, "a key that is not in KEYS, where all its keys must be"),
+            Stop::DifferentKeys(name) => calls(name, "different keys, which is not supported"),
         };
         Reply::error(format!("{problem}. It has changed nothing"))
     }

@@ -1,4 +1,4 @@
-//! Runs the Lua scripts of Redis's `EVAL` on one key.
+//! Runs the Lua scripts of Redis's `EVAL`.
 //!
 //! Scripts come from clients and run inside the node, so they are treated as hostile:
 //!
@@ -43,11 +43,13 @@ use rand::RngExt as _;
 use self::call::Call;
 use self::errors::SCRIPT_NAME;
 use self::meter::Stop;
+pub use self::meter::is_stop_at_second_key;
 pub use self::pin::pin;
 pub use self::redis::sha1_hex;
 use crate::clock::thread_time;
 use crate::redis::reply::{Protocol, Reply};
 use crate::redis::slot::Slot;
+use crate::redis::slots::Slots;
 use crate::types::time::WallMs;
 use crate::version::cas::program::{Interpreter, Script, Source};
 
@@ -60,16 +62,17 @@ pub const INTERPRETER: Interpreter = Interpreter(run);
 /// Runs a script. Its own errors are replies, and what it wrote before them stays, as in Redis.
 ///
 /// # Errors
-/// The script exceeded a limit or named another key. The caller must throw the slot away.
-fn run(script: &Script, slot: &mut Slot, spent: &mut Duration) -> Result<Reply, Reply> {
-    run_on(script, script.keys.first(), &OnceCell::new(), slot, spent)
+/// The script exceeded a limit or named a key that has no slot. The caller must throw the slots away.
+fn run(script: &Script, slots: &mut Slots, spent: &mut Duration) -> Result<Reply, Reply> {
+    run_on(script, script.keys.first(), &OnceCell::new(), slots, spent)
 }
 
 /// Runs a script up to its first command on a key, and returns that key if the script has declared it. The run changes nothing,
 /// and adds its processor time to `spent`.
 pub fn first_key(script: &Script, now: WallMs, spent: &mut Duration) -> Option<Bytes> {
     let first_named = OnceCell::new();
-    let is_stopped = run_on(script, None, &first_named, &mut Slot::new(None, now, 0, 0), spent).is_err();
+    let mut slot = Slot::new(None, now, 0, 0);
+    let is_stopped = run_on(script, None, &first_named, &mut Slots::One(&mut slot), spent).is_err();
     match first_named.into_inner() {
         Some(key) => script.keys.contains(&key).then_some(key),
         // It has met a limit, so it may still use a key.
@@ -82,7 +85,7 @@ fn run_on(
     script: &Script,
     key: Option<&Bytes>,
     first_named: &OnceCell<Bytes>,
-    slot: &mut Slot,
+    slots: &mut Slots,
     spent: &mut Duration,
 ) -> Result<Reply, Reply> {
     let Script { source: Source::Text(source), keys, args, is_read_only } = script else {
@@ -91,7 +94,7 @@ fn run_on(
     let left = meter::MAX_TIME.checked_sub(*spent).ok_or_else(|| Stop::Time.reply())?;
     let began = thread_time();
     let result =
-        run_for(Call { source, key, first_named, keys, args, is_read_only: *is_read_only }, slot, left);
+        run_for(Call { source, key, first_named, keys, args, is_read_only: *is_read_only }, slots, left);
     *spent += thread_time().saturating_sub(began);
     result
 }
@@ -104,7 +107,7 @@ pub fn check(source: &[u8]) -> Result<(), Reply> {
     compile(&interpreter()?, source).map(drop)
 }
 
-fn run_for(mut call: Call<'_>, slot: &mut Slot, time: Duration) -> Result<Reply, Reply> {
+fn run_for(mut call: Call<'_>, slots: &mut Slots, time: Duration) -> Result<Reply, Reply> {
     let lua = interpreter()?;
     meter::start(&lua, time).map_err(|error| broken(&error))?;
     let script = match compile(&lua, call.source) {
@@ -117,9 +120,15 @@ fn run_for(mut call: Call<'_>, slot: &mut Slot, time: Duration) -> Result<Reply,
         }
         Err(refusal) => return Ok(refusal),
     };
-    let result = execute(&lua, script, call, slot);
+    let result = execute(&lua, script, call, slots);
     match (result, meter::stop_of(&lua)) {
         (_, Some(stop)) => Err(stop.reply()),
+        // The front end would run the script again after this error, although its writes stay.
+        (Ok(ref reply @ Reply::Error(ref text)), None)
+            if is_stop_at_second_key(&reply.to_bytes(Protocol::Resp2)) =>
+        {
+            Ok(Reply::error([b"ERR ", &text[..]].concat()))
+        }
         (Ok(reply), None) => Ok(reply),
         (Err(error), None) if meter::is_out_of_memory(&error) => Err(Stop::Memory.reply()),
         (Err(error), None) => Err(broken(&error)),
@@ -198,9 +207,9 @@ fn prelude(lua: &Lua) -> mlua::Result<Function> {
     lua.load(&bytecode[..]).set_mode(ChunkMode::Binary).into_function()
 }
 
-fn execute(lua: &Lua, script: Function, call: Call<'_>, slot: &mut Slot) -> mlua::Result<Reply> {
-    let seed = slot.random().random();
-    let session = RefCell::new(redis::ScriptSession { call, slot, protocol: Protocol::Resp2 });
+fn execute(lua: &Lua, script: Function, call: Call<'_>, slots: &mut Slots) -> mlua::Result<Reply> {
+    let seed = slots.any().random().random();
+    let session = RefCell::new(redis::ScriptSession { call, slots, protocol: Protocol::Resp2 });
     let line = Cell::new(None);
     lua.scope(|scope| {
         let globals = lua.globals();

@@ -1,4 +1,4 @@
-//! The table `redis`, through which a script runs commands on its key.
+//! The table `redis`, through which a script runs commands on its keys.
 //!
 //! `redis.call` is not wrapped in Lua. `return redis.call(...)` would then be a tail call, and errors would lose their line.
 
@@ -12,11 +12,14 @@ use super::meter::{Stop, spend, stop};
 use super::values;
 use crate::redis::missing::refusal_in_script;
 use crate::redis::reply::{Protocol, Reply, double_text};
-use crate::redis::slot::Slot;
-use crate::redis::table::{self, Access};
+use crate::redis::slots::Slots;
+use crate::redis::table::{self, Access, Spec};
 
 /// Most commands don't touch each byte of the value, so a command is charged for only this fraction of them.
 const STORED_BYTES_PER_PAID_BYTE: usize = 8;
+
+const WRONG_ARITY: &str = "ERR Wrong number of args calling Redis command from script";
+const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
 
 /// The name by which `EVALSHA` knows a script.
 pub fn sha1_hex(bytes: &[u8]) -> String {
@@ -33,14 +36,14 @@ fn throw<T>(text: impl Into<Bytes>) -> Result<T> {
 }
 
 /// What the commands of one script share.
-pub struct ScriptSession<'a> {
+pub struct ScriptSession<'a, 'slots> {
     pub call: Call<'a>,
-    pub slot: &'a mut Slot,
+    pub slots: &'a mut Slots<'slots>,
     /// The form in which the script sees replies.
     pub protocol: Protocol,
 }
 
-impl ScriptSession<'_> {
+impl ScriptSession<'_, '_> {
     fn command(&mut self, lua: &Lua, words: MultiValue) -> Result<Reply> {
         let refuse = |text: &'static str| Ok(Reply::error(text));
         let mut args = Vec::with_capacity(words.len());
@@ -56,29 +59,45 @@ impl ScriptSession<'_> {
             return refuse("ERR Please specify at least one argument for this redis lib call");
         };
         if name.eq_ignore_ascii_case(b"time") && args.len() == 1 {
-            let now = self.slot.now().0;
+            let now = self.slots.any().now().0;
             let parts = [now / 1_000, now % 1_000 * 1_000];
             return Ok(Reply::Array(parts.map(|part| Reply::Bulk(part.to_string().into())).into()));
+        }
+        if name.eq_ignore_ascii_case(b"publish") {
+            return match args.len() {
+                3 if self.call.is_read_only => refuse(READ_ONLY),
+                // No client can subscribe, so the message has no receiver.
+                3 => Ok(Reply::Integer(0)),
+                _ => refuse(WRONG_ARITY),
+            };
         }
         let Some(spec) = table::find(name) else {
             return Ok(refusal_in_script(name));
         };
         if spec.check_arity(args.len()).is_err() {
-            return refuse("ERR Wrong number of args calling Redis command from script");
+            return refuse(WRONG_ARITY);
         }
         if self.call.is_read_only && spec.access(&args) != Access::Read {
-            return refuse("ERR Write commands are not allowed from read-only scripts.");
+            return refuse(READ_ONLY);
         }
-        for key in spec.keys(&args) {
-            let first = self.call.first_named.get_or_init(|| key.clone());
-            if Some(key) != self.call.key {
-                let is_undeclared = first == key && !self.call.keys.contains(key);
-                let reason = if is_undeclared { Stop::UndeclaredKey } else { Stop::OtherKey };
-                return Err(stop(lua, reason(spec.name)));
+        self.check_keys(spec, &args).map_err(|reason| stop(lua, reason))?;
+        spend(lua, self.slots.bytes_of(spec.keys(&args)) / STORED_BYTES_PER_PAID_BYTE)?;
+        let reply = spec.run(self.slots, &args);
+        if self.slots.is_too_large() {
+            return Err(stop(lua, Stop::Size));
+        }
+        Ok(reply)
+    }
+
+    fn check_keys(&self, spec: &Spec, args: &[Bytes]) -> std::result::Result<(), Stop> {
+        for key in spec.keys(args) {
+            self.call.first_named.get_or_init(|| key.clone());
+            if Some(key) != self.call.key && !self.slots.has_named(key) {
+                let reason = if self.call.keys.contains(key) { Stop::OtherKey } else { Stop::UndeclaredKey };
+                return Err(reason(spec.name));
             }
         }
-        spend(lua, self.slot.bytes() / STORED_BYTES_PER_PAID_BYTE)?;
-        Ok(spec.run(self.slot, &args))
+        spec.check_keys(args).map_err(|_| Stop::DifferentKeys(spec.name))
     }
 }
 
@@ -86,7 +105,7 @@ impl ScriptSession<'_> {
 pub fn library<'s>(
     lua: &Lua,
     scope: &'s Scope<'s, '_>,
-    session: &'s RefCell<ScriptSession<'_>>,
+    session: &'s RefCell<ScriptSession<'_, '_>>,
 ) -> Result<Table> {
     let redis = lua.create_table_with_capacity(0, 16)?;
     for (name, throws) in [("call", true), ("pcall", false)] {

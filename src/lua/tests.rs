@@ -9,11 +9,11 @@ use crate::types::time::WallMs;
 const LONG: Duration = Duration::from_secs(3_600);
 
 fn eval_for(source: &str, time: Duration) -> Result<Reply, Reply> {
-    let keys = [Bytes::from("key")];
+    let keys = ["key", "second"].map(Bytes::from);
     let first_named = &OnceCell::new();
     let source = source.as_bytes();
     let call = Call { source, key: keys.first(), first_named, keys: &keys, args: &[], is_read_only: false };
-    run_for(call, &mut Slot::new(None, WallMs(1_234_567), 1, 1 << 20), time)
+    run_for(call, &mut Slots::One(&mut Slot::new(None, WallMs(1_234_567), 1, 1 << 20)), time)
 }
 
 fn shown(source: &str) -> String {
@@ -71,8 +71,8 @@ fn a_script_that_exceeds_a_limit_is_stopped() {
         (Stop::Work, "local t = {} for i = 1, 15 do t = {t, t, t, t, t} end cmsgpack.pack(t)"),
         (Stop::Work, "struct.pack(('x'):rep(2e6))"),
         (Stop::UndeclaredKey("get"), "pcall(redis.pcall, 'get', 'other')"),
-        (Stop::OtherKey("get"), "redis.call('get', 'key') redis.call('get', 'other')"),
-        (Stop::OtherKey("del"), "redis.call('del', 'key', 'other')"),
+        (Stop::OtherKey("get"), "redis.call('get', 'key') redis.call('get', 'second')"),
+        (Stop::UndeclaredKey("del"), "redis.call('del', 'key', 'other')"),
     ];
     for (stop, source) in cases {
         assert_eq!(eval_for(source, LONG), Err(stop.reply()), "{source}");
@@ -186,8 +186,17 @@ fn usual_patterns_work_on_long_texts() {
 }
 
 #[test]
+fn an_error_of_the_script_is_never_taken_for_a_stop_at_a_second_key() {
+    let stop = Stop::OtherKey("get").reply().to_bytes(Protocol::Resp2);
+    assert!(is_stop_at_second_key(&stop));
+    let text = String::from_utf8_lossy(&stop[1..]);
+    let imitation = shown(&format!("return {{err = '{}'}}", text.trim_end()));
+    assert!(imitation.starts_with("-ERR CROSSSLOT"), "{imitation}");
+}
+
+#[test]
 fn a_command_that_scripts_lack_is_named() {
-    for name in ["PFADD", "PUBLISH", "KEYS", "JSON.GET"] {
+    for name in ["PFADD", "SUBSCRIBE", "KEYS", "JSON.GET"] {
         let reply = shown(&format!("return redis.call('{}', KEYS[1])", name.to_lowercase()));
         assert!(reply.starts_with(&format!("-ERR {name} is not supported: ")), "{reply}");
     }
@@ -209,7 +218,8 @@ fn a_script_runs_on_the_first_key_that_it_uses_and_sees_its_keys_as_declared() {
         pin(&mut script, &key);
         // Older releases take the first key for that of the slot, too.
         assert_eq!(script.keys[0], "b");
-        let reply = run(&script, &mut Slot::new(None, WallMs(0), 0, 99), &mut Duration::default());
+        let mut slot = Slot::new(None, WallMs(0), 0, 99);
+        let reply = run(&script, &mut Slots::One(&mut slot), &mut Duration::default());
         let (line, hash) = (source.lines().count(), sha1_hex(source.as_bytes()));
         let text = format!("ERR user_script:{line}: ab script: {hash}, on @user_script:{line}.");
         assert_eq!(reply, Ok(Reply::error(text)));

@@ -6,6 +6,7 @@
 
 pub mod connections;
 pub mod gathering;
+pub mod keyed_lock;
 pub mod permit;
 pub mod samples;
 pub mod tls;

@@ -18,7 +18,8 @@ use crate::cli::output::{CliError, CliResult, Exit, Output};
 use crate::cli::systemd::{Priority, is_journal};
 use crate::cli::{
     add, backup, bench, cluster, completion, dump, explain, health, hints, index, key, keyspace, kv, load,
-    lock, manual, output, query, repair, scan, shell, site, status, top, touch, user, watch, workers,
+    lock, manual, output, query, repair, scan, shell, site, status, top, touch, transact, user, watch,
+    workers,
 };
 
 /// What `quoral` prints when it is called without arguments.
@@ -62,6 +63,7 @@ enum Verb {
     Del(kv::DelArgs),
     Add(add::AddArgs),
     Touch(touch::TouchArgs),
+    Transact(transact::TransactArgs),
     Lock(lock::LockArgs),
     #[command(hide = true)]
     LockChild(lock::LockChildArgs),
@@ -195,6 +197,7 @@ impl Verb {
             Verb::Del(args) => global.run(args.run(global)),
             Verb::Add(args) => global.run(args.run(global)),
             Verb::Touch(args) => global.run(args.run(global)),
+            Verb::Transact(args) => global.run(args.run(global)),
             Verb::Lock(args) => block_on(args.run(global)),
             Verb::LockChild(args) => args.run(),
             Verb::Scan(args) => global.run(args.run(global)),

@@ -1,19 +1,21 @@
-//! Unions, intersections and differences, where all operands and the destination are the same key.
-//!
-//! Programs get there when they combine a list of keys that has one entry, or scale the scores of a sorted set by `WEIGHTS`.
+//! Unions, intersections and differences of sets and of sorted sets.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
 use super::args::{
-    Outcome, SYNTAX_ERROR, at_least_one, check_repeats, count_reply, integer, is, lower_case, not_negative,
+    Outcome, SYNTAX_ERROR, at_least_one, bulk, check_repeats, count_reply, integer, is, lower_case,
+    not_negative,
 };
 use super::reply::Reply;
 use super::slot::Slot;
+use super::slots::Slots;
 use super::value::{Set, SortedSet};
 use super::{floats, sets, sorted_sets};
 use crate::types::value_kind::ValueKind;
 
-/// How the operands are combined. The union and the intersection of a value with itself have the same members.
+/// How the operands are combined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Operator {
     Union,
@@ -30,38 +32,54 @@ pub(super) enum Output {
     Count,
 }
 
-impl Operator {
-    fn leaves_nothing(self, operands: usize) -> bool {
-        self == Operator::Difference && operands > 1
+/// Members with their scores.
+type Entries = Vec<(Bytes, f64)>;
+
+/// `keys` must not be empty.
+fn combine_sets(slots: &mut Slots, keys: &[Bytes], operator: Operator) -> Result<Set, Reply> {
+    let mut result = slots.of(&keys[0])?.read::<Set>()?.clone();
+    // To apply an operand again would change nothing, and only take time.
+    for key in BTreeSet::from_iter(&keys[1..]) {
+        let operand = slots.of(key)?.read::<Set>()?;
+        match operator {
+            Operator::Union => result.extend(operand.iter().cloned()),
+            Operator::Intersection => result.retain(|member| operand.contains(member)),
+            Operator::Difference => {
+                for member in operand {
+                    result.remove(member);
+                }
+            }
+        }
     }
+    Ok(result)
 }
 
 /// `SUNION`, `SINTER` and `SDIFF`.
-pub(super) fn of_sets(slot: &mut Slot, args: &[Bytes], operator: Operator) -> Outcome {
-    let members = sets::smembers(slot, args)?;
-    Ok(if operator.leaves_nothing(args.len() - 1) { Reply::Set(Vec::new()) } else { members })
+pub(super) fn of_sets(slots: &mut Slots, args: &[Bytes], operator: Operator) -> Outcome {
+    let result = combine_sets(slots, &args[1..], operator)?;
+    Ok(Reply::Set(sets::listed(&result).map(bulk).collect()))
 }
 
 /// `SUNIONSTORE`, `SINTERSTORE` and `SDIFFSTORE`.
-pub(super) fn store_sets(slot: &mut Slot, args: &[Bytes], operator: Operator) -> Outcome {
-    let set = slot.read::<Set>()?;
-    let result = if operator.leaves_nothing(args.len() - 2) { Set::new() } else { set.clone() };
+pub(super) fn store_sets(slots: &mut Slots, args: &[Bytes], operator: Operator) -> Outcome {
+    let result = combine_sets(slots, &args[2..], operator)?;
     let count = count_reply(result.len());
-    slot.replace(result)?;
+    slots.of(&args[1])?.replace(result)?;
     Ok(count)
 }
 
-pub(super) fn sintercard(slot: &mut Slot, args: &[Bytes]) -> Outcome {
+pub(super) fn sintercard(slots: &mut Slots, args: &[Bytes]) -> Outcome {
     let operands = at_least_one(&args[1], "numkeys")?;
     let too_few = Reply::error("ERR Number of keys can't be greater than number of args");
+    let (keys, options) = args[2..].split_at_checked(operands).ok_or(too_few)?;
     let mut limit = 0;
-    for option in args[2..].get(operands..).ok_or(too_few)?.chunks(2) {
+    for option in options.chunks(2) {
         match option {
             [name, arg] if is(name, "limit") => limit = parse_limit(arg)?,
             _ => return Err(SYNTAX_ERROR),
         }
     }
-    Ok(count_up_to(slot.read::<Set>()?.len(), limit))
+    Ok(count_up_to(combine_sets(slots, keys, Operator::Intersection)?.len(), limit))
 }
 
 fn parse_limit(arg: &[u8]) -> Result<usize, Reply> {
@@ -74,27 +92,37 @@ fn count_up_to(count: usize, limit: usize) -> Reply {
 }
 
 /// `ZUNION`, `ZINTER`, `ZDIFF`, their forms that store, and `ZINTERCARD`.
-pub(super) fn of_sorted_sets(slot: &mut Slot, args: &[Bytes], operator: Operator, output: Output) -> Outcome {
+pub(super) fn of_sorted_sets(
+    slots: &mut Slots,
+    args: &[Bytes],
+    operator: Operator,
+    output: Output,
+) -> Outcome {
     let counted = if output == Output::Store { &args[2..] } else { &args[1..] };
     let Ok(operands @ 1..) = usize::try_from(integer(&counted[0])?) else {
         let name = lower_case(&args[0]);
         return Err(Reply::error(format!("ERR at least 1 input key is needed for '{name}' command")));
     };
-    let options = counted[1..].get(operands..).ok_or(SYNTAX_ERROR)?;
-    let mut entries = scored_members(slot)?;
+    let (keys, options) = counted[1..].split_at_checked(operands).ok_or(SYNTAX_ERROR)?;
+    let mut values = BTreeMap::new();
+    for key in BTreeSet::from_iter(keys) {
+        values.insert(key, scored_members(slots.of(key)?)?);
+    }
     let options = Options::parse(options, operands, operator, output)?;
     if output == Output::Count {
-        return Ok(count_up_to(entries.len(), options.limit));
+        return Ok(count_up_to(options.combine(values.values(), operator).len(), options.limit));
     }
-    if operator.leaves_nothing(operands) {
-        entries.clear();
-    }
-    check_repeats(operands, entries.len())?;
-    for (_, score) in &mut entries {
-        *score = options.combined(*score, operator);
-    }
+    let mut entries = if operator == Operator::Difference {
+        let others = BTreeSet::from_iter(&keys[1..]).into_iter().flat_map(|key| &values[key]);
+        let removed: BTreeSet<&Bytes> = others.map(|(member, _)| member).collect();
+        values[&keys[0]].iter().filter(|(member, _)| !removed.contains(member)).cloned().collect()
+    } else {
+        let largest = values.values().map(Vec::len).max().unwrap_or(0);
+        check_repeats(operands - values.len() + 1, largest)?;
+        options.combine(keys.iter().map(|key| &values[key]), operator)
+    };
     if output == Output::Store {
-        return sorted_sets::store(slot, &entries);
+        return sorted_sets::store(slots.of(&args[1])?, &entries);
     }
     // The sums turn -0 into 0, which Redis takes as equal.
     entries.sort_by(|a, b| (a.1 + 0.0).total_cmp(&(b.1 + 0.0)).then_with(|| a.0.cmp(&b.0)));
@@ -102,7 +130,7 @@ pub(super) fn of_sorted_sets(slot: &mut Slot, args: &[Bytes], operator: Operator
 }
 
 /// The members of a plain set count with the score 1.
-fn scored_members(slot: &mut Slot) -> Result<Vec<(Bytes, f64)>, Reply> {
+fn scored_members(slot: &mut Slot) -> Result<Entries, Reply> {
     if slot.kind() == Some(ValueKind::Set) {
         return Ok(slot.read::<Set>()?.iter().map(|member| (member.clone(), 1.0)).collect());
     }
@@ -169,13 +197,24 @@ impl Options {
         Ok(options)
     }
 
-    fn combined(&self, score: f64, operator: Operator) -> f64 {
-        let mut total = zero_if_nan(score * self.weights[0]);
-        for weight in &self.weights[1..] {
-            // In an intersection, Redis repairs only the first product.
-            let next = if operator == Operator::Union { zero_if_nan(score * weight) } else { score * weight };
-            total = (self.aggregate)(total, next);
+    /// The union or the intersection of the operands.
+    fn combine<'a>(&self, operands: impl Iterator<Item = &'a Entries>, operator: Operator) -> Entries {
+        let is_union = operator == Operator::Union;
+        let mut operands: Vec<_> = operands.zip(&self.weights).collect();
+        // Redis begins with the smallest operand, and the order decides how sums are rounded.
+        operands.sort_by_key(|(entries, _)| entries.len());
+        // For each member, its score so far and the number of operands that have it.
+        let mut totals: BTreeMap<&Bytes, (f64, usize)> = BTreeMap::new();
+        for &(entries, weight) in &operands {
+            for (member, score) in entries {
+                let (total, count) = totals.entry(member).or_default();
+                // In an intersection, Redis repairs only the first product.
+                let next = if is_union || *count == 0 { zero_if_nan(score * weight) } else { score * weight };
+                *total = if *count == 0 { next } else { (self.aggregate)(*total, next) };
+                *count += 1;
+            }
         }
-        total
+        let kept = totals.into_iter().filter(|(_, (_, count))| is_union || *count == operands.len());
+        kept.map(|(member, (total, _))| (member.clone(), total)).collect()
     }
 }

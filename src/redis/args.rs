@@ -82,16 +82,25 @@ pub(super) fn at_least_one(arg: &[u8], name: &str) -> Result<usize, Reply> {
     }
 }
 
-/// Reads the arguments of `LMPOP` or `ZMPOP`. Returns the position of the given word in `ends`, and the count.
-pub(super) fn multi_pop(args: &[Bytes], ends: [&str; 2]) -> Result<(usize, usize), Reply> {
-    let keys = at_least_one(&args[1], "numkeys")?;
-    let Some([end, options @ ..]) = args[2..].get(keys..) else { return Err(SYNTAX_ERROR) };
+/// The arguments of `LMPOP` or `ZMPOP`.
+pub(super) struct MultiPop<'a> {
+    pub keys: &'a [Bytes],
+    /// The position of the given word among the names of the two ends.
+    pub end: usize,
+    pub count: usize,
+}
+
+pub(super) fn multi_pop<'a>(args: &'a [Bytes], ends: [&str; 2]) -> Result<MultiPop<'a>, Reply> {
+    let key_count = at_least_one(&args[1], "numkeys")?;
+    let Some((keys, [end, options @ ..])) = args[2..].split_at_checked(key_count) else {
+        return Err(SYNTAX_ERROR);
+    };
     let end = ends.iter().position(|word| is(end, word)).ok_or(SYNTAX_ERROR)?;
     match options {
-        [] => Ok((end, 1)),
+        [] => Ok(MultiPop { keys, end, count: 1 }),
         [option, count, rest @ ..] if is(option, "count") => {
             let count = at_least_one(count, "count")?;
-            if rest.is_empty() { Ok((end, count)) } else { Err(SYNTAX_ERROR) }
+            if rest.is_empty() { Ok(MultiPop { keys, end, count }) } else { Err(SYNTAX_ERROR) }
         }
         _ => Err(SYNTAX_ERROR),
     }

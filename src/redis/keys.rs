@@ -6,6 +6,7 @@ use super::args::{Outcome, SYNTAX_ERROR, bulk, c_string, count_reply, integer, i
 use super::missing::unsupported;
 use super::reply::Reply;
 use super::slot::Slot;
+use super::slots::Slots;
 use crate::types::time::WallMs;
 
 /// How a command gives a time: as a duration, or as a Unix time. The names are those of the options of `SET`.
@@ -49,32 +50,67 @@ pub(super) fn ping(_: &mut Slot, args: &[Bytes]) -> Outcome {
     }
 }
 
-pub(super) fn del(slot: &mut Slot, _: &[Bytes]) -> Outcome {
-    Ok(count_reply(slot.delete()))
+pub(super) fn del(slots: &mut Slots, args: &[Bytes]) -> Outcome {
+    let mut count = 0;
+    for key in &args[1..] {
+        count += i64::from(slots.of(key)?.delete());
+    }
+    Ok(Reply::Integer(count))
 }
 
 /// A key that is named twice counts twice.
-pub(super) fn exists(slot: &mut Slot, args: &[Bytes]) -> Outcome {
-    Ok(count_reply(if slot.exists() { args.len() - 1 } else { 0 }))
+pub(super) fn exists(slots: &mut Slots, args: &[Bytes]) -> Outcome {
+    let mut count = 0;
+    for key in &args[1..] {
+        count += i64::from(slots.of(key)?.exists());
+    }
+    Ok(Reply::Integer(count))
 }
 
 pub(super) fn kind(slot: &mut Slot, _: &[Bytes]) -> Outcome {
     Ok(Reply::Status(slot.kind().map_or("none", |kind| kind.name()).into()))
 }
 
-/// `RENAME` and `RENAMENX` to the same name. `reply` is that for a key which exists.
-pub(super) fn rename(slot: &mut Slot, reply: Reply) -> Outcome {
-    if slot.exists() { Ok(reply) } else { Err(Reply::error("ERR no such key")) }
+pub(super) fn rename(slots: &mut Slots, args: &[Bytes]) -> Outcome {
+    let (from, to) = (&args[1], &args[2]);
+    if !slots.of(from)?.exists() {
+        return Err(Reply::error("ERR no such key"));
+    }
+    if !slots.is_same(from, to) {
+        copy_value(slots, from, to)?;
+        slots.of(from)?.delete();
+    }
+    Ok(Reply::OK)
 }
 
-pub(super) fn copy(_: &mut Slot, args: &[Bytes]) -> Outcome {
-    Err(match args[3..].iter().find(|arg| !is(arg, "replace")) {
-        None => Reply::error("ERR source and destination objects are the same"),
+pub(super) fn renamenx(slots: &mut Slots, args: &[Bytes]) -> Outcome {
+    if slots.of(&args[1])?.exists() && slots.of(&args[2])?.exists() {
+        return Ok(Reply::Integer(0));
+    }
+    rename(slots, args)?;
+    Ok(Reply::Integer(1))
+}
+
+pub(super) fn copy(slots: &mut Slots, args: &[Bytes]) -> Outcome {
+    let (from, to, options) = (&args[1], &args[2], &args[3..]);
+    match options.iter().find(|arg| !is(arg, "replace")) {
         Some(option) if is(option, "db") => {
-            unsupported(&[args[0].clone(), option.clone()], "each database is a keyspace of its own")
+            Err(unsupported(&[args[0].clone(), option.clone()], "each database is a keyspace of its own"))
         }
-        Some(_) => SYNTAX_ERROR,
-    })
+        Some(_) => Err(SYNTAX_ERROR),
+        None if slots.is_same(from, to) => {
+            Err(Reply::error("ERR source and destination objects are the same"))
+        }
+        None if options.is_empty() && slots.of(to)?.exists() => Ok(Reply::Integer(0)),
+        None => copy_value(slots, from, to).map(count_reply),
+    }
+}
+
+/// Copies a value with its expiry. Returns whether there was one.
+fn copy_value(slots: &mut Slots, from: &Bytes, to: &Bytes) -> Result<bool, Reply> {
+    let Some(stored) = slots.of(from)?.stored() else { return Ok(false) };
+    slots.of(to)?.store(stored)?;
+    Ok(true)
 }
 
 pub(super) fn expire(slot: &mut Slot, args: &[Bytes], time: Time) -> Outcome {

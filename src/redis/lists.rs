@@ -3,11 +3,12 @@
 use bytes::Bytes;
 
 use super::args::{
-    Outcome, SYNTAX_ERROR, bulk, count_reply, integer, is, multi_pop, not_negative, pop_count, positions,
-    signed_count, wrong_arity,
+    MultiPop, Outcome, SYNTAX_ERROR, bulk, count_reply, integer, is, multi_pop, not_negative, pop_count,
+    positions, signed_count, wrong_arity,
 };
 use super::reply::Reply;
 use super::slot::Slot;
+use super::slots::Slots;
 use super::value::{List, item_size};
 
 /// The end of a list at which a command works.
@@ -82,34 +83,50 @@ pub(super) fn pop(slot: &mut Slot, args: &[Bytes], end: End) -> Outcome {
     })
 }
 
-pub(super) fn lmpop(slot: &mut Slot, args: &[Bytes]) -> Outcome {
-    let (end, count) = multi_pop(args, END_NAMES)?;
-    let popped = take(slot, ENDS[end], count)?;
-    Ok(if popped.is_empty() {
-        Reply::NullArray
-    } else {
-        Reply::Array(vec![bulk(&args[2]), Reply::Array(popped)])
-    })
+pub(super) fn lmpop(slots: &mut Slots, args: &[Bytes]) -> Outcome {
+    let MultiPop { keys, end, count } = multi_pop(args, END_NAMES)?;
+    for key in keys {
+        let popped = take(slots.of(key)?, ENDS[end], count)?;
+        if !popped.is_empty() {
+            return Ok(Reply::Array(vec![bulk(key), Reply::Array(popped)]));
+        }
+    }
+    Ok(Reply::NullArray)
 }
 
-pub(super) fn lmove(slot: &mut Slot, args: &[Bytes]) -> Outcome {
+pub(super) fn lmove(slots: &mut Slots, args: &[Bytes]) -> Outcome {
     let end = |arg| END_NAMES.iter().position(|name| is(arg, name)).map(|at| ENDS[at]).ok_or(SYNTAX_ERROR);
-    rotate(slot, end(&args[3])?, end(&args[4])?)
+    move_element(slots, args, end(&args[3])?, end(&args[4])?)
 }
 
-/// Moves an element within the list. The key keeps its expiry, also if that is the only element.
-pub(super) fn rotate(slot: &mut Slot, from: End, to: End) -> Outcome {
-    let list = slot.read::<List>()?;
-    let Some(moved) = (if from == End::Head { list.front() } else { list.back() }).map(bulk) else {
+pub(super) fn rpoplpush(slots: &mut Slots, args: &[Bytes]) -> Outcome {
+    move_element(slots, args, End::Tail, End::Head)
+}
+
+fn move_element(slots: &mut Slots, args: &[Bytes], from: End, to: End) -> Outcome {
+    let (source, destination) = (&args[1], &args[2]);
+    let list = slots.of(source)?.read::<List>()?;
+    let Some(moved) = (if from == End::Head { list.front() } else { list.back() }).cloned() else {
         return Ok(Reply::Null);
     };
-    let list = slot.write::<List>(0, 0)?;
-    match (from, to) {
-        (End::Head, End::Tail) => list.rotate_left(1),
-        (End::Tail, End::Head) => list.rotate_right(1),
-        (End::Head, End::Head) | (End::Tail, End::Tail) => {}
+    if slots.is_same(source, destination) {
+        // A rotation needs no room, and keeps the expiry also of a list with one element.
+        let list = slots.of(source)?.write::<List>(0, 0)?;
+        match (from, to) {
+            (End::Head, End::Tail) => list.rotate_left(1),
+            (End::Tail, End::Head) => list.rotate_right(1),
+            (End::Head, End::Head) | (End::Tail, End::Tail) => {}
+        }
+    } else {
+        // The destination comes first, because it may refuse the element.
+        let list = slots.of(destination)?.write::<List>(item_size(&moved), 0)?;
+        match to {
+            End::Head => list.push_front(moved.clone()),
+            End::Tail => list.push_back(moved.clone()),
+        }
+        take(slots.of(source)?, from, 1)?;
     }
-    Ok(moved)
+    Ok(Reply::Bulk(moved))
 }
 
 pub(super) fn lindex(slot: &mut Slot, args: &[Bytes]) -> Outcome {

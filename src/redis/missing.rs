@@ -62,7 +62,7 @@ pub fn refusal_in_script(name: &Bytes) -> Reply {
     if let Some(refusal) = refusal(name) {
         refusal
     } else if lists(NOT_IN_SCRIPTS, name) {
-        unsupported(words, "in a script, only commands on its key are")
+        unsupported(words, "in a script, only commands on its keys are")
     } else if name.contains(&b'.') {
         unsupported(words, "there are no modules")
     } else {

@@ -1,9 +1,11 @@
-//! The commands of Redis 7.2 on one key, as pure functions from a value to a new value and a reply.
+//! The commands of Redis 7.2, as pure functions from values to new values and a reply.
 //!
-//! Each command is found in [`table`], works on a [`slot`], and gives a [`reply`]. [`value`] has the stored format of collections.
+//! Each command is found in [`table`], works on a [`slot`] or on several [`slots`], and gives a [`reply`].
+//! [`value`] has the stored format of collections.
 //!
 //! This room knows nothing of versions and replicas. A *program* (`src/version/cas/program.rs`) has the commands of one request. The
 //! coordinator of the key runs it like any other write (`src/version/cas/draft.rs`), so programs that wait for a busy key share one version.
+//! A program on several keys runs in the front end, which commits its changes as a transaction (`src/frontend/redis/atomic.rs`).
 //!
 //! Caveats:
 //! - A coordinator of an older release may lack a command of the table. It then refuses the whole program, and changes nothing.
@@ -23,6 +25,7 @@ pub mod missing;
 pub mod reply;
 mod sets;
 pub mod slot;
+pub mod slots;
 mod sort;
 mod sorted_sets;
 mod strings;

@@ -8,10 +8,11 @@ use super::args::{Outcome, bulk, count_reply, parse_integer, pop_count};
 use super::members;
 use super::reply::Reply;
 use super::slot::Slot;
+use super::slots::Slots;
 use super::value::{Set, item_size};
 
 /// Redis promises no order, but lists a small set of integers in numeric order, and programs have come to rely on that.
-fn listed(set: &Set) -> impl Iterator<Item = &Bytes> {
+pub(super) fn listed(set: &Set) -> impl Iterator<Item = &Bytes> {
     let mut members: Vec<&Bytes> = set.iter().collect();
     members.sort_by_cached_key(|member| parse_integer(member));
     members.into_iter()
@@ -39,6 +40,21 @@ pub(super) fn sadd(slot: &mut Slot, args: &[Bytes]) -> Outcome {
 
 pub(super) fn srem(slot: &mut Slot, args: &[Bytes]) -> Outcome {
     remove(slot, &args[2..]).map(count_reply)
+}
+
+pub(super) fn smove(slots: &mut Slots, args: &[Bytes]) -> Outcome {
+    let (source, destination) = (&args[1], &args[2]);
+    if !slots.of(source)?.exists() {
+        return Ok(Reply::Integer(0));
+    }
+    // Redis checks the kind of the destination even if there is nothing to move.
+    slots.of(destination)?.read::<Set>()?;
+    let is_member = slots.of(source)?.read::<Set>()?.contains(&args[3]);
+    if is_member && !slots.is_same(source, destination) {
+        sadd(slots.of(destination)?, &args[1..])?;
+        remove(slots.of(source)?, &args[3..])?;
+    }
+    Ok(count_reply(is_member))
 }
 
 pub(super) fn sismember(slot: &mut Slot, args: &[Bytes]) -> Outcome {

@@ -79,13 +79,30 @@ impl Slot {
 
     /// Returns the same as [`Slot::into_change`], and what the next slot need not decode again.
     pub fn finish(self) -> (Option<Option<Stored>>, Decoded) {
-        let Slot { kind, bytes, decoded, size, expires_at, is_changed, .. } = self;
-        let change = is_changed.then(|| {
-            let kind = kind?;
-            let bytes = decoded.as_deref().map_or(bytes, |collection| value::encode(collection, size));
-            Some(Stored { kind, bytes, expires_at })
-        });
-        (change, Decoded(decoded))
+        (self.is_changed.then(|| self.stored()), Decoded(self.decoded))
+    }
+
+    /// The value as it would be stored now.
+    pub(super) fn stored(&self) -> Option<Stored> {
+        let kind = self.kind?;
+        let bytes = match self.decoded.as_deref() {
+            Some(collection) => value::encode(collection, self.size),
+            None => self.bytes.clone(),
+        };
+        Some(Stored { kind, bytes, expires_at: self.expires_at })
+    }
+
+    /// Replaces the value and its expiry by those of another key.
+    pub(super) fn store(&mut self, stored: Stored) -> Result<(), Reply> {
+        self.resize(stored.kind, stored.bytes.len())?;
+        self.bytes = stored.bytes;
+        self.decoded = None;
+        self.expires_at = stored.expires_at;
+        Ok(())
+    }
+
+    pub(super) fn is_changed(&self) -> bool {
+        self.is_changed
     }
 
     pub(super) fn kind(&self) -> Option<ValueKind> {
@@ -209,13 +226,19 @@ impl Slot {
         Ok(())
     }
 
-    fn resize(&mut self, kind: ValueKind, size: usize) -> Result<(), Reply> {
+    /// Refuses a new value of this many bytes, if that is too large.
+    pub(super) fn check_size(&self, size: usize) -> Result<(), Reply> {
         let limit = self.value_limit;
         if size > limit.max(self.size) {
             return Err(Reply::error(format!(
                 "ERR the value would have {size} bytes, and the limit is {limit}"
             )));
         }
+        Ok(())
+    }
+
+    fn resize(&mut self, kind: ValueKind, size: usize) -> Result<(), Reply> {
+        self.check_size(size)?;
         self.kind = Some(kind);
         self.size = size;
         self.is_changed = true;

@@ -7,6 +7,7 @@ use super::floats;
 use super::missing::unsupported;
 use super::reply::Reply;
 use super::slot::Slot;
+use super::slots::Slots;
 use super::value::{List, Set, SortedSet};
 use crate::types::value_kind::ValueKind;
 
@@ -89,9 +90,9 @@ fn sorted(slot: &mut Slot, options: &Options) -> Result<Vec<Bytes>, Reply> {
     Ok(numbered.into_iter().map(|(_, element)| element).collect())
 }
 
-pub(super) fn sort(slot: &mut Slot, args: &[Bytes]) -> Outcome {
+pub(super) fn sort(slots: &mut Slots, args: &[Bytes]) -> Outcome {
     let options = Options::parse(args)?;
-    let mut elements = sorted(slot, &options)?;
+    let mut elements = sorted(slots.of(&args[1])?, &options)?;
     if options.is_descending {
         elements.reverse();
     }
@@ -99,11 +100,11 @@ pub(super) fn sort(slot: &mut Slot, args: &[Bytes]) -> Outcome {
     let gets = if options.gets.is_empty() { &[true] } else { &options.gets[..] };
     check_repeats(gets.len(), chosen.len())?;
     let found = chosen.flat_map(|element| gets.iter().map(|is_self| is_self.then(|| element.clone())));
-    if options.destination.is_none() {
+    let Some(destination) = options.destination else {
         return Ok(Reply::Array(found.map(|value| value.map_or(Reply::Null, Reply::Bulk)).collect()));
-    }
+    };
     let list: List = found.map(Option::unwrap_or_default).collect();
     let count = count_reply(list.len());
-    slot.replace(list)?;
+    slots.of(destination)?.replace(list)?;
     Ok(count)
 }

@@ -6,10 +6,12 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::args::{
-    Outcome, SYNTAX_ERROR, c_string, count_reply, integer, is, multi_pop, pop_count, positions, wrong_arity,
+    MultiPop, Outcome, SYNTAX_ERROR, c_string, count_reply, integer, is, multi_pop, pop_count, positions,
+    wrong_arity,
 };
 use super::reply::{Reply, double_text};
 use super::slot::Slot;
+use super::slots::Slots;
 use super::value::SortedSet;
 use super::{floats, members};
 
@@ -189,9 +191,9 @@ pub(super) fn zrange(slot: &mut Slot, args: &[Bytes], fixed: Option<(By, Order)>
     Ok(listing(entries, has_scores))
 }
 
-pub(super) fn zrangestore(slot: &mut Slot, args: &[Bytes]) -> Outcome {
-    let selection = select(slot, &args[1..], None, false)?;
-    store(slot, &selection.entries)
+pub(super) fn zrangestore(slots: &mut Slots, args: &[Bytes]) -> Outcome {
+    let selection = select(slots.of(&args[2])?, &args[1..], None, false)?;
+    store(slots.of(&args[1])?, &selection.entries)
 }
 
 /// The reply that lists these members.
@@ -280,15 +282,19 @@ pub(super) fn zpop(slot: &mut Slot, args: &[Bytes], order: Order) -> Outcome {
     })
 }
 
-pub(super) fn zmpop(slot: &mut Slot, args: &[Bytes]) -> Outcome {
-    let (end, count) = multi_pop(args, ["min", "max"])?;
-    let found = entries(slot.read()?, 0..count, [Order::Up, Order::Down][end]);
-    if found.is_empty() {
-        return Ok(Reply::NullArray);
+pub(super) fn zmpop(slots: &mut Slots, args: &[Bytes]) -> Outcome {
+    let MultiPop { keys, end, count } = multi_pop(args, ["min", "max"])?;
+    for key in keys {
+        let slot = slots.of(key)?;
+        let found = entries(slot.read()?, 0..count, [Order::Up, Order::Down][end]);
+        if found.is_empty() {
+            continue;
+        }
+        remove(slot, found.iter().map(|(member, _)| member))?;
+        let popped = found.into_iter().map(scored).map(|(member, score)| Reply::Array(vec![member, score]));
+        return Ok(Reply::Array(vec![Reply::Bulk(key.clone()), Reply::Array(popped.collect())]));
     }
-    remove(slot, found.iter().map(|(member, _)| member))?;
-    let popped = found.into_iter().map(scored).map(|(member, score)| Reply::Array(vec![member, score]));
-    Ok(Reply::Array(vec![Reply::Bulk(args[2].clone()), Reply::Array(popped.collect())]))
+    Ok(Reply::NullArray)
 }
 
 pub(super) fn zrandmember(slot: &mut Slot, args: &[Bytes]) -> Outcome {

@@ -1,5 +1,7 @@
 //! The commands for strings.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use super::args::{
@@ -9,6 +11,7 @@ use super::floats::{self, NOT_A_FLOAT};
 use super::keys::Time;
 use super::reply::Reply;
 use super::slot::Slot;
+use super::slots::Slots;
 use crate::types::time::WallMs;
 
 /// The options of `SET` and `GETEX`.
@@ -86,18 +89,33 @@ pub(super) fn setnx(slot: &mut Slot, args: &[Bytes]) -> Outcome {
     Ok(count_reply(is_new))
 }
 
-pub(super) fn mset(slot: &mut Slot, args: &[Bytes]) -> Outcome {
+/// The values of `MSET` by their keys. Of two values for one key, the later one counts.
+fn values_by_key(args: &[Bytes]) -> Result<BTreeMap<&Bytes, &Bytes>, Reply> {
     if args.len().is_multiple_of(2) {
         return Err(wrong_arity(&args[0]));
     }
-    replace(slot, &args[args.len() - 1], None)
+    Ok(args[1..].chunks(2).map(|pair| (&pair[0], &pair[1])).collect())
 }
 
-pub(super) fn msetnx(slot: &mut Slot, args: &[Bytes]) -> Outcome {
-    if args.len().is_multiple_of(2) {
-        return Err(wrong_arity(&args[0]));
+pub(super) fn mset(slots: &mut Slots, args: &[Bytes]) -> Outcome {
+    let values = values_by_key(args)?;
+    for (key, value) in &values {
+        slots.of(key)?.check_size(value.len())?;
     }
-    setnx(slot, &args[args.len() - 3..])
+    for (key, value) in values {
+        replace(slots.of(key)?, value, None)?;
+    }
+    Ok(Reply::OK)
+}
+
+pub(super) fn msetnx(slots: &mut Slots, args: &[Bytes]) -> Outcome {
+    for key in values_by_key(args)?.into_keys() {
+        if slots.of(key)?.exists() {
+            return Ok(Reply::Integer(0));
+        }
+    }
+    mset(slots, args)?;
+    Ok(Reply::Integer(1))
 }
 
 /// The longest common subsequence of a string and itself is that string.
@@ -135,8 +153,9 @@ pub(super) fn get(slot: &mut Slot, _: &[Bytes]) -> Outcome {
     slot.string().map(bulk_or_null)
 }
 
-pub(super) fn mget(slot: &mut Slot, args: &[Bytes]) -> Outcome {
-    Ok(Reply::Array(vec![get(slot, args).unwrap_or(Reply::Null); args.len() - 1]))
+pub(super) fn mget(slots: &mut Slots, args: &[Bytes]) -> Outcome {
+    let values = args[1..].iter().map(|key| Ok(get(slots.of(key)?, args).unwrap_or(Reply::Null)));
+    values.collect::<Result<_, _>>().map(Reply::Array)
 }
 
 pub(super) fn getset(slot: &mut Slot, args: &[Bytes]) -> Outcome {

@@ -1,7 +1,6 @@
-//! The table of the commands that run on one key: their arities, their keys, the rights that they need, and their functions.
+//! The table of the commands that run on keys: their arities, their keys, the rights that they need, and their functions.
 //!
 //! The front end, `COMMAND` and scripts all read this table. Commands about the server or the connection are not in it.
-//! A command that names several keys, such as `LMOVE`, runs here only if all of them are the same key.
 
 use bytes::Bytes;
 
@@ -11,8 +10,10 @@ use super::algebra::{self, Output, of_sets, of_sorted_sets, store_sets};
 use super::args::{Outcome, bulk_or_null, count_reply, integer, is, parse_integer, wrong_arity};
 use super::keys::{self, Time};
 use super::lists::{self, End};
+use super::missing::unsupported;
 use super::reply::Reply;
 use super::slot::Slot;
+use super::slots::Slots;
 use super::sorted_sets::Order::{Down, Up};
 use super::sorted_sets::{self, By, zcount, zpop, zrange, zrank, zremrange};
 use super::value::{Hash, Set, SortedSet};
@@ -36,7 +37,14 @@ pub struct Spec {
 }
 
 /// The implementation of a command. The arity is checked first, so it may index `args` up to that length.
-type Function = fn(&mut Slot, &[Bytes]) -> Outcome;
+#[derive(Debug, Clone, Copy)]
+enum Function {
+    OnKey(OnKey),
+    AcrossKeys(AcrossKeys),
+}
+
+type OnKey = fn(&mut Slot, &[Bytes]) -> Outcome;
+type AcrossKeys = fn(&mut Slots, &[Bytes]) -> Outcome;
 
 /// Which of the arguments after the name are keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,9 +134,22 @@ impl Spec {
         matches!(self.effect, Grows | Replaces)
     }
 
-    /// Runs the command. `args` begin with its name, and each key in them means this slot. An error changes nothing.
-    pub fn run(&self, slot: &mut Slot, args: &[Bytes]) -> Reply {
-        self.check_arity(args.len()).and_then(|()| (self.function)(slot, args)).unwrap_or_else(|error| error)
+    /// Refuses different keys for a command that works only if all its keys are the same, which is `LCS`.
+    pub fn check_keys(&self, args: &[Bytes]) -> Result<(), Reply> {
+        if matches!(self.function, Function::OnKey(_)) && self.keys(args).skip(1).any(|key| *key != args[1]) {
+            return Err(unsupported(&args[..1], "it names different keys here"));
+        }
+        Ok(())
+    }
+
+    /// Runs the command. `args` begin with its name, and must have passed [`Spec::check_keys`]. An error changes nothing.
+    pub fn run(&self, slots: &mut Slots, args: &[Bytes]) -> Reply {
+        let outcome = self.check_arity(args.len()).and_then(|()| match self.function {
+            Function::OnKey(function) if self.keys == Keys::None => function(slots.any(), args),
+            Function::OnKey(function) => function(slots.of(&args[1])?, args),
+            Function::AcrossKeys(function) => function(slots, args),
+        });
+        outcome.unwrap_or_else(|error| error)
     }
 
     const fn with_keys(self, keys: Keys) -> Spec {
@@ -140,13 +161,20 @@ impl Spec {
     }
 }
 
-const fn spec(
+const fn spec(name: &'static str, arity: i32, group: &'static str, effect: Effect, function: OnKey) -> Spec {
+    let function = Function::OnKey(function);
+    Spec { name, arity, keys: Keys::First, is_per_key: false, group, effect, function }
+}
+
+/// A command that can name different keys.
+const fn across(
     name: &'static str,
     arity: i32,
     group: &'static str,
     effect: Effect,
-    function: Function,
+    function: AcrossKeys,
 ) -> Spec {
+    let function = Function::AcrossKeys(function);
     Spec { name, arity, keys: Keys::First, is_per_key: false, group, effect, function }
 }
 
@@ -154,12 +182,12 @@ const fn spec(
 #[rustfmt::skip]
 pub const COMMANDS: &[Spec] = &[
     spec("append", 3, "string", Grows, strings::append),
-    spec("copy", -3, "generic", Grows, keys::copy).with_keys(Keys::FirstTwo),
+    across("copy", -3, "generic", Grows, keys::copy).with_keys(Keys::FirstTwo),
     spec("decr", 2, "string", Grows, |slot, _| strings::add(slot, -1)),
     spec("decrby", 3, "string", Grows, strings::decrby),
-    spec("del", -2, "generic", Changes, keys::del).per_key(Keys::All),
+    across("del", -2, "generic", Changes, keys::del).per_key(Keys::All),
     spec("echo", 2, "connection", Reads, keys::ping).with_keys(Keys::None),
-    spec("exists", -2, "generic", Reads, keys::exists).per_key(Keys::All),
+    across("exists", -2, "generic", Reads, keys::exists).per_key(Keys::All),
     spec("expire", -3, "generic", Changes, |slot, args| keys::expire(slot, args, Time::Ex)),
     spec("expireat", -3, "generic", Changes, |slot, args| keys::expire(slot, args, Time::ExAt)),
     spec("expiretime", 2, "generic", Reads, |slot, _| keys::ttl(slot, Time::ExAt)),
@@ -191,8 +219,8 @@ pub const COMMANDS: &[Spec] = &[
     spec("lindex", 3, "list", Reads, lists::lindex),
     spec("linsert", 5, "list", Grows, lists::linsert),
     spec("llen", 2, "list", Reads, lists::llen),
-    spec("lmove", 5, "list", Changes, lists::lmove).with_keys(Keys::FirstTwo),
-    spec("lmpop", -4, "list", Changes, lists::lmpop).with_keys(Keys::Counted),
+    across("lmove", 5, "list", Changes, lists::lmove).with_keys(Keys::FirstTwo),
+    across("lmpop", -4, "list", Changes, lists::lmpop).with_keys(Keys::Counted),
     spec("lpop", -2, "list", Changes, |slot, args| lists::pop(slot, args, End::Head)),
     spec("lpos", -3, "list", Reads, lists::lpos),
     spec("lpush", -3, "list", Grows, |slot, args| lists::push(slot, args, End::Head)),
@@ -201,9 +229,9 @@ pub const COMMANDS: &[Spec] = &[
     spec("lrem", 4, "list", Changes, lists::lrem),
     spec("lset", 4, "list", Grows, lists::lset),
     spec("ltrim", 4, "list", Changes, lists::ltrim),
-    spec("mget", -2, "string", Reads, strings::mget).per_key(Keys::All),
-    spec("mset", -3, "string", Replaces, strings::mset).per_key(Keys::EverySecond),
-    spec("msetnx", -3, "string", Grows, strings::msetnx).with_keys(Keys::EverySecond),
+    across("mget", -2, "string", Reads, strings::mget).per_key(Keys::All),
+    across("mset", -3, "string", Replaces, strings::mset).per_key(Keys::EverySecond),
+    across("msetnx", -3, "string", Grows, strings::msetnx).with_keys(Keys::EverySecond),
     spec("persist", 2, "generic", Changes, keys::persist),
     spec("pexpire", -3, "generic", Changes, |slot, args| keys::expire(slot, args, Time::Px)),
     spec("pexpireat", -3, "generic", Changes, |slot, args| keys::expire(slot, args, Time::PxAt)),
@@ -211,60 +239,60 @@ pub const COMMANDS: &[Spec] = &[
     spec("ping", -1, "connection", Reads, keys::ping).with_keys(Keys::None),
     spec("psetex", 4, "string", Replaces, |slot, args| strings::setex(slot, args, Time::Px)),
     spec("pttl", 2, "generic", Reads, |slot, _| keys::ttl(slot, Time::Px)),
-    spec("rename", 3, "generic", Changes, |slot, _| keys::rename(slot, Reply::OK)).with_keys(Keys::FirstTwo),
-    spec("renamenx", 3, "generic", Changes, |slot, _| keys::rename(slot, Reply::Integer(0))).with_keys(Keys::FirstTwo),
+    across("rename", 3, "generic", Changes, keys::rename).with_keys(Keys::FirstTwo),
+    across("renamenx", 3, "generic", Changes, keys::renamenx).with_keys(Keys::FirstTwo),
     spec("rpop", -2, "list", Changes, |slot, args| lists::pop(slot, args, End::Tail)),
-    spec("rpoplpush", 3, "list", Changes, |slot, _| lists::rotate(slot, End::Tail, End::Head)).with_keys(Keys::FirstTwo),
+    across("rpoplpush", 3, "list", Changes, lists::rpoplpush).with_keys(Keys::FirstTwo),
     spec("rpush", -3, "list", Grows, |slot, args| lists::push(slot, args, End::Tail)),
     spec("rpushx", -3, "list", Grows, |slot, args| lists::pushx(slot, args, End::Tail)),
     spec("sadd", -3, "set", Grows, sets::sadd),
     spec("scard", 2, "set", Reads, |slot, _| Ok(count_reply(slot.read::<Set>()?.len()))),
-    spec("sdiff", -2, "set", Reads, |slot, args| of_sets(slot, args, Difference)).with_keys(Keys::All),
-    spec("sdiffstore", -3, "set", Changes, |slot, args| store_sets(slot, args, Difference)).with_keys(Keys::All),
+    across("sdiff", -2, "set", Reads, |slots, args| of_sets(slots, args, Difference)).with_keys(Keys::All),
+    across("sdiffstore", -3, "set", Changes, |slots, args| store_sets(slots, args, Difference)).with_keys(Keys::All),
     spec("set", -3, "string", Replaces, strings::set),
     spec("setex", 4, "string", Replaces, |slot, args| strings::setex(slot, args, Time::Ex)),
     spec("setnx", 3, "string", Grows, strings::setnx),
     spec("setrange", 4, "string", Grows, strings::setrange),
-    spec("sinter", -2, "set", Reads, |slot, args| of_sets(slot, args, Intersection)).with_keys(Keys::All),
-    spec("sintercard", -3, "set", Reads, algebra::sintercard).with_keys(Keys::Counted),
-    spec("sinterstore", -3, "set", Changes, |slot, args| store_sets(slot, args, Intersection)).with_keys(Keys::All),
+    across("sinter", -2, "set", Reads, |slots, args| of_sets(slots, args, Intersection)).with_keys(Keys::All),
+    across("sintercard", -3, "set", Reads, algebra::sintercard).with_keys(Keys::Counted),
+    across("sinterstore", -3, "set", Changes, |slots, args| store_sets(slots, args, Intersection)).with_keys(Keys::All),
     spec("sismember", 3, "set", Reads, sets::sismember),
     spec("smembers", 2, "set", Reads, sets::smembers),
     spec("smismember", -3, "set", Reads, sets::smismember),
-    spec("smove", 4, "set", Changes, |slot, args| sets::sismember(slot, &args[1..])).with_keys(Keys::FirstTwo),
-    spec("sort", -2, "generic", Grows, sort::sort).with_keys(Keys::FirstAndStore),
-    spec("sort_ro", -2, "generic", Reads, sort::sort),
+    across("smove", 4, "set", Changes, sets::smove).with_keys(Keys::FirstTwo),
+    across("sort", -2, "generic", Grows, sort::sort).with_keys(Keys::FirstAndStore),
+    across("sort_ro", -2, "generic", Reads, sort::sort),
     spec("spop", -2, "set", Changes, sets::spop),
     spec("srandmember", -2, "set", Reads, sets::srandmember),
     spec("srem", -3, "set", Changes, sets::srem),
     spec("sscan", -3, "set", Reads, sets::sscan),
     spec("strlen", 2, "string", Reads, strings::strlen),
     spec("substr", 4, "string", Reads, strings::getrange),
-    spec("sunion", -2, "set", Reads, |slot, args| of_sets(slot, args, Union)).with_keys(Keys::All),
-    spec("sunionstore", -3, "set", Changes, |slot, args| store_sets(slot, args, Union)).with_keys(Keys::All),
-    spec("touch", -2, "generic", Reads, keys::exists).per_key(Keys::All),
+    across("sunion", -2, "set", Reads, |slots, args| of_sets(slots, args, Union)).with_keys(Keys::All),
+    across("sunionstore", -3, "set", Changes, |slots, args| store_sets(slots, args, Union)).with_keys(Keys::All),
+    across("touch", -2, "generic", Reads, keys::exists).per_key(Keys::All),
     spec("ttl", 2, "generic", Reads, |slot, _| keys::ttl(slot, Time::Ex)),
     spec("type", 2, "generic", Reads, keys::kind),
-    spec("unlink", -2, "generic", Changes, keys::del).per_key(Keys::All),
+    across("unlink", -2, "generic", Changes, keys::del).per_key(Keys::All),
     // The front end ends the watch. Inside a transaction the command has no effect.
     spec("unwatch", 1, "transactions", Reads, |_, _| Ok(Reply::OK))
         .with_keys(Keys::None),
     spec("zadd", -4, "sorted-set", Grows, sorted_sets::zadd),
     spec("zcard", 2, "sorted-set", Reads, |slot, _| Ok(count_reply(slot.read::<SortedSet>()?.len()))),
     spec("zcount", 4, "sorted-set", Reads, |slot, args| zcount(slot, args, By::Score)),
-    spec("zdiff", -3, "sorted-set", Reads, |slot, args| of_sorted_sets(slot, args, Difference, Output::List))
+    across("zdiff", -3, "sorted-set", Reads, |slots, args| of_sorted_sets(slots, args, Difference, Output::List))
         .with_keys(Keys::Counted),
-    spec("zdiffstore", -4, "sorted-set", Grows, |slot, args| of_sorted_sets(slot, args, Difference, Output::Store))
+    across("zdiffstore", -4, "sorted-set", Grows, |slots, args| of_sorted_sets(slots, args, Difference, Output::Store))
         .with_keys(Keys::FirstAndCounted),
     spec("zincrby", 4, "sorted-set", Grows, sorted_sets::zadd),
-    spec("zinter", -3, "sorted-set", Reads, |slot, args| of_sorted_sets(slot, args, Intersection, Output::List))
+    across("zinter", -3, "sorted-set", Reads, |slots, args| of_sorted_sets(slots, args, Intersection, Output::List))
         .with_keys(Keys::Counted),
-    spec("zintercard", -3, "sorted-set", Reads, |slot, args| of_sorted_sets(slot, args, Intersection, Output::Count))
+    across("zintercard", -3, "sorted-set", Reads, |slots, args| of_sorted_sets(slots, args, Intersection, Output::Count))
         .with_keys(Keys::Counted),
-    spec("zinterstore", -4, "sorted-set", Grows, |slot, args| of_sorted_sets(slot, args, Intersection, Output::Store))
+    across("zinterstore", -4, "sorted-set", Grows, |slots, args| of_sorted_sets(slots, args, Intersection, Output::Store))
         .with_keys(Keys::FirstAndCounted),
     spec("zlexcount", 4, "sorted-set", Reads, |slot, args| zcount(slot, args, By::Lex)),
-    spec("zmpop", -4, "sorted-set", Changes, sorted_sets::zmpop).with_keys(Keys::Counted),
+    across("zmpop", -4, "sorted-set", Changes, sorted_sets::zmpop).with_keys(Keys::Counted),
     spec("zmscore", -3, "sorted-set", Reads, sorted_sets::zmscore),
     spec("zpopmax", -2, "sorted-set", Changes, |slot, args| zpop(slot, args, Down)),
     spec("zpopmin", -2, "sorted-set", Changes, |slot, args| zpop(slot, args, Up)),
@@ -272,7 +300,7 @@ pub const COMMANDS: &[Spec] = &[
     spec("zrange", -4, "sorted-set", Reads, |slot, args| zrange(slot, args, None)),
     spec("zrangebylex", -4, "sorted-set", Reads, |slot, args| zrange(slot, args, Some((By::Lex, Up)))),
     spec("zrangebyscore", -4, "sorted-set", Reads, |slot, args| zrange(slot, args, Some((By::Score, Up)))),
-    spec("zrangestore", -5, "sorted-set", Changes, sorted_sets::zrangestore).with_keys(Keys::FirstTwo),
+    across("zrangestore", -5, "sorted-set", Changes, sorted_sets::zrangestore).with_keys(Keys::FirstTwo),
     spec("zrank", -3, "sorted-set", Reads, |slot, args| zrank(slot, args, Up)),
     spec("zrem", -3, "sorted-set", Changes, sorted_sets::zrem),
     spec("zremrangebylex", 4, "sorted-set", Changes, |slot, args| zremrange(slot, args, By::Lex)),
@@ -284,7 +312,8 @@ pub const COMMANDS: &[Spec] = &[
     spec("zrevrank", -3, "sorted-set", Reads, |slot, args| zrank(slot, args, Down)),
     spec("zscan", -3, "sorted-set", Reads, sorted_sets::zscan),
     spec("zscore", 3, "sorted-set", Reads, sorted_sets::zscore),
-    spec("zunion", -3, "sorted-set", Reads, |slot, args| of_sorted_sets(slot, args, Union, Output::List)).with_keys(Keys::Counted),
-    spec("zunionstore", -4, "sorted-set", Grows, |slot, args| of_sorted_sets(slot, args, Union, Output::Store))
+    across("zunion", -3, "sorted-set", Reads, |slots, args| of_sorted_sets(slots, args, Union, Output::List))
+        .with_keys(Keys::Counted),
+    across("zunionstore", -4, "sorted-set", Grows, |slots, args| of_sorted_sets(slots, args, Union, Output::Store))
         .with_keys(Keys::FirstAndCounted),
 ];

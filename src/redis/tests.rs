@@ -1,6 +1,8 @@
 //! What the comparison with a real Redis (`tests/redis/compare.py`) can't see: the stored bytes, limits, the clock, and whether a
 //! command counts as a change.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -9,6 +11,7 @@ use proptest::sample::select;
 use super::glob;
 use super::reply::{Outline, Protocol, Reply, double_text};
 use super::slot::{Slot, Stored};
+use super::slots::Slots;
 use super::table::{self, Access, COMMANDS};
 use super::value::is_valid;
 use crate::types::time::WallMs;
@@ -23,7 +26,10 @@ fn words(command: &str) -> Vec<Bytes> {
 
 /// Runs commands that are separated by `;`, and returns the last reply in RESP2, with spaces for its line breaks.
 fn run(slot: &mut Slot, commands: &str) -> String {
-    let replies = commands.split("; ").map(words).map(|args| table::find(&args[0]).unwrap().run(slot, &args));
+    let replies = commands
+        .split("; ")
+        .map(words)
+        .map(|args| table::find(&args[0]).unwrap().run(&mut Slots::One(slot), &args));
     let last = replies.fold(Reply::Null, |_, reply| reply).to_bytes(Protocol::Resp2);
     String::from_utf8_lossy(&last).replace("\r\n", " ").trim_end().into()
 }
@@ -57,6 +63,26 @@ fn an_outline_shows_what_was_encoded() {
     }
     for cut in ["", ":1", "$3\r\nab"] {
         assert_eq!(Outline::of(cut.as_bytes()), Outline::Other, "{cut:?}");
+    }
+}
+
+#[test]
+fn a_destination_without_room_leaves_all_keys_unchanged() {
+    let full = "x".repeat(LIMIT - 2);
+    for (fill, command) in [
+        ("RPUSH", "LMOVE a b LEFT LEFT"),
+        ("SADD", "SMOVE a b one"),
+        ("SADD", "SUNIONSTORE a a b"),
+        ("SET", &format!("MSET a two b {full}{full}")),
+    ] {
+        let mut slots = BTreeMap::from([
+            (Bytes::from("a"), after(&format!("{fill} a one"))),
+            (Bytes::from("b"), after(&format!("{fill} b {full}"))),
+        ]);
+        let args = words(command);
+        let reply = table::find(&args[0]).unwrap().run(&mut Slots::Several(&mut slots), &args);
+        assert!(matches!(reply, Reply::Error(text) if text.starts_with(b"ERR the value would")), "{command}");
+        assert!(!slots.values().any(Slot::is_changed), "{command}");
     }
 }
 
@@ -245,8 +271,8 @@ proptest! {
         for args in commands.iter().filter(|args| args[0] != "spop") {
             let spec = table::find(&args[0]).unwrap();
             let mut slot = Slot::new(value.clone(), NOW, 0, LIMIT);
-            let reply = spec.run(&mut slot, args);
-            prop_assert!(spec.run(&mut shared, args) == reply || spec.name.contains("rand"), "{args:?}");
+            let reply = spec.run(&mut Slots::One(&mut slot), args);
+            prop_assert!(spec.run(&mut Slots::One(&mut shared), args) == reply || spec.name.contains("rand"), "{args:?}");
             if let Some(change) = slot.into_change() {
                 prop_assert!(!matches!(reply, Reply::Error(_)) && spec.access(args) != Access::Read, "{args:?}");
                 prop_assert!(change.as_ref().is_none_or(|new| is_valid(new.kind, &new.bytes)));

@@ -51,6 +51,7 @@ pub mod history;
 pub mod joining;
 pub mod keyspaces;
 pub mod layout;
+pub mod ledger;
 pub mod member;
 pub mod modes;
 pub mod partition;

@@ -67,13 +67,15 @@ pub struct Brings {
     pub xxh3_checksums: bool,
     /// Whether there can be DynamoDB tables with their writes, keys for signed requests, and names of over 64 characters.
     pub dynamodb: bool,
+    /// Whether there can be transactions, with their ledger and held records (`src/quorum/transaction/mod.rs`).
+    pub transactions: bool,
 }
 
 impl ReleaseLevel {
     /// The level of the first releases, and of each first map. It is also the oldest that this release speaks.
     pub const FIRST: ReleaseLevel = ReleaseLevel(1);
     /// The level of this release.
-    pub const NEWEST: ReleaseLevel = ReleaseLevel(12);
+    pub const NEWEST: ReleaseLevel = ReleaseLevel(13);
 
     /// The level that a message names. Releases of the first level do not name it, which is read as 0.
     pub fn of_wire(level: u32) -> ReleaseLevel {
@@ -110,6 +112,7 @@ impl ReleaseLevel {
             companions: level >= 11,
             xxh3_checksums: level >= 11,
             dynamodb: level >= 12,
+            transactions: level >= 13,
         }
     }
 }

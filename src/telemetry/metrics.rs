@@ -17,6 +17,7 @@ use super::keyspaces::KeyspaceMetrics;
 use super::process::ProcessMetrics;
 use super::process_usage::ProcessUsage;
 use super::repair::{RepairMetrics, ScrubMetrics};
+use super::transactions::TransactionMetrics;
 use super::workers::Workers;
 use crate::ring::release::{RELEASE, ReleaseLevel};
 
@@ -174,6 +175,7 @@ pub struct Metrics {
     /// Queries are counted as scans too.
     pub indexes: IndexMetrics,
     pub dynamodb: DynamodbMetrics,
+    pub transactions: TransactionMetrics,
     /// The metrics of connections, lost log lines and panics.
     pub process: ProcessMetrics,
     /// Other nodes to which there is a working connection.
@@ -443,6 +445,7 @@ impl Default for Metrics {
             repair: RepairMetrics::new(registry.sub_registry_with_prefix("repair")),
             scrub: ScrubMetrics::new(registry.sub_registry_with_prefix("scrub")),
             dynamodb: DynamodbMetrics::new(registry.sub_registry_with_prefix("dynamodb")),
+            transactions: TransactionMetrics::new(registry.sub_registry_with_prefix("transactions")),
             indexes: IndexMetrics::new(registry.sub_registry_with_prefix("index")),
             process: ProcessMetrics::new(&mut registry),
             links: register!(

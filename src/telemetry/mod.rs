@@ -27,4 +27,5 @@ mod process_usage;
 pub mod repair;
 pub mod security;
 pub mod top;
+pub mod transactions;
 pub mod workers;

@@ -56,7 +56,7 @@ const LOOKS_LIKE_SECONDS: std::ops::Range<u64> = 100_000_000..100_000_000_000;
 
 /// The content of a field.
 #[derive(Clone, Copy)]
-enum Given<'a> {
+pub(super) enum Given<'a> {
     /// Valid JSON of any type.
     Json(&'a str),
     Cell(&'a str),
@@ -92,7 +92,7 @@ impl<'de> Deserialize<'de> for Fields<'de> {
 
 impl Given<'_> {
     /// A string or a number as text. `field` is for the error.
-    fn text(self, field: &str) -> Result<String, Invalid> {
+    pub(super) fn text(self, field: &str) -> Result<String, Invalid> {
         let json = match self {
             Given::Cell(text) => return Ok(text.to_owned()),
             Given::Json(json) => json,
@@ -111,11 +111,11 @@ impl Given<'_> {
         Err(Invalid::new(field, format!("must be a string or a number, is {kind}")))
     }
 
-    /// The bytes of one of the [`FIELDS`].
-    fn bytes(self, field: &str) -> Result<Bytes, Invalid> {
+    /// The bytes of a key or a value. Only a value may be any JSON.
+    pub(super) fn bytes(self, field: &str) -> Result<Bytes, Invalid> {
         match self {
             _ if field.ends_with("_b64") => Ok(parse_base64(field, &self.text(field)?)?.into()),
-            Given::Json(json) if field == "value" && !json.starts_with('"') => Ok(compact(json)),
+            Given::Json(json) if field.ends_with("value") && !json.starts_with('"') => Ok(compact(json)),
             _ => Ok(self.text(field)?.into()),
         }
     }
@@ -191,7 +191,7 @@ pub fn parse_base64(field: &str, text: &str) -> Result<Vec<u8>, Invalid> {
     BASE64.decode(text).map_err(|e| Invalid::new(field, format!("is not base64: {e}")))
 }
 
-fn fields_of(json: &str) -> Result<Vec<(String, Given<'_>)>, Invalid> {
+pub(super) fn fields_of(json: &str) -> Result<Vec<(String, Given<'_>)>, Invalid> {
     // serde_json would quote the whole string in its error, with up to six bytes for one.
     if json.trim_ascii_start().starts_with('"') {
         return Err(Invalid::new(

@@ -45,7 +45,7 @@ pub fn quoted(name: &str) -> String {
 }
 
 /// Whether a failed request changed anything.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Applied {
     /// Nothing was changed, and nothing will be.
     No,
@@ -85,6 +85,8 @@ pub enum Cause {
     AnswerFull(Invalid),
     /// The node has too much to do. The client may try again after this delay.
     Overloaded(Duration),
+    /// A transaction has held a key until the deadline, or has aborted this one.
+    Conflict,
     /// The key already has this many siblings, which is the limit, and the write would add one more.
     TooManySiblings(usize),
     /// Too few replicas have room for a value. The text names the nodes with a full disk.
@@ -178,6 +180,7 @@ impl Failure {
             // An overloaded node does not forward the request, because that would only move the load to other
             // nodes, which may be overloaded too.
             Cause::Overloaded(_) => false,
+            Cause::Conflict => false,
             Cause::BehindSession | Cause::TooFewAcks | Cause::InDoubt(_) | Cause::TooManySiblings(_) => false,
             Cause::NotBegun | Cause::NotArrived | Cause::AnswerFull(_) => false,
             Cause::FeedGap(_) | Cause::NoLogin(_) | Cause::Denied(_) => false,
@@ -249,6 +252,7 @@ impl Failure {
             Cause::NotArrived => "the deadline passed before the whole request had arrived".into(),
             Cause::NotBegun => "the deadline passed before this request was started".into(),
             Cause::Overloaded(delay) => format!("overloaded; try again in {} ms", delay.as_millis()),
+            Cause::Conflict => "conflict: other transactions have held a key for too long; try again".into(),
             Cause::TooManySiblings(count) => format!(
                 "the key has {count} siblings, the limit is {}: get it and write with its context",
                 super::limits::SIBLINGS_MAX

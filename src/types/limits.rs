@@ -3,7 +3,11 @@
 //!
 //! The assertions at the end check, when the program is compiled, that the limits fit together.
 
+mod cas;
+
 use std::time::Duration;
+
+pub use self::cas::*;
 
 /// Longest partition key, in bytes. A storage key is escaped and therefore up to twice as long; this limit
 /// keeps the storage key under 4 KiB.
@@ -213,20 +217,6 @@ pub const STAND_IN_AFTER: Duration = Duration::from_millis(150);
 pub const HINT_SILENT_AFTER: Duration = Duration::from_millis(200);
 /// How long nodes remember a write by its request id, so that a retry is applied only once.
 pub const REQUEST_MEMORY: Duration = Duration::from_secs(600);
-/// The most commands in one version of a `cas` key. Each adds a receipt of about 45 bytes to the record.
-pub const CAS_BATCH: usize = 64;
-/// A `cas` key keeps this many receipts of first attempts, so that a small record still fits into the row cache.
-pub const CAS_RECEIPTS: usize = 32;
-/// It also keeps all receipts of this many versions, because a busy key can have more than `CAS_RECEIPTS` writes in flight.
-pub const CAS_RECEIPT_VERSIONS: u64 = 4;
-/// The most receipts that a `cas` key keeps for all of `REQUEST_MEMORY`. Each write of the key stores them again.
-pub const CAS_PINNED_RECEIPTS: usize = 1_024;
-/// A promise without a vote is kept at least this long, unless `CAS_PROMISES` newer ones come first.
-pub const CAS_PROMISE_LIFE: Duration = Duration::from_secs(10);
-/// The most promises in each of a node's two generations. Each has 48 bytes, and about as much for its place in a tree.
-pub const CAS_PROMISES: usize = 32_768;
-/// The most memory for each of the two generations of versions with which a coordinator saves a round trip.
-pub const CAS_HEAD_START_BYTES: usize = 16 << 20;
 /// How many request ids a node remembers. When there are more, it refuses writes with a request id. Each
 /// request id takes 12 to 30 bytes of memory, and about 45 bytes in the storage engine. This is room for 48 000 writes a second,
 /// or half as many in the ten minutes after a restart.
@@ -597,3 +587,4 @@ const _: () = assert!(TIMEOUT_MAX.as_secs() * 2 < REQUEST_MEMORY.as_secs(), "a r
 const _: () = assert!(STAND_IN_AFTER.as_millis() * 10 < TIMEOUT_DEFAULT.as_millis());
 const _: () = assert!(QUARANTINE_RECORD_BYTES as u64 <= QUARANTINE_BYTES && ENVELOPE_OPS <= LINK_OPS);
 const _: () = assert!(CACHE_BYTES_MIN <= CACHE_BYTES_DEFAULT && CACHE_BYTES_DEFAULT <= CACHE_BYTES_MAX);
+const _: () = assert!(HOLD_PATIENCE.as_millis() * 3 < TIMEOUT_DEFAULT.as_millis() * 2);

@@ -153,11 +153,21 @@ pub struct Keyspace {
     pub ttl_ms: Option<u64>,
 }
 
+/// The name of the keyspace with the decisions of transactions. No request can name it, because `@` is not allowed in names.
+pub const LEDGER: &str = "@transactions";
+
 impl Keyspace {
+    /// Whether only nodes use it. Lists of keyspaces and backups leave it out.
+    pub fn is_internal(&self) -> bool {
+        self.name == LEDGER
+    }
+
     /// Checks that the policy is consistent and possible in a cluster with this number of nodes. The error
     /// names the field, the limit and the value.
     pub fn validate(&self, nodes: usize) -> Result<(), Invalid> {
-        check_long_name("name", &self.name)?;
+        if !self.is_internal() {
+            check_long_name("name", &self.name)?;
+        }
         if self.n == 0 {
             return Err(Invalid::new("n", "is 0, must be at least 1"));
         }

@@ -126,6 +126,14 @@ pub struct Live {
     pub kind: ValueKind,
 }
 
+impl Live {
+    /// `None` for a tombstone. The time of expiry is not looked at.
+    pub fn of(register: &Register) -> Option<Live> {
+        let Register { stamp, expires_at, kind, .. } = *register;
+        Some(Live { value: register.value()?.clone(), stamp, expires_at, kind })
+    }
+}
+
 /// The values of one key. Only siblings make several.
 pub type Values = SmallVec<[Live; 1]>;
 
@@ -255,7 +263,7 @@ impl Record {
         match self {
             Record::Lww(v) => live(&v.payload, v.stamp, v.expires_at, now).into_iter().collect(),
             Record::Cas(v) => {
-                let Register { stamp, payload, kind, expires_at } = &v.register;
+                let Register { stamp, payload, kind, expires_at, hold: _ } = &v.register;
                 live(payload, *stamp, *expires_at, now)
                     .map(|live| Live { kind: *kind, ..live })
                     .into_iter()
@@ -318,7 +326,7 @@ impl Record {
     pub fn payload_bytes(&self) -> usize {
         match self {
             Record::Lww(v) => v.payload.bytes(),
-            Record::Cas(v) => v.register.payload.bytes(),
+            Record::Cas(v) => v.register.bytes(),
             Record::Siblings(set) => set.iter().map(|s| s.payload.bytes()).sum(),
         }
     }
@@ -348,7 +356,7 @@ impl Record {
     }
 
     /// The time from which on readers get nothing from this record, because every version is deleted or
-    /// expired. `None` if a version has a value without an expiry time.
+    /// expired. `None` if a version has a value without an expiry time, or if a transaction holds the key.
     pub fn dead_since(&self) -> Option<WallMs> {
         let dead = |payload: &Payload, stamp: Stamp, expires_at: Option<WallMs>| match payload {
             Payload::Tombstone => Some(stamp.wall()),
@@ -356,6 +364,7 @@ impl Record {
         };
         match self {
             Record::Lww(v) => dead(&v.payload, v.stamp, v.expires_at),
+            Record::Cas(v) if v.register.hold.is_some() => None,
             Record::Cas(v) => dead(&v.register.payload, v.register.stamp, v.register.expires_at),
             Record::Siblings(set) => {
                 let versions = set.iter().map(|s| dead(&s.payload, s.stamp, s.expires_at));

@@ -61,6 +61,7 @@ pub fn restored(bytes: &[u8], conflicts: Conflicts) -> Result<Record, Unfit> {
             let process = Nonce(version.register.stamp.0);
             version.ballot = CasBallot { epoch: MapVersion(0), number: BallotNumber(0), process, sequel: 0 };
             version.is_vote = false;
+            version.register.hold = None;
             version.receipts = Receipts::default();
         }
     }

@@ -27,7 +27,7 @@ pub enum ConditionalMessage {
 pub const ITEM_TYPE: &str = "item";
 
 /// A condition of a newer release has no kind here. It is refused like a missing one, and never ignored.
-fn precondition(message: Option<proto::Precondition>) -> Result<Precondition, Invalid> {
+pub(super) fn precondition(message: Option<proto::Precondition>) -> Result<Precondition, Invalid> {
     match message.and_then(|message| message.kind) {
         Some(precondition::Kind::Absent(true)) => Ok(Precondition::Absent),
         Some(precondition::Kind::Stamp(stamp)) => Ok(Precondition::Stamp(Stamp(stamp))),

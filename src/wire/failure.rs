@@ -12,11 +12,14 @@ pub fn code(failure: &Failure) -> Code {
     match &failure.cause {
         Cause::Invalid(_) => Code::InvalidArgument,
         Cause::UnknownKeyspace(_) | Cause::UnknownIndex { .. } => Code::NotFound,
-        Cause::TooFewAcks | Cause::DiskFull(_) if failure.applied == Applied::Maybe => Code::DeadlineExceeded,
+        Cause::TooFewAcks | Cause::DiskFull(_) | Cause::Conflict if failure.applied == Applied::Maybe => {
+            Code::DeadlineExceeded
+        }
         Cause::Unavailable
         | Cause::BehindSession
         | Cause::TooFewAcks
         | Cause::DiskFull(_)
+        | Cause::Conflict
         | Cause::OwnersChanged(_)
         | Cause::NotServing(_) => Code::Unavailable,
         Cause::NotBegun | Cause::NotArrived => Code::DeadlineExceeded,
@@ -113,6 +116,13 @@ pub fn failure_of_forward(failed: proto::ForwardFailed) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_conflict_has_codes_that_all_clients_retry() {
+        let conflict = Failure::early(Cause::Conflict);
+        assert_eq!(code(&conflict), Code::Unavailable);
+        assert_eq!(code(&Failure { applied: Applied::Maybe, ..conflict }), Code::DeadlineExceeded);
+    }
 
     #[test]
     fn a_forwarded_failure_keeps_its_code_and_its_words() {

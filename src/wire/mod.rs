@@ -7,3 +7,4 @@ pub mod conditional;
 pub mod failure;
 pub mod kv;
 pub mod reports;
+pub mod transaction;

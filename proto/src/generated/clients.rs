@@ -604,6 +604,130 @@ pub mod session_response {
         Conditional(super::ConditionalResponse),
     }
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TransactRequest {
+    /// The keyspace of actions that name none. Empty means "default".
+    #[prost(string, tag = "1")]
+    pub keyspace: ::prost::alloc::string::String,
+    /// 1 to 100 actions on different keys. Their values and conditions may have 24 MiB together.
+    #[prost(message, repeated, tag = "2")]
+    pub actions: ::prost::alloc::vec::Vec<TransactAction>,
+    /// As in PutRequest.
+    #[prost(uint64, tag = "3")]
+    pub timeout_ms: u64,
+    /// 16 bytes that name this transaction. For ten minutes, a repeat gets the first answer and changes nothing.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub request_id: ::prost::bytes::Bytes,
+}
+/// What a transaction does to one key. A change needs the right `write`. A condition or an add needs `read`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TransactAction {
+    #[prost(string, tag = "1")]
+    pub keyspace: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub sort: ::prost::bytes::Bytes,
+    /// Required for a check, and optional for the other actions.
+    #[prost(message, optional, tag = "4")]
+    pub condition: ::core::option::Option<Precondition>,
+    #[prost(oneof = "transact_action::Kind", tags = "5, 6, 7, 8")]
+    pub kind: ::core::option::Option<transact_action::Kind>,
+}
+/// Nested message and enum types in `TransactAction`.
+pub mod transact_action {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        #[prost(message, tag = "5")]
+        Put(super::TransactPut),
+        #[prost(message, tag = "6")]
+        Delete(super::TransactDelete),
+        #[prost(message, tag = "7")]
+        Add(super::TransactAdd),
+        #[prost(message, tag = "8")]
+        Check(super::TransactCheck),
+    }
+}
+/// The fields mean the same as in PutRequest and PutIfRequest.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TransactPut {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub value: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub ttl_ms: u64,
+    #[prost(bool, tag = "3")]
+    pub keep_ttl: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TransactDelete {}
+/// The fields mean the same as in AddRequest. A sum out of bounds counts as a failed condition.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TransactAdd {
+    #[prost(sint64, tag = "1")]
+    pub amount: i64,
+    #[prost(sint64, optional, tag = "2")]
+    pub min: ::core::option::Option<i64>,
+    #[prost(sint64, optional, tag = "3")]
+    pub max: ::core::option::Option<i64>,
+    #[prost(uint64, tag = "4")]
+    pub ttl_ms: u64,
+}
+/// Leaves the key as it is.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TransactCheck {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TransactResponse {
+    /// False if a condition did not hold. Then this transaction has changed nothing, and never will.
+    #[prost(bool, tag = "1")]
+    pub applied: bool,
+    /// One for each action, in the same order.
+    #[prost(message, repeated, tag = "2")]
+    pub results: ::prost::alloc::vec::Vec<TransactResult>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TransactResult {
+    /// Whether the condition of this action did not hold. Once one has failed, the transaction does not wait for keys that other
+    /// transactions hold, so their conditions stay unchecked.
+    #[prost(bool, tag = "1")]
+    pub failed: bool,
+    /// If the transaction was applied: the stamp of this write. It is 0 for a check.
+    #[prost(uint64, tag = "2")]
+    pub stamp: u64,
+    /// If the transaction was applied: the sum of an add.
+    #[prost(sint64, tag = "3")]
+    pub number: i64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TransactGetRequest {
+    /// The keyspace of keys that name none. Empty means "default".
+    #[prost(string, tag = "1")]
+    pub keyspace: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub keys: ::prost::alloc::vec::Vec<TransactKey>,
+    #[prost(uint64, tag = "3")]
+    pub timeout_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TransactKey {
+    #[prost(string, tag = "1")]
+    pub keyspace: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub sort: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TransactGetResponse {
+    /// One for each key, in the same order.
+    #[prost(message, repeated, tag = "1")]
+    pub values: ::prost::alloc::vec::Vec<TransactValue>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TransactValue {
+    /// Not set if the key is absent.
+    #[prost(message, optional, tag = "1")]
+    pub current: ::core::option::Option<Sibling>,
+}
 /// A number of replicas, by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -993,6 +1117,50 @@ pub mod kv_client {
             req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Kv", "PutTyped"));
             self.inner.unary(req, path, codec).await
         }
+        /// Changes several keys together or not at all. A condition that does not hold is no error: the answer says which one.
+        pub async fn transact(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TransactRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TransactResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Kv/Transact");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Kv", "Transact"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Reads several keys at one instant.
+        pub async fn transact_get(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TransactGetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TransactGetResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Kv/TransactGet");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Kv", "TransactGet"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1107,6 +1275,22 @@ pub mod kv_server {
             request: tonic::Request<super::PutTypedRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ConditionalResponse>,
+            tonic::Status,
+        >;
+        /// Changes several keys together or not at all. A condition that does not hold is no error: the answer says which one.
+        async fn transact(
+            &self,
+            request: tonic::Request<super::TransactRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TransactResponse>,
+            tonic::Status,
+        >;
+        /// Reads several keys at one instant.
+        async fn transact_get(
+            &self,
+            request: tonic::Request<super::TransactGetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TransactGetResponse>,
             tonic::Status,
         >;
     }
@@ -1694,6 +1878,92 @@ pub mod kv_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PutTypedSvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quoral.v1.Kv/Transact" => {
+                    #[allow(non_camel_case_types)]
+                    struct TransactSvc<T: Kv>(pub Arc<T>);
+                    impl<T: Kv> tonic::server::UnaryService<super::TransactRequest>
+                    for TransactSvc<T> {
+                        type Response = super::TransactResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TransactRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Kv>::transact(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TransactSvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quoral.v1.Kv/TransactGet" => {
+                    #[allow(non_camel_case_types)]
+                    struct TransactGetSvc<T: Kv>(pub Arc<T>);
+                    impl<T: Kv> tonic::server::UnaryService<super::TransactGetRequest>
+                    for TransactGetSvc<T> {
+                        type Response = super::TransactGetResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TransactGetRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Kv>::transact_get(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TransactGetSvc(inner);
                         let codec = crate::codec::SmallBuffers::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -19,6 +19,9 @@ pub enum ErrorType {
     ResourceInUse,
     TableNotFound,
     ConditionalCheckFailed,
+    TransactionCanceled,
+    TransactionConflict,
+    IdempotentParameterMismatch,
     UnrecognizedClient,
     InvalidSignature,
     AccessDenied,
@@ -31,8 +34,8 @@ pub enum ErrorType {
 pub struct ApiError {
     pub kind: ErrorType,
     pub message: String,
-    /// The JSON of the item whose condition has failed, if the client has asked for it.
-    pub item: Option<Bytes>,
+    /// The name and the JSON of a further member, such as the item whose condition has failed.
+    pub detail: Option<(&'static str, Bytes)>,
 }
 
 impl ErrorType {
@@ -45,6 +48,9 @@ impl ErrorType {
             ErrorType::ResourceInUse => "ResourceInUseException",
             ErrorType::TableNotFound => "TableNotFoundException",
             ErrorType::ConditionalCheckFailed => "ConditionalCheckFailedException",
+            ErrorType::TransactionCanceled => "TransactionCanceledException",
+            ErrorType::TransactionConflict => "TransactionConflictException",
+            ErrorType::IdempotentParameterMismatch => "IdempotentParameterMismatchException",
             ErrorType::UnrecognizedClient => "UnrecognizedClientException",
             ErrorType::InvalidSignature => "InvalidSignatureException",
             ErrorType::AccessDenied => "AccessDeniedException",
@@ -63,7 +69,7 @@ impl ErrorType {
     }
 
     pub fn with(self, message: impl Into<String>) -> ApiError {
-        ApiError { kind: self, message: message.into(), item: None }
+        ApiError { kind: self, message: message.into(), detail: None }
     }
 }
 
@@ -76,9 +82,12 @@ impl ApiError {
     pub(super) fn body(&self) -> Answer {
         let mut body = Answer::default();
         body.add("__type", format!("com.amazonaws.dynamodb.v20120810#{}", self.kind.name()));
-        body.add("message", self.message.as_str());
-        if let Some(item) = &self.item {
-            body.add_json("Item", item);
+        // Amazon's API model spells this member with a capital letter for two types, and some SDKs read only that spelling.
+        let is_capital =
+            matches!(self.kind, ErrorType::TransactionCanceled | ErrorType::IdempotentParameterMismatch);
+        body.add(if is_capital { "Message" } else { "message" }, self.message.as_str());
+        if let Some((name, json)) = &self.detail {
+            body.add_json(name, json);
         }
         body
     }
@@ -107,6 +116,7 @@ impl From<Failure> for ApiError {
             (_, Cause::Invalid(_) | Cause::UnknownIndex { .. }) => ErrorType::Validation,
             (_, Cause::NoLogin(_)) => ErrorType::UnrecognizedClient,
             (_, Cause::Denied(_)) => ErrorType::AccessDenied,
+            (_, Cause::Conflict) => ErrorType::TransactionConflict,
             (_, Cause::Overloaded(_)) => ErrorType::Throttling,
             (Applied::No, _) => ErrorType::ServiceUnavailable,
         };

@@ -126,7 +126,9 @@ impl<'a> Field<'a> {
     }
 
     fn broken(&self, rule: &str) -> String {
-        let value = format!("'{}'", echo(self.json.trim_matches('"')));
+        let whole = self.json.trim_matches('"');
+        let is_cut_list = self.json.starts_with('[') && echo(whole).len() < whole.len();
+        let value = format!("'{}{}'", echo(whole), if is_cut_list { "...]" } else { "" });
         constraint(Some(&value), &self.path, &format!("Member must {rule}"))
     }
 
@@ -143,6 +145,13 @@ impl<'a> Field<'a> {
 
     pub fn text(self) -> Result<String, BadInput> {
         self.parse()
+    }
+
+    /// A text of 1 to `most` characters.
+    pub fn short_text(self, most: usize) -> Result<String, BadInput> {
+        let text: String = self.parse()?;
+        self.check_range("length", text.chars().count() as i64, 1..=most as i64)?;
+        Ok(text)
     }
 
     pub fn flag(self) -> Result<bool, BadInput> {
@@ -256,7 +265,11 @@ impl<'a> Fields<'a> {
     }
 
     pub fn required(&mut self, name: &'static str) -> Result<Field<'a>, BadInput> {
-        self.take(name).ok_or_else(|| violation(Some("null"), &self.path_of(name), "Member must not be null"))
+        self.take(name).ok_or_else(|| self.missing(name))
+    }
+
+    pub fn missing(&self, name: &'static str) -> BadInput {
+        violation(Some("null"), &self.path_of(name), "Member must not be null")
     }
 
     pub fn optional<T>(

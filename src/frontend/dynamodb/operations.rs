@@ -7,6 +7,8 @@ use super::fields::{Field, Fields};
 use super::items::batch_get::BatchGet;
 use super::items::batch_write::BatchWrite;
 use super::items::get::GetItem;
+use super::items::transact_get::TransactGet;
+use super::items::transact_write::TransactWrite;
 use super::items::write::WriteItem;
 use super::search::Search;
 use super::tables::create::CreateTable;
@@ -54,7 +56,7 @@ where
     Ok(Request(Box::new(move |call| Box::pin(run(parameters, call)))))
 }
 
-pub static OPERATIONS: [Operation; 21] = [
+pub static OPERATIONS: [Operation; 23] = [
     reading("GetItem", Reads::Get, |fields| request(GetItem::read(fields), GetItem::run)),
     operation("PutItem", |fields| request(WriteItem::put(fields), WriteItem::run)),
     operation("UpdateItem", |fields| request(WriteItem::update(fields), WriteItem::run)),
@@ -63,6 +65,8 @@ pub static OPERATIONS: [Operation; 21] = [
     reading("Scan", Reads::Scan, |fields| request(Search::scan(fields), Search::run)),
     reading("BatchGetItem", Reads::Batch, |fields| request(BatchGet::read(fields), BatchGet::run)),
     operation("BatchWriteItem", |fields| request(BatchWrite::read(fields), BatchWrite::run)),
+    reading("TransactGetItems", Reads::Batch, |fields| request(TransactGet::read(fields), TransactGet::run)),
+    operation("TransactWriteItems", |fields| request(TransactWrite::read(fields), TransactWrite::run)),
     operation("CreateTable", |fields| request(CreateTable::read(fields), CreateTable::run)),
     operation("DescribeTable", |fields| request(fields.table_name(), description::describe)),
     operation("UpdateTable", |fields| request(UpdateTable::read(fields), UpdateTable::run)),
@@ -79,9 +83,8 @@ pub static OPERATIONS: [Operation; 21] = [
 ];
 
 /// What to use in place of the operations that are left out, by a word in their names. The first match counts.
-const ADVICE: [(&[&str], &str); 8] = [
+const ADVICE: [(&[&str], &str); 7] = [
     (&["Execute"], "PartiQL is left out; use GetItem, Query, PutItem and the other operations on items"),
-    (&["Transact"], "there are no transactions over several items; use a ConditionExpression on one item"),
     (&["Stream"], "`quoral watch` shows the changes of a table"),
     (&["Backup", "Restore"], "use `quoral backup`"),
     (&["Export", "Import"], "use `quoral dump` and `quoral load --dynamodb`"),

@@ -343,7 +343,10 @@ impl<H: ClusterHandler> Cluster for ClusterService<H> {
         let map = self.node.map();
         let who =
             self.node.guard().login(&map, &split(request)?.0.caller).map_err(|f| convert::status(&f))?;
-        let own = map.keyspaces.iter().filter(|keyspace| who.may(Need::Know(keyspace.id)));
+        let own = map
+            .keyspaces
+            .iter()
+            .filter(|keyspace| !keyspace.is_internal() && who.may(Need::Know(keyspace.id)));
         let keyspaces = own.map(|keyspace| convert::keyspace_info(&map, keyspace)).collect();
         Ok(Response::new(proto::ListKeyspacesResponse { keyspaces, map_version: map.version.0 }))
     }

@@ -176,7 +176,7 @@ fn let_in(call_admission: &Arc<CallAdmission>, client: SocketAddr, path: &str) -
         None if path == "/quoral.v1.Indexes/Query" => Some(Reads::Scan),
         None | Some("Session") => return Some(call_admission.enter_stream(client)),
         Some("Get") => Some(Reads::Get),
-        Some("Batch") => Some(Reads::Batch),
+        Some("Batch" | "TransactGet") => Some(Reads::Batch),
         Some("Scan") => Some(Reads::Scan),
         Some(_) => None,
     };

@@ -19,8 +19,9 @@ use crate::api::{HeldBytes, KvHandler, ScanEntry, ScanPage, ScanRequest, WriteDo
 use crate::frontend::admission::{hold, hold_batch, hold_written};
 use crate::proto::{self, kv_server::Kv};
 use crate::types::error::Invalid;
+use crate::version::cas::version::Register;
 use crate::wire::conditional::{ConditionalMessage, conditional_response};
-use crate::wire::kv;
+use crate::wire::{kv, transaction};
 
 /// The most pages of one scan that wait for a slow client.
 const SCAN_PAGES_AHEAD: usize = 2;
@@ -271,6 +272,30 @@ impl<H: KvHandler> Kv for KvService<H> {
         let mut outcomes = outcomes.map_err(|f| convert::status(&f))?;
         let held = hold_batch(&*self.node, &call.admitted, &mut outcomes);
         let mut response = Response::new(batch::batch_response(outcomes));
+        response.extensions_mut().insert(held.map_err(|f| convert::status(&f))?);
+        Ok(response)
+    }
+
+    async fn transact(
+        &self,
+        request: Request<proto::TransactRequest>,
+    ) -> Result<Response<proto::TransactResponse>, Status> {
+        let (call, message) = split(request)?;
+        let request = transaction::transact_request(message, call.time, self.node.value_limit());
+        let done = self.node.transact(&call.caller, request.map_err(convert::invalid)?).await;
+        Ok(Response::new(transaction::transact_response(done.map_err(|f| convert::status(&f))?)))
+    }
+
+    async fn transact_get(
+        &self,
+        request: Request<proto::TransactGetRequest>,
+    ) -> Result<Response<proto::TransactGetResponse>, Status> {
+        let (call, message) = split(request)?;
+        let request = transaction::get_request(message, call.time).map_err(convert::invalid)?;
+        let registers =
+            self.node.transact_get(&call.caller, request).await.map_err(|f| convert::status(&f))?;
+        let held = hold(&*self.node, Some(&call.admitted), registers.iter().map(Register::bytes).sum());
+        let mut response = Response::new(transaction::get_response(registers));
         response.extensions_mut().insert(held.map_err(|f| convert::status(&f))?);
         Ok(response)
     }

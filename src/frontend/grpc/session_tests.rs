@@ -7,10 +7,12 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::*;
 use crate::api::batch::BatchRequest;
 use crate::api::guard::Guard;
+use crate::api::transaction::{TransactDone, TransactGetRequest, TransactRequest};
 use crate::api::{GetDone, Guarded, ScanPage, ScanRequest, WriteDone, WriteRequest};
 use crate::net::transport::BoxFuture;
 use crate::proto::{self, session_request::Request, session_response};
 use crate::telemetry::metrics::Metrics;
+use crate::version::cas::version::Register;
 use crate::version::hlc::Stamp;
 use crate::version::record::Live;
 
@@ -116,6 +118,22 @@ impl KvHandler for Fake {
         _: Valid<BatchRequest>,
     ) -> BoxFuture<'a, Result<Vec<ItemOutcome>, Failure>> {
         unreachable!("a session has no batches")
+    }
+
+    fn transact<'a>(
+        &'a self,
+        _: &'a Caller,
+        _: Valid<TransactRequest>,
+    ) -> BoxFuture<'a, Result<TransactDone, Failure>> {
+        unreachable!("a session has no transactions")
+    }
+
+    fn transact_get<'a>(
+        &'a self,
+        _: &'a Caller,
+        _: Valid<TransactGetRequest>,
+    ) -> BoxFuture<'a, Result<Vec<Register>, Failure>> {
+        unreachable!("a session has no transactions")
     }
 
     fn hold(&self, _: usize, _: bool) -> Result<crate::api::HeldAnswer, Failure> {

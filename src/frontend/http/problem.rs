@@ -21,6 +21,9 @@ pub struct Problem {
     /// The name of the gRPC code.
     code: &'static str,
     applied: &'static str,
+    /// The positions of the actions of a transaction that have failed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    failed: Vec<usize>,
     #[serde(flatten)]
     replicas: Option<Box<Replicas>>,
 }
@@ -54,8 +57,13 @@ impl Problem {
             detail: detail.into(),
             code: code_name(code),
             applied: "NO",
+            failed: Vec::new(),
             replicas: None,
         }
+    }
+
+    pub fn with_failed(self, failed: Vec<usize>) -> Problem {
+        Problem { failed, ..self }
     }
 }
 
@@ -116,6 +124,7 @@ mod tests {
             (Cause::Invalid(Invalid::new("request_id", "is covered by the context")), 400),
             (Cause::UnknownKeyspace("gone".into()), 404),
             (Cause::TooManySiblings(100), 409),
+            (Cause::Conflict, 503),
             (Cause::Unavailable, 503),
             (Cause::TooFewAcks, 503),
             (Cause::NotArrived, 503),

@@ -74,10 +74,7 @@ impl Query {
 
     /// A time with its unit, in milliseconds.
     pub fn millis(&self, name: &str) -> Result<Option<u64>, Invalid> {
-        let expected = "a time from 1ms to 36500d with its unit, such as 5s, 10m or 2h";
-        self.read(name, expected, |text| {
-            units::read(text, &units::TIMES).filter(|ms| (1..=TIME_MAX_MS).contains(ms))
-        })
+        self.get(name).map(|given| parse_millis(name, given)).transpose()
     }
 
     fn read<'a, T>(
@@ -90,4 +87,12 @@ impl Query {
         let refused = || Invalid::new(name, format!("is \"{}\", must be {expected}", excerpt(bytes)));
         str::from_utf8(bytes).ok().and_then(parse).map(Some).ok_or_else(refused)
     }
+}
+
+/// Parses a time with its unit into milliseconds.
+pub fn parse_millis(field: &str, given: &[u8]) -> Result<u64, Invalid> {
+    let expected = "a time from 1ms to 36500d with its unit, such as 5s, 10m or 2h";
+    let refused = || Invalid::new(field, format!("is \"{}\", must be {expected}", excerpt(given)));
+    let ms = str::from_utf8(given).ok().and_then(|text| units::read(text, &units::TIMES));
+    ms.filter(|ms| (1..=TIME_MAX_MS).contains(ms)).ok_or_else(refused)
 }

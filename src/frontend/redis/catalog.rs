@@ -1,4 +1,4 @@
-//! The names of all commands: those on one key (`src/redis/table.rs`), those that the front end carries out, and those
+//! The names of all commands: those on keys (`src/redis/table.rs`), those that the front end carries out, and those
 //! that are refused (`src/redis/missing.rs`). `COMMAND` and the lists in docs/redis.md come from here.
 
 use bytes::Bytes;

@@ -11,12 +11,14 @@
 //!    also encodes its reply.
 //!
 //! [`several`] and [`scan`] split the commands on many keys, and [`scripts`] lets all nodes know a loaded script. [`databases`]
-//! looks after the keyspaces, and [`one_key`] finds the key of a transaction or a script.
+//! looks after the keyspaces, and [`one_key`] finds the key of a transaction or a script. If that uses several keys,
+//! [`atomic`] runs it. [`watch`] remembers what `WATCH` has read.
 //!
 //! Caveat: the Redis protocol has no request ids. A node repeats a command safely within the cluster, but a client that sends it
 //! again after a closed connection may apply it twice. So errors never close the connection.
 
 pub mod about;
+pub mod atomic;
 pub mod backlog;
 pub mod catalog;
 pub mod connection;
@@ -32,6 +34,7 @@ pub mod scripts;
 pub mod session;
 pub mod several;
 pub mod task;
+pub mod watch;
 
 use std::sync::Arc;
 

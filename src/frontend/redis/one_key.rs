@@ -1,8 +1,8 @@
-//! Finds the key on which the scripts of a program run, and has the errors for programs that need several keys.
+//! Finds the key on which the scripts of a program run, if one is enough.
 //!
 //! A script may declare keys that it never uses. If the declared keys differ, this node first runs each script up to its first
 //! command on a key. Nothing that is stored can influence the script before that, and the trial changes nothing. If the script
-//! goes on to another key in its real run, the coordinator stops it.
+//! goes on to another key in its real run, the coordinator stops it, and it runs again as a transaction.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,23 +12,8 @@ use bytes::Bytes;
 use super::scope::Scope;
 use super::scripts;
 use crate::lua;
-use crate::redis::reply::Reply;
 use crate::types::error::Failure;
 use crate::version::cas::program::{Program, Script, Step};
-
-/// The errors have the code of Redis Cluster, but not its text, which suggests hash tags.
-const CROSS_SLOT: &str =
-    "CROSSSLOT In Quoral only one key changes atomically, even if the keys have the same hash tag";
-
-/// The error for several keys in a transaction or a `RENAME`, which loose transactions would allow.
-pub fn needs_loose_transactions() -> Reply {
-    Reply::error(format!("{CROSS_SLOT} (see redis.loose_transactions in docs/redis.md)"))
-}
-
-/// The error for several keys with `WATCH`, which no setting allows.
-pub fn watches_several() -> Reply {
-    Reply::error(format!("{CROSS_SLOT}. So WATCH and its transaction must name the same single key"))
-}
 
 fn scripts_of(program: &mut Program) -> impl Iterator<Item = &mut Script> {
     program.steps.iter_mut().filter_map(|step| match step {

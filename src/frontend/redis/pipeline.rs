@@ -96,13 +96,14 @@ impl Pipeline {
         let keys = match &task {
             Task::Alone(..) => WINDOW,
             // These collect many replies before any of them is counted.
-            Task::Loose(_) | Task::Undecided(..) => WIDTH,
+            Task::Loose(_) | Task::Undecided(..) | Task::Atomic(..) => WIDTH,
             Task::Script(_) => WINDOW / SLOW_TASKS,
             Task::Program { program, .. } if program.is_slow() => {
                 task.replies().clamp(WINDOW / SLOW_TASKS, WIDTH)
             }
             Task::EachKey(_, args) => args.len().min(WIDTH),
-            Task::Program { .. } | Task::Rename { .. } | Task::Watch(..) => 1,
+            Task::Watch(keys) => keys.len(),
+            Task::Program { .. } | Task::Rename { .. } => 1,
         };
         let share = Share { keys, bytes };
         let (call, number, sent) = (self.call.clone(), self.begun, self.sent.subscribe());

@@ -13,17 +13,22 @@ use crate::api::valid::Valid;
 use crate::api::{ConditionalDone, GetRequest, Idempotency, Operation, RedisHandler, WriteRequest};
 use crate::frontend::admission::CallAdmission;
 use crate::lua;
+use crate::net::keyed_lock::KeyedLock;
 use crate::redis::reply::{Protocol, Reply};
 use crate::security::login::Caller;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::ids::RequestId;
 use crate::types::key::Key;
-use crate::types::limits::TIMEOUT_DEFAULT;
+use crate::types::limits::{TIMEOUT_DEFAULT, TRANSACTION_KEYS};
 use crate::types::policy::Conflicts;
+use crate::types::time::WallMs;
 use crate::version::cas::program::{Effort, Framing, Program, Ran, Step};
 use crate::version::cas::program_reply::ProgramReply;
 use crate::version::cas::version::Register;
 use crate::version::record::{Live, Payload};
+
+/// A write with less time than this would often end as "may have been applied".
+pub const WRITE_TIME_MIN: Duration = Duration::from_secs(1);
 
 /// What all connections of the port share.
 pub struct Server {
@@ -39,6 +44,8 @@ pub struct Server {
     /// Whether each command of a connection waits for all earlier ones, and not only for those with the same key.
     pub ordered_pipelines: bool,
     pub scripts: ScriptCache,
+    /// The turns of the programs on several keys, by database and key.
+    pub turns: KeyedLock<(usize, Bytes)>,
 }
 
 /// The settings of a connection when a command arrived. Later commands may change them while it runs.
@@ -51,7 +58,7 @@ pub struct Scope {
 }
 
 /// The result is random because each `RandomState` has different keys.
-fn random() -> u64 {
+pub fn random() -> u64 {
     RandomState::new().hash_one(0)
 }
 
@@ -67,6 +74,7 @@ pub fn error_of(failure: &Failure) -> Reply {
         (_, Cause::Invalid(_) | Cause::AnswerFull(_)) => format!("ERR {failure}"),
         (_, Cause::NoLogin(_)) => format!("NOAUTH {failure}"),
         (_, Cause::Denied(_)) => format!("NOPERM {failure}"),
+        (_, Cause::Conflict) => format!("TRYAGAIN {failure}"),
         _ => format!("NOREPLICAS {failure}"),
     })
 }
@@ -98,8 +106,7 @@ pub async fn patiently<T, F: Future<Output = Result<T, Failure>>>(
         let Cause::Overloaded(delay) = failure.cause else { return Err(failure) };
         sleep(delay).await;
         left = deadline.saturating_duration_since(Instant::now());
-        // A write with very little time would end as "may have been applied".
-        if left < TIMEOUT_DEFAULT / 5 {
+        if left < WRITE_TIME_MIN {
             return Err(failure);
         }
     }
@@ -128,6 +135,29 @@ impl Scope {
         }
     }
 
+    /// Refuses an atomic program with this many different keys, if the cluster can't run it.
+    pub fn check_key_count(&self, count: usize) -> Result<(), Reply> {
+        if count > 1 && !self.server.node.guard().map().level.brings().transactions {
+            return Err(Reply::error(
+                "CROSSSLOT Several keys change atomically only when the cluster has reached level 13 (see docs/upgrading.md of Quoral)",
+            ));
+        }
+        if count > TRANSACTION_KEYS {
+            return Err(Reply::error(format!(
+                "ERR the transaction has {count} different keys, and the limit is {TRANSACTION_KEYS} (see docs/redis.md of Quoral)"
+            )));
+        }
+        Ok(())
+    }
+
+    /// The time for a program on values that were read. One may have expired since then. The program must not see that, so its
+    /// time stays before the first expiry.
+    pub fn time_for<'a>(&self, registers: impl Iterator<Item = &'a Register>) -> WallMs {
+        let now = (self.server.node.guard().now)();
+        let expiries = registers.filter_map(|register| register.expires_at);
+        expiries.map(|at| WallMs(at.0.saturating_sub(1))).fold(now, WallMs::min)
+    }
+
     /// Reads a key. A deleted key has the stamp of its tombstone, so `WATCH` notices a key that was set and deleted.
     pub async fn get(&self, key: Key) -> Result<Register, Failure> {
         let done = patiently(|timeout, _| {
@@ -140,7 +170,7 @@ impl Scope {
         self.check_policy()?;
         Ok(match done.siblings.into_iter().next() {
             Some(Live { value, stamp, expires_at, kind }) => {
-                Register { stamp, payload: Payload::Value(value), kind, expires_at }
+                Register { stamp, payload: Payload::Value(value), kind, expires_at, ..Register::ABSENT }
             }
             None => Register { stamp: done.tombstone_stamp.unwrap_or_default(), ..Register::ABSENT },
         })
@@ -202,10 +232,7 @@ impl Scope {
             // An empty or too long key reads as absent, because keys often come from user input. Only creating it is an error.
             Err(invalid) => (Register::ABSENT, Some(invalid)),
         };
-        // The value may have expired since the get. The program must not see that, so its time stays before the expiry.
-        let last_moment = register.expires_at.map(|at| at.0.saturating_sub(1));
-        let mut now = (self.server.node.guard().now)();
-        now.0 = now.0.min(last_moment.unwrap_or(u64::MAX));
+        let now = self.time_for(std::iter::once(&register));
         let effort = program.effort(&register);
         let bytes = register.payload.bytes();
         let run = move || program.run(&register, now, random(), lua::INTERPRETER);

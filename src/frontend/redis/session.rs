@@ -7,10 +7,10 @@ use bytes::Bytes;
 
 use super::about;
 use super::catalog::{self, text, unsupported};
-use super::one_key::watches_several;
 use super::parser::{Frame, Limits};
 use super::scope::{Scope, error_of};
-use super::task::{self, Task, Watched};
+use super::task::{self, Task};
+use super::watch::Watch;
 use crate::redis::args::integer;
 use crate::redis::reply::{Protocol, Reply};
 use crate::redis::table;
@@ -42,19 +42,6 @@ struct Transaction {
     bytes: usize,
     /// Whether a command was refused, so that `EXEC` must fail.
     is_spoilt: bool,
-}
-
-#[derive(Default)]
-enum Watch {
-    #[default]
-    Nothing,
-    Key {
-        database: usize,
-        key: Bytes,
-        watched: Watched,
-    },
-    /// `WATCH` was refused. A client that ignores that must not get a transaction without it.
-    Several,
 }
 
 /// The state of one connection.
@@ -125,7 +112,7 @@ impl RedisSession {
             match catalog::own_name(args) {
                 Ok("multi") => self.transaction = Some(Transaction::default()),
                 Ok("exec" | "discard") => (self.transaction, self.watch) = Default::default(),
-                Ok("watch") => self.watch = Watch::Several,
+                Ok("watch") => self.watch = Watch::Refused,
                 _ => {}
             }
         }
@@ -199,7 +186,7 @@ impl RedisSession {
             ("multi", Some(_)) => Reply::error("ERR MULTI calls can not be nested"),
             ("watch", Some(_)) => Reply::error("ERR WATCH inside MULTI is not allowed"),
             (_, Some(_)) => return Err(unsupported(&args[..1], "inside MULTI, only commands on keys are")),
-            ("watch", None) => return self.watch(&args[1..]),
+            ("watch", None) => return Ok(Work::Task(Task::Watch(self.watch.add(&self.scope, &args[1..])?))),
             ("hello", None) => self.hello(&args[1..])?,
             ("auth", None) if args.len() > 3 => Reply::error("ERR syntax error"),
             ("auth", None) => self.log_in(&args[args.len() - 1])?,
@@ -310,21 +297,6 @@ impl RedisSession {
         }
     }
 
-    fn watch(&mut self, keys: &[Bytes]) -> Result<Work, Reply> {
-        let selected = self.scope.database;
-        if let Watch::Nothing = self.watch {
-            self.watch = Watch::Key { database: selected, key: keys[0].clone(), watched: Watched::default() };
-        }
-        if let Watch::Key { database, key, watched } = &self.watch
-            && *database == selected
-            && keys.iter().all(|other| other == key)
-        {
-            return Ok(Work::Task(Task::Watch(key.clone(), watched.clone())));
-        }
-        self.watch = Watch::Several;
-        Err(watches_several())
-    }
-
     fn run_or_queue(&mut self, task: Task, bytes: usize) -> Result<Work, Reply> {
         let Some(open) = &mut self.transaction else { return Ok(Work::Task(task)) };
         let bytes = open.bytes + bytes + size_of::<Task>();
@@ -340,14 +312,10 @@ impl RedisSession {
 
     fn exec(&mut self) -> Result<Work, Reply> {
         let Transaction { tasks, is_spoilt, .. } = self.transaction.take().unwrap_or_default();
-        let watch = match std::mem::take(&mut self.watch) {
-            _ if is_spoilt => {
-                return Err(Reply::error("EXECABORT Transaction discarded because of previous errors."));
-            }
-            Watch::Nothing => None,
-            Watch::Key { database, key, watched } if database == self.scope.database => Some((key, watched)),
-            Watch::Key { .. } | Watch::Several => return Err(watches_several()),
-        };
-        task::transaction(&self.scope, tasks, watch).map(Work::Task)
+        let watch = std::mem::take(&mut self.watch);
+        if is_spoilt {
+            return Err(Reply::error("EXECABORT Transaction discarded because of previous errors."));
+        }
+        Ok(Work::Task(task::transaction(&self.scope, tasks, watch.into_keys(&self.scope)?)))
     }
 }

@@ -1,4 +1,4 @@
-//! The commands that name several keys. They are atomic only for each key.
+//! The commands on several keys that are atomic only for each key: `MGET` and its like, and a loose `RENAME`.
 //!
 //! Rights and limits are checked for all keys before the first one is changed. A failure after that says "may have been applied".
 
@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 
 use super::scope::{Scope, encoded};
 use crate::api::{Operation, WriteRequest};
+use crate::redis::args::wrong_arity;
 use crate::redis::reply::{Outline, Reply, head};
 use crate::redis::table::{Access, Keys, Spec};
 use crate::types::error::{Applied, Failure, Invalid};
@@ -26,6 +27,9 @@ pub const WIDTH: usize = 32;
 /// Runs `MGET`, `MSET`, `DEL`, `UNLINK`, `EXISTS` or `TOUCH` once for each key, and joins the replies.
 pub async fn each_key(scope: &Scope, spec: &Spec, args: &[Bytes]) -> Result<Bytes, Failure> {
     let parts: Vec<&[Bytes]> = match spec.keys {
+        Keys::EverySecond if args.len().is_multiple_of(2) => {
+            return Ok(wrong_arity(&args[0]).to_bytes(scope.protocol));
+        }
         // Of two values for one key, the later one counts.
         Keys::EverySecond => {
             BTreeMap::from_iter(args[1..].chunks(2).map(|pair| (&pair[0], pair))).into_values().collect()

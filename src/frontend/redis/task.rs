@@ -1,24 +1,23 @@
 //! The work for a command that needs the database, from its arguments to its encoded reply.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 
 use super::scope::{Scope, encoded, error_of};
-use super::{databases, one_key, scan, scripts, several};
+use super::watch::{self, WATCH_FAILED, Watched, WatchedKeys};
+use super::{atomic, databases, one_key, scan, scripts, several};
+use crate::lua;
 use crate::net::transport::BoxFuture;
-use crate::redis::args::{integer, wrong_arity};
-use crate::redis::missing::unsupported;
+use crate::redis::args::integer;
 use crate::redis::reply::{Reply, head};
-use crate::redis::table::{Access, Keys, Spec};
-use crate::types::error::Failure;
-use crate::types::key::Key;
+use crate::redis::table::{Access, Spec};
+use crate::types::error::{Applied, Cause, Failure};
 use crate::types::limits::BATCH_ANSWER_BYTES;
 use crate::version::cas::program::{Framing, Program, Script, Source, Step};
 use crate::version::cas::program_reply::ProgramReply;
-use crate::version::hlc::Stamp;
 
 /// The most commands of a pipeline, and the most bytes, that are merged into one request.
 const MERGED_STEPS: usize = 128;
@@ -30,12 +29,6 @@ const MERGED: [&str; 13] = [
     "zadd",
 ];
 
-/// The stamp that `WATCH` has read. It stays empty if the read fails. `EXEC` has the same key, so it runs after that read.
-pub type Watched = Arc<OnceLock<Stamp>>;
-
-/// The key of `WATCH`, with what was read of it.
-pub type WatchedKey = (Bytes, Watched);
-
 /// One command, or one transaction.
 #[derive(Clone)]
 pub enum Task {
@@ -44,18 +37,20 @@ pub enum Task {
         program: Program,
         watched: Option<Watched>,
     },
-    /// A command of the table that names different keys.
+    /// A command or a transaction that is atomic on several keys.
+    Atomic(Program, WatchedKeys),
+    /// A command that names different keys, and runs once for each.
     EachKey(&'static Spec, Vec<Bytes>),
     Rename {
         from: Bytes,
         to: Bytes,
         if_absent: bool,
     },
-    Watch(Bytes, Watched),
-    /// A script that declares different keys. It can run if it uses only one of them.
+    Watch(WatchedKeys),
+    /// A script that declares different keys, and perhaps uses only one of them.
     Script(Script),
-    /// A transaction with scripts that names different keys, and may use only one of them.
-    Undecided(Vec<Task>, Option<WatchedKey>),
+    /// A transaction with scripts that names different keys, and perhaps uses only one of them.
+    Undecided(Vec<Task>, WatchedKeys),
     /// A transaction on several keys, which is not atomic.
     Loose(Vec<Task>),
     /// The name and arguments of a command that runs alone. It waits for the earlier commands of its connection, and the later
@@ -67,11 +62,11 @@ impl Task {
     /// The task for a command of the table.
     pub fn of_command(scope: &Scope, spec: &'static Spec, args: Vec<Bytes>) -> Result<Task, Reply> {
         spec.check_arity(args.len())?;
-        // These have a task of their own also on one key, because coordinators of older releases lack the commands.
-        if matches!(spec.name, "rename" | "renamenx") {
-            if !scope.server.loose_transactions && args[1] != args[2] {
-                return Err(one_key::needs_loose_transactions());
-            }
+        spec.check_keys(&args)?;
+        // These have a task of their own on one key, because coordinators of older releases lack the commands.
+        if matches!(spec.name, "rename" | "renamenx")
+            && (scope.server.loose_transactions || args[1] == args[2])
+        {
             return Ok(Task::Rename {
                 from: args[1].clone(),
                 to: args[2].clone(),
@@ -82,14 +77,12 @@ impl Task {
         if spec.keys(&args).all(|other| Some(other) == key.as_ref()) {
             return Ok(Task::Program { key, program: scope.program(Step::Command(args)), watched: None });
         }
-        match spec.keys {
-            Keys::EverySecond if args.len().is_multiple_of(2) => Err(wrong_arity(spec.name.as_bytes())),
-            _ if spec.is_per_key => Ok(Task::EachKey(spec, args)),
-            _ => Err(unsupported(
-                &args[..1],
-                "it names different keys here, and Quoral orders the commands of each key alone",
-            )),
+        if spec.is_per_key {
+            return Ok(Task::EachKey(spec, args));
         }
+        let program = scope.program(Step::Command(args));
+        scope.check_key_count(program.keys().len())?;
+        Ok(Task::Atomic(program, WatchedKeys::new()))
     }
 
     /// The task for one of the four forms of `EVAL`.
@@ -118,10 +111,11 @@ impl Task {
             Task::Program { key, .. } => key.iter().collect(),
             Task::EachKey(spec, args) => spec.keys(args).collect(),
             Task::Rename { from, to, .. } => [from, to].into(),
-            Task::Watch(key, _) => [key].into(),
+            Task::Atomic(program, watched) => atomic::keys_of(program, watched),
+            Task::Watch(keys) => keys.keys().collect(),
             Task::Script(script) => script.keys.iter().collect(),
-            Task::Undecided(tasks, watch) => {
-                tasks.iter().flat_map(Task::keys).chain(watch.iter().map(|(key, _)| key)).collect()
+            Task::Undecided(tasks, watched) => {
+                tasks.iter().flat_map(Task::keys).chain(watched.keys()).collect()
             }
             Task::Loose(tasks) => tasks.iter().flat_map(Task::keys).collect(),
             Task::Alone(..) => BTreeSet::new(),
@@ -132,7 +126,7 @@ impl Task {
         match self {
             Task::Program { key, .. } => key.is_some(),
             Task::EachKey(..) | Task::Rename { .. } | Task::Watch(..) | Task::Loose(_) => true,
-            Task::Script(_) | Task::Undecided(..) => true,
+            Task::Script(_) | Task::Undecided(..) | Task::Atomic(..) => true,
             Task::Alone(name, _) => matches!(*name, "scan" | "keys" | "dbsize" | "flushdb"),
         }
     }
@@ -140,7 +134,7 @@ impl Task {
     /// Whether running it twice does no harm.
     pub fn only_reads(&self) -> bool {
         match self {
-            Task::Program { program, .. } => !program.writes(),
+            Task::Program { program, .. } | Task::Atomic(program, _) => !program.writes(),
             Task::EachKey(spec, args) => spec.access(args) == Access::Read,
             Task::Script(script) => script.is_read_only,
             Task::Loose(tasks) | Task::Undecided(tasks, _) => tasks.iter().all(Task::only_reads),
@@ -203,18 +197,12 @@ impl Task {
         let reply = match self {
             Task::Program { .. } => return Ok(self.run(scope).await),
             Task::EachKey(spec, args) => return several::each_key(scope, spec, &args).await,
-            Task::Script(script) => return Ok(decide_script(scope, script).await?.run(scope).await),
-            Task::Undecided(tasks, watch) => match decide_transaction(scope, tasks, watch).await? {
-                Ok(task) => return Ok(task.run(scope).await),
-                Err(refusal) => refusal,
-            },
+            Task::Script(script) => return run_script(scope, script).await,
+            Task::Undecided(tasks, watched) => return run_undecided(scope, tasks, watched).await,
+            Task::Atomic(program, watched) => return atomic::run(scope, program, &watched).await,
             Task::Loose(tasks) => return Ok(run_loose(scope, tasks).await),
             Task::Rename { from, to, if_absent } => several::rename(scope, &from, &to, if_absent).await?,
-            Task::Watch(key, watched) => {
-                let stamp = scope.get(Key::new(key, Bytes::new())?).await?.stamp;
-                watched.get_or_init(|| stamp);
-                Reply::OK
-            }
+            Task::Watch(keys) => watch::read(scope, keys).await?,
             Task::Alone("scan", args) => scan::scan(scope, &args).await?,
             Task::Alone("keys" | "dbsize", args) => scan::keys(scope, args.get(1)).await?,
             Task::Alone("flushdb", args) => scan::flush(std::slice::from_ref(scope), &args).await?,
@@ -236,63 +224,78 @@ impl Task {
 }
 
 /// The task for the commands between `MULTI` and `EXEC`.
-pub fn transaction(scope: &Scope, tasks: Vec<Task>, watch: Option<WatchedKey>) -> Result<Task, Reply> {
-    let watched_key = watch.iter().map(|(key, _)| key);
-    let keys: BTreeSet<&Bytes> = tasks.iter().flat_map(Task::keys).chain(watched_key).collect();
+pub fn transaction(scope: &Scope, tasks: Vec<Task>, watched: WatchedKeys) -> Task {
+    let keys: BTreeSet<&Bytes> = tasks.iter().flat_map(Task::keys).chain(watched.keys()).collect();
     if keys.len() <= 1 {
         let key = keys.first().copied().cloned();
-        let program = program_of(scope, tasks);
-        Ok(Task::Program { key, program, watched: watch.map(|(_, watched)| watched) })
+        Task::Program { key, program: program_of(scope, tasks), watched: watched.into_values().next() }
     } else if tasks.iter().any(is_script) {
-        Ok(Task::Undecided(tasks, watch))
+        Task::Undecided(tasks, watched)
     } else {
-        on_several_keys(scope, tasks, watch.is_some())
+        on_several_keys(scope, tasks, watched)
     }
 }
 
-/// Turns [`Task::Undecided`] into the task that runs. The inner error is the reply for the client.
-async fn decide_transaction(
-    scope: &Scope,
-    tasks: Vec<Task>,
-    watch: Option<WatchedKey>,
-) -> Result<Result<Task, Reply>, Failure> {
+async fn run_undecided(scope: &Scope, tasks: Vec<Task>, watched: WatchedKeys) -> Result<Bytes, Failure> {
     let of_commands = tasks.iter().filter(|task| !is_script(task)).flat_map(Task::keys);
-    let used = of_commands.chain(watch.iter().map(|(key, _)| key)).cloned().collect();
-    let mut program = program_of(scope, tasks.clone());
-    Ok(match one_key::choose_key(scope, &mut program, used).await? {
-        key @ Some(_) => Ok(Task::Program { key, program, watched: watch.map(|(_, watched)| watched) }),
-        None => on_several_keys(scope, tasks, watch.is_some()),
-    })
+    let used = of_commands.chain(watched.keys()).cloned().collect();
+    match begin_on_one_key(scope, program_of(scope, tasks.clone()), used, &watched).await? {
+        Some(reply) => Ok(reply),
+        None => Ok(on_several_keys(scope, tasks, watched).run(scope).await),
+    }
 }
 
-/// Turns [`Task::Script`] into the task that runs.
-async fn decide_script(scope: &Scope, script: Script) -> Result<Task, Failure> {
-    let mut program = scope.program(Step::Script(script));
-    let key = one_key::choose_key(scope, &mut program, BTreeSet::new()).await?;
-    assert!(key.is_some(), "one script has only one first key, and without a key its changes would be lost");
-    Ok(Task::Program { key, program, watched: None })
+async fn run_script(scope: &Scope, script: Script) -> Result<Bytes, Failure> {
+    let program = scope.program(Step::Script(script));
+    let reply = begin_on_one_key(scope, program, BTreeSet::new(), &WatchedKeys::new()).await?;
+    Ok(reply.expect("one script has only one first key"))
+}
+
+/// Runs a program with scripts on one key, which is cheaper than a transaction and needs no rights for the other keys. If a script
+/// goes on to a second key, the program runs again on all keys. `used` has the keys that it uses outside of scripts.
+///
+/// Returns `None`, and runs nothing, if it is clear from the start that one key is not enough.
+async fn begin_on_one_key(
+    scope: &Scope,
+    program: Program,
+    used: BTreeSet<Bytes>,
+    watched: &WatchedKeys,
+) -> Result<Option<Bytes>, Failure> {
+    let mut pinned = program.clone();
+    let Some(key) = one_key::choose_key(scope, &mut pinned, used).await? else { return Ok(None) };
+    let stamp = watched.get(&key).cloned();
+    let result = run_program(scope, Some(key), pinned, stamp).await;
+    let needs_all_keys = match &result {
+        Ok(reply) => lua::is_stop_at_second_key(reply),
+        // On one key a script needs the right to write it. A transaction needs that right only for the keys that change.
+        Err(Failure { cause: Cause::Denied(_), applied: Applied::No, .. }) => {
+            scope.check_key_count(atomic::keys_of(&program, watched).len()).is_ok()
+        }
+        Err(_) => false,
+    };
+    if needs_all_keys {
+        return atomic::run(scope, program, watched).await.map(Some);
+    }
+    result.map(Some)
 }
 
 fn is_script(task: &Task) -> bool {
     matches!(task, Task::Script(_)) || matches!(task, Task::Program { program, .. } if program.has_script())
 }
 
-fn on_several_keys(scope: &Scope, tasks: Vec<Task>, has_watch: bool) -> Result<Task, Reply> {
-    if has_watch {
-        Err(one_key::watches_several())
-    } else if scope.server.loose_transactions {
-        Ok(Task::Loose(tasks))
+fn on_several_keys(scope: &Scope, tasks: Vec<Task>, watched: WatchedKeys) -> Task {
+    if scope.server.loose_transactions && watched.is_empty() {
+        Task::Loose(tasks)
     } else {
-        Err(one_key::needs_loose_transactions())
+        Task::Atomic(program_of(scope, tasks), watched)
     }
 }
 
-/// The program is right only if the tasks use a single key.
 fn program_of(scope: &Scope, tasks: Vec<Task>) -> Program {
     let mut steps = Vec::new();
     for task in tasks {
         match task {
-            Task::Program { program, .. } => steps.extend(program.steps),
+            Task::Program { program, .. } | Task::Atomic(program, _) => steps.extend(program.steps),
             Task::Script(script) => steps.push(Step::Script(script)),
             Task::EachKey(_, args) => steps.push(Step::Command(args)),
             Task::Rename { from, to, if_absent } => {
@@ -315,8 +318,7 @@ async fn run_program(
 ) -> Result<Bytes, Failure> {
     if let Some(watched) = watched {
         let Some(stamp) = watched.get() else {
-            return Ok(Reply::error("EXECABORT Transaction discarded because WATCH has failed.")
-                .to_bytes(scope.protocol));
+            return Ok(WATCH_FAILED.to_bytes(scope.protocol));
         };
         program.framing = Framing::Transaction(Some(*stamp));
     }

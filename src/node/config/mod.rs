@@ -139,7 +139,7 @@ const KEYS: [Key; 59] = {
         key(
             "redis",
             "loose_transactions",
-            "whether to allow MULTI and RENAME over several keys, although they are not atomic",
+            "whether MULTI and RENAME over several keys run key by key, and are not atomic",
             |c| c.redis.loose_transactions.to_string(),
         ),
         key(

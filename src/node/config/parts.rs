@@ -76,7 +76,7 @@ pub struct RedisConfig {
     pub cluster: bool,
     /// Whether the commands of a connection take effect in order also if their keys differ.
     pub ordered_pipelines: bool,
-    /// Whether transactions and `RENAME` may name several keys, and are then not atomic.
+    /// Whether transactions and `RENAME` on several keys run key by key, and are not atomic.
     pub loose_transactions: bool,
 }
 

@@ -31,24 +31,22 @@ use crate::version::cas::receipts::Obstacle;
 const SETTLED_AT_ONCE: usize = 64;
 
 impl Consensus {
-    /// Runs a command, on any node. If the owners of the key change meanwhile, it goes on with the new ones.
-    pub async fn run(
+    /// Runs a command, on any node. If the owners of the key change meanwhile, it goes on with the new ones. Unlike
+    /// [`Consensus::run`], it returns a hold that it meets. `is_in_doubt` says whether an attempt may have taken effect.
+    pub async fn dispatch(
         self: &Arc<Self>,
         route: &Route,
         key: &Key,
-        command: Command,
+        command: &Command,
+        is_in_doubt: &mut bool,
         deadline: Mono,
     ) -> Result<Decision, Failure> {
         let mut newer = None;
-        let mut is_in_doubt = false;
         loop {
             let route = newer.as_ref().unwrap_or(route);
-            let failure = match self
-                .run_at_homes(route, key, command.clone(), &mut is_in_doubt, deadline)
-                .await
-            {
+            let failure = match self.run_at_homes(route, key, command.clone(), is_in_doubt, deadline).await {
                 // The repeat was not judged, so an earlier attempt can still take effect.
-                Ok(decision) if is_in_doubt && decision.result.outcome == Err(Obstacle::TooManyPinned) => {
+                Ok(decision) if *is_in_doubt && decision.result.outcome == Err(Obstacle::TooManyPinned) => {
                     Failure::early(Cause::TooFewAcks)
                 }
                 Ok(decision) => return Ok(decision),
@@ -59,8 +57,8 @@ impl Consensus {
             if newer.is_none() || self.acceptor.clock.mono() >= deadline {
                 return Err(match command {
                     Command::Read => Failure { applied: Applied::No, ..failure },
-                    Command::Write(_) if is_in_doubt => failure.in_doubt(),
-                    Command::Write(_) => failure,
+                    _ if *is_in_doubt => failure.in_doubt(),
+                    Command::Write(_) | Command::Hold { .. } | Command::Release(_) => failure,
                 });
             }
         }
@@ -117,7 +115,7 @@ impl Consensus {
                     return Err(refusals.explain(self.no_majority(route, Applied::No)));
                 }
             };
-            if let Command::Write(write) = &mut command {
+            if let Command::Write(write) | Command::Hold { write, .. } = &mut command {
                 write.attempt.is_first &= !*is_in_doubt;
             }
             let answer = if to == self.me {

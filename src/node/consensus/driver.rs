@@ -36,7 +36,7 @@ use crate::telemetry::top::timeline::Stage;
 use crate::types::error::{Applied, Cause, Failure};
 use crate::types::ids::{NodeId, Nodes};
 use crate::types::limits::{TIMEOUT_DEFAULT, TOP_ROWS};
-use crate::types::time::{ClockReading, Mono};
+use crate::types::time::{ClockReading, Mono, WallMs};
 use crate::version::cas::command::Command;
 use crate::version::cas::draft::Moment;
 use crate::version::cas::program::Effort;
@@ -54,8 +54,10 @@ impl Consensus {
         command: Command,
         deadline: Mono,
     ) -> Result<Decision, Failure> {
-        if let Command::Write(write) = &command
-            && let Some(bytes) = write.room()
+        // A full disk must not prevent the abort of a transaction. Its replicas still refuse a record that grows.
+        if let Some(write) = command.write()
+            && !route.keyspace.is_internal()
+            && let Some(bytes) = write.mutation.room()
         {
             self.acceptor.committer.check_room(bytes).map_err(Failure::early)?;
         }
@@ -276,6 +278,8 @@ impl RunningKey {
         let wall = acceptor.clock.wall();
         let stamp =
             acceptor.committer.with_minter(|minter| minter.clock().last().next()).max(Stamp::at(wall));
+        // No record of the ledger expires by a wall clock (rule 6 of `src/quorum/transaction/mod.rs`).
+        let wall = if self.route.keyspace.is_internal() { WallMs(0) } else { wall };
         let moment = Moment { wall, stamp, mono: ClockReading { process, at: acceptor.clock.mono() } };
         let random = maps.env.random();
         let mut promises = acceptor.promises.lock();

@@ -1,6 +1,7 @@
 //! Runs the protocol of `cas` keyspaces (`src/quorum/cas/mod.rs`), for the requests of clients and for background jobs.
 //!
 //! - [`dispatch`] brings a command to the coordinator of its key.
+//! - [`holds`] gets it past the hold of a transaction, and makes the calls to the ledger.
 //! - [`queues`] has a queue for each key that is being written here, and the head starts of those that just were.
 //! - [`driver`] runs the coordinator's machine for one such key.
 //! - [`acceptor`] is this node's part as a replica.
@@ -21,6 +22,7 @@ pub mod acceptor;
 pub mod dispatch;
 pub mod driver;
 pub mod fence;
+pub mod holds;
 pub mod queues;
 
 use std::sync::Arc;
@@ -40,7 +42,8 @@ use crate::replica::promises::Promises;
 use crate::replica::stored::LoadError;
 use crate::storage::schema;
 use crate::telemetry::metrics::Metrics;
-use crate::types::ids::NodeId;
+use crate::types::ids::{NodeId, RequestId};
+use crate::version::cas::receipts::Attempt;
 use crate::version::cas::version::BallotNumber;
 
 /// What the protocol uses of its node.
@@ -51,6 +54,8 @@ pub struct Consensus {
     pub maps: Arc<Maps>,
     hints: Arc<Hints>,
     queues: Arc<Mutex<Queues>>,
+    /// Held while the ledger is created or fetched, so that the first transactions don't compete for the next cluster map.
+    ledger_turn: tokio::sync::Mutex<()>,
     /// The loops that drive the keys.
     pub keys: Loops<KeyOrder>,
 }
@@ -81,6 +86,7 @@ impl Consensus {
             maps: maps.clone(),
             hints: hints.clone(),
             queues: Arc::default(),
+            ledger_turn: Default::default(),
             keys: Loops::default(),
         }))
     }
@@ -88,6 +94,15 @@ impl Consensus {
     /// Whether `node` is this one, or its link is up.
     pub fn is_reachable(&self, node: NodeId) -> bool {
         node == self.me || self.links.up(node).is_some()
+    }
+
+    /// The first attempt of a write that this node makes by itself.
+    pub fn new_attempt(&self) -> Attempt {
+        Attempt { id: self.random_id(), id_time: Some(self.acceptor.clock.wall()), is_first: true }
+    }
+
+    pub fn random_id(&self) -> RequestId {
+        RequestId(u128::from(self.maps.env.random()) << 64 | u128::from(self.maps.env.random()))
     }
 
     /// Fetches the newer cluster map that `node` has. If that fails, the next refusal leads here again.

@@ -50,6 +50,7 @@ use crate::node::maintenance::expiry::Expiry;
 use crate::node::maintenance::journals::trim_journals;
 use crate::node::maintenance::lost::heal_lost_ranges;
 use crate::node::maintenance::request_ids::forget_requests;
+use crate::node::maintenance::transactions::Abandoned;
 use crate::node::peers::addresses::ListedAddresses;
 use crate::node::peers::contacts::look_for_others;
 use crate::node::peers::hello::Handshakes;
@@ -362,6 +363,8 @@ impl Node {
         node.tasks.spawn("sweeper", core.sweeper().run());
         node.tasks.spawn("indexes", core.indexer().run());
         let consensus = node.service.coordinator.consensus.clone();
+        let abandoned = Abandoned { consensus: consensus.clone(), admission: core.admission.clone() };
+        node.tasks.spawn("transactions", abandoned.run());
         node.tasks.spawn("expiry", Expiry { consensus, admission: core.admission.clone() }.run());
         node.tasks.spawn("request ids", forget_requests(core.committer.clone()));
         let trim = trim_journals(core.committer.clone(), config.storage.journal_bytes, core.metrics.clone());

@@ -162,6 +162,7 @@ pub async fn serve(
             loose_transactions: config.loose_transactions,
             ordered_pipelines: config.ordered_pipelines,
             scripts: Default::default(),
+            turns: Default::default(),
         };
         let (connections, accept) = port.into_channel(ports.tls.clone());
         tasks.spawn("redis connections", accept);

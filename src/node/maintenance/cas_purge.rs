@@ -43,7 +43,8 @@ pub(super) async fn clear_for_purge(
     for (index, decision) in consensus.settle(&route, keys, consensus.links.now() + TIMEOUT_DEFAULT).await {
         let candidate = &candidates[index];
         let is_decided = decision.is_ok_and(|decision| decision.ballot == Some(candidate.version.ballot));
-        if is_decided && candidate.version.register.value().is_none() {
+        // An expired record of the ledger never becomes a tombstone. If it comes back, it only answers repeats for longer.
+        if is_decided && (candidate.version.register.value().is_none() || route.keyspace.is_internal()) {
             decided.push(candidate);
         }
     }

@@ -26,12 +26,12 @@ use crate::ring::route::Route;
 use crate::storage::span::successor;
 use crate::telemetry::workers::Work;
 use crate::types::error::{Cause, Failure};
-use crate::types::ids::{KeyspaceId, RequestId};
+use crate::types::ids::KeyspaceId;
 use crate::types::index::IndexId;
 use crate::types::key::Key;
 use crate::types::limits::{SWEEP_RECORDS, SWEEP_REST_MAX, TIMEOUT_DEFAULT};
 use crate::version::cas::command::{CasWrite, Command, Mutation};
-use crate::version::cas::receipts::{Attempt, Outcome};
+use crate::version::cas::receipts::Outcome;
 use crate::version::entries::{self, Bounds, Filter};
 
 /// The job, with what it uses of the node.
@@ -127,9 +127,8 @@ impl Expiry {
     }
 
     async fn delete(&self, route: Route, key: Key, mutation: Mutation) -> Result<(), Failure> {
-        let Consensus { acceptor, maps, .. } = &*self.consensus;
-        let id = RequestId(maps.env.random().into());
-        let attempt = Attempt { id, id_time: Some(acceptor.clock.wall()), is_first: true };
+        let acceptor = &self.consensus.acceptor;
+        let attempt = self.consensus.new_attempt();
         let command = Command::Write(CasWrite { mutation, condition: None, ttl_ms: None, attempt });
         let deadline = acceptor.clock.mono() + TIMEOUT_DEFAULT;
         let decision = self.consensus.run(&route, &key, command, deadline).await?;

@@ -8,6 +8,7 @@
 //! - [`request_ids`] deletes the remembered outcomes of old requests.
 //! - [`indexes`] builds new indexes, and deletes the entries of dropped ones.
 //! - [`expiry`] deletes the items of DynamoDB tables whose TTL has ended.
+//! - [`transactions`] finishes the transactions of dead nodes.
 //!
 //! The first three read through the whole storage or a large part of it. So they work in small steps with a
 //! pause after each, and the pauses are longer while clients are served. None of them uses
@@ -38,3 +39,4 @@ pub mod lost;
 pub mod request_ids;
 pub mod scrub;
 pub mod tombstones;
+pub mod transactions;

@@ -359,11 +359,15 @@ impl Reaper {
             return BTreeSet::new();
         }
         let unpinned = self.confirmed.ripe(doomed(), now, REQUEST_MEMORY, mirrored);
+        let map = self.parts.consensus.maps.current();
+        let is_ledger =
+            map.keyspace_by_id(batch.tree.keyspace).is_some_and(|keyspace| keyspace.is_internal());
         let mut candidates = Vec::new();
         for (at, dead) in batch.records.iter().enumerate() {
             let Ok(version) = dead.record.cas() else { continue };
-            let is_ripe = ripe.contains(&at) && (version.receipts.pinned() == 0 || unpinned.contains(&at));
-            if is_ripe || dead.record.has_value() {
+            let answers_repeats = version.receipts.pinned() > 0 || (is_ledger && dead.record.has_value());
+            let is_ripe = ripe.contains(&at) && (!answers_repeats || unpinned.contains(&at));
+            if is_ripe || (dead.record.has_value() && !is_ledger) {
                 candidates.push(Candidate { at, storage_key: &dead.doomed.storage_key, version });
             }
         }

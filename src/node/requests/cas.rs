@@ -1,7 +1,7 @@
 //! Runs the requests of `cas` keyspaces.
 //!
 //! A write becomes a command for `src/node/consensus`. A get or a page is read like any other, but writes nothing back. If its
-//! replicas don't show that a version is decided, or its value has expired, that key becomes a command too.
+//! replicas don't show that a version is decided, or if it is held or has expired, that key becomes a command too.
 
 use std::sync::Arc;
 
@@ -16,6 +16,7 @@ use crate::quorum::page::RecordPage;
 use crate::ring::route::Route;
 use crate::storage::schema::{self, StoredKey};
 use crate::types::error::{Cause, Failure, Invalid};
+use crate::types::key::Key;
 use crate::types::limits::{CAS_PINNED_RECEIPTS, RETRY_DELAY};
 use crate::types::policy::{Level, check_cas_quorum};
 use crate::types::time::Mono;
@@ -42,7 +43,7 @@ pub(super) fn majority(
 /// The error for a conditional write to any other keyspace.
 pub(super) fn needs_cas(route: &Route) -> Invalid {
     let problem = format!(
-        "{:?} has conflicts = \"{}\", but conditions, add, touch, locks, Redis clients and collections need \"cas\": \
+        "{:?} has conflicts = \"{}\", but conditions, add, touch, locks, transactions, Redis clients and collections need \"cas\": \
          `quoral keyspace create NAME --conflicts cas` makes such a keyspace",
         route.keyspace.name, route.keyspace.conflicts
     );
@@ -66,17 +67,8 @@ fn same_session(token: Option<&Bytes>) -> Result<Bytes, Invalid> {
     token.map_or(Ok(Bytes::new()), |token| Ok(Session::decode(token)?.encode().into()))
 }
 
-fn live(register: &Register) -> Option<Live> {
-    Some(Live {
-        value: register.value()?.clone(),
-        stamp: register.stamp,
-        expires_at: register.expires_at,
-        kind: register.kind,
-    })
-}
-
 /// The stamp and the sum of a write that took effect, or `None` if its condition failed.
-fn effect_of(outcome: Result<Outcome, Obstacle>) -> Result<Option<(Stamp, i64)>, Failure> {
+pub(super) fn effect_of(outcome: Result<Outcome, Obstacle>) -> Result<Option<(Stamp, i64)>, Failure> {
     let range = || format!("from {} to {}", i64::MIN, i64::MAX);
     Err(match outcome {
         Ok(Outcome::Applied { stamp, sum }) => return Ok(Some((stamp, sum))),
@@ -89,6 +81,7 @@ fn effect_of(outcome: Result<Outcome, Obstacle>) -> Result<Option<(Stamp, i64)>,
             Invalid::new("amount", format!("the sum would overflow: it must be {}", range())).into()
         }
         Err(Obstacle::IdTaken) => Invalid::new("request_id", "was used for another write of this key").into(),
+        Err(Obstacle::Held(_)) => Failure::early(Cause::Conflict),
         Err(Obstacle::Forgotten) => {
             let text = "the key was written so often since an earlier attempt that its outcome is forgotten";
             Failure::with_text(Cause::TooFewAcks, text).in_doubt()
@@ -139,7 +132,7 @@ impl Coordinator {
             let read = Box::pin(self.consensus.run(route, &request.key, Command::Read, deadline)).await;
             found = read.map_err(Failure::in_doubt)?.result.found;
         }
-        let current = live(&found).filter(|_| tells_value);
+        let current = Live::of(&found).filter(|_| tells_value);
         let there = || if is_add { number_in(found.value()).unwrap_or(0) } else { 0 };
         let (stamp, number) = effect.unwrap_or_else(|| (Stamp::default(), there()));
         let done = || Box::new(ConditionalDone { applied: effect.is_some(), current, number, reply });
@@ -200,8 +193,29 @@ impl Coordinator {
 
     /// What the merged answers of a majority say, if it may be told (rules 3 and 12 of `src/quorum/cas/mod.rs`).
     pub(super) fn decided<'a>(&self, route: &Route, merged: &'a Record) -> Option<&'a Register> {
+        self.decided_or_held(route, merged).filter(|register| register.hold.is_none())
+    }
+
+    fn decided_or_held<'a>(&self, route: &Route, merged: &'a Record) -> Option<&'a Register> {
         let version = merged.cas().ok().filter(|version| version.is_vote_in(route.owners().epoch))?;
         Some(&version.register).filter(|register| !register.has_expired(self.clock.wall()))
+    }
+
+    /// Reads a key from a majority, and counts their replies. The register may be held. It is `None` if the key's coordinator must be asked.
+    pub(super) async fn read_majority(
+        self: &Arc<Self>,
+        route: &Route,
+        key: &Key,
+        deadline: Mono,
+    ) -> Result<(Option<Register>, u32), Failure> {
+        let key = StoredKey::new(route.partition, route.keyspace.id, key.clone());
+        let plan = self.read_plan(route, Some(Level::Quorum), 0, &[], deadline)?;
+        let done = self.read(plan, self.key_reading(route, key, true), Repairs::Never).await?;
+        let register = match done.answer {
+            Some(merged) => self.decided_or_held(route, &merged).cloned(),
+            None => Some(Register::ABSENT),
+        };
+        Ok((register, done.replies))
     }
 
     pub(super) async fn get_cas(
@@ -212,23 +226,20 @@ impl Coordinator {
     ) -> Result<GetDone, Failure> {
         let r = majority(route, "r", request.r, request.sloppy)?;
         let session = same_session(request.session.as_ref())?;
-        let key = StoredKey::new(route.partition, route.keyspace.id, request.key.clone());
-        let plan = self.read_plan(route, Some(Level::Quorum), 0, &[], deadline)?;
-        let done = self.read(plan, self.key_reading(route, key, true), Repairs::Never).await?;
-        let register = match done.answer.as_deref().map(|merged| self.decided(route, merged)) {
-            None => Register::ABSENT,
-            Some(Some(register)) => register.clone(),
-            Some(None) => {
+        let (register, replies) = self.read_majority(route, &request.key, deadline).await?;
+        let register = match register {
+            Some(register) if register.hold.is_none() => register,
+            Some(_) | None => {
                 Box::pin(self.consensus.run(route, &request.key, Command::Read, deadline)).await?.result.found
             }
         };
         let stamp = (register != Register::ABSENT).then_some(register.stamp);
         Ok(GetDone {
-            siblings: live(&register).into_iter().collect(),
+            siblings: Live::of(&register).into_iter().collect(),
             tombstone_stamp: stamp.filter(|_| register.value().is_none()),
             context: stamp.map(|stamp| context_of_stamp(stamp, route, &request.key)).unwrap_or_default(),
             r,
-            replies: done.replies,
+            replies,
             sloppy: false,
             session,
         })

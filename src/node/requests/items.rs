@@ -8,6 +8,7 @@ use crate::dynamodb::table::Table;
 use crate::dynamodb::value::Item;
 use crate::ring::route::Route;
 use crate::types::error::{Cause, Failure, Invalid};
+use crate::types::ids::KeyspaceId;
 use crate::types::key::Key;
 
 /// Refuses a write to a table unless it is that of an item, and the write of an item to any other keyspace.
@@ -15,17 +16,28 @@ pub(super) fn check_write(request: &WriteRequest, route: &Route) -> Result<(), F
     let name = &route.keyspace.name;
     let refuse = |problem: &str| Err(Invalid::new("keyspace", format!("{name:?} {problem}")).into());
     match (&request.operation, route.map.modes.tables.get(&route.keyspace.id)) {
-        (Operation::Item(write), _) if write.table == route.keyspace.id => Ok(()),
-        (Operation::Item(_), _) => Err(Failure::early(Cause::UnknownKeyspace(name.clone()))),
+        (Operation::Item(write), _) => check_table(Some(write.table), route),
         (Operation::LoadItem(_), Some(_)) if request.ttl_ms.is_some() => {
             refuse("is a DynamoDB table, whose items expire only by their TTL attribute")
         }
         (Operation::LoadItem(json), Some(table)) => Ok(check_stored(table, &request.key, json)?),
         (Operation::LoadItem(_), None) => refuse("is not a DynamoDB table"),
-        (_, Some(_)) => {
-            refuse("is a DynamoDB table: write to it with DynamoDB's API, or with `quoral load --dynamodb`")
+        _ => check_table(None, route),
+    }
+}
+
+/// `meant` is the table for which the write of an item was made. It is `None` for any other write.
+pub(super) fn check_table(meant: Option<KeyspaceId>, route: &Route) -> Result<(), Failure> {
+    let name = &route.keyspace.name;
+    match meant {
+        Some(table) if table != route.keyspace.id => {
+            Err(Failure::early(Cause::UnknownKeyspace(name.clone())))
         }
-        (_, None) => Ok(()),
+        None if route.map.modes.tables.contains_key(&route.keyspace.id) => {
+            let advice = "write to it with DynamoDB's API, or with `quoral load --dynamodb`";
+            Err(Invalid::new("keyspace", format!("{name:?} is a DynamoDB table: {advice}")).into())
+        }
+        Some(_) | None => Ok(()),
     }
 }
 

@@ -15,6 +15,7 @@
 //! - [`get`] runs gets, and [`scan`] the pages of a scan. Both are reads: [`read_driver`] runs their state
 //!   machine, [`read_news`] has the messages to that driver, and [`readings`] has the differences between the two.
 //! - [`cas`] runs the requests of `cas` keyspaces, whose writes use none of the above.
+//! - [`transaction`] changes or reads several keys of such keyspaces atomically.
 //! - [`feed`] serves watchers, backups and restores.
 //! - [`query`] finds keys through an index.
 //! - [`batch`] runs many requests that came in one message.
@@ -57,6 +58,7 @@ pub mod rows;
 mod scan;
 pub mod session;
 pub mod tracked;
+mod transaction;
 pub mod turns;
 pub mod unhide;
 pub mod unoffered;

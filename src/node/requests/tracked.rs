@@ -9,6 +9,7 @@ use super::Coordinator;
 use crate::api::guard::Permit;
 use crate::api::index::QueryRequest;
 use crate::api::touch::KeyRequest as _;
+use crate::api::transaction::NamedKey;
 use crate::api::{GetRequest, ScanRequest, WriteRequest};
 use crate::node::host::trace::Trace;
 use crate::ring::route::KeyspaceRef;
@@ -77,6 +78,11 @@ impl Coordinator {
     pub fn track_get(&self, request: &GetRequest, permit: Permit) -> Tracked<'_> {
         let source = self.of_client(Verb::Get, &request.keyspace, permit);
         self.track(source, "get", Some(&request.key))
+    }
+
+    /// Begins to track a transaction, which counts as one put or one get of its first key.
+    pub fn track_transaction(&self, verb: Verb, first: &NamedKey, permit: Permit) -> Tracked<'_> {
+        self.track(self.of_client(verb, &first.keyspace, permit), "transact", Some(&first.key))
     }
 
     /// Begins to track one page of a scan.

@@ -53,10 +53,18 @@ impl Peers {
         let verb = match command {
             Command::Read => "get",
             Command::Write(_) => "write",
+            Command::Hold { .. } => "hold",
+            Command::Release(_) => "release",
         };
         tokio::spawn(async move {
             let tracked = coordinator.track_forwarded(node, verb, keyspace, &key.key);
-            let decision = match coordinator.admission.admit(command.bytes()) {
+            // The writes that wait for a held key may use up the limit. What frees that key must still get through.
+            let admitted = if matches!(command, Command::Release(_)) || route.keyspace.is_internal() {
+                coordinator.admission.check_serving().map(|()| None)
+            } else {
+                coordinator.admission.admit(command.bytes()).map(Some)
+            };
+            let decision = match admitted {
                 Ok(_admitted) => {
                     let run = pin!(coordinator.consensus.coordinate(&route, key, command, deadline));
                     tracked.trace.follow(run).await

@@ -9,7 +9,8 @@ use tokio::sync::watch;
 use super::standing::OwnStanding;
 use super::workers::OwnWorkers;
 use crate::api::batch::{BatchRequest, ItemOutcome};
-use crate::api::guard::Guard;
+use crate::api::guard::{Entry, Guard};
+use crate::api::transaction::{TransactDone, TransactGetRequest, TransactRequest};
 use crate::api::valid::Valid;
 use crate::api::{
     GetDone, GetRequest, Guarded, HeldAnswer, KvHandler, RedisHandler, ScanPage, ScanRequest, WriteDone,
@@ -24,11 +25,14 @@ use crate::node::requests::Coordinator;
 use crate::node::requests::tracked::Tracked;
 use crate::ring::upgrade::Outlook;
 use crate::security::login::Caller;
+use crate::telemetry::finished::Verb;
 use crate::telemetry::metrics::Metrics;
 use crate::types::error::Failure;
 use crate::types::ids::NodeId;
+use crate::types::limits::BATCH_ANSWER_BYTES;
 use crate::types::policy::Durability;
 use crate::types::time::{ClockReading, Mono};
+use crate::version::cas::version::Register;
 
 /// The node as its clients and operators see it.
 pub struct NodeService {
@@ -168,6 +172,48 @@ impl KvHandler for NodeService {
                 Err(_) => entries.into_iter().for_each(|entry| entry.finish(&result)),
             }
             result
+        })
+    }
+
+    fn transact<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<TransactRequest>,
+    ) -> BoxFuture<'a, Result<TransactDone, Failure>> {
+        Box::pin(async move {
+            let (request, entries) = self.guard.permit_all(caller, request)?;
+            let coordinator = &self.coordinator;
+            let tracked =
+                coordinator.track_transaction(Verb::Put, &request.actions[0].target, request.permit());
+            let result = match coordinator.admission.admit_many(request.actions.len(), request.bytes()) {
+                Ok(_admitted) => coordinator.transact(request).await,
+                Err(failure) => Err(failure),
+            };
+            tracked.finish(&result);
+            Entry::finish_all(entries, result)
+        })
+    }
+
+    fn transact_get<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<TransactGetRequest>,
+    ) -> BoxFuture<'a, Result<Vec<Register>, Failure>> {
+        Box::pin(async move {
+            let (request, entries) = self.guard.permit_all(caller, request)?;
+            let Coordinator { admission, .. } = &*self.coordinator;
+            let tracked = self.coordinator.track_transaction(Verb::Get, &request.keys[0], request.permit());
+            let keys = request.keys.len();
+            let result =
+                match admission.admit_many(keys, (keys * admission.usual_get()).min(BATCH_ANSWER_BYTES)) {
+                    Ok(_admitted) => self.coordinator.transact_get(request).await,
+                    Err(failure) => Err(failure),
+                };
+            for register in result.iter().flatten() {
+                admission.found(register.bytes());
+            }
+            tracked.finish(&result);
+            Entry::finish_all(entries, result)
         })
     }
 

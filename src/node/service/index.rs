@@ -40,7 +40,7 @@ pub(super) fn index_views(map: &ClusterMap, members: &[Builds]) -> Vec<IndexView
             (name.clone(), build.map_err(String::clone))
         };
         Some(IndexView {
-            keyspace: map.keyspace_by_id(keyspace)?.name.clone(),
+            keyspace: map.keyspace_by_id(keyspace).filter(|known| !known.is_internal())?.name.clone(),
             index: index.clone(),
             partitions: map.partitions.count(),
             builds: members.iter().map(build).collect(),

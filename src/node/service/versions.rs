@@ -49,7 +49,10 @@ fn describe(record: &Record) -> String {
     let mark = |payload: &Payload| if *payload == Payload::Tombstone { " (deleted)" } else { "" };
     match record {
         Record::Lww(v) => format!("{}@{}{}", v.stamp, v.node, mark(&v.payload)),
-        Record::Cas(v) => format!("{}@{}{}", v.register.stamp, v.ballot, mark(&v.register.payload)),
+        Record::Cas(v) => {
+            let held = if v.register.hold.is_some() { " (held)" } else { "" };
+            format!("{}@{}{}{held}", v.register.stamp, v.ballot, mark(&v.register.payload))
+        }
         Record::Siblings(set) => {
             let one = |s: &Sibling| {
                 let actor = s.dot.actor;

@@ -77,7 +77,7 @@ impl Writer {
             load_cause(&error)
         })?;
         let old = old.map(|old| old.record);
-        let grows = version.register.payload.bytes() > old.as_ref().map_or(0, Record::payload_bytes);
+        let grows = version.register.bytes() > old.as_ref().map_or(0, Record::payload_bytes);
         if grows {
             self.check_room(bytes.len())?;
         }

@@ -28,7 +28,7 @@ pub(super) struct RedisArgs {
     /// Redis port of the first node; the others follow. [default: 6379]
     #[arg(long, requires = "redis", value_name = "PORT", value_parser = whole::<u16>(1..=u16::MAX.into()))]
     redis_port: Option<u16>,
-    /// Let MULTI and RENAME name several keys. They are then not atomic.
+    /// Run MULTI and RENAME on several keys key by key. They are then not atomic.
     #[arg(long, requires = "redis")]
     redis_loose_transactions: bool,
     /// Run the commands of a pipeline one after the other, also if their keys differ.

@@ -8,7 +8,7 @@
 //! an `lww` keyspace a version has `"node"`, too. In a `siblings` keyspace it has `"dot"`,
 //! `{"node","incarnation","birth","counter"}`, and `"past"`, `{"up_to":[dot],"dots":[dot]}`. A damaged record
 //! has `"damaged"` (what is wrong) and `"raw_hex"` (its first bytes). `role` is `home`, `fallback`, or `none`
-//! for a node that is not a member of the cluster.
+//! for a node that is not a member of the cluster. A `cas` version that a transaction holds has its token in `"held_by"`.
 
 use serde_json::{Map, Value, json};
 
@@ -220,6 +220,9 @@ fn version_json(version: &Version<'_>, now: WallMs) -> Value {
         Name::Cas(cas) => {
             set("ballot", cas.ballot.to_string().into());
             set("voted", cas.is_vote.into());
+            if let Some(hold) = &cas.register.hold {
+                set("held_by", hex(&hold.holder.token.0).into());
+            }
         }
         Name::Sibling(dot, past) => {
             set("dot", dot_json(&dot.actor, dot.counter));
@@ -250,6 +253,9 @@ fn version_text(version: &Version<'_>, now: WallMs) -> String {
         Name::Cas(cas) => {
             rows.push(("ballot", cas.ballot.to_string()));
             rows.push(("voted", if cas.is_vote { "yes" } else { "no, it is a copy" }.into()));
+            if let Some(hold) = &cas.register.hold {
+                rows.push(("held", format!("by transaction {}", hex(&hold.holder.token.0))));
+            }
         }
         Name::Lww(node) => rows.push(("version", format!("{}@{node}", version.stamp))),
         Name::Sibling(dot, past) => {

@@ -74,7 +74,7 @@ pub enum Event {
 pub struct Decision {
     /// For the client.
     pub result: CommandResult,
-    /// That of the decided version, for the purge of tombstones. `None` if the key has no record.
+    /// That of the decided version, for the purge of tombstones. `None` if the key has no record, or after a wait for a hold.
     pub ballot: Option<CasBallot>,
 }
 

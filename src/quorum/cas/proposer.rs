@@ -4,6 +4,9 @@
 //! 1. A ballot is sent with one version at most.
 //! 2. A command is answered only from replies to peer requests that were sent after it had arrived.
 //! 3. A command fails as [`Applied::No`] only if no version with its effect was sent.
+//!
+//! A write that meets the hold of a transaction is *parked* for a moment, and is judged again in each version. So the version that
+//! releases the key also gives it to the write that has waited longest.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,12 +17,13 @@ use crate::machine::Machine;
 use crate::quorum::tally::{Tally, Verdict};
 use crate::types::error::Applied;
 use crate::types::ids::NodeId;
-use crate::types::limits::{CAS_BATCH, CAS_PROMISE_LIFE};
+use crate::types::limits::{CAS_BATCH, CAS_PROMISE_LIFE, HOLD_WAIT, HOLD_WAITERS};
 use crate::types::time::Mono;
 use crate::version::cas::command::{Command, CommandResult};
 use crate::version::cas::draft::Draft;
+use crate::version::cas::holder::Holder;
 use crate::version::cas::program::{Effort, Interpreter};
-use crate::version::cas::receipts::{Outcome, Serial};
+use crate::version::cas::receipts::{Obstacle, Outcome, Serial};
 use crate::version::cas::version::{CasBallot, CasVersion, Register};
 
 /// The longest pause after the first lost ballot, in microseconds. A rival needs about this long for a round on a fast disk.
@@ -36,9 +40,55 @@ struct Pending {
     sent_in: Option<Serial>,
     /// By the latest draft.
     result: Option<CommandResult>,
+    /// These two are set once the command has met a hold.
+    parked_behind: Option<Holder>,
+    parked_until: Option<Mono>,
+}
+
+/// The order of the commands in a version. Any order is linearizable, because they are all concurrent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    Releases,
+    Writes,
+    /// They run last, so that they find what the ballot of their decision names. A feed relies on that.
+    Reads,
+}
+
+impl Pass {
+    fn of(command: &Command) -> Pass {
+        match command {
+            Command::Release(_) => Pass::Releases,
+            Command::Write(_) | Command::Hold { .. } => Pass::Writes,
+            Command::Read => Pass::Reads,
+        }
+    }
 }
 
 impl Pending {
+    fn answer(self, ballot: Option<CasBallot>) -> Effect {
+        let result = self.result.expect("each command of the batch was part of the draft");
+        Effect::Answer(self.id, Ok(Decision { result, ballot }))
+    }
+
+    fn awaited_holder(&self) -> Option<Holder> {
+        match self.result.as_ref()?.outcome {
+            Err(Obstacle::Held(holder)) if self.command.waits() => Some(holder),
+            Ok(_) | Err(_) => None,
+        }
+    }
+
+    fn park(&mut self, now: Mono, holder: Holder) {
+        // The answer must still reach the sender in time.
+        let wait = HOLD_WAIT.min(Duration::from_micros(self.deadline.micros_since(now) / 4));
+        // While the queue moves, the command keeps its place.
+        let is_moving = self.parked_behind.replace(holder) != Some(holder);
+        if self.parked_until.is_none() || (is_moving && wait == HOLD_WAIT) {
+            self.parked_until = Some(now + wait);
+        }
+        // A newer version without its effect is decided.
+        self.sent_in = None;
+    }
+
     fn failure(&self) -> Effect {
         Effect::Answer(self.id, Err(if self.sent_in.is_some() { Applied::Maybe } else { Applied::No }))
     }
@@ -69,6 +119,8 @@ pub struct Proposer {
     /// The commands of the round. They stay here when it is outbid.
     batch: Vec<Pending>,
     queue: VecDeque<Pending>,
+    /// The oldest is first. Each has the result that it gets if no release comes.
+    parked: Vec<Pending>,
     round: Option<Round>,
     poll: Poll,
     head_start: Option<HeadStart>,
@@ -94,7 +146,7 @@ impl Proposer {
         let effort_on = |base: &Option<Arc<CasVersion>>, commands: usize| {
             let absent = Register::ABSENT;
             let register = base.as_ref().map_or(&absent, |base| &base.register);
-            let next = self.batch.iter().chain(&self.queue).take(commands);
+            let next = self.batch.iter().chain(&self.parked).chain(&self.queue).take(commands);
             next.map(|pending| pending.command.effort(register)).max().unwrap_or_default()
         };
         match (event, &self.round) {
@@ -124,17 +176,23 @@ impl Proposer {
 
     /// Whether all commands are answered.
     pub fn is_idle(&self) -> bool {
-        self.batch.is_empty() && self.queue.is_empty()
+        !self.has_work() && self.parked.is_empty()
+    }
+
+    fn has_work(&self) -> bool {
+        !self.batch.is_empty() || !self.queue.is_empty()
     }
 
     /// The driver should first submit all commands that have arrived, so that they share the version.
     pub fn wants_plan(&self) -> bool {
-        !self.is_idle() && self.round.is_none() && self.paused_until.is_none()
+        self.has_work() && self.round.is_none() && self.paused_until.is_none()
     }
 
     /// The next deadline, or the end of a pause.
     pub fn alarm(&self) -> Option<Mono> {
-        self.batch.iter().chain(&self.queue).map(|pending| pending.deadline).chain(self.paused_until).min()
+        let deadlines = self.batch.iter().chain(&self.queue).map(|pending| pending.deadline);
+        let waits = self.parked.iter().filter_map(|pending| pending.parked_until);
+        deadlines.chain(waits).chain(self.paused_until).min()
     }
 
     /// After this time nobody waits for the replies of this round.
@@ -145,6 +203,7 @@ impl Proposer {
     fn begin(&mut self, now: Mono, plan: Plan, effects: &mut Vec<Effect>) {
         assert!(self.wants_plan(), "two rounds of one key would compete");
         self.expire(now, effects);
+        self.batch.append(&mut self.parked);
         let room = (CAS_BATCH - self.batch.len()).min(self.queue.len());
         self.batch.extend(self.queue.drain(..room));
         if self.batch.is_empty() || plan.voters.verdict() == Verdict::Impossible {
@@ -167,12 +226,8 @@ impl Proposer {
 
     fn draft(&mut self, base: Option<&CasVersion>, plan: &Plan) -> Draft {
         let mut draft = Draft::new(base, plan.moment).with_interpreter(self.interpreter);
-        // Reads run last, so that they find what the ballot of their decision names. A feed relies on that. Any order is
-        // linearizable, because all commands of a batch are concurrent.
-        for are_reads in [false, true] {
-            for pending in
-                self.batch.iter_mut().filter(|pending| (pending.command == Command::Read) == are_reads)
-            {
+        for pass in [Pass::Releases, Pass::Writes, Pass::Reads] {
+            for pending in self.batch.iter_mut().filter(|pending| Pass::of(&pending.command) == pass) {
                 let result = draft.run(&pending.command, pending.sent_in);
                 // A receipt has only the digest of a long reply. If it matches the previous draft's result, that full reply is kept.
                 let is_known = matches!(result.outcome, Ok(Outcome::Replied(_)))
@@ -222,11 +277,11 @@ impl Proposer {
         match round.tally.verdict() {
             Verdict::Pending => self.round = Some(round),
             Verdict::Impossible => self.fail(effects),
-            Verdict::Met => self.advance(round, effects),
+            Verdict::Met => self.advance(now, round, effects),
         }
     }
 
-    fn advance(&mut self, Round { plan, phase, until, .. }: Round, effects: &mut Vec<Effect>) {
+    fn advance(&mut self, now: Mono, Round { plan, phase, until, .. }: Round, effects: &mut Vec<Effect>) {
         let (decided, unused) = match phase {
             Phase::Preparing { newest, is_unanimous } => {
                 let draft = self.draft(newest.as_deref(), &plan);
@@ -243,10 +298,16 @@ impl Proposer {
                 (Some(version), successor)
             }
         };
-        effects.extend(self.batch.drain(..).map(|pending| {
-            let result = pending.result.expect("each command of the batch was part of the draft");
-            Effect::Answer(pending.id, Ok(Decision { result, ballot: ballot_of(&decided) }))
-        }));
+        for mut pending in self.batch.drain(..) {
+            if let Some(holder) = pending.awaited_holder()
+                && self.parked.len() < HOLD_WAITERS
+            {
+                pending.park(now, holder);
+                self.parked.push(pending);
+            } else {
+                effects.push(pending.answer(ballot_of(&decided)));
+            }
+        }
         self.head_start = unused.map(|ballot| HeadStart { ballot, base: decided, until });
         self.losses = 0;
     }
@@ -271,6 +332,8 @@ impl Proposer {
         };
         self.batch.retain(&mut has_time);
         self.queue.retain(has_time);
+        let impatient = self.parked.extract_if(.., |pending| pending.parked_until <= Some(now));
+        effects.extend(impatient.map(|pending| pending.answer(None)));
         self.paused_until.take_if(|until| *until <= now);
         if self.batch.is_empty() {
             self.round = None;
@@ -289,7 +352,15 @@ impl Machine for Proposer {
     fn step(&mut self, now: Mono, event: Event, effects: &mut Vec<Effect>) {
         match event {
             Event::Submit(id, command, deadline) => {
-                self.queue.push_back(Pending { id, command, deadline, sent_in: None, result: None });
+                self.queue.push_back(Pending {
+                    id,
+                    command,
+                    deadline,
+                    sent_in: None,
+                    result: None,
+                    parked_behind: None,
+                    parked_until: None,
+                });
             }
             Event::Begin(plan) => self.begin(now, plan, effects),
             Event::Heard(poll, from, response) if poll == self.poll => {
@@ -302,6 +373,7 @@ impl Machine for Proposer {
 
     fn check_invariants(&self) {
         assert!(self.batch.len() <= CAS_BATCH, "a version would have too many receipts");
+        assert!(self.batch.is_empty() || self.parked.is_empty(), "a parked write would miss a release");
         if let Some(round) = &self.round {
             assert!(self.head_start.is_none(), "a ballot could be used for a second version");
             assert!(!self.batch.is_empty(), "no deadline would end this round");

@@ -272,6 +272,7 @@ impl ClusterMap {
         next.layout.owners = Owners::Tables(self.layout.owners.to_tables(&self.keyspaces));
         next.replace_members(members);
         next.plans.voteless.extend(&change.added);
+        next.resize_ledger(&mut change);
         next.separate(&change.quorums);
         next.place_tables(&change, &heirs)?;
         next.plans.change = Some(change);

@@ -6,13 +6,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::holder::{Holder, Release};
 use super::program::{Effort, Program};
 use super::program_reply::ProgramReply;
 use super::receipts::{Attempt, Obstacle, Outcome};
 use super::version::Register;
 use crate::dynamodb::condition::Condition;
-use crate::dynamodb::write::ItemWrite;
+use crate::dynamodb::write::{Change, ItemWrite};
+use crate::types::error::Invalid;
 use crate::types::hash;
+use crate::types::time::WallMs;
 use crate::types::value_kind::ValueKind;
 use crate::version::hlc::Stamp;
 
@@ -28,6 +31,8 @@ pub enum Precondition {
     Stamp(Stamp),
     /// Exactly these bytes.
     Value(Bytes),
+    /// A value or a tombstone with this stamp. It needs level 13.
+    Unchanged(Stamp),
 }
 
 impl Precondition {
@@ -36,6 +41,7 @@ impl Precondition {
         match self {
             Precondition::Absent => register.value().is_none(),
             Precondition::Stamp(stamp) => register.value().is_some() && register.stamp == *stamp,
+            Precondition::Unchanged(stamp) => register.stamp == *stamp,
             Precondition::Value(value) => register.value() == Some(value),
         }
     }
@@ -44,7 +50,7 @@ impl Precondition {
     pub fn bytes(&self) -> usize {
         match self {
             Precondition::Value(value) => value.len(),
-            Precondition::Absent | Precondition::Stamp(_) => 0,
+            Precondition::Absent | Precondition::Stamp(_) | Precondition::Unchanged(_) => 0,
         }
     }
 }
@@ -55,6 +61,18 @@ pub struct Addition {
     pub amount: i64,
     pub min: Option<i64>,
     pub max: Option<i64>,
+}
+
+impl Addition {
+    /// Refuses bounds that no sum can meet.
+    pub fn check(self) -> Result<(), Invalid> {
+        match (self.min, self.max) {
+            (Some(min), Some(max)) if min > max => {
+                Err(Invalid::new("min", format!("is {min}, over the max of {max}")))
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 /// How a write changes a key.
@@ -78,6 +96,59 @@ pub enum Mutation {
     Redis(Arc<Program>),
     /// A write to an item of a DynamoDB table. It needs level 12.
     Item(Arc<ItemWrite>),
+    /// Leaves the key as it is. This and the next two are for transactions, and need level 13.
+    Check,
+    /// A check whose result has the value.
+    Get,
+    /// A put that expires at this time.
+    PutUntil(ValueKind, Bytes, WallMs),
+}
+
+impl Mutation {
+    /// The bytes that need room on the disks, if it brings any.
+    pub fn room(&self) -> Option<usize> {
+        match self {
+            Mutation::Put(value)
+            | Mutation::Update(value)
+            | Mutation::PutTyped(_, value)
+            | Mutation::PutUntil(_, value, _) => Some(value.len()),
+            Mutation::Redis(program) => program.grows().then(|| program.bytes()),
+            Mutation::Item(write) => write.grows().then(|| write.bytes()),
+            Mutation::Delete | Mutation::Add(_) | Mutation::Touch | Mutation::GetAndTouch => None,
+            Mutation::Check | Mutation::Get => None,
+        }
+    }
+
+    /// For the limits on memory.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Mutation::Redis(program) => program.bytes(),
+            Mutation::Item(write) => write.bytes(),
+            _ => self.room().unwrap_or(0),
+        }
+    }
+
+    /// Whether its result tells something about what is stored.
+    pub fn reads(&self) -> bool {
+        match self {
+            Mutation::Put(_)
+            | Mutation::Update(_)
+            | Mutation::PutTyped(..)
+            | Mutation::PutUntil(..)
+            | Mutation::Delete => false,
+            Mutation::Add(_) | Mutation::Touch | Mutation::GetAndTouch | Mutation::Check | Mutation::Get => {
+                true
+            }
+            Mutation::Redis(program) => program.reads(),
+            Mutation::Item(write) => write.reads(),
+        }
+    }
+
+    /// Whether it can't change its key.
+    pub fn is_check(&self) -> bool {
+        matches!(self, Mutation::Check | Mutation::Get)
+            || matches!(self, Mutation::Item(write) if write.change == Change::Keep)
+    }
 }
 
 /// One attempt of a client's write.
@@ -98,18 +169,6 @@ impl CasWrite {
         let hasher = postcard::to_io(&(mutation, &self.condition), hash::Hasher::new());
         hasher.expect("a hasher takes any bytes").finish()
     }
-
-    /// The bytes that need room on the disks, if the write brings any.
-    pub fn room(&self) -> Option<usize> {
-        match &self.mutation {
-            Mutation::Put(value) | Mutation::Update(value) | Mutation::PutTyped(_, value) => {
-                Some(value.len())
-            }
-            Mutation::Redis(program) => program.grows().then(|| program.bytes()),
-            Mutation::Item(write) => write.grows().then(|| write.bytes()),
-            Mutation::Delete | Mutation::Add(_) | Mutation::Touch | Mutation::GetAndTouch => None,
-        }
-    }
 }
 
 /// One entry in the queue of a key.
@@ -119,34 +178,44 @@ pub enum Command {
     Read,
     /// Plain puts and deletes too.
     Write(CasWrite),
+    /// Judges a write. If it would take effect, the key is held, and the effect waits for the release. It needs level 13.
+    Hold { write: CasWrite, holder: Holder, waits: bool },
+    /// It needs level 13.
+    Release(Release),
 }
 
 impl Command {
+    pub fn write(&self) -> Option<&CasWrite> {
+        match self {
+            Command::Write(write) | Command::Hold { write, .. } => Some(write),
+            Command::Read | Command::Release(_) => None,
+        }
+    }
+
+    /// Whether it waits if another transaction holds its key.
+    pub fn waits(&self) -> bool {
+        matches!(self, Command::Write(_) | Command::Hold { waits: true, .. })
+    }
+
     /// For the limits on memory.
     pub fn bytes(&self) -> usize {
-        match self {
-            Command::Read => 0,
-            Command::Write(CasWrite { mutation: Mutation::Redis(program), .. }) => program.bytes(),
-            Command::Write(CasWrite { mutation: Mutation::Item(write), .. }) => write.bytes(),
-            Command::Write(write) => {
-                write.room().unwrap_or(0) + write.condition.as_ref().map_or(0, Precondition::bytes)
-            }
-        }
+        let Some(write) = self.write() else { return 0 };
+        write.mutation.bytes() + write.condition.as_ref().map_or(0, Precondition::bytes)
     }
 
     /// Whether the coordinator computes a reply for the client, as it does for Redis and DynamoDB.
     pub fn has_reply(&self) -> bool {
-        matches!(self, Command::Write(CasWrite { mutation: Mutation::Redis(_) | Mutation::Item(_), .. }))
+        matches!(self.write(), Some(CasWrite { mutation: Mutation::Redis(_) | Mutation::Item(_), .. }))
     }
 
     /// How long the command may take on this value.
     pub fn effort(&self, register: &Register) -> Effort {
-        let Command::Write(CasWrite { mutation, .. }) = self else { return Effort::Quick };
+        let Some(CasWrite { mutation, .. }) = self.write() else { return Effort::Quick };
         match mutation {
             Mutation::Redis(program) => program.effort(register),
             Mutation::Item(write) if write.parses() => {
                 let factor = write.condition.as_ref().map_or(1, Condition::cost_factor);
-                let bytes = write.bytes() + factor * register.payload.bytes();
+                let bytes = write.bytes() + factor * register.bytes();
                 if bytes > QUICK_ITEM_BYTES { Effort::Bulky } else { Effort::Quick }
             }
             _ => Effort::Quick,
@@ -159,8 +228,8 @@ impl Command {
 pub struct CommandResult {
     /// A read has [`Outcome::Unchanged`].
     pub outcome: Result<Outcome, Obstacle>,
-    /// What the key holds after the command, if that is a get and touch, or its outcome is [`Outcome::Unchanged`].
-    /// Otherwise, and for each command with a reply, it is [`Register::ABSENT`].
+    /// What the key holds after the command, if that gets the value, or its outcome is [`Outcome::Unchanged`].
+    /// Otherwise, and for a refused hold, a release and each command with a reply, it is [`Register::ABSENT`].
     pub found: Register,
     /// Set exactly if [`Command::has_reply`].
     pub reply: Option<ProgramReply>,

@@ -3,13 +3,17 @@
 //! Invariants:
 //! 1. Each write that takes effect gets a greater stamp than the one before.
 //! 2. No command sees a value that has expired.
+//! 3. Only the release of its holder changes a held key.
+
+use std::sync::Arc;
 
 use super::command::{Addition, CasWrite, Command, CommandResult, Mutation, number_in};
+use super::holder::{Holder, Release};
 use super::program::{Interpreter, Program};
 use super::program_reply::ProgramReply;
 use super::receipts::{Attempt, Obstacle, Outcome, Receipts, ReplyNote, Serial};
-use super::version::{CasBallot, CasVersion, Register};
-use crate::dynamodb::write::{Effect, ItemWrite};
+use super::version::{CasBallot, CasVersion, Hold, PendingChange, Register};
+use crate::dynamodb::write::{Effect, ItemReply, ItemWrite};
 use crate::redis::slot::Decoded;
 use crate::types::time::{ClockReading, WallMs};
 use crate::types::value_kind::ValueKind;
@@ -57,9 +61,7 @@ impl Draft {
             interpreter: Interpreter::default(),
             reply: None,
         };
-        if draft.register.has_expired(now.wall) {
-            draft.set(Payload::Tombstone, None);
-        }
+        draft.expire();
         draft
     }
 
@@ -72,7 +74,9 @@ impl Draft {
     pub fn run(&mut self, command: &Command, sent_in: Option<Serial>) -> CommandResult {
         let outcome = match command {
             Command::Read => Ok(Outcome::Unchanged),
-            Command::Write(write) => self.write_once(write, sent_in),
+            Command::Write(write) => self.write_once(write, None, sent_in),
+            Command::Hold { write, holder, .. } => self.write_once(write, Some(*holder), sent_in),
+            Command::Release(release) => Ok(self.release(*release)),
         };
         // Without a version of this process, the pinned receipts would never grow old.
         self.is_changed |= outcome == Err(Obstacle::TooManyPinned) && !self.is_aging;
@@ -84,9 +88,15 @@ impl Draft {
             };
             return CommandResult { outcome, found: Register::ABSENT, reply: Some(reply) };
         }
-        let gets = matches!(command, Command::Write(CasWrite { mutation: Mutation::GetAndTouch, .. }));
-        let found =
-            if gets || outcome == Ok(Outcome::Unchanged) { self.register.clone() } else { Register::ABSENT };
+        let tells_value = match command {
+            Command::Read => true,
+            Command::Write(write) => {
+                write.mutation == Mutation::GetAndTouch || outcome == Ok(Outcome::Unchanged)
+            }
+            Command::Hold { write, .. } => write.mutation == Mutation::Get && outcome.is_ok(),
+            Command::Release(_) => false,
+        };
+        let found = if tells_value { self.register.clone() } else { Register::ABSENT };
         CommandResult { outcome, found, reply: None }
     }
 
@@ -97,28 +107,79 @@ impl Draft {
 
     /// The version, as the replicas that accept it will store it.
     pub fn finish(mut self, ballot: CasBallot) -> CasVersion {
-        if self.register == Register::ABSENT {
-            // The grace of a tombstone begins at its stamp.
-            self.set(Payload::Tombstone, None);
-        }
+        self.stamp_if_absent();
         self.receipts.trim();
         CasVersion { ballot, is_vote: true, register: self.register, receipts: self.receipts }
     }
 
-    fn write_once(&mut self, write: &CasWrite, sent_in: Option<Serial>) -> Result<Outcome, Obstacle> {
+    fn expire(&mut self) {
+        if self.register.has_expired(self.now.wall) {
+            self.set(Payload::Tombstone, None);
+        }
+    }
+
+    /// A stored tombstone needs a stamp, because its grace begins there.
+    fn stamp_if_absent(&mut self) {
+        if self.register == Register::ABSENT {
+            self.set(Payload::Tombstone, None);
+        }
+    }
+
+    fn write_once(
+        &mut self,
+        write: &CasWrite,
+        holder: Option<Holder>,
+        sent_in: Option<Serial>,
+    ) -> Result<Outcome, Obstacle> {
         let fingerprint = write.fingerprint();
         if let Some(earlier) = self.receipts.find(write.attempt, fingerprint, sent_in)? {
             return Ok(earlier);
         }
-        let outcome = self.write(write);
+        if let Some(other) = self.register.holder() {
+            return Err(Obstacle::Held(other));
+        }
+        let is_allowed = write.condition.as_ref().is_none_or(|condition| condition.holds(&self.register));
+        let outcome = match holder {
+            _ if !is_allowed => Outcome::Unchanged,
+            Some(holder) => self.hold(write, holder),
+            None => self.write(write),
+        };
         self.is_changed |= self.receipts.add(write.attempt, fingerprint, outcome);
         Ok(outcome)
     }
 
-    fn write(&mut self, write: &CasWrite) -> Outcome {
-        if write.condition.as_ref().is_some_and(|condition| !condition.holds(&self.register)) {
-            return Outcome::Unchanged;
+    /// Runs a write, and moves its effect into a hold. The key is held exactly if [`Outcome::has_effect`].
+    fn hold(&mut self, write: &CasWrite, holder: Holder) -> Outcome {
+        self.stamp_if_absent();
+        let before = self.register.clone();
+        let outcome = match &write.mutation {
+            Mutation::Item(item_write) => self.judge_item(item_write),
+            _ => self.write(write),
+        };
+        if outcome.has_effect() {
+            let Register { stamp, payload, kind, expires_at, .. } =
+                std::mem::replace(&mut self.register, before);
+            let change =
+                (stamp != self.register.stamp).then_some(PendingChange { stamp, payload, kind, expires_at });
+            self.register.hold = Some(Arc::new(Hold { holder, change }));
+            self.decoded = Decoded::default();
         }
+        outcome
+    }
+
+    fn release(&mut self, Release { holder, applies }: Release) -> Outcome {
+        // The hold may be on a minority that this round has not heard. Without a newer version, a repair would spread it.
+        self.is_changed = true;
+        let hold = self.register.hold.take_if(|hold| hold.holder == holder);
+        if applies && let Some(change) = hold.and_then(|hold| hold.change.clone()) {
+            let PendingChange { stamp, payload, kind, expires_at } = change;
+            self.register = Register { stamp, payload, kind, expires_at, hold: None };
+        }
+        self.expire();
+        Outcome::Applied { stamp: self.register.stamp, sum: 0 }
+    }
+
+    fn write(&mut self, write: &CasWrite) -> Outcome {
         let old = self.register.value();
         let anew = write.ttl_ms.map(|ttl| WallMs(self.now.wall.0.saturating_add(ttl)));
         let kept = if old.is_some() { self.register.expires_at } else { anew };
@@ -131,6 +192,10 @@ impl Draft {
                 self.set_typed(self.register.kind, Payload::Value(value.clone()), anew)
             }
             (Mutation::Update(value), _) => self.set(Payload::Value(value.clone()), kept),
+            (Mutation::PutUntil(kind, value, at), _) => {
+                self.set_typed(*kind, Payload::Value(value.clone()), Some(*at))
+            }
+            (Mutation::Check | Mutation::Get, _) => Stamp::default(),
             (Mutation::Delete, _) => self.set(Payload::Tombstone, None),
             (Mutation::Add(addition), _) => return self.add(*addition, kept),
             (Mutation::Redis(program), _) => return self.run_program(program, write.attempt, anew),
@@ -159,12 +224,27 @@ impl Draft {
     fn write_item(&mut self, write: &ItemWrite, attempt: Attempt) -> Outcome {
         let (reply, effect) = write.run(self.register.value());
         let outcome = self.note_reply(ProgramReply::Encoded(reply.encode()), effect != Effect::Keep, attempt);
+        self.store_item(effect);
+        outcome
+    }
+
+    /// Unlike a single write, the write of a transaction has an effect whenever its condition holds, because it takes a hold.
+    fn judge_item(&mut self, write: &ItemWrite) -> Outcome {
+        let (reply, effect) = write.run(self.register.value());
+        self.store_item(effect);
+        let encoded = self.reply.insert(ProgramReply::Encoded(reply.encode()));
+        match reply {
+            ItemReply::Applied { .. } => Outcome::Replied(ReplyNote::of_program(encoded)),
+            ItemReply::ConditionFailed(_) | ItemReply::Refused(_) => Outcome::Unchanged,
+        }
+    }
+
+    fn store_item(&mut self, effect: Effect) {
         match effect {
             Effect::Keep => {}
             Effect::Store(json) => _ = self.set(Payload::Value(json), None),
             Effect::Delete => _ = self.set(Payload::Tombstone, None),
         }
-        outcome
     }
 
     fn note_reply(&mut self, reply: ProgramReply, changes_key: bool, attempt: Attempt) -> Outcome {
@@ -191,7 +271,7 @@ impl Draft {
 
     fn set_typed(&mut self, kind: ValueKind, payload: Payload, expires_at: Option<WallMs>) -> Stamp {
         let stamp = self.register.stamp.next().max(self.now.stamp);
-        self.register = Register { stamp, payload, kind, expires_at };
+        self.register = Register { stamp, payload, kind, expires_at, hold: None };
         self.decoded = Decoded::default();
         self.is_changed = true;
         stamp

@@ -1,7 +1,8 @@
-//! What one request of a Redis client does to one key: a command, a script, or several of them.
+//! What one request of a Redis client does to its keys: a command, a script, or several of them.
 //!
 //! Nodes send these types to each other, so new variants go to the end, and need a new level.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
@@ -12,8 +13,9 @@ use super::program_reply::ProgramReply;
 use super::version::Register;
 use crate::redis::reply::{Protocol, Reply, head};
 use crate::redis::slot::{Decoded, Slot, Stored};
+use crate::redis::slots::Slots;
 use crate::redis::table::{self, Access};
-use crate::types::limits::BATCH_ANSWER_BYTES;
+use crate::types::limits::{BATCH_ANSWER_BYTES, BATCH_BYTES};
 use crate::types::time::WallMs;
 use crate::types::value_kind::ValueKind;
 use crate::version::hlc::Stamp;
@@ -35,7 +37,7 @@ pub enum Source {
     Hash(Bytes),
 }
 
-/// One `EVAL`. All of its keys are the same one.
+/// One `EVAL`. In a program on one key, that key is the first of `keys`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Script {
     pub source: Source,
@@ -63,9 +65,9 @@ pub enum Framing {
 }
 
 /// Runs scripts. It is passed in because it reads a clock, which pure code must not do. It adds its processor time to the
-/// `Duration`, because all scripts of a program share one limit. After an error, the slot must be discarded.
+/// `Duration`, because all scripts of a program share one limit. After an error, the slots must be discarded.
 #[derive(Debug, Clone, Copy)]
-pub struct Interpreter(pub fn(&Script, &mut Slot, &mut Duration) -> Result<Reply, Reply>);
+pub struct Interpreter(pub fn(&Script, &mut Slots, &mut Duration) -> Result<Reply, Reply>);
 
 impl Default for Interpreter {
     fn default() -> Interpreter {
@@ -86,7 +88,7 @@ impl Hash for Interpreter {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
-/// Steps that run atomically on one key.
+/// Steps that run atomically. Only a program on one key is sent to other nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Program {
     pub steps: Vec<Step>,
@@ -117,6 +119,15 @@ pub struct Ran {
     pub change: Option<Option<Stored>>,
 }
 
+/// The result of a program on several keys.
+#[derive(Debug)]
+pub struct RanOnSeveral {
+    /// It is encoded.
+    pub reply: Bytes,
+    /// The new value of each key that has changed. `None` if it was deleted.
+    pub changes: BTreeMap<Bytes, Option<Stored>>,
+}
+
 /// The memory of some arguments, in bytes.
 pub fn weight(args: &[Bytes]) -> usize {
     args.iter().map(|arg| arg.len() + ARGUMENT_BYTES).sum()
@@ -134,6 +145,15 @@ impl Step {
         }
     }
 
+    /// The keys that a command names, or that a script declares.
+    fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        let (named, declared) = match self {
+            Step::Command(args) => (spec_of(args).map(|spec| spec.keys(args)), &[][..]),
+            Step::Script(script) => (None, &script.keys[..]),
+        };
+        named.into_iter().flatten().chain(declared)
+    }
+
     fn is_bulky(&self, is_value_large: bool) -> bool {
         let decodes = |spec: &table::Spec| {
             matches!(spec.group, "hash" | "list" | "set" | "sorted-set") || spec.name.starts_with("sort")
@@ -146,12 +166,12 @@ impl Step {
         }
     }
 
-    fn run(&self, slot: &mut Slot, interpreter: Interpreter, spent: &mut Duration) -> Result<Reply, Reply> {
+    fn run(&self, slots: &mut Slots, interpreter: Interpreter, spent: &mut Duration) -> Result<Reply, Reply> {
         match self {
             Step::Command(args) => {
-                Ok(spec_of(args).ok_or(Reply::error("ERR unknown command"))?.run(slot, args))
+                Ok(spec_of(args).ok_or(Reply::error("ERR unknown command"))?.run(slots, args))
             }
-            Step::Script(script) => interpreter.0(script, slot, spent),
+            Step::Script(script) => interpreter.0(script, slots, spent),
         }
     }
 }
@@ -169,7 +189,12 @@ impl Program {
         }
     }
 
-    /// Whether it may change its key.
+    /// The keys that its commands name and its scripts declare.
+    pub fn keys(&self) -> BTreeSet<&Bytes> {
+        self.steps.iter().flat_map(Step::keys).collect()
+    }
+
+    /// Whether it may change a key.
     pub fn writes(&self) -> bool {
         self.steps.iter().any(|step| step.kind().1 != Access::Read)
     }
@@ -194,8 +219,14 @@ impl Program {
 
     /// How long it may take on this value.
     pub fn effort(&self, register: &Register) -> Effort {
-        let is_value_large =
-            register.kind != ValueKind::Bytes && register.payload.bytes() > QUICK_COLLECTION_BYTES;
+        self.effort_on_several(std::iter::once(register))
+    }
+
+    /// How long it may take on these values.
+    pub fn effort_on_several<'a>(&self, registers: impl Iterator<Item = &'a Register>) -> Effort {
+        let collections = registers.filter(|register| register.kind != ValueKind::Bytes);
+        let collection_bytes: usize = collections.map(|register| register.payload.bytes()).sum();
+        let is_value_large = collection_bytes > QUICK_COLLECTION_BYTES;
         if self.steps.iter().any(|step| step.is_bulky(is_value_large)) {
             Effort::Bulky
         } else if self.is_slow() {
@@ -240,10 +271,8 @@ impl Program {
         if matches!(self.framing, Framing::Transaction(Some(watched)) if watched != register.stamp) {
             return unchanged(Reply::NullArray);
         }
-        let Register { kind, expires_at, .. } = *register;
-        let stored = register.value().map(|bytes| Stored { kind, bytes: bytes.clone(), expires_at });
-        let mut slot = Slot::new(stored, now, seed, self.value_limit).with_decoded(std::mem::take(decoded));
-        match self.replies(&mut slot, interpreter) {
+        let mut slot = self.slot_of(register, now, seed).with_decoded(std::mem::take(decoded));
+        match self.replies(&mut Slots::One(&mut slot), 1, interpreter) {
             Ok(reply) => {
                 let (change, left) = slot.finish();
                 *decoded = left;
@@ -256,9 +285,43 @@ impl Program {
         }
     }
 
-    fn replies(&self, slot: &mut Slot, interpreter: Interpreter) -> Result<Vec<u8>, Reply> {
+    /// Runs on the values of all its keys, of which none must have expired. The caller must check what `WATCH` has seen.
+    pub fn run_on_several(
+        &self,
+        registers: &BTreeMap<Bytes, Register>,
+        now: WallMs,
+        seed: u64,
+        interpreter: Interpreter,
+    ) -> RanOnSeveral {
+        let mut slots = BTreeMap::new();
+        for (position, (key, register)) in registers.iter().enumerate() {
+            // A slot counts up from its seed, so the seeds lie far apart.
+            let seed = seed.wrapping_add((position as u64) << 32);
+            slots.insert(key.clone(), self.slot_of(register, now, seed));
+        }
+        match self.replies(&mut Slots::Several(&mut slots), registers.len(), interpreter) {
+            Ok(reply) => {
+                let changes = slots.into_iter().filter_map(|(key, slot)| Some((key, slot.into_change()?)));
+                RanOnSeveral { reply: reply.into(), changes: changes.collect() }
+            }
+            Err(error) => RanOnSeveral { reply: error.to_bytes(self.protocol), changes: BTreeMap::new() },
+        }
+    }
+
+    fn slot_of(&self, register: &Register, now: WallMs, seed: u64) -> Slot {
+        let Register { kind, expires_at, .. } = *register;
+        let stored = register.value().map(|bytes| Stored { kind, bytes: bytes.clone(), expires_at });
+        Slot::new(stored, now, seed, self.value_limit)
+    }
+
+    fn replies(
+        &self,
+        slots: &mut Slots,
+        key_count: usize,
+        interpreter: Interpreter,
+    ) -> Result<Vec<u8>, Reply> {
         // A list of empty strings takes six times as many bytes in a reply as in its record.
-        let limit = self.value_limit.saturating_mul(8).clamp(1 << 20, BATCH_ANSWER_BYTES);
+        let limit = self.value_limit.saturating_mul(8 * key_count).clamp(1 << 20, BATCH_ANSWER_BYTES);
         let mut out = Vec::new();
         if self.framing != Framing::Pipeline {
             head(&mut out, '*', self.steps.len());
@@ -266,18 +329,22 @@ impl Program {
         let mut work = 0;
         let mut spent = Duration::ZERO;
         for step in &self.steps {
-            work += slot.bytes() as u64;
+            work += slots.bytes_of(step.keys()) as u64;
             if work > WORK_BYTES {
                 let problem = "has too many commands for a value of this size";
                 return Err(Reply::error(format!("ERR the transaction {problem}; nothing was changed")));
             }
-            step.run(slot, interpreter, &mut spent)?.encode(self.protocol, &mut out, limit).map_err(
+            step.run(slots, interpreter, &mut spent)?.encode(self.protocol, &mut out, limit).map_err(
                 |_| {
                     Reply::error(format!(
                         "ERR the reply is over the limit of {limit} bytes; nothing was changed"
                     ))
                 },
             )?;
+            if slots.is_too_large() {
+                let problem = format!("the new values together are over the limit of {BATCH_BYTES} bytes");
+                return Err(Reply::error(format!("ERR {problem}; nothing was changed")));
+            }
         }
         Ok(out)
     }

@@ -19,6 +19,7 @@ use bytes::Bytes;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::holder::Holder;
 use super::program_reply::ProgramReply;
 use crate::types::hash;
 use crate::types::ids::{Nonce, RequestId};
@@ -147,6 +148,8 @@ pub enum Obstacle {
     IdTaken,
     /// There is no room for its receipt (rule 2).
     TooManyPinned,
+    /// A transaction holds the key.
+    Held(Holder),
 }
 
 /// Counts the versions of a key since its last purge.

@@ -1,10 +1,12 @@
 //! The only version of a `cas` record. Its fields are a stored format, from level 5 on.
 
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::holder::Holder;
 use super::receipts::Receipts;
 use crate::types::ids::{MapVersion, Nonce};
 use crate::types::time::WallMs;
@@ -44,7 +46,7 @@ impl fmt::Display for CasBallot {
 }
 
 /// The part of a version that clients see.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Register {
     /// That of the last write. It stays when the version is written again under another ballot.
     pub stamp: Stamp,
@@ -52,12 +54,68 @@ pub struct Register {
     pub kind: ValueKind,
     /// The value counts until a coordinator replaces it by a tombstone, because the clocks of two readers may disagree.
     pub expires_at: Option<WallMs>,
+    /// While a transaction holds the key, the other fields don't change, and the value does not expire.
+    pub hold: Option<Arc<Hold>>,
+}
+
+/// The claim of a transaction on a key (`src/quorum/transaction/mod.rs`). It needs level 13.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Hold {
+    pub holder: Holder,
+    /// `None` if the transaction only checks the key.
+    pub change: Option<PendingChange>,
+}
+
+/// The fields that a [`Register`] gets if its holder commits.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct PendingChange {
+    pub stamp: Stamp,
+    pub payload: Payload,
+    pub kind: ValueKind,
+    pub expires_at: Option<WallMs>,
+}
+
+/// The last field of an encoded register. The first two variants have the bytes of an `Option<WallMs>`, so a key that is not held
+/// keeps the format of level 5.
+#[derive(Serialize, Deserialize)]
+enum Tail {
+    Lasting,
+    Expiring(WallMs),
+    Held(Option<WallMs>, Arc<Hold>),
+}
+
+impl Serialize for Register {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let tail = match (&self.hold, self.expires_at) {
+            (None, None) => Tail::Lasting,
+            (None, Some(at)) => Tail::Expiring(at),
+            (Some(hold), expires_at) => Tail::Held(expires_at, hold.clone()),
+        };
+        (self.stamp, &self.payload, self.kind, tail).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Register {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Register, D::Error> {
+        let (stamp, payload, kind, tail) = Deserialize::deserialize(deserializer)?;
+        let (expires_at, hold) = match tail {
+            Tail::Lasting => (None, None),
+            Tail::Expiring(at) => (Some(at), None),
+            Tail::Held(expires_at, hold) => (expires_at, Some(hold)),
+        };
+        Ok(Register { stamp, payload, kind, expires_at, hold })
+    }
 }
 
 impl Register {
     /// A key that has no record.
-    pub const ABSENT: Register =
-        Register { stamp: Stamp(0), payload: Payload::Tombstone, kind: ValueKind::Bytes, expires_at: None };
+    pub const ABSENT: Register = Register {
+        stamp: Stamp(0),
+        payload: Payload::Tombstone,
+        kind: ValueKind::Bytes,
+        expires_at: None,
+        hold: None,
+    };
 
     /// `None` for a tombstone. The time of expiry is not looked at.
     pub fn value(&self) -> Option<&Bytes> {
@@ -69,7 +127,17 @@ impl Register {
 
     /// Whether a tombstone must be decided before anybody is answered.
     pub fn has_expired(&self, now: WallMs) -> bool {
-        self.expires_at.is_some_and(|at| at <= now)
+        self.hold.is_none() && self.expires_at.is_some_and(|at| at <= now)
+    }
+
+    pub fn holder(&self) -> Option<Holder> {
+        self.hold.as_ref().map(|hold| hold.holder)
+    }
+
+    /// The length of the value, plus that of the one in the hold. So a release never needs more room on a disk.
+    pub fn bytes(&self) -> usize {
+        let change = self.hold.as_ref().and_then(|hold| hold.change.as_ref());
+        self.payload.bytes() + change.map_or(0, |change| change.payload.bytes())
     }
 }
 

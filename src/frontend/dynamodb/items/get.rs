@@ -60,11 +60,20 @@ pub fn request(table: &KnownTable, key: &Item) -> Result<Valid<GetRequest>, ApiE
 
 impl GetOptions {
     pub fn read(fields: &mut Fields<'_>, capacity: Option<CapacityDetail>) -> Result<GetOptions, BadInput> {
+        let options = GetOptions::consistent(fields, capacity)?;
         Ok(GetOptions {
-            projection: Expressions::read(fields, &[Kind::Projection])?.projection.map(Arc::new),
             is_consistent: fields.optional("ConsistentRead", Field::flag)?.unwrap_or(false),
-            capacity,
+            ..options
         })
+    }
+
+    /// For a request that has no parameter `ConsistentRead`.
+    pub fn consistent(
+        fields: &mut Fields<'_>,
+        capacity: Option<CapacityDetail>,
+    ) -> Result<GetOptions, BadInput> {
+        let projection = Expressions::read(fields, &[Kind::Projection])?.projection.map(Arc::new);
+        Ok(GetOptions { projection, is_consistent: true, capacity })
     }
 
     pub async fn get(
@@ -75,6 +84,10 @@ impl GetOptions {
     ) -> Result<Found, ApiError> {
         let stored = call.node.get(&call.caller, request).await?.siblings.pop().map(|live| live.value);
         call.check_same(table)?;
+        self.project(stored).await
+    }
+
+    pub async fn project(&self, stored: Option<Bytes>) -> Result<Found, ApiError> {
         let is_consistent = self.is_consistent;
         let stored = match stored {
             Some(stored) if self.projection.is_some() || self.capacity.is_some() => stored,

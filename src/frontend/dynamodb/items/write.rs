@@ -23,6 +23,8 @@ use crate::types::limits::TIMEOUT_DEFAULT;
 use crate::version::cas::program_reply::ProgramReply;
 
 pub const COLLECTION_METRICS: (&str, &[&str]) = ("ReturnItemCollectionMetrics", &["SIZE", "NONE"]);
+pub const ON_FAILURE: (&str, &[&str]) = ("ReturnValuesOnConditionCheckFailure", &["ALL_OLD", "NONE"]);
+pub const CONDITION_FAILED: &str = "The conditional request failed";
 
 /// A write that was not yet checked against the schema of its table.
 pub enum Intent {
@@ -38,6 +40,9 @@ pub enum Intent {
         key: Item,
         update: Update,
         creates_item: bool,
+    },
+    Check {
+        key: Item,
     },
 }
 
@@ -61,7 +66,10 @@ pub struct Written {
 
 impl Intent {
     pub fn put(item: Field<'_>) -> Result<Intent, BadInput> {
-        let item = item.item()?;
+        Intent::of_item(item.item()?)
+    }
+
+    pub fn of_item(item: Item) -> Result<Intent, BadInput> {
         Ok(Intent::Put { json: item.to_stored()?, outline: item.into_outline() })
     }
 
@@ -75,16 +83,20 @@ impl Intent {
         if !schema.indexes.iter().any(|index| index.is_local) {
             return None;
         }
-        let (Intent::Put { outline: key, .. } | Intent::Delete { key } | Intent::Update { key, .. }) = self;
+        let key = match self {
+            Intent::Put { outline: key, .. } | Intent::Delete { key } | Intent::Update { key, .. } => key,
+            Intent::Check { .. } => return None,
+        };
         let mut metrics = Answer::of("SizeEstimateRangeGB", [0.0, 1.0]);
         metrics.add_json("ItemCollectionKey", &key.only([schema.key.partition.name.as_str()]).to_json());
         Some(metrics.close())
     }
 
-    fn check(self, schema: &Table) -> Result<(Key, Change), BadInput> {
+    pub fn check(self, schema: &Table) -> Result<(Key, Change), BadInput> {
         match self {
             Intent::Put { json, outline } => Ok((schema.admit(&outline)?, Change::Put(json))),
             Intent::Delete { key } => Ok((schema.key.key_named(&key)?, Change::Delete)),
+            Intent::Check { key } => Ok((schema.key.key_named(&key)?, Change::Keep)),
             Intent::Update { key, update, creates_item } => {
                 if let Some(name) = schema.key.names().find(|name| update.touches(name)) {
                     return Err(BadInput::parameter(format!(
@@ -125,18 +137,22 @@ impl Intent {
     }
 }
 
+pub fn decoded(reply: Option<ProgramReply>) -> Option<ItemReply> {
+    match reply? {
+        ProgramReply::Encoded(reply) => ItemReply::decode(&reply),
+        ProgramReply::MustSplit | ProgramReply::Lost => None,
+    }
+}
+
 pub async fn send(call: &Call, request: Valid<WriteRequest>) -> Result<Written, ApiError> {
     let done = call.node.write(&call.caller, request).await?;
-    let reply = match done.conditional.and_then(|done| done.reply) {
-        Some(ProgramReply::Encoded(reply)) => ItemReply::decode(&reply),
-        Some(ProgramReply::MustSplit | ProgramReply::Lost) | None => None,
-    };
-    match reply {
+    match decoded(done.conditional.and_then(|done| done.reply)) {
         Some(ItemReply::Applied { attributes, write_units }) => {
             Ok(Written { attributes, units: write_units as f64 })
         }
         Some(ItemReply::ConditionFailed(item)) => {
-            Err(ApiError { item, ..ErrorType::ConditionalCheckFailed.with("The conditional request failed") })
+            let detail = item.map(|json| ("Item", json));
+            Err(ApiError { detail, ..ErrorType::ConditionalCheckFailed.with(CONDITION_FAILED) })
         }
         Some(ItemReply::Refused(why)) => Err(ErrorType::Validation.with(why)),
         None => {
@@ -152,7 +168,7 @@ impl Options {
             CapacityDetail::PARAMETER,
             COLLECTION_METRICS,
             ("ReturnValues", &["ALL_NEW", "UPDATED_OLD", "ALL_OLD", "NONE", "UPDATED_NEW"]),
-            ("ReturnValuesOnConditionCheckFailure", &["ALL_OLD", "NONE"]),
+            ON_FAILURE,
         ])?;
         let attributes = match returned {
             Some("ALL_OLD") => Returned::AllOld,

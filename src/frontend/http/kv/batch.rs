@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use axum::http::{StatusCode, header};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use serde::de::IgnoredAny;
@@ -14,7 +14,7 @@ use serde_json::value::RawValue;
 
 use super::answer;
 use super::call::HttpCall;
-use super::headers::{self, CONTEXT, context_text};
+use super::headers::{self, context_text};
 use super::json::Json;
 use crate::api::batch::{BatchRequest, Item, ItemDone, ItemOutcome};
 use crate::api::valid::{Valid, ValidItem};
@@ -56,24 +56,23 @@ pub async fn run(call: Arc<HttpCall>, json: Bytes) -> Result<Response, Problem> 
 }
 
 fn batch_request(call: &HttpCall, json: &[u8]) -> Result<Valid<BatchRequest>, Invalid> {
-    for name in [header::IF_MATCH, header::IF_NONE_MATCH, CONTEXT] {
-        if call.headers.contains_key(&name) {
-            return Err(Invalid::new(name.as_str(), "is for one key, and not for a batch"));
-        }
-    }
+    headers::refuse_those_of_one_key(&call.headers, "a batch")?;
     // A malformed parameter refuses the batch, and not only the rows that use it.
     call.level("r").and(call.level("w")).and(call.query.flag("sloppy")).and(call.query.millis("ttl"))?;
     let id = headers::request_id(&call.headers)?;
     let id_of_row = |at: usize| id.map(|id| headers::hashed_id(&format!("{id}\n{at}")));
-    let items = split(json)?.into_iter().enumerate().map(|(at, row)| item(call, row.get(), id_of_row(at)));
+    let items = split(json, BATCH_ITEMS)?
+        .into_iter()
+        .enumerate()
+        .map(|(at, row)| item(call, row.get(), id_of_row(at)));
     BatchRequest::of(items.collect(), call.timeout()?)
 }
 
 /// The rows of a JSON array, or of objects that follow each other. They are counted first, which takes no memory.
-fn split(json: &[u8]) -> Result<Vec<&RawValue>, Invalid> {
+pub fn split(json: &[u8], rows_max: usize) -> Result<Vec<&RawValue>, Invalid> {
     let json = json.strip_prefix(BYTE_ORDER_MARK).unwrap_or(json);
     let malformed = |error: serde_json::Error| Invalid::new("body", format!("is not JSON: {error}"));
-    let check = |count| Invalid::check_max("body", count, BATCH_ITEMS, "rows");
+    let check = |count| Invalid::check_max("body", count, rows_max, "rows");
     match json.trim_ascii_start().first() {
         Some(b'[') => {
             check(serde_json::from_slice::<Vec<IgnoredAny>>(json).map_err(malformed)?.len())?;

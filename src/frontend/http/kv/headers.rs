@@ -1,6 +1,6 @@
 //! The headers that carry contexts and request ids.
 
-use axum::http::{HeaderMap, HeaderName};
+use axum::http::{HeaderMap, HeaderName, header};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
@@ -30,6 +30,16 @@ pub fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'
         }
         (Some(_), Some(_)) => Err(Invalid::new(name.as_str(), "is given twice")),
     }
+}
+
+/// `request` names a request for several keys, which would otherwise ignore these headers.
+pub fn refuse_those_of_one_key(headers: &HeaderMap, request: &str) -> Result<(), Invalid> {
+    for name in [header::IF_MATCH, header::IF_NONE_MATCH, CONTEXT] {
+        if headers.contains_key(&name) {
+            return Err(Invalid::new(name.as_str(), format!("is for one key, and not for {request}")));
+        }
+    }
+    Ok(())
 }
 
 pub fn context_text(context: &[u8]) -> String {

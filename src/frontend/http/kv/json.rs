@@ -73,6 +73,19 @@ impl Json {
 
     /// Appends one row. Only that of a query has a term.
     pub fn row(&mut self, key: &Key, live: Live, term: Option<Bytes>) {
+        self.begin_row(key, live);
+        term.into_iter().for_each(|term| self.raw(",").field("term", term));
+        self.raw("}");
+    }
+
+    /// Appends one row with its stamp, as a string of digits.
+    pub fn stamped_row(&mut self, key: &Key, live: Live) {
+        let stamp = live.stamp.0.to_string();
+        self.begin_row(key, live);
+        self.raw(r#","stamp":"#).value(&stamp).raw("}");
+    }
+
+    fn begin_row(&mut self, key: &Key, live: Live) {
         self.raw("{").field("key", key.partition_key().clone());
         if !key.sort_key().is_empty() {
             self.raw(",").field("sort", key.sort_key().clone());
@@ -84,8 +97,6 @@ impl Json {
         if let Some(at) = live.expires_at {
             self.raw(r#","expires_at_ms":"#).value(&at.0);
         }
-        term.into_iter().for_each(|term| self.raw(",").field("term", term));
-        self.raw("}");
     }
 
     fn field(&mut self, name: &str, bytes: Bytes) {

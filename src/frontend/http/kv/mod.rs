@@ -18,6 +18,7 @@ mod json;
 mod key;
 mod operation;
 mod scan;
+mod transaction;
 
 use std::sync::Arc;
 
@@ -41,6 +42,8 @@ use crate::types::policy::check_long_name;
 use crate::version::record::Payload;
 
 const PREFIX: &str = "/v1/";
+/// What may follow the name of a keyspace in a path.
+const SUFFIXES: [&str; 3] = [indexes::SUFFIX, transaction::WRITE_SUFFIX, transaction::READ_SUFFIX];
 const OPENAPI_PATH: &str = "/openapi.json";
 const OPENAPI: &str = include_str!("openapi.json");
 
@@ -104,8 +107,8 @@ impl KvApi {
         permit.keep_within(&self.permits)?;
         let (keyspace, key) =
             path.split_once('/').map_or((path, None), |(keyspace, key)| (keyspace, Some(key)));
-        let of_indexes = keyspace.strip_suffix(indexes::SUFFIX);
-        let keyspace = of_indexes.unwrap_or(keyspace);
+        let suffix = SUFFIXES.into_iter().find(|suffix| keyspace.ends_with(suffix));
+        let keyspace = &keyspace[..keyspace.len() - suffix.map_or(0, str::len)];
         let call = |parameters: &[&'static str]| -> Result<HttpCall, Problem> {
             let keyspace = String::from_utf8_lossy(&percent_decoded("keyspace", keyspace)?).into_owned();
             check_long_name("keyspace", &keyspace)?;
@@ -119,47 +122,70 @@ impl KvApi {
                 headers,
             })
         };
-        if of_indexes.is_some() {
-            return match (method, key) {
+        match suffix {
+            None => route_keys(method, key, body, call).await,
+            Some(indexes::SUFFIX) => match (method, key) {
                 (Method::GET | Method::HEAD, None) => indexes::list(call(indexes::LIST_PARAMETERS)?).await,
                 (Method::PUT, Some(name)) => indexes::create(call(indexes::CREATE_PARAMETERS)?, name).await,
                 (Method::DELETE, Some(name)) => indexes::drop(call(&[])?, name).await,
                 (_, Some(_)) => Ok(only("PUT, DELETE")),
                 (_, None) => Ok(only("GET, HEAD")),
-            };
-        }
-        match (method, key) {
-            (Method::GET | Method::HEAD, Some(key)) => key::get(call(key::GET_PARAMETERS)?, key).await,
-            (Method::PUT, Some(key)) => {
-                let call = call(key::PUT_PARAMETERS)?;
-                let key = call.key(key)?;
-                let value = call.read(body, "value", self.node.value_limit()).await?;
-                answer::of_task(tokio::spawn(key::write(call, key, Payload::Value(value)))).await?
-            }
-            (Method::DELETE, Some(key)) => {
-                let call = call(key::DELETE_PARAMETERS)?;
-                let key = call.key(key)?;
-                answer::of_task(tokio::spawn(key::write(call, key, Payload::Tombstone))).await?
-            }
-            (Method::GET | Method::HEAD, None) => scan::page(call(scan::PARAMETERS)?).await,
-            (Method::POST, None) => {
-                let call = call(batch::PARAMETERS)?;
-                let json = call.read(body, "body", BATCH_BYTES).await?;
-                answer::of_task(tokio::spawn(batch::run(Arc::new(call), json))).await?
-            }
-            (Method::POST, Some("")) => Err(Problem::new(
+            },
+            Some(_) if key.is_some() => Err(Problem::new(
                 StatusCode::BAD_REQUEST,
-                "path: a batch goes to the keyspace, without the last slash",
+                "path: the keys of a transaction belong into its body",
             )),
-            (Method::POST, Some(key)) => {
-                let call = call(operation::PARAMETERS)?;
-                let key = call.key(key)?;
-                let has_body = !call.read(body, "body", self.node.value_limit()).await?.is_empty();
-                answer::of_task(tokio::spawn(operation::run(call, key, has_body))).await?
+            Some(_) if method != Method::POST => Ok(only("POST")),
+            Some(suffix) => {
+                let call = Arc::new(call(transaction::PARAMETERS)?);
+                let json = call.read(body, "body", BATCH_BYTES).await?;
+                if suffix == transaction::READ_SUFFIX {
+                    return transaction::read(call, json).await;
+                }
+                answer::of_task(tokio::spawn(transaction::write(call, json))).await?
             }
-            (_, Some(_)) => Ok(only("GET, HEAD, PUT, DELETE, POST")),
-            (_, None) => Ok(only("GET, HEAD, POST")),
         }
+    }
+}
+
+/// The routes without a suffix. `call` gets the names of the parameters that the route takes.
+async fn route_keys(
+    method: Method,
+    key: Option<&str>,
+    body: &mut RequestBody,
+    call: impl FnOnce(&[&'static str]) -> Result<HttpCall, Problem>,
+) -> Result<Response, Problem> {
+    match (method, key) {
+        (Method::GET | Method::HEAD, Some(key)) => key::get(call(key::GET_PARAMETERS)?, key).await,
+        (Method::PUT, Some(key)) => {
+            let call = call(key::PUT_PARAMETERS)?;
+            let key = call.key(key)?;
+            let value = call.read(body, "value", call.node.value_limit()).await?;
+            answer::of_task(tokio::spawn(key::write(call, key, Payload::Value(value)))).await?
+        }
+        (Method::DELETE, Some(key)) => {
+            let call = call(key::DELETE_PARAMETERS)?;
+            let key = call.key(key)?;
+            answer::of_task(tokio::spawn(key::write(call, key, Payload::Tombstone))).await?
+        }
+        (Method::GET | Method::HEAD, None) => scan::page(call(scan::PARAMETERS)?).await,
+        (Method::POST, None) => {
+            let call = call(batch::PARAMETERS)?;
+            let json = call.read(body, "body", BATCH_BYTES).await?;
+            answer::of_task(tokio::spawn(batch::run(Arc::new(call), json))).await?
+        }
+        (Method::POST, Some("")) => Err(Problem::new(
+            StatusCode::BAD_REQUEST,
+            "path: a batch goes to the keyspace, without the last slash",
+        )),
+        (Method::POST, Some(key)) => {
+            let call = call(operation::PARAMETERS)?;
+            let key = call.key(key)?;
+            let has_body = !call.read(body, "body", call.node.value_limit()).await?.is_empty();
+            answer::of_task(tokio::spawn(operation::run(call, key, has_body))).await?
+        }
+        (_, Some(_)) => Ok(only("GET, HEAD, PUT, DELETE, POST")),
+        (_, None) => Ok(only("GET, HEAD, POST")),
     }
 }
 
@@ -185,6 +211,8 @@ mod tests {
             ("/v1/{keyspace}/{key}", "post", operation::PARAMETERS),
             ("/v1/{keyspace}", "get", scan::PARAMETERS),
             ("/v1/{keyspace}", "post", batch::PARAMETERS),
+            ("/v1/{keyspace}:transact", "post", transaction::PARAMETERS),
+            ("/v1/{keyspace}:transact-get", "post", transaction::PARAMETERS),
             ("/v1/{keyspace}:indexes", "get", indexes::LIST_PARAMETERS),
             ("/v1/{keyspace}:indexes/{name}", "put", indexes::CREATE_PARAMETERS),
         ] {

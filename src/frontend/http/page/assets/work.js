@@ -74,7 +74,8 @@ function transfers(data) {
 function backups({ status, details }) {
   const jobs = Object.values(details).flatMap((node) => node?.jobs ?? []).filter((job) => job.work === "backup");
   const oldest = [...status.backups].sort((a, b) => b.age_ms - a.age_ms);
-  const without = status.keyspaces.length - oldest.length;
+  // Backups leave out internal keyspaces, whose names begin with "@".
+  const without = status.keyspaces.filter(({ name }) => !name.startsWith("@")).length - oldest.length;
   return card("Backups", oldest.length ? `${oldest.length > 1 ? "Up to " : ""}${duration(oldest[0].age_ms)} old` : "None yet",
     ...few(jobs.map(({ reason, done, left }) => task(`Saving ${reason}`,
       left ? `${number(done)} of ${count(done + left, "partition")}` : "its changes", done / (done + left)))),

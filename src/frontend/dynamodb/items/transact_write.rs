@@ -1,0 +1,173 @@
+//! `TransactWriteItems`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::get::read_key;
+use super::transaction::{self, Consumed, Reason};
+use super::write::{COLLECTION_METRICS, Intent, ON_FAILURE, decoded};
+use crate::api::transaction::{Action, ActionResult, NamedKey, TransactRequest};
+use crate::dynamodb::condition::Condition;
+use crate::dynamodb::error::BadInput;
+use crate::dynamodb::limits::{TOKEN_CHARS, TRANSACTION_BYTES};
+use crate::dynamodb::write::{ItemReply, ItemWrite, Wanted};
+use crate::frontend::dynamodb::answer::{Answer, Array, CapacityDetail};
+use crate::frontend::dynamodb::call::{Call, KnownTable};
+use crate::frontend::dynamodb::error::ApiError;
+use crate::frontend::dynamodb::expression::{Expressions, Kind};
+use crate::frontend::dynamodb::fields::{Field, Fields};
+use crate::types::hash;
+use crate::types::ids::RequestId;
+use crate::types::limits::{BATCH_BYTES, TIMEOUT_DEFAULT, TRANSACTION_KEYS};
+use crate::version::cas::command::Mutation;
+
+pub struct TransactWrite {
+    entries: Vec<Entry>,
+    request_id: Option<RequestId>,
+    capacity: Option<CapacityDetail>,
+    wants_collections: bool,
+}
+
+struct Entry {
+    table: String,
+    intent: Intent,
+    condition: Option<Condition>,
+    item_on_failure: bool,
+}
+
+/// What the entries so far have used, in bytes.
+#[derive(Default)]
+struct Size {
+    items: usize,
+    /// The memory of the parsed expressions.
+    expressions: usize,
+}
+
+impl Entry {
+    fn read(field: Field<'_>, size: &mut Size) -> Result<Entry, BadInput> {
+        let given = field.object(|fields| {
+            let verbs = ["ConditionCheck", "Put", "Update", "Delete"];
+            Ok(Vec::from_iter(verbs.into_iter().filter_map(|verb| Some((verb, fields.take(verb)?)))))
+        })?;
+        let Ok([(verb, field)]) = <[_; 1]>::try_from(given) else {
+            return Err(BadInput::new("TransactItems can only contain one of Check, Put, Update or Delete"));
+        };
+        let entry = field.object(|fields| Entry::of_verb(verb, fields, size))?;
+        if size.items > TRANSACTION_BYTES || size.expressions > BATCH_BYTES {
+            return Err(BadInput::new("Transaction request cannot be larger than 4 MB"));
+        }
+        Ok(entry)
+    }
+
+    fn of_verb(verb: &str, fields: &mut Fields<'_>, size: &mut Size) -> Result<Entry, BadInput> {
+        let table = fields.table_name()?;
+        let [on_failure] = fields.choices([ON_FAILURE])?;
+        let kinds: &[Kind] =
+            if verb == "Update" { &[Kind::Update, Kind::Condition] } else { &[Kind::Condition] };
+        let Expressions { update, condition, is_legacy, .. } = Expressions::read(fields, kinds)?;
+        if is_legacy {
+            return Err(BadInput::new(
+                "A transaction takes expressions, and neither Expected nor AttributeUpdates",
+            ));
+        }
+        size.expressions += condition.as_ref().map_or(0, Condition::memory);
+        let intent = match verb {
+            "Put" => {
+                let item = fields.required("Item")?.item()?;
+                size.items += item.size();
+                Intent::of_item(item)?
+            }
+            "Delete" => Intent::delete(fields.required("Key")?)?,
+            "Update" => {
+                let update = update.ok_or_else(|| fields.missing("UpdateExpression"))?;
+                size.expressions += update.memory();
+                Intent::Update { key: read_key(fields.required("Key")?)?, update, creates_item: true }
+            }
+            _ if condition.is_none() => return Err(fields.missing("ConditionExpression")),
+            _ => Intent::Check { key: read_key(fields.required("Key")?)? },
+        };
+        Ok(Entry { table, intent, condition, item_on_failure: on_failure == Some("ALL_OLD") })
+    }
+
+    fn action(self, table: &KnownTable, capacity: bool) -> Result<Action, BadInput> {
+        let (key, change) = self.intent.check(&table.schema)?;
+        let wanted = Wanted { item_on_failure: self.item_on_failure, capacity, ..Wanted::default() };
+        let write = ItemWrite { table: table.id, change, condition: self.condition, wanted };
+        let target = NamedKey { keyspace: self.table, key };
+        Ok(Action { target, mutation: Mutation::Item(Arc::new(write)), condition: None, ttl_ms: None })
+    }
+}
+
+fn reason(result: ActionResult) -> Reason {
+    match decoded(result.reply) {
+        _ if !result.has_failed => Reason::None,
+        Some(ItemReply::ConditionFailed(item)) => Reason::ConditionFailed(item),
+        Some(ItemReply::Refused(why)) => Reason::Invalid(why),
+        // The reply was lost with the item's first coordinator. A client may try again after this reason.
+        Some(ItemReply::Applied { .. }) | None => Reason::Conflict,
+    }
+}
+
+impl TransactWrite {
+    pub fn read(fields: &mut Fields<'_>) -> Result<TransactWrite, BadInput> {
+        let [capacity, collections] = fields.choices([CapacityDetail::PARAMETER, COLLECTION_METRICS])?;
+        let token = fields.optional("ClientRequestToken", |field| field.short_text(TOKEN_CHARS))?;
+        let mut size = Size::default();
+        Ok(TransactWrite {
+            entries: fields
+                .required("TransactItems")?
+                .list(1..=TRANSACTION_KEYS, |field| Entry::read(field, &mut size))?,
+            request_id: token.map(|token| RequestId(u128::from_be_bytes(hash::of(token.as_bytes())))),
+            capacity: CapacityDetail::of(capacity),
+            wants_collections: collections == Some("SIZE"),
+        })
+    }
+
+    pub async fn run(self, call: Call) -> Result<Answer, ApiError> {
+        let mut collections: BTreeMap<String, Array> = BTreeMap::new();
+        let mut tables = Vec::new();
+        let mut actions = Vec::new();
+        for entry in self.entries {
+            let table = call.table(&entry.table).await?;
+            if self.wants_collections
+                && let Some(metrics) = entry.intent.collection_metrics(&table.schema)
+            {
+                collections.entry(table.name.clone()).or_default().push(&metrics);
+            }
+            actions.push(entry.action(&table, self.capacity.is_some()));
+            tables.push(table.name);
+        }
+        let actions = transaction::all_valid(actions)?;
+        transaction::check_distinct(actions.iter().map(|action| &action.target))?;
+        let request = TransactRequest {
+            actions,
+            request_id: self.request_id,
+            is_id_final: false,
+            timeout: TIMEOUT_DEFAULT,
+        };
+        let done = call.node.transact(&call.caller, request.validate(call.node.value_limit())?).await;
+        let done = done.map_err(|failure| transaction::error_of(failure, tables.len()))?;
+        if !done.applied {
+            return Err(transaction::cancelled(&Vec::from_iter(done.results.into_iter().map(reason))));
+        }
+
+        let mut answer = Answer::default();
+        if let Some(detail) = self.capacity {
+            let mut consumed = Consumed::default();
+            for (table, result) in tables.into_iter().zip(done.results) {
+                if let Some(ItemReply::Applied { write_units, .. }) = decoded(result.reply) {
+                    consumed.add(table, write_units as f64);
+                }
+            }
+            answer.add("ConsumedCapacity", consumed.report(detail, "WriteCapacityUnits"));
+        }
+        if !collections.is_empty() {
+            let mut by_table = Answer::default();
+            for (table, metrics) in collections {
+                by_table.add_json(&table, &metrics.close());
+            }
+            answer.add_json("ItemCollectionMetrics", &by_table.close());
+        }
+        Ok(answer)
+    }
+}

@@ -1,0 +1,207 @@
+//! Runs a program on several keys atomically. It reads the keys at one instant, runs the program on this node, and commits the
+//! changes as a transaction, on the condition that no key has changed. If one has, it begins again.
+//!
+//! 1. A program that changes nothing takes effect at the instant of its read, and needs no commit.
+//! 2. A program never runs again after a commit that may have been applied.
+//! 3. The programs of a node that may write take turns for their keys, so only nodes compete. They take the turns in the order of
+//!    the keys, or two programs could wait for each other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::scope::{Scope, WRITE_TIME_MIN, random};
+use super::scripts;
+use super::watch::{WATCH_FAILED, WatchedKeys};
+use crate::api::transaction::{Action, NamedKey, TransactGetRequest, TransactRequest};
+use crate::lua;
+use crate::redis::reply::Reply;
+use crate::redis::slot::Stored;
+use crate::types::error::{Applied, Cause, Failure, Invalid};
+use crate::types::key::Key;
+use crate::types::limits::TIMEOUT_DEFAULT;
+use crate::version::cas::command::{Mutation, Precondition};
+use crate::version::cas::program::{Effort, Program, RanOnSeveral};
+use crate::version::cas::version::Register;
+
+/// The longest pause after a conflict, in microseconds. It does not grow, because the node that has lost would then keep losing.
+const PAUSE_MICROS: u64 = 4_000;
+
+/// A decoded collection takes many times its stored size. So those of a bulky program may together have only so many times the
+/// value limit, or [`COLLECTION_BYTES_MIN`] if that is more.
+const COLLECTION_VALUES: usize = 4;
+const COLLECTION_BYTES_MIN: usize = 4 << 20;
+
+/// What was read of each key.
+type Registers = BTreeMap<Bytes, Register>;
+
+/// The keys of a transaction.
+pub fn keys_of<'a>(program: &'a Program, watched: &'a WatchedKeys) -> BTreeSet<&'a Bytes> {
+    let mut keys = program.keys();
+    keys.extend(watched.keys());
+    keys
+}
+
+/// Returns the encoded reply. There must be at least one key.
+pub async fn run(scope: &Scope, mut program: Program, watched: &WatchedKeys) -> Result<Bytes, Failure> {
+    let keys = keys_of(&program, watched);
+    if let Err(refusal) = scope.check_key_count(keys.len()) {
+        return Ok(refusal.to_bytes(scope.protocol));
+    }
+    if watched.values().any(|stamp| stamp.get().is_none()) {
+        return Ok(WATCH_FAILED.to_bytes(scope.protocol));
+    }
+    let keys = keys.into_iter().cloned().collect();
+    if program.has_script() {
+        scripts::resolve(scope, &mut program).await?;
+    }
+    let deadline = Instant::now() + TIMEOUT_DEFAULT;
+    AtomicRun { scope, program: program.into(), keys, watched, deadline }.finish().await
+}
+
+fn conflict() -> Failure {
+    Failure::with_text(Cause::Conflict, "other clients kept using the keys until the deadline")
+}
+
+/// `change` is `None` for a key that stays as it is, and `Some(None)` for one that is deleted.
+fn mutation_of(change: Option<Option<Stored>>) -> Mutation {
+    match change {
+        None => Mutation::Check,
+        Some(None) => Mutation::Delete,
+        Some(Some(Stored { kind, bytes, expires_at: None })) => Mutation::PutTyped(kind, bytes),
+        Some(Some(Stored { kind, bytes, expires_at: Some(at) })) => Mutation::PutUntil(kind, bytes, at),
+    }
+}
+
+fn check_collections(registers: &Registers, value_limit: usize) -> Result<(), Invalid> {
+    let collections = registers.values().filter(|register| register.kind.collection().is_some());
+    let bytes: usize = collections.map(|register| register.payload.bytes()).sum();
+    let limit = value_limit.saturating_mul(COLLECTION_VALUES).max(COLLECTION_BYTES_MIN);
+    if bytes > limit {
+        return Err(Invalid::new(
+            "collections",
+            format!("have {bytes} bytes together, and the limit is {limit}"),
+        ));
+    }
+    Ok(())
+}
+
+/// What the attempts of one program share.
+struct AtomicRun<'a> {
+    scope: &'a Scope,
+    program: Arc<Program>,
+    keys: BTreeSet<Bytes>,
+    watched: &'a WatchedKeys,
+    deadline: Instant,
+}
+
+impl AtomicRun<'_> {
+    async fn finish(&self) -> Result<Bytes, Failure> {
+        let last_start = self.deadline - WRITE_TIME_MIN;
+        let mut turns = Vec::new();
+        if self.program.writes() {
+            for key in &self.keys {
+                let turn = self.scope.server.turns.take((self.scope.database, key.clone()));
+                turns.push(timeout_at(last_start, turn).await.map_err(|_| conflict())?);
+            }
+        }
+        loop {
+            let failure = match self.attempt().await {
+                Ok(reply) => return Ok(reply),
+                Err(failure) => failure,
+            };
+            let pause = match (failure.applied, &failure.cause) {
+                (Applied::No, Cause::Conflict) => Duration::from_micros(random() % PAUSE_MICROS),
+                (Applied::No, Cause::Overloaded(delay)) => *delay,
+                _ => return Err(failure),
+            };
+            if Instant::now() + pause > last_start {
+                return Err(failure);
+            }
+            sleep(pause).await;
+        }
+    }
+
+    async fn attempt(&self) -> Result<Bytes, Failure> {
+        let registers = Arc::new(self.read().await?);
+        if self.watched.iter().any(|(key, stamp)| stamp.get() != Some(&registers[key].stamp)) {
+            return Ok(Reply::NullArray.to_bytes(self.scope.protocol));
+        }
+        // The read has ended, but its values stay in memory.
+        let bytes = registers.values().map(|register| register.payload.bytes()).sum();
+        let _held = self.scope.server.node.hold(bytes, true)?;
+        let RanOnSeveral { reply, changes } = self.compute(registers.clone()).await?;
+        if !changes.is_empty() {
+            self.commit(&registers, changes).await?;
+        }
+        Ok(reply)
+    }
+
+    /// An empty or too long key reads as absent, as in a program on one key. Only creating it is an error.
+    async fn read(&self) -> Result<Registers, Failure> {
+        let mut registers = Registers::new();
+        let mut names = Vec::new();
+        let mut keys = Vec::new();
+        for name in &self.keys {
+            if let Ok(key) = self.target(name) {
+                names.push(name.clone());
+                keys.push(key);
+            } else {
+                registers.insert(name.clone(), Register::ABSENT);
+            }
+        }
+        if !keys.is_empty() {
+            let request = TransactGetRequest { keys, timeout: self.time_left() }.validate()?;
+            let found = self.scope.server.node.transact_get(&self.scope.caller, request).await?;
+            registers.extend(names.into_iter().zip(found));
+        }
+        Ok(registers)
+    }
+
+    async fn compute(&self, registers: Arc<Registers>) -> Result<RanOnSeveral, Invalid> {
+        let now = self.scope.time_for(registers.values());
+        let effort = self.program.effort_on_several(registers.values());
+        if effort == Effort::Bulky {
+            check_collections(&registers, self.program.value_limit)?;
+        }
+        let program = self.program.clone();
+        let run = move || program.run_on_several(&registers, now, random(), lua::INTERPRETER);
+        Ok(if effort == Effort::Quick { run() } else { lua::threads::run_with(effort, run).await })
+    }
+
+    async fn commit(
+        &self,
+        registers: &Registers,
+        mut changes: BTreeMap<Bytes, Option<Stored>>,
+    ) -> Result<(), Failure> {
+        let mut actions = Vec::new();
+        for (name, register) in registers {
+            let mutation = mutation_of(changes.remove(name));
+            let condition = Some(Precondition::Unchanged(register.stamp));
+            match self.target(name) {
+                Ok(target) => actions.push(Action { target, mutation, condition, ttl_ms: None }),
+                Err(_) if mutation == Mutation::Check => {}
+                Err(invalid) => return Err(invalid.into()),
+            }
+        }
+        let node = &self.scope.server.node;
+        let timeout = self.time_left().max(WRITE_TIME_MIN);
+        let request = TransactRequest { actions, request_id: None, is_id_final: false, timeout };
+        let done = node.transact(&self.scope.caller, request.validate(node.value_limit())?).await?;
+        if done.applied { Ok(()) } else { Err(conflict()) }
+    }
+
+    fn target(&self, name: &Bytes) -> Result<NamedKey, Invalid> {
+        Ok(NamedKey {
+            keyspace: self.scope.keyspace().to_owned(),
+            key: Key::new(name.clone(), Bytes::new())?,
+        })
+    }
+
+    fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+}

@@ -1,0 +1,143 @@
+//! Finishes the transactions whose runners have died or given up (`src/quorum/transaction/finisher.rs`).
+//!
+//! Each node reads its own entries of the ledger's index. The age of an entry counts from when this node first saw it, so no wrong clock
+//! delays the work. A request that meets a hold does not wait for this job.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use crate::node::admission::Admission;
+use crate::node::consensus::Consensus;
+use crate::node::host::log_pace::LogPace;
+use crate::quorum::transaction::finisher::Goal;
+use crate::replica::index::{ListEntries, Unlisted};
+use crate::ring::ledger::{LEDGER, UNFINISHED};
+use crate::ring::route::Route;
+use crate::storage::span::successor;
+use crate::types::error::{Cause, Failure};
+use crate::types::limits::{HOLD_PATIENCE, SWEEP_RECORDS, TIMEOUT_DEFAULT};
+use crate::types::time::Mono;
+use crate::version::cas::holder::Token;
+use crate::version::entries::{self, Bounds, Filter};
+
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// The first home replica finishes a record. After this time the others do too, because the first may lack it.
+const ALL_REPLICAS_AFTER: Duration = Duration::from_secs(10);
+/// A pass takes about this many of the oldest entries at most.
+const PASS_ENTRIES: usize = 1 << 16;
+/// Each try writes all keys that can be reached. So the pause between tries grows with the age, up to this.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+const FINISHED_AT_ONCE: usize = 32;
+
+/// The job, with what it uses of the node.
+pub struct Abandoned {
+    pub consensus: Arc<Consensus>,
+    pub admission: Arc<Admission>,
+}
+
+#[derive(Clone, Copy)]
+struct Unfinished {
+    token: Token,
+    first_seen: Mono,
+    next_try: Mono,
+}
+
+/// By their entries in the index. A new attempt has a new entry.
+type Seen = BTreeMap<Vec<u8>, Unfinished>;
+
+impl Abandoned {
+    /// Runs for as long as the node does.
+    pub async fn run(self) {
+        let mut maps = self.consensus.maps.watch();
+        let mut pace = LogPace::default();
+        let mut seen = Seen::new();
+        while maps.wait_for(|map| map.keyspace(LEDGER).is_some()).await.is_ok() {
+            tokio::time::sleep(LOOK_EVERY).await;
+            if self.admission.check_serving().is_ok()
+                && let Err(failure) = self.pass(&mut seen).await
+                && pace.is_due(self.now())
+            {
+                tracing::warn!(problem = failure.problem(), "an abandoned transaction can't be finished now");
+            }
+        }
+    }
+
+    fn now(&self) -> Mono {
+        self.consensus.acceptor.clock.mono()
+    }
+
+    async fn pass(&self, seen: &mut Seen) -> Result<(), Failure> {
+        *seen = self.list(seen).await?;
+        let now = self.now();
+        let age = |one: &Unfinished| Duration::from_micros(now.micros_since(one.first_seen));
+        let metrics = &self.consensus.acceptor.metrics.transactions;
+        metrics.unfinished.set(seen.len() as i64);
+        metrics.oldest_seconds.set(seen.values().map(age).max().unwrap_or_default().as_secs() as i64);
+
+        let mut due = Vec::new();
+        for one in seen.values_mut().filter(|one| one.next_try <= now && self.is_due(one.token, age(one))) {
+            one.next_try = now + PAUSE_MAX.min(age(one) / 4);
+            due.push(*one);
+        }
+        let mut failure = None;
+        for some in due.chunks(FINISHED_AT_ONCE) {
+            let deadline = self.now() + TIMEOUT_DEFAULT;
+            let endings = join_all(
+                some.iter().map(|one| self.consensus.finish(one.token, Goal::All(age(one)), deadline)),
+            );
+            failure = endings.await.into_iter().find_map(Result::err).or(failure);
+        }
+        failure.map_or(Ok(()), Err)
+    }
+
+    fn is_due(&self, token: Token, age: Duration) -> bool {
+        let maps = &self.consensus.maps;
+        let Some(route) = Route::find(maps.current(), LEDGER, &token.0) else { return false };
+        let first = route.homes.iter().find(|node| self.consensus.is_reachable(**node));
+        age >= if first == Some(&maps.me) { HOLD_PATIENCE } else { ALL_REPLICAS_AFTER }
+    }
+
+    async fn list(&self, before: &Seen) -> Result<Seen, Failure> {
+        let mut seen = Seen::new();
+        let map = self.consensus.maps.current();
+        let Some(keyspace) = map.keyspace(LEDGER).map(|ledger| ledger.id) else { return Ok(seen) };
+        let Some((id, index)) = map.modes.index(keyspace, UNFINISHED) else { return Ok(seen) };
+        let mut range = Bounds::of(index, &Filter::default())?.entries(None);
+        let partitions = map.partitions;
+        loop {
+            let request = ListEntries {
+                keyspace,
+                id,
+                range: range.clone(),
+                reverse: false,
+                most: SWEEP_RECORDS as u16,
+            };
+            let committer = &self.consensus.acceptor.committer;
+            let (listed, more) =
+                match committer.read_in_background(move |_, storage| request.read(storage, partitions)).await
+                {
+                    Ok(listing) => listing,
+                    Err(Unlisted::Building { .. }) => return Ok(seen),
+                    Err(Unlisted::Storage(error)) => {
+                        return Err(Failure::early(Cause::Storage(error.to_string())));
+                    }
+                };
+            for entry in listed.iter() {
+                range.start = successor(entry);
+                if let Some(key) = entries::key_of(index, entry)
+                    && let Ok(token) = key.partition_key()[..].try_into()
+                {
+                    let new =
+                        Unfinished { token: Token(token), first_seen: self.now(), next_try: Mono::default() };
+                    seen.insert(entry.to_vec(), before.get(&entry[..]).copied().unwrap_or(new));
+                }
+            }
+            if !more || seen.len() >= PASS_ENTRIES {
+                return Ok(seen);
+            }
+        }
+    }
+}

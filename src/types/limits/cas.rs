@@ -1,0 +1,27 @@
+//! The limits of `cas` keys and of transactions.
+
+use std::time::Duration;
+
+/// The most commands in one version of a `cas` key. Each adds a receipt of about 45 bytes to the record.
+pub const CAS_BATCH: usize = 64;
+/// A `cas` key keeps this many receipts of first attempts, so that a small record still fits into the row cache.
+pub const CAS_RECEIPTS: usize = 32;
+/// It also keeps all receipts of this many versions, because a busy key can have more than `CAS_RECEIPTS` writes in flight.
+pub const CAS_RECEIPT_VERSIONS: u64 = 4;
+/// The most receipts that a `cas` key keeps for all of `REQUEST_MEMORY`. Each write of the key stores them again.
+pub const CAS_PINNED_RECEIPTS: usize = 1_024;
+/// A promise without a vote is kept at least this long, unless `CAS_PROMISES` newer ones come first.
+pub const CAS_PROMISE_LIFE: Duration = Duration::from_secs(10);
+/// The most promises in each of a node's two generations. Each has 48 bytes, and about as much for its place in a tree.
+pub const CAS_PROMISES: usize = 32_768;
+/// The most memory for each of the two generations of versions with which a coordinator saves a round trip.
+pub const CAS_HEAD_START_BYTES: usize = 16 << 20;
+
+/// The most keys in a transaction, as in DynamoDB.
+pub const TRANSACTION_KEYS: usize = 100;
+/// A write waits this long at the coordinator of a held key. Then its sender looks whether the holder still runs, and sends it again.
+pub const HOLD_WAIT: Duration = Duration::from_millis(100);
+/// The most writes that wait there. The rest of a version stays free for the release.
+pub const HOLD_WAITERS: usize = CAS_BATCH / 2;
+/// A write that meets the hold of an older attempt aborts it. With the default timeout it then still succeeds.
+pub const HOLD_PATIENCE: Duration = Duration::from_secs(3);
