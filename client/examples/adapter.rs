@@ -8,8 +8,8 @@ use futures_util::TryStreamExt as _;
 use futures_util::future::try_join_all;
 use quoral_client::proto::{self, kv_client::KvClient};
 use quoral_client::{
-    Client, Code, Conditional, Credentials, Error, Found, HeldLock, Key, Keyspace, MixedBatch, MixedOutcome,
-    NewIndex, NewKeyspace, Query, Row, Scan, Sibling, Stamp, Verdict, Watcher,
+    Action, Client, Code, Conditional, Credentials, Error, Found, HeldLock, Key, Keyspace, MixedBatch,
+    MixedOutcome, NewIndex, NewKeyspace, Query, Row, Scan, Sibling, Stamp, Verdict, Watcher,
 };
 use serde_json::{Value, json};
 use tonic::transport::{Channel, Endpoint};
@@ -218,6 +218,50 @@ async fn batch(keys: &Keyspace, request: Request<'_>) -> Result<Value, Error> {
     Ok(json!({"outcomes": Vec::from_iter(batch.await?.into_iter().map(answer))}))
 }
 
+fn action(item: Request) -> Action {
+    let action = match item.op() {
+        "put" => Action::put(item.key(), item.bytes("value")),
+        "delete" => Action::delete(item.key()),
+        "add" => Action::add(item.key(), item.0["amount"].as_i64().expect("an amount")),
+        "check" => Action::check(item.key()),
+        other => panic!("unknown op {other}"),
+    };
+    let stamp = item.text("if_stamp").map(|stamp| Stamp(stamp.parse().expect("a stamp")));
+    let action = with(action, item.text("keyspace"), Action::keyspace);
+    let action = with(action, stamp, Action::if_stamp);
+    let action = with(action, item.text("if_value"), Action::if_value);
+    let action = with(action, item.time("ttl_ms"), Action::ttl);
+    let action = with(action, item.0["min"].as_i64(), Action::min);
+    let action = with(action, item.0["max"].as_i64(), Action::max);
+    let action = if item.0["if_absent"] == true { action.if_absent() } else { action };
+    if item.0["keep_ttl"] == true { action.keep_ttl() } else { action }
+}
+
+async fn transact(keys: &Keyspace, request: Request<'_>) -> Result<Value, Error> {
+    let done = keys.transact().actions(request.list("items").iter().map(Request).map(action)).await?;
+    if !done.applied {
+        let failed = (0..done.results.len()).filter(|&position| done.results[position].failed);
+        return Ok(json!({"error": "condition", "maybe": false, "failed": Vec::from_iter(failed)}));
+    }
+    let results = done.results.iter().map(|result| {
+        let stamp = result.stamp.map_or(0, |stamp| stamp.0);
+        json!({"stamp": stamp.to_string(), "number": result.number})
+    });
+    Ok(json!({"results": Vec::from_iter(results)}))
+}
+
+async fn transact_get(keys: &Keyspace, request: Request<'_>) -> Result<Value, Error> {
+    let mut read = keys.transact_get();
+    for item in request.list("items").iter().map(Request) {
+        read = read.key_in(item.text("keyspace").unwrap_or_default(), item.key());
+    }
+    let rows = read.await?.into_iter().map(|current| {
+        let stamp = current.as_ref().map(|value| value.stamp.0.to_string());
+        json!({"values": values(current.as_slice()), "stamp": stamp})
+    });
+    Ok(json!({"rows": Vec::from_iter(rows)}))
+}
+
 /// In a `cas` keyspace `Keyspace::update` fails if another write comes first, while `Keyspace::modify` tries again.
 async fn update(keys: &Keyspace, request: Request<'_>) -> Result<Value, Error> {
     let text = request.bytes("append");
@@ -278,6 +322,8 @@ async fn call(keys: &Keyspace, request: Request<'_>) -> Result<Value, Error> {
     Ok(match request.op() {
         "update" => update(keys, request).await?,
         "batch" => batch(keys, request).await?,
+        "transact" => transact(keys, request).await?,
+        "transact_get" => transact_get(keys, request).await?,
         "get_and_touch" => {
             let verdict = keys.touch(request.key()).ttl(request.ttl()).and_get().await?;
             json!({"values": values(verdict.current.as_slice())})

@@ -27,7 +27,7 @@ use crate::values::{Found, Key, Verdict, Written};
 impl Keyspace {
     /// Begins a batch: many puts, gets and deletes in one message.
     ///
-    /// A batch is not a transaction. Each item succeeds or fails by itself, and has an outcome of its own.
+    /// A batch is not a [transaction](Keyspace::transact). Each item succeeds or fails by itself, and has an outcome of its own.
     /// Items of one key are carried out in their order, others in any order.
     ///
     /// ```no_run

@@ -286,7 +286,7 @@ impl Error {
         self.cause == Some(Cause::ConnectionRefused)
     }
 
-    /// Whether the request needs conditional writes or feeds, and the node runs a release without them.
+    /// Whether the request needs conditional writes, feeds, indexes or transactions, and the node runs a release without them.
     pub fn is_older_node(&self) -> bool {
         self.cause == Some(Cause::OlderNode)
     }

@@ -82,6 +82,11 @@
 //! [`Keyspace::touch`], [`Keyspace::modify`] and [`Keyspace::lock`]. There "applied once" has no exception. A batch with such a
 //! write is sent again after an error, but not because a node is silent.
 //!
+//! # Transactions
+//!
+//! [`Keyspace::transact`] changes up to 100 keys of `cas` keyspaces together or not at all, and [`Keyspace::transact_get`] reads them
+//! at one instant. Both are sent again after an error, but not because a node is silent.
+//!
 //! # Indexes
 //!
 //! [`Keyspace::query`] finds keys by a field of their JSON values, after [`Keyspace::create_index`].
@@ -105,11 +110,12 @@
 //!
 //! # What is missing
 //!
-//! There are no transactions, and an update in an `lww` keyspace is not an atomic read-modify-write.
+//! An update in an `lww` keyspace is not an atomic read-modify-write.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+mod action;
 mod attempt;
 mod backup;
 mod batch;
@@ -148,6 +154,7 @@ mod session;
 mod streams;
 mod tls;
 mod traffic;
+mod transaction;
 mod tries;
 mod update;
 mod values;
@@ -158,6 +165,7 @@ mod watch;
 #[doc = include_str!("../../docs/clients.md")]
 struct Examples;
 
+pub use action::Action;
 pub use attempt::Attempt;
 pub use batch::{Batch, MixedBatch};
 pub use builder::Builder;
@@ -181,6 +189,7 @@ pub use request::{Answer, Delete, Get, Put, RequestId};
 pub use retry::RetryPolicy;
 pub use scan::{Entry, Page, Pages, Scan};
 pub use session::Session;
+pub use transaction::{ActionResult, TransactGet, Transacted, Transaction};
 pub use update::Update;
 pub use values::{Context, Found, Key, Level, Sibling, Stamp, Verdict, Written};
 pub use watch::{Change, Watch, WatchPage, Watcher};

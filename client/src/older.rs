@@ -42,6 +42,10 @@ impl Error {
         self.if_unknown_call("the node runs a release without indexes, and must be upgraded".into())
     }
 
+    pub(crate) fn of_transaction(self) -> Error {
+        self.if_unknown_call("the node runs a release without transactions, and must be upgraded".into())
+    }
+
     fn if_unknown_call(self, message: String) -> Error {
         if self.code != Code::Unimplemented || self.message != format!("{:?}", self.code) {
             return self;

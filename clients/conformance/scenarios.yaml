@@ -2,6 +2,7 @@
 #
 # A step is a request to the adapter (README.md), or a method of `Scene` in scene.py. It must succeed, unless `is` names an error.
 # `is` has fields that the answer must have; "*" is any value. `as` gives the answer a name, and `$name.field` is a field of it.
+# A path such as `$name.results.0.stamp` goes deeper.
 # `within` is the seconds that a step may take. They are far more than a client needs, and fewer than gRPC's pings or a timeout would take.
 # An overloaded machine stretches them.
 
@@ -103,6 +104,108 @@
     - {put: {key: k, value: a}}
     - {batch: {items: [{op: delete, key: k}]}, is: {outcomes: [{}]}}
     - {get: {key: k}, is: {values: []}}
+
+- name: a transaction applies all its actions
+  policies: [cas]
+  steps:
+    - {put: {key: shelf, sort: mug, value: "5"}}
+    - {put: {key: cart, value: mug}}
+    - {put: {key: price, value: "9"}, as: price}
+    - {put: {key: session, value: new, ttl_ms: 600000}}
+    - {get: {key: session}, as: session}
+    - transact:
+        items:
+          - {op: add, key: shelf, sort: mug, amount: -2, min: 0}
+          - {op: put, key: order, sort: mug, value: "2", if_absent: true, ttl_ms: 600000}
+          - {op: delete, key: cart, if_value: mug}
+          - {op: check, key: price, if_stamp: $price.stamp}
+          - {op: check, key: closed, if_absent: true}
+          - {op: put, key: session, value: "", if_value: new, keep_ttl: true}
+          - {op: add, key: debt, amount: -18, ttl_ms: 600000}
+      is: {results: [{number: 3}, {}, {stamp: {above: 0}}, {stamp: "0"}, {stamp: "0"}, {}, {number: -18}]}
+      as: done
+    - transact_get: {items: [{key: shelf, sort: mug}, {key: order, sort: mug}, {key: cart}, {key: price}, {key: closed}, {key: session}]}
+      is:
+        rows:
+          - {values: ["3"], stamp: $done.results.0.stamp}
+          - {values: ["2"], stamp: $done.results.1.stamp}
+          - {values: []}
+          - {values: ["9"], stamp: $price.stamp}
+          - {values: []}
+          - {values: [""]}
+    - {get: {key: order, sort: mug}, is: {expires_at_ms: {above: 0}}}
+    - {get: {key: debt}, is: {expires_at_ms: {above: 0}}}
+    - {get: {key: session}, is: {expires_at_ms: $session.expires_at_ms}}
+
+- name: a transaction says which conditions have failed, and changes nothing
+  policies: [cas]
+  steps:
+    - {put: {key: shelf, value: "1"}, as: shelf}
+    - transact: {items: [{op: put, key: order, value: "2"}, {op: add, key: shelf, amount: -2, min: 0}]}
+      is: {error: condition, maybe: false, failed: [1]}
+    - transact:
+        items:
+          - {op: check, key: a, if_value: ""}
+          - {op: delete, key: shelf}
+          - {op: add, key: b, amount: 1, max: 0}
+          - {op: put, key: c, value: v, if_stamp: $shelf.stamp}
+          - {op: delete, key: d, if_value: v}
+      is: {error: condition, maybe: false, failed: [0, 2, 3, 4]}
+    - {transact_get: {items: [{key: shelf}, {key: order}]}, is: {rows: [{values: ["1"], stamp: $shelf.stamp}, {values: []}]}}
+
+- name: a transaction spans keyspaces
+  policies: [cas]
+  steps:
+    - {ensure_keyspace: {keyspace: orders, conflicts: cas}}
+    - {transact: &order {items: [{op: add, key: mug, amount: -2}, {op: put, keyspace: orders, key: mug, value: "2", if_absent: true}]}}
+    - {transact: *order, is: {error: condition, failed: [1]}}
+    - {transact_get: {items: [{keyspace: orders, key: mug}, {key: mug}]}, is: {rows: [{values: ["2"]}, {values: ["-2"]}]}}
+    - {get: {keyspace: orders, key: mug}, is: {values: ["2"]}}
+
+- name: a transaction whose answer is lost takes effect once
+  policies: [cas]
+  steps:
+    - {connect: {timeout_ms: 60000}}
+    - {lose: {text: the-shelf, then: cut}}
+    - transact: &move {items: [{op: add, key: the-shelf, amount: -1}, {op: add, key: order, amount: 1, max: 3}]}
+      is: {results: [{number: -1}, {number: 1}]}
+    - {lose: {text: the-shelf, then: freeze}}
+    - {transact: *move, is: {results: [{number: -2}, {number: 2}]}, within: 15}
+    - {heal: {}}
+    - {lose: {text: the-shelf, then: kill}}
+    - {transact: *move, is: {results: [{number: -3}, {number: 3}]}}
+    - {lose: {text: the-shelf, then: cut}}
+    - {transact: *move, is: {error: condition, maybe: false, failed: [1]}}
+    - {lose: {text: the-shelf, then: cut}}
+    - {transact_get: {items: [{key: the-shelf}, {key: order}]}, is: {rows: [{values: ["-3"]}, {values: ["3"]}]}}
+    - {connect: {timeout_ms: 2000}}
+    - {lose: {text: the-value, then: cut, times: 1000}}
+    - {transact: {items: [{op: put, key: k, value: the-value}]}, is: {error: unknown, maybe: true}}
+
+- name: mistakes in a transaction are named
+  policies: [cas]
+  steps:
+    - {put: {key: text, value: x}}
+    - {transact: {items: []}, is: {error: invalid, maybe: false}}
+    - {puts: {count: 101}, as: many}
+    - {transact: {items: $many.items}, is: {error: invalid, maybe: false, message: "100"}}
+    - {transact: {items: [&put {op: put, key: k, value: v}, {op: delete, key: k}]}, is: {error: invalid, maybe: false, message: once}}
+    - {transact: {items: [*put, {op: delete, key: ""}]}, is: {error: invalid, maybe: false, message: key}}
+    - {transact: {items: [*put, {op: check, key: text}]}, is: {error: invalid, maybe: false, message: condition}}
+    - {transact: {items: [*put, {op: delete, keyspace: default, key: k}]}, is: {error: invalid, maybe: false, message: cas}}
+    - {transact: {items: [*put, {op: delete, keyspace: nowhere, key: k}]}, is: {error: not_found, maybe: false, message: nowhere}}
+    - {transact: {items: [*put, {op: add, key: text, amount: 1}]}, is: {error: invalid, maybe: false, message: number}}
+    - {transact_get: {items: []}, is: {error: invalid, maybe: false}}
+    - {transact_get: {items: [{key: k}, {key: k}]}, is: {error: invalid, maybe: false, message: once}}
+    - {scan: {}, is: {rows: [{key: text}]}}
+
+- name: a transaction takes 100 keys
+  policies: [cas]
+  steps:
+    - {connect: {timeout_ms: 60000}}
+    - {puts: {count: 100}, as: many}
+    - {transact: {items: $many.items}}
+    - {count: {}, is: {count: 100}}
 
 - name: scans have ranges
   policies: [lww]

@@ -72,9 +72,13 @@ class Scene:
     def _resolve(self, value: Any) -> Any:
         if isinstance(value, dict):
             return {field: self._resolve(inner) for field, inner in value.items()}
+        if isinstance(value, list):
+            return [self._resolve(inner) for inner in value]
         if isinstance(value, str) and value.startswith("$"):
-            name, field = value[1:].split(".")
-            return self._saved[name][field]
+            found: Any = self._saved
+            for field in value[1:].split("."):
+                found = found[int(field) if field.isdecimal() else field]
+            return found
         return value
 
     def connect(self, nodes: int = 3, **fields: Any) -> Json:
@@ -145,6 +149,9 @@ class Scene:
 
     def text(self, size: int) -> Json:
         return {"value": "x" * size, "values": ["x" * size]}
+
+    def puts(self, count: int) -> Json:
+        return {"items": [{"op": "put", "key": f"key:{n}", "value": "v"} for n in range(count)]}
 
     def sent(self, key: str, at_most: int) -> None:
         """Judges how often a request with this traced key was sent, and forgets that. On an overloaded machine the

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::fake::{Fault, Node, Shared, lock, set_faults, shared, unavailable, unsure};
+use crate::fake::{Fault, Node, Shared, failure, lock, set_faults, shared, unavailable, unsure};
 use futures_util::TryStreamExt as _;
 use quoral_client::{
     Applied, Builder, Client, Code, Conflict, Entry, Error, Found, Keyspace, Op, Reached, RetryPolicy, Scan,
@@ -96,6 +96,23 @@ async fn a_write_stays_in_doubt_when_later_attempts_are_refused() {
     let policy = RetryPolicy { attempts: 3, backoff: Duration::from_millis(1), ..RetryPolicy::default() };
     let error = keys(builder(&nodes).retries(policy)).put("k", "v").await.expect_err("refused in the end");
     assert_eq!((error.applied, error.attempts), (Applied::Maybe, 3));
+}
+
+#[tokio::test]
+async fn a_transaction_is_sent_again_with_its_id_and_stays_in_doubt() {
+    let (shared, nodes) = nodes(2).await;
+    let policy = RetryPolicy { attempts: 3, ..RetryPolicy::default() };
+    let keys = keys(builder(&nodes).retries(policy).request_ids(false));
+    let held = || failure(Code::Unavailable, "held", quoral_proto::Applied::No, 0, 0);
+    let mut faults = [held(), unsure(), held()].into_iter().map(Fault::Before);
+    set_faults(&shared, move |op| if op == "transact" { faults.next() } else { None });
+    let transaction = keys.transact().delete("k");
+    let error = transaction.clone().await.expect_err("three failures");
+    assert_eq!((error.applied, error.attempts), (Applied::Maybe, 3));
+    assert_eq!(transaction.await.expect("an answer").attempts, 1);
+    let ids = lock(&shared).put_ids.clone();
+    assert!(ids[0].len() == 16 && ids == vec![ids[0].clone(); 4], "{ids:?}");
+    assert!(keys.transact_get().key("k").await.expect_err("the fake lacks it").is_older_node());
 }
 
 #[tokio::test]

@@ -153,8 +153,11 @@ func answer(result object, err error) object {
 		}
 	}
 	var failed *quoral.ConditionError
+	var refused *quoral.TransactionRefusedError
 	if maybe {
 		result["error"] = "unknown"
+	} else if errors.As(err, &refused) {
+		result["error"], result["failed"] = "condition", refused.Failed
 	} else if errors.As(err, &failed) {
 		result["error"], result["values"] = "condition", []string{}
 		if failed.Current != nil {

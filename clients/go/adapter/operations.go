@@ -90,6 +90,10 @@ func (a *adapter) run(ctx context.Context, r request) (object, error) {
 		return object{}, err
 	case "repeat":
 		return object{}, a.repeat(ctx, r)
+	case "transact":
+		return transact(ctx, a.client.Keyspace(r.Keyspace), r.Items)
+	case "transact_get":
+		return transactGet(ctx, a.client.Keyspace(r.Keyspace), r.Items)
 	case "bare_get":
 		_, err := quoralv1.NewKvClient(a.bare).Get(ctx, &quoralv1.GetRequest{Keyspace: r.Keyspace, Key: []byte(r.Key)})
 		return object{}, err
@@ -219,11 +223,11 @@ func runOnIndex(ctx context.Context, k *quoral.Keyspace, r request, options []qu
 	return nil, fmt.Errorf("there is no op %q", r.Op)
 }
 
-func batch(ctx context.Context, k *quoral.Keyspace, requests []request) (object, error) {
+func itemsOf(requests []request) []quoral.Item {
 	items := make([]quoral.Item, len(requests))
 	for i, r := range requests {
 		switch r.Op {
-		case "get":
+		case "get", "":
 			items[i] = quoral.Get(r.Key, r.options()...)
 		case "put":
 			items[i] = quoral.Put(r.Key, []byte(r.Value), r.options()...)
@@ -231,9 +235,34 @@ func batch(ctx context.Context, k *quoral.Keyspace, requests []request) (object,
 			items[i] = quoral.Delete(r.Key, r.options()...)
 		case "add":
 			items[i] = quoral.Add(r.Key, number(r.Amount), r.options()...)
+		case "check":
+			items[i] = quoral.Check(r.Key, r.options()...)
 		}
+		items[i] = items[i].In(r.Keyspace)
 	}
-	outcomes, err := k.Batch(ctx, items...)
+	return items
+}
+
+func transact(ctx context.Context, k *quoral.Keyspace, requests []request) (object, error) {
+	results, err := k.Transact(ctx, itemsOf(requests)...)
+	answers := []object{}
+	for _, result := range results {
+		answers = append(answers, object{"stamp": strconv.FormatUint(result.Stamp, 10), "number": result.Number})
+	}
+	return object{"results": answers}, err
+}
+
+func transactGet(ctx context.Context, k *quoral.Keyspace, requests []request) (object, error) {
+	rows, err := k.TransactGet(ctx, itemsOf(requests)...)
+	answers := []object{}
+	for _, row := range rows {
+		answers = append(answers, got(row))
+	}
+	return object{"rows": answers}, err
+}
+
+func batch(ctx context.Context, k *quoral.Keyspace, requests []request) (object, error) {
+	outcomes, err := k.Batch(ctx, itemsOf(requests)...)
 	answers := []object{}
 	for i, o := range outcomes {
 		byOp := map[string]object{"get": got(o.Row), "put": written(o.Written), "delete": {}, "add": {"number": o.Number}}

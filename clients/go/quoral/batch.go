@@ -24,6 +24,8 @@ func (k *Keyspace) Batch(ctx context.Context, items ...Item) ([]Outcome, error) 
 	for i, item := range items {
 		if item.err != nil {
 			return nil, fmt.Errorf("item %d: %w", i, item.err)
+		} else if item.kind == kindCheck || item.keyspace != "" {
+			return nil, invalid("item %d: only a transaction takes Check and In", i)
 		} else if item.lacksContext() {
 			reads = append(reads, Get(item.key, Sort(item.sort)))
 		}

@@ -16,6 +16,7 @@ var (
 	// ErrUnknownOutcome says that the write may have been applied, or may still be. After any other error it was not.
 	ErrUnknownOutcome = errors.New("quoral: the write may have been applied")
 	// ErrUnavailable says that too few nodes have answered in time, that they are overloaded, or that no certificate is trusted.
+	// A transaction also returns it if others have held one of its keys for too long.
 	ErrUnavailable = errors.New("quoral: unavailable")
 	// ErrInvalid says that an argument breaks a rule or a limit.
 	ErrInvalid = errors.New("quoral: invalid argument")
@@ -27,7 +28,7 @@ var (
 	ErrNoKeyspace = errors.New("quoral: no such keyspace")
 	// ErrNoIndex says that the index of a query or a drop does not exist, or that its keyspace does not.
 	ErrNoIndex = errors.New("quoral: no such index")
-	// ErrCondition matches each [ConditionError].
+	// ErrCondition matches each [ConditionError] and [TransactionRefusedError].
 	ErrCondition = errors.New("quoral: the condition does not hold")
 	// ErrConflict says that one value was asked for, but the key has several.
 	ErrConflict = errors.New("quoral: the key has several values")

@@ -11,7 +11,8 @@ import (
 	quoralv1 "quoral/v1"
 )
 
-// An Item is a request for [Keyspace.Batch]. The functions that make one take the options of the method of that name.
+// An Item is a request for [Keyspace.Batch] or for a transaction. The functions that make one take the options
+// of the method of that name.
 type Item struct {
 	settings
 	kind   kind
@@ -21,6 +22,8 @@ type Item struct {
 	err    error
 	// Makes a touch return the value.
 	gets bool
+	// Empty means the keyspace of the call.
+	keyspace string
 }
 
 type kind int
@@ -31,6 +34,7 @@ const (
 	kindDelete
 	kindAdd
 	kindTouch
+	kindCheck
 )
 
 // An Outcome is what became of an [Item].

@@ -40,6 +40,7 @@ import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import quoral.Add;
 import quoral.Client;
+import quoral.ConditionCheck;
 import quoral.ConditionFailedException;
 import quoral.Conditional;
 import quoral.Conflicts;
@@ -62,6 +63,9 @@ import quoral.Results;
 import quoral.Row;
 import quoral.Scan;
 import quoral.Touch;
+import quoral.TransactGet;
+import quoral.Transaction;
+import quoral.TransactionRefusedException;
 import quoral.Update;
 import quoral.Value;
 import quoral.Watch;
@@ -147,6 +151,8 @@ public final class Adapter {
       case "touch" -> done(keyspace(in).touch(touch(in)));
       case "get_and_touch" -> Map.of("values", texts(keyspace(in).getAndTouch(touch(in)).join().stream()));
       case "batch" -> batch(in);
+      case "transact" -> transact(in);
+      case "transact_get" -> transactGet(in);
       case "scan" -> Map.of("rows", rows(keyspace(in).scan(scan(in, in.optional("key"))).stream()));
       case "count" -> Map.of("count", keyspace(in).count(scan(in, in.optional("key").filter(key -> !key.isEmpty()))).join());
       case "delete_all" -> Map.of("count", keyspace(in).deleteAll(scan(in, in.optional("key"))).join());
@@ -273,14 +279,41 @@ public final class Adapter {
     return scan;
   }
 
-  private Map<String, Object> batch(Fields in) {
-    List<Request<?, ?>> items = in.list("items").map(Fields::new).<Request<?, ?>>map(item -> switch (item.text("op")) {
+  private static ConditionCheck check(Fields in) {
+    ConditionCheck check = conditions(in, new ConditionCheck(in.text("key")));
+    in.ifSet("if_absent", check::ifAbsent);
+    return check;
+  }
+
+  private static Request<?, ?> requestOf(Fields item) {
+    return switch (item.text("op")) {
       case "put" -> put(item);
       case "get" -> get(item);
       case "delete" -> delete(item);
       case "add" -> add(item);
+      case "check" -> check(item);
       default -> throw new UnsupportedOperationException(item.text("op"));
-    }).toList();
+    };
+  }
+
+  private Map<String, Object> transact(Fields in) {
+    Transaction transaction = new Transaction();
+    in.list("items").map(Fields::new).forEach(item -> transaction.with(item.text("keyspace"), requestOf(item)));
+    return Map.of("results", keyspace(in).transact(transaction).join().stream()
+        .map(result -> Map.of("stamp", Long.toString(result.stamp()), "number", result.number()))
+        .toList());
+  }
+
+  private Map<String, Object> transactGet(Fields in) {
+    TransactGet gets = new TransactGet();
+    in.list("items").map(Fields::new).forEach(item -> gets.with(item.text("keyspace"), get(item)));
+    return Map.of("rows", keyspace(in).transactGet(gets).join().stream()
+        .map(value -> Map.of("values", texts(value.stream()), "stamp", Long.toString(value.map(Value::stamp).orElse(0L))))
+        .toList());
+  }
+
+  private Map<String, Object> batch(Fields in) {
+    List<Request<?, ?>> items = in.list("items").map(Fields::new).<Request<?, ?>>map(Adapter::requestOf).toList();
     return Map.of("outcomes", keyspace(in).<Object>batch(items).join().stream()
         .map(outcome -> outcome.error().map(Adapter::failure).orElseGet(() -> result(outcome.get())))
         .toList());
@@ -361,6 +394,8 @@ public final class Adapter {
     Map<String, Object> out = new HashMap<>(Map.of("message", error.toString(), "maybe", false));
     if (error instanceof ConditionFailedException failed) {
       out.putAll(Map.of("error", "condition", "values", texts(failed.current().stream())));
+    } else if (error instanceof TransactionRefusedException refused) {
+      out.putAll(Map.of("error", "condition", "failed", refused.failed()));
     } else if (error instanceof QuoralException failed) {
       out.putAll(Map.of("error", kind(failed), "maybe", failed.mayHaveApplied()));
     } else {

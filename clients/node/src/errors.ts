@@ -7,7 +7,7 @@ import { failureOf } from './protocol';
 export type ErrorCode =
   /** A node has refused an argument. The message names the rule or limit. */
   | 'INVALID'
-  /** Too few nodes could be reached in time. */
+  /** Too few nodes could be reached in time, or a transaction has waited in vain for a key. */
   | 'UNAVAILABLE'
   /** The nodes have too much to do. */
   | 'OVERLOADED'
@@ -19,7 +19,7 @@ export type ErrorCode =
   | 'DENIED'
   /** There is no such keyspace or index. */
   | 'NOT_FOUND'
-  /** The error is a `ConditionFailedError`. */
+  /** The error is a `ConditionFailedError`, or after `transact` a `TransactionRefusedError`. */
   | 'CONDITION'
   /** One value was asked for, but the key has several. */
   | 'CONFLICT'
@@ -61,6 +61,17 @@ export class ConditionFailedError extends QuoralError {
   constructor(current: Sibling | null) {
     super('CONDITION', `not applied: the key has ${current ? `a value with stamp ${current.stamp}` : 'no value'}`);
     this.current = current;
+  }
+}
+
+/** A condition of a transaction did not hold, or a sum was out of bounds. The transaction has changed nothing, and never will. */
+export class TransactionRefusedError extends QuoralError {
+  /** The indexes of the failed actions. Other conditions may have stayed unchecked. */
+  readonly failed: readonly number[];
+
+  constructor(failed: readonly number[]) {
+    super('CONDITION', `not applied: the conditions of the actions [${failed.join(', ')}] do not hold`);
+    this.failed = failed;
   }
 }
 

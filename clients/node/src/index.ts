@@ -2,7 +2,7 @@
 export { Client, type ClientOptions } from './client';
 export { Cluster } from './cluster';
 export { Entry, QueryRow, type Sibling } from './entry';
-export { ConditionFailedError, QuoralError, type ErrorCode } from './errors';
+export { ConditionFailedError, QuoralError, TransactionRefusedError, type ErrorCode } from './errors';
 export type { ClientEvent } from './events';
 export type { Keyspace } from './keyspace';
 export type { Lock } from './lock';

@@ -12,11 +12,12 @@ import type { Policies } from './policies';
 import { Indexes, Kv } from './protocol';
 import { changeRows, pages, type Steps } from './rows';
 import { sleep, type Limit } from './time';
+import { transact, transactGet } from './transaction';
 import type { Transport } from './transport';
 import type {
-  Added, AddOptions, BatchItem, BatchOutcomes, Bytes, CallOptions, DeleteOptions, ExpireOptions, GetOptions, IndexInfo,
+  Action, ActionResult, Added, AddOptions, BatchItem, BatchOutcomes, Bytes, CallOptions, DeleteOptions, ExpireOptions, GetOptions, IndexInfo,
   IndexOptions, ListIndexesOptions, LockOptions, Policy, PrefixOptions, PutOptions, QueryOptions, QueryPage, ScanOptions,
-  TouchOptions, UpdateOptions, WatchOptions, Written,
+  TouchOptions, TransactionKey, UpdateOptions, WatchOptions, Written,
 } from './types';
 import { beginWatch, type Watch } from './watch';
 
@@ -122,6 +123,21 @@ export class Keyspace {
     const operations = items.map((item) => operationOf(this.name, item));
     const send = (await this.#needContexts(operations, limit)) ? sendBatchWithContexts : sendBatch;
     return (await send(this.#transport, operations, limit)) as BatchOutcomes<T>;
+  }
+
+  /**
+   * Changes 1 to 100 different rows of `cas` keyspaces together or not at all, and returns the results in the same order. If a
+   * condition does not hold, it fails with a `TransactionRefusedError`.
+   */
+  async transact(actions: readonly Action[], options: CallOptions = {}): Promise<ActionResult[]> {
+    checkOptions.call(options);
+    return transact(this.#transport, this.name, actions, this.#transport.limit(options));
+  }
+
+  /** Reads 1 to 100 different rows of `cas` keyspaces at one instant. The values have the same order, and an absent one is null. */
+  async transactGet(keys: readonly (Bytes | TransactionKey)[], options: CallOptions = {}): Promise<(Sibling | null)[]> {
+    checkOptions.call(options);
+    return transactGet(this.#transport, this.name, keys, this.#transport.limit(options));
   }
 
   /** Reads the rows of a partition key in the order of their sort keys, or the whole keyspace. It is no snapshot. */

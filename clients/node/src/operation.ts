@@ -8,6 +8,7 @@ import { ConditionFailedError } from './errors';
 import type { ConditionalResponse__Output } from './generated/quoral/v1/ConditionalResponse';
 import type { GetResponse__Output } from './generated/quoral/v1/GetResponse';
 import type { Precondition } from './generated/quoral/v1/Precondition';
+import type { TransactAdd } from './generated/quoral/v1/TransactAdd';
 import { withJson } from './json';
 import { Kv, serviceError, type Method } from './protocol';
 import type { Added, AddOptions, Bytes, Condition, DeleteOptions, GetOptions, PutOptions, TouchOptions, Written } from './types';
@@ -82,7 +83,7 @@ function writeOf(keyspace: string, key: Bytes, { sort, context, w }: DeleteOptio
   return rowOf(keyspace, key, sort, { context: checked, requestId: timedId(), ...check.level('w', w), ...fields });
 }
 
-function conditionOf({ ifAbsent, ifStamp, ifValue }: Condition): Precondition | undefined {
+export function conditionOf({ ifAbsent, ifStamp, ifValue }: Condition): Precondition | undefined {
   const count = Number(check.flag('ifAbsent', ifAbsent)) + Number(ifStamp !== undefined) + Number(ifValue !== undefined);
   if (count > 1) throw new TypeError('a write takes only one of ifAbsent, ifStamp and ifValue');
   if (ifAbsent || ifStamp === null || ifValue === null) return { absent: true };
@@ -120,14 +121,17 @@ export function remove(keyspace: string, key: Bytes, options: DeleteOptions): Op
   return { field: 'delete', method: Kv.Delete, request: row, row, result: written };
 }
 
-export function add(keyspace: string, key: Bytes, amount: bigint | number, { sort, min, max, ttlMs }: AddOptions): Operation<Added> {
-  const row = rowOf(keyspace, key, sort, {
+export function additionOf(amount: bigint | number, { min, max, ttlMs }: AddOptions): TransactAdd {
+  return {
     amount: check.int64('amount', amount),
     min: min === undefined ? undefined : check.int64('min', min),
     max: max === undefined ? undefined : check.int64('max', max),
     ttlMs: check.ttl(ttlMs),
-    requestId: timedId(),
-  });
+  };
+}
+
+export function add(keyspace: string, key: Bytes, amount: bigint | number, options: AddOptions): Operation<Added> {
+  const row = rowOf(keyspace, key, options.sort, { ...additionOf(amount, options), requestId: timedId() });
   const result = (answer: ConditionalResponse__Output): Added => withJson({ ...applied(answer), number: BigInt(answer.number) });
   return { field: 'add', method: Kv.Add, request: row, row, result };
 }

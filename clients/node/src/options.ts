@@ -14,10 +14,12 @@ function only(...known: string[]): (options: object) => void {
 
 const CALL = ['signal', 'timeoutMs'];
 const GET = ['sort', 'r'];
-const DELETE = ['sort', 'context', 'w', 'ifAbsent', 'ifStamp', 'ifValue'];
+const CONDITION = ['ifAbsent', 'ifStamp', 'ifValue'];
+const DELETE = ['sort', 'context', 'w', ...CONDITION];
 const PUT = [...DELETE, 'ttlMs', 'keepTtl'];
 const ADD = ['sort', 'min', 'max', 'ttlMs'];
 const TOUCH = ['sort', 'ttlMs', 'ifStamp', 'ifValue'];
+const TRANSACTION_KEY = ['keyspace', 'key', 'sort'];
 
 export const checkOptions = {
   client: only('timeoutMs', 'caFile', 'tls', 'token', 'tokenFile', 'credentialsFromEnv', 'discovery', 'onEvent'),
@@ -29,6 +31,7 @@ export const checkOptions = {
   update: only(...GET, 'w', 'ttlMs', ...CALL),
   add: only(...ADD, ...CALL),
   touch: only(...TOUCH, ...CALL),
+  transactionKey: only(...TRANSACTION_KEY),
   scan: only('key', 'prefix', 'start', 'end', 'limit', 'reverse', 'r', ...CALL),
   query: only('key', 'eq', 'prefix', 'start', 'end', 'limit', 'reverse', 'cursor', 'r', ...CALL),
   createIndex: only('number', 'perKey', ...CALL),
@@ -45,4 +48,11 @@ export const checkItem = {
   delete: only('op', 'key', ...DELETE),
   add: only('op', 'key', 'amount', ...ADD),
   touch: only('op', 'key', ...TOUCH),
+};
+
+export const checkAction = {
+  put: only('op', ...TRANSACTION_KEY, 'value', 'ttlMs', 'keepTtl', ...CONDITION),
+  delete: only('op', ...TRANSACTION_KEY, ...CONDITION),
+  add: only('op', ...TRANSACTION_KEY, 'amount', 'min', 'max', 'ttlMs'),
+  check: only('op', ...TRANSACTION_KEY, ...CONDITION),
 };

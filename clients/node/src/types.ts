@@ -208,3 +208,28 @@ type ResultOf<T> = T extends { op: 'get' } ? Entry : T extends { op: 'add' } ? A
 
 /** The outcome of each item, as from `Promise.allSettled`. The reason of a rejected one is a `QuoralError`. */
 export type BatchOutcomes<T extends readonly BatchItem[]> = { -readonly [I in keyof T]: PromiseSettledResult<ResultOf<T[I]>> };
+
+/** A row that a transaction reads or changes. */
+export interface TransactionKey {
+  /** The default is the keyspace of the call. */
+  keyspace?: string;
+  /** The partition key. */
+  key: Bytes;
+  /** The sort key. */
+  sort?: Bytes;
+}
+
+/** What a transaction does to one row. A check changes nothing, and needs a condition. */
+export type Action =
+  | (TransactionKey & Condition & { op: 'put'; value: Bytes } & Pick<PutOptions, 'ttlMs' | 'keepTtl'>)
+  | (TransactionKey & Condition & { op: 'delete' })
+  | (TransactionKey & { op: 'add'; amount: bigint | number } & Pick<AddOptions, 'min' | 'max' | 'ttlMs'>)
+  | (TransactionKey & Condition & { op: 'check' });
+
+/** The result of one action of a transaction that was applied. */
+export interface ActionResult {
+  /** The stamp of the write. It is 0 for a check. */
+  readonly stamp: bigint;
+  /** The sum of an add. It is 0 for other actions. */
+  readonly number: bigint;
+}

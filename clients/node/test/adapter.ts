@@ -2,7 +2,7 @@
 import { createInterface } from 'node:readline';
 import * as grpc from '@grpc/grpc-js';
 import {
-  Client, ConditionFailedError, definitions, Entry, QuoralError,
+  Client, ConditionFailedError, definitions, Entry, QuoralError, TransactionRefusedError, type Action,
   type Added, type BatchItem, type ClientEvent, type Lock, type Policy, type QueryRow, type Term, type Watch, type WatchPage, type Written,
 } from 'quoral';
 
@@ -42,6 +42,11 @@ function optionsOf(request: Request) {
   };
 }
 
+function itemOf(item: Request): object {
+  const { op, keyspace, key, value, amount } = item;
+  return { op, keyspace, key, value, amount, ...optionsOf(item) };
+}
+
 function answerOf(op: string, result: Entry | Written): object {
   if (result instanceof Entry) {
     const only = result.siblings.length === 1 && { stamp: String(result.stamp), expires_at_ms: result.siblings[0].expiresAtMs ?? 0 };
@@ -56,6 +61,7 @@ function failureOf(error: unknown): object {
   if (error instanceof ConditionFailedError) {
     return { error: 'condition', message, maybe: false, values: error.current ? [String(error.current.value)] : [] };
   }
+  if (error instanceof TransactionRefusedError) return { error: 'condition', message, maybe: error.maybeApplied, failed: error.failed };
   if (error instanceof QuoralError) {
     const others: Record<string, string> = { OVERLOADED: 'unavailable', CONFLICT: 'other', ABORTED: 'other', CLOSED: 'other' };
     return { error: others[error.code] ?? error.code.toLowerCase(), message, maybe: error.maybeApplied };
@@ -145,11 +151,17 @@ async function performInKeyspace(request: Request): Promise<object> {
       return { values: found ? [String(found.value)] : [] };
     }
     case 'batch': {
-      const items = request.items.map((item) => ({ op: item.op, key: item.key, value: item.value, amount: item.amount, ...optionsOf(item) }) as BatchItem);
+      const items = request.items.map(itemOf) as BatchItem[];
       const outcomes = (await keyspace.batch(items)).map((outcome, index) =>
         outcome.status === 'fulfilled' ? answerOf(items[index].op, outcome.value) : failureOf(outcome.reason),
       );
       return { outcomes };
+    }
+    case 'transact':
+      return { results: await keyspace.transact(request.items.map(itemOf) as Action[]) };
+    case 'transact_get': {
+      const found = await keyspace.transactGet(request.items);
+      return { rows: found.map((one) => ({ values: one ? [String(one.value)] : [], stamp: one?.stamp })) };
     }
     case 'scan': {
       const rows = [];

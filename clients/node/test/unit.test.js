@@ -98,6 +98,25 @@ test('a Cluster repeats a write only if it has a request id', async (t) => {
   }
 });
 
+test('a transaction is sent again after a held key, with the same id', async (t) => {
+  const ids = [];
+  const Transact = ({ request }, answer) => {
+    ids.push(request.requestId.toString('hex'));
+    answer(ids.length === 1 ? { code: grpc.status.UNAVAILABLE } : null, { applied: true, results: [{ stamp: 9, number: 1 }] });
+  };
+  const { keyspace } = await fakeNode(t, { Transact });
+  assert.deepEqual(await keyspace.transact([{ op: 'add', key: 'k', amount: 1 }]), [{ stamp: 9n, number: 1n }]);
+  assert.deepEqual(ids, [ids[0], ids[0]]);
+});
+
+test('a transaction names a wrong argument, and a node that is too old', async (t) => {
+  const { keyspace } = await fakeNode(t, {});
+  await assert.rejects(keyspace.transact([{ op: 'touch', key: 'k' }]), TypeError);
+  await assert.rejects(keyspace.transact([{ op: 'add', key: 'k', amount: 1, ifAbsent: true }]), /"ifAbsent" is unknown/);
+  await assert.rejects(keyspace.transactGet('key'), /must be an array/);
+  await assert.rejects(keyspace.transactGet(['key']), /must be upgraded/);
+});
+
 /** Starts a server that accepts connections and says nothing. */
 async function silentAddress(t) {
   const server = createServer((socket) => t.after(() => socket.destroy())).listen(0, '127.0.0.1');

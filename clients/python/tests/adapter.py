@@ -50,6 +50,8 @@ def queried(found):
 
 
 def answer(outcome):
+    if isinstance(outcome, quoral.TransactionRefused):
+        return {"error": "condition", "maybe": outcome.applied.name == "MAYBE", "failed": outcome.failed}
     if isinstance(outcome, quoral.QuoralError):
         kind = next(name for kind, name in ERRORS.items() if isinstance(outcome, kind))
         there = values([getattr(outcome, "current", None)])
@@ -63,7 +65,7 @@ def answer(outcome):
 
 
 def item(op, **fields):
-    has_condition = any(name.startswith("if_") for name in fields)
+    has_condition = op != "check" and any(name.startswith("if_") for name in fields)
     return getattr(quoral, op.title() + "If" * has_condition)(**dict(arguments(fields)))
 
 
@@ -114,6 +116,14 @@ class Adapter:
 
     def batch(self, keyspace, items):
         return {"outcomes": list(map(answer, self.client.batch([item(**one) for one in items], keyspace=keyspace)))}
+
+    def transact(self, keyspace, items):
+        results = self.client.transact([item(**one) for one in items], keyspace=keyspace)
+        return {"results": [{"stamp": str(result.stamp), "number": result.number} for result in results]}
+
+    def transact_get(self, keyspace, items):
+        found = self.client.transact_get([item("get", **one) for one in items], keyspace=keyspace)
+        return {"rows": [{"values": values([one]), "stamp": one and str(one.stamp)} for one in found]}
 
     def scan(self, **fields):
         return {"rows": rows(self.client.scan(**fields))}

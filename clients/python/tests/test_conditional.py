@@ -192,6 +192,15 @@ class AsyncioTest(unittest.IsolatedAsyncioTestCase):
             await self.client.delete("aio", if_value="9", **CAS)
         await self.client.delete("aio", if_stamp=touched.stamp, **CAS)
 
+    async def test_a_transaction_with_the_same_id_is_applied_once(self) -> None:
+        actions: list[quoral.Action] = [Add("shelf", -2), PutIf("order", "2", if_absent=True)]
+        first = await self.client.transact(actions, request_id=b"0123456789abcdef", **CAS)
+        self.assertEqual(await self.client.transact(actions, request_id=b"0123456789abcdef", **CAS), first)
+        with self.assertRaises(quoral.TransactionRefused):
+            await self.client.transact(actions, **CAS)
+        found = await self.client.transact_get(["shelf", Get("order"), "no order"], **CAS)
+        self.assertEqual([one and one.value for one in found], [b"-2", b"2", None])
+
     async def test_both_clients_get_and_touch_and_change_all_rows(self) -> None:
         async def call(one: Any, method: str, **arguments: Any) -> Any:
             result = getattr(one, method)("rows", **arguments, **CAS)

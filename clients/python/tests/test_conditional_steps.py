@@ -1,4 +1,4 @@
-"""Tests conditional writes, `update` and locks without a network. Each test chooses the answers, and the time."""
+"""Tests conditional writes, transactions, `update` and locks without a network. Each test chooses answers and times."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import unittest
 from typing import Any
 
 import quoral
-from quoral import Add, Applied, ConditionFailed, Delete, DeleteIf, Put, PutIf, Touch, Unknown
+from quoral import Add, Applied, ConditionFailed, Delete, DeleteIf, Put, PutIf, Touch, Unknown, _transactions
 from quoral import _wire as wire
 from quoral._core import Call, Core, Operation, Wait
 from quoral._decide import FailedAttempt
@@ -203,3 +203,27 @@ class LeaseTest(Steps):
         self.assertIsInstance(self.play(self.lease.acquire(), found("other")), Unknown)
         self.play(self.lease.release(), UNCHANGED)
         self.assertEqual(self.sent[0].condition.value, self.lease.owner.encode())
+
+
+class TransactionsTest(Steps):
+    HELD = FailedAttempt("UNAVAILABLE", "a transaction holds the key", Applied.NO)
+
+    def transact(self, *answers: Any, action: Any = WRITES[0], request_id: Any = "auto", takes: float = 0.0) -> Any:
+        return self.play(_transactions.write(self.core, [action], "s", request_id, self.now + 5), *answers, takes=takes)
+
+    def test_a_held_key_is_tried_again_with_the_same_id(self) -> None:
+        refused = self.transact(self.HELD, LOST, kv_pb2.TransactResponse(results=[kv_pb2.TransactResult(failed=True)]))
+        self.assertEqual(pickle.loads(pickle.dumps(refused)).failed, [0])
+        self.assertEqual(len({request.request_id for request in self.sent}), 1)
+
+    def test_the_error_covers_all_attempts(self) -> None:
+        self.assertIsInstance(self.transact(self.HELD, self.HELD, takes=3), quoral.Unavailable)
+        self.assertIsInstance(self.transact(LOST, self.HELD, takes=3), Unknown)
+        self.assertIsInstance(self.transact(LOST, request_id=None), Unknown)
+
+    def test_mistakes_are_refused_before_anything_is_sent(self) -> None:
+        self.assertIn("actions[0]: request_id", self.transact(action=Add("a", request_id=bytes(16))).message)
+        with self.assertRaisesRegex(TypeError, "Touch"):
+            self.transact(action=Touch("a"))
+        with self.assertRaisesRegex(TypeError, "list of keys"):
+            self.play(_transactions.read(self.core, "key", "s", 5))

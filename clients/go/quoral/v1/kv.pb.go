@@ -2730,6 +2730,758 @@ func (*SessionResponse_Error) isSessionResponse_Outcome() {}
 
 func (*SessionResponse_Conditional) isSessionResponse_Outcome() {}
 
+type TransactRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The keyspace of actions that name none. Empty means "default".
+	Keyspace string `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
+	// 1 to 100 actions on different keys. Their values and conditions may have 24 MiB together.
+	Actions []*TransactAction `protobuf:"bytes,2,rep,name=actions,proto3" json:"actions,omitempty"`
+	// As in PutRequest.
+	TimeoutMs uint64 `protobuf:"varint,3,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	// 16 bytes that name this transaction. For ten minutes, a repeat gets the first answer and changes nothing.
+	RequestId     []byte `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TransactRequest) Reset() {
+	*x = TransactRequest{}
+	mi := &file_quoral_v1_kv_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TransactRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TransactRequest) ProtoMessage() {}
+
+func (x *TransactRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_kv_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TransactRequest.ProtoReflect.Descriptor instead.
+func (*TransactRequest) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *TransactRequest) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
+	}
+	return ""
+}
+
+func (x *TransactRequest) GetActions() []*TransactAction {
+	if x != nil {
+		return x.Actions
+	}
+	return nil
+}
+
+func (x *TransactRequest) GetTimeoutMs() uint64 {
+	if x != nil {
+		return x.TimeoutMs
+	}
+	return 0
+}
+
+func (x *TransactRequest) GetRequestId() []byte {
+	if x != nil {
+		return x.RequestId
+	}
+	return nil
+}
+
+// What a transaction does to one key. A change needs the right `write`. A condition or an add needs `read`.
+type TransactAction struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Keyspace string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
+	Key      []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Sort     []byte                 `protobuf:"bytes,3,opt,name=sort,proto3" json:"sort,omitempty"`
+	// Required for a check, and optional for the other actions.
+	Condition *Precondition `protobuf:"bytes,4,opt,name=condition,proto3" json:"condition,omitempty"`
+	// Types that are valid to be assigned to Kind:
+	//
+	//	*TransactAction_Put
+	//	*TransactAction_Delete
+	//	*TransactAction_Add
+	//	*TransactAction_Check
+	Kind          isTransactAction_Kind `protobuf_oneof:"kind"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TransactAction) Reset() {
+	*x = TransactAction{}
+	mi := &file_quoral_v1_kv_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TransactAction) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TransactAction) ProtoMessage() {}
+
+func (x *TransactAction) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_kv_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TransactAction.ProtoReflect.Descriptor instead.
+func (*TransactAction) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *TransactAction) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
+	}
+	return ""
+}
+
+func (x *TransactAction) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *TransactAction) GetSort() []byte {
+	if x != nil {
+		return x.Sort
+	}
+	return nil
+}
+
+func (x *TransactAction) GetCondition() *Precondition {
+	if x != nil {
+		return x.Condition
+	}
+	return nil
+}
+
+func (x *TransactAction) GetKind() isTransactAction_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return nil
+}
+
+func (x *TransactAction) GetPut() *TransactPut {
+	if x != nil {
+		if x, ok := x.Kind.(*TransactAction_Put); ok {
+			return x.Put
+		}
+	}
+	return nil
+}
+
+func (x *TransactAction) GetDelete() *TransactDelete {
+	if x != nil {
+		if x, ok := x.Kind.(*TransactAction_Delete); ok {
+			return x.Delete
+		}
+	}
+	return nil
+}
+
+func (x *TransactAction) GetAdd() *TransactAdd {
+	if x != nil {
+		if x, ok := x.Kind.(*TransactAction_Add); ok {
+			return x.Add
+		}
+	}
+	return nil
+}
+
+func (x *TransactAction) GetCheck() *TransactCheck {
+	if x != nil {
+		if x, ok := x.Kind.(*TransactAction_Check); ok {
+			return x.Check
+		}
+	}
+	return nil
+}
+
+type isTransactAction_Kind interface {
+	isTransactAction_Kind()
+}
+
+type TransactAction_Put struct {
+	Put *TransactPut `protobuf:"bytes,5,opt,name=put,proto3,oneof"`
+}
+
+type TransactAction_Delete struct {
+	Delete *TransactDelete `protobuf:"bytes,6,opt,name=delete,proto3,oneof"`
+}
+
+type TransactAction_Add struct {
+	Add *TransactAdd `protobuf:"bytes,7,opt,name=add,proto3,oneof"`
+}
+
+type TransactAction_Check struct {
+	Check *TransactCheck `protobuf:"bytes,8,opt,name=check,proto3,oneof"`
+}
+
+func (*TransactAction_Put) isTransactAction_Kind() {}
+
+func (*TransactAction_Delete) isTransactAction_Kind() {}
+
+func (*TransactAction_Add) isTransactAction_Kind() {}
+
+func (*TransactAction_Check) isTransactAction_Kind() {}
+
+// The fields mean the same as in PutRequest and PutIfRequest.
+type TransactPut struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Value         []byte                 `protobuf:"bytes,1,opt,name=value,proto3" json:"value,omitempty"`
+	TtlMs         uint64                 `protobuf:"varint,2,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
+	KeepTtl       bool                   `protobuf:"varint,3,opt,name=keep_ttl,json=keepTtl,proto3" json:"keep_ttl,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TransactPut) Reset() {
+	*x = TransactPut{}
+	mi := &file_quoral_v1_kv_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TransactPut) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TransactPut) ProtoMessage() {}
+
+func (x *TransactPut) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_kv_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TransactPut.ProtoReflect.Descriptor instead.
+func (*TransactPut) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *TransactPut) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *TransactPut) GetTtlMs() uint64 {
+	if x != nil {
+		return x.TtlMs
+	}
+	return 0
+}
+
+func (x *TransactPut) GetKeepTtl() bool {
+	if x != nil {
+		return x.KeepTtl
+	}
+	return false
+}
+
+type TransactDelete struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TransactDelete) Reset() {
+	*x = TransactDelete{}
+	mi := &file_quoral_v1_kv_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TransactDelete) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TransactDelete) ProtoMessage() {}
+
+func (x *TransactDelete) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_kv_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TransactDelete.ProtoReflect.Descriptor instead.
+func (*TransactDelete) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{29}
+}
+
+// The fields mean the same as in AddRequest. A sum out of bounds counts as a failed condition.
+type TransactAdd struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Amount        int64                  `protobuf:"zigzag64,1,opt,name=amount,proto3" json:"amount,omitempty"`
+	Min           *int64                 `protobuf:"zigzag64,2,opt,name=min,proto3,oneof" json:"min,omitempty"`
+	Max           *int64                 `protobuf:"zigzag64,3,opt,name=max,proto3,oneof" json:"max,omitempty"`
+	TtlMs         uint64                 `protobuf:"varint,4,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TransactAdd) Reset() {
+	*x = TransactAdd{}
+	mi := &file_quoral_v1_kv_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TransactAdd) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TransactAdd) ProtoMessage() {}
+
+func (x *TransactAdd) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_kv_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TransactAdd.ProtoReflect.Descriptor instead.
+func (*TransactAdd) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *TransactAdd) GetAmount() int64 {
+	if x != nil {
+		return x.Amount
+	}
+	return 0
+}
+
+func (x *TransactAdd) GetMin() int64 {
+	if x != nil && x.Min != nil {
+		return *x.Min
+	}
+	return 0
+}
+
+func (x *TransactAdd) GetMax() int64 {
+	if x != nil && x.Max != nil {
+		return *x.Max
+	}
+	return 0
+}
+
+func (x *TransactAdd) GetTtlMs() uint64 {
+	if x != nil {
+		return x.TtlMs
+	}
+	return 0
+}
+
+// Leaves the key as it is.
+type TransactCheck struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TransactCheck) Reset() {
+	*x = TransactCheck{}
+	mi := &file_quoral_v1_kv_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TransactCheck) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TransactCheck) ProtoMessage() {}
+
+func (x *TransactCheck) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_kv_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TransactCheck.ProtoReflect.Descriptor instead.
+func (*TransactCheck) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{31}
+}
+
+type TransactResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// False if a condition did not hold. Then this transaction has changed nothing, and never will.
+	Applied bool `protobuf:"varint,1,opt,name=applied,proto3" json:"applied,omitempty"`
+	// One for each action, in the same order.
+	Results       []*TransactResult `protobuf:"bytes,2,rep,name=results,proto3" json:"results,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TransactResponse) Reset() {
+	*x = TransactResponse{}
+	mi := &file_quoral_v1_kv_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TransactResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TransactResponse) ProtoMessage() {}
+
+func (x *TransactResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_kv_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TransactResponse.ProtoReflect.Descriptor instead.
+func (*TransactResponse) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *TransactResponse) GetApplied() bool {
+	if x != nil {
+		return x.Applied
+	}
+	return false
+}
+
+func (x *TransactResponse) GetResults() []*TransactResult {
+	if x != nil {
+		return x.Results
+	}
+	return nil
+}
+
+type TransactResult struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Whether the condition of this action did not hold. Once one has failed, the transaction does not wait for keys that other
+	// transactions hold, so their conditions stay unchecked.
+	Failed bool `protobuf:"varint,1,opt,name=failed,proto3" json:"failed,omitempty"`
+	// If the transaction was applied: the stamp of this write. It is 0 for a check.
+	Stamp uint64 `protobuf:"varint,2,opt,name=stamp,proto3" json:"stamp,omitempty"`
+	// If the transaction was applied: the sum of an add.
+	Number        int64 `protobuf:"zigzag64,3,opt,name=number,proto3" json:"number,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TransactResult) Reset() {
+	*x = TransactResult{}
+	mi := &file_quoral_v1_kv_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TransactResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TransactResult) ProtoMessage() {}
+
+func (x *TransactResult) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_kv_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TransactResult.ProtoReflect.Descriptor instead.
+func (*TransactResult) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *TransactResult) GetFailed() bool {
+	if x != nil {
+		return x.Failed
+	}
+	return false
+}
+
+func (x *TransactResult) GetStamp() uint64 {
+	if x != nil {
+		return x.Stamp
+	}
+	return 0
+}
+
+func (x *TransactResult) GetNumber() int64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+type TransactGetRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The keyspace of keys that name none. Empty means "default".
+	Keyspace      string         `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
+	Keys          []*TransactKey `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`
+	TimeoutMs     uint64         `protobuf:"varint,3,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TransactGetRequest) Reset() {
+	*x = TransactGetRequest{}
+	mi := &file_quoral_v1_kv_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TransactGetRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TransactGetRequest) ProtoMessage() {}
+
+func (x *TransactGetRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_kv_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TransactGetRequest.ProtoReflect.Descriptor instead.
+func (*TransactGetRequest) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *TransactGetRequest) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
+	}
+	return ""
+}
+
+func (x *TransactGetRequest) GetKeys() []*TransactKey {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *TransactGetRequest) GetTimeoutMs() uint64 {
+	if x != nil {
+		return x.TimeoutMs
+	}
+	return 0
+}
+
+type TransactKey struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Keyspace      string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
+	Key           []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Sort          []byte                 `protobuf:"bytes,3,opt,name=sort,proto3" json:"sort,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TransactKey) Reset() {
+	*x = TransactKey{}
+	mi := &file_quoral_v1_kv_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TransactKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TransactKey) ProtoMessage() {}
+
+func (x *TransactKey) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_kv_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TransactKey.ProtoReflect.Descriptor instead.
+func (*TransactKey) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *TransactKey) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
+	}
+	return ""
+}
+
+func (x *TransactKey) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *TransactKey) GetSort() []byte {
+	if x != nil {
+		return x.Sort
+	}
+	return nil
+}
+
+type TransactGetResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One for each key, in the same order.
+	Values        []*TransactValue `protobuf:"bytes,1,rep,name=values,proto3" json:"values,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TransactGetResponse) Reset() {
+	*x = TransactGetResponse{}
+	mi := &file_quoral_v1_kv_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TransactGetResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TransactGetResponse) ProtoMessage() {}
+
+func (x *TransactGetResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_kv_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TransactGetResponse.ProtoReflect.Descriptor instead.
+func (*TransactGetResponse) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *TransactGetResponse) GetValues() []*TransactValue {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+type TransactValue struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Not set if the key is absent.
+	Current       *Sibling `protobuf:"bytes,1,opt,name=current,proto3" json:"current,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TransactValue) Reset() {
+	*x = TransactValue{}
+	mi := &file_quoral_v1_kv_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TransactValue) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TransactValue) ProtoMessage() {}
+
+func (x *TransactValue) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_kv_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TransactValue.ProtoReflect.Descriptor instead.
+func (*TransactValue) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_kv_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *TransactValue) GetCurrent() *Sibling {
+	if x != nil {
+		return x.Current
+	}
+	return nil
+}
+
 var File_quoral_v1_kv_proto protoreflect.FileDescriptor
 
 const file_quoral_v1_kv_proto_rawDesc = "" +
@@ -2954,13 +3706,63 @@ const file_quoral_v1_kv_proto_rawDesc = "" +
 	"\x06delete\x18\x04 \x01(\v2\x19.quoral.v1.DeleteResponseH\x00R\x06delete\x12/\n" +
 	"\x05error\x18\x05 \x01(\v2\x17.quoral.v1.RequestErrorH\x00R\x05error\x12B\n" +
 	"\vconditional\x18\x06 \x01(\v2\x1e.quoral.v1.ConditionalResponseH\x00R\vconditionalB\t\n" +
-	"\aoutcome*<\n" +
+	"\aoutcome\"\xa0\x01\n" +
+	"\x0fTransactRequest\x12\x1a\n" +
+	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x123\n" +
+	"\aactions\x18\x02 \x03(\v2\x19.quoral.v1.TransactActionR\aactions\x12\x1d\n" +
+	"\n" +
+	"timeout_ms\x18\x03 \x01(\x04R\ttimeoutMs\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x04 \x01(\fR\trequestId\"\xd0\x02\n" +
+	"\x0eTransactAction\x12\x1a\n" +
+	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\x12\x12\n" +
+	"\x04sort\x18\x03 \x01(\fR\x04sort\x125\n" +
+	"\tcondition\x18\x04 \x01(\v2\x17.quoral.v1.PreconditionR\tcondition\x12*\n" +
+	"\x03put\x18\x05 \x01(\v2\x16.quoral.v1.TransactPutH\x00R\x03put\x123\n" +
+	"\x06delete\x18\x06 \x01(\v2\x19.quoral.v1.TransactDeleteH\x00R\x06delete\x12*\n" +
+	"\x03add\x18\a \x01(\v2\x16.quoral.v1.TransactAddH\x00R\x03add\x120\n" +
+	"\x05check\x18\b \x01(\v2\x18.quoral.v1.TransactCheckH\x00R\x05checkB\x06\n" +
+	"\x04kind\"U\n" +
+	"\vTransactPut\x12\x14\n" +
+	"\x05value\x18\x01 \x01(\fR\x05value\x12\x15\n" +
+	"\x06ttl_ms\x18\x02 \x01(\x04R\x05ttlMs\x12\x19\n" +
+	"\bkeep_ttl\x18\x03 \x01(\bR\akeepTtl\"\x10\n" +
+	"\x0eTransactDelete\"z\n" +
+	"\vTransactAdd\x12\x16\n" +
+	"\x06amount\x18\x01 \x01(\x12R\x06amount\x12\x15\n" +
+	"\x03min\x18\x02 \x01(\x12H\x00R\x03min\x88\x01\x01\x12\x15\n" +
+	"\x03max\x18\x03 \x01(\x12H\x01R\x03max\x88\x01\x01\x12\x15\n" +
+	"\x06ttl_ms\x18\x04 \x01(\x04R\x05ttlMsB\x06\n" +
+	"\x04_minB\x06\n" +
+	"\x04_max\"\x0f\n" +
+	"\rTransactCheck\"a\n" +
+	"\x10TransactResponse\x12\x18\n" +
+	"\aapplied\x18\x01 \x01(\bR\aapplied\x123\n" +
+	"\aresults\x18\x02 \x03(\v2\x19.quoral.v1.TransactResultR\aresults\"V\n" +
+	"\x0eTransactResult\x12\x16\n" +
+	"\x06failed\x18\x01 \x01(\bR\x06failed\x12\x14\n" +
+	"\x05stamp\x18\x02 \x01(\x04R\x05stamp\x12\x16\n" +
+	"\x06number\x18\x03 \x01(\x12R\x06number\"{\n" +
+	"\x12TransactGetRequest\x12\x1a\n" +
+	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12*\n" +
+	"\x04keys\x18\x02 \x03(\v2\x16.quoral.v1.TransactKeyR\x04keys\x12\x1d\n" +
+	"\n" +
+	"timeout_ms\x18\x03 \x01(\x04R\ttimeoutMs\"O\n" +
+	"\vTransactKey\x12\x1a\n" +
+	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\x12\x12\n" +
+	"\x04sort\x18\x03 \x01(\fR\x04sort\"G\n" +
+	"\x13TransactGetResponse\x120\n" +
+	"\x06values\x18\x01 \x03(\v2\x18.quoral.v1.TransactValueR\x06values\"=\n" +
+	"\rTransactValue\x12,\n" +
+	"\acurrent\x18\x01 \x01(\v2\x12.quoral.v1.SiblingR\acurrent*<\n" +
 	"\x05Level\x12\x15\n" +
 	"\x11LEVEL_UNSPECIFIED\x10\x00\x12\a\n" +
 	"\x03ONE\x10\x01\x12\n" +
 	"\n" +
 	"\x06QUORUM\x10\x02\x12\a\n" +
-	"\x03ALL\x10\x032\x86\x06\n" +
+	"\x03ALL\x10\x032\x99\a\n" +
 	"\x02Kv\x124\n" +
 	"\x03Put\x12\x15.quoral.v1.PutRequest\x1a\x16.quoral.v1.PutResponse\x124\n" +
 	"\x03Get\x12\x15.quoral.v1.GetRequest\x1a\x16.quoral.v1.GetResponse\x12=\n" +
@@ -2973,7 +3775,9 @@ const file_quoral_v1_kv_proto_rawDesc = "" +
 	"\x03Add\x12\x15.quoral.v1.AddRequest\x1a\x1e.quoral.v1.ConditionalResponse\x12@\n" +
 	"\x05Touch\x12\x17.quoral.v1.TouchRequest\x1a\x1e.quoral.v1.ConditionalResponse\x12F\n" +
 	"\vGetAndTouch\x12\x17.quoral.v1.TouchRequest\x1a\x1e.quoral.v1.ConditionalResponse\x12F\n" +
-	"\bPutTyped\x12\x1a.quoral.v1.PutTypedRequest\x1a\x1e.quoral.v1.ConditionalResponseB!\n" +
+	"\bPutTyped\x12\x1a.quoral.v1.PutTypedRequest\x1a\x1e.quoral.v1.ConditionalResponse\x12C\n" +
+	"\bTransact\x12\x1a.quoral.v1.TransactRequest\x1a\x1b.quoral.v1.TransactResponse\x12L\n" +
+	"\vTransactGet\x12\x1d.quoral.v1.TransactGetRequest\x1a\x1e.quoral.v1.TransactGetResponseB!\n" +
 	"\tquoral.v1P\x01Z\x12quoral/v1;quoralv1b\x06proto3"
 
 var (
@@ -2989,7 +3793,7 @@ func file_quoral_v1_kv_proto_rawDescGZIP() []byte {
 }
 
 var file_quoral_v1_kv_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_quoral_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_quoral_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_quoral_v1_kv_proto_goTypes = []any{
 	(Level)(0),                  // 0: quoral.v1.Level
 	(*PutRequest)(nil),          // 1: quoral.v1.PutRequest
@@ -3018,7 +3822,19 @@ var file_quoral_v1_kv_proto_goTypes = []any{
 	(*BatchResponse)(nil),       // 24: quoral.v1.BatchResponse
 	(*SessionRequest)(nil),      // 25: quoral.v1.SessionRequest
 	(*SessionResponse)(nil),     // 26: quoral.v1.SessionResponse
-	(*Failure)(nil),             // 27: quoral.v1.Failure
+	(*TransactRequest)(nil),     // 27: quoral.v1.TransactRequest
+	(*TransactAction)(nil),      // 28: quoral.v1.TransactAction
+	(*TransactPut)(nil),         // 29: quoral.v1.TransactPut
+	(*TransactDelete)(nil),      // 30: quoral.v1.TransactDelete
+	(*TransactAdd)(nil),         // 31: quoral.v1.TransactAdd
+	(*TransactCheck)(nil),       // 32: quoral.v1.TransactCheck
+	(*TransactResponse)(nil),    // 33: quoral.v1.TransactResponse
+	(*TransactResult)(nil),      // 34: quoral.v1.TransactResult
+	(*TransactGetRequest)(nil),  // 35: quoral.v1.TransactGetRequest
+	(*TransactKey)(nil),         // 36: quoral.v1.TransactKey
+	(*TransactGetResponse)(nil), // 37: quoral.v1.TransactGetResponse
+	(*TransactValue)(nil),       // 38: quoral.v1.TransactValue
+	(*Failure)(nil),             // 39: quoral.v1.Failure
 }
 var file_quoral_v1_kv_proto_depIdxs = []int32{
 	0,  // 0: quoral.v1.PutRequest.w_level:type_name -> quoral.v1.Level
@@ -3048,7 +3864,7 @@ var file_quoral_v1_kv_proto_depIdxs = []int32{
 	10, // 24: quoral.v1.BatchItem.add:type_name -> quoral.v1.AddRequest
 	11, // 25: quoral.v1.BatchItem.touch:type_name -> quoral.v1.TouchRequest
 	20, // 26: quoral.v1.BatchRequest.items:type_name -> quoral.v1.BatchItem
-	27, // 27: quoral.v1.RequestError.failure:type_name -> quoral.v1.Failure
+	39, // 27: quoral.v1.RequestError.failure:type_name -> quoral.v1.Failure
 	3,  // 28: quoral.v1.BatchStatus.put:type_name -> quoral.v1.PutResponse
 	15, // 29: quoral.v1.BatchStatus.get:type_name -> quoral.v1.GetResponse
 	5,  // 30: quoral.v1.BatchStatus.delete:type_name -> quoral.v1.DeleteResponse
@@ -3067,35 +3883,49 @@ var file_quoral_v1_kv_proto_depIdxs = []int32{
 	5,  // 43: quoral.v1.SessionResponse.delete:type_name -> quoral.v1.DeleteResponse
 	22, // 44: quoral.v1.SessionResponse.error:type_name -> quoral.v1.RequestError
 	12, // 45: quoral.v1.SessionResponse.conditional:type_name -> quoral.v1.ConditionalResponse
-	1,  // 46: quoral.v1.Kv.Put:input_type -> quoral.v1.PutRequest
-	13, // 47: quoral.v1.Kv.Get:input_type -> quoral.v1.GetRequest
-	4,  // 48: quoral.v1.Kv.Delete:input_type -> quoral.v1.DeleteRequest
-	16, // 49: quoral.v1.Kv.Scan:input_type -> quoral.v1.ScanRequest
-	21, // 50: quoral.v1.Kv.Batch:input_type -> quoral.v1.BatchRequest
-	25, // 51: quoral.v1.Kv.Session:input_type -> quoral.v1.SessionRequest
-	7,  // 52: quoral.v1.Kv.PutIf:input_type -> quoral.v1.PutIfRequest
-	9,  // 53: quoral.v1.Kv.DeleteIf:input_type -> quoral.v1.DeleteIfRequest
-	10, // 54: quoral.v1.Kv.Add:input_type -> quoral.v1.AddRequest
-	11, // 55: quoral.v1.Kv.Touch:input_type -> quoral.v1.TouchRequest
-	11, // 56: quoral.v1.Kv.GetAndTouch:input_type -> quoral.v1.TouchRequest
-	8,  // 57: quoral.v1.Kv.PutTyped:input_type -> quoral.v1.PutTypedRequest
-	3,  // 58: quoral.v1.Kv.Put:output_type -> quoral.v1.PutResponse
-	15, // 59: quoral.v1.Kv.Get:output_type -> quoral.v1.GetResponse
-	5,  // 60: quoral.v1.Kv.Delete:output_type -> quoral.v1.DeleteResponse
-	19, // 61: quoral.v1.Kv.Scan:output_type -> quoral.v1.ScanResponse
-	24, // 62: quoral.v1.Kv.Batch:output_type -> quoral.v1.BatchResponse
-	26, // 63: quoral.v1.Kv.Session:output_type -> quoral.v1.SessionResponse
-	12, // 64: quoral.v1.Kv.PutIf:output_type -> quoral.v1.ConditionalResponse
-	12, // 65: quoral.v1.Kv.DeleteIf:output_type -> quoral.v1.ConditionalResponse
-	12, // 66: quoral.v1.Kv.Add:output_type -> quoral.v1.ConditionalResponse
-	12, // 67: quoral.v1.Kv.Touch:output_type -> quoral.v1.ConditionalResponse
-	12, // 68: quoral.v1.Kv.GetAndTouch:output_type -> quoral.v1.ConditionalResponse
-	12, // 69: quoral.v1.Kv.PutTyped:output_type -> quoral.v1.ConditionalResponse
-	58, // [58:70] is the sub-list for method output_type
-	46, // [46:58] is the sub-list for method input_type
-	46, // [46:46] is the sub-list for extension type_name
-	46, // [46:46] is the sub-list for extension extendee
-	0,  // [0:46] is the sub-list for field type_name
+	28, // 46: quoral.v1.TransactRequest.actions:type_name -> quoral.v1.TransactAction
+	6,  // 47: quoral.v1.TransactAction.condition:type_name -> quoral.v1.Precondition
+	29, // 48: quoral.v1.TransactAction.put:type_name -> quoral.v1.TransactPut
+	30, // 49: quoral.v1.TransactAction.delete:type_name -> quoral.v1.TransactDelete
+	31, // 50: quoral.v1.TransactAction.add:type_name -> quoral.v1.TransactAdd
+	32, // 51: quoral.v1.TransactAction.check:type_name -> quoral.v1.TransactCheck
+	34, // 52: quoral.v1.TransactResponse.results:type_name -> quoral.v1.TransactResult
+	36, // 53: quoral.v1.TransactGetRequest.keys:type_name -> quoral.v1.TransactKey
+	38, // 54: quoral.v1.TransactGetResponse.values:type_name -> quoral.v1.TransactValue
+	14, // 55: quoral.v1.TransactValue.current:type_name -> quoral.v1.Sibling
+	1,  // 56: quoral.v1.Kv.Put:input_type -> quoral.v1.PutRequest
+	13, // 57: quoral.v1.Kv.Get:input_type -> quoral.v1.GetRequest
+	4,  // 58: quoral.v1.Kv.Delete:input_type -> quoral.v1.DeleteRequest
+	16, // 59: quoral.v1.Kv.Scan:input_type -> quoral.v1.ScanRequest
+	21, // 60: quoral.v1.Kv.Batch:input_type -> quoral.v1.BatchRequest
+	25, // 61: quoral.v1.Kv.Session:input_type -> quoral.v1.SessionRequest
+	7,  // 62: quoral.v1.Kv.PutIf:input_type -> quoral.v1.PutIfRequest
+	9,  // 63: quoral.v1.Kv.DeleteIf:input_type -> quoral.v1.DeleteIfRequest
+	10, // 64: quoral.v1.Kv.Add:input_type -> quoral.v1.AddRequest
+	11, // 65: quoral.v1.Kv.Touch:input_type -> quoral.v1.TouchRequest
+	11, // 66: quoral.v1.Kv.GetAndTouch:input_type -> quoral.v1.TouchRequest
+	8,  // 67: quoral.v1.Kv.PutTyped:input_type -> quoral.v1.PutTypedRequest
+	27, // 68: quoral.v1.Kv.Transact:input_type -> quoral.v1.TransactRequest
+	35, // 69: quoral.v1.Kv.TransactGet:input_type -> quoral.v1.TransactGetRequest
+	3,  // 70: quoral.v1.Kv.Put:output_type -> quoral.v1.PutResponse
+	15, // 71: quoral.v1.Kv.Get:output_type -> quoral.v1.GetResponse
+	5,  // 72: quoral.v1.Kv.Delete:output_type -> quoral.v1.DeleteResponse
+	19, // 73: quoral.v1.Kv.Scan:output_type -> quoral.v1.ScanResponse
+	24, // 74: quoral.v1.Kv.Batch:output_type -> quoral.v1.BatchResponse
+	26, // 75: quoral.v1.Kv.Session:output_type -> quoral.v1.SessionResponse
+	12, // 76: quoral.v1.Kv.PutIf:output_type -> quoral.v1.ConditionalResponse
+	12, // 77: quoral.v1.Kv.DeleteIf:output_type -> quoral.v1.ConditionalResponse
+	12, // 78: quoral.v1.Kv.Add:output_type -> quoral.v1.ConditionalResponse
+	12, // 79: quoral.v1.Kv.Touch:output_type -> quoral.v1.ConditionalResponse
+	12, // 80: quoral.v1.Kv.GetAndTouch:output_type -> quoral.v1.ConditionalResponse
+	12, // 81: quoral.v1.Kv.PutTyped:output_type -> quoral.v1.ConditionalResponse
+	33, // 82: quoral.v1.Kv.Transact:output_type -> quoral.v1.TransactResponse
+	37, // 83: quoral.v1.Kv.TransactGet:output_type -> quoral.v1.TransactGetResponse
+	70, // [70:84] is the sub-list for method output_type
+	56, // [56:70] is the sub-list for method input_type
+	56, // [56:56] is the sub-list for extension type_name
+	56, // [56:56] is the sub-list for extension extendee
+	0,  // [0:56] is the sub-list for field type_name
 }
 
 func init() { file_quoral_v1_kv_proto_init() }
@@ -3158,13 +3988,20 @@ func file_quoral_v1_kv_proto_init() {
 		(*SessionResponse_Error)(nil),
 		(*SessionResponse_Conditional)(nil),
 	}
+	file_quoral_v1_kv_proto_msgTypes[27].OneofWrappers = []any{
+		(*TransactAction_Put)(nil),
+		(*TransactAction_Delete)(nil),
+		(*TransactAction_Add)(nil),
+		(*TransactAction_Check)(nil),
+	}
+	file_quoral_v1_kv_proto_msgTypes[30].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quoral_v1_kv_proto_rawDesc), len(file_quoral_v1_kv_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   26,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -30,6 +30,8 @@ const (
 	Kv_Touch_FullMethodName       = "/quoral.v1.Kv/Touch"
 	Kv_GetAndTouch_FullMethodName = "/quoral.v1.Kv/GetAndTouch"
 	Kv_PutTyped_FullMethodName    = "/quoral.v1.Kv/PutTyped"
+	Kv_Transact_FullMethodName    = "/quoral.v1.Kv/Transact"
+	Kv_TransactGet_FullMethodName = "/quoral.v1.Kv/TransactGet"
 )
 
 // KvClient is the client API for Kv service.
@@ -74,6 +76,10 @@ type KvClient interface {
 	// Writes a collection of the Redis front end, as a get or a scan has returned it. It needs a `cas` keyspace, level 9 and the
 	// right `write`. It has no condition, so `applied` is true.
 	PutTyped(ctx context.Context, in *PutTypedRequest, opts ...grpc.CallOption) (*ConditionalResponse, error)
+	// Changes several keys together or not at all. A condition that does not hold is no error: the answer says which one.
+	Transact(ctx context.Context, in *TransactRequest, opts ...grpc.CallOption) (*TransactResponse, error)
+	// Reads several keys at one instant.
+	TransactGet(ctx context.Context, in *TransactGetRequest, opts ...grpc.CallOption) (*TransactGetResponse, error)
 }
 
 type kvClient struct {
@@ -216,6 +222,26 @@ func (c *kvClient) PutTyped(ctx context.Context, in *PutTypedRequest, opts ...gr
 	return out, nil
 }
 
+func (c *kvClient) Transact(ctx context.Context, in *TransactRequest, opts ...grpc.CallOption) (*TransactResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(TransactResponse)
+	err := c.cc.Invoke(ctx, Kv_Transact_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *kvClient) TransactGet(ctx context.Context, in *TransactGetRequest, opts ...grpc.CallOption) (*TransactGetResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(TransactGetResponse)
+	err := c.cc.Invoke(ctx, Kv_TransactGet_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // KvServer is the server API for Kv service.
 // All implementations must embed UnimplementedKvServer
 // for forward compatibility.
@@ -258,6 +284,10 @@ type KvServer interface {
 	// Writes a collection of the Redis front end, as a get or a scan has returned it. It needs a `cas` keyspace, level 9 and the
 	// right `write`. It has no condition, so `applied` is true.
 	PutTyped(context.Context, *PutTypedRequest) (*ConditionalResponse, error)
+	// Changes several keys together or not at all. A condition that does not hold is no error: the answer says which one.
+	Transact(context.Context, *TransactRequest) (*TransactResponse, error)
+	// Reads several keys at one instant.
+	TransactGet(context.Context, *TransactGetRequest) (*TransactGetResponse, error)
 	mustEmbedUnimplementedKvServer()
 }
 
@@ -303,6 +333,12 @@ func (UnimplementedKvServer) GetAndTouch(context.Context, *TouchRequest) (*Condi
 }
 func (UnimplementedKvServer) PutTyped(context.Context, *PutTypedRequest) (*ConditionalResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PutTyped not implemented")
+}
+func (UnimplementedKvServer) Transact(context.Context, *TransactRequest) (*TransactResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Transact not implemented")
+}
+func (UnimplementedKvServer) TransactGet(context.Context, *TransactGetRequest) (*TransactGetResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method TransactGet not implemented")
 }
 func (UnimplementedKvServer) mustEmbedUnimplementedKvServer() {}
 func (UnimplementedKvServer) testEmbeddedByValue()            {}
@@ -523,6 +559,42 @@ func _Kv_PutTyped_Handler(srv interface{}, ctx context.Context, dec func(interfa
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Kv_Transact_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(TransactRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(KvServer).Transact(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Kv_Transact_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(KvServer).Transact(ctx, req.(*TransactRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Kv_TransactGet_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(TransactGetRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(KvServer).TransactGet(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Kv_TransactGet_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(KvServer).TransactGet(ctx, req.(*TransactGetRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Kv_ServiceDesc is the grpc.ServiceDesc for Kv service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -569,6 +641,14 @@ var Kv_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PutTyped",
 			Handler:    _Kv_PutTyped_Handler,
+		},
+		{
+			MethodName: "Transact",
+			Handler:    _Kv_Transact_Handler,
+		},
+		{
+			MethodName: "TransactGet",
+			Handler:    _Kv_TransactGet_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

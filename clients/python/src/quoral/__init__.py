@@ -26,15 +26,19 @@ from .errors import (
     Overloaded,
     PermissionDenied,
     QuoralError,
+    TransactionRefused,
     Unauthenticated,
     Unavailable,
     Unknown,
 )
 from .indexes import AsyncQuery, IndexBuild, IndexInfo, Query, QueryPage, QueryRow
 from .lock import AsyncHeldLock, HeldLock
+from .transactions import Action, ActionResult, Check
 from .types import Delete, Entry, Get, Got, Item, Keyspace, Put, Sibling, Written
 
 __all__ = [
+    "Action",
+    "ActionResult",
     "Add",
     "Added",
     "AlreadyExists",
@@ -42,6 +46,7 @@ __all__ = [
     "AsyncHeldLock",
     "AsyncQuery",
     "Change",
+    "Check",
     "Client",
     "ConditionFailed",
     "ConditionalItem",
@@ -72,6 +77,7 @@ __all__ = [
     "Session",
     "Sibling",
     "Touch",
+    "TransactionRefused",
     "Unauthenticated",
     "Unavailable",
     "Unknown",

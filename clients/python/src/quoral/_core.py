@@ -330,10 +330,7 @@ class Core:
                 return answer
             if answer.applied is Applied.NO:
                 may_apply.discard(call)
-            if answer.code == "UNIMPLEMENTED" and method.response is kv_pb2.ConditionalResponse:
-                answer = replace(answer, message=wire.TOO_OLD)
-            if answer.code == "UNIMPLEMENTED" and method in wire.INDEXES:
-                answer = replace(answer, message=wire.NO_INDEXES)
+            answer = wire.explained(answer, method)
             with self.lock:
                 self._notice_outdated_table(answer, now)
                 if known and answer.details is None:
@@ -575,7 +572,7 @@ class Core:
     ) -> Operation[kv_pb2.ConditionalResponse]:
         return self.request(
             method,
-            _with_time_and_token(request, None),
+            with_time_and_token(request, None),
             deadline,
             repeatable=wire.repeatable(item),
             hedged=True,
@@ -594,7 +591,7 @@ class Core:
     ) -> Operation[Written]:
         answer = yield from self.request(
             method,
-            _with_time_and_token(request, token),
+            with_time_and_token(request, token),
             deadline,
             repeatable=wire.repeatable(item),
             alone=wire.has_own_request_id(item),
@@ -611,7 +608,7 @@ class Core:
         request = wire.get_request(item)
         answer = yield from self.request(
             wire.GET,
-            _with_time_and_token(request, token),
+            with_time_and_token(request, token),
             deadline,
             reads=True,
             hedged=token is None,
@@ -664,7 +661,7 @@ class Core:
 
         answer = yield from self.request(
             wire.BATCH,
-            _with_time_and_token(request, None),
+            with_time_and_token(request, None),
             deadline,
             reads=all(isinstance(item, Get) for item in items),
             repeatable=all(wire.repeatable(item) for item in items) and wire.keeps_order_if_repeated(request),
@@ -688,7 +685,7 @@ class Core:
         page_request.limit = PAGE_MAX if limit is None else min(PAGE_MAX, limit)
         answer = yield from self.request(
             wire.SCAN if is_scan else wire.QUERY,
-            _with_time_and_token(page_request, None),
+            with_time_and_token(page_request, None),
             deadline,
             reads=True,
             keyspace=request.keyspace,
@@ -778,7 +775,7 @@ def session_is_busy() -> Unavailable:
     return Unavailable("the session's earlier requests took all the time; nothing was sent")
 
 
-def _with_time_and_token(request: Any, token: Optional[Token]) -> Callable[[float], Message]:
+def with_time_and_token(request: Any, token: Optional[Token]) -> Callable[[float], Message]:
     """Returns the function that `Core.request` needs to make the message of an attempt. All attempts send the
     same message; only the node's time differs."""
     if token is not None:

@@ -9,6 +9,7 @@ import math
 import os
 import re
 import time
+from dataclasses import replace
 from typing import Any, Dict, Iterator, Optional, Sequence, Tuple, Type, Union
 
 import grpc
@@ -34,6 +35,7 @@ from .errors import (
     Unknown,
 )
 from .indexes import QueryRow
+from .transactions import Check
 from .types import Delete, Entry, Get, Got, Item, Keyspace, Level, Put, RequestId, Sibling, Text, Written
 from .v1 import cluster_pb2, failure_pb2, feed_pb2, index_pb2, kv_pb2
 
@@ -46,6 +48,7 @@ UNKNOWN_ITEM = "is missing: must be a put"
 TOO_OLD = "the node does not know conditional writes: upgrade all nodes, and use a keyspace with conflicts = \"cas\""
 NO_FEEDS = "the node does not know feeds: upgrade all nodes"
 NO_INDEXES = "the node runs a release without indexes, and must be upgraded"
+NO_TRANSACTIONS = "the node runs a release without transactions, and must be upgraded"
 LEVELS = {"one": kv_pb2.ONE, "quorum": kv_pb2.QUORUM, "all": kv_pb2.ALL}
 CODES: Dict[int, str] = {code.value[0]: code.name for code in grpc.StatusCode}
 DETAILS_KEY = "grpc-status-details-bin"
@@ -100,6 +103,9 @@ ADD = Method("Kv", "Add", kv_pb2.AddRequest, kv_pb2.ConditionalResponse)
 TOUCH = Method("Kv", "Touch", kv_pb2.TouchRequest, kv_pb2.ConditionalResponse)
 GET_AND_TOUCH = Method("Kv", "GetAndTouch", kv_pb2.TouchRequest, kv_pb2.ConditionalResponse)
 BATCH = Method("Kv", "Batch", kv_pb2.BatchRequest, kv_pb2.BatchResponse)
+TRANSACT = Method("Kv", "Transact", kv_pb2.TransactRequest, kv_pb2.TransactResponse)
+TRANSACT_GET = Method("Kv", "TransactGet", kv_pb2.TransactGetRequest, kv_pb2.TransactGetResponse)
+TRANSACTIONS = (TRANSACT, TRANSACT_GET)
 SCAN = Method("Kv", "Scan", kv_pb2.ScanRequest, kv_pb2.ScanResponse)
 WATCH = Method("Feed", "Watch", feed_pb2.WatchRequest, feed_pb2.WatchResponse)
 CREATE = Method(
@@ -121,7 +127,7 @@ INDEXES = (QUERY, CREATE_INDEX, LIST_INDEXES, DROP_INDEX)
 CONDITIONAL = {PUT_IF: "put_if", DELETE_IF: "delete_if", ADD: "add", TOUCH: "touch"}
 CONDITIONAL_ITEMS = (PutIf, DeleteIf, Add, Touch)
 METHODS: Tuple[Method, ...] = (PUT, GET, DELETE, BATCH, SCAN, WATCH, GET_AND_TOUCH, *CONDITIONAL)
-METHODS += (CREATE, UPDATE, LIST, STATUS, LAYOUT, IDENTIFY, *INDEXES)
+METHODS += (CREATE, UPDATE, LIST, STATUS, LAYOUT, IDENTIFY, *INDEXES, *TRANSACTIONS)
 
 
 def milliseconds(seconds: float) -> int:
@@ -140,13 +146,13 @@ def add_level(fields: Dict[str, Any], name: str, level: Optional[Level]) -> None
         fields[name] = level
 
 
-def _request_id(request_id: RequestId) -> bytes:
+def id_bytes(request_id: RequestId) -> bytes:
     if isinstance(request_id, str) and request_id == "auto":
         return TIMED_ID + (time.time_ns() // 1_000_000).to_bytes(6, "big") + os.urandom(8)
     return b"" if request_id is None else check.only_bytes("request_id", request_id)
 
 
-def _key_fields(item: AnyItem) -> Dict[str, Any]:
+def key_fields(item: Union[AnyItem, Check]) -> Dict[str, Any]:
     return {
         "keyspace": "" if item.keyspace is None else check.string("keyspace", item.keyspace),
         "key": check.to_bytes("key", item.key),
@@ -155,10 +161,10 @@ def _key_fields(item: AnyItem) -> Dict[str, Any]:
 
 
 def _write_fields(item: Union[Put, Delete]) -> Dict[str, Any]:
-    fields = _key_fields(item)
+    fields = key_fields(item)
     fields["sloppy"] = item.sloppy
     fields["context"] = b"" if item.context is None else check.only_bytes("context", item.context)
-    fields["request_id"] = _request_id(item.request_id)
+    fields["request_id"] = id_bytes(item.request_id)
     add_level(fields, "w", item.w)
     return fields
 
@@ -181,7 +187,7 @@ def delete_request(item: Delete) -> kv_pb2.DeleteRequest:
 
 
 def get_request(item: Get) -> kv_pb2.GetRequest:
-    fields = _key_fields(item)
+    fields = key_fields(item)
     fields["sloppy"] = item.sloppy
     add_level(fields, "r", item.r)
     return kv_pb2.GetRequest(**fields)
@@ -194,7 +200,7 @@ def has_condition(if_absent: bool, if_stamp: IfStamp, if_value: IfValue) -> bool
     return count == 1
 
 
-def _condition(if_absent: bool, if_stamp: IfStamp, if_value: IfValue) -> kv_pb2.Precondition:
+def precondition(if_absent: bool, if_stamp: IfStamp, if_value: IfValue) -> kv_pb2.Precondition:
     if not has_condition(if_absent, if_stamp, if_value):
         raise InvalidArgument("PutIf, DeleteIf and keep_ttl need one of if_absent, if_stamp and if_value")
     if if_absent or if_stamp is None or if_value is None:
@@ -212,18 +218,18 @@ def _within(name: str, number: int, least: int = -(2**63), most: int = 2**63 - 1
 
 def conditional_request(item: ConditionalItem) -> Tuple[Method, Any]:
     if isinstance(item, (PutIf, DeleteIf)):
-        condition = _condition(item.if_absent, item.if_stamp, item.if_value)
+        condition = precondition(item.if_absent, item.if_stamp, item.if_value)
         if isinstance(item, DeleteIf):
             return DELETE_IF, kv_pb2.DeleteIfRequest(delete=delete_request(item), condition=condition)
         return PUT_IF, kv_pb2.PutIfRequest(put=put_request(item), condition=condition, keep_ttl=item.keep_ttl)
-    fields = _key_fields(item)
-    fields.update(ttl_ms=_ttl_ms(item.ttl), request_id=_request_id(item.request_id))
+    fields = key_fields(item)
+    fields.update(ttl_ms=_ttl_ms(item.ttl), request_id=id_bytes(item.request_id))
     if isinstance(item, Add):
         fields["min"] = None if item.min is None else _within("min", item.min)
         fields["max"] = None if item.max is None else _within("max", item.max)
         return ADD, kv_pb2.AddRequest(amount=_within("amount", item.amount), **fields)
     if has_condition(False, item.if_stamp, item.if_value):
-        fields["condition"] = _condition(False, item.if_stamp, item.if_value)
+        fields["condition"] = precondition(False, item.if_stamp, item.if_value)
     return TOUCH, kv_pb2.TouchRequest(**fields)
 
 
@@ -369,7 +375,7 @@ def written(answer: Union[kv_pb2.PutResponse, kv_pb2.DeleteResponse]) -> Written
     )
 
 
-def current(answer: kv_pb2.ConditionalResponse) -> Optional[Sibling]:
+def current(answer: Union[kv_pb2.ConditionalResponse, kv_pb2.TransactValue]) -> Optional[Sibling]:
     return _siblings([answer.current])[0] if answer.HasField("current") else None
 
 
@@ -509,6 +515,18 @@ def failed_call(code: str, message: str, details: Optional[bytes]) -> FailedAtte
         # The port for other nodes gives no text.
         return FailedAttempt(code, message or f"the node does not know this request. {WHICH_PORT}", Applied.NO)
     return FailedAttempt(code, message, Applied.MAYBE)
+
+
+def explained(failure: FailedAttempt, method: Method) -> FailedAttempt:
+    """Adds what the failure's code means for this method."""
+    if failure.code == "UNIMPLEMENTED":
+        if method.response is kv_pb2.ConditionalResponse:
+            return replace(failure, message=TOO_OLD)
+        if method in INDEXES:
+            return replace(failure, message=NO_INDEXES)
+        if method in TRANSACTIONS:
+            return replace(failure, message=NO_TRANSACTIONS)
+    return failure
 
 
 def other_cluster(message: str) -> FailedAttempt:

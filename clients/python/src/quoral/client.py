@@ -16,7 +16,7 @@ from typing import Callable, Iterable, Iterator, List, Literal, Optional, Sequen
 
 from . import _check as check
 from . import _core as core
-from . import _indexes
+from . import _indexes, _transactions
 from . import _wire as wire
 from ._blocking import Runner
 from ._credentials import Credentials, Path
@@ -32,6 +32,7 @@ from .conditional import UNSET, Add, Added, ConditionalItem, DeleteIf, IfStamp, 
 from .errors import QuoralError
 from .indexes import IndexInfo, Query, QueryPage, Term
 from .lock import HeldLock
+from .transactions import Action, ActionResult
 from .types import Delete, Entry, Get, Got, Item, Keyspace, Level, Put, RequestId, Sibling, Text, Written
 
 T = TypeVar("T")
@@ -337,6 +338,31 @@ class Client(_KeyRequests):
         listed = list(items)
         deadline = self._core.deadline(timeout)
         return self._run(self._core.batch(listed, keyspace, deadline), deadline)
+
+    def transact(
+        self,
+        actions: Iterable[Action],
+        *,
+        keyspace: str = "default",
+        request_id: RequestId = "auto",
+        timeout: Optional[float] = None,
+    ) -> List[ActionResult]:
+        """Changes 1 to 100 different keys of cas keyspaces together or not at all. Returns the results in order.
+
+        An action is a `Put`, `PutIf`, `Delete`, `DeleteIf`, `Add` or `Check`, and may name a keyspace of its own. If a
+        condition does not hold, `TransactionRefused` is raised. For ten minutes, a call with the same `request_id` gets
+        the first answer and changes nothing.
+        """
+        deadline = self._core.deadline(timeout)
+        return self._run(_transactions.write(self._core, actions, keyspace, request_id, deadline), deadline)
+
+    def transact_get(
+        self, keys: Iterable[Union[Text, Get]], *, keyspace: str = "default", timeout: Optional[float] = None
+    ) -> List[Optional[Sibling]]:
+        """Reads 1 to 100 different keys of cas keyspaces at one instant. Returns their values in order, with None for
+        an absent key. To name a sort key or another keyspace, give a `Get` in place of the key."""
+        deadline = self._core.deadline(timeout)
+        return self._run(_transactions.read(self._core, keys, keyspace, deadline), deadline)
 
     def scan(
         self,

@@ -62,7 +62,7 @@ class QuoralError(Exception):
 
 
 class Unavailable(QuoralError):
-    """Too few nodes could be reached in time. Nothing was applied."""
+    """Too few nodes could be reached in time, or a transaction has waited in vain for a key. Nothing was applied."""
 
 
 class OtherCluster(Unavailable):
@@ -159,6 +159,19 @@ class ConditionFailed(QuoralError):
     def __reduce__(self) -> Tuple[Any, ...]:
         # Process pools pickle errors. By default the message would be passed as `current`.
         return type(self), (self.current, self.number)
+
+
+class TransactionRefused(QuoralError):
+    """A condition of a transaction did not hold, or a sum was out of bounds. The transaction has changed nothing, and
+    never will."""
+
+    def __init__(self, failed: Sequence[int]) -> None:
+        super().__init__(f"the conditions of the actions {list(failed)} do not hold", code="OK")
+        #: The positions of the failed actions, counted from 0. Other conditions may have stayed unchecked.
+        self.failed = list(failed)
+
+    def __reduce__(self) -> Tuple[Any, ...]:
+        return type(self), (self.failed,)
 
 
 class FeedGap(QuoralError):

@@ -425,3 +425,115 @@ class SessionResponse(_message.Message):
     error: RequestError
     conditional: ConditionalResponse
     def __init__(self, id: _Optional[int] = ..., put: _Optional[_Union[PutResponse, _Mapping]] = ..., get: _Optional[_Union[GetResponse, _Mapping]] = ..., delete: _Optional[_Union[DeleteResponse, _Mapping]] = ..., error: _Optional[_Union[RequestError, _Mapping]] = ..., conditional: _Optional[_Union[ConditionalResponse, _Mapping]] = ...) -> None: ...
+
+class TransactRequest(_message.Message):
+    __slots__ = ("keyspace", "actions", "timeout_ms", "request_id")
+    KEYSPACE_FIELD_NUMBER: _ClassVar[int]
+    ACTIONS_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    keyspace: str
+    actions: _containers.RepeatedCompositeFieldContainer[TransactAction]
+    timeout_ms: int
+    request_id: bytes
+    def __init__(self, keyspace: _Optional[str] = ..., actions: _Optional[_Iterable[_Union[TransactAction, _Mapping]]] = ..., timeout_ms: _Optional[int] = ..., request_id: _Optional[bytes] = ...) -> None: ...
+
+class TransactAction(_message.Message):
+    __slots__ = ("keyspace", "key", "sort", "condition", "put", "delete", "add", "check")
+    KEYSPACE_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    SORT_FIELD_NUMBER: _ClassVar[int]
+    CONDITION_FIELD_NUMBER: _ClassVar[int]
+    PUT_FIELD_NUMBER: _ClassVar[int]
+    DELETE_FIELD_NUMBER: _ClassVar[int]
+    ADD_FIELD_NUMBER: _ClassVar[int]
+    CHECK_FIELD_NUMBER: _ClassVar[int]
+    keyspace: str
+    key: bytes
+    sort: bytes
+    condition: Precondition
+    put: TransactPut
+    delete: TransactDelete
+    add: TransactAdd
+    check: TransactCheck
+    def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., sort: _Optional[bytes] = ..., condition: _Optional[_Union[Precondition, _Mapping]] = ..., put: _Optional[_Union[TransactPut, _Mapping]] = ..., delete: _Optional[_Union[TransactDelete, _Mapping]] = ..., add: _Optional[_Union[TransactAdd, _Mapping]] = ..., check: _Optional[_Union[TransactCheck, _Mapping]] = ...) -> None: ...
+
+class TransactPut(_message.Message):
+    __slots__ = ("value", "ttl_ms", "keep_ttl")
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    KEEP_TTL_FIELD_NUMBER: _ClassVar[int]
+    value: bytes
+    ttl_ms: int
+    keep_ttl: bool
+    def __init__(self, value: _Optional[bytes] = ..., ttl_ms: _Optional[int] = ..., keep_ttl: bool = ...) -> None: ...
+
+class TransactDelete(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class TransactAdd(_message.Message):
+    __slots__ = ("amount", "min", "max", "ttl_ms")
+    AMOUNT_FIELD_NUMBER: _ClassVar[int]
+    MIN_FIELD_NUMBER: _ClassVar[int]
+    MAX_FIELD_NUMBER: _ClassVar[int]
+    TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    amount: int
+    min: int
+    max: int
+    ttl_ms: int
+    def __init__(self, amount: _Optional[int] = ..., min: _Optional[int] = ..., max: _Optional[int] = ..., ttl_ms: _Optional[int] = ...) -> None: ...
+
+class TransactCheck(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class TransactResponse(_message.Message):
+    __slots__ = ("applied", "results")
+    APPLIED_FIELD_NUMBER: _ClassVar[int]
+    RESULTS_FIELD_NUMBER: _ClassVar[int]
+    applied: bool
+    results: _containers.RepeatedCompositeFieldContainer[TransactResult]
+    def __init__(self, applied: bool = ..., results: _Optional[_Iterable[_Union[TransactResult, _Mapping]]] = ...) -> None: ...
+
+class TransactResult(_message.Message):
+    __slots__ = ("failed", "stamp", "number")
+    FAILED_FIELD_NUMBER: _ClassVar[int]
+    STAMP_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    failed: bool
+    stamp: int
+    number: int
+    def __init__(self, failed: bool = ..., stamp: _Optional[int] = ..., number: _Optional[int] = ...) -> None: ...
+
+class TransactGetRequest(_message.Message):
+    __slots__ = ("keyspace", "keys", "timeout_ms")
+    KEYSPACE_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    keyspace: str
+    keys: _containers.RepeatedCompositeFieldContainer[TransactKey]
+    timeout_ms: int
+    def __init__(self, keyspace: _Optional[str] = ..., keys: _Optional[_Iterable[_Union[TransactKey, _Mapping]]] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
+
+class TransactKey(_message.Message):
+    __slots__ = ("keyspace", "key", "sort")
+    KEYSPACE_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    SORT_FIELD_NUMBER: _ClassVar[int]
+    keyspace: str
+    key: bytes
+    sort: bytes
+    def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., sort: _Optional[bytes] = ...) -> None: ...
+
+class TransactGetResponse(_message.Message):
+    __slots__ = ("values",)
+    VALUES_FIELD_NUMBER: _ClassVar[int]
+    values: _containers.RepeatedCompositeFieldContainer[TransactValue]
+    def __init__(self, values: _Optional[_Iterable[_Union[TransactValue, _Mapping]]] = ...) -> None: ...
+
+class TransactValue(_message.Message):
+    __slots__ = ("current",)
+    CURRENT_FIELD_NUMBER: _ClassVar[int]
+    current: Sibling
+    def __init__(self, current: _Optional[_Union[Sibling, _Mapping]] = ...) -> None: ...

@@ -77,6 +77,16 @@ class KvStub(object):
                 request_serializer=quoral_dot_v1_dot_kv__pb2.PutTypedRequest.SerializeToString,
                 response_deserializer=quoral_dot_v1_dot_kv__pb2.ConditionalResponse.FromString,
                 )
+        self.Transact = channel.unary_unary(
+                '/quoral.v1.Kv/Transact',
+                request_serializer=quoral_dot_v1_dot_kv__pb2.TransactRequest.SerializeToString,
+                response_deserializer=quoral_dot_v1_dot_kv__pb2.TransactResponse.FromString,
+                )
+        self.TransactGet = channel.unary_unary(
+                '/quoral.v1.Kv/TransactGet',
+                request_serializer=quoral_dot_v1_dot_kv__pb2.TransactGetRequest.SerializeToString,
+                response_deserializer=quoral_dot_v1_dot_kv__pb2.TransactGetResponse.FromString,
+                )
 
 
 class KvServicer(object):
@@ -182,6 +192,23 @@ class KvServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Transact(self, request, context):
+        """The next two calls need level 13, and take 1 to 100 different keys of any `cas` keyspaces. They return UNAVAILABLE if other
+        transactions held a key for too long. The request has then changed nothing, and can be sent again.
+
+        Changes several keys together or not at all. A condition that does not hold is no error: the answer says which one.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def TransactGet(self, request, context):
+        """Reads several keys at one instant.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_KvServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -244,6 +271,16 @@ def add_KvServicer_to_server(servicer, server):
                     servicer.PutTyped,
                     request_deserializer=quoral_dot_v1_dot_kv__pb2.PutTypedRequest.FromString,
                     response_serializer=quoral_dot_v1_dot_kv__pb2.ConditionalResponse.SerializeToString,
+            ),
+            'Transact': grpc.unary_unary_rpc_method_handler(
+                    servicer.Transact,
+                    request_deserializer=quoral_dot_v1_dot_kv__pb2.TransactRequest.FromString,
+                    response_serializer=quoral_dot_v1_dot_kv__pb2.TransactResponse.SerializeToString,
+            ),
+            'TransactGet': grpc.unary_unary_rpc_method_handler(
+                    servicer.TransactGet,
+                    request_deserializer=quoral_dot_v1_dot_kv__pb2.TransactGetRequest.FromString,
+                    response_serializer=quoral_dot_v1_dot_kv__pb2.TransactGetResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -459,5 +496,39 @@ class Kv(object):
         return grpc.experimental.unary_unary(request, target, '/quoral.v1.Kv/PutTyped',
             quoral_dot_v1_dot_kv__pb2.PutTypedRequest.SerializeToString,
             quoral_dot_v1_dot_kv__pb2.ConditionalResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def Transact(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/quoral.v1.Kv/Transact',
+            quoral_dot_v1_dot_kv__pb2.TransactRequest.SerializeToString,
+            quoral_dot_v1_dot_kv__pb2.TransactResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def TransactGet(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/quoral.v1.Kv/TransactGet',
+            quoral_dot_v1_dot_kv__pb2.TransactGetRequest.SerializeToString,
+            quoral_dot_v1_dot_kv__pb2.TransactGetResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)

@@ -4,6 +4,8 @@ import com.google.protobuf.ByteString;
 import java.time.Duration;
 import quoral.v1.AddRequest;
 import quoral.v1.BatchItem;
+import quoral.v1.TransactAction;
+import quoral.v1.TransactAdd;
 
 /** Adds to the decimal number of a {@code cas} key, and returns the sum. An absent key counts as 0. */
 public final class Add extends Request<Long, Add> {
@@ -36,6 +38,18 @@ public final class Add extends Request<Long, Add> {
   public Add ttl(Duration ttl) {
     request.setTtlMs(Check.millis("ttl", ttl));
     return this;
+  }
+
+  @Override
+  TransactAction.Builder action() {
+    TransactAdd.Builder add = TransactAdd.newBuilder().setAmount(request.getAmount()).setTtlMs(request.getTtlMs());
+    if (request.hasMin()) {
+      add.setMin(request.getMin());
+    }
+    if (request.hasMax()) {
+      add.setMax(request.getMax());
+    }
+    return TransactAction.newBuilder().setAdd(add);
   }
 
   @Override

@@ -3,6 +3,7 @@ package quoral;
 import com.google.protobuf.ByteString;
 import java.util.Objects;
 import quoral.v1.Precondition;
+import quoral.v1.TransactAction;
 
 /**
  * A write that can have one condition, in a {@code cas} keyspace. If that does not hold, the write fails with a
@@ -30,6 +31,10 @@ public abstract class Conditional<S> extends Request<Written, S> {
   /** Writes only if the key has these bytes as its value. */
   public S ifValue(ByteString bytes) {
     return require(Precondition.newBuilder().setValue(Objects.requireNonNull(bytes, "ifValue")));
+  }
+
+  TransactAction.Builder actionWithCondition() {
+    return condition == null ? TransactAction.newBuilder() : TransactAction.newBuilder().setCondition(condition);
   }
 
   S require(Precondition.Builder wanted) {

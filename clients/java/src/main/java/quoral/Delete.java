@@ -6,6 +6,8 @@ import quoral.v1.BatchItem;
 import quoral.v1.DeleteIfRequest;
 import quoral.v1.DeleteRequest;
 import quoral.v1.Precondition;
+import quoral.v1.TransactAction;
+import quoral.v1.TransactDelete;
 
 /** Deletes a row. Without a context, a {@code siblings} key is read first, and the values found are deleted. */
 public final class Delete extends Conditional<Delete> {
@@ -44,6 +46,12 @@ public final class Delete extends Conditional<Delete> {
   public Delete w(Level level) {
     request.setWLevel(level.message());
     return this;
+  }
+
+  @Override
+  TransactAction.Builder action() {
+    Check.that(!request.hasW() && !request.hasWLevel() && !hasContext, "a transaction takes neither w nor context");
+    return actionWithCondition().setDelete(TransactDelete.getDefaultInstance());
   }
 
   @Override

@@ -3,6 +3,7 @@ package quoral;
 import com.google.protobuf.ByteString;
 import quoral.v1.BatchItem;
 import quoral.v1.GetRequest;
+import quoral.v1.TransactKey;
 
 /** Reads a row. An absent key is no error: its row has no values. */
 public final class Get extends Request<Row, Get> {
@@ -28,6 +29,11 @@ public final class Get extends Request<Row, Get> {
   public Get r(Level level) {
     request.setRLevel(level.message());
     return this;
+  }
+
+  TransactKey.Builder transactKey() {
+    Check.that(!request.hasR() && !request.hasRLevel(), "a transaction does not take r");
+    return TransactKey.newBuilder().setKey(key).setSort(sort);
   }
 
   @Override

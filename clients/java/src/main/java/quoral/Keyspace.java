@@ -100,6 +100,19 @@ public final class Keyspace {
     return Batch.run(operation(), items);
   }
 
+  /**
+   * Changes several rows together or not at all, and returns the results in the order of the actions. It fails with a
+   * {@link TransactionRefusedException} if a condition does not hold, and with {@code UNAVAILABLE} if others hold a key for too long.
+   */
+  public CompletableFuture<List<ActionResult>> transact(Transaction transaction) {
+    return run(transaction::send);
+  }
+
+  /** Reads several rows at one instant. The values have the same order, and that of an absent key is empty. */
+  public CompletableFuture<List<Optional<Value>>> transactGet(TransactGet gets) {
+    return run(gets::send);
+  }
+
   /** Reads rows page by page, from the first use of the iterator on. A scan is no snapshot. */
   public Results<Row> scan(Scan scan) {
     return new Scan.Reader(operation(), scan);

@@ -7,6 +7,8 @@ import quoral.v1.BatchItem;
 import quoral.v1.Precondition;
 import quoral.v1.PutIfRequest;
 import quoral.v1.PutRequest;
+import quoral.v1.TransactAction;
+import quoral.v1.TransactPut;
 
 /** Writes a value. */
 public final class Put extends Conditional<Put> {
@@ -59,9 +61,21 @@ public final class Put extends Conditional<Put> {
     return this;
   }
 
+  private void checkKeepTtl() {
+    Check.that(condition != null || !keepsTtl, "keepTtl needs one of ifAbsent, ifStamp and ifValue");
+  }
+
+  @Override
+  TransactAction.Builder action() {
+    checkKeepTtl();
+    Check.that(!request.hasW() && !request.hasWLevel() && request.getContext().isEmpty(), "a transaction takes neither w nor context");
+    var put = TransactPut.newBuilder().setValue(request.getValue()).setTtlMs(request.getTtlMs()).setKeepTtl(keepsTtl);
+    return actionWithCondition().setPut(put);
+  }
+
   @Override
   Item<Written> item() {
-    Check.that(condition != null || !keepsTtl, "keepTtl needs one of ifAbsent, ifStamp and ifValue");
+    checkKeepTtl();
     PutRequest.Builder put = request.clone().setKey(key).setSort(sort).setRequestId(Item.newId());
     BatchItem.Builder item = BatchItem.newBuilder();
     if (condition == null) {

@@ -115,8 +115,7 @@ public final class Query {
 
   /** One attempt of a call of the service {@code Indexes}. */
   static <Q, A> CompletableFuture<A> call(Attempt at, MethodDescriptor<Q, A> method, Q message) {
-    return at.call(method, message).exceptionallyCompose(error -> CompletableFuture.failedFuture(
-        Status.fromThrowable(error).getCode() == OLDER_NODE.getCode() ? OLDER_NODE.asRuntimeException() : error));
+    return at.call(method, message, OLDER_NODE);
   }
 
   /** The function makes the elements of a page. */

@@ -89,6 +89,17 @@ class FailoverTest {
   }
 
   @Test
+  void aTransactionIsSentAgainAfterAHeldKeyWithTheSameId() {
+    assertEquals(List.of(), keyspace.transact(new Transaction().with(new Add("a", 1))).join());
+  }
+
+  @Test
+  void aNodeWithoutTransactionsMustBeUpgraded() {
+    var read = keyspace.transactGet(new TransactGet().with(new Get("a")));
+    assertTrue(read.handle((values, error) -> error).join().getMessage().contains("upgraded"));
+  }
+
+  @Test
   void givenNamesBehindOneProxyStayApart() throws IOException {
     String port = one.address().substring(one.address().lastIndexOf(':'));
     List<String> names = List.of("localhost" + port, "LOCALHOST" + port);

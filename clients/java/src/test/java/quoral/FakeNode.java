@@ -1,5 +1,6 @@
 package quoral;
 
+import com.google.protobuf.ByteString;
 import io.grpc.Server;
 import io.grpc.Status;
 import io.grpc.netty.shaded.io.grpc.netty.NettyServerBuilder;
@@ -22,8 +23,10 @@ import quoral.v1.IdentifyResponse;
 import quoral.v1.KvGrpc;
 import quoral.v1.StatusRequest;
 import quoral.v1.StatusResponse;
+import quoral.v1.TransactRequest;
+import quoral.v1.TransactResponse;
 
-/** Answers probes unless it hangs, and hands each add to the test. */
+/** Answers probes unless it hangs, and hands each add to the test. It fails the first attempt of each transaction. */
 final class FakeNode implements AutoCloseable {
   record Asked(FakeNode node, AddRequest request, StreamObserver<ConditionalResponse> observer) {
     void answer(boolean isApplied, long number) {
@@ -35,6 +38,7 @@ final class FakeNode implements AutoCloseable {
   /** So many of the next probes fail. */
   final Semaphore refusals = new Semaphore(0);
   private final AtomicReference<CompletableFuture<Void>> awake = new AtomicReference<>(CompletableFuture.completedFuture(null));
+  private final List<ByteString> transactionIds = new CopyOnWriteArrayList<>();
   private final Server server;
 
   FakeNode(String cluster, Queue<Asked> adds) throws IOException {
@@ -60,6 +64,16 @@ final class FakeNode implements AutoCloseable {
           @Override
           public void add(AddRequest request, StreamObserver<ConditionalResponse> answer) {
             adds.add(new Asked(FakeNode.this, request, answer));
+          }
+
+          @Override
+          public void transact(TransactRequest request, StreamObserver<TransactResponse> answer) {
+            if (transactionIds.contains(request.getRequestId())) {
+              reply(answer, TransactResponse.newBuilder().setApplied(true).build());
+            } else {
+              transactionIds.add(request.getRequestId());
+              answer.onError(Status.UNAVAILABLE.asRuntimeException());
+            }
           }
         })
         .build()

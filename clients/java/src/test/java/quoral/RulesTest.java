@@ -93,6 +93,9 @@ class RulesTest {
     assertThrows(IllegalArgumentException.class, () -> new Put("a", "1").ttl(Duration.ofNanos(999_999)));
     assertThrows(IllegalArgumentException.class, () -> new Put("a", "1").ifAbsent().ifStamp(1));
     assertThrows(IllegalArgumentException.class, () -> new Put("a", "1").keepTtl().item());
+    assertThrows(IllegalArgumentException.class, () -> new Transaction().with(new Get("a")));
+    assertThrows(IllegalArgumentException.class, () -> new Transaction().with(new Put("a", "1").w(1)));
+    assertThrows(IllegalArgumentException.class, () -> new ConditionCheck("a").ifAbsent().item());
     assertThrows(IllegalArgumentException.class, () -> new Get("\ud800"));
     assertThrows(IllegalArgumentException.class, () -> Client.builder("localhost"));
     assertThrows(IllegalArgumentException.class, () -> Client.builder("localhost:1").token("without-tls").build());

@@ -1,0 +1,21 @@
+package quoral;
+
+import io.grpc.Status;
+import java.util.List;
+
+/** A condition of a transaction did not hold, or a sum was out of bounds. The transaction has changed nothing, and never will. */
+public final class TransactionRefusedException extends QuoralException {
+  private static final long serialVersionUID = 1;
+
+  private final List<Integer> failed;
+
+  TransactionRefusedException(List<Integer> failed) {
+    super(Status.Code.FAILED_PRECONDITION, "not applied: the conditions of the actions " + failed + " do not hold", false, null);
+    this.failed = failed;
+  }
+
+  /** Returns the positions of the failed actions, counted from 0. Other conditions may have stayed unchecked. */
+  public List<Integer> failed() {
+    return failed;
+  }
+}
