@@ -143,8 +143,7 @@ def test_an_unknown_parameter_is_not_ignored(cluster, table):
     "method",
     [
         "execute_statement",
-        "transact_write_items",
-        "transact_get_items",
+        "execute_transaction",
         "create_backup",
         "update_continuous_backups",
         "export_table_to_point_in_time",

@@ -2,7 +2,7 @@
 //!
 //! `tests/process/fixtures/make` makes them with the program of a release, and says what is in them. The tests expect the
 //! answers that this program gave. `upgrades.rs` has the fixture of level 1. Levels 4 to 6 have none for the engines,
-//! because they change none of these bytes. [`users`], [`cas`], [`feed`], [`index`] and [`dynamodb`] have what they add.
+//! because they change none of these bytes. [`users`], [`cas`], [`feed`], [`index`], [`dynamodb`] and [`transactions`] have what they add.
 //!
 //! Why the age of a fixture does not matter:
 //! 1. A node remembers request ids for ten minutes from its start, whenever they were stored.
@@ -16,6 +16,7 @@ mod feed;
 mod formats;
 mod index;
 mod tables;
+mod transactions;
 mod users;
 
 use std::process::Command;
@@ -65,12 +66,13 @@ fn fixtures(kind: &str) -> impl Iterator<Item = Fixture> {
         "users" => &[4, 5, 6],
         "cas" => &[5, 6],
         "feed" => &[6],
-        "index" | "dynamodb" => &[],
+        "index" | "dynamodb" | "transactions" => &[],
         _ => &[3],
     };
     let each_from = match kind {
         "index" => 8,
         "dynamodb" => 12,
+        "transactions" => 13,
         _ => 7,
     };
     for level in older.iter().copied().chain(each_from..=ReleaseLevel::NEWEST.0) {

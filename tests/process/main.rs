@@ -80,6 +80,7 @@ mod stamps;
 mod starts;
 mod systemd;
 mod tombstones;
+mod transactions;
 mod upgrades;
 mod watch;
 mod workers;

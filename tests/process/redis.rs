@@ -3,6 +3,7 @@
 mod databases;
 mod limits;
 mod pipelines;
+mod transactions;
 mod types;
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -132,55 +133,6 @@ fn all_nodes_serve_the_same_keys_and_scripts_and_say_when_they_cannot() {
     cluster.nodes[1].kill();
     masters(&mut one, 1);
     one.expect("INCR n; INCR n; MSET a 1 b 2; PING", "-NOREPLICAS; -NOREPLICAS; -NOREPLICAS; +PONG");
-}
-
-#[test]
-fn several_keys_change_together_only_for_those_who_ask_for_it() {
-    let strict = start(1, "databases = [\"redis\", \"default\"]");
-    let mut client = Resp::to(&strict.nodes[0]);
-    client.expect("MSET a 1 b 2 a 3; MULTI; INCR a; INCR b; EXEC", "+OK; +OK; +QUEUED; +QUEUED; -CROSSSLOT");
-    client.expect("WATCH a; MULTI; INCR b; EXEC", "+OK; +OK; +QUEUED; -CROSSSLOT");
-    client.expect("WATCH a b; MULTI; INCR a; EXEC", "-CROSSSLOT; +OK; +QUEUED; -CROSSSLOT");
-    client.expect("RENAME a b; MSETNX a 4 b 5; MSET a 4 '' 5", "-CROSSSLOT; -ERR MSETNX is not; -ERR key");
-    let both = "EVAL \"redis.call('incr', KEYS[2]) redis.call('incr', KEYS[1])\" 2 a b";
-    client.expect(both, "-CROSSSLOT The script calls INCR on a second key");
-    let second = "EVAL \"return redis.call('incr', KEYS[2])\" 2 a b";
-    client.expect(&format!("MULTI; INCR a; {second}; EXEC"), "+OK; +QUEUED; +QUEUED; -CROSSSLOT");
-    for (commands, can_be_loose) in [
-        ("RENAME a b", true),
-        ("MULTI; GET a; GET b; EXEC", true),
-        ("WATCH a; MULTI; GET b; EXEC", false),
-        (both, false),
-    ] {
-        assert_eq!(client.ask(commands).contains("loose_transactions"), can_be_loose, "{commands}");
-    }
-    client.expect("COMMAND GETKEYS ZUNIONSTORE a 1 b WEIGHTS 2", "*2 a b");
-    client.expect("EVAL \"redis.call('incr', KEYS[1]) redis.call('incr', 'b')\" 1 a", "-CROSSSLOT");
-    assert_eq!(client.ask("MGET a b ''"), "*3 3 2 $-1");
-    client.expect(
-        "BLPOP a 0; SUNION a b; nope",
-        "-ERR BLPOP is not supported; -ERR SUNION is not supported; -ERR unknown",
-    );
-    client.expect(
-        "SELECT 2; SELECT 1; GET a; SET a 1",
-        "-ERR DB index; +OK; -ERR redis.databases; -ERR keyspace",
-    );
-
-    assert!(
-        strict.nodes[0].log_text().contains("redis.databases names \"default\", which is no `cas` keyspace")
-    );
-
-    let loose = start(1, "loose_transactions = true");
-    let mut client = Resp::to(&loose.nodes[0]);
-    let queued = "+OK; +QUEUED; +QUEUED; +QUEUED; +QUEUED";
-    assert_eq!(
-        client.ask("MULTI; MSET a 1 b 2; INCR a; INCR b; INCR a; EXEC"),
-        format!("{queued}; *4 +OK :2 :3 :3")
-    );
-    client.expect("HSET h f v; EXPIRE h 1000; RENAMENX h a; RENAME h a", ":1; :1; :0; +OK");
-    client.expect("HGET a f; EXISTS h; PERSIST a; RENAME h a", "v; :0; :1; -ERR no such key");
-    assert!(client.ask(&format!("MULTI; GET c; {second}; EXEC")).ends_with("*2 $-1 :4"));
-    client.expect("WATCH a; MULTI; DEL a; DEL b; EXEC", "+OK; +OK; +QUEUED; +QUEUED; -CROSSSLOT");
 }
 
 #[test]

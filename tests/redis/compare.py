@@ -37,7 +37,7 @@ FALSE_ALARMS = {b"LTRIM", b"EXPIREAT", b"PEXPIREAT", b"EXAT", b"PXAT"}
 REDIS_OPTIONS = [word for kind in ("hash", "set", "zset") for word in (f"--{kind}-max-listpack-value", "100000")]
 REDIS_OPTIONS += ["--locale-collate", "C"]
 #: `SCAN`, `KEYS` and `DBSIZE` ask each partition. With the usual number they would take half of the run.
-QUORAL_OPTIONS = ["--redis-loose-transactions", "--partitions", "16"]
+QUORAL_OPTIONS = ["--partitions", "16"]
 
 
 class Reply(NamedTuple):
@@ -191,14 +191,6 @@ class Pair:
             for name, reply in ((b"SADD", expected), (b"SREM", actual)):
                 self.redis.call([name, command[1], *(leaf.text for leaf in reply.leaves())])
 
-    def rename(self, command: Command) -> None:
-        """Quoral copies the time to live, so the expiry moves by the time that the copy takes. Both then get one."""
-        target = command[2]
-        self.pipeline([command, [b"PTTL", target]])
-        expiry = self.redis.call([b"PEXPIRETIME", target]).text
-        if int(expiry) > 0:
-            self.pipeline([[b"PEXPIREAT", target, expiry]])
-
     def scan(self, options: list[bytes]) -> None:
         found: list[set[Reply]] = []
         for connection in (self.redis, self.quoral):
@@ -221,7 +213,7 @@ class Pair:
             command = [b"COMMAND", b"INFO", name.encode()]
             expected, actual = (side.call(command).items[0].items for side in (self.redis, self.quoral))
             if expected and expected[3].text != b"0":
-                if name not in (*COMMANDS, "watch", "rename", "renamenx"):
+                if name not in (*COMMANDS, "watch"):
                     raise Difference(f"generator.py has no form for the command {name}")
                 self.require(expected[:2] + expected[3:6] == actual[:2] + actual[3:6], command, expected, actual)
 
@@ -233,16 +225,18 @@ def plain_commands(generator: Generator, most: int, only_key: bytes | None = Non
 
 
 def transaction(generator: Generator, pair: Pair, other: Pair) -> None:
-    """A transaction on one key, which another client may change after `WATCH`."""
+    """A transaction on one key or on several, which another client may change after `WATCH`."""
     key = generator.random.choice(ALL_KEYS)
+    only_key = key if generator.chance(0.5) else None
     if generator.chance(0.5):
-        pair.pipeline([[b"WATCH", key]])
-        for command in plain_commands(generator, 2, key):
+        more_keys = [] if only_key else generator.random.sample(ALL_KEYS, 3)
+        pair.pipeline([[b"WATCH", key, *more_keys]])
+        for command in plain_commands(generator, 2, only_key):
             if FALSE_ALARMS.isdisjoint(map(bytes.upper, command)):
                 other.pipeline([command])
         if generator.chance(0.1):
             pair.pipeline([[b"UNWATCH"]])
-    steps = plain_commands(generator, 8, key)
+    steps = plain_commands(generator, 8, only_key)
     if generator.chance(0.1):
         steps.append(generator.random.choice([[b"MULTI"], [b"WATCH", key], [b"UNWATCH"]]))
     ends = [[generator.word("EXEC" if generator.chance(0.9) else "DISCARD")]]
@@ -258,9 +252,6 @@ def play_round(generator: Generator, pairs: list[Pair]) -> None:
         if name_of(command) in RANDOM:
             pair.random_choice(command)
     transaction(generator, pair, other)
-    if generator.chance(0.3):
-        targets = [key for key in ALL_KEYS if key not in KEYS["lex"]]
-        pair.rename([pick([b"RENAME", b"RENAMENX"]), pick(ALL_KEYS), pick(targets)])
     if generator.chance(0.1):
         # Redis counts a key that has expired until a command looks at it.
         pair.pipeline([[b"EXISTS", *ALL_KEYS], [b"DBSIZE"], [b"KEYS", generator.word("pattern")]])
@@ -273,7 +264,7 @@ def play_round(generator: Generator, pairs: list[Pair]) -> None:
 
 
 def compare(redis_port: int, quoral_ports: list[int], seed: int, count: int) -> list[Command]:
-    """Sends at least `count` commands to empty servers, and returns them. Quoral needs loose transactions."""
+    """Sends at least `count` commands to empty servers, and returns them."""
     log: list[Command] = []
     pairs = [Pair(redis_port, port, protocol, log) for port in quoral_ports for protocol in (2, 3)]
     pairs[0].check_table()

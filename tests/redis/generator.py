@@ -25,11 +25,13 @@ SCAN = "cursor MATCH,pattern? COUNT,count??"
 #: The arguments after the key, for each kind of key. A word in lower case is drawn from `Generator.word`. Commas join
 #: words, `|` separates choices, each `?` halves the chance of a part, and `+` repeats it.
 #: A form with `/` has the key where `self` stands before that sign, and only the part after it is ever spoilt.
+#: `peer` is the same key or another one, mostly of the same kind.
 FORMS = {
     "any": {
         "type ttl pttl expiretime pexpiretime persist": "",
         "del unlink exists touch mget": "key?? key?? key???",
-        "copy": "self self / REPLACE?",
+        "copy": "self peer / REPLACE?",
+        "rename renamenx": "self peer /",
         "expire pexpire": f"duration {CONDITIONS}",
         "expireat pexpireat": f"time {CONDITIONS}",
     },
@@ -40,7 +42,7 @@ FORMS = {
         "setex psetex": "duration value",
         "setnx getset append": "value",
         "mset": "value key,value?? key,value??",
-        "msetnx": "self value self,value? /",
+        "msetnx": "self value peer,value? /",
         "lcs": "self self / LEN?? IDX? MINMATCHLEN,count? WITHMATCHLEN?",
         "getrange substr": "index index",
         "setrange": "count value",
@@ -62,10 +64,10 @@ FORMS = {
         "llen": "",
         "lpush rpush lpushx rpushx": "element+",
         "lpop rpop": "count?",
-        "lmove": "self self / LEFT|RIGHT LEFT|RIGHT",
-        "rpoplpush": "self self /",
-        "lmpop": "1,self|2,self,self|0,self / LEFT|RIGHT COUNT,count?",
-        "sort": f"self STORE,self? BY,NOSORT?? / {SORT}",
+        "lmove": "self peer / LEFT|RIGHT LEFT|RIGHT",
+        "rpoplpush": "self peer /",
+        "lmpop": "1,self|2,self,peer|0,self / LEFT|RIGHT COUNT,count?",
+        "sort": f"self STORE,peer? BY,NOSORT?? / {SORT}",
         "lindex": "index",
         "lset lrem": "index element",
         "linsert": "BEFORE|AFTER element element",
@@ -77,10 +79,10 @@ FORMS = {
         "sadd srem smismember": "member+",
         "sismember": "member",
         "spop srandmember": "count?",
-        "smove": "self self / member",
-        "sunion sinter sdiff": "self self? /",
-        "sunionstore sinterstore sdiffstore": "self self self? /",
-        "sintercard": "1,self|2,self,self|0,self / LIMIT,count?",
+        "smove": "self peer / member",
+        "sunion sinter sdiff": "self peer? peer?? /",
+        "sunionstore sinterstore sdiffstore": "self peer peer? /",
+        "sintercard": "1,self|2,self,peer|0,self / LIMIT,count?",
         "sort_ro": f"self / {SORT}",
         "sscan": SCAN,
     },
@@ -100,11 +102,11 @@ FORMS = {
         "zcount zremrangebyscore": "bound bound",
         "zlexcount zremrangebylex": "name name",
         "zremrangebyrank": "index index",
-        "zmpop": "1,self|2,self,self / MIN|MAX COUNT,count?",
-        "zrangestore": f"self self / index,index|bound,bound,BYSCORE|name,name,BYLEX REV? {LIMIT} WITHSCORES???",
-        "zunion zinter zdiff": f"1,self|2,self,self|0,self / {WEIGHTED}",
-        "zunionstore zinterstore zdiffstore": f"self 1,self|2,self,self / {WEIGHTED}??",
-        "zintercard": "1,self|2,self,self / LIMIT,count?",
+        "zmpop": "1,self|2,self,peer / MIN|MAX COUNT,count?",
+        "zrangestore": f"self peer / index,index|bound,bound,BYSCORE|name,name,BYLEX REV? {LIMIT} WITHSCORES???",
+        "zunion zinter zdiff": f"1,self|2,self,peer|3,self,peer,peer|0,self / {WEIGHTED}",
+        "zunionstore zinterstore zdiffstore": f"self 1,peer|2,peer,peer / {WEIGHTED}??",
+        "zintercard": "1,self|2,self,peer / LIMIT,count?",
         "zscan": SCAN,
     },
     "none": {"ping": "value?", "echo": "value"},
@@ -143,6 +145,8 @@ class Generator:
         self.random = random.Random(seed)
         #: The key of the command that is being made.
         self.key = b""
+        #: The other keys that it may name.
+        self.peers = [b""]
 
     def chance(self, probability: float) -> bool:
         return self.random.random() < probability
@@ -154,6 +158,7 @@ class Generator:
             return pick([kind, kind.lower(), kind.title()]).encode()
         word = {
             "self": lambda: self.key,
+            "peer": lambda: pick(self.peers),
             "key": lambda: pick(ALL_KEYS if self.chance(0.2) else KEYS["string"]),
             "value": lambda: self.word(pick(["integer", "integer", "float", "member", "odd"])),
             "odd": lambda: pick([*ODD, self.random.randbytes(between(1, 300))]),
@@ -192,6 +197,10 @@ class Generator:
             if only_key and key not in own_keys and self.chance(0.96):
                 continue
             self.key = key
+            if only_key or key in KEYS["lex"]:
+                self.peers = [key]
+            else:
+                self.peers = [peer for peer in (own_keys if self.chance(0.8) else ALL_KEYS) if peer not in KEYS["lex"]]
             head, _, tail = form.rpartition("/")
             args = self.arguments(tail)
             if self.chance(0.12) and (tail or not head):
@@ -212,7 +221,7 @@ def is_comparable(name: str, command: Command, allowed_keys: list[bytes]) -> boo
         return command[1] in KEYS["lex"]
     if name.startswith("sort"):
         # The order of a set without sorting is open, and a pattern with a star reads other keys.
-        words = [word.upper() for word in command[2:] if word != command[1]]
+        words = [word.upper() for word in command[2:] if word not in ALL_KEYS]
         return not any(b"*" in word for word in words) and (b"BY" not in words or command[1] in KEYS["list"])
     if name in ("zunionstore", "zinterstore") and command[1] in KEYS["lex"]:
         return b"WEIGHTS" not in map(bytes.upper, command)

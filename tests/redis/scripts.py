@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Sends the same Lua scripts to Quoral and to the `redis-server` of the PATH, and compares the replies.
 
-Each script has one key, which is empty at first. The unit tests in src/lua cover the sandbox and the limits.
+The keys of each script are empty at first. The unit tests in src/lua cover the sandbox and the limits.
 """
 
 from __future__ import annotations
@@ -142,9 +142,22 @@ call('msetnx', K, 'a') return {call('msetnx', K, 'b'), call('rename', K, K), cal
 call('rpush', K, 2, 1, 3) return {call('lmove', K, K, 'left', 'right'), call('sort', K, 'desc'), call('lmpop', 1, K,
   'left')}
 """
+#: These have a second key, `L`, and a third that is empty text.
+ON_TWO_KEYS = r"""
+return {call('incr', K), call('incrby', L, 5), call('mget', K, L, KEYS[3]), call('exists', K, L, K)}
+call('set', L, 1, 'pxat', 4102444800123) return {call('rename', L, K), call('pexpiretime', K)}
+call('hset', K, 'a', 1) call('copy', K, L) call('hset', K, 'b', 2) return {call('hgetall', K), call('hgetall', L)}
+return {call('msetnx', K, 1, L, 2), call('msetnx', K, 3, L, 4), call('renamenx', K, L), call('copy', K, L)}
+call('rpush', K, 1, 2) return {call('rpoplpush', K, L), call('lmove', K, L, 'left', 'right'), call('lrange', L, 0, -1)}
+call('sadd', K, 1, 2) return {call('smove', K, L, 1), call('sunion', K, L), call('zunion', 2, K, L, 'weights', 1, 2)}
+call('rpush', K, 1) call('set', L, 'kept') return call('rpoplpush', K, L)
+call('set', K, 1) return {call('del', K, L), call('publish', L, 0), redis.pcall('publish', L)}
+call('incr', K) return {pcall(call, 'incr', L)}
+return {call('get', K), call('get', L)}
+"""
 #: `try` lists the results of a call, or its error without the name of the function.
 #: `each` tries a function on each item.
-PREFIX = b"""local K, call = KEYS[1], redis.call
+PREFIX = b"""local K, L, call = KEYS[1], KEYS[2], redis.call
 local function tried(is_ok, ...) return is_ok and {...} or (...):gsub("to '.-'", ''):gsub('^user_script:%d+: ', '') end
 local function try(...) return (tried(pcall(...))) end
 local function each(f, items) for i, item in ipairs(items) do items[i] = try(f, item) end return items end
@@ -166,6 +179,9 @@ def cases() -> list[list[list[bytes]]]:
     lines = SCRIPTS.replace("\n  ", " ").encode().strip().splitlines()
     found = [[[b"EVAL", PREFIX + line, *KEY, b"a", b"\0\xff"]] for line in lines]
     for name in (b"EVAL", b"EVAL_RO"):
+        for line in ON_TWO_KEYS.encode().strip().splitlines():
+            found.append([[name, PREFIX + line, b"3", b"key", b"second", b""]])
+        found.append([[name, b"return redis.call('publish', 'channel', 'text')", b"0"]])
         for first in (b"", *FIRST_LINES):
             found.append([[name, first + b"\n" + script, *KEY] for script in (WRITE, READ)])
     found += [
@@ -192,6 +208,15 @@ def cases() -> list[list[list[bytes]]]:
             [b"EXEC"],
         ],
         [[b"MULTI"], [b"RENAME", b"key", b"key"], [b"SET", b"key", b"1"], [b"RENAMENX", b"key", b"key"], [b"EXEC"]],
+        [
+            [b"WATCH", b"key", b"unused"],
+            [b"MULTI"],
+            [b"INCR", b"key"],
+            [b"EVAL", CHOOSE, b"2", b"key", b"second", b"2"],
+            [b"EVALSHA", sha(b"unknown"), b"1", b"second"],
+            [b"MSET", b"key", b"1", b"second"],
+            [b"EXEC"],
+        ],
         [[b"SCRIPT", b"LOAD", b"return ("], [b"SCRIPT", b"EXISTS", sha(b"return (")]],
         [
             # Once at each node, because the others keep what they have cached (docs/redis.md).
@@ -217,10 +242,10 @@ def cases() -> list[list[list[bytes]]]:
 
 
 def replies(connections: list[Connection], case: list[list[bytes]]) -> list[Reply]:
-    """The reply to each command, and then what the key holds."""
-    connections[0].call([b"DEL", b"key"])
+    """The reply to each command, and then what the keys hold."""
+    connections[0].call([b"DEL", b"key", b"second"])
     step = 0 if [b"MULTI"] in case else 1
-    commands = [*case, [b"TYPE", b"key"], [b"GET", b"key"]]
+    commands = [*case, [b"TYPE", b"key"], [b"GET", b"key"], [b"GET", b"second"]]
     return [connections[step * index % len(connections)].call(command) for index, command in enumerate(commands)]
 
 
@@ -231,7 +256,7 @@ def check_stopped_scripts(nodes: list[Connection]) -> None:
         (b"local s = 'x' while true do s = s .. s end", b"ERR The script exceeded"),
         (b"pcall(redis.call, 'get', 'other')", b"CROSSSLOT"),
     ]:
-        answer, kind, _ = replies(nodes, [[b"EVAL", b"redis.call('incr', KEYS[1]) " + ending, *KEY]])
+        answer, kind, *_ = replies(nodes, [[b"EVAL", b"redis.call('incr', KEYS[1]) " + ending, *KEY]])
         assert answer.text.startswith(expected) and kind == Reply("+", b"none"), (ending, answer, kind)
 
 

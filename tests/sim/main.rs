@@ -49,6 +49,7 @@ mod sites;
 mod story;
 mod swarm;
 mod too_new;
+mod transactions;
 mod transfers;
 mod upgrades;
 mod upkeep;

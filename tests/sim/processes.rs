@@ -31,6 +31,16 @@ pub fn is_apart() -> bool {
 /// Runs the test `test` of this program once for each value, in a process of its own which has the value in the environment
 /// variable `variable`. As many run at a time as the machine has cores. Returns the values with which the test failed.
 pub fn run_each(test: &str, variable: &str, values: Vec<String>) -> Vec<String> {
+    run_each_with(test, variable, values, |_| {})
+}
+
+/// Like [`run_each`], and calls `on_line` with each line that a process prints.
+pub fn run_each_with(
+    test: &str,
+    variable: &str,
+    values: Vec<String>,
+    on_line: impl Fn(&str) + Sync,
+) -> Vec<String> {
     let waiting = Mutex::new(values);
     let failed = Mutex::new(Vec::new());
     let work = || {
@@ -46,6 +56,7 @@ pub fn run_each(test: &str, variable: &str, values: Vec<String>) -> Vec<String> 
             // A run of many seeds shows each one when it has ended.
             for line in BufReader::new(child.stdout.take().expect("a pipe")).lines().map_while(Result::ok) {
                 has_passed |= line.contains("1 passed");
+                on_line(&line);
                 println!("{line}");
             }
             // With a wrong name of the test, the process would run nothing and succeed.

@@ -3,6 +3,7 @@
 mod connections;
 mod failures;
 mod keys;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};

@@ -198,6 +198,10 @@ impl Observer {
         self.exit("del, the condition fails", "del taken --if-value other --keyspace shop");
         self.exit("add, out of bounds", "add nothing --max 0 --keyspace shop");
         self.exit("touch, not found", "touch nothing --keyspace shop");
+        self.json("transact", "'add sum' --keyspace shop");
+        self.json("transact", "'get sum' --keyspace shop");
+        self.exit("transact, a condition fails", "transact 'check sum --if-absent' --keyspace shop");
+        self.exit("transact, a key is absent", "transact 'get nothing' --keyspace shop");
         self.error("add, no number", "add taken --keyspace shop");
         self.error("put, a condition in an lww keyspace", "put key value --if-absent");
         let lock = format!("lock taken --wait 0 --keyspace shop {} -- true", self.target);

@@ -31,6 +31,15 @@ fn redis_clients_have_the_rights_of_their_tokens() {
     part.expect("EVAL 'return 1' 0; EVAL_RO 'return 1' 1 a1; SCAN 0", "-NOPERM; -NOPERM; -NOPERM");
     secured.admin("user grant part --scripts");
     part.expect(&format!("{script} a1; {script} b; SCRIPT LOAD 'return 1'"), ":3; -NOPERM; e0e1f9fa");
+    part.expect("RENAME a1 b; COPY b a2; COPY a1 a2", "-NOPERM; -NOPERM; :1");
+    part.expect("EVAL \"return redis.call('incr', KEYS[2])\" 2 b a2", ":4");
+    let copy = "EVAL \"return redis.call('incrby', KEYS[2], redis.call('get', KEYS[1]))\" 2";
+    let mut copier = user("copier", "--read redis --write redis:a");
+    copier.expect(&format!("{copy} b a3"), "-NOPERM");
+    secured.admin("user grant copier --scripts");
+    copier.expect(&format!("{copy} b a3; {copy} a3 b"), ":1; -NOPERM");
+    part.expect(&format!("{copy} b a3"), "-NOPERM");
+    reader.expect("RENAME a1 b; SUNION c d", "-NOPERM; *0");
     secured.audited(&["\"part\"", "\"hsetnx\"", "\"scripts\""]);
     secured.audited(&["\"part\"", "\"incr\"", "\"a1\""]);
 

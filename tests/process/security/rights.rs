@@ -193,3 +193,42 @@ async fn a_write_that_tells_what_is_there_needs_both_rights() {
     assert!(kv.add(add("rw", 1)).await.expect("both rights").into_inner().applied);
     kv.put(proto::PutRequest { keyspace: "cas".into(), ..put("w", "1") }).await.expect("it tells nothing");
 }
+
+#[tokio::test]
+async fn a_transaction_that_lacks_a_right_for_one_key_changes_nothing() {
+    use proto::transact_action::Kind;
+    let secured = Secured::made(1).start_with("");
+    secured.admin("keyspace create shop --conflicts cas");
+    let token = secured.token("add clerk --read shop:own --write shop:own --read shop:r --write shop:w");
+    let mut kv = KvClient::new(secured.user(&token).channel(secured.node().client));
+    let action = |key: &'static str, kind: &Kind, has_condition: bool| {
+        let absent = proto::Precondition { kind: Some(proto::precondition::Kind::Absent(true)) };
+        let condition = has_condition.then_some(absent);
+        proto::TransactAction { key: key.into(), kind: Some(kind.clone()), condition, ..Default::default() }
+    };
+    let add = Kind::Add(proto::TransactAdd { amount: 1, ..Default::default() });
+    let delete = Kind::Delete(proto::TransactDelete {});
+    let check = Kind::Check(proto::TransactCheck {});
+    for (second, missing_right) in [
+        (action("r", &delete, false), Some("`write`")),
+        (action("w", &delete, true), Some("`read`")),
+        (action("w", &add, false), Some("`read`")),
+        (action("w", &check, true), Some("`read`")),
+        (action("r", &check, true), None),
+        (action("w", &delete, false), None),
+    ] {
+        let actions = vec![action("own", &add, false), second];
+        let answer = kv
+            .transact(proto::TransactRequest { keyspace: "shop".into(), actions, ..Default::default() })
+            .await;
+        match missing_right {
+            Some(right) => assert_refused(&answer.expect_err(right), Code::PermissionDenied, &[right]),
+            None => assert!(answer.expect("allowed").into_inner().applied),
+        }
+    }
+    assert_eq!(secured.admin("get own --keyspace shop"), "2");
+    let keys = ["own", "w"].map(|key| proto::TransactKey { key: key.into(), ..Default::default() }).into();
+    let read =
+        kv.transact_get(proto::TransactGetRequest { keyspace: "shop".into(), keys, timeout_ms: 0 }).await;
+    assert_refused(&read.expect_err("one key is not readable"), Code::PermissionDenied, &["`read`"]);
+}

@@ -20,8 +20,8 @@ const ROWS: [(&str, &[&str]); 21] = [
         "routing",
         &["Cluster/Status", "Cluster/Layout", "Cluster/ListKeyspaces", "Cluster/Identify", "Users/WhoAmI"],
     ),
-    ("get, scan", &["Kv/Get", "Kv/Scan", "Feed/Watch", "Indexes/Query", "Cluster/Explain"]),
-    ("put, delete", &["Kv/Put", "Kv/Delete"]),
+    ("get, scan", &["Kv/Get", "Kv/TransactGet", "Kv/Scan", "Feed/Watch", "Indexes/Query", "Cluster/Explain"]),
+    ("put, delete", &["Kv/Put", "Kv/Delete", "Kv/Transact"]),
     ("all of `status`", &["Cluster/Hints", "Cluster/Workers", "Cluster/Top", "Cluster/Plan"]),
     (
         "change keyspaces",
@@ -84,6 +84,13 @@ async fn is_answered(dialer: &Dialer, to: SocketAddr, command: &str) -> bool {
     errors.is_empty() && !replies.is_empty()
 }
 
+/// A delete in a `cas` keyspace. `TransactGet` has its keys in the same fields.
+fn transaction() -> proto::TransactRequest {
+    let kind = Some(proto::transact_action::Kind::Delete(proto::TransactDelete {}));
+    let actions = vec![proto::TransactAction { key: "t".into(), kind, ..Default::default() }];
+    proto::TransactRequest { keyspace: "redis".into(), actions, ..Default::default() }
+}
+
 async fn is_allowed(secured: &Secured, dialer: &Dialer, port: &str, call: &str) -> bool {
     let node = secured.node();
     let path = if call.starts_with('/') { call.to_owned() } else { format!("/quoral.v1.{call}") };
@@ -115,6 +122,7 @@ async fn is_allowed(secured: &Secured, dialer: &Dialer, port: &str, call: &str) 
             let put = Some(proto::PutRequest { key: "k".into(), ..Default::default() });
             dialer.call(node.client, &path, &proto::PutTypedRequest { put, r#type: "string".into() }).await
         }
+        (_, "Kv/Transact" | "Kv/TransactGet") => dialer.call(node.client, &path, &transaction()).await,
         // These have the key in the same field.
         (
             _,

@@ -4,6 +4,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
+import org.redisson.Redisson;
+import org.redisson.config.Config;
 import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
 import org.springframework.data.redis.core.RedisTemplate;
 import org.springframework.session.Session;
@@ -17,7 +19,7 @@ import redis.clients.jedis.RedisProtocol;
 import redis.clients.jedis.UnifiedJedis;
 import redis.clients.jedis.exceptions.JedisException;
 
-/** Jedis, and Spring Session with Lettuce. main.py describes the environment. */
+/** Jedis, Redisson's lock, and Spring Session with Lettuce. main.py describes the environment. */
 public final class Programs {
   private Programs() {}
 
@@ -55,6 +57,23 @@ public final class Programs {
     expect(null, repository.findById(newId));
   }
 
+  private static void lock() {
+    var config = new Config();
+    config.useSingleServer().setAddress("redis://" + address("PORT"));
+    var redisson = Redisson.create(config);
+    try {
+      var lock = redisson.getLock("job");
+      lock.lock();
+      expect(true, lock.tryLock());
+      lock.unlock();
+      expect(true, lock.isLocked());
+      lock.unlock();
+      expect(false, lock.isLocked());
+    } finally {
+      redisson.shutdown();
+    }
+  }
+
   private static void killNode(UnifiedJedis cluster, String pid) throws InterruptedException {
     expect(true, ProcessHandle.of(Long.parseLong(pid)).orElseThrow().destroyForcibly());
     // main.py ends a program that tries for too long.
@@ -70,13 +89,14 @@ public final class Programs {
   }
 
   public static void main(String[] args) throws InterruptedException {
-    var factory = new LettuceConnectionFactory(address("LOOSE_PORT").getHost(), address("LOOSE_PORT").getPort());
+    var factory = new LettuceConnectionFactory(address("PORT").getHost(), address("PORT").getPort());
     factory.start();
     var template = new RedisTemplate<String, Object>();
     template.setConnectionFactory(factory);
     template.afterPropertiesSet();
     sessions(new RedisSessionRepository(template));
     factory.destroy();
+    lock();
 
     for (var protocol : List.of(RedisProtocol.RESP2, RedisProtocol.RESP3)) {
       var config = DefaultJedisClientConfig.builder().protocol(protocol).build();

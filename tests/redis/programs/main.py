@@ -1,7 +1,7 @@
 """Starts the servers for one NAME of `run`, and runs its program.
 
-A program finds the servers in its environment: PORT, CLUSTER_PORT for cluster clients, and LOOSE_PORT for what needs
-`redis.loose_transactions`. With NODE_PID it kills the node behind CLUSTER_PORT, and its cluster client must go on.
+A program finds the servers in its environment: PORT, and CLUSTER_PORT for cluster clients. With NODE_PID it kills the
+node behind CLUSTER_PORT, and its cluster client must go on.
 """
 
 import contextlib
@@ -68,11 +68,11 @@ def moving_in(quoral: str, check: Callable[[int, int], None]) -> None:
 
 def programs(quoral: str, name: str) -> None:
     with servers.redis() as port, redis_cluster() as cluster_port:
-        run(name, PORT=port, CLUSTER_PORT=cluster_port, LOOSE_PORT=port)
+        run(name, PORT=port, CLUSTER_PORT=cluster_port)
     print("and against Quoral", flush=True)
-    with servers.quoral(quoral) as cluster, servers.quoral(quoral, "--redis-loose-transactions") as loose:
+    with servers.quoral(quoral) as cluster:
         pid = int((cluster.folder / "n2/pid").read_text())
-        run(name, PORT=cluster.ports[0], CLUSTER_PORT=cluster.ports[1], LOOSE_PORT=loose.ports[0], NODE_PID=pid)
+        run(name, PORT=cluster.ports[0], CLUSTER_PORT=cluster.ports[1], NODE_PID=pid)
 
 
 def main(quoral: str, name: str) -> None:

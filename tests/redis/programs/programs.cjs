@@ -1,7 +1,8 @@
-// ioredis, Redlock, rate-limiter-flexible, and express-session with connect-redis. main.py describes the environment.
+// ioredis, Redlock, rate-limiter-flexible, Keyv, and express-session with connect-redis. main.py describes the environment.
 const assert = require("node:assert/strict");
 const { once } = require("node:events");
 const { setTimeout: sleep } = require("node:timers/promises");
+const { createKeyv } = require("@keyv/redis");
 const { RedisStore } = require("connect-redis");
 const express = require("express");
 const session = require("express-session");
@@ -50,6 +51,14 @@ async function sessions() {
   assert.equal(await visit(), 1);
 }
 
+async function cache() {
+  const keyv = createKeyv(`redis://${host}:${PORT}`);
+  await keyv.setMany([{ key: "tea", value: 1 }, { key: "milk", value: [2], ttl: 600_000 }]);
+  assert.deepEqual(await keyv.getMany(["tea", "milk"]), [1, [2]]);
+  await keyv.deleteMany(["tea", "sugar"]);
+  assert.deepEqual(await keyv.hasMany(["tea", "milk"]), [false, true]);
+}
+
 async function main() {
   let cluster;
   for (const protocol of [2, 3]) {
@@ -60,6 +69,7 @@ async function main() {
     await lockAndLimit(client, `user${protocol}`);
   }
   await sessions();
+  await cache();
   if (NODE_PID) {
     process.kill(NODE_PID, "SIGKILL");
     const writes = () => Promise.all(Array.from({ length: 20 }, (_, number) => cluster.set(`after:${number}`, 1)));

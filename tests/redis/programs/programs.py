@@ -1,4 +1,4 @@
-"""redis-py with its lock, Django, Flask-Session and limits. main.py describes the environment."""
+"""redis-py with its lock, Django, django-redis, Flask-Session and limits. main.py describes the environment."""
 
 import contextlib
 import os
@@ -11,10 +11,10 @@ import flask_session
 import limits
 import redis
 from django.contrib.sessions.backends.cache import SessionStore
-from django.core.cache import caches
+from django.core.cache import BaseCache, caches
 from move import wait_until
 
-URL, CLUSTER_URL, LOOSE_URL = (f"redis://127.0.0.1:{os.environ[f'{kind}PORT']}" for kind in ("", "CLUSTER_", "LOOSE_"))
+URL, CLUSTER_URL = (f"redis://127.0.0.1:{os.environ[f'{kind}PORT']}" for kind in ("", "CLUSTER_"))
 
 
 def commands(client: redis.Redis | redis.RedisCluster, key: str) -> None:
@@ -45,8 +45,8 @@ def lock(client: redis.Redis) -> None:
 
 
 def django_sessions_and_cache() -> None:
-    backend = {"BACKEND": "django.core.cache.backends.redis.RedisCache"}
-    locations = {"default": backend | {"LOCATION": URL}, "loose": backend | {"LOCATION": LOOSE_URL}}
+    backends = {"default": "django.core.cache.backends.redis.RedisCache", "other": "django_redis.cache.RedisCache"}
+    locations = {name: {"BACKEND": backend, "LOCATION": URL} for name, backend in backends.items()}
     django.conf.settings.configure(SECRET_KEY="test", CACHES=locations)
     session = SessionStore()
     session["cart"] = ["tea"]
@@ -54,12 +54,18 @@ def django_sessions_and_cache() -> None:
     old_key = session.session_key
     session.cycle_key()
     assert SessionStore(session.session_key)["cart"] == ["tea"] and not session.exists(old_key)
-    cache = caches["loose"]
+    for name in backends:
+        django_cache(caches[name])
+
+
+def django_cache(cache: BaseCache) -> None:
     cache.set_many({"a": 1, "b": [2]}, timeout=600)
     assert not cache.add("a", 5) and cache.incr("a") == 2 and cache.touch("b", None)
     assert cache.get_many(["a", "b", "c"]) == {"a": 2, "b": [2]}
     cache.delete_many(["a", "c"])
-    assert not cache.has_key("a") and cache.clear() and cache.get("b") is None
+    assert not cache.has_key("a")
+    cache.clear()
+    assert cache.get("b") is None
 
 
 def flask_sessions(client: redis.Redis) -> None:

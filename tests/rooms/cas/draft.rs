@@ -59,6 +59,9 @@ impl Reference {
         match &write.mutation {
             Mutation::Put(value) | Mutation::Update(value) => self.set(now, Some(value.to_vec()), expires_at),
             Mutation::Delete => self.set(now, None, None),
+            Mutation::Check | Mutation::Get | Mutation::PutUntil(..) => {
+                unreachable!("this model has no transactions")
+            }
             Mutation::PutTyped(..) | Mutation::Redis(_) | Mutation::Item(_) => {
                 unreachable!("this model has only plain bytes")
             }

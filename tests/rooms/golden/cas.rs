@@ -3,7 +3,7 @@
 //! A ballot `1.5.0` is an epoch, a number and a sequel. A version `1.5.0:7` is a vote for the value 7, whose stamp is the ballot's
 //! number. `:copy` or `:expires=100` may follow. `none` is a missing record, and `sent` the last version that the coordinator sent.
 //! A write is `add 1 id=3`, `set 7 id=3` or `redis incr,k id=3`, perhaps with `if=absent`, `if=5`, `repeat` or `untimed`.
-//! The id is also its time.
+//! The id is also its time. With `hold=1` the write is a hold of attempt 1, which `apply hold=1` or `drop hold=1` releases.
 
 use quoral::quorum::cas::messages::{CommandId, Effect, Event, Plan, Poll, Response};
 use quoral::quorum::cas::proposer::Proposer;
@@ -13,9 +13,10 @@ use quoral::types::ids::{MapVersion, Nonce, RequestId};
 use quoral::types::time::ClockReading;
 use quoral::version::cas::command::{Addition, CasWrite, Command, CommandResult, Mutation, Precondition};
 use quoral::version::cas::draft::{Draft, Moment};
+use quoral::version::cas::holder::{AttemptId, Holder, Release, Token};
 use quoral::version::cas::program::{Framing, Program, Step};
 use quoral::version::cas::program_reply::ProgramReply;
-use quoral::version::cas::receipts::{Attempt, Outcome, Receipts};
+use quoral::version::cas::receipts::{Attempt, Obstacle, Outcome, Receipts};
 use quoral::version::cas::version::{BallotNumber, CasBallot, CasVersion, Register};
 
 use super::*;
@@ -54,7 +55,13 @@ pub fn version(text: &str) -> Option<Arc<CasVersion>> {
 }
 
 fn command(words: &[&str]) -> Command {
+    let holder =
+        number(words, "hold").map(|attempt| Holder { token: Token([0; 16]), attempt: AttemptId(attempt) });
     let mutation = match *words {
+        [verb @ ("apply" | "drop"), ..] => {
+            return Command::Release(Release { holder: holder.expect("hold="), applies: verb == "apply" });
+        }
+        ["check", ..] => Mutation::Check,
         ["get", ..] => return Command::Read,
         ["set", value, ..] => Mutation::Put(value.to_owned().into()),
         ["add", amount, ..] => {
@@ -74,7 +81,11 @@ fn command(words: &[&str]) -> Command {
     let id = number(words, "id").expect("a write has an id");
     let id_time = (!words.contains(&"untimed")).then_some(WallMs(id));
     let attempt = Attempt { id: RequestId(id.into()), id_time, is_first: !words.contains(&"repeat") };
-    Command::Write(CasWrite { mutation, condition, ttl_ms: None, attempt })
+    let write = CasWrite { mutation, condition, ttl_ms: number(words, "ttl"), attempt };
+    match holder {
+        Some(holder) => Command::Hold { write, holder, waits: true },
+        None => Command::Write(write),
+    }
 }
 
 fn moment(now: Mono, words: &[&str]) -> Moment {
@@ -87,7 +98,8 @@ fn show_ballot(ballot: CasBallot) -> String {
 }
 
 fn show_value(register: &Register) -> String {
-    register.value().map_or("tombstone".into(), |value| value.escape_ascii().to_string())
+    let hold = register.holder().map_or(String::new(), |holder| format!(":hold={}", holder.attempt.0));
+    register.value().map_or("tombstone".into(), |value| value.escape_ascii().to_string()) + &hold
 }
 
 pub fn show_version(version: &CasVersion) -> String {
@@ -114,6 +126,7 @@ fn show_result(result: &CommandResult) -> String {
             None => "applied, reply lost".into(),
         },
         Ok(other) => format!("{other:?}"),
+        Err(Obstacle::Held(holder)) => format!("held by {}", holder.attempt.0),
         Err(obstacle) => format!("refused {obstacle:?}"),
     }
 }

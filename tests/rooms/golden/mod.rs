@@ -23,6 +23,7 @@ mod range;
 mod rebalance;
 mod replay;
 mod sites;
+mod transaction;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -144,7 +145,7 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 31] = [
+const MACHINES: [(&str, Begin); 33] = [
     ("put", quorum::put),
     ("consent", consent::consent),
     ("write", write::write),
@@ -172,6 +173,8 @@ const MACHINES: [(&str, Begin); 31] = [
     ("acceptor", acceptor::acceptor),
     ("cas-get", cas::get),
     ("receipts", cas::receipts),
+    ("runner", transaction::runner),
+    ("finisher", transaction::finisher),
     ("feed", feed::feed),
     ("lookup", feed::lookup),
     ("mirror", sites::mirror),
@@ -217,7 +220,7 @@ fn every_machine_does_what_its_scripts_say() {
     let entries = entries.chain(folder("src/replica/scripts")).chain(folder("src/rebalance/scripts"));
     let entries = entries.chain(folder("src/ring/transition/scripts")).chain(folder("src/ring/scripts"));
     let entries = entries.chain(folder("src/security/scripts")).chain(folder("src/quorum/cas/scripts"));
-    let entries = entries.chain(folder("src/feed/scripts"));
+    let entries = entries.chain(folder("src/feed/scripts")).chain(folder("src/quorum/transaction/scripts"));
     let mut scripts: Vec<PathBuf> = entries.map(|e| e.expect("an entry").path()).collect();
     scripts.sort();
     assert!(scripts.len() >= 124, "some scripts are missing");

@@ -21,6 +21,7 @@ mod replay;
 mod shared;
 mod siblings;
 mod sites;
+mod transaction;
 
 use std::collections::HashSet;
 use std::fmt::Debug;

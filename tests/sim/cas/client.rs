@@ -153,7 +153,7 @@ impl Client {
         Box::pin(outcome).await.map_or_else(|error| error, answer_of)
     }
 
-    async fn call<T>(
+    pub async fn call<T>(
         &self,
         node: usize,
         call: impl AsyncFnOnce(KvClient<Channel>) -> Result<T, Status>,

@@ -39,7 +39,7 @@ pub struct State {
     /// The operation and the key of each request, in the order of arrival.
     pub log: Vec<(String, Bytes)>,
     pub last_put: Option<PutRequest>,
-    /// The request ids of all puts, in the order of arrival.
+    /// The request ids of all puts and transactions, in the order of arrival.
     pub put_ids: Vec<Bytes>,
     pub last_delete: Option<DeleteRequest>,
     pub last_get: Option<GetRequest>,
@@ -258,50 +258,48 @@ impl Kv for Fake {
         })
     }
 
-    async fn put_if(
-        &self,
-        _: Request<quoral_proto::PutIfRequest>,
-    ) -> Result<Response<quoral_proto::ConditionalResponse>, Status> {
+    async fn put_if(&self, _: Request<PutIfRequest>) -> Result<Response<ConditionalResponse>, Status> {
         Err(Status::unimplemented(""))
     }
 
-    async fn delete_if(
-        &self,
-        _: Request<quoral_proto::DeleteIfRequest>,
-    ) -> Result<Response<quoral_proto::ConditionalResponse>, Status> {
+    async fn delete_if(&self, _: Request<DeleteIfRequest>) -> Result<Response<ConditionalResponse>, Status> {
         Err(Status::unimplemented(""))
     }
 
     /// A first attempt is out of bounds, and says so when its hedge has come. The hedge is applied, but only later repeats hear that.
-    async fn add(
-        &self,
-        request: Request<quoral_proto::AddRequest>,
-    ) -> Result<Response<quoral_proto::ConditionalResponse>, Status> {
+    async fn add(&self, request: Request<AddRequest>) -> Result<Response<ConditionalResponse>, Status> {
         let repeats = lock(&self.0).repeated_adds.clone();
         let applied = !request.get_ref().first_attempt;
         repeats.send_modify(|count| *count += u32::from(applied));
         repeats.subscribe().wait_for(|count| *count > u32::from(applied)).await.expect("the sender lives");
-        Ok(Response::new(quoral_proto::ConditionalResponse { applied, ..Default::default() }))
+        Ok(Response::new(ConditionalResponse { applied, ..Default::default() }))
     }
 
-    async fn put_typed(
-        &self,
-        _: Request<quoral_proto::PutTypedRequest>,
-    ) -> Result<Response<quoral_proto::ConditionalResponse>, Status> {
+    async fn put_typed(&self, _: Request<PutTypedRequest>) -> Result<Response<ConditionalResponse>, Status> {
         Err(Status::unimplemented(""))
     }
 
-    async fn get_and_touch(
+    async fn transact(
         &self,
-        _: Request<quoral_proto::TouchRequest>,
-    ) -> Result<Response<quoral_proto::ConditionalResponse>, Status> {
+        request: Request<TransactRequest>,
+    ) -> Result<Response<TransactResponse>, Status> {
+        let mut state = lock(&self.0);
+        state.put_ids.push(request.into_inner().request_id);
+        finish(state.fault("transact", &Bytes::new()), || Ok(TransactResponse::default()))
+    }
+
+    async fn transact_get(
+        &self,
+        _: Request<TransactGetRequest>,
+    ) -> Result<Response<TransactGetResponse>, Status> {
         Err(Status::unimplemented(""))
     }
 
-    async fn touch(
-        &self,
-        _: Request<quoral_proto::TouchRequest>,
-    ) -> Result<Response<quoral_proto::ConditionalResponse>, Status> {
+    async fn get_and_touch(&self, _: Request<TouchRequest>) -> Result<Response<ConditionalResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn touch(&self, _: Request<TouchRequest>) -> Result<Response<ConditionalResponse>, Status> {
         Err(Status::unimplemented(""))
     }
 

@@ -1,0 +1,115 @@
+//! Commands, transactions and scripts on several keys.
+
+use super::{Resp, start};
+
+const INCR_BOTH: &str = "EVAL \"redis.call('incr', KEYS[2]) return redis.call('incr', KEYS[1])\"";
+const INCR_SECOND: &str = "EVAL \"return redis.call('incr', KEYS[2])\"";
+
+fn keys(count: usize) -> String {
+    (0..count).map(|number| format!("k{number}")).collect::<Vec<_>>().join(" ")
+}
+
+/// The reply to the `EXEC` after these commands.
+fn exec(client: &mut Resp, commands: &str) -> String {
+    client.ask(&format!("MULTI; {commands}"));
+    client.ask("EXEC")
+}
+
+#[test]
+fn several_keys_change_together_or_not_at_all() {
+    let cluster = start(1, "databases = [\"redis\", \"default\"]");
+    let client = &mut Resp::to(&cluster.nodes[0]);
+    client.expect("MSET a 5 b 1 a 0; WATCH a c; WATCH b", "+OK; +OK; +OK");
+    assert_eq!(exec(client, &format!("INCR a; {INCR_SECOND} 2 a b")), "*2 :1 :2");
+    assert_eq!(exec(client, &format!("INCR b; {INCR_BOTH} 2 a b")), "*2 :3 :2");
+    client.expect("SET c 1 PXAT 4102444800123; RENAME c d; PEXPIRETIME d", "+OK; +OK; :4102444800123");
+    client.expect("WATCH a c; SET c 1; DEL c; WATCH c", "+OK; +OK; :1; +OK");
+    assert_eq!(exec(client, "INCR a; INCR b"), "*-1");
+
+    client.expect("MSET a 9 '' 9; RENAME a ''; LCS a b", "-ERR key; -ERR key; -ERR LCS is not supported");
+    for (call, error) in [("'get', 'c'", "GET on a key that is not in KEYS"), ("'lcs', 'a', 'b'", "LCS")] {
+        let script = format!("EVAL \"redis.call('del', 'a', 'b') redis.pcall({call})\" 2 a b");
+        client.expect(&script, &format!("-CROSSSLOT The script calls {error}"));
+    }
+    let too_many = "-ERR the transaction has 101 different keys, and the limit is 100";
+    assert!(exec(client, &format!("DEL a {}", keys(100))).starts_with(too_many));
+    client.expect(&format!("{INCR_BOTH} 101 {}", keys(101)), too_many);
+    client.expect(&format!("{INCR_SECOND} 101 {}; SUNION {}", keys(101), keys(100)), ":1; -WRONGTYPE");
+    client.expect(&format!("WATCH {}", keys(101)), too_many);
+    assert!(exec(client, "INCR a").starts_with("-EXECABORT"));
+    let large: Vec<_> = (0..26).map(|number| format!("SETRANGE k{number} 1000000 x")).collect();
+    assert!(exec(client, &large.join("; ")).starts_with("-ERR the new values together are over"));
+    assert_eq!(client.ask("MGET a b k0 ''"), "*4 2 4 $-1 $-1");
+
+    client.expect("COMMAND GETKEYS ZUNIONSTORE a 1 b WEIGHTS 2", "*2 a b");
+    client.expect("BLPOP a 0; nope", "-ERR BLPOP is not supported; -ERR unknown");
+    client.expect("WATCH a; SELECT 2; SELECT 1", "+OK; -ERR DB index; +OK");
+    assert!(exec(client, "INCR a").starts_with("-CROSSSLOT WATCH"));
+    client.expect("GET a; SET a 1; RENAME a b", "-ERR redis.databases; -ERR keyspace; -ERR");
+    let log = cluster.nodes[0].log_text();
+    assert!(log.contains("redis.databases names \"default\", which is no `cas` keyspace"));
+}
+
+#[test]
+fn the_collections_of_a_command_have_a_limit_together() {
+    let cluster = start(1, "");
+    let client = &mut Resp::to(&cluster.nodes[0]);
+    client.expect("EVAL \"return redis.call('sadd', KEYS[1], string.rep('x', 900000))\" 1 k0", ":1");
+    client.expect("COPY k0 k1; COPY k0 k2; COPY k0 k3; COPY k0 k4", ":1; :1; :1; :1");
+    client.expect(&format!("SDIFF {}; SDIFF {}", keys(4), keys(5)), "*0; -ERR collections");
+}
+
+#[test]
+fn loose_transactions_take_any_number_of_keys_and_still_obey_watch() {
+    let cluster = start(1, "loose_transactions = true");
+    let client = &mut Resp::to(&cluster.nodes[0]);
+    assert_eq!(exec(client, "MSET a 1 b 2; INCR a; INCR b; INCR a"), "*4 +OK :2 :3 :3");
+    assert_eq!(exec(client, &format!("EXISTS a {}", keys(100))), "*1 :1");
+    client.expect("HSET h f v; EXPIRE h 1000; RENAMENX h a; RENAME h a", ":1; :1; :0; +OK");
+    client.expect("HGET a f; EXISTS h; PERSIST a; RENAME h a", "v; :0; :1; -ERR no such key");
+    assert_eq!(exec(client, &format!("GET c; {INCR_SECOND} 2 a b")), "*2 $-1 :4");
+    client.expect("WATCH b; INCR b", "+OK; :5");
+    assert_eq!(exec(client, "DEL a; DEL b"), "*-1");
+    client.expect("WATCH b", "+OK");
+    assert_eq!(exec(client, "RENAME a c; DEL b"), "*2 +OK :1");
+}
+
+fn balances(reply: &str) -> Vec<i64> {
+    reply.split(' ').skip(1).map(|word| word.parse().unwrap_or_else(|_| panic!("{reply}"))).collect()
+}
+
+/// Each of these moves 1 from `a` to `b`, and returns the last reply.
+const TRANSFERS: [fn(&mut Resp) -> String; 3] = [
+    |client| exec(client, "DECR a; INCR b"),
+    |client| client.ask("EVAL \"return {redis.call('incr', KEYS[1]), redis.call('decr', KEYS[2])}\" 2 b a"),
+    |client| {
+        client.expect("WATCH a b", "+OK");
+        let old = balances(&client.ask("MGET a b"));
+        exec(client, &format!("SET a {}; SET b {}", old[0] - 1, old[1] + 1))
+    },
+];
+
+fn transfer_and_check(mut client: Resp) {
+    for transfer in TRANSFERS {
+        let mut reply = transfer(&mut client);
+        while reply == "*-1" || reply.starts_with("-TRYAGAIN") {
+            reply = transfer(&mut client);
+        }
+        assert!(reply.starts_with("*2"), "{reply}");
+        let seen = exec(&mut client, "GET a; GET b");
+        assert!(seen.starts_with("-TRYAGAIN") || balances(&seen).iter().sum::<i64>() == 100, "{seen}");
+    }
+}
+
+#[test]
+fn concurrent_transfers_through_all_nodes_apply_once_and_keep_the_sum() {
+    let cluster = start(3, "");
+    let mut client = Resp::to(&cluster.nodes[0]);
+    client.expect("MSETNX a 100 b 0", ":1");
+    std::thread::scope(|threads| {
+        for client in cluster.nodes.iter().cycle().take(6).map(Resp::to) {
+            threads.spawn(move || transfer_and_check(client));
+        }
+    });
+    assert_eq!(client.ask("MGET a b"), "*2 82 18");
+}

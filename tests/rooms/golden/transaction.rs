@@ -1,0 +1,136 @@
+//! The words of the scripts for transactions on the keys `a` and `b`.
+//!
+//! `found open attempt=1 stamp=5` is a record of the ledger, perhaps with `finished` or `other-request`. The runner's attempts count from 1.
+
+use quoral::quorum::transaction::finisher::{self, Finisher, Goal, MetHold};
+use quoral::quorum::transaction::ledger::{Call, CallResult, Entry, Participant, Recorded, State, Swap};
+use quoral::quorum::transaction::runner::{Answer, Effect, Event, HoldState, Plan, Runner};
+use quoral::types::key::Key;
+use quoral::version::cas::holder::{AttemptId, Token};
+use quoral::version::cas::receipts::Outcome;
+
+use super::*;
+
+const TOKEN: Token = Token([0; 16]);
+const KEYS: [&str; 2] = ["a", "b"];
+
+fn number(words: &[&str], name: &str) -> u64 {
+    options(words).get(name).map_or(0, |text| text.parse().expect("a number"))
+}
+
+fn participant(key: &'static str) -> Participant {
+    Participant { keyspace: KeyspaceId(1), key: Key::new(key, "").expect("a key") }
+}
+
+fn entry(words: &[&str]) -> Entry {
+    Entry {
+        attempt: AttemptId(number(words, "attempt")),
+        state: match words[0] {
+            "open" => State::Open,
+            "committed" => State::Committed(Vec::new()),
+            "refused" => State::Refused(Vec::new()),
+            "aborted" => State::Aborted,
+            other => panic!("not a state: {other}"),
+        },
+        fingerprint: [words.contains(&"other-request").into(); 16],
+        is_named: true,
+        keys: if words.contains(&"finished") { Vec::new() } else { KEYS.map(participant).into() },
+        runner: node("n1"),
+        began: WallMs(0),
+        timeout: Duration::from_secs(5),
+    }
+}
+
+fn call_result(words: &[&str]) -> CallResult {
+    match words {
+        ["released"] => CallResult::Released,
+        ["found", "nothing"] => CallResult::Found(None),
+        ["found", rest @ ..] => {
+            CallResult::Found(Some(Recorded { entry: entry(rest), stamp: Stamp(number(rest, "stamp")) }))
+        }
+        _ => panic!("not a result: {words:?}"),
+    }
+}
+
+fn show_call(call: &Call) -> String {
+    match call {
+        Call::Read => "look up".into(),
+        Call::Swap(Swap { replaces, entry }) => {
+            let verb = match entry.state {
+                _ if entry.is_finished() => "finish",
+                State::Open => "open",
+                State::Committed(_) => "commit",
+                State::Refused(_) => "refuse",
+                State::Aborted => "abort",
+            };
+            let condition = replaces.map_or("absent".into(), |stamp| format!("stamp={}", stamp.0));
+            format!("{verb} attempt={} if {condition}", entry.attempt.0)
+        }
+        Call::Release(keys, release) => {
+            let keys =
+                Vec::from_iter(keys.iter().map(|held| held.key.partition_key().escape_ascii().to_string()));
+            let verb = if release.applies { "apply" } else { "drop" };
+            format!("{verb} {} attempt={}", keys.join(","), release.holder.attempt.0)
+        }
+    }
+}
+
+fn hold_state(word: &&str) -> HoldState {
+    match *word {
+        "held" => HoldState::Judged(Outcome::Applied { stamp: Stamp(1), sum: 0 }),
+        "refused" => HoldState::Judged(Outcome::Unchanged),
+        "busy" => HoldState::Wanted,
+        "unknown" => HoldState::Failed(Applied::Maybe),
+        other => panic!("not the state of a hold: {other}"),
+    }
+}
+
+pub fn runner(plan: &[&str]) -> Box<dyn Scripted> {
+    let event = |words: &[&str]| match words {
+        ["start"] => Event::Start,
+        ["failed"] => Event::Called(None),
+        ["keys", states @ ..] => Event::Asked(states.iter().map(hold_state).collect()),
+        _ => Event::Called(Some(call_result(words))),
+    };
+    let effect = |effect: &Effect| match effect {
+        Effect::Call(call) => show_call(call),
+        Effect::Ask { positions, holder, waits } => {
+            format!("ask {} attempt={} waits={waits}", KEYS[positions.clone()].join(","), holder.attempt.0)
+        }
+        Effect::Answer(Answer::Committed(_)) => "answer committed".into(),
+        Effect::Answer(Answer::Refused(_)) => "answer refused".into(),
+        Effect::Answer(other) => format!("answer {other:?}"),
+    };
+    let is_id_final = !plan.contains(&"dynamodb");
+    Script::boxed(
+        event,
+        effect,
+        Runner::new(Plan {
+            token: TOKEN,
+            entry: Entry { began: WallMs(number(plan, "wall")), ..entry(&["open"]) },
+            began: Mono(0),
+            is_id_final,
+        }),
+    )
+}
+
+/// With `attempt=` it has met a hold on `a`, and otherwise it is the job. `age=` is in milliseconds.
+pub fn finisher(plan: &[&str]) -> Box<dyn Scripted> {
+    let age = number(plan, "age");
+    let away = options(plan).get("away").map(|away| node(away)).into_iter().collect();
+    let goal = match number(plan, "attempt") {
+        0 => Goal::All(Duration::from_millis(age)),
+        attempt => Goal::Key(MetHold {
+            key: participant("a"),
+            attempt: AttemptId(attempt),
+            is_read: plan.contains(&"reads"),
+            now: WallMs(age),
+            away,
+        }),
+    };
+    let effect = |effect: &finisher::Effect| match effect {
+        finisher::Effect::Call(call) => show_call(call),
+        finisher::Effect::End(ending) => format!("end {ending:?}"),
+    };
+    Script::boxed(call_result, effect, Finisher::new(TOKEN, goal))
+}

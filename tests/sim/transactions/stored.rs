@@ -1,0 +1,49 @@
+//! What transactions have left on the disks. These looks send no request, so they finish nothing.
+
+use quoral::quorum::transaction::ledger::Entry;
+use quoral::replica::stored;
+use quoral::ring::ledger::LEDGER;
+use quoral::storage::{Storage as _, schema};
+use quoral::version::cas::version::Register;
+
+use crate::cas::stage::Stage;
+
+/// The sound records of a `cas` keyspace on a node that serves.
+pub fn registers(stage: &Stage, node: usize, keyspace: &str) -> Vec<Register> {
+    let id = stage.service(node).maps.current().keyspace(keyspace).map(|found| found.id);
+    let storage = &*stage.cluster.hosts[node].storage;
+    let all = quoral::replica::lost::all_records();
+    let mut keys = Vec::new();
+    let scanned = storage.scan(all.bounds().0, all.bounds().1, false, &mut |key, _| {
+        if schema::split_range(key).is_some_and(|(_, of)| Some(of) == id) {
+            keys.push(key.to_vec());
+        }
+        true
+    });
+    scanned.expect("memory can be read");
+    let register =
+        |key: &Vec<u8>| Some(stored::load(storage, key).ok()??.record.cas().ok()?.register.clone());
+    keys.iter().filter_map(register).collect()
+}
+
+pub fn unfinished(stage: &Stage, node: usize) -> Vec<Entry> {
+    let records = registers(stage, node, LEDGER);
+    let entries =
+        records.iter().filter_map(Register::value).map(|value| Entry::decode(value).expect("an entry"));
+    entries.filter(|entry| !entry.is_finished()).collect()
+}
+
+/// Describes a hold in the keyspace, or a transaction that is unfinished by the ledger or by the metric.
+pub fn leftover(stage: &Stage, nodes: &[usize], keyspace: &str) -> Option<String> {
+    nodes.iter().copied().find_map(|node| {
+        let name = &stage.cluster.hosts[node].name;
+        if stage.service(node).coordinator.metrics.transactions.unfinished.get() > 0 {
+            return Some(format!("{name} reports unfinished transactions"));
+        }
+        if let Some(entry) = unfinished(stage, node).first() {
+            return Some(format!("{name} has the unfinished {entry:?}"));
+        }
+        let held = registers(stage, node, keyspace).into_iter().find(|register| register.hold.is_some())?;
+        Some(format!("{name} has the held {held:?}"))
+    })
+}
