@@ -14,6 +14,7 @@ mod index;
 pub mod redis;
 pub mod servers;
 pub mod table;
+mod transactions;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -18,4 +18,5 @@ pub mod runner;
 pub mod schedule;
 pub mod serve;
 pub mod system;
+pub mod transactions;
 pub mod workload;

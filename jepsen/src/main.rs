@@ -127,7 +127,7 @@ struct AllArgs {
                          wipe,kill;damage,kill;flip;replicas,kill;kill-when-ready;key;key,members,partition,kill"
     )]
     nemeses: Vec<String>,
-    /// Make eight runs of 30 seconds or less that work on any machine, as `./check` does. A nemesis that this machine
+    /// Make ten runs of 30 seconds or less that work on any machine, as `./check` does. A nemesis that this machine
     /// does not allow is left out, and no run fails because the machine is slow.
     #[arg(long, conflicts_with_all = ["workloads", "nemeses", "time", "timeout_ms", "rate", "secure"])]
     short: bool,
@@ -145,7 +145,7 @@ struct Short {
 
 /// The runs of `--short`. They contain each kind of model, and each kind of fault that takes little time. At
 /// least one nemesis of each run works on any machine.
-const SHORT: [Short; 9] = [
+const SHORT: [Short; 10] = [
     Short {
         workload: "register",
         nemeses: &["kill", "pause", "partition", "key"],
@@ -165,6 +165,7 @@ const SHORT: [Short; 9] = [
     Short { workload: "redis", nemeses: &["kill", "pause", "partition"], seconds: 10, secure: true },
     Short { workload: "repeats", nemeses: &["clock", "partition", "kill"], seconds: 12, secure: false },
     Short { workload: "dynamodb", nemeses: &["kill", "partition"], seconds: 10, secure: true },
+    Short { workload: "transactions", nemeses: &["kill", "pause"], seconds: 8, secure: true },
 ];
 
 fn main() -> ExitCode {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::client::{Answer, Client, Params};
 use crate::cluster::Cluster;
@@ -98,6 +98,35 @@ pub async fn wait_for_hints(cluster: &Cluster, patience: Duration) {
         }
         sleep(PAUSE).await;
     }
+}
+
+/// Waits until no node reports an unfinished transaction. No key is read meanwhile, so the nodes must finish them by themselves.
+///
+/// # Errors
+///
+/// After `patience` a node still has one, or does not say.
+pub async fn wait_for_transactions(cluster: &Cluster, patience: Duration) -> Result<(), String> {
+    const GAUGE: &str = "quoral_transactions_unfinished";
+    /// A node updates the gauge about every 2 s, so an earlier 0 may be older than the last transaction.
+    const GAUGE_LAGS: Duration = Duration::from_millis(2_500);
+    let end = Instant::now() + patience;
+    let (servers, ()) = tokio::join!(cluster.add_monitor(), sleep(GAUGE_LAGS));
+    let servers = servers.map_err(|error| format!("adding a user for the metrics: {error}"))?;
+    for node in cluster.members() {
+        loop {
+            let found = match timeout(ANSWER_WITHIN, servers.metric(node, GAUGE)).await {
+                Ok(Ok(0.0)) => break,
+                Ok(Ok(count)) => count.to_string(),
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => "no answer".into(),
+            };
+            if Instant::now() > end {
+                return Err(format!("after all faults, {GAUGE} of n{} is not 0: {found}", node + 1));
+            }
+            sleep(PAUSE).await;
+        }
+    }
+    Ok(())
 }
 
 /// Reads each key, and then the whole keyspace, through each node. Returns a text for each read that got no answer in time.

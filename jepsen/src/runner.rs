@@ -34,6 +34,7 @@ use crate::probes::{self, Reads};
 use crate::recorder::Recorder;
 use crate::report::{Outcome, Run, Test};
 use crate::schedule::{self, LEAST_HARM, LEAST_QUIET, LEAST_REST, Turn};
+use crate::transactions::operation::GROUP;
 use crate::workload::{KEYSPACE, Keys, Settings, Watchers, Worker, Workload};
 use quoral_client::proto;
 
@@ -310,13 +311,8 @@ async fn observe(
     let reads = Reads { client: client.clone(), keyspace: KEYSPACE.into(), patience: plan.required.patience };
     let audited = if settings.drops_keyspace { "default" } else { KEYSPACE };
     let audit = Audit::new(client.clone(), recorder.clone(), audited);
-    let mut witness = Witness {
-        recorder: recorder.clone(),
-        reads,
-        audit,
-        troubles: Troubles::default(),
-        was_changing: false,
-    };
+    let troubles = Troubles::default();
+    let mut witness = Witness { recorder: recorder.clone(), reads, audit, troubles, was_changing: false };
     run_parts(cluster, nemeses, &mut witness, plan, settings.purges).await?;
     let Witness { audit, mut troubles, .. } = witness;
     stop.store(true, Ordering::Release);
@@ -329,7 +325,11 @@ async fn observe(
         return Ok(Observed { recorder, acted, troubles, unread: vec!["all keys".into()] });
     }
     troubles.unusable.extend(probes::not_seen_alive(cluster, plan.required.patience).await);
-    let count = keys.lock().unwrap_or_else(PoisonError::into_inner).count();
+    let mut count = keys.lock().unwrap_or_else(PoisonError::into_inner).count();
+    if settings.transacts {
+        count = count.next_multiple_of(GROUP);
+        troubles.unusable.extend(probes::wait_for_transactions(cluster, plan.required.patience).await.err());
+    }
     let rng = StdRng::seed_from_u64(plan.seed);
     // This worker has process numbers that no other thread has used.
     let mut reader =

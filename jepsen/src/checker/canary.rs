@@ -19,6 +19,7 @@ mod index;
 mod modes;
 mod pair;
 mod reports;
+mod transactions;
 mod watch;
 
 pub use pair::Canary;
@@ -31,6 +32,7 @@ pub fn canaries() -> Vec<Canary> {
         .flatten()
         .chain(cas::all())
         .chain(index::all())
+        .chain(transactions::all())
         .chain(watch::all())
         .collect()
 }
@@ -287,6 +289,7 @@ mod tests {
         let all = [
             "applied-once",
             "availability",
+            "bank",
             "batches",
             "cas-counter",
             "cas-lock",
@@ -299,6 +302,7 @@ mod tests {
             "counter",
             "durable",
             "expiry",
+            "list-append",
             "lives",
             "monotonic",
             "never-from-nowhere",

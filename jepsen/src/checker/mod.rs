@@ -11,6 +11,7 @@
 //! | `siblings` with contexts | `Causal` |
 //! | sessions, with any `r` and `w` | `Sessions`, `Durable` |
 //! | `cas` | `cas::Share`, `cas::SameAnswer` |
+//! | transactions | `transactions::Transactions` |
 //! | a keyspace with a feed | `watch::Watch` |
 //! | a keyspace with an index | `index::Queries` |
 //! | batches | `Batches`, and the checkers of the items' own mode |
@@ -60,6 +61,7 @@ mod sessions;
 mod set_full;
 mod stale;
 mod stamps;
+pub mod transactions;
 mod undisturbed;
 mod value;
 mod verdict;

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use rustls::{ClientConfig, RootCertStore};
-use tokio::io::{AsyncRead, AsyncWrite, BufReader};
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
@@ -18,7 +18,7 @@ use super::answer::Answer;
 /// The most unexpected replies that are kept. A node's fault repeats, so the first few are enough.
 const MOST_SURPRISES: usize = 10;
 
-/// The Redis or DynamoDB ports of a cluster. Clones share the surprises.
+/// The Redis, DynamoDB or HTTP ports of a cluster. Clones share the surprises.
 #[derive(Clone, Default)]
 pub struct Servers {
     pub(super) addresses: Vec<SocketAddr>,
@@ -49,16 +49,40 @@ impl Servers {
 
     /// Notes a reply that a correct node never gives. The command may have done anything.
     pub fn surprise<T>(&self, node: usize, what: &str) -> Answer<T> {
+        self.note(format!("n{} has answered {what}", node + 1));
+        Answer::Info(what.to_owned())
+    }
+
+    /// Notes a surprise, which makes the run invalid.
+    pub fn note(&self, surprise: String) {
         let mut surprises = self.surprises.lock().unwrap_or_else(PoisonError::into_inner);
         if surprises.len() < MOST_SURPRISES {
-            surprises.push(format!("n{} has answered {what}", node + 1));
+            surprises.push(surprise);
         }
-        Answer::Info(what.to_owned())
     }
 
     /// The first surprises of the run.
     pub fn surprises(&self) -> Vec<String> {
         self.surprises.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Reads a metric without labels from a node's HTTP port.
+    pub async fn metric(&self, node: usize, name: &str) -> io::Result<f64> {
+        let mut connection = self.connect(node).await?;
+        let login =
+            self.token().map(|token| format!("authorization: Bearer {token}\r\n")).unwrap_or_default();
+        let host = self.addresses[node];
+        let request = format!("GET /metrics HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n{login}\r\n");
+        connection.write_all(request.as_bytes()).await?;
+        connection.flush().await?;
+        let mut lines = connection.lines();
+        let status = lines.next_line().await?.unwrap_or_default();
+        while let Some(line) = lines.next_line().await? {
+            if let Some(value) = line.strip_prefix(name).and_then(|rest| rest.strip_prefix(' ')) {
+                return value.parse().map_err(io::Error::other);
+            }
+        }
+        Err(io::Error::other(format!("the answer {status:?} does not have it")))
     }
 
     pub(super) fn token(&self) -> Option<&str> {

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Cluster;
 use super::rotation::{POLL, Rotation, Steps};
-use super::secrets::{Secrets, TOKEN_SECRET_CHARS, of_operator, search};
+use super::secrets::{Secrets, of_operator, search};
 use crate::client::servers::Servers;
 use crate::system::Error;
 use crate::system::command::blocking;
@@ -39,20 +39,31 @@ impl Cluster {
         let scripts = self.options.redis.map(|_| "--scripts");
         let must_sign = self.options.dynamodb;
         blocking(move || {
-            let key_file = secrets.key_file();
-            let login =
-                ["--endpoints", &endpoint, "--timeout", "15s", "--key-file", &key_file.to_string_lossy()];
             let verb = ["user", "add", "worker", "--read", keyspace, "--write", keyspace];
-            let mut added = secrets.quoral(&[&login[..], &verb, scripts.as_slice()].concat())?;
+            let mut added = secrets.as_operator(&endpoint, &[&verb[..], scripts.as_slice()].concat())?;
             if must_sign {
-                added = secrets
-                    .quoral(&[&login[..], &["user", "token", "add", "worker", "--dynamodb"]].concat())?;
+                added = secrets.as_operator(&endpoint, &["user", "token", "add", "worker", "--dynamodb"])?;
             }
-            let token =
-                added["token"].as_str().ok_or_else(|| Error::Unable("`user add` gave no token".into()))?;
-            secrets.pieces().insert(token[token.len().saturating_sub(TOKEN_SECRET_CHARS)..].to_owned());
+            let token = secrets.token_in(&added)?;
             secrets.token.get_or_init(|| token.to_owned());
             Ok(Credentials::new().ca_file(secrets.ca_file()).token(token))
+        })
+        .await
+    }
+
+    /// The nodes' HTTP ports. A secure cluster gets a user who may read their metrics.
+    ///
+    /// # Errors
+    ///
+    /// The user can't be added.
+    pub async fn add_monitor(&self) -> Result<Servers, Error> {
+        let addresses = self.nodes.iter().map(|node| node.http).collect();
+        let Some(secrets) = self.secrets.clone() else { return Ok(Servers::new(addresses, None)) };
+        let endpoint = self.nodes[self.members()[0]].client.to_string();
+        blocking(move || {
+            let added = secrets.as_operator(&endpoint, &["user", "add", "observer", "--monitor"])?;
+            let token = secrets.token_in(&added)?;
+            Ok(Servers::new(addresses, Some((secrets.ca_file(), token.to_owned()))))
         })
         .await
     }

@@ -16,7 +16,7 @@ use crate::system::Error;
 use crate::system::command::{run_blocking, words};
 
 /// The length of the random end of a token. What comes before it is the token's id, which logs may show.
-pub(super) const TOKEN_SECRET_CHARS: usize = 64;
+const TOKEN_SECRET_CHARS: usize = 64;
 
 /// The operator's directory with `cluster.key` and `ca.pem`, and the copies of the machines.
 #[derive(Debug)]
@@ -77,6 +77,21 @@ impl Secrets {
         let start = ["env", "-i", &self.binary.to_string_lossy(), "-o", "json"];
         let answer = run_blocking(&words(&[&start, verb].concat()), "")?;
         serde_json::from_str(&answer).map_err(|error| Error::Unable(format!("{verb:?}: {error}")))
+    }
+
+    /// Runs a verb through a node, with the cluster key as the login. Blocks.
+    pub(super) fn as_operator(&self, endpoint: &str, verb: &[&str]) -> Result<Value, Error> {
+        let key_file = self.key_file();
+        let login = ["--endpoints", endpoint, "--timeout", "15s", "--key-file", &key_file.to_string_lossy()];
+        self.quoral(&[&login, verb].concat())
+    }
+
+    /// The new token in the answer of a verb. From now on, no file of a node may contain it.
+    pub(super) fn token_in<'a>(&self, answer: &'a Value) -> Result<&'a str, Error> {
+        let token =
+            answer["token"].as_str().ok_or_else(|| Error::Unable("`user add` gave no token".into()))?;
+        self.pieces().insert(token[token.len().saturating_sub(TOKEN_SECRET_CHARS)..].to_owned());
+        Ok(token)
     }
 
     pub(super) fn pieces(&self) -> MutexGuard<'_, BTreeSet<String>> {

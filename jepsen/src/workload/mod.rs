@@ -20,6 +20,7 @@ mod repeats;
 mod sessions;
 mod set;
 mod settings;
+mod transactions;
 mod ttl;
 mod watchers;
 mod worker;
@@ -57,6 +58,9 @@ pub fn all() -> Vec<Box<dyn Workload>> {
     ];
     for cas in cas::Cas::all() {
         all.push(Box::new(cas));
+    }
+    for transactions in transactions::Transactions::ALL {
+        all.push(Box::new(transactions));
     }
     for redis in redis::Redis::ALL {
         all.push(Box::new(redis));

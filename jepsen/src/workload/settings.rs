@@ -58,6 +58,8 @@ pub struct Settings {
     pub purges: bool,
     /// Whether the clients speak the Redis protocol.
     pub redis: bool,
+    /// Whether the clients make transactions, on whole groups of keys.
+    pub transacts: bool,
 }
 
 impl Settings {
@@ -98,6 +100,7 @@ impl Settings {
             drops_keyspace: false,
             purges: false,
             redis: false,
+            transacts: false,
         }
     }
 
