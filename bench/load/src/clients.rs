@@ -16,6 +16,10 @@ use tonic_prost::ProstCodec;
 
 use crate::cassandra::Cassandra;
 use crate::echo;
+use crate::etcd::{
+    EtcdCompare, EtcdPutRequest, EtcdPutResponse, EtcdRangeRequest, EtcdRangeResponse, EtcdRequestOp,
+    EtcdStatus, EtcdStatusRequest, EtcdTxnRequest, EtcdTxnResponse,
+};
 
 /// What is measured, and how its requests are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -157,15 +161,10 @@ impl Client {
             return cassandra.put_if_absent(&key, &value).await;
         }
         if let Client::Etcd(channel) = self {
-            let compare = EtcdCompare {
-                target: if exists { ETCD_VALUE } else { ETCD_CREATE_REVISION },
-                key: key.clone(),
-                create_revision: (!exists).then_some(0),
-                value: exists.then(|| value.clone()),
-            };
-            let put = EtcdRequestOp { put: Some(EtcdPutRequest { key, value }) };
-            let request = EtcdTxnRequest { compare: vec![compare], success: vec![put] };
-            return Ok(call::<_, EtcdTxnResponse>(channel, "/etcdserverpb.KV/Txn", request).await?.succeeded);
+            let compare = EtcdCompare::value(key.clone(), exists.then(|| value.clone()));
+            return Ok(etcd_txn(channel, vec![compare], vec![EtcdRequestOp::put(key, value)])
+                .await?
+                .succeeded);
         }
         let put = self.keyspace()?.put(key, value.clone());
         let conditional = if exists { put.if_value(value) } else { put.if_absent() };
@@ -241,89 +240,11 @@ where
     Ok(grpc.unary(Request::new(request), PathAndQuery::from_static(path), codec).await?.into_inner())
 }
 
-// The fields of etcd's messages that are needed here. etcd's proto files have the rest; generating code from them needs
-// protoc.
-
-#[derive(Clone, PartialEq, Message)]
-struct EtcdStatusRequest {}
-
-#[derive(Clone, PartialEq, Message)]
-struct EtcdStatus {
-    #[prost(message, tag = "1")]
-    header: Option<EtcdHeader>,
-    /// The id of the member that leads.
-    #[prost(uint64, tag = "4")]
-    leader: u64,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct EtcdHeader {
-    #[prost(uint64, tag = "2")]
-    member_id: u64,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct EtcdPutRequest {
-    #[prost(bytes = "bytes", tag = "1")]
-    key: Bytes,
-    #[prost(bytes = "bytes", tag = "2")]
-    value: Bytes,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct EtcdPutResponse {}
-
-/// Without its field `serializable`, a read is linearizable.
-#[derive(Clone, PartialEq, Message)]
-struct EtcdRangeRequest {
-    #[prost(bytes = "bytes", tag = "1")]
-    key: Bytes,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct EtcdRangeResponse {
-    #[prost(message, repeated, tag = "2")]
-    kvs: Vec<EtcdKeyValue>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct EtcdKeyValue {
-    #[prost(bytes = "bytes", tag = "5")]
-    value: Bytes,
-}
-
-const ETCD_CREATE_REVISION: i32 = 1;
-const ETCD_VALUE: i32 = 3;
-
-/// Without its field `result`, it tests for equality. An absent key has the revision 0.
-#[derive(Clone, PartialEq, Message)]
-struct EtcdCompare {
-    #[prost(int32, tag = "2")]
-    target: i32,
-    #[prost(bytes = "bytes", tag = "3")]
-    key: Bytes,
-    #[prost(int64, optional, tag = "5")]
-    create_revision: Option<i64>,
-    #[prost(bytes = "bytes", optional, tag = "7")]
-    value: Option<Bytes>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct EtcdRequestOp {
-    #[prost(message, tag = "2")]
-    put: Option<EtcdPutRequest>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct EtcdTxnRequest {
-    #[prost(message, repeated, tag = "1")]
+/// Makes the requests of `success` if all comparisons hold.
+pub async fn etcd_txn(
+    channel: &Channel,
     compare: Vec<EtcdCompare>,
-    #[prost(message, repeated, tag = "2")]
     success: Vec<EtcdRequestOp>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct EtcdTxnResponse {
-    #[prost(bool, tag = "2")]
-    succeeded: bool,
+) -> Result<EtcdTxnResponse> {
+    Ok(call(channel, "/etcdserverpb.KV/Txn", EtcdTxnRequest { compare, success }).await?)
 }

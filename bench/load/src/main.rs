@@ -8,8 +8,10 @@ mod cassandra;
 mod churn;
 mod clients;
 mod echo;
+mod etcd;
 mod import;
 mod keys;
+mod transactions;
 mod values;
 mod ycsb;
 
@@ -87,6 +89,12 @@ enum Operation {
     Churn,
     /// A put with a condition that should hold.
     PutIf,
+    /// A transaction of two such puts, with `--pattern new` or `--pattern own`.
+    PutTwo,
+    /// Reads two of ten accounts, and moves 1 between them if neither has changed. The sum is checked at the end.
+    Transfer,
+    /// The same as a transaction of two adds, without a read. Only for Quoral.
+    TransferByAdds,
     /// Adds 1. With `--pattern busy` the sum is checked at the end.
     Add,
     /// A put of JSON with the `email` that `import --json` has written.
@@ -241,8 +249,17 @@ async fn measure(
     let (server_after, client_after) = (cpu_micros(pids)?, cpu_micros(&own)?);
 
     let mut seen = Seen::default();
+    // The successful requests of the slowest worker, and of the fastest.
+    let mut fewest = usize::MAX;
+    let mut most = 0;
     while let Some(ended) = workers.join_next().await {
-        seen.include(ended?.ok_or("all old keys were used before the end: give more --keys")?);
+        let own = ended?.ok_or("all old keys were used before the end: give more --keys")?;
+        fewest = fewest.min(own.latencies.len());
+        most = most.max(own.latencies.len());
+        seen.include(own);
+    }
+    if matches!(operation, Operation::Transfer | Operation::TransferByAdds) {
+        transactions::check_sum(&clients[0]).await?;
     }
     if let Some(before) = sum_before {
         seen.check_sum(clients[0].add(BUSY_KEY, 0).await? - before)?;
@@ -259,7 +276,8 @@ async fn measure(
     let slowest = latencies[count - 1];
     println!(
         "{{\"per_second\": {:.0}, \"p50_us\": {}, \"p99_us\": {}, \"server_cpu_us\": {:.1}, \"client_cpu_us\": {:.1}, \
-         \"max_us\": {slowest}, \"errors\": {errors}, \"unmet\": {unmet}, \"pause_us\": {pause}}}",
+         \"max_us\": {slowest}, \"errors\": {errors}, \"unmet\": {unmet}, \"pause_us\": {pause}, \
+         \"fewest\": {fewest}, \"most\": {most}}}",
         count as f64 / time.as_secs_f64(),
         latencies[count / 2],
         latencies[count * 99 / 100],
@@ -288,40 +306,7 @@ async fn work(
         if sent >= measured.end {
             return Some(seen);
         }
-        let (key, exists) = keys.take()?;
-        let result = match operation {
-            Operation::Put => client.put(key.clone(), value(&key, value_bytes)).await.map(|()| true),
-            Operation::Mixed if keys.random.next().is_multiple_of(2) => {
-                client.put(key.clone(), value(&key, value_bytes)).await.map(|()| true)
-            }
-            Operation::Get | Operation::Mixed => client.get(key).await.map(|()| true),
-            Operation::PutBatch => {
-                let more: Option<Vec<_>> = (1..BATCH_PUTS).map(|_| keys.take()).collect();
-                let keys = more?.into_iter().map(|(key, _)| key).chain([key]);
-                put_batch(&client, keys, value_bytes).await.map(|()| true)
-            }
-            Operation::Churn => {
-                async {
-                    churn::send(client.keyspace()?, key, value_bytes, keys.random.next()).await?;
-                    Ok(true)
-                }
-                .await
-            }
-            Operation::PutIf => client.put_if(key.clone(), value(&key, value_bytes), exists).await,
-            Operation::PutJson | Operation::PutNewEmail => {
-                let version =
-                    if matches!(operation, Operation::PutJson) { 0 } else { keys.random.next() % 1_000_000 };
-                client.put(key.clone(), document(&key, value_bytes, version)).await.map(|()| true)
-            }
-            Operation::Query => {
-                async { Ok(client.keyspace()?.query("email").equal(email(&key, 0)).count().await? == 1) }
-                    .await
-            }
-            Operation::Add => client.add(key, 1).await.map(|_| true),
-            Operation::YcsbA => ycsb::send(&mut client, Workload::A, &mut keys).await.map(|()| true),
-            Operation::YcsbB => ycsb::send(&mut client, Workload::B, &mut keys).await.map(|()| true),
-            Operation::YcsbE => ycsb::send(&mut client, Workload::E, &mut keys).await.map(|()| true),
-        };
+        let result = send(&mut client, operation, &mut keys, value_bytes).await?;
         let answered = Instant::now();
         match &result {
             Ok(applied) => seen.acknowledged += i64::from(*applied),
@@ -344,6 +329,52 @@ async fn work(
             }
         }
     }
+}
+
+/// Returns whether the conditions of the request held, or `None` if the keys have run out.
+async fn send(
+    client: &mut Client,
+    operation: Operation,
+    keys: &mut Keys,
+    value_bytes: usize,
+) -> Option<clients::Result<bool>> {
+    let (key, exists) = keys.take()?;
+    let result = match operation {
+        Operation::Put => client.put(key.clone(), value(&key, value_bytes)).await.map(|()| true),
+        Operation::Mixed if keys.random.next().is_multiple_of(2) => {
+            client.put(key.clone(), value(&key, value_bytes)).await.map(|()| true)
+        }
+        Operation::Get | Operation::Mixed => client.get(key).await.map(|()| true),
+        Operation::PutBatch => {
+            let more: Option<Vec<_>> = (1..BATCH_PUTS).map(|_| keys.take()).collect();
+            let keys = more?.into_iter().map(|(key, _)| key).chain([key]);
+            put_batch(client, keys, value_bytes).await.map(|()| true)
+        }
+        Operation::Churn => {
+            async {
+                churn::send(client.keyspace()?, key, value_bytes, keys.random.next()).await?;
+                Ok(true)
+            }
+            .await
+        }
+        Operation::PutIf => client.put_if(key.clone(), value(&key, value_bytes), exists).await,
+        Operation::PutTwo => transactions::put_two(client, key, value_bytes, exists).await,
+        Operation::Transfer => transactions::transfer(client, keys.random.next()).await,
+        Operation::TransferByAdds => transactions::transfer_by_adds(client, keys.random.next()).await,
+        Operation::PutJson | Operation::PutNewEmail => {
+            let version =
+                if matches!(operation, Operation::PutJson) { 0 } else { keys.random.next() % 1_000_000 };
+            client.put(key.clone(), document(&key, value_bytes, version)).await.map(|()| true)
+        }
+        Operation::Query => {
+            async { Ok(client.keyspace()?.query("email").equal(email(&key, 0)).count().await? == 1) }.await
+        }
+        Operation::Add => client.add(key, 1).await.map(|_| true),
+        Operation::YcsbA => ycsb::send(client, Workload::A, keys).await.map(|()| true),
+        Operation::YcsbB => ycsb::send(client, Workload::B, keys).await.map(|()| true),
+        Operation::YcsbE => ycsb::send(client, Workload::E, keys).await.map(|()| true),
+    };
+    Some(result)
 }
 
 async fn put_batch(
