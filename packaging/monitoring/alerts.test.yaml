@@ -253,3 +253,11 @@ tests:
     promql_expr_test:
       - { eval_time: 1m, expr: *firing, exp_samples: [] }
       - { eval_time: 3m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralAuditLinesLost", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_transactions_oldest_seconds{job="quoral"}', values: 0+60x10 }
+      - { series: 'quoral_transactions_oldest_seconds{job="quoral-well"}', values: 70x10 }
+    promql_expr_test:
+      - { eval_time: 6m, expr: *firing, exp_samples: [] }
+      - { eval_time: 9m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralTransactionUnfinished", job="quoral"}', value: 1 }] }

@@ -169,6 +169,15 @@ groups:
           summary: "{{ $labels.instance }} has tombstones that are due, and purges none."
           runbook: docs/trouble.md#tombstones-are-not-purged
 
+      # A transaction may run for a minute, and a background job finishes it soon afterwards.
+      - alert: QuoralTransactionUnfinished
+        expr: max by (namespace, job) (quoral_transactions_oldest_seconds) > 120
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A transaction has been unfinished for {{ $value | humanizeDuration }}, and may still hold keys."
+          runbook: docs/trouble.md#a-transaction-is-unfinished
+
       # This suits a backup each night. A node that was away learns of a backup late, so the lowest age counts.
       - alert: QuoralBackupOld
         expr: min by (namespace, job, keyspace) (quoral_backup_age_seconds) > 26 * 3600
