@@ -47,13 +47,15 @@ pub enum Effect {
 pub struct Finisher {
     token: Token,
     goal: Goal,
+    /// The first attempt that it has found. The time of [`Goal::All`] says nothing about a later one.
+    attempt: Option<AttemptId>,
     /// The record whose keys are all being released.
     releasing: Option<Recorded>,
 }
 
 impl Finisher {
     pub fn new(token: Token, goal: Goal) -> Finisher {
-        Finisher { token, goal, releasing: None }
+        Finisher { token, goal, attempt: None, releasing: None }
     }
 
     fn free_key(&self, met: &MetHold, found: Option<Recorded>) -> Effect {
@@ -81,6 +83,9 @@ impl Finisher {
         let Some(found) = found.filter(|found| !found.entry.is_finished()) else {
             return Effect::End(Ending::Done);
         };
+        if *self.attempt.get_or_insert(found.entry.attempt) != found.entry.attempt {
+            return Effect::End(Ending::Done);
+        }
         // Until its timeout the attempt may still run, and a hold without an answer may still arrive.
         if waited < found.entry.timeout && !matches!(found.entry.state, State::Committed(_)) {
             return Effect::End(Ending::Uncommitted);

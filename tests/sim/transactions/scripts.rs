@@ -323,7 +323,8 @@ fn a_time_to_live_that_ends_during_a_hold_takes_only_the_old_value() {
     const TTL_MS: u64 = 800;
     apart!();
     play(|script| {
-        for (number, moment, expected) in [(1, Moment::Held, vec![]), (3, Moment::Committed, vec![4, 4])] {
+        let cases = [(1, Moment::Held, [1, 1], vec![]), (3, Moment::Committed, [4, 4], vec![4, 4])];
+        for (number, moment, while_held, afterwards) in cases {
             script.restart_runner();
             let actions = KEYS.map(|key| put(key, number, TTL_MS)).into();
             script.ask(Request::Transact { actions, id: [number; 16] });
@@ -331,8 +332,10 @@ fn a_time_to_live_that_ends_during_a_hold_takes_only_the_old_value() {
             script.stage.cluster.run_for(TTL_MS);
             let held = registers(&script.stage, WITNESS, KEYSPACE);
             assert!(held.iter().all(|one| one.hold.is_some() && one.expires_at.is_some()), "{held:?}");
-            assert_eq!(script.scan(), expected, "{moment:?}");
-            assert_eq!(script.snapshot(), expected, "{moment:?}");
+            assert_eq!(script.scan(), while_held, "{moment:?}");
+            script.wait_for_job();
+            assert_eq!(script.scan(), afterwards, "{moment:?}");
+            assert_eq!(script.snapshot(), afterwards, "{moment:?}");
         }
     });
 }
