@@ -22,7 +22,7 @@ import java.util.concurrent.CompletableFuture;
 public final class Client implements AutoCloseable {
   static final long TIMEOUT_MS = 5_000;
 
-  private final Nodes nodes;
+  final Nodes nodes;
   private final long timeoutMs;
 
   private Client(Nodes nodes, long timeoutMs) {

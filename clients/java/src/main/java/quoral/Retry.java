@@ -182,6 +182,9 @@ final class Retry<A> {
       } else if (Operation.unwrap(error) instanceof StatusRuntimeException status) {
         // The caller has cancelled nothing, so CANCELLED must not become its error.
         then = failed(attempt, attempt.wasAbandoned() ? Node.SILENT.asRuntimeException() : status);
+      } else if (nodes.isClosed.get()) {
+        // gRPC throws other exceptions if its threads end in the middle of a call.
+        then = fail(QuoralException.closed(kind != Kind.READ));
       } else {
         then = () -> result.completeExceptionally(error);
       }

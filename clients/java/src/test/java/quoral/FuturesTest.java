@@ -25,6 +25,7 @@ import java.util.List;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.RejectedExecutionException;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
@@ -197,6 +198,22 @@ class FuturesTest {
     assertEquals(Status.Code.CANCELLED, errorOf(sent).code());
     assertTrue(errorOf(sent).mayHaveApplied());
     assertFalse(errorOf(keyspace.put("a", "2")).mayHaveApplied());
+  }
+
+  @Test
+  void closingInTheMiddleOfACallGivesTheSameError() {
+    Operation operation = new Operation(client.nodes, "default", Client.TIMEOUT_MS);
+    CompletableFuture<Void> begun = new CompletableFuture<>();
+    CompletableFuture<Written> answer = new CompletableFuture<>();
+    CompletableFuture<Written> sent = Retry.request(operation, 0, Retry.Kind.REPEATABLE_WRITE, attempt -> {
+      begun.complete(null);
+      return answer;
+    });
+    begun.join();
+    client.close();
+    answer.completeExceptionally(new RejectedExecutionException("event executor terminated"));
+    assertEquals(Status.Code.CANCELLED, errorOf(sent).code());
+    assertTrue(errorOf(sent).mayHaveApplied());
   }
 
   @Test
