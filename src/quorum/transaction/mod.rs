@@ -22,6 +22,8 @@
 //! 9. **A failed condition is recorded before it is told.** Otherwise a delayed attempt with the same id commits after the client has heard "no".
 //! 10. **An attempt waits for a key only while it holds no greater one.** So there is no deadlock. The first attempt asks all keys at once,
 //!     and does not wait. If it got a key beyond a held one, the next attempt takes them in order.
+//! 11. **If a hold was sent twice and has met another holder, its attempt does not ask again under a new request id.** The first sending has
+//!     left no receipt, so it could take the key again after the release, and be applied twice.
 //!
 //! [`runner`] and [`finisher`] are the machines, and [`ledger`] has the record. `src/version/cas/draft.rs` takes and releases a hold.
 //! `src/node/requests/transaction/mod.rs` and `src/node/consensus/holds.rs` drive the machines.

@@ -184,6 +184,7 @@ impl Driver {
                     let outcome = self.judged[*at].heard.insert(heard).outcome;
                     outcome.map_or(HoldState::Failed(Applied::Maybe), HoldState::Judged)
                 }
+                // After a second sending, the failure is in doubt (rule 11).
                 Err(Failure { cause: Cause::Conflict, applied: Applied::No, .. }) if !waits => {
                     HoldState::Wanted
                 }

@@ -219,8 +219,9 @@ impl Actor {
         if self.requests.iter().any(|request| request.result.is_none()) {
             return;
         }
-        let results: Vec<_> = self.requests.drain(..).map(|request| request.result.flatten()).collect();
-        let all: Option<Vec<CommandResult>> = results.iter().cloned().collect();
+        let requests = std::mem::take(&mut self.requests);
+        let all: Option<Vec<CommandResult>> =
+            requests.iter().map(|request| request.result.clone().flatten()).collect();
         if let Some(call) = self.call.take() {
             let result = all.and_then(|all| match call {
                 Call::Read => CallResult::of_read(&all[0].found),
@@ -233,13 +234,19 @@ impl Actor {
                 None => {}
             }
         } else if self.runner.is_some() {
-            let state = |result: Option<CommandResult>| match result {
-                Some(result) => result.outcome.map_or(HoldState::Wanted, HoldState::Judged),
-                None => HoldState::Failed(Applied::Maybe),
-            };
-            self.step_runner(Event::Asked(results.into_iter().map(state).collect()));
+            let states = requests.into_iter().map(|request| self.hold_state(request)).collect();
+            self.step_runner(Event::Asked(states));
         } else if let Some(all) = all {
             self.hear_keys(&all);
+        }
+    }
+
+    fn hold_state(&self, request: Request) -> HoldState {
+        let is_first = matches!(request.command, Command::Hold { write, .. } if write.attempt.is_first);
+        match request.result.flatten().map(|result| result.outcome) {
+            Some(Ok(outcome)) => HoldState::Judged(outcome),
+            Some(Err(_)) if is_first || self.breaks(11) => HoldState::Wanted,
+            Some(Err(_)) | None => HoldState::Failed(Applied::Maybe),
         }
     }
 

@@ -98,4 +98,11 @@ fn each_rule_of_transactions_is_needed() {
     ] {
         assert_found(Setup { broken: Some(rule), ..setup }, TO_THE_END, flaw);
     }
+    if effort(false, true) {
+        assert_found(
+            Setup { broken: Some(11), ..setup(&[Transact, Transact], 1) },
+            TO_THE_END,
+            Flaw::Surplus,
+        );
+    }
 }
