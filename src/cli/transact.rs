@@ -68,6 +68,8 @@ pub struct TransactArgs {
 struct Actions {
     writes: Vec<proto::TransactAction>,
     gets: Vec<proto::TransactKey>,
+    /// Where each action begins, if they come from stdin.
+    lines: Vec<u64>,
 }
 
 impl Actions {
@@ -96,6 +98,7 @@ impl Actions {
 
     /// Returns false at the end of the text.
     fn push_line(&mut self, text: &mut Text) -> Result<bool, CliError> {
+        let number = text.lines + 1;
         let has_line = take_command(text).map_err(|error| match error.kind() {
             std::io::ErrorKind::UnexpectedEof => {
                 CliError::usage("a quote is not closed, or a backslash ends the input")
@@ -106,8 +109,21 @@ impl Actions {
         let line = str::from_utf8(&text.record).map_err(|_| CliError::usage("is not valid UTF-8"))?;
         if let Some(action) = action::parse(line)? {
             self.push(action)?;
+            self.lines.push(number);
         }
         Ok(has_line)
+    }
+
+    /// A node names an action by its position, which is hard to find in a file with comments.
+    fn with_lines(&self, mut error: CliError) -> CliError {
+        let list = if self.gets.is_empty() { "actions" } else { "keys" };
+        for (position, line) in self.lines.iter().enumerate() {
+            error.message = error
+                .message
+                .replace(&format!("{list}[{position}]."), &format!("line {line}: "))
+                .replace(&format!("{list}[{position}]"), &format!("line {line}"));
+        }
+        error
     }
 }
 
@@ -153,16 +169,20 @@ impl TransactArgs {
     }
 
     pub async fn run(self, global: &Global) -> CliResult {
-        let Actions { writes, gets } = self.parse(global)?;
+        let actions = self.parse(global)?;
+        self.send(global, &actions).await.map_err(|error| actions.with_lines(error))
+    }
+
+    async fn send(&self, global: &Global, Actions { writes, gets, .. }: &Actions) -> CliResult {
         if !gets.is_empty() {
-            return read(global, &gets).await;
+            return read(global, gets).await;
         }
         if writes.is_empty() {
             return Err(CliError::usage("there is no action in the arguments or on stdin"));
         }
         let random_id = || RequestId(u128::from_be_bytes(quoral_client::RequestId::random().0));
-        let answer = write(global, &writes, self.request_id.unwrap_or_else(random_id)).await?;
-        report(global, &writes, &answer)
+        let answer = write(global, writes, self.request_id.unwrap_or_else(random_id)).await?;
+        report(global, writes, &answer)
     }
 }
 

@@ -157,9 +157,12 @@ async fn the_command_line_takes_actions_from_arguments_and_from_stdin() {
         let said = run(node, 2, &format!("transact 'del mugs' '{action}'"));
         assert!(said.contains("actions[1]") && said.contains(cause), "{said}");
     }
-    for (stdin, cause) in
-        [("\n", "no action"), ("del mugs\n\ndel 'k", "line 3"), (&"del k\n".repeat(101), "line 101")]
-    {
+    for (stdin, cause) in [
+        ("\n", "no action"),
+        ("# twice\ndel k\n\ndel k", "line 4: key: is also the key of line 2"),
+        ("del mugs\n\ndel 'k", "line 3"),
+        (&"del k\n".repeat(101), "line 101"),
+    ] {
         assert!(run_with_stdin(node, 2, "transact", stdin).contains(cause), "{cause}");
     }
     let read = "transact 'get mugs' 'get note' 'get o --sort 7 --keyspace orders' 'get o'";

@@ -105,6 +105,11 @@ pub fn parse(text: &str) -> Result<Option<Action>, CliError> {
             "a word begins with #; put it in quotes, or give the comment a line of its own",
         ));
     }
+    if loses_json_quotes(text, &words) {
+        return Err(CliError::usage(
+            "JSON would lose its double quotes; put the value in single quotes, or use --file",
+        ));
+    }
     let line = Line::try_parse_from(words).map_err(|error| {
         // The first paragraph says what is wrong, and may repeat a long argument. The usage follows.
         let error = error.to_string();
@@ -112,7 +117,7 @@ pub fn parse(text: &str) -> Result<Option<Action>, CliError> {
         let problem = problem.split_whitespace().take(WORDS_MAX).map(|word| excerpt(word.as_bytes()));
         CliError::usage(
             Vec::from_iter(problem).join(" ")
-                + "; write an action like 'put KEY VALUE', and see `quoral help transact`",
+                + "; each action is one argument or line, like 'put KEY VALUE'; see `quoral help transact`",
         )
     })?;
     line.action().map(Some)
@@ -123,6 +128,13 @@ fn has_comment(text: &str, word_count: usize) -> bool {
     let plain = text.replace('#', "_");
     let mut splitter = shlex::Shlex::new(&plain);
     splitter.nth(word_count).is_some() || splitter.had_error
+}
+
+/// Whether the splitter has taken the quote of a JSON string for its own.
+fn loses_json_quotes(text: &str, words: &[String]) -> bool {
+    [r#"{""#, r#"[""#].into_iter().any(|opening| {
+        text.matches(opening).count() > words.iter().map(|word| word.matches(opening).count()).sum()
+    })
 }
 
 fn key_message(keyspace: Option<String>, key: &KeyArgs) -> Result<proto::TransactKey, Invalid> {
@@ -172,5 +184,15 @@ mod tests {
             assert!(matches!(parse(text), Ok(Some(_))), "{text}");
         }
         assert!(matches!(parse(" # it's a comment"), Ok(None)));
+    }
+
+    #[test]
+    fn json_keeps_its_quotes_or_is_refused() {
+        for text in [r#"put k {"a":1}"#, r#"put k "["a"]""#, r#"put k '["a"]' --if-value ["b"]"#] {
+            assert!(parse(text).is_err(), "{text}");
+        }
+        for text in [r#"put k '{"a":["b"]}'"#, r#"put k "{\"a\":1}""#, "put k [1,2]"] {
+            assert!(parse(text).is_ok(), "{text}");
+        }
     }
 }
