@@ -188,6 +188,14 @@ fn own_id(user: &str, id: RequestId) -> RequestId {
     RequestId(u128::from_be_bytes(hash))
 }
 
+/// Tells the caller which of its keys a refusal is about. The audit log must not have it, because a key can be a secret.
+fn naming_key(refusal: Failure, key: &[u8]) -> Failure {
+    match refusal.cause {
+        Cause::Denied(why) => Failure::early(Cause::Denied(format!("key \"{}\": {why}", key.escape_ascii()))),
+        _ => refusal,
+    }
+}
+
 fn event(who: impl Display, caller: &Caller, what: &'static str) -> Event {
     Event { who: who.to_string(), from: Some(caller.address), what, ..Event::default() }
 }
@@ -418,7 +426,10 @@ impl Guard {
         for part in request.parts() {
             match self.check(&map, caller, who, part) {
                 Ok(entry) => entries.push(entry),
-                Err(refusal) => return Entry::finish_all(entries, Err(refusal)),
+                Err(refusal) => {
+                    let logged = Entry::finish_all(entries, Err(refusal));
+                    return logged.map_err(|refusal| naming_key(refusal, part.touch().partition_key));
+                }
             }
         }
         if let (Identity::User { name, .. }, Some(id)) = (who, request.request_id()) {

@@ -77,7 +77,7 @@ impl ClusterMap {
             Some(ledger) if ledger.n < *n => {
                 let problem = format!(
                     "{name:?} has {n} replicas, but the decisions of transactions have {}: run \
-                     `quoral cluster replicas {LEDGER} {n}` and `quoral cluster commit`",
+                     `quoral cluster replicas {LEDGER} {n}`, and commit the plan that it prints",
                     ledger.n
                 );
                 Err(Invalid::new("keyspace", problem))

@@ -39,11 +39,13 @@ pub enum Work {
     Indexes,
     /// Deletes the items of DynamoDB tables whose TTL has ended.
     Expiry,
+    /// Finishes the transactions whose nodes have died or given up.
+    Transactions,
 }
 
 impl Work {
     /// All kinds, in the order in which they are shown.
-    pub const ALL: [Work; 13] = [
+    pub const ALL: [Work; 14] = [
         Work::AntiEntropy,
         Work::Hints,
         Work::Refill,
@@ -57,6 +59,7 @@ impl Work {
         Work::Backup,
         Work::Indexes,
         Work::Expiry,
+        Work::Transactions,
     ];
 
     /// The name that operators see.
@@ -75,6 +78,7 @@ impl Work {
             Work::Backup => "backup",
             Work::Indexes => "indexes",
             Work::Expiry => "expired items",
+            Work::Transactions => "transactions",
         }
     }
 
@@ -93,13 +97,17 @@ impl Work {
             Work::Scrub | Work::Backup | Work::Indexes => "partitions",
             Work::LostRanges => "ranges",
             Work::Expiry => "tables",
+            Work::Transactions => "transactions",
             Work::Compaction => "",
         }
     }
 
     /// Whether the work pauses for longer while the node serves clients.
     fn gives_way(self) -> bool {
-        !matches!(self, Work::Hints | Work::Healing | Work::LostRanges | Work::Compaction)
+        !matches!(
+            self,
+            Work::Hints | Work::Healing | Work::LostRanges | Work::Compaction | Work::Transactions
+        )
     }
 
     /// Whether the work stores values of other nodes, so that it needs room on the disk.

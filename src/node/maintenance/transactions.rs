@@ -17,6 +17,7 @@ use crate::replica::index::{ListEntries, Unlisted};
 use crate::ring::ledger::{LEDGER, UNFINISHED};
 use crate::ring::route::Route;
 use crate::storage::span::successor;
+use crate::telemetry::workers::{Work, WorkState};
 use crate::types::error::{Cause, Failure};
 use crate::types::limits::{HOLD_PATIENCE, SWEEP_RECORDS, TIMEOUT_DEFAULT};
 use crate::types::time::Mono;
@@ -58,9 +59,14 @@ impl Abandoned {
             tokio::time::sleep(LOOK_EVERY).await;
             if self.admission.check_serving().is_ok()
                 && let Err(failure) = self.pass(&mut seen).await
-                && pace.is_due(self.now())
             {
-                tracing::warn!(problem = failure.problem(), "an abandoned transaction can't be finished now");
+                self.consensus.acceptor.metrics.workers.failed(Work::Transactions);
+                if pace.is_due(self.now()) {
+                    tracing::warn!(
+                        problem = failure.problem(),
+                        "an abandoned transaction can't be finished now"
+                    );
+                }
             }
         }
     }
@@ -81,6 +87,14 @@ impl Abandoned {
         for one in seen.values_mut().filter(|one| one.next_try <= now && self.is_due(one.token, age(one))) {
             one.next_try = now + PAUSE_MAX.min(age(one) / 4);
             due.push(*one);
+        }
+        let workers = &self.consensus.acceptor.metrics.workers;
+        if !due.is_empty() {
+            workers.running(Work::Transactions, 0, due.len() as u64);
+        } else if workers.status(Work::Transactions).state != WorkState::Idle
+            && seen.values().all(|one| age(one) < HOLD_PATIENCE)
+        {
+            workers.idle(Work::Transactions, Some(self.consensus.acceptor.clock.wall()));
         }
         let mut failure = None;
         for some in due.chunks(FINISHED_AT_ONCE) {

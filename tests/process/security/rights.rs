@@ -230,5 +230,9 @@ async fn a_transaction_that_lacks_a_right_for_one_key_changes_nothing() {
     let keys = ["own", "w"].map(|key| proto::TransactKey { key: key.into(), ..Default::default() }).into();
     let read =
         kv.transact_get(proto::TransactGetRequest { keyspace: "shop".into(), keys, timeout_ms: 0 }).await;
-    assert_refused(&read.expect_err("one key is not readable"), Code::PermissionDenied, &["`read`"]);
+    assert_refused(
+        &read.expect_err("one key is not readable"),
+        Code::PermissionDenied,
+        &["`read`", "key \"w\""],
+    );
 }

@@ -241,6 +241,10 @@ fn the_job_aborts_an_open_transaction_without_any_client() {
     play(|script| {
         script.strand(put_both(1), Moment::Held);
         script.wait_for_job();
+        let request = proto::WorkersRequest::default();
+        let shown = script.run(async { ClusterClient::new(channel(WITNESS_NAME)).workers(request).await });
+        let mut jobs = shown.unwrap().into_inner().nodes.into_iter().flat_map(|node| node.workers);
+        assert!(jobs.any(|job| job.work == "transactions" && job.state == "running"));
         assert_eq!(script.gets(), [0; 2]);
     });
 }
