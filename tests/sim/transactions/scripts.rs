@@ -244,7 +244,7 @@ fn the_job_aborts_an_open_transaction_without_any_client() {
         let request = proto::WorkersRequest::default();
         let shown = script.run(async { ClusterClient::new(channel(WITNESS_NAME)).workers(request).await });
         let mut jobs = shown.unwrap().into_inner().nodes.into_iter().flat_map(|node| node.workers);
-        assert!(jobs.any(|job| job.work == "transactions" && job.state == "running"));
+        assert!(jobs.any(|job| job.work == "transactions" && job.finished_ago_ms.is_some()));
         assert_eq!(script.gets(), [0; 2]);
     });
 }
