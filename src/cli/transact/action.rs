@@ -130,11 +130,12 @@ fn has_comment(text: &str, word_count: usize) -> bool {
     splitter.nth(word_count).is_some() || splitter.had_error
 }
 
-/// Whether the splitter has taken the quote of a JSON string for its own.
+/// Whether the splitter has taken the quotes of a JSON value for its own. A value in single quotes stands unchanged in the text, and
+/// escaped quotes stay in the word.
 fn loses_json_quotes(text: &str, words: &[String]) -> bool {
-    [r#"{""#, r#"[""#].into_iter().any(|opening| {
-        text.matches(opening).count() > words.iter().map(|word| word.matches(opening).count()).sum()
-    })
+    let mut values = words.iter().map(|word| word.strip_prefix("--if-value=").unwrap_or(word));
+    text.contains('"')
+        && values.any(|value| value.starts_with(['{', '[']) && !value.contains('"') && !text.contains(value))
 }
 
 fn key_message(keyspace: Option<String>, key: &KeyArgs) -> Result<proto::TransactKey, Invalid> {
@@ -188,10 +189,15 @@ mod tests {
 
     #[test]
     fn json_keeps_its_quotes_or_is_refused() {
-        for text in [r#"put k {"a":1}"#, r#"put k "["a"]""#, r#"put k '["a"]' --if-value ["b"]"#] {
+        for text in [
+            r#"put k {"a":1}"#,
+            r#"put k "{ "a": 1 }""#,
+            r#"put k [1,"a"]"#,
+            r#"put k '["a"]' --if-value=["b"]"#,
+        ] {
             assert!(parse(text).is_err(), "{text}");
         }
-        for text in [r#"put k '{"a":["b"]}'"#, r#"put k "{\"a\":1}""#, "put k [1,2]"] {
+        for text in [r#"put k '{"a":["b"]}'"#, r#"put k "{\"a\":1}""#, "put k [1,2]", r#"put k "{""#] {
             assert!(parse(text).is_ok(), "{text}");
         }
     }
