@@ -112,3 +112,10 @@ def test_two_nodes_serve_and_one_alone_answers_503(start):
             with refused("ServiceUnavailable", status=503):
                 read()
         assert status_of_put(alone, pk=0) == 503
+
+
+def test_tools_that_look_around_get_limits_and_their_own_endpoint(clients):
+    client = clients[0]
+    assert client.describe_limits()["TableMaxReadCapacityUnits"] == 40_000
+    [endpoint] = client.describe_endpoints()["Endpoints"]
+    assert client.meta.endpoint_url.endswith(f"//{endpoint['Address']}")

@@ -23,7 +23,7 @@ fn configured(count: u16, more: &str) -> Cluster {
     cluster
 }
 
-fn started(count: u16, more: &str) -> Cluster {
+pub fn started(count: u16, more: &str) -> Cluster {
     let mut cluster = configured(count, more);
     cluster.start_all();
     cluster

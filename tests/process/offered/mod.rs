@@ -17,6 +17,7 @@ mod json;
 mod mock;
 mod node;
 mod options;
+mod ports;
 mod protobuf;
 mod python;
 mod rust;

@@ -97,7 +97,7 @@ fn paths_in(folder: &Path) -> Vec<String> {
 
 #[tokio::test]
 async fn routes_stay() {
-    let cluster = Cluster::start(1);
+    let cluster = crate::http::started(1, "");
     let node = &cluster.nodes[0];
     let mut facts = Facts::new();
     for path in paths_in(&Path::new(ROOT).join("src/frontend/http")) {
@@ -107,6 +107,13 @@ async fn routes_stay() {
         {
             facts.insert(format!("HTTP GET {path}: 200"));
         }
+    }
+    let (_, openapi) = http_get(node.http, "/openapi.json").expect("the description of the HTTP API");
+    let openapi: serde_json::Value = serde_json::from_str(&openapi).expect("JSON");
+    for (path, item) in openapi["paths"].as_object().expect("paths") {
+        let methods =
+            item.as_object().expect("a path item").iter().filter(|(_, part)| part["responses"].is_object());
+        facts.extend(methods.map(|(method, _)| format!("HTTP {} {path}", method.to_uppercase())));
     }
     let message_request = Some(MessageRequest::ListServices(String::new()));
     let requests = tokio_stream::once(ServerReflectionRequest { host: String::new(), message_request });
