@@ -11,7 +11,7 @@ use super::stops::close;
 use super::{WITHIN, content, values};
 use crate::cluster::{Cluster, copy_dir, eventually};
 
-fn fixture(name: &str) -> Place {
+pub fn fixture(name: &str) -> Place {
     let place = Place::folder();
     copy_dir(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/process/backup").join(name), &place.root());
     place

@@ -3,7 +3,7 @@
 mod damage;
 mod deleting;
 mod disaster;
-mod format;
+pub mod format;
 mod histories;
 mod large;
 mod minio;

@@ -5,6 +5,7 @@ use std::process::Command;
 use serde_json::Value;
 
 use super::{Resp, create, start};
+use crate::backup::format::fixture;
 use crate::backup::place::Place;
 use crate::cluster::{Cluster, said};
 use crate::releases::{LEVEL_7, binary_of};
@@ -70,6 +71,16 @@ fn types_survive_dump_load_watch_and_backups() {
     assert_eq!(assert_filled(&mut client, 2), [EXPIRES_AT_MS; 5]);
     place.all(&["keyspace drop restored --yes", "backup restore PLACE --keyspace redis --as restored"]);
     assert_eq!(client.ask("SADD string new; RPUSH list c"), ":0; :4");
+}
+
+/// The fixture is a full backup of the keys of [`filled`].
+#[test]
+fn a_backup_of_format_2_is_restored_with_its_types() {
+    let cluster = start(1, r#"databases = ["redis", "restored"]"#);
+    let mut place = fixture("format-2-68054dce");
+    place.use_cluster(&cluster);
+    place.exits(0, "backup restore PLACE --keyspace redis --as restored");
+    assert_eq!(assert_filled(&mut Resp::to(&cluster.nodes[0]), 1), [EXPIRES_AT_MS; 5]);
 }
 
 #[test]
