@@ -178,7 +178,9 @@ class Scene:
         before = {node: self._cluster.gets(node) for node in (1, 2)}
 
         def all_are_used() -> bool:
-            self({"repeat": {"times": 16, "callers": 16, "request": {"op": "get", "key": "key:#"}}})
+            # A client chooses the node by the key. With some ports, the same 16 keys would never reach one node.
+            key = f"key:{time.monotonic_ns()}:#"
+            self({"repeat": {"times": 16, "callers": 16, "request": {"op": "get", "key": key}}})
             return all(self._cluster.gets(node) > gets for node, gets in before.items())
 
         _await(all_are_used, "the client does not use the other nodes")
