@@ -223,8 +223,8 @@ fn inexact(stage: &Stage, damaged: Option<usize>) -> Option<String> {
     Some(format!("n{} has other entries than its records give", node + 1))
 }
 
-/// A failed write may be on one replica only. So the first scan asks all, if it may.
-async fn compare_with_scan(mut rng: StdRng, node: usize, asks_all: bool) -> Result<Query, String> {
+/// A failed write may be on one replica only. So the scan asks all, if it may.
+async fn scan(node: usize, asks_all: bool) -> Result<BTreeSet<Row>, String> {
     let mut scanned = BTreeSet::new();
     let answers = asks_all.then_some(proto::scan_request::Answers::RLevel(proto::Level::All.into()));
     let request = proto::ScanRequest { keyspace: NAME.into(), answers, ..Default::default() };
@@ -237,10 +237,26 @@ async fn compare_with_scan(mut rng: StdRng, node: usize, asks_all: bool) -> Resu
             );
         }
     }
-    let queried = query(&mut rng, &[channel(node)]).await.ok_or("a query fails in the calm phase")?;
-    match scanned == queried.rows.iter().cloned().collect() {
-        true => Ok(queried),
-        false => Err(format!("a scan gives {scanned:?}, but a query {:?}", queried.rows)),
+    Ok(scanned)
+}
+
+/// The last of the returned queries equals a scan. A failed write that the scan has not heard of can take effect during a query.
+/// So the comparison begins again if another scan shows that the data has changed.
+async fn compare_with_scan(mut rng: StdRng, node: usize, asks_all: bool) -> Result<Vec<Query>, String> {
+    let mut queries = Vec::new();
+    let mut scanned = scan(node, asks_all).await?;
+    loop {
+        let queried = query(&mut rng, &[channel(node)]).await.ok_or("a query fails in the calm phase")?;
+        let rows = BTreeSet::from_iter(queried.rows.iter().cloned());
+        queries.push(queried);
+        if rows == scanned {
+            return Ok(queries);
+        }
+        let later = scan(node, asks_all).await?;
+        if asks_all || later == scanned {
+            return Err(format!("a scan gives {scanned:?}, but a query {rows:?}"));
+        }
+        scanned = later;
     }
 }
 
@@ -270,7 +286,7 @@ fn run(scenario: &Scenario) -> Played {
         let asks_all = conflicts != Conflicts::Cas && scenario.damaged.is_none();
         let last = stage.operator.run(&mut stage.cluster, compare_with_scan(rng(5), node, asks_all))?;
         let history = history.borrow();
-        for query in history.queries.iter().chain([&last]) {
+        for query in history.queries.iter().chain(&last) {
             run.totals.add("queries", 1);
             run.totals.add("required_rows", query.judge(&history.writes, ..)?);
         }
