@@ -38,7 +38,7 @@ type Entries = Vec<(Bytes, f64)>;
 /// `keys` must not be empty.
 fn combine_sets(slots: &mut Slots, keys: &[Bytes], operator: Operator) -> Result<Set, Reply> {
     let mut result = slots.of(&keys[0])?.read::<Set>()?.clone();
-    // To apply an operand again would change nothing, and only take time.
+    // A key that is named several times is combined only once, because the result is the same.
     for key in BTreeSet::from_iter(&keys[1..]) {
         let operand = slots.of(key)?.read::<Set>()?;
         match operator {

@@ -23,7 +23,7 @@ use crate::version::cas::command::Command;
 use crate::version::cas::holder::{Holder, Release, Token};
 use crate::version::cas::receipts::Obstacle;
 
-/// The pause before a write asks again for a key whose holder still runs.
+/// The pause before a write is tried again, while a running transaction holds its key.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(2);
 
 /// The failure of a request, after a step that it needed has failed. Whatever became of that step, the request has this outcome.

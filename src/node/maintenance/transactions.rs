@@ -46,7 +46,7 @@ struct Unfinished {
     next_try: Mono,
 }
 
-/// By their entries in the index. A new attempt has a new entry.
+/// The unfinished transactions, keyed by their entries in the ledger's index. A new attempt has a new entry, so its age starts at 0.
 type Seen = BTreeMap<Vec<u8>, Unfinished>;
 
 impl Abandoned {

@@ -1,4 +1,4 @@
-//! What transactions have left on the disks. These looks send no request, so they finish nothing.
+//! Finds the holds and ledger records of transactions. It reads the storage directly, because a request would release the holds.
 
 use quoral::quorum::transaction::ledger::Entry;
 use quoral::replica::stored;
