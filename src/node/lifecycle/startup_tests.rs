@@ -54,17 +54,18 @@ async fn a_node_stops_when_any_of_its_long_lived_tasks_panics() {
     for some in &some {
         assert!(names.contains(some), "{some} is not among {names:?}");
     }
-    let mut nodes = JoinSet::new();
+    // All nodes start before the first timeout begins, because a start blocks its thread, and with it the tasks of other nodes.
+    let mut cases = Vec::new();
     for name in effort(some.to_vec(), names) {
-        nodes.spawn(stops_when_it_panics(name));
+        cases.push(stops_when_it_panics(name, start_one().await));
     }
+    let mut nodes = JoinSet::from_iter(cases);
     while let Some(node) = nodes.join_next().await {
         node.expect("its node stops");
     }
 }
 
-async fn stops_when_it_panics(name: String) {
-    let (_dir, mut running) = start_one().await;
+async fn stops_when_it_panics(name: String, (_dir, mut running): (tempfile::TempDir, Running)) {
     if name == "commit" {
         // This is a thread, not a task. It refuses a job with too long a key, and the function that gets the result panics.
         let mut batch = Batch::new();
