@@ -5,7 +5,8 @@
 # Takes the chart that installs the release.
 refuses_harmful_upgrades_of() {
   local upgrade=(upgrade quoral "$chart") reuse=(upgrade quoral "$chart" --reuse-values) pod
-  helm_does install quoral "$1" --set firstNodes=5,replicas=5,storage.size=1024Mi,storage.className=7-fast,nodeIdPrefix=2
+  # The default tag is the version of each chart, and another image would restart the pods.
+  helm_does install quoral "$1" --set firstNodes=5,replicas=5,storage.size=1024Mi,storage.className=7-fast,nodeIdPrefix=2,image.tag=same
   helm_refuses "firstNodes can't be changed from 5 to 3" "${upgrade[@]}" --set image.tag=next
   helm_refuses "firstNodes can't be changed from 5 to 6" "${reuse[@]}" --set firstNodes=6,replicas=6 --no-hooks
   helm_refuses "nodeIdPrefix can't be changed" "${reuse[@]}" --set nodeIdPrefix=0
@@ -45,7 +46,7 @@ test_a_release_of_the_older_chart_is_guarded_and_upgraded() {
   # The longest name that the older chart takes, with all kinds of objects.
   local release=a-name-with-45-characters-that-is-still-taken before
   enter older-names
-  helm_does install "$release" "$old_chart" --set backup.enabled=true,backup.existingClaim=backups,mirrors.us.enabled=true
+  helm_does install "$release" "$old_chart" --set backup.enabled=true,backup.existingClaim=backups,mirrors.us.enabled=true,image.tag=same
   before=$(objects)
   helm_does upgrade "$release" "$chart" --reuse-values
   expect "$(objects | grep -v -- '-rollback ')" "$before"
