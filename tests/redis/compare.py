@@ -102,6 +102,29 @@ def words(text: str, key: bytes) -> Command:
     return [name, key, *args]
 
 
+def is_unsorted(command: Command) -> bool:
+    """Whether this is a `SORT` that answers in the order of its key. For a set, Redis leaves that order open."""
+    options = [word.upper() for word in command[2:]]
+    return name_of(command).startswith("sort") and b"BY" in options and b"STORE" not in options
+
+
+def has_one_reply(command: Command) -> bool:
+    return name_of(command) not in (*RANDOM, "zscan") and not is_unsorted(command)
+
+
+def with_errno_cleared(commands: list[Command]) -> list[Command]:
+    """After a number like 1e400, Redis's `SORT` refuses valid numbers, because it looks at a stale `errno`.
+
+    So each `SORT` follows a `ZADD` that changes nothing, but clears `errno` when it parses its score.
+    """
+    cleared: list[Command] = []
+    for command in commands:
+        if name_of(command).startswith("sort") and len(command) > 1:
+            cleared.append(words("ZADD XX 0 no-such-member", command[1]))
+        cleared.append(command)
+    return cleared
+
+
 def is_same_score(expected: bytes, actual: bytes) -> bool:
     """Redis's algorithm, Grisu2, does not always find the shortest or the nearest digits."""
     number = rb"-?\d+(\.\d+)?(e[-+]\d+)?"
@@ -168,6 +191,7 @@ class Pair:
     def pipeline(self, commands: list[Command]) -> None:
         """A transaction must be whole in it."""
         self.log += commands
+        commands = with_errno_cleared(commands)
         queued: list[Command] = []
         for command, expected, actual in zip(commands, self.redis.pipeline(commands), self.quoral.pipeline(commands)):
             name = name_of(command)
@@ -190,6 +214,13 @@ class Pair:
             # Redis takes back its own choice, and follows that of Quoral.
             for name, reply in ((b"SADD", expected), (b"SREM", actual)):
                 self.redis.call([name, command[1], *(leaf.text for leaf in reply.leaves())])
+
+    def has_fixed_order(self, command: Command) -> bool:
+        """For `ZSCAN` and an unsorted `SORT`. Redis sometimes keeps even a small sorted set as a skip list."""
+        key = b"".join(command[1:2])
+        if is_unsorted(command):
+            return self.redis.call([b"TYPE", key]).text != b"set"
+        return self.redis.call([b"OBJECT", b"ENCODING", key]).text != b"skiplist"
 
     def scan(self, options: list[bytes]) -> None:
         found: list[set[Reply]] = []
@@ -219,9 +250,9 @@ class Pair:
 
 
 def plain_commands(generator: Generator, most: int, only_key: bytes | None = None) -> list[Command]:
-    """Up to `most` commands, of which none chooses at random."""
+    """Up to `most` commands, of which each has only one right reply."""
     commands = (generator.command(only_key) for _ in range(generator.random.randint(1, most)))
-    return [command for command in commands if name_of(command) not in RANDOM]
+    return [command for command in commands if has_one_reply(command)]
 
 
 def transaction(generator: Generator, pair: Pair, other: Pair) -> None:
@@ -247,10 +278,12 @@ def play_round(generator: Generator, pairs: list[Pair]) -> None:
     pair, other = generator.random.sample(pairs, 2)
     pick = generator.random.choice
     commands = [generator.command() for _ in range(generator.random.randint(1, 60))]
-    pair.pipeline([command for command in commands if name_of(command) not in RANDOM])
+    pair.pipeline([command for command in commands if has_one_reply(command)])
     for command in commands:
         if name_of(command) in RANDOM:
             pair.random_choice(command)
+        elif not has_one_reply(command) and pair.has_fixed_order(command):
+            pair.pipeline([command])
     transaction(generator, pair, other)
     if generator.chance(0.1):
         # Redis counts a key that has expired until a command looks at it.
