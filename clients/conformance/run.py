@@ -71,22 +71,23 @@ def ride_through(program: Path, *options: str) -> None:
 
 
 def bench(program: Path) -> Iterator[str]:
-    """The library and bare generated calls take turns on one node. The first round warms both up."""
+    """The library and bare generated calls take turns on one node. A first round warms both up."""
     with Adapter(program) as adapter:
         adapter("connect", endpoints=CLUSTERS.get("open").endpoints[:1], timeout_ms=TIMEOUT_MS)
 
-        def rate(op: str) -> float:
+        def rate(op: str, times: int) -> float:
             request = {"op": op, "keyspace": "default", "key": "key:#"}
             if op.endswith("put"):
                 request["value"] = "v" * 100
             start = time.perf_counter()
-            answer = adapter("repeat", request=request, times=20_000, callers=16)
+            answer = adapter("repeat", request=request, times=times, callers=16)
             assert "error" not in answer, answer
-            return 20_000 / (time.perf_counter() - start)
+            return times / (time.perf_counter() - start)
 
         for op in "put", "get":
-            orders = [(op, f"bare_{op}"), (f"bare_{op}", op)] * 4
-            rounds = [{name: rate(name) for name in order} for order in orders][1:]
+            warm_up, *orders = [(op, f"bare_{op}"), (f"bare_{op}", op)] * 4
+            in_one_second = round(max(rate(name, 10_000) for name in warm_up))
+            rounds = [{name: rate(name, in_one_second) for name in order} for order in orders]
             ratios = sorted(rates[op] / rates[f"bare_{op}"] for rates in rounds)
             speed = statistics.median(rates[op] for rates in rounds)
             yield f"{op}: {speed:.0f}/s, {statistics.median(ratios):.2f} of bare ({ratios[0]:.2f} to {ratios[-1]:.2f})"
