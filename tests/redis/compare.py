@@ -5,6 +5,7 @@ Replies must have the same types and bytes, except for what Redis leaves open:
 
 - the order of the members of a set, and of keys;
 - the order of elements that `SORT` finds equal, because it reads them only up to a zero byte;
+- the pages of `ZSCAN` while Redis keeps the key as a skip list. That command is not sent then;
 - which members a random choice takes. Quoral's choice must be one that Redis could have made;
 - times that depend on the moment of a command, within `TOLERANCE`;
 - the digits of a score that Redis writes with 16 or more, if they read as the same number.
