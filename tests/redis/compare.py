@@ -217,7 +217,7 @@ class Pair:
                 self.redis.call([name, command[1], *(leaf.text for leaf in reply.leaves())])
 
     def has_fixed_order(self, command: Command) -> bool:
-        """For `ZSCAN` and an unsorted `SORT`. Redis sometimes keeps even a small sorted set as a skip list."""
+        """Whether the reply to a `ZSCAN` or an unsorted `SORT` has a defined order for the key as it is now."""
         key = b"".join(command[1:2])
         if is_unsorted(command):
             return self.redis.call([b"TYPE", key]).text != b"set"
@@ -284,7 +284,7 @@ def play_round(generator: Generator, pairs: list[Pair]) -> None:
         if name_of(command) in RANDOM:
             pair.random_choice(command)
         elif not has_one_reply(command) and pair.has_fixed_order(command):
-            pair.pipeline([command])
+            pair.pipeline([command, [b"MULTI"], command, [b"EXEC"]])
     transaction(generator, pair, other)
     if generator.chance(0.1):
         # Redis counts a key that has expired until a command looks at it.
