@@ -54,7 +54,7 @@ async fn a_node_stops_when_any_of_its_long_lived_tasks_panics() {
     for some in &some {
         assert!(names.contains(some), "{some} is not among {names:?}");
     }
-    // All nodes start before the first timeout begins, because a start blocks its thread, and with it the tasks of other nodes.
+    // Starting a node blocks a thread that other nodes may need. So all nodes start first, and the timeouts begin afterwards.
     let mut cases = Vec::new();
     for name in effort(some.to_vec(), names) {
         cases.push(stops_when_it_panics(name, start_one().await));
