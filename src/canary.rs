@@ -73,6 +73,10 @@ pub enum Canary {
     LostDiskAnswers,
     /// A record that arrives by repair loses its time to live, so it never expires (known failure F08).
     ExpiryForgotten,
+    /// A node that hears fewer than two others believes its own wall clock, although that was outvoted.
+    OwnClockDecides,
+    /// A new owner of a partition accepts hints of any age, because it has purged nothing itself.
+    NewCopyTakesOldHints,
     /// Rule 1 of the feed: a record that comes by a hint or a repair gets no entry in the journal.
     RepairUnlisted,
     /// Rule 1 of the feed: two entries get the same position if the clock has not moved.

@@ -4,14 +4,18 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::types::time::{Mono, WallMs};
+use crate::types::time::{Mono, WallMs, WallRange};
 
 /// Tells the time.
 pub trait Clock: Send + Sync + 'static {
     /// The monotonic clock, which never goes back.
     fn mono(&self) -> Mono;
-    /// The wall clock, which may jump.
+    /// The wall clock, which may jump. Code that makes something final by the time needs [`Clock::wall_range`].
     fn wall(&self) -> WallMs;
+    /// The wall clock, and how wrong it may be.
+    fn wall_range(&self) -> WallRange {
+        WallRange::exact(self.wall())
+    }
 }
 
 /// The operating system's clocks.

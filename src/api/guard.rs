@@ -23,7 +23,7 @@ use crate::telemetry::security::Unprotected;
 use crate::types::error::{Cause, Failure};
 use crate::types::hash;
 use crate::types::ids::{KeyspaceId, RequestId};
-use crate::types::time::WallMs;
+use crate::types::time::{WallMs, WallRange};
 
 /// How often the token of an open stream is compared with the clock. One long timer would miss a step of the clock.
 const EXPIRY_TICK: Duration = Duration::from_millis(250);
@@ -35,7 +35,7 @@ pub struct Guard {
     /// The cluster map, which has the users.
     pub map: watch::Receiver<Arc<ClusterMap>>,
     /// The time on which the nodes agree, by which tokens expire.
-    pub now: Box<dyn Fn() -> WallMs + Send + Sync>,
+    pub now: Box<dyn Fn() -> WallRange + Send + Sync>,
     /// Whether the map here may be older than a new token: the node starts, is cut off, or has heard of a newer map.
     pub may_be_behind: Box<dyn Fn() -> bool + Send + Sync>,
     /// The audit log.
@@ -208,7 +208,7 @@ impl Guard {
 
     /// Who a caller is by `map`, or why it is not logged in. Nothing is logged.
     pub fn identify<'a>(&self, map: &'a ClusterMap, caller: &Caller) -> Result<Identity<'a>, NoLogin> {
-        identify(&map.access, self.mode, caller, &self.now)
+        identify(&map.access, self.mode, caller, || (self.now)().believed)
     }
 
     /// Logs a login that has failed, and makes the error for the caller.
@@ -532,7 +532,7 @@ impl Guard {
         Guard {
             mode,
             map,
-            now: Box::new(|| WallMs(0)),
+            now: Box::new(|| WallRange::exact(WallMs(0))),
             may_be_behind: Box::new(|| false),
             audit: Arc::default(),
         }

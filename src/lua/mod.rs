@@ -50,7 +50,7 @@ use crate::clock::thread_time;
 use crate::redis::reply::{Protocol, Reply};
 use crate::redis::slot::Slot;
 use crate::redis::slots::Slots;
-use crate::types::time::WallMs;
+use crate::types::time::WallRange;
 use crate::version::cas::program::{Interpreter, Script, Source};
 
 /// No limit can interrupt the compiler, and its time grows with the square of the length of a chain of `or`.
@@ -69,7 +69,7 @@ fn run(script: &Script, slots: &mut Slots, spent: &mut Duration) -> Result<Reply
 
 /// Runs a script up to its first command on a key, and returns that key if the script has declared it. The run changes nothing,
 /// and adds its processor time to `spent`.
-pub fn first_key(script: &Script, now: WallMs, spent: &mut Duration) -> Option<Bytes> {
+pub fn first_key(script: &Script, now: WallRange, spent: &mut Duration) -> Option<Bytes> {
     let first_named = OnceCell::new();
     let mut slot = Slot::new(None, now, 0, 0);
     let is_stopped = run_on(script, None, &first_named, &mut Slots::One(&mut slot), spent).is_err();

@@ -59,7 +59,7 @@ impl ScriptSession<'_, '_> {
             return refuse("ERR Please specify at least one argument for this redis lib call");
         };
         if name.eq_ignore_ascii_case(b"time") && args.len() == 1 {
-            let now = self.slots.any().now().0;
+            let now = self.slots.any().now().believed.0;
             let parts = [now / 1_000, now % 1_000 * 1_000];
             return Ok(Reply::Array(parts.map(|part| Reply::Bulk(part.to_string().into())).into()));
         }

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::types::time::WallMs;
+use crate::types::time::{WallMs, WallRange};
 
 /// No test depends on the speed of the machine.
 const LONG: Duration = Duration::from_secs(3_600);
@@ -13,7 +13,11 @@ fn eval_for(source: &str, time: Duration) -> Result<Reply, Reply> {
     let first_named = &OnceCell::new();
     let source = source.as_bytes();
     let call = Call { source, key: keys.first(), first_named, keys: &keys, args: &[], is_read_only: false };
-    run_for(call, &mut Slots::One(&mut Slot::new(None, WallMs(1_234_567), 1, 1 << 20)), time)
+    run_for(
+        call,
+        &mut Slots::One(&mut Slot::new(None, WallRange::exact(WallMs(1_234_567)), 1, 1 << 20)),
+        time,
+    )
 }
 
 fn shown(source: &str) -> String {
@@ -214,11 +218,11 @@ fn a_script_runs_on_the_first_key_that_it_uses_and_sees_its_keys_as_declared() {
             args: Vec::new(),
             is_read_only: false,
         };
-        let key = first_key(&script, WallMs(0), &mut Duration::default()).unwrap();
+        let key = first_key(&script, WallRange::exact(WallMs(0)), &mut Duration::default()).unwrap();
         pin(&mut script, &key);
         // Older releases take the first key for that of the slot, too.
         assert_eq!(script.keys[0], "b");
-        let mut slot = Slot::new(None, WallMs(0), 0, 99);
+        let mut slot = Slot::new(None, WallRange::exact(WallMs(0)), 0, 99);
         let reply = run(&script, &mut Slots::One(&mut slot), &mut Duration::default());
         let (line, hash) = (source.lines().count(), sha1_hex(source.as_bytes()));
         let text = format!("ERR user_script:{line}: ab script: {hash}, on @user_script:{line}.");

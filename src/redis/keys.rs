@@ -7,7 +7,7 @@ use super::missing::unsupported;
 use super::reply::Reply;
 use super::slot::Slot;
 use super::slots::Slots;
-use crate::types::time::WallMs;
+use crate::types::time::{WallMs, WallRange};
 
 /// How a command gives a time: as a duration, or as a Unix time. The names are those of the options of `SET`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,9 +30,11 @@ impl Time {
     }
 
     /// Converts `amount` to a wall-clock time. If it is below `least` or overflows, the error names the command in `args`.
-    pub fn parse(self, amount: &[u8], least: i64, now: WallMs, args: &[Bytes]) -> Result<WallMs, Reply> {
-        let (unit, origin) = self.scale(now);
-        let amount = Some(integer(amount)?).filter(|amount| *amount >= least);
+    pub fn parse(self, amount: &[u8], least: i64, now: WallRange, args: &[Bytes]) -> Result<WallMs, Reply> {
+        let amount = integer(amount)?;
+        // While the time is in doubt, a TTL must last at least as long as asked, and one of zero must still delete the key.
+        let (unit, origin) = self.scale(if amount > 0 { now.latest } else { now.earliest });
+        let amount = Some(amount).filter(|amount| *amount >= least);
         match amount.and_then(|amount| amount.checked_mul(unit as i64)?.checked_add_unsigned(origin)) {
             Some(time) => Ok(WallMs(time.try_into().unwrap_or(0))),
             None => {
@@ -137,7 +139,7 @@ pub(super) fn expire(slot: &mut Slot, args: &[Bytes], time: Time) -> Outcome {
 }
 
 pub(super) fn ttl(slot: &mut Slot, time: Time) -> Outcome {
-    let (unit, origin) = time.scale(slot.now());
+    let (unit, origin) = time.scale(slot.now().believed);
     Ok(Reply::Integer(match slot.expires_at() {
         Some(at) => {
             (at.0.saturating_sub(origin).saturating_add(unit / 2) / unit).try_into().unwrap_or(i64::MAX)

@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 
 use super::reply::Reply;
 use super::value::{self, Collection, Encode, HEAD_BYTES, item_size};
-use crate::types::time::WallMs;
+use crate::types::time::{WallMs, WallRange};
 use crate::types::value_kind::ValueKind;
 
 /// A value as its record holds it.
@@ -41,14 +41,14 @@ pub struct Slot {
     size: usize,
     expires_at: Option<WallMs>,
     is_changed: bool,
-    now: WallMs,
+    now: WallRange,
     seed: u64,
     value_limit: usize,
 }
 
 impl Slot {
     /// `stored` must not have expired. The seed decides the choices of commands such as `SPOP`. The limit is in bytes.
-    pub fn new(stored: Option<Stored>, now: WallMs, seed: u64, value_limit: usize) -> Slot {
+    pub fn new(stored: Option<Stored>, now: WallRange, seed: u64, value_limit: usize) -> Slot {
         let (kind, bytes, expires_at) = match stored {
             Some(Stored { kind, bytes, expires_at }) => (Some(kind), bytes, expires_at),
             None => (None, Bytes::new(), None),
@@ -63,7 +63,7 @@ impl Slot {
     }
 
     /// The time that all commands on this slot see.
-    pub fn now(&self) -> WallMs {
+    pub fn now(&self) -> WallRange {
         self.now
     }
 
@@ -135,7 +135,7 @@ impl Slot {
     pub(super) fn set_expiry(&mut self, expires_at: Option<WallMs>) {
         self.is_changed |= self.expires_at != expires_at;
         self.expires_at = expires_at;
-        if expires_at.is_some_and(|time| time <= self.now) {
+        if expires_at.is_some_and(|time| time <= self.now.earliest) {
             self.delete();
         }
     }

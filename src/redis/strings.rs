@@ -59,7 +59,7 @@ impl Options<'_> {
 }
 
 fn replace(slot: &mut Slot, value: &Bytes, expires_at: Option<WallMs>) -> Outcome {
-    if expires_at.is_some_and(|time| time <= slot.now()) {
+    if expires_at.is_some_and(|time| time <= slot.now().earliest) {
         slot.delete();
     } else {
         slot.set_string(value.clone())?;

@@ -14,10 +14,10 @@ use super::slot::{Slot, Stored};
 use super::slots::Slots;
 use super::table::{self, Access, COMMANDS};
 use super::value::is_valid;
-use crate::types::time::WallMs;
+use crate::types::time::{WallMs, WallRange};
 use crate::types::value_kind::ValueKind;
 
-const NOW: WallMs = WallMs(1_000_000);
+const NOW: WallRange = WallRange::exact(WallMs(1_000_000));
 const LIMIT: usize = 40;
 
 fn words(command: &str) -> Vec<Bytes> {
@@ -43,6 +43,29 @@ fn stored(commands: &str) -> Option<Stored> {
 
 fn after(commands: &str) -> Slot {
     Slot::new(stored(commands), NOW, 0, LIMIT)
+}
+
+#[test]
+fn while_the_time_is_in_doubt_no_key_ends_too_soon() {
+    let now = WallRange { earliest: WallMs(1_000), believed: WallMs(1_000), latest: WallMs(9_000) };
+    for (commands, expires_at) in [
+        ("SETEX k 2 v", Some(11_000)),
+        ("SET k v; PEXPIRE k 5", Some(9_005)),
+        ("SET k v PXAT 5000", Some(5_000)),
+        ("SET k v; EXPIREAT k 5", Some(5_000)),
+        ("SET k v; EXPIREAT k 1", None),
+        ("SET k v; EXPIRE k 0", None),
+        ("SET k v; EXPIRE k -5", None),
+    ] {
+        let mut slot = Slot::new(None, now, 0, LIMIT);
+        run(&mut slot, commands);
+        let stored = slot.into_change().flatten();
+        assert_eq!(
+            stored.map(|stored| stored.expires_at),
+            expires_at.map(|at| Some(WallMs(at))),
+            "{commands}"
+        );
+    }
 }
 
 #[test]

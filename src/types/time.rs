@@ -12,6 +12,25 @@ use super::ids::Nonce;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct WallMs(pub u64);
 
+/// The present time, as far as a node can know it. The three fields are equal unless clocks disagree and none is outvoted
+/// (`src/version/median.rs`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct WallRange {
+    /// This time has surely passed. Only this one may end something for good, such as a value or a tombstone.
+    pub earliest: WallMs,
+    /// The time for all that a wrong clock can't destroy, such as stamps and what a node shows.
+    pub believed: WallMs,
+    /// It is surely not later than this. Whatever must last for some time counts from here, such as a new TTL.
+    pub latest: WallMs,
+}
+
+impl WallRange {
+    /// A time that is not in doubt.
+    pub const fn exact(time: WallMs) -> WallRange {
+        WallRange { earliest: time, believed: time, latest: time }
+    }
+}
+
 /// Monotonic time in microseconds since some moment around the start of the process. Every timer uses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Mono(pub u64);

@@ -1,12 +1,19 @@
 //! Compares the wall clocks of the cluster, and limits how far a node believes its own.
 //!
-//! If a node's wall clock were an hour fast, the node would treat values as expired that are not, and would
-//! delete requests and hints too early. Therefore a node that hears at least two other nodes does not let its
-//! time differ from the median of all clocks (including its own) by more than half of the allowed skew. As
-//! long as fewer than half of the clocks are wrong, the median lies between two correct ones.
+//! If a node's wall clock were an hour fast, the node would delete values that have not expired. If it were an hour slow, new
+//! values would expire too soon. These rules keep a single wrong clock from doing either, also while other nodes are down:
 //!
-//! A node that has just started may have a wall clock that is not set yet, and may hear only one other node.
-//! If that other node *knows the time*, because it has heard two others before, this node adopts its time.
+//! 1. **A time is *agreed* if it is the median of at least three clocks, or if two clocks show it.** With one wrong clock, it
+//!    is then near a right one. A node believes its own clock only within half of the allowed skew from the agreed time.
+//! 2. **A node carries the last agreed time forward by its monotonic clock.** Otherwise an outvoted clock would count again as
+//!    soon as the third node stops. A node that has such a time *knows the time*.
+//! 3. **A node that does not know the time takes it from a node that does.** Otherwise a restart would undo rule 2.
+//! 4. **If two times disagree and nothing decides between them, the time is *in doubt*.** The node then gives both as a range. So
+//!    it is with two nodes that both know the time or both don't, and with a node that hears nobody and whose wall clock has
+//!    left the agreed time.
+//! 5. **A node that has heard no clock since its start can't say that any time has passed.** It knows only that the time is not
+//!    before the last one that it has stored.
+//! 6. **The only node of a cluster believes its clock.** Nothing could ever end its doubt.
 //!
 //! **How clocks are compared.** The clocks of a peer are stored relative to this node's *monotonic* clock. So
 //! a jump of this node's own wall clock is noticed at once. Two differences are stored for each peer:
@@ -20,14 +27,16 @@
 //!   seconds, and two clocks that were wrong one after the other could form a majority.
 //!
 //! Invariants:
-//! 1. With fewer than three clocks a node believes its own. With only two clocks, a node can't tell which one
-//!    is wrong. The exception is the one above: the other node knows the time, and this one does not.
+//! 1. A node reports only its own belief, and never the range. Two nodes would otherwise widen each other's ranges without end.
 //! 2. A peer that has been silent for two windows is not counted.
 //! 3. The difference between the monotonic clocks is kept during a silence. A live link is only silent when
 //!    this process was suspended, and the messages that it reads first afterwards are old.
 //! 4. A new process has a new monotonic clock. The code that notices a new connection must call
 //!    [`Median::renew`]. Then the next message replaces what was known. Until that message comes, the wall
 //!    clock of the old process still counts, so that this node always knows as much as before.
+//!
+//! Caveat: monotonic clocks are trusted, but they stand still while a machine is suspended. If its wall clock stands still too,
+//! the node knows a time that is behind, until it hears two other clocks.
 //!
 //! This module sets no clock, and it does not decide what has expired. It only answers when it is asked for
 //! the time.
@@ -36,8 +45,9 @@ use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 
+use crate::canary::{self, Canary};
 use crate::types::ids::NodeId;
-use crate::types::time::{Mono, WallMs};
+use crate::types::time::{Mono, WallMs, WallRange};
 
 /// The length of a window, in microseconds. The greatest difference between this node's monotonic clock and
 /// that of a peer is remembered for one to two windows.
@@ -54,7 +64,7 @@ pub struct Clocks {
     pub believed: WallMs,
     /// The node's monotonic clock.
     pub up: Mono,
-    /// Whether the node knows the time: since its start, it has heard two other clocks at the same time.
+    /// Whether the node knows the time (rule 2).
     pub knows_time: bool,
 }
 
@@ -81,20 +91,56 @@ impl Heard {
     fn mono_ahead(&self) -> i64 {
         self.mono_ahead_now.max(self.mono_ahead_before.unwrap_or(i64::MIN))
     }
+
+    /// The peer's wall clock, when this node's monotonic clock shows `up`.
+    fn wall(&self, up: i64) -> i64 {
+        up.saturating_add(self.mono_ahead()).saturating_add(self.wall_offset)
+    }
+
+    /// The time that the peer knows, when this node's monotonic clock shows `up`.
+    fn known(&self, up: i64) -> Option<i64> {
+        Some(up.saturating_add(self.mono_ahead()).saturating_add(self.known_offset?))
+    }
 }
 
 /// What this node knows about the clocks of the other nodes.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct Median {
     heard: BTreeMap<NodeId, Heard>,
-    knows_time: bool,
+    /// The last agreed time minus this node's monotonic clock at that moment, in milliseconds.
+    agreed_offset: Option<i64>,
+    /// The allowed difference between two right clocks, in milliseconds.
+    skew: i64,
+    /// The last time that this node stored before its start (rule 5).
+    stored: WallMs,
+    is_only_node: bool,
 }
 
 fn ms(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 
+fn wall_ms(value: i64) -> WallMs {
+    WallMs(u64::try_from(value).unwrap_or(0))
+}
+
 impl Median {
+    /// For a node that has just started. `stored` is the last time that it stored before.
+    pub fn new(max_skew_ms: u64, stored: WallMs) -> Median {
+        Median {
+            heard: BTreeMap::new(),
+            agreed_offset: None,
+            skew: ms(max_skew_ms),
+            stored,
+            is_only_node: false,
+        }
+    }
+
+    /// Must be called with each cluster map (rule 6).
+    pub fn set_only_node(&mut self, is_only_node: bool) {
+        self.is_only_node = is_only_node;
+    }
+
     /// Stores the clocks that a peer reported in a message, which arrived at time `at`.
     pub fn heard(&mut self, from: NodeId, clocks: Clocks, at: Mono) {
         let up = ms(clocks.up.0 / 1_000);
@@ -119,18 +165,11 @@ impl Median {
             may_be_replaced: false,
         };
         self.heard.insert(from, heard);
-        self.knows_time |= self.recent(at).count() >= 2;
     }
 
-    /// Whether this process has ever heard two other clocks at the same time.
+    /// Whether this node had an agreed time when it last read its clock.
     pub fn knows_time(&self) -> bool {
-        self.knows_time
-    }
-
-    /// The peers from which a message came in this window or the one before.
-    fn recent(&self, at: Mono) -> impl Iterator<Item = &Heard> {
-        let window = at.0 / WINDOW_US;
-        self.heard.values().filter(move |heard| heard.window + 1 >= window)
+        self.agreed_offset.is_some()
     }
 
     /// An estimate of a peer's monotonic clock at time `at`. It is never greater than the real value. The
@@ -148,185 +187,63 @@ impl Median {
         }
     }
 
-    /// The time with which this node's clock is compared, in milliseconds since the Unix epoch. `None` if the
-    /// node believes its own clock.
-    fn standard(&self, own: WallMs, at: Mono) -> Option<i64> {
-        let up = ms(at.0 / 1_000);
-        // Each request reads the clock several times. In a small cluster these lists need no allocation.
-        let peers: SmallVec<[&Heard; 8]> = self.recent(at).collect();
-        match peers[..] {
-            [] => None,
-            [_] if self.knows_time => None,
-            [peer] => Some(up.saturating_add(peer.mono_ahead()).saturating_add(peer.known_offset?)),
-            _ => {
-                let clock =
-                    |peer: &&Heard| up.saturating_add(peer.mono_ahead()).saturating_add(peer.wall_offset);
-                let mut clocks: SmallVec<[i64; 9]> = peers.iter().map(clock).collect();
-                clocks.push(ms(own.0));
+    /// The time that is agreed at this moment (rules 1, 3 and 6). `peers` are those that count.
+    fn agreed(&self, peers: &[&Heard], own: i64, up: i64) -> Option<i64> {
+        match peers {
+            [_, _, ..] => {
+                let mut clocks: SmallVec<[i64; 9]> = peers.iter().map(|peer| peer.wall(up)).collect();
+                clocks.push(own);
                 clocks.sort_unstable();
                 Some(clocks[(clocks.len() - 1) / 2])
             }
+            _ if self.is_only_node => Some(own),
+            _ if self.knows_time() && canary::is_on(Canary::OwnClockDecides) => Some(own),
+            [peer] if self.are_near(own, peer.wall(up)) => Some(own),
+            [peer] if !self.knows_time() => peer.known(up),
+            _ => None,
         }
     }
 
-    /// The time that this node should believe when its own wall clock shows `own`. That is `own`, limited to
-    /// at most `limit_ms` from the median of at least three clocks, or from the time of the one node that
-    /// knows it.
-    pub fn believe(&self, own: WallMs, at: Mono, limit_ms: u64) -> WallMs {
-        let Some(standard) = self.standard(own, at) else { return own };
-        let low = standard.saturating_sub(ms(limit_ms));
-        let high = standard.saturating_add(ms(limit_ms));
-        WallMs(u64::try_from(ms(own.0).clamp(low, high)).unwrap_or(0))
+    fn are_near(&self, one: i64, other: i64) -> bool {
+        one.abs_diff(other) <= self.skew.unsigned_abs()
+    }
+
+    /// The time, when this node's wall clock shows `own` and its monotonic clock shows `at`.
+    pub fn read(&mut self, own: WallMs, at: Mono) -> WallRange {
+        let up = ms(at.0 / 1_000);
+        let own = ms(own.0);
+        let window = at.0 / WINDOW_US;
+        // Each request reads the clock several times. In a small cluster this list needs no allocation.
+        let peers: SmallVec<[&Heard; 8]> =
+            self.heard.values().filter(|heard| heard.window + 1 >= window).collect();
+        let limit = self.skew / 2;
+        let own_near = |time: i64| own.clamp(time.saturating_sub(limit), time.saturating_add(limit));
+        if let Some(agreed) = self.agreed(&peers, own, up) {
+            self.agreed_offset = Some(agreed.saturating_sub(up));
+            return WallRange::exact(wall_ms(own_near(agreed)));
+        }
+        let carried = self.agreed_offset.map(|offset| own_near(up.saturating_add(offset)));
+        let (believed, rival) = match (carried, peers.first()) {
+            (Some(carried), Some(peer)) => (carried, peer.known(up).unwrap_or(carried)),
+            (Some(carried), None) => (carried, own),
+            // The earlier time is believed, because stamps from the future would hold up all purges.
+            (None, Some(peer)) => (own.min(peer.wall(up)), own.max(peer.wall(up))),
+            (None, None) => {
+                let believed = wall_ms(own);
+                return WallRange { earliest: WallMs(0), believed, latest: believed.max(self.stored) };
+            }
+        };
+        if self.are_near(believed, rival) {
+            return WallRange::exact(wall_ms(believed));
+        }
+        WallRange {
+            earliest: wall_ms(believed.min(rival)),
+            believed: wall_ms(believed),
+            latest: wall_ms(believed.max(rival)),
+        }
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    const LIMIT: u64 = 250;
-    const EPOCH: u64 = 1_700_000_000_000;
-
-    fn at(seconds: u64) -> Mono {
-        Mono(seconds * 1_000_000)
-    }
-
-    fn wall(seconds: u64) -> WallMs {
-        WallMs(EPOCH + seconds * 1_000)
-    }
-
-    fn clocks(wall: WallMs, up: Mono) -> Clocks {
-        Clocks { wall, believed: wall, up, knows_time: false }
-    }
-
-    fn heard(walls: &[(u64, WallMs)], when: Mono) -> Median {
-        let mut median = Median::default();
-        walls.iter().for_each(|(node, wall)| median.heard(NodeId(*node), clocks(*wall, when), when));
-        median
-    }
-
-    #[test]
-    fn a_clock_that_jumps_is_limited_to_the_others() {
-        let median = heard(&[(2, wall(100)), (3, wall(100))], at(7));
-        let believe = |own| median.believe(own, at(8), LIMIT);
-        assert_eq!(believe(wall(101)), wall(101));
-        assert_eq!(
-            believe(WallMs(wall(101).0 + 200)),
-            WallMs(wall(101).0 + 200),
-            "a small difference is allowed"
-        );
-        assert_eq!(believe(wall(3_700)), WallMs(wall(101).0 + LIMIT));
-        assert_eq!(believe(wall(0)), WallMs(wall(101).0 - LIMIT));
-    }
-
-    #[test]
-    fn one_other_clock_that_jumps_changes_nothing() {
-        for wrong in [wall(0), wall(1_000_000)] {
-            let median = heard(&[(2, wrong), (3, wall(100))], at(7));
-            assert_eq!(median.believe(wall(100), at(7), LIMIT), wall(100));
-        }
-    }
-
-    #[test]
-    fn with_two_clocks_or_silent_peers_a_node_believes_its_own_clock() {
-        assert_eq!(heard(&[(2, wall(100))], at(7)).believe(wall(5_000), at(7), LIMIT), wall(5_000));
-        let median = heard(&[(2, wall(100)), (3, wall(100))], at(7));
-        assert_eq!(median.believe(wall(5_000), at(7 + 11), LIMIT), wall(5_000));
-    }
-
-    /// A node starts with a clock that is not set yet, and hears one node that knows the time.
-    #[test]
-    fn a_node_adopts_the_time_of_one_node_that_knows_it() {
-        let report = |knows_time| Clocks { believed: wall(100), knows_time, ..clocks(wall(100), at(900)) };
-        let mut median = Median::default();
-        median.heard(NodeId(2), report(false), at(1));
-        assert_eq!(median.believe(wall(7_300), at(1), LIMIT), wall(7_300), "neither node knows the time");
-        median.heard(NodeId(2), report(true), at(1));
-        assert_eq!(median.believe(wall(7_300), at(2), LIMIT), WallMs(wall(101).0 + LIMIT));
-        assert_eq!(median.believe(wall(0), at(2), LIMIT), WallMs(wall(101).0 - LIMIT));
-        assert!(!median.knows_time(), "one other clock is not enough");
-        median.heard(NodeId(3), clocks(wall(101), at(5)), at(2));
-        assert!(median.knows_time());
-        let later = at(14);
-        median.heard(NodeId(2), Clocks { up: at(913), ..report(true) }, later);
-        assert_eq!(
-            median.believe(wall(7_300), later, LIMIT),
-            wall(7_300),
-            "both nodes know the time, and differ"
-        );
-    }
-
-    /// A delayed message makes a peer's clock look slow. So the message that arrived fastest decides, until
-    /// it is too old.
-    #[test]
-    fn delays_are_filtered_and_clocks_that_step_back_are_noticed() {
-        let mut median = heard(&[(2, wall(100)), (3, wall(100))], at(16));
-        for node in [2, 3] {
-            median.heard(NodeId(node), clocks(wall(92), at(8)), at(17));
-        }
-        assert_eq!(median.believe(wall(101), at(17), LIMIT), wall(101));
-        for node in [2, 3] {
-            median.heard(NodeId(node), clocks(wall(20), at(18)), at(18));
-        }
-        assert_eq!(median.believe(wall(102), at(18), LIMIT), WallMs(wall(20).0 + LIMIT));
-    }
-
-    /// Two clocks that are wrong one after the other must never form a majority.
-    #[test]
-    fn a_corrected_clock_counts_as_correct_with_the_next_message() {
-        let mut median = heard(&[(2, wall(900)), (3, wall(100))], at(6));
-        median.heard(NodeId(2), clocks(wall(101), at(7)), at(7));
-        median.heard(NodeId(3), clocks(wall(900), at(7)), at(7));
-        assert_eq!(median.believe(wall(101), at(7), LIMIT), wall(101));
-    }
-
-    #[test]
-    fn the_monotonic_clock_of_a_new_process_replaces_the_old_one() {
-        let mut median = heard(&[(2, wall(100)), (3, wall(100))], at(7));
-        for node in [2, 3] {
-            median.renew(NodeId(node));
-            median.heard(NodeId(node), clocks(wall(101), at(0)), at(8));
-        }
-        assert_eq!(median.believe(wall(900), at(8), LIMIT), WallMs(wall(101).0 + LIMIT));
-    }
-
-    /// After a pause, a process reads old messages first. These messages must not set the time of the process
-    /// back, and must not count as new ones.
-    #[test]
-    fn messages_that_waited_for_a_suspended_process_are_known_to_be_old() {
-        let mut median = heard(&[(2, wall(100)), (3, wall(100))], at(7));
-        let own_up = |median: &Median, at| median.up(NodeId(2), at).expect("heard");
-        assert_eq!(own_up(&median, at(8)), at(8));
-        for node in [2, 3] {
-            median.heard(NodeId(node), clocks(wall(101), at(8)), at(68));
-        }
-        let now = own_up(&median, at(68));
-        assert!(now <= at(68) && now + std::time::Duration::from_millis(100) > at(68), "{now}");
-        let believed = median.believe(wall(161), at(68), LIMIT);
-        assert_eq!(believed, wall(161), "not a minute ago");
-        median.renew(NodeId(2));
-        assert_eq!(median.up(NodeId(2), at(69)), None);
-    }
-
-    proptest! {
-        /// As long as fewer than half of the clocks are wrong, the believed time is close to a correct clock.
-        #[test]
-        fn a_minority_of_wrong_clocks_has_little_influence(
-            wrong in proptest::collection::vec(0u64..10_000_000, 0..3),
-            right in proptest::collection::vec(0u64..200, 3..6),
-            own in 0u64..10_000_000,
-        ) {
-            let true_now = 5_000_000;
-            let mut median = Median::default();
-            let all = wrong.iter().copied().chain(right.iter().map(|r| true_now + r));
-            for (node, wall) in all.enumerate() {
-                median.heard(NodeId(node as u64 + 2), clocks(WallMs(wall), at(3)), at(7));
-            }
-            // The node's own clock may be wrong too, as long as the wrong clocks stay a minority.
-            prop_assume!(wrong.len() + 1 < right.len() || (own >= true_now && own < true_now + 200));
-            let believed = median.believe(WallMs(own), at(7), LIMIT).0;
-            prop_assert!(believed + LIMIT >= true_now && believed <= true_now + 200 + LIMIT, "{}", believed);
-        }
-    }
-}
+#[path = "median_tests.rs"]
+mod tests;

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 
 use quoral::proto::{UpdateKeyspaceRequest, cluster_client::ClusterClient};
 use serde_json::{Value, json};
@@ -152,4 +153,29 @@ fn a_node_that_has_missed_the_end_of_a_ttl_deletes_nothing() {
 
     set_ttl(cluster, true);
     assert!((0..100).any(|_| done(cluster, "Scan", json!({}))["Count"] == 0), "the items were never due");
+}
+
+/// The clock of the first node is two hours ahead and outvoted, and then the third node stops.
+#[test]
+fn one_wrong_clock_deletes_no_item_whichever_nodes_restart() {
+    apart!();
+    const ITEMS: usize = 20;
+    let cluster = &mut with_table();
+    let specification = json!({ "AttributeName": "ends", "Enabled": true });
+    done(cluster, "UpdateTimeToLive", json!({ "TimeToLiveSpecification": specification }));
+    let ends = (crate::clock::EPOCH_MS / 1_000 + 3_600).to_string();
+    for id in 0..ITEMS {
+        done(cluster, "PutItem", json!({ "Item": { "id": { "S": id.to_string() }, "ends": { "N": ends } } }));
+    }
+    cluster.hosts[0].offset.store(7_200_000, Ordering::Relaxed);
+    cluster.run_for(500);
+    cluster.crash(2, 0, false);
+    // After this time, the clock of the stopped node does not count any more.
+    cluster.run_for(11_000);
+    for restarted in [&[][..], &[0], &[1], &[0, 1]] {
+        restarted.iter().for_each(|node| cluster.crash(*node, 0, false));
+        restarted.iter().for_each(|node| cluster.bounce(*node));
+        cluster.run_for(4_000);
+        assert_eq!(done(cluster, "Scan", json!({}))["Count"], ITEMS, "after a restart of {restarted:?}");
+    }
 }

@@ -12,7 +12,7 @@ use quoral::types::ids::{KeyspaceId, MapVersion, Nonce, PartitionId};
 use quoral::types::key::Key;
 use quoral::types::limits;
 use quoral::types::policy::{Level, check_name};
-use quoral::types::time::{ClockReading, Mono, WallMs};
+use quoral::types::time::{ClockReading, Mono, WallMs, WallRange};
 use quoral::version::cas::command::Command;
 use quoral::version::cas::draft::{Draft, Moment};
 use quoral::version::cas::version::{BallotNumber, CasBallot, CasVersion};
@@ -44,7 +44,11 @@ pub fn next_version(base: Option<&CasVersion>, command: &Command) -> Record {
     let process = Nonce(1);
     let mut draft = Draft::new(
         base,
-        Moment { wall: NOW, stamp: Stamp::at(NOW), mono: ClockReading { process, at: Mono(1 << 30) } },
+        Moment {
+            wall: WallRange::exact(NOW),
+            stamp: Stamp::at(NOW),
+            mono: ClockReading { process, at: Mono(1 << 30) },
+        },
     );
     draft.run(command, None);
     let record = Record::Cas(

@@ -25,7 +25,7 @@ use quoral::security::login::{Credential, Mode, Transport};
 use quoral::telemetry::process::Port;
 use quoral::types::ids::{NodeId, TokenId};
 use quoral::types::limits::LOGIN_WITHIN;
-use quoral::types::time::WallMs;
+use quoral::types::time::{WallMs, WallRange};
 use tokio::io::{AsyncWriteExt as _, DuplexStream};
 use tokio::sync::{mpsc, watch};
 use tonic::Status;
@@ -114,7 +114,7 @@ pub fn reached(data: &[u8], mode: Mode) -> Vec<String> {
     let guard = Guard {
         mode,
         map: watch::channel(MAP.clone()).1,
-        now: Box::new(|| NOW),
+        now: Box::new(|| WallRange::exact(NOW)),
         may_be_behind: Box::new(|| false),
         audit: Arc::default(),
     };

@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use quoral::frontend::redis::parser::{Frame, Limits, Parser};
 use quoral::redis::reply::Protocol;
 use quoral::redis::value::is_valid;
-use quoral::types::time::WallMs;
+use quoral::types::time::{WallMs, WallRange};
 use quoral::version::cas::program::{Framing, Interpreter, Program, Step, weight};
 use quoral::version::cas::program_reply::ProgramReply;
 use quoral::version::cas::version::Register;
@@ -39,7 +39,7 @@ pub fn run(data: &[u8]) {
         let steps = vec![Step::Command(args)];
         let program =
             Program { steps, framing: Framing::Pipeline, protocol: Protocol::Resp3, value_limit: 500 };
-        let ran = program.run(&register, WallMs(1_000), 1, Interpreter::default());
+        let ran = program.run(&register, WallRange::exact(WallMs(1_000)), 1, Interpreter::default());
         assert!(matches!(&ran.reply, ProgramReply::Encoded(reply) if reply.ends_with(b"\r\n")));
         register = match ran.change {
             Some(Some(new)) => {

@@ -131,7 +131,7 @@ impl<'a> Claim<'a> {
             let found = map.access.signing_keys.iter().find(|(hash, _)| map.access.tokens[*hash].id == id);
             let (hash, key) =
                 found.ok_or_else(|| guard.refuse_login(connection, &NoLogin::UnknownAccessKey))?;
-            let checked = authorization.check(text(headers, DATE), (guard.now)());
+            let checked = authorization.check(text(headers, DATE), (guard.now)().believed);
             checked.map_err(|problem| refuse(guard, connection, problem))?;
             claim.caller.credential = Credential::Token(*hash);
             claim.key = Some(*key);

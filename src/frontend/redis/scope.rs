@@ -21,7 +21,7 @@ use crate::types::ids::RequestId;
 use crate::types::key::Key;
 use crate::types::limits::{TIMEOUT_DEFAULT, TRANSACTION_KEYS};
 use crate::types::policy::Conflicts;
-use crate::types::time::WallMs;
+use crate::types::time::{WallMs, WallRange};
 use crate::version::cas::program::{Effort, Framing, Program, Ran, Step};
 use crate::version::cas::program_reply::ProgramReply;
 use crate::version::cas::version::Register;
@@ -152,10 +152,11 @@ impl Scope {
 
     /// The time for a program on values that were read. One may have expired since then. The program must not see that, so its
     /// time stays before the first expiry.
-    pub fn time_for<'a>(&self, registers: impl Iterator<Item = &'a Register>) -> WallMs {
+    pub fn time_for<'a>(&self, registers: impl Iterator<Item = &'a Register>) -> WallRange {
         let now = (self.server.node.guard().now)();
         let expiries = registers.filter_map(|register| register.expires_at);
-        expiries.map(|at| WallMs(at.0.saturating_sub(1))).fold(now, WallMs::min)
+        let last_alive = WallMs(expiries.min().map_or(u64::MAX, |at| at.0.saturating_sub(1)));
+        WallRange { earliest: now.earliest.min(last_alive), believed: now.believed.min(last_alive), ..now }
     }
 
     /// Reads a key. A deleted key has the stamp of its tombstone, so `WATCH` notices a key that was set and deleted.
@@ -204,7 +205,7 @@ impl Scope {
     /// Sends a write with a new request id. A successful write without a condition is reported as `applied`.
     pub async fn write(&self, request: WriteRequest) -> Result<ConditionalDone, Failure> {
         let request_id = Some(RequestId(u128::from(random()) << 64 | u128::from(random())));
-        let id_time = Some((self.server.node.guard().now)());
+        let id_time = Some((self.server.node.guard().now)().believed);
         let done = patiently(|timeout, is_in_doubt| {
             let idempotency =
                 Idempotency { request_id, id_time, is_first_attempt: !is_in_doubt, ..Idempotency::default() };

@@ -198,7 +198,7 @@ impl RedisSession {
             ("command", None) => catalog::command(&args),
             ("readonly" | "readwrite", None) => Reply::OK,
             ("time", None) => {
-                let now = (self.scope.server.node.guard().now)().0;
+                let now = (self.scope.server.node.guard().now)().believed.0;
                 Reply::Array(vec![text((now / 1_000).to_string()), text((now % 1_000 * 1_000).to_string())])
             }
             (_, None) => return Ok(Work::Task(Task::Alone(name, args))),

@@ -97,7 +97,7 @@ pub async fn rename(scope: &Scope, from: &Bytes, to: &Bytes, if_absent: bool) ->
         ValueKind::Bytes => Operation::store(Payload::Value(value), condition),
         kind => Operation::Typed { kind, value, condition },
     };
-    let now = (scope.server.node.guard().now)();
+    let now = (scope.server.node.guard().now)().believed;
     let copy = WriteRequest {
         ttl_ms: register.expires_at.map(|at| at.0.saturating_sub(now.0).max(1)),
         ..scope.request(Key::new(to.clone(), Bytes::new())?, operation)

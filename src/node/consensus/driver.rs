@@ -36,7 +36,7 @@ use crate::telemetry::top::timeline::Stage;
 use crate::types::error::{Applied, Cause, Failure};
 use crate::types::ids::{NodeId, Nodes};
 use crate::types::limits::{TIMEOUT_DEFAULT, TOP_ROWS};
-use crate::types::time::{ClockReading, Mono, WallMs};
+use crate::types::time::{ClockReading, Mono, WallMs, WallRange};
 use crate::version::cas::command::Command;
 use crate::version::cas::draft::Moment;
 use crate::version::cas::program::Effort;
@@ -275,11 +275,13 @@ impl RunningKey {
         away.for_each(|node| voters.fail(*node));
 
         let process = links.process();
-        let wall = acceptor.clock.wall();
-        let stamp =
-            acceptor.committer.with_minter(|minter| minter.clock().last().next()).max(Stamp::at(wall));
+        let wall = acceptor.clock.wall_range();
+        let stamp = acceptor
+            .committer
+            .with_minter(|minter| minter.clock().last().next())
+            .max(Stamp::at(wall.believed));
         // No record of the ledger expires by a wall clock (rule 6 of `src/quorum/transaction/mod.rs`).
-        let wall = if self.route.keyspace.is_internal() { WallMs(0) } else { wall };
+        let wall = if self.route.keyspace.is_internal() { WallRange::exact(WallMs(0)) } else { wall };
         let moment = Moment { wall, stamp, mono: ClockReading { process, at: acceptor.clock.mono() } };
         let random = maps.env.random();
         let mut promises = acceptor.promises.lock();

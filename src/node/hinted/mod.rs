@@ -41,7 +41,7 @@ use crate::types::ids::NodeId;
 use crate::types::limits::{
     HINT_DELAY, HINT_PAGE_BYTES, HINT_PAGE_ITEMS, HINT_PAUSE, HINT_WINDOW_BYTES, RETRY_DELAY,
 };
-use crate::types::time::WallMs;
+use crate::types::time::{WallMs, WallRange};
 use crate::version::codec;
 use crate::version::record::Record;
 
@@ -146,9 +146,9 @@ impl Hints {
             self.metrics.hints_dropped.inc();
             return done(Err(Cause::UnknownKeyspace("dropped".into())));
         }
-        let now = self.clock.wall();
+        let WallRange { believed: now, latest, .. } = self.clock.wall_range();
         let decoded = codec::decode_record(record);
-        let written = decoded.as_ref().map_or(now, |record| record.stamp().wall().min(now));
+        let written = decoded.as_ref().map_or(now, |record| record.stamp().wall().min(latest));
         let has_value = decoded.is_ok_and(|record| record.has_value());
         let room = self.committer.storage().check_room(record.len() as u64);
         let counted = match has_value && room == Err(StorageError::Full) {
@@ -222,7 +222,7 @@ impl Hints {
 
     /// Whether a hint for a write of this time is too old to be delivered.
     pub fn is_too_old(&self, at: WallMs) -> bool {
-        !canary::is_on(Canary::HintNeverTooOld) && self.book().is_too_old(self.clock.wall(), at)
+        !canary::is_on(Canary::HintNeverTooOld) && self.book().is_too_old(self.clock.wall_range().latest, at)
     }
 
     /// Reads a page of the hints for `target`. It begins after the sequence number `after`, and has at most `items` hints and

@@ -26,29 +26,33 @@ use crate::net::transport::{Network, TcpNetwork};
 use crate::ring::release::ReleaseLevel;
 use crate::telemetry::audit::Audit;
 use crate::types::ids::NodeId;
-use crate::types::time::{Mono, WallMs};
+use crate::types::time::{Mono, WallMs, WallRange};
 use crate::version::median::{Clocks, Median};
 
 /// A clock whose wall time stays near the median of this node's clock and those of the other nodes.
 pub struct ClusterClock {
     own: Arc<dyn Clock>,
     others: Mutex<Median>,
-    limit_ms: u64,
 }
 
 impl ClusterClock {
-    /// A clock that shows the time of `own`, but at most half of `max_skew_ms` away from the median.
-    pub fn new(own: Arc<dyn Clock>, max_skew_ms: u64) -> ClusterClock {
-        ClusterClock { own, others: Mutex::default(), limit_ms: max_skew_ms / 2 }
+    /// A clock that shows the time of `own`, as far as `median` believes it.
+    pub fn new(own: Arc<dyn Clock>, median: Median) -> ClusterClock {
+        ClusterClock { own, others: Mutex::new(median) }
     }
 
     /// What this node reports to the others about its clocks.
     pub fn told(&self) -> Clocks {
         let wall = self.own.wall();
         let up = self.own.mono();
-        let others = self.others.lock();
-        let believed = others.believe(wall, up, self.limit_ms);
+        let mut others = self.others.lock();
+        let believed = others.read(wall, up).believed;
         Clocks { wall, believed, up, knows_time: others.knows_time() }
+    }
+
+    /// Notes whether the cluster has no other node.
+    pub fn set_only_node(&self, is_only_node: bool) {
+        self.others.lock().set_only_node(is_only_node);
     }
 
     /// Notes what another node reports about its clocks. Returns what that node's monotonic clock shows now.
@@ -80,8 +84,13 @@ impl Clock for ClusterClock {
     }
 
     fn wall(&self) -> WallMs {
-        let Clocks { believed, .. } = self.told();
-        believed
+        self.wall_range().believed
+    }
+
+    fn wall_range(&self) -> WallRange {
+        let wall = self.own.wall();
+        let up = self.own.mono();
+        self.others.lock().read(wall, up)
     }
 }
 

@@ -88,7 +88,7 @@ impl Core {
         Guard {
             mode: config.security.mode,
             map: self.maps.watch(),
-            now: Box::new(move || clock.wall()),
+            now: Box::new(move || clock.wall_range()),
             may_be_behind: Box::new(may_be_behind),
             audit: self.env.audit.clone(),
         }

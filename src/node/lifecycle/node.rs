@@ -66,6 +66,7 @@ use crate::node::store::interval::sync_at_intervals;
 use crate::node::store::{Committer, blind, trees, warm_up};
 use crate::rebalance::position;
 use crate::replica::last_purge;
+use crate::replica::mint::stored_number;
 use crate::ring::founding::FOUNDING_MAP;
 use crate::ring::layout::ClusterMap;
 use crate::ring::release::ReleaseLevel;
@@ -75,6 +76,8 @@ use crate::telemetry::metrics::Metrics;
 use crate::types::ids::{DiskId, Incarnation, Nonce};
 use crate::types::policy::Durability;
 use crate::types::time::WallMs;
+use crate::version::hlc::Stamp;
+use crate::version::median::Median;
 
 /// How long a node that stops waits for the requests in progress.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
@@ -129,7 +132,9 @@ impl Node {
         disk: Disk,
         map: ClusterMap,
     ) -> Result<Node, StartError> {
-        let clock = Arc::new(ClusterClock::new(env.clock.clone(), config.clock.max_skew_ms));
+        let stored_time = Stamp(stored_number(&*storage, schema::META_CLOCK_BOUND)?).wall();
+        let median = Median::new(config.clock.max_skew_ms, stored_time);
+        let clock = Arc::new(ClusterClock::new(env.clock.clone(), median));
         let env = env.with_clock(clock.clone());
         let metrics = Arc::new(Metrics::default());
         let cluster = map.cluster;
@@ -413,7 +418,7 @@ impl Node {
             // The start of a refill is stored in the same batch as the admission. Otherwise a crash between
             // the two could make the node forget that it has lost data.
             let coordinator = &self.service.coordinator;
-            let now = coordinator.clock.wall();
+            let now = coordinator.clock.wall_range().latest;
             let refill = coordinator.refill.begin(now);
             if refill.is_none() && self.service.maps.current().version <= FOUNDING_MAP {
                 // This node founds a new cluster, so there is no older release to which it could go back.

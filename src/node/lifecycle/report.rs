@@ -9,7 +9,7 @@ use crate::node::host::env::{Clock as _, ClusterClock};
 use crate::node::service::clients::NodeService;
 use crate::telemetry::keyspaces::SiteLag;
 use crate::telemetry::metrics::Metrics;
-use crate::types::time::WallMs;
+use crate::types::time::{WallMs, WallRange};
 
 /// How often a node reports its state.
 const REPORT_PERIOD: Duration = Duration::from_secs(1);
@@ -25,6 +25,18 @@ fn clock_problem(error_ms: i64) -> String {
     )
 }
 
+/// The log message about clocks between which this node can't decide. `None` if it has no doubt, or has heard no other clock yet.
+fn clock_doubt(WallRange { earliest, latest, .. }: WallRange) -> Option<String> {
+    (WallMs(0) < earliest && earliest < latest).then(|| {
+        format!(
+            "the time is {} or {}, and too few nodes run to tell which clock is wrong: values expire late until \
+             then. Check the time service (NTP) of each machine",
+            earliest.utc(),
+            latest.utc()
+        )
+    })
+}
+
 fn site_lag(SiteStatus { keyspace, site, marks, .. }: SiteStatus, now: WallMs) -> SiteLag {
     let age =
         |mark: Option<WallMs>| Duration::from_millis(now.0.saturating_sub(mark.unwrap_or(site.added).0));
@@ -35,6 +47,7 @@ fn site_lag(SiteStatus { keyspace, site, marks, .. }: SiteStatus, now: WallMs) -
 pub async fn run(service: Arc<NodeService>, clock: Arc<ClusterClock>, metrics: Arc<Metrics>) {
     let coordinator = &service.coordinator;
     let mut maps = service.maps.watch();
+    let mut was_in_doubt = false;
     loop {
         let map = maps.borrow_and_update().clone();
         let disk_bytes = coordinator.disks.check(coordinator.committer.storage(), &metrics);
@@ -48,9 +61,14 @@ pub async fn run(service: Arc<NodeService>, clock: Arc<ClusterClock>, metrics: A
         service.record_history(&map);
         let clock_error = clock.error_ms();
         metrics.clock_error_seconds.set(clock_error as f64 / 1e3);
-        if metrics.clock_error.set(clock_error) == 0 && clock_error != 0 {
-            tracing::warn!("{}", clock_problem(clock_error));
+        let is_newly_wrong = metrics.clock_error.set(clock_error) == 0 && clock_error != 0;
+        let doubt = clock_doubt(clock.wall_range());
+        match &doubt {
+            Some(doubt) if !was_in_doubt => tracing::warn!("{doubt}"),
+            None if is_newly_wrong => tracing::warn!("{}", clock_problem(clock_error)),
+            _ => {}
         }
+        was_in_doubt = doubt.is_some();
         let last = coordinator.committer.with_minter(|minter| minter.clock().last().wall());
         let ahead_ms = last.0.saturating_sub(clock.wall().0);
         metrics.stamps_ahead.set(ahead_ms);

@@ -91,7 +91,7 @@ impl Expiry {
         if self.admission.check_serving().is_err() || map.modes.restoring.contains_key(&keyspace) {
             return Ok(());
         }
-        let due = Due::at(acceptor.clock.wall());
+        let due = Due::at(acceptor.clock.wall_range().earliest);
         let Some(delete) = due.delete(keyspace, &map.modes.tables[&keyspace]) else { return Ok(()) };
         let terms = due.terms();
         let filter = Filter { start: Some(terms.start), end: Some(terms.end), ..Filter::default() };

@@ -235,7 +235,7 @@ impl Reaper {
         self.fence.take();
         let mut waiting = DueTombstones::default();
         let grace = u64::try_from(self.grace.as_millis()).unwrap_or(u64::MAX);
-        let due = WallMs(self.parts.clock.wall().0.saturating_sub(grace));
+        let due = WallMs(self.parts.clock.wall_range().earliest.0.saturating_sub(grace));
         let mut from = Some(schema::dead_key(WallMs(0), &[]));
         let mut gathered = Gathered::default();
         while let Some(at) = from {

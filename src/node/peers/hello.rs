@@ -372,7 +372,7 @@ impl Handshakes {
     /// Whether any node may have purged a tombstone that was made after `durable_clock`. If the disk of a
     /// node is a copy from that time, it may still have the deleted record, and would bring it back.
     fn may_have_purged_since(&self, durable_clock: Stamp) -> bool {
-        let now = self.clock.wall().0;
+        let now = self.clock.wall_range().latest.0;
         let grace = u64::try_from(self.tombstone_grace.as_millis()).unwrap_or(u64::MAX);
         // The clock of a new disk begins with 0. Such a disk has stored nothing, so it can't bring anything
         // back.

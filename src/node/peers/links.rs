@@ -224,6 +224,7 @@ impl Links {
     /// Starts a task for each other node of the cluster map that has none.
     pub fn connect_new(self: &Arc<Links>, tasks: &Tasks) {
         let map = self.map.borrow().clone();
+        self.clock.set_only_node(map.layout.members.iter().all(|member| member.id == self.me.node));
         for member in map.layout.members.iter().filter(|m| m.id != self.me.node) {
             let Some((channel, address)) = self.channel_at(&map, member.id, 0) else { continue };
             let link = link::new_link();

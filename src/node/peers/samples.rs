@@ -16,7 +16,9 @@ use crate::ring::layout::ClusterMap;
 use crate::storage::Storage;
 use crate::telemetry::metrics::Metrics;
 use crate::types::ids::{ClusterId, DiskId, Incarnation, NodeId, Nonce};
+use crate::types::time::WallMs;
 use crate::version::hlc::Stamp;
+use crate::version::median::Median;
 
 /// The links, and the parts that they share with the rest of the node.
 pub struct SampleNode {
@@ -29,7 +31,7 @@ pub struct SampleNode {
 /// The node 1, whose commit task runs in the test's runtime.
 pub fn node(storage: Arc<dyn Storage>, map: &watch::Sender<Arc<ClusterMap>>) -> SampleNode {
     let parts = store::samples::parts(storage, map.subscribe());
-    let clock = Arc::new(ClusterClock::new(parts.clock.clone(), 500));
+    let clock = Arc::new(ClusterClock::new(parts.clock.clone(), Median::new(500, WallMs(0))));
     let metrics = parts.metrics.clone();
     let mode = CommitMode::Inline;
     let env = Env::new(clock.clone(), Arc::new(TcpNetwork), mode, 1);

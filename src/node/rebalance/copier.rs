@@ -176,7 +176,7 @@ impl CopierParts {
                     }
                     tokio::time::sleep(AGAIN).await;
                 }
-                Event::Deleted(self.receiver.clock.wall())
+                Event::Deleted(self.receiver.clock.wall_range().latest)
             }
             Effect::Arm(_) => return None,
         };

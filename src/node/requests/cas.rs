@@ -198,7 +198,7 @@ impl Coordinator {
 
     fn decided_or_held<'a>(&self, route: &Route, merged: &'a Record) -> Option<&'a Register> {
         let version = merged.cas().ok().filter(|version| version.is_vote_in(route.owners().epoch))?;
-        Some(&version.register).filter(|register| !register.has_expired(self.clock.wall()))
+        Some(&version.register).filter(|register| !register.has_expired(self.clock.wall_range().latest))
     }
 
     /// Reads a key from a majority, and counts their replies. The register may be held. It is `None` if the key's coordinator must be asked.

@@ -114,7 +114,9 @@ impl Coordinator {
         let payload =
             request.operation.clone().into_plain().expect("`run_write` has refused other operations");
         let ttl_ms = match payload {
-            Payload::Value(_) => request.ttl_ms.or(route.keyspace.ttl_ms),
+            Payload::Value(_) => {
+                request.ttl_ms.or(route.keyspace.ttl_ms).map(|ttl_ms| self.with_doubt(ttl_ms))
+            }
             Payload::Tombstone => None,
         };
         let terms = PutTerms {
@@ -136,6 +138,12 @@ impl Coordinator {
             terms,
             plan: self.put_plan(route, &terms)?,
         })
+    }
+
+    /// Lengthens a TTL by as much as this node's time may be behind. Otherwise a slow clock would let the value expire too soon.
+    fn with_doubt(&self, ttl_ms: u64) -> u64 {
+        let now = self.clock.wall_range();
+        ttl_ms.saturating_add(now.latest.0 - now.believed.0)
     }
 
     /// Runs the put of a write, unless too many disks are full.

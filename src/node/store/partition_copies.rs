@@ -71,7 +71,7 @@ impl Writer {
             return Ok(());
         }
         self.begin_journals(&map)?;
-        self.copies.lock().follow(map, self.clock.mono(), self.clock.wall());
+        self.copies.lock().follow(map, self.clock.mono(), self.clock.wall_range().latest);
         // The state of the partition copies comes first. If a crash keeps only that, the node reads the older map, and
         // follows the newer one again.
         self.store_copies()?;

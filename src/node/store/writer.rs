@@ -244,7 +244,7 @@ impl Writer {
             let Some(since) = since else { continue };
             assert!(blind || found.record.live(WallMs(u64::MAX)).is_empty(), "only dead records are purged");
             if purged == 0 {
-                let last = last_purge::before_purge(&*self.storage, self.clock.wall());
+                let last = last_purge::before_purge(&*self.storage, self.clock.wall_range().latest);
                 self.write(&last)?;
             }
             let mut batch = Batch::new();

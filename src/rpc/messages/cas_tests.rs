@@ -3,7 +3,7 @@
 use super::*;
 use crate::redis::reply::Protocol;
 use crate::types::ids::{MapVersion, Nonce, RequestId};
-use crate::types::time::{ClockReading, Mono, WallMs};
+use crate::types::time::{ClockReading, Mono, WallMs, WallRange};
 use crate::types::value_kind::ValueKind;
 use crate::version::cas::command::{Addition, CasWrite, Mutation, Precondition};
 use crate::version::cas::draft::{Draft, Moment};
@@ -54,7 +54,7 @@ fn the_bytes_of_a_decision_stay() {
     let ballot = CasBallot { epoch: MapVersion(1), number: BallotNumber(2), process: Nonce(3), sequel: 4 };
     let ballot_bytes = b"\x01\x01\x02\x03\x04";
     let mono = ClockReading { process: Nonce(3), at: Mono(0) };
-    let mut draft = Draft::new(None, Moment { wall: WallMs(1), stamp: Stamp(7), mono });
+    let mut draft = Draft::new(None, Moment { wall: WallRange::exact(WallMs(1)), stamp: Stamp(7), mono });
     for (name, command, result_bytes) in cases {
         let decision = Decision { result: draft.run(&command, None), ballot: Some(ballot) };
         let key = Key::new("k", "").expect("a key");

@@ -15,7 +15,7 @@ use super::receipts::{Attempt, Obstacle, Outcome, Receipts, ReplyNote, Serial};
 use super::version::{CasBallot, CasVersion, Hold, PendingChange, Register};
 use crate::dynamodb::write::{Effect, ItemReply, ItemWrite};
 use crate::redis::slot::Decoded;
-use crate::types::time::{ClockReading, WallMs};
+use crate::types::time::{ClockReading, WallMs, WallRange};
 use crate::types::value_kind::ValueKind;
 use crate::version::hlc::Stamp;
 use crate::version::payload::Payload;
@@ -23,8 +23,8 @@ use crate::version::payload::Payload;
 /// The clocks of the coordinator, at a moment when all commands of the version had arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Moment {
-    /// Values expire by this one.
-    pub wall: WallMs,
+    /// Values expire by its earliest time, and a new TTL counts from its latest.
+    pub wall: WallRange,
     /// Greater than all stamps that the node has seen. So a key's stamp also grows across the purge of its tombstone.
     pub stamp: Stamp,
     /// Receipts age by this one.
@@ -113,7 +113,7 @@ impl Draft {
     }
 
     fn expire(&mut self) {
-        if self.register.has_expired(self.now.wall) {
+        if self.register.has_expired(self.now.wall.earliest) {
             self.set(Payload::Tombstone, None);
         }
     }
@@ -181,7 +181,7 @@ impl Draft {
 
     fn write(&mut self, write: &CasWrite) -> Outcome {
         let old = self.register.value();
-        let anew = write.ttl_ms.map(|ttl| WallMs(self.now.wall.0.saturating_add(ttl)));
+        let anew = write.ttl_ms.map(|ttl| WallMs(self.now.wall.latest.0.saturating_add(ttl)));
         let kept = if old.is_some() { self.register.expires_at } else { anew };
         let stamp = match (&write.mutation, old) {
             (Mutation::Put(value), _) => self.set(Payload::Value(value.clone()), anew),

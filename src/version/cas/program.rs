@@ -16,7 +16,7 @@ use crate::redis::slot::{Decoded, Slot, Stored};
 use crate::redis::slots::Slots;
 use crate::redis::table::{self, Access};
 use crate::types::limits::{BATCH_ANSWER_BYTES, BATCH_BYTES};
-use crate::types::time::WallMs;
+use crate::types::time::WallRange;
 use crate::types::value_kind::ValueKind;
 use crate::version::hlc::Stamp;
 
@@ -253,7 +253,7 @@ impl Program {
     }
 
     /// `register` must not have expired. `seed` decides the choices of commands such as `SPOP`.
-    pub fn run(&self, register: &Register, now: WallMs, seed: u64, interpreter: Interpreter) -> Ran {
+    pub fn run(&self, register: &Register, now: WallRange, seed: u64, interpreter: Interpreter) -> Ran {
         self.run_next(register, &mut Decoded::default(), now, seed, interpreter)
     }
 
@@ -262,7 +262,7 @@ impl Program {
         &self,
         register: &Register,
         decoded: &mut Decoded,
-        now: WallMs,
+        now: WallRange,
         seed: u64,
         interpreter: Interpreter,
     ) -> Ran {
@@ -289,7 +289,7 @@ impl Program {
     pub fn run_on_several(
         &self,
         registers: &BTreeMap<Bytes, Register>,
-        now: WallMs,
+        now: WallRange,
         seed: u64,
         interpreter: Interpreter,
     ) -> RanOnSeveral {
@@ -308,7 +308,7 @@ impl Program {
         }
     }
 
-    fn slot_of(&self, register: &Register, now: WallMs, seed: u64) -> Slot {
+    fn slot_of(&self, register: &Register, now: WallRange, seed: u64) -> Slot {
         let Register { kind, expires_at, .. } = *register;
         let stored = register.value().map(|bytes| Stored { kind, bytes: bytes.clone(), expires_at });
         Slot::new(stored, now, seed, self.value_limit)

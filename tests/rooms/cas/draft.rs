@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use quoral::types::ids::RequestId;
-use quoral::types::time::{ClockReading, Mono, WallMs};
+use quoral::types::time::{ClockReading, Mono, WallMs, WallRange};
 use quoral::version::cas::command::{Addition, CasWrite, Command, Mutation, Precondition};
 use quoral::version::cas::draft::{Draft, Moment};
 use quoral::version::cas::receipts::{Attempt, Outcome};
@@ -54,7 +54,7 @@ impl Reference {
         let keeps_expiry =
             self.value.is_some() && matches!(write.mutation, Mutation::Update(_) | Mutation::Add(_));
         let expires_at =
-            if keeps_expiry { self.expires_at } else { write.ttl_ms.map(|ttl| now.wall.0 + ttl) };
+            if keeps_expiry { self.expires_at } else { write.ttl_ms.map(|ttl| now.wall.latest.0 + ttl) };
         let mut sum = 0;
         match &write.mutation {
             Mutation::Put(value) | Mutation::Update(value) => self.set(now, Some(value.to_vec()), expires_at),
@@ -109,7 +109,12 @@ fn any_moment(random: &mut StdRng) -> Moment {
         process: Nonce(random.random_range(0..2)),
         at: Mono(random.random_range(0..1_000_000)),
     };
-    Moment { wall: WallMs(random.random_range(0..10)), stamp: Stamp(random.random_range(1..100)), mono }
+    let mut times = [0; 3].map(|_| WallMs(random.random_range(0..10)));
+    times.sort();
+    let [earliest, believed, latest] = times;
+    let wall =
+        if random.random() { WallRange { earliest, believed, latest } } else { WallRange::exact(believed) };
+    Moment { wall, stamp: Stamp(random.random_range(1..100)), mono }
 }
 
 #[test]
@@ -121,7 +126,7 @@ fn a_draft_does_what_a_single_machine_would() {
         for number in 0..40 {
             let now = any_moment(&mut random);
             let before = reference.stamp;
-            if reference.expires_at.is_some_and(|at| at <= now.wall.0) {
+            if reference.expires_at.is_some_and(|at| at <= now.wall.earliest.0) {
                 reference.set(now, None, None);
             }
             let mut draft = Draft::new(version.as_ref(), now);

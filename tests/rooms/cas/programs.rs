@@ -10,7 +10,7 @@ use quoral::quorum::tally::Tally;
 use quoral::redis::reply::Protocol;
 use quoral::redis::slot::Decoded;
 use quoral::types::ids::{NodeId, RequestId};
-use quoral::types::time::{ClockReading, Mono, WallMs};
+use quoral::types::time::{ClockReading, Mono, WallMs, WallRange};
 use quoral::version::cas::command::{CasWrite, Command, Mutation};
 use quoral::version::cas::draft::{Draft, Moment};
 use quoral::version::cas::program::{Effort, Framing, Interpreter, Program, Step};
@@ -22,8 +22,11 @@ use quoral::version::record::Payload;
 
 use super::*;
 
-const NOW: Moment =
-    Moment { wall: WallMs(1), stamp: Stamp(1), mono: ClockReading { process: Nonce(1), at: Mono(0) } };
+const NOW: Moment = Moment {
+    wall: WallRange::exact(WallMs(1)),
+    stamp: Stamp(1),
+    mono: ClockReading { process: Nonce(1), at: Mono(0) },
+};
 
 fn program(commands: &str) -> Program {
     let step = |command: &str| Step::Command(command.split(' ').map(|word| word.to_owned().into()).collect());
@@ -37,7 +40,7 @@ fn write(commands: &str, id: u128) -> Command {
         "delete" => Mutation::Delete,
         _ => Mutation::Redis(program(commands).into()),
     };
-    let attempt = Attempt { id: RequestId(id), id_time: Some(NOW.wall), is_first: true };
+    let attempt = Attempt { id: RequestId(id), id_time: Some(NOW.wall.believed), is_first: true };
     Command::Write(CasWrite { mutation, condition: None, ttl_ms: None, attempt })
 }
 

@@ -4,7 +4,7 @@ use quoral::dynamodb::expiry::Due;
 use quoral::dynamodb::write::{Change, Effect, ItemReply, ItemUpdate, ItemWrite, Returned, Wanted};
 use quoral::frontend::dynamodb::expression::Kind;
 use quoral::types::ids::{KeyspaceId, Nonce, RequestId};
-use quoral::types::time::{ClockReading, Mono, WallMs};
+use quoral::types::time::{ClockReading, Mono, WallMs, WallRange};
 use quoral::version::cas::command::{CasWrite, Command, Mutation};
 use quoral::version::cas::draft::{Draft, Moment};
 use quoral::version::cas::program::Effort;
@@ -17,8 +17,11 @@ use serde_json::json;
 
 use super::{item, parse, tables};
 
-const NOW: Moment =
-    Moment { wall: WallMs(1), stamp: Stamp(1), mono: ClockReading { process: Nonce(1), at: Mono(0) } };
+const NOW: Moment = Moment {
+    wall: WallRange::exact(WallMs(1)),
+    stamp: Stamp(1),
+    mono: ClockReading { process: Nonce(1), at: Mono(0) },
+};
 
 /// An update that adds one to `n`, up to two.
 fn count(id: u128, is_first: bool, attributes: Returned) -> Command {
@@ -34,7 +37,7 @@ fn count(id: u128, is_first: bool, attributes: Returned) -> Command {
 }
 
 fn command(write: ItemWrite, id: u128, is_first: bool) -> Command {
-    let attempt = Attempt { id: RequestId(id), id_time: Some(NOW.wall), is_first };
+    let attempt = Attempt { id: RequestId(id), id_time: Some(NOW.wall.believed), is_first };
     Command::Write(CasWrite {
         mutation: Mutation::Item(write.into()),
         condition: None,

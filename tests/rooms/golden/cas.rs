@@ -10,7 +10,7 @@ use quoral::quorum::cas::proposer::Proposer;
 use quoral::quorum::read::Readable;
 use quoral::quorum::tally::Tally;
 use quoral::types::ids::{MapVersion, Nonce, RequestId};
-use quoral::types::time::ClockReading;
+use quoral::types::time::{ClockReading, WallRange};
 use quoral::version::cas::command::{Addition, CasWrite, Command, CommandResult, Mutation, Precondition};
 use quoral::version::cas::draft::{Draft, Moment};
 use quoral::version::cas::holder::{AttemptId, Holder, Release, Token};
@@ -90,7 +90,7 @@ fn command(words: &[&str]) -> Command {
 
 fn moment(now: Mono, words: &[&str]) -> Moment {
     let mono = ClockReading { process: Nonce(number(words, "process").unwrap_or(1)), at: now };
-    Moment { wall: WallMs(number(words, "wall").unwrap_or(0)), stamp: Stamp(1), mono }
+    Moment { wall: WallRange::exact(WallMs(number(words, "wall").unwrap_or(0))), stamp: Stamp(1), mono }
 }
 
 fn show_ballot(ballot: CasBallot) -> String {

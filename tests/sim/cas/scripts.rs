@@ -151,6 +151,32 @@ fn a_value_that_nobody_reads_expires_and_is_purged() {
     });
 }
 
+/// The usual coordinator's clock is an hour ahead or behind, and the third replica is down.
+#[test]
+fn one_wrong_clock_ends_no_value_early_whichever_nodes_restart() {
+    apart!();
+    const HOUR_MS: u64 = 3_600_000;
+    for wrong in [2 * HOUR_MS, 0] {
+        let adjust = |setup: &mut Setup| setup.offsets = vec![HOUR_MS; 3];
+        play_with(adjust, |stage, [a, b, c]| {
+            stage.write(a, request(Put(0)).with_ttl(HOUR_MS / 2));
+            stage.ahead_ms = 2 * HOUR_MS;
+            stage.act(Deed::Fail(a, HostFault::Clock { offset: wrong }));
+            stage.stop(&[c]);
+            // After this time, the clock of the stopped node does not count any more.
+            stage.cluster.run_for(11_000);
+            for (value, restarted) in (0..).zip([&[][..], &[a], &[b], &[a, b]]) {
+                stage.stop(restarted);
+                stage.start(restarted);
+                assert_eq!(stage.read(a), Some(value), "after a restart of {restarted:?}");
+                stage.write(a, request(Put(value + 1)).with_ttl(HOUR_MS / 2));
+            }
+            stage.start(&[c]);
+            assert_eq!(stage.read(c), Some(4), "a TTL has counted from the clock that is behind");
+        });
+    }
+}
+
 #[test]
 fn a_first_write_takes_two_round_trips_and_the_next_takes_one() {
     apart!();

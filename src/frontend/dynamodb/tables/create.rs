@@ -99,7 +99,7 @@ impl CreateTable {
         let _turn = call.turns.change.lock().await;
         // A table of this name may just have been deleted through another node.
         call.newest_map().await?;
-        let created_ms = (call.node.guard().now)();
+        let created_ms = (call.node.guard().now)().believed;
         let schema = Arc::new(Table { id: new_id(call, created_ms), created_ms, ..table });
         let request = NewKeyspaceRequest {
             name: name.clone(),

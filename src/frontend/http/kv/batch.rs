@@ -100,7 +100,7 @@ fn item(call: &HttpCall, json: &str, request_id: Option<RequestId>) -> Result<Va
                 None => Operation::Put(row.value),
             };
             let put = call.write_request(row.key, operation)?;
-            let left = row.expires_at_ms.map(|at| at.saturating_sub((call.node.guard().now)().0));
+            let left = row.expires_at_ms.map(|at| at.saturating_sub((call.node.guard().now)().believed.0));
             if left == Some(0) {
                 return Err(Invalid::new("expires_at_ms", "has passed").into());
             }

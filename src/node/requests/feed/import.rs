@@ -80,7 +80,7 @@ impl Coordinator {
         }
         // The records are sent as hints, so that a node with a full disk refuses them. It would accept a repair.
         // Their date is the deadline of the import. With the current time and `hints.window_ms = 0`, they would be too old on arrival.
-        let reason = StoreReason::Hint(WallMs(self.clock.wall().0 + millis(self.left(until))));
+        let reason = StoreReason::Hint(WallMs(self.clock.wall_range().latest.0 + millis(self.left(until))));
         self.store_all(route, checked, reason, |quorum| owners_for_get(quorum).max(quorum.w), until).await
     }
 

@@ -11,7 +11,7 @@ use quoral::quorum::cas::messages::{CommandId, Decision, Effect, Event, HeadStar
 use quoral::quorum::cas::proposer::Proposer;
 use quoral::types::error::Applied;
 use quoral::types::ids::{NodeId, Nonce, RequestId};
-use quoral::types::time::{ClockReading, Mono, WallMs};
+use quoral::types::time::{ClockReading, Mono, WallMs, WallRange};
 use quoral::version::cas::command::{Addition, CasWrite, Command, Mutation, Precondition};
 use quoral::version::cas::draft::Moment;
 use quoral::version::cas::receipts::{Attempt, Obstacle, Outcome, Receipts};
@@ -145,7 +145,7 @@ impl Cluster<'_> {
             members(owners.homes).for_each(|home| voters.fail(NodeId(home as u64)));
         }
         let process = self.coordinators[node].process;
-        let wall = if self.setup.fast_clock == Some(node) { FAST_CLOCK } else { WallMs(0) };
+        let wall = WallRange::exact(if self.setup.fast_clock == Some(node) { FAST_CLOCK } else { WallMs(0) });
         let moment =
             Moment { wall, stamp: self.progress.past.next(), mono: ClockReading { process, at: Mono(0) } };
         let number = self.replica(node).promises.edit().issue();

@@ -4,7 +4,7 @@ use quoral::quorum::transaction::ledger::{Entry, State};
 use quoral::quorum::transaction::runner::Answer;
 use quoral::types::error::Applied;
 use quoral::types::ids::{MapVersion, NodeId, Nonce};
-use quoral::types::time::{ClockReading, Mono, WallMs};
+use quoral::types::time::{ClockReading, Mono, WallMs, WallRange};
 use quoral::version::cas::command::{Command, CommandResult, number_in};
 use quoral::version::cas::draft::{Draft, Moment};
 use quoral::version::cas::holder::AttemptId;
@@ -16,8 +16,11 @@ use super::{Flaw, Role, Setup};
 use crate::model::shared::Shared;
 use crate::model::{Start, World};
 
-const NOW: Moment =
-    Moment { wall: WallMs(1), stamp: Stamp(1), mono: ClockReading { process: Nonce(1), at: Mono(0) } };
+const NOW: Moment = Moment {
+    wall: WallRange::exact(WallMs(1)),
+    stamp: Stamp(1),
+    mono: ClockReading { process: Nonce(1), at: Mono(0) },
+};
 const BALLOT: CasBallot =
     CasBallot { epoch: MapVersion(1), number: BallotNumber(1), process: Nonce(1), sequel: 0 };
 static ABSENT: Register = Register::ABSENT;
