@@ -22,8 +22,8 @@
 //! - Each write has a hint of its own, even if a key is written many times. Records merge in any order, so a
 //!   delivery can be interrupted, and a hint can be sent twice.
 //! - A hint that is older than `hints.window_ms` (the *window*) could bring back a key that was deleted and
-//!   purged since. So its target accepts it only if the target has purged nothing since the hint was written
-//!   (`src/replica/last_purge.rs`). That is so while the target is away, and for some minutes after that.
+//!   purged since. So its target accepts it only if the target has owned the key, and has purged nothing, since the hint was
+//!   written (`src/replica/last_purge.rs`). That is so while the target is away, and for some minutes after that.
 
 pub mod delivery;
 pub mod heirs;

@@ -5,6 +5,9 @@
 //! it (`src/tombstone`). So a home replica that has purged nothing since the hint was written still has the
 //! tombstone, if there was one. It can accept the hint, however old it is.
 //!
+//! That holds only for a node that was a home replica all that time. A new owner has not seen the purges of the owners before
+//! it, so it also refuses an old hint that was written before it began to count for the partition.
+//!
 //! Invariants:
 //! 1. The stored time is on the disk before the record is purged: it is written first, and the disk keeps
 //!    writes in their order.

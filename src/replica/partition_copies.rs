@@ -308,6 +308,14 @@ impl PartitionCopies {
         }
     }
 
+    /// Whether this node has been an owner of the tree ever since this time, or since the keyspace was made.
+    pub fn has_counted_since(&self, tree: TreeId, time: WallMs) -> bool {
+        match &self.map.layout.owners {
+            Owners::First(_) => true,
+            Owners::Tables(_) => self.all.get(&tree).is_some_and(|copy| copy.has_counted_since(time)),
+        }
+    }
+
     /// What it means if this node, as an owner of the tree, does not remember a request id of this age.
     pub fn request_memory(&self, tree: TreeId, now: WallMs, age: Option<Duration>) -> Memory {
         let owned_for = match &self.map.layout.owners {

@@ -106,6 +106,32 @@ fn a_node_that_slept_through_the_whole_change_hands_on_its_copies() {
 }
 
 #[test]
+fn a_new_owner_has_counted_only_since_it_took_over() {
+    let storage = MemoryStorage::default();
+    let maps = leaving();
+    let last = maps.last().expect("there");
+    let keyspace = last.keyspace("default").expect("there");
+    let heir = NodeId(2);
+    let mut copies = PartitionCopies::load(&storage, heir, maps[0].clone(), WallMs(0)).expect("readable");
+    for map in &maps[1..] {
+        copies.follow(map.clone(), Mono(1), NOW);
+        store(&mut copies, &storage);
+    }
+    let restarted = PartitionCopies::load(&storage, heir, last.clone(), WallMs(0)).expect("readable");
+    let mut kinds = BTreeSet::new();
+    for partition in last.partitions.all() {
+        let tree = TreeId { partition, keyspace: keyspace.id };
+        let was_owner = homes(&maps[0], keyspace, partition).contains(&heir);
+        kinds.insert(was_owner);
+        for copies in [&copies, &restarted] {
+            assert_eq!(copies.has_counted_since(tree, WallMs(NOW.0 - 1)), was_owner);
+            assert!(copies.has_counted_since(tree, WallMs(NOW.0 + 1)));
+        }
+    }
+    assert_eq!(kinds.len(), 2, "the node has old partitions and new ones");
+}
+
+#[test]
 fn a_new_member_copies_before_it_counts() {
     let storage = MemoryStorage::default();
     let first = samples::map(3);

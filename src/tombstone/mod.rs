@@ -15,7 +15,7 @@
 //!
 //! Old hints and old messages could bring the key back too. A record that was read or made longer ago than
 //! `repair.message_age_ms` is not stored. A hint that is older than `hints.window_ms` is stored only by a replica
-//! that has purged nothing since the hint was written (`src/replica/last_purge.rs`). The grace period is longer
+//! that has owned the key, and has purged nothing, since the hint was written (`src/replica/last_purge.rs`). The grace period is longer
 //! than both times together with the allowed clock skew. This is checked for the defaults when the product is
 //! built, and for a configuration when a node starts.
 //!

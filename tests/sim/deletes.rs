@@ -8,7 +8,10 @@ use std::time::Duration;
 
 use quoral::canary::Canary;
 use quoral::effort::effort;
+use quoral::ring::layout::Member;
 use quoral::ring::preflist::homes;
+use quoral::ring::transition::plans::StagedChange;
+use quoral::ring::transition::staging::ClusterEdit;
 use quoral::storage::Storage as _;
 use quoral::types::key::Position;
 use quoral::types::time::WallMs;
@@ -21,6 +24,7 @@ use crate::clock::EPOCH_MS;
 use crate::cluster::{Cluster, Setup, Weather};
 use crate::draw::default_space;
 use crate::history::{Op, Space};
+use crate::owners::{is_over, member, step_until};
 use crate::upkeep::{BRIEF, Purge, Upkeep};
 
 /// Tombstones are purged after about three seconds.
@@ -136,6 +140,19 @@ fn with(canary: Canary) -> Vec<Option<Canary>> {
 /// its power. The key is deleted on all home replicas (by `first` or afterwards), and its tombstone is
 /// purged. After that the request `then` is sent, and the fallback comes back with its hint.
 fn hint_comes_late(first: Deed, then: Deed, canary: Option<Canary>) -> (Cluster, Arc<Space>) {
+    let (mut cluster, space) = hint_outlives_purge(first, canary);
+    let (homes, others) = places(&cluster, &space, "k");
+    if then == Deed::Put {
+        does(&mut cluster, Deed::Put, ask(homes[1], &space, 3));
+    }
+    cluster.bounce(others[0]);
+    cluster.until_ready(20_000);
+    run(&mut cluster, 8_000);
+    (cluster, space)
+}
+
+/// The first half of [`hint_comes_late`], up to the purge.
+fn hint_outlives_purge(first: Deed, canary: Option<Canary>) -> (Cluster, Arc<Space>) {
     let space = space("sloppy", true);
     let mut cluster = cluster(4, 0, &space, HASTY, canary);
     let (homes, others) = places(&cluster, &space, "k");
@@ -157,12 +174,6 @@ fn hint_comes_late(first: Deed, then: Deed, canary: Option<Canary>) -> (Cluster,
     }
     until_purged(&mut cluster);
     assert_eq!(records(&cluster), [0; 4], "no node stores the key");
-    if then == Deed::Put {
-        does(&mut cluster, Deed::Put, ask(homes[1], &space, 3));
-    }
-    cluster.bounce(fallback);
-    cluster.until_ready(20_000);
-    run(&mut cluster, 8_000);
     (cluster, space)
 }
 
@@ -192,6 +203,33 @@ fn f04_an_old_write_that_comes_after_the_purge_is_not_taken() {
             (0..4).map(|node| does(&mut cluster, Deed::Get, ask(node, &space, 3)).values().len()).collect();
         assert_eq!(back == [0; 4], canary.is_none(), "{canary:?}: {back:?}");
         assert_eq!(records(&cluster) == [0; 4], canary.is_none(), "{canary:?}");
+    }
+}
+
+/// F04: the target of such a hint is replaced by a new node, which has never purged anything.
+#[test]
+fn f04_a_new_owner_takes_no_old_write_from_before_its_time() {
+    apart!();
+    for canary in with(Canary::NewCopyTakesOldHints) {
+        let (mut cluster, space) = hint_outlives_purge(Deed::Put, canary);
+        let (homes, others) = places(&cluster, &space, "k");
+        let newcomer = Member { zone: format!("z{}", homes[2]), ..member(4) };
+        let replace = StagedChange::Replace { old: cluster.hosts[homes[2]].id, new: newcomer.id };
+        for change in [StagedChange::Add(newcomer), replace] {
+            cluster.hosts[homes[0]].edit(ClusterEdit::Stage(change));
+        }
+        cluster.hosts[homes[0]].edit(ClusterEdit::Commit(1));
+        step_until(&mut cluster, "the commit", 20_000, |cluster| cluster.newest_map().plans.change.is_some());
+        let copying = cluster.newest_map();
+        cluster.add_node(&copying);
+        step_until(&mut cluster, "the end of the change", 60_000, is_over);
+        cluster.crash(homes[2], 1, true);
+        cluster.bounce(others[0]);
+        step_until(&mut cluster, "the fallback's start", 20_000, |cluster| {
+            cluster.hosts[others[0]].service().is_some()
+        });
+        step_until(&mut cluster, "the end of the hints", 60_000, |cluster| cluster.hints() == 0);
+        assert_eq!(records(&cluster) == [0; 5], canary.is_none(), "{canary:?}");
     }
 }
 

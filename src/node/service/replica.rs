@@ -256,7 +256,8 @@ impl Replica {
         let done = move |result| match result {
             Ok(ApplyOutcome::Superseded(stamp)) => reply.send(StoreAnswer::Superseded(stamp)),
             Ok(ApplyOutcome::TooOld) => {
-                let why = "the hint is older than hints.window_ms, and dead records were purged since";
+                let why =
+                    "the hint is older than hints.window_ms, and dead records may have been purged since";
                 reply.refuse(PeerRefusal::new(Reason::TooOld, why));
             }
             // The record is stored nevertheless, because its sender may not wait for the answer any more.

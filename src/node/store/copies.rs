@@ -15,6 +15,7 @@ use crate::replica::{last_purge, requests};
 use crate::storage::{Batch, schema};
 use crate::types::error::Cause;
 use crate::types::ids::TreeId;
+use crate::types::time::WallMs;
 use crate::version::fingerprint::HashedChange;
 use crate::version::record::Record;
 
@@ -29,11 +30,20 @@ impl Writer {
         if is_sure { Testimony::Sure } else { Testimony::Unsure }
     }
 
+    /// Whether a tombstone of this key may have been purged since the time `written`, by this node or by the owners before it.
+    fn may_be_purged_since(&self, storage_key: &[u8], written: WallMs) -> bool {
+        let was_owner = schema::split_range(storage_key).is_some_and(|(partition, keyspace)| {
+            self.copies.lock().has_counted_since(TreeId { partition, keyspace }, written)
+        });
+        let is_new_owner = !was_owner && !canary::is_on(Canary::NewCopyTakesOldHints);
+        is_new_owner || written <= last_purge::last_purge(&*self.storage)
+    }
+
     pub(super) fn apply(&self, incoming: &Incoming) -> Result<ApplyOutcome, Cause> {
         let Incoming { storage_key, record, bytes, origin, old_hint, entry } = incoming;
         // This is checked here, and not when the hint arrived, because a purge may have been in the queue
         // before it.
-        if old_hint.is_some_and(|written| written <= last_purge::last_purge(&*self.storage)) {
+        if old_hint.is_some_and(|written| self.may_be_purged_since(storage_key, written)) {
             return Ok(ApplyOutcome::TooOld);
         }
         let is_write = matches!(origin, Origin::Write | Origin::FinalWrite);

@@ -155,7 +155,7 @@ pub struct Incoming {
     /// Why it was sent.
     pub origin: Origin,
     /// If the record comes from a hint that is older than `hints.window_ms`: when its write was made. The record
-    /// is stored only if this node has purged nothing since (`src/replica/last_purge.rs`).
+    /// is stored only if this node has owned the key since then, and has purged nothing (`src/replica/last_purge.rs`).
     pub old_hint: Option<WallMs>,
     /// What to remember under the id of its request, if it has one.
     pub entry: Option<RememberedRequest>,

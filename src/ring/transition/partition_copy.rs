@@ -21,7 +21,7 @@
 //!    known. It compares only when all requests have ended that may count on the lost disk. Such a request can
 //!    reach its quorum, with the help of the lost disk, after a comparison that did not find it.
 //! 8. A new owner does not know which request ids the owners before it have seen. For a while it can't say that a
-//!    request is new.
+//!    request is new. It does not know what they have purged either (`src/replica/last_purge.rs`).
 //! 9. An owner that is not complete itself gives its data too, but counts for rule 3 only if the node has compared
 //!    with all owners. Otherwise two such nodes would wait for each other for ever. An only owner that has lost its disk
 //!    goes on with an empty copy.
@@ -294,6 +294,13 @@ impl PartitionCopy {
             }
             _ => Some(Duration::ZERO),
         }
+    }
+
+    /// Whether the node has been an owner ever since this time, so that no purge can have passed it by (rule 8).
+    pub fn has_counted_since(&self, time: WallMs) -> bool {
+        self.usable().is_some_and(|(stake, copied)| {
+            stake.counts() && copied.counts_since.is_none_or(|since| since < time)
+        })
     }
 
     /// The owners with which the node has not compared yet.
