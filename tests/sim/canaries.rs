@@ -3,7 +3,8 @@
 //! that another one misses something (F29).
 //!
 //! `canaries_are_found` plays a script for each canary ([`scripts`]), with the bug and without it. The long test
-//! shows that the swarm finds the bugs too, without being told how. `QUORAL_SIM_CANARY=<name>,<name>` chooses
+//! shows that the swarm finds the bugs too, without being told how, and that the mixed workload finds those that need two
+//! faults at once. `QUORAL_SIM_CANARY=<name>,<name>` chooses
 //! some of them, in both tests.
 //!
 //! Without this variable each test starts a process of its own for each canary, as many at a time as the machine has cores.
@@ -16,7 +17,7 @@ use self::scripts::{Script, script};
 use crate::draw::{Draw, Habit, draw};
 use crate::processes::run_each;
 use crate::script::{play, seeds};
-use crate::swarm;
+use crate::{mixed, swarm};
 
 /// If none of this many seeds finds a canary, the checks have a gap.
 const SEEDS_MAX: u64 = 500;
@@ -47,11 +48,11 @@ pub fn is_wanted(canary: Canary) -> bool {
 
 /// Runs the test `test` once for each canary, in processes of their own. Returns false if this is such a process: then the
 /// caller does the work.
-fn is_shared_out(test: &str) -> bool {
+fn is_shared_out(test: &str, canaries: &[Canary]) -> bool {
     if std::env::var_os(CHOICE).is_some() {
         return false;
     }
-    let names = Canary::ALL.iter().map(|canary| format!("{canary:?}"));
+    let names = canaries.iter().map(|canary| format!("{canary:?}"));
     let failed = run_each(test, CHOICE, names.collect());
     assert!(failed.is_empty(), "the output above says why these were not found: {failed:?}");
     true
@@ -90,7 +91,7 @@ fn first_find(canary: Canary, rule: &str) -> Option<(u64, String)> {
 #[test]
 fn canaries_are_found() {
     apart!();
-    if !has_canaries() || is_shared_out("canaries::canaries_are_found") {
+    if !has_canaries() || is_shared_out("canaries::canaries_are_found", &Canary::ALL) {
         return;
     }
     for canary in Canary::ALL.into_iter().filter(|canary| is_wanted(*canary)) {
@@ -115,12 +116,19 @@ mod slow {
     #[ignore = "slow: ./check slow runs it"]
     fn canaries_are_found_within_500_seeds() {
         apart!();
-        if !has_canaries() || is_shared_out("canaries::slow::canaries_are_found_within_500_seeds") {
+        let canaries = [&Canary::ALL[..], &mixed::CANARIES[..]].concat();
+        if !has_canaries() || is_shared_out("canaries::slow::canaries_are_found_within_500_seeds", &canaries)
+        {
             return;
         }
         let mut lost = Vec::new();
-        for canary in Canary::ALL.into_iter().filter(|canary| is_wanted(*canary)) {
-            match first_find(canary, script(canary).rule) {
+        for canary in canaries.into_iter().filter(|canary| is_wanted(*canary)) {
+            let found = if mixed::CANARIES.contains(&canary) {
+                mixed::first_find(canary, crate::seeds().unwrap_or(0..SEEDS_MAX))
+            } else {
+                first_find(canary, script(canary).rule)
+            };
+            match found {
                 Some((seed, found)) => println!("{canary:?}: found by seed {seed}: {found}"),
                 None => {
                     println!("{canary:?}: not found within {SEEDS_MAX} seeds");

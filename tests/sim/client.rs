@@ -24,9 +24,11 @@ use tonic::transport::Channel;
 mod attempts;
 mod changes;
 mod many;
+mod ports;
 
 pub use attempts::Attempts;
 pub use many::{Deed, Part};
+pub use ports::Port;
 
 use crate::clock::now_ms;
 use crate::history::{Action, Creation, Op, Outcome, Recorder, Space, Value};
@@ -60,6 +62,10 @@ pub struct Ask {
 /// A client.
 #[derive(Clone)]
 pub struct Client {
+    /// The time to live of the values that it puts, in milliseconds.
+    pub ttl_ms: Option<u64>,
+    /// Whether its values are JSON objects with terms for an index, and not bare numbers.
+    pub writes_json: bool,
     number: usize,
     channels: Vec<Channel>,
     recorder: Recorder,
@@ -81,6 +87,8 @@ impl Client {
         };
         let channels = nodes.iter().map(channel).collect();
         Client {
+            ttl_ms: None,
+            writes_json: false,
             number,
             channels,
             recorder,
@@ -111,6 +119,8 @@ impl Client {
             ended_ms: u64::MAX,
             outcome: Outcome::Waiting,
             made_by: None,
+            ttl_ms: if matches!(action, Action::Put(_)) { self.ttl_ms } else { None },
+            is_sloppy: false,
         })
     }
 
@@ -136,7 +146,8 @@ impl Client {
         proto::PutRequest {
             keyspace: ask.space.name.clone(),
             key: Bytes::from(ask.key.clone()),
-            value: value.to_string().into(),
+            value: if self.writes_json { json_of(value) } else { value.to_string() }.into(),
+            ttl_ms: self.ttl_ms.unwrap_or(0),
             context,
             acks: ask.level.map(|level| put_request::Acks::W(level.into())),
             timeout_ms: ask.timeout_ms,
@@ -192,6 +203,9 @@ impl Client {
         let request = self.put_message(ask, value, seen.context);
         let mut kv = self.kv(ask);
         let answer = self.call(ask, kv.put(request)).await;
+        if matches!(&answer, Some(Ok(done)) if done.get_ref().sloppy) {
+            self.recorder.sloppy(number);
+        }
         let mut values = seen.values;
         values.insert(value);
         let answer = answer
@@ -283,6 +297,9 @@ impl Client {
         let request = self.delete_message(ask, seen.context);
         let mut kv = self.kv(ask);
         let answer = self.call(ask, kv.delete(request)).await;
+        if matches!(&answer, Some(Ok(done)) if done.get_ref().sloppy) {
+            self.recorder.sloppy(number);
+        }
         let answer = answer
             .map(|a| a.map(|done| done.into_inner()).map(|done| (done.context, done.stamp, done.session)));
         self.wrote(ask, number, seen.values, answer)
@@ -454,9 +471,18 @@ fn values_of(siblings: &[proto::Sibling]) -> Vec<(Value, u64)> {
     values
 }
 
+/// The terms of a value in the index of `tests/sim/index.rs`. All values have the term 0.
+pub fn terms_of(value: Value) -> Vec<u64> {
+    vec![0, 1 + value % 3]
+}
+
+fn json_of(value: Value) -> String {
+    format!(r#"{{"f":{:?},"value":{value}}}"#, terms_of(value))
+}
+
 fn value_of(bytes: &[u8]) -> Value {
-    let text = std::str::from_utf8(bytes).expect("every value is a number");
-    text.parse().expect("every value is a number")
+    let json: serde_json::Value = serde_json::from_slice(bytes).expect("every value is JSON");
+    json.get("value").unwrap_or(&json).as_u64().expect("every value has a number")
 }
 
 /// The stamp in a context. For a tombstone this is the only place where a client sees the stamp.

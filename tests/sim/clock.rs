@@ -11,7 +11,8 @@ use quoral::types::time::{Mono, WallMs};
 /// When every simulation begins, in milliseconds since 1970.
 pub const EPOCH_MS: u64 = 1_700_000_000_000;
 
-/// How far ahead of the simulated time a host's wall clock is, in milliseconds.
+/// How far ahead of the simulated time a host's wall clock is, in milliseconds. The sum wraps, so
+/// `wrapping_neg` gives the offset of a clock that is behind.
 pub type Offset = Arc<AtomicU64>;
 
 thread_local! {
@@ -49,6 +50,6 @@ impl Clock for SimClock {
 
     fn wall(&self) -> WallMs {
         READINGS.set(readings() + 1);
-        WallMs(EPOCH_MS + now_ms() + self.offset.load(Ordering::Relaxed))
+        WallMs((EPOCH_MS + now_ms()).wrapping_add(self.offset.load(Ordering::Relaxed)))
     }
 }

@@ -71,6 +71,8 @@ pub struct Cluster {
     newest_map: Option<Arc<ClusterMap>>,
     /// What was found wrong while the simulation ran.
     pub seen_wrong: Vec<Finding>,
+    /// Whether maps, hints and gauges are looked at while the simulation runs. That takes much of the time of an idle cluster.
+    pub is_watched: bool,
 }
 
 impl Drop for Cluster {
@@ -170,6 +172,7 @@ impl Cluster {
             hint_watch: HintWatch::default(),
             newest_map: None,
             seen_wrong: Vec::new(),
+            is_watched: true,
         }
     }
 
@@ -207,7 +210,9 @@ impl Cluster {
             Ok(done) => done,
             Err(error) => panic!("the simulation ended at {} ms: {error}", self.now_ms()),
         };
-        self.watch();
+        if self.is_watched {
+            self.watch();
+        }
         done
     }
 

@@ -231,6 +231,7 @@ pub fn draw(seed: u64, canary: Option<Canary>) -> Draw {
         has_uncached_nodes: true,
         has_shards: true,
         serves_dynamodb: false,
+        serves_redis: false,
     };
     let more = More::draw(seed);
     if more.streams {

@@ -16,19 +16,20 @@ const TABLE: &str = "orders";
 /// The HTTP status and the body.
 type Answer = (u16, Value);
 
-async fn post(node: &str, operation: &str, body: &str) -> Answer {
-    let mut stream = turmoil::net::TcpStream::connect((node, 8_000)).await.expect("connected");
+/// Returns `None` if the connection fails before the whole answer has come.
+pub async fn post(node: &str, operation: &str, body: &str) -> Option<Answer> {
+    let mut stream = turmoil::net::TcpStream::connect((node, 8_000)).await.ok()?;
     let request = format!(
         "POST / HTTP/1.1\r\nHost: {node}\r\nConnection: close\r\nX-Amz-Target: DynamoDB_20120810.{operation}\r\n\
          Content-Length: {}\r\n\r\n{body}",
         body.len()
     );
-    stream.write_all(request.as_bytes()).await.expect("sent");
+    stream.write_all(request.as_bytes()).await.ok()?;
     let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.expect("received");
-    let (head, body) = answer.split_once("\r\n\r\n").expect("a whole answer");
+    stream.read_to_string(&mut answer).await.ok()?;
+    let (head, body) = answer.split_once("\r\n\r\n")?;
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
-    (status, serde_json::from_str(body).expect("JSON"))
+    Some((status, serde_json::from_str(body).ok()?))
 }
 
 /// Sends a request for the table. The cell gets the answer while the cluster runs.
@@ -38,7 +39,7 @@ fn send(cluster: &mut Cluster, node: usize, operation: &'static str, mut body: V
     let cell = answer.clone();
     let node = cluster.hosts[node].name.clone();
     cluster.client(&format!("call{}", cluster.now_ms()), async move {
-        cell.replace(post(&node, operation, &body.to_string()).await);
+        cell.replace(post(&node, operation, &body.to_string()).await.expect("a whole answer in JSON"));
     });
     answer
 }
@@ -56,13 +57,17 @@ fn done(cluster: &mut Cluster, operation: &'static str, body: Value) -> Value {
     body
 }
 
-fn create_table(cluster: &mut Cluster) {
-    let definition = json!({
+/// The body of `CreateTable`, without the name. The key of the table is the string `id`.
+pub fn table_definition() -> Value {
+    json!({
         "KeySchema": [{ "AttributeName": "id", "KeyType": "HASH" }],
         "AttributeDefinitions": [{ "AttributeName": "id", "AttributeType": "S" }],
         "BillingMode": "PAY_PER_REQUEST",
-    });
-    done(cluster, "CreateTable", definition);
+    })
+}
+
+fn create_table(cluster: &mut Cluster) {
+    done(cluster, "CreateTable", table_definition());
 }
 
 fn with_table() -> Cluster {

@@ -115,6 +115,10 @@ pub struct Op {
     pub outcome: Outcome,
     /// The node that made the acknowledged version, if the context shows it.
     pub made_by: Option<NodeId>,
+    /// The time to live that a put asked for, in milliseconds.
+    pub ttl_ms: Option<u64>,
+    /// Whether the answer to a write said that it lacks the guarantees of an ordinary quorum.
+    pub is_sloppy: bool,
 }
 
 impl Op {
@@ -183,7 +187,10 @@ impl fmt::Display for Op {
         if !self.covers.is_empty() {
             write!(f, " over {:?}", self.covers)?;
         }
-        write!(f, " -> {outcome:?}")
+        if let Some(ttl_ms) = self.ttl_ms {
+            write!(f, " ttl={ttl_ms}")?;
+        }
+        write!(f, " -> {outcome:?}{}", if self.is_sloppy { " sloppy" } else { "" })
     }
 }
 
@@ -269,6 +276,11 @@ impl Recorder {
     /// Records that a write has a request id.
     pub fn named(&self, number: usize) {
         self.lock().ops[number].named = true;
+    }
+
+    /// Records that the answer to a write says `sloppy`.
+    pub fn sloppy(&self, number: usize) {
+        self.lock().ops[number].is_sloppy = true;
     }
 
     /// Records that an operation is an item of a batch.

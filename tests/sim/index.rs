@@ -5,7 +5,7 @@
 //! Reads and writes of the indexed keyspace need a majority of replicas. No write is sloppy, and no value expires.
 
 #[path = "../../jepsen/src/checker/index/promises.rs"]
-mod promises;
+pub mod promises;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -57,7 +57,7 @@ struct Json {
     value: u64,
 }
 
-fn channel(node: usize) -> tonic::transport::Channel {
+pub fn channel(node: usize) -> tonic::transport::Channel {
     crate::keyspaces::channel(&format!("n{}", node + 1))
 }
 
@@ -145,9 +145,9 @@ async fn write(
 }
 
 /// Reads all pages, each through any of the nodes. `None` if one of them fails three times.
-async fn query(rng: &mut StdRng, nodes: &[tonic::transport::Channel]) -> Option<Query> {
+pub async fn query(rng: &mut StdRng, keyspace: &str, nodes: &[tonic::transport::Channel]) -> Option<Query> {
     let mut request = proto::QueryRequest {
-        keyspace: NAME.into(),
+        keyspace: keyspace.into(),
         index: NAME.into(),
         limit: one_of(rng, [0, 0, 12]),
         reverse: rng.random_bool(0.5),
@@ -174,23 +174,23 @@ async fn query(rng: &mut StdRng, nodes: &[tonic::transport::Channel]) -> Option<
     None
 }
 
+/// Asks for the index of a keyspace once. Returns whether it exists now.
+pub async fn create(keyspace: &str, node: tonic::transport::Channel) -> bool {
+    let index = proto::IndexDefinition { name: NAME.into(), field: "f".into(), ..Default::default() };
+    let request = proto::CreateIndexRequest { keyspace: keyspace.into(), index: Some(index) };
+    answer(IndexesClient::new(node).create_index(request)).await.is_some()
+}
+
 /// Creates the index at some moment, and queries from then on.
 async fn ask(history: Rc<RefCell<History>>, mut rng: StdRng, nodes: usize, until_ms: u64) {
     let channels = Vec::from_iter((0..nodes).map(channel));
     tokio::time::sleep(Duration::from_millis(rng.random_range(0..until_ms.saturating_sub(now_ms()) / 2)))
         .await;
-    let index = proto::IndexDefinition { name: NAME.into(), field: "f".into(), ..Default::default() };
-    let request = proto::CreateIndexRequest { keyspace: NAME.into(), index: Some(index) };
-    while answer(
-        IndexesClient::new(channels[rng.random_range(0..nodes)].clone()).create_index(request.clone()),
-    )
-    .await
-    .is_none()
-    {
+    while !create(NAME, channels[rng.random_range(0..nodes)].clone()).await {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     while now_ms() < until_ms {
-        let queried = query(&mut rng, &channels).await;
+        let queried = query(&mut rng, NAME, &channels).await;
         history.borrow_mut().queries.extend(queried);
         tokio::time::sleep(Duration::from_millis(rng.random_range(10..300))).await;
     }
@@ -206,28 +206,31 @@ fn content(storage: &dyn Storage, span: &Span) -> Vec<Write> {
     all
 }
 
-/// Describes a node whose index is unfinished, or differs from its records. The `damaged` node is not checked.
-fn inexact(stage: &Stage, damaged: Option<usize>) -> Option<String> {
+/// Describes a node whose indexes are unfinished, or differ from its records. The `damaged` node is not checked.
+pub fn inexact(stage: &Stage, damaged: Option<usize>) -> Option<String> {
     let map = stage.cluster.newest_map();
-    let (_, id, _) = map.modes.all_indexes().next().expect("the index");
+    let ids: BTreeSet<_> = map.modes.all_indexes().map(|(_, id, _)| id).collect();
+    assert!(!ids.is_empty(), "there is an index");
     let is_exact = |node: usize| {
         let storage = &*stage.cluster.hosts[node].storage;
         let records = Batch { writes: content(storage, &lost::all_records()) };
         let mut expected = index::changes(&MemoryStorage::default(), &map.modes, &records).writes;
         expected.sort_by(|a, b| a.key().cmp(b.key()));
-        let all = index::span(id);
-        Progress::load(storage, id).expect("readable").is_complete(map.partitions)
-            && content(storage, &Span { from: successor(&all.from), to: all.to }) == expected
+        let spans = ids.iter().map(|id| index::span(*id));
+        let entries =
+            spans.flat_map(|all| content(storage, &Span { from: successor(&all.from), to: all.to }));
+        ids.iter().all(|id| Progress::load(storage, *id).expect("readable").is_complete(map.partitions))
+            && entries.eq(expected)
     };
     let node = stage.members().into_iter().find(|node| Some(*node) != damaged && !is_exact(*node))?;
     Some(format!("n{} has other entries than its records give", node + 1))
 }
 
 /// A failed write may be on one replica only. So the scan asks all, if it may.
-async fn scan(node: usize, asks_all: bool) -> Result<BTreeSet<Row>, String> {
+async fn scan(keyspace: &str, node: usize, asks_all: bool) -> Result<BTreeSet<Row>, String> {
     let mut scanned = BTreeSet::new();
     let answers = asks_all.then_some(proto::scan_request::Answers::RLevel(proto::Level::All.into()));
-    let request = proto::ScanRequest { keyspace: NAME.into(), answers, ..Default::default() };
+    let request = proto::ScanRequest { keyspace: keyspace.into(), answers, ..Default::default() };
     let mut pages =
         KvClient::new(channel(node)).scan(request).await.map_err(|status| status.to_string())?.into_inner();
     while let Some(page) = pages.message().await.map_err(|status| status.to_string())? {
@@ -242,17 +245,23 @@ async fn scan(node: usize, asks_all: bool) -> Result<BTreeSet<Row>, String> {
 
 /// The last of the returned queries equals a scan. A failed write that the scan has not heard of can take effect during a query.
 /// So the comparison begins again if another scan shows that the data has changed.
-async fn compare_with_scan(mut rng: StdRng, node: usize, asks_all: bool) -> Result<Vec<Query>, String> {
+pub async fn compare_with_scan(
+    mut rng: StdRng,
+    keyspace: &str,
+    node: usize,
+    asks_all: bool,
+) -> Result<Vec<Query>, String> {
     let mut queries = Vec::new();
-    let mut scanned = scan(node, asks_all).await?;
+    let mut scanned = scan(keyspace, node, asks_all).await?;
     loop {
-        let queried = query(&mut rng, &[channel(node)]).await.ok_or("a query fails in the calm phase")?;
+        let queried =
+            query(&mut rng, keyspace, &[channel(node)]).await.ok_or("a query fails in the calm phase")?;
         let rows = BTreeSet::from_iter(queried.rows.iter().cloned());
         queries.push(queried);
         if rows == scanned {
             return Ok(queries);
         }
-        let later = scan(node, asks_all).await?;
+        let later = scan(keyspace, node, asks_all).await?;
         if asks_all || later == scanned {
             return Err(format!("a scan gives {scanned:?}, but a query {rows:?}"));
         }
@@ -284,7 +293,7 @@ fn run(scenario: &Scenario) -> Played {
         let node =
             stage.members().into_iter().find(|node| Some(*node) != scenario.damaged).expect("a member");
         let asks_all = conflicts != Conflicts::Cas && scenario.damaged.is_none();
-        let last = stage.operator.run(&mut stage.cluster, compare_with_scan(rng(5), node, asks_all))?;
+        let last = stage.operator.run(&mut stage.cluster, compare_with_scan(rng(5), NAME, node, asks_all))?;
         let history = history.borrow();
         for query in history.queries.iter().chain(&last) {
             run.totals.add("queries", 1);

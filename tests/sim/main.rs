@@ -34,6 +34,7 @@ mod layouts;
 mod log;
 mod lost;
 mod low_stamps;
+mod mixed;
 mod nemesis;
 mod net;
 mod operator;

@@ -282,7 +282,7 @@ fn fail(cluster: &mut Cluster, host: usize, fault: &HostFault, seed: u64) {
     let note = |cluster: &Cluster, text: String| cluster.recorder.note(now, &format!("n{} {text}", host + 1));
     match fault {
         HostFault::Clock { offset } => {
-            note(cluster, format!("clock +{offset}"));
+            note(cluster, format!("clock {:+}", offset.cast_signed()));
             cluster.hosts[host].offset.store(*offset, Ordering::Relaxed);
         }
         HostFault::SlowDisk { sync_ms } => {

@@ -44,7 +44,7 @@ pub mod register;
 pub mod reports;
 pub mod state;
 #[cfg(test)]
-mod tests;
+pub mod tests;
 
 use std::collections::BTreeMap;
 use std::fmt;

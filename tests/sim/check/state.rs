@@ -13,7 +13,7 @@ use quoral::replica::stored;
 use quoral::ring::layout::ClusterMap;
 use quoral::ring::preflist::homes;
 use quoral::storage::{Storage, schema};
-use quoral::types::ids::{MapVersion, NodeId};
+use quoral::types::ids::{KeyspaceId, MapVersion, NodeId};
 use quoral::types::time::WallMs;
 use quoral::version::codec;
 
@@ -76,6 +76,16 @@ pub fn g7_converges(map: &ClusterMap, nodes: &[(NodeId, Holding)]) -> Vec<Findin
 
 /// G5: the tombstones and expired values that one node still stores.
 pub fn g5_purged(node: NodeId, storage: &dyn Storage, now: WallMs) -> Vec<Finding> {
+    g5_purged_in(node, storage, now, |_| true)
+}
+
+/// The same as [`g5_purged`], for some keyspaces.
+pub fn g5_purged_in(
+    node: NodeId,
+    storage: &dyn Storage,
+    now: WallMs,
+    is_wanted: impl Fn(KeyspaceId) -> bool,
+) -> Vec<Finding> {
     let mut left = Vec::new();
     let from = [schema::RECORD_TAG];
     let to = schema::prefix_end(&from).expect("it is not the last byte");
@@ -83,6 +93,7 @@ pub fn g5_purged(node: NodeId, storage: &dyn Storage, now: WallMs) -> Vec<Findin
         let since = stored::decode(key, value).ok().and_then(|stored| stored.record.dead_since());
         if let (Some(since), Some((_, keyspace, key))) =
             (since.filter(|since| *since <= now), schema::split_record_key(key))
+            && is_wanted(keyspace)
         {
             let name = String::from_utf8_lossy(key.partition_key()).into_owned();
             let for_ms = now.0 - since.0;

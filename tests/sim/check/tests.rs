@@ -49,10 +49,12 @@ fn op(conflicts: Conflicts, begin: Seq, end: Seq, action: Action, outcome: Outco
         ended_ms: end,
         outcome,
         made_by: None,
+        ttl_ms: None,
+        is_sloppy: false,
     }
 }
 
-pub(super) fn put(begin: Seq, end: Seq, value: Value, stamp: u64) -> Op {
+pub fn put(begin: Seq, end: Seq, value: Value, stamp: u64) -> Op {
     op(Conflicts::Lww, begin, end, Action::Put(value), Outcome::Wrote(stamp))
 }
 
@@ -60,7 +62,7 @@ fn delete(begin: Seq, stamp: u64) -> Op {
     delete_at(begin, stamp)
 }
 
-pub(super) fn delete_at(begin: Seq, stamp: u64) -> Op {
+pub fn delete_at(begin: Seq, stamp: u64) -> Op {
     op(Conflicts::Lww, begin, begin + 1, Action::Delete, Outcome::Wrote(stamp))
 }
 
@@ -68,11 +70,11 @@ fn unknown(begin: Seq, value: Value) -> Op {
     op(Conflicts::Lww, begin, begin + 1, Action::Put(value), Outcome::Unknown("LOST".into()))
 }
 
-pub(super) fn get(begin: Seq, end: Seq, value: Value, stamp: u64) -> Op {
+pub fn get(begin: Seq, end: Seq, value: Value, stamp: u64) -> Op {
     op(Conflicts::Lww, begin, end, Action::Get, Outcome::Read(vec![(value, stamp)], Some(stamp)))
 }
 
-pub(super) fn nothing(begin: Seq, stamp: Option<u64>) -> Op {
+pub fn nothing(begin: Seq, stamp: Option<u64>) -> Op {
     op(Conflicts::Lww, begin, begin + 1, Action::Get, Outcome::Read(Vec::new(), stamp))
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use quoral::node::config::{
     BootstrapConfig, BootstrapNode, ClockConfig, Config, DynamodbConfig, LimitsConfig, ListenConfig,
-    LogConfig, NodeConfig, RuntimeConfig, SecurityConfig, StorageConfig, UpgradeConfig,
+    LogConfig, NodeConfig, RedisConfig, RuntimeConfig, SecurityConfig, StorageConfig, UpgradeConfig,
 };
 use quoral::node::host::env::{CommitMode, Env};
 use quoral::node::lifecycle::error::StartError;
@@ -75,6 +75,11 @@ impl Host {
         !self.edits.lock().expect("no panic while it is held").is_empty()
     }
 
+    /// Cancels the changes that were ordered. One that was made although its answer got lost would fail for ever.
+    pub fn forget_edits(&self) {
+        self.edits.lock().expect("no panic while it is held").clear();
+    }
+
     /// Proposes the changes that were ordered. One that fails is tried again later.
     async fn make_edits(&self, node: &Node) {
         let next = || self.edits.lock().expect("no panic while it is held").front().cloned();
@@ -114,7 +119,11 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
             data_dir: PathBuf::new(),
             durability: setup.durability,
         },
-        redis: Default::default(),
+        redis: RedisConfig {
+            listen: setup.serves_redis.then(|| any(6_379)),
+            databases: vec!["redis".into()],
+            ..Default::default()
+        },
         dynamodb: DynamodbConfig { listen: setup.serves_dynamodb.then(|| any(8_000)) },
         listen: ListenConfig {
             client: any(7400),

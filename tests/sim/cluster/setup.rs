@@ -66,6 +66,8 @@ pub struct Setup {
     pub has_shards: bool,
     /// Whether the nodes serve DynamoDB clients on port 8000.
     pub serves_dynamodb: bool,
+    /// Whether the nodes serve Redis clients on port 6379, from the keyspace `redis`.
+    pub serves_redis: bool,
 }
 
 impl Setup {
@@ -94,6 +96,7 @@ impl Setup {
             has_uncached_nodes: true,
             has_shards: true,
             serves_dynamodb: false,
+            serves_redis: false,
         }
     }
 }

@@ -2,12 +2,12 @@
 //!
 //! [`run`] plays drawn scenarios, and [`scripts`] has short ones with one subject each. The environment variables are those of the swarm.
 
-mod client;
-mod run;
+pub mod client;
+pub mod run;
 mod scripts;
 mod stored;
 #[path = "../../../jepsen/src/transactions/mod.rs"]
-mod suite;
+pub mod suite;
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -46,7 +46,7 @@ pub fn draw(seed: u64) -> Scenario {
     Scenario { clients: 0, ..scenario }
 }
 
-fn worker(stage: &Stage, history: &Rc<RefCell<History>>, number: u64) -> Worker {
+pub fn worker(stage: &Stage, history: &Rc<RefCell<History>>, number: u64) -> Worker {
     let rng = StdRng::seed_from_u64(mix(stage.cluster.setup.seed, 73, number));
     Worker {
         client: stage.client.clone(),
@@ -99,9 +99,8 @@ async fn catch_up(mut worker: Worker, group: u64) {
     }
 }
 
-fn calm(run: &mut Run, history: &Rc<RefCell<History>>, damaged: Option<usize>) -> Result<(), String> {
-    run.recover()?;
-    let stage = &mut run.stage;
+/// Waits until a cluster that has recovered has finished all transactions. Then reads and writes each group.
+pub fn calm(stage: &mut Stage, history: &Rc<RefCell<History>>, damaged: Option<usize>) -> Result<(), String> {
     // The metric counts a damaged record until a read or a scrub has found it.
     let mut nodes = stage.members();
     nodes.retain(|node| Some(*node) != damaged);
@@ -127,7 +126,7 @@ fn story(stage: &Stage, history: &History, Breach { problem, operations }: &Brea
     format!("{problem}: {operations:?}\n  {}", lines.join("\n  "))
 }
 
-fn judge(
+pub fn judge(
     stage: &Stage,
     history: &History,
     calm: Result<(), String>,
@@ -168,7 +167,7 @@ pub fn run(scenario: &Scenario) -> Played {
     });
     let is_commit = |one: &&Operation| one.is_done() && one.writes.len() > 1;
     run.totals.add(COMMITS_IN_CHAOS, history.borrow().operations.iter().filter(is_commit).count() as u64);
-    let calm = calm(&mut run, &history, scenario.damaged);
+    let calm = run.recover().and_then(|()| calm(&mut run.stage, &history, scenario.damaged));
     run.count_metrics();
     let verdict = judge(&run.stage, &history.borrow(), calm, &mut run.totals);
     (run.totals, run.stage.judge().and(verdict))
