@@ -421,7 +421,7 @@ fn docs_name_what_exists() {
     docs.extend(["bench", "crates", "fuzz", "jepsen", "tests"].map(|folder| format!("{folder}/README.md")));
     // The folder `node_modules` has packages that npm has downloaded. Their files are not part of this project.
     docs.extend(files("clients", "README.md").into_iter().filter(|f| !f.contains("/node_modules/")));
-    assert!(docs.contains(&"docs/testing.md".to_string()), "the documents were found");
+    assert!(docs.contains(&"docs/trouble.md".to_string()), "the documents were found");
     let (code, exists) = (all_code(), |path: &str| root().join(path).exists());
     assert_tidy(docs.iter().flat_map(|f| check_doc(f, &text_of(f), &exists, &code)).collect());
     assert_tidy(check_test_names("tests/README.md", &text_of("tests/README.md"), &all_code()));
@@ -429,7 +429,7 @@ fn docs_name_what_exists() {
 
 /// The ratios in the README's comparison that the page with the measurements does not have.
 fn check_figures(readme: &str, measured: &str) -> Vec<String> {
-    let rows = readme.lines().filter(|line| line.starts_with("| ") && line.contains("puts "));
+    let rows = readme.lines().filter(|line| line.starts_with("| "));
     let words = rows.flat_map(|row| row.split([' ', ','])).filter(|word| word.parse::<f64>().is_ok());
     let missing = words.filter(|figure| !has_word(measured, figure));
     missing.map(|figure| format!("README.md: docs/performance.md has no {figure}")).collect()
@@ -530,6 +530,6 @@ fn the_document_check_refuses_dead_names() {
             .is_empty()
     );
     let names =
-        |text: &str| check_test_names("docs/testing.md", text, "fn f10_a_dot() {} fn f11_b() {}").len();
+        |text: &str| check_test_names("tests/README.md", text, "fn f10_a_dot() {} fn f11_b() {}").len();
     assert_eq!(names("`f10_a_dot` `f11_b` `f12_gone` `f10_a`"), 2);
 }
