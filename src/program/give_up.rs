@@ -11,14 +11,18 @@
 //!
 //! ```text
 //! {"node","given_up","records":[{"key","sort"?,"keyspace","partition","why","raw_bytes","raw_hex","left"}],
-//!  "refused":[{"key","sort"?,"keyspace","partition","why"}],"ranges":[{"keyspace","partition","refused"}]}
+//!  "refused":[{"key","sort"?,"keyspace","partition","why"}],"ranges":[{"keyspace","partition","refused"}],
+//!  "held":[{"key","sort"?,"keyspace","partition","transaction","deletes","value"?}]}
 //! ```
 //!
 //! `raw_hex` has the first bytes of the damaged record. `left` says whether a newer version has arrived
-//! since. That version then takes the place of the damaged record.
+//! since. That version then takes the place of the damaged record. `held` has the writes that are dropped
+//! because the decision of their transaction is given up.
 //!
 //! Exit code 1: some records are refused. Exit code 2: `--yes` is missing.
 
+mod holds;
+mod place;
 mod ranges;
 
 use std::ffi::OsString;
@@ -26,8 +30,10 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 use clap::Args;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
+use self::holds::HeldWrite;
+use self::place::place_json;
 use self::ranges::LostPart;
 use super::inspect::offline::{Offline, storage_error};
 use super::inspect::record::hex;
@@ -41,6 +47,7 @@ use crate::replica::lost::{all_records, scan_around};
 use crate::replica::quarantine::{self, Quarantine, QuarantineEntry};
 use crate::replica::stored::{self, Damage, LoadError, RecordState};
 use crate::ring::preflist::homes;
+use crate::storage::span::Span;
 use crate::storage::{Batch, StorageError, schema};
 use crate::types::ids::{KeyspaceId, PartitionId};
 use crate::types::key::Key;
@@ -93,17 +100,6 @@ struct Refused {
     why: String,
 }
 
-fn place_json((partition, _, key): &(PartitionId, KeyspaceId, Key), keyspace: &str) -> Map<String, Value> {
-    let mut object = Map::new();
-    output::insert_bytes(&mut object, "key", key.partition_key());
-    if !key.sort_key().is_empty() {
-        output::insert_bytes(&mut object, "sort", key.sort_key());
-    }
-    object.insert("keyspace".into(), keyspace.into());
-    object.insert("partition".into(), partition.0.into());
-    object
-}
-
 impl Lost {
     fn why(&self) -> &str {
         self.entry.as_ref().map_or(&self.damage.why, |entry| &entry.why)
@@ -152,12 +148,15 @@ impl GiveUpArgs {
             false => Vec::new(),
         };
         let ranges = parts.iter().filter(|part| !part.is_refused).count();
+        let records = lost.iter().map(|one| Span::through(&one.storage_key, &one.storage_key));
+        let abandoned = Vec::from_iter(records.chain(parts.iter().filter_map(LostPart::abandoned)));
+        let held = holds::find(&offline, &abandoned).map_err(|error| storage_error(&error))?;
         let is_done = self.yes && lost.len() + ranges > 0;
         if is_done {
             ranges::give_up(&offline, &parts).map_err(|error| storage_error(&error))?;
             give_up(&offline, &lost).map_err(|error| storage_error(&error))?;
         }
-        show(global, &offline, &lost, &refused, &parts, is_done)?;
+        show(global, &offline, &lost, &refused, &parts, &held, is_done)?;
         match (lost.len() + ranges, self.yes) {
             (_, true) | (0, _) if !refused.is_empty() || ranges < parts.len() => Ok(Exit::Error),
             (0, _) => {
@@ -288,6 +287,7 @@ fn show(
     lost: &[Lost],
     refused: &[Refused],
     parts: &[LostPart],
+    held: &[HeldWrite],
     is_done: bool,
 ) -> Result<(), CliError> {
     if global.json() {
@@ -302,6 +302,7 @@ fn show(
             "given_up": is_done,
             "records": records,
             "ranges": parts.iter().map(LostPart::to_json).collect::<Vec<Value>>(),
+            "held": held.iter().map(HeldWrite::to_json).collect::<Vec<Value>>(),
             "refused": refused.collect::<Vec<Value>>(),
         }));
     }
@@ -314,6 +315,7 @@ fn show(
         note(format!("give-up: refused: {key} in keyspace {:?}: {}", one.keyspace, one.why));
     }
     parts.iter().for_each(|part| note(format!("give-up: {}", part.line())));
+    held.iter().for_each(|write| note(format!("give-up: {}", write.line())));
     let ranges = parts.iter().filter(|part| !part.is_refused).count();
     if is_done && ranges > 0 {
         note(format!("give-up: {ranges} ranges were abandoned"));

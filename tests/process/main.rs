@@ -47,6 +47,7 @@ mod library;
 mod load;
 mod logs;
 mod lost;
+mod lost_decision;
 mod members;
 mod metrics;
 #[path = "../rooms/mounts.rs"]

@@ -28,12 +28,12 @@ fn run_with_stdin(node: &Node, exit: i32, line: &str, stdin: &str) -> String {
 }
 
 #[track_caller]
-fn run(node: &Node, exit: i32, line: &str) -> String {
+pub fn run(node: &Node, exit: i32, line: &str) -> String {
     run_with_stdin(node, exit, line, "")
 }
 
 /// Starts nodes with the `cas` keyspaces `shop` and `orders`.
-async fn started(nodes: u16) -> Cluster {
+pub async fn started(nodes: u16) -> Cluster {
     let cluster = Cluster::start(nodes);
     wait_for_all(&cluster.all_clients(), nodes.into()).await;
     for name in ["shop", "orders"] {

@@ -8,6 +8,7 @@ use crate::feed::entry::{Entry, Gap};
 use crate::program::inspect::offline::Offline;
 use crate::replica::{journal, lost};
 use crate::ring::preflist::replicas;
+use crate::storage::span::Span;
 use crate::storage::upkeep::LostRange;
 use crate::storage::{Batch, StorageError};
 use crate::types::ids::{KeyspaceId, TreeId};
@@ -44,6 +45,11 @@ pub fn find(offline: &Offline, only: Option<KeyspaceId>, also_replicated: bool) 
 }
 
 impl LostPart {
+    /// Its keys, unless it is refused.
+    pub fn abandoned(&self) -> Option<Span> {
+        (!self.is_refused).then(|| self.range.span.clone())
+    }
+
     pub fn to_json(&self) -> Value {
         json!({ "keyspace": self.keyspace, "partition": self.tree.partition.0, "refused": self.is_refused })
     }

@@ -30,6 +30,7 @@
 //!
 //! Caveats:
 //! - A hold that arrives after its attempt was cleaned up stays until the next request for that key drops it.
+//! - If an operator gives up the only record of a decision, the remaining holds are dropped (`src/program/give_up/holds.rs`).
 //! - Rule 8 does not notice a key that is created, deleted and purged between the two reads. A purge takes hours by default, and a request a minute at most.
 
 pub mod finisher;
