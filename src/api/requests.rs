@@ -113,7 +113,7 @@ pub struct ConditionalDone {
     pub current: Option<Live>,
     /// The sum of an `add`, or the number that is there.
     pub number: i64,
-    /// Set exactly if the operation was a Redis program or the write of an item. If its reply is lost, the write fails.
+    /// Set exactly if the operation was a Redis program or the write of an item.
     pub reply: Option<ProgramReply>,
 }
 

@@ -40,6 +40,7 @@
 //! Caveat: a batch that is returned here has no effect before it is written, and must not be acknowledged
 //! before it is synced.
 
+pub mod annexes;
 pub mod apply;
 pub mod copied;
 pub mod duplicates;

@@ -69,6 +69,8 @@ pub struct Brings {
     pub dynamodb: bool,
     /// Whether there can be transactions, with their ledger and held records (`src/quorum/transaction/mod.rs`).
     pub transactions: bool,
+    /// Whether the versions of `cas` keys travel with annexes, and replicas can be asked for these (`src/version/cas/annex.rs`).
+    pub annexes: bool,
 }
 
 impl ReleaseLevel {
@@ -113,6 +115,7 @@ impl ReleaseLevel {
             xxh3_checksums: level >= 11,
             dynamodb: level >= 12,
             transactions: level >= 13,
+            annexes: level >= 14,
         }
     }
 }

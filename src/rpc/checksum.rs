@@ -51,6 +51,8 @@ pub fn of_requests(operations: &[proto::Operation], frame: &[u8]) -> u32 {
             Some(
                 operation::Kind::Prepare(body)
                 | operation::Kind::Accept(body)
+                | operation::Kind::AcceptAnnexed(body)
+                | operation::Kind::AskAnnexes(body)
                 | operation::Kind::Propose(body)
                 | operation::Kind::ListJournal(body)
                 | operation::Kind::FetchListed(body)

@@ -162,7 +162,11 @@ pub fn new_link() -> PeerLink {
 fn operation_bytes(operation: &proto::Operation) -> usize {
     let body = match &operation.kind {
         Some(operation::Kind::Store(store)) => store.record.len(),
-        Some(operation::Kind::Accept(body) | operation::Kind::Propose(body)) => body.len(),
+        Some(
+            operation::Kind::Accept(body)
+            | operation::Kind::AcceptAnnexed(body)
+            | operation::Kind::Propose(body),
+        ) => body.len(),
         Some(operation::Kind::Forward(forward)) => prost::Message::encoded_len(forward),
         _ => 0,
     };

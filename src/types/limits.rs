@@ -587,4 +587,7 @@ const _: () = assert!(TIMEOUT_MAX.as_secs() * 2 < REQUEST_MEMORY.as_secs(), "a r
 const _: () = assert!(STAND_IN_AFTER.as_millis() * 10 < TIMEOUT_DEFAULT.as_millis());
 const _: () = assert!(QUARANTINE_RECORD_BYTES as u64 <= QUARANTINE_BYTES && ENVELOPE_OPS <= LINK_OPS);
 const _: () = assert!(CACHE_BYTES_MIN <= CACHE_BYTES_DEFAULT && CACHE_BYTES_DEFAULT <= CACHE_BYTES_MAX);
+const _: () = assert!(ANNEX_BYTES + BATCH_ANSWER_BYTES + (1 << 20) < ANNEX_MEMORY_BYTES);
+const _: () = assert!(RECORD_BYTES_MAX + ANNEX_MEMORY_BYTES < LINK_BYTES);
+const _: () = assert!(TIMEOUT_DEFAULT.as_secs() < ANNEX_LIFE.as_secs());
 const _: () = assert!(HOLD_PATIENCE.as_millis() * 3 < TIMEOUT_DEFAULT.as_millis() * 2);

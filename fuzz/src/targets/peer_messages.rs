@@ -101,6 +101,7 @@ fn operation(operation: proto::Operation) {
             next_version(None, &propose.command);
             again!(Propose, propose);
         }
+        Some(Asked::Annexes(request, _)) => again!(Annexes, request),
         Some(Asked::Fence(fence, _)) => again!(Fence, fence),
         Some(Asked::ListJournal(request, _)) => again!(ListJournal, request),
         Some(Asked::FetchListed(request, _)) => again!(FetchListed, request),

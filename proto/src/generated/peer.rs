@@ -170,7 +170,7 @@ pub struct Operation {
     pub until_us: u64,
     #[prost(
         oneof = "operation::Kind",
-        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 40, 41, 42, 43, 44, 45, 46, 50, 51, 52, 53, 54, 55, 60, 70"
+        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 40, 41, 42, 43, 90, 91, 44, 45, 46, 50, 51, 52, 53, 54, 55, 60, 70"
     )]
     pub kind: ::core::option::Option<operation::Kind>,
 }
@@ -231,6 +231,11 @@ pub mod operation {
         Propose(::prost::bytes::Bytes),
         #[prost(uint64, tag = "43")]
         Fence(u64),
+        /// From level 14 on: an `accept` whose version has an annex, and the question for an entry of the annexes.
+        #[prost(bytes, tag = "90")]
+        AcceptAnnexed(::prost::bytes::Bytes),
+        #[prost(bytes, tag = "91")]
+        AskAnnexes(::prost::bytes::Bytes),
         /// Not used, and refused: offers travel in `Operations.frame`.
         #[prost(message, tag = "44")]
         Offer(super::Offer),
@@ -609,7 +614,7 @@ pub mod answer {
         /// How many records were deleted.
         #[prost(uint32, tag = "31")]
         PurgedDead(u32),
-        /// To `prepare`, `accept`, `propose` and `fence`.
+        /// To `prepare`, `accept`, `propose`, `fence`, `accept_annexed` and `ask_annexes`.
         #[prost(bytes, tag = "40")]
         Cas(::prost::bytes::Bytes),
         /// Not used: votes travel in `Answers.frame`.

@@ -54,7 +54,7 @@ async fn page(scope: &Scope, from: u32, count: usize) -> Result<Page, Failure> {
     let mut cursor = Bytes::from([&[POSITION_CURSOR], &from.to_be_bytes()[..]].concat());
     let mut keys: Vec<(Bytes, ValueKind)> = Vec::new();
     loop {
-        let page = patiently(|timeout, _| {
+        let page = patiently(|timeout| {
             let request = ScanRequest {
                 keyspace: scope.keyspace().to_owned(),
                 partition_key: None,

@@ -17,7 +17,6 @@ use crate::net::keyed_lock::KeyedLock;
 use crate::redis::reply::{Protocol, Reply};
 use crate::security::login::Caller;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
-use crate::types::ids::RequestId;
 use crate::types::key::Key;
 use crate::types::limits::{TIMEOUT_DEFAULT, TRANSACTION_KEYS};
 use crate::types::policy::Conflicts;
@@ -79,32 +78,35 @@ pub fn error_of(failure: &Failure) -> Reply {
     })
 }
 
-/// The bytes of a reply, for a program that can't be split. The node has reported a lost reply as a failure already, so only the
-/// wrong answer of another node causes this error.
+/// Only the wrong answer of another node causes this failure.
+fn no_reply() -> Failure {
+    Failure::early(Cause::TooFewAcks).in_doubt()
+}
+
+/// The bytes of a reply, for a program that can't be split.
 pub fn encoded(reply: ProgramReply) -> Result<Bytes, Failure> {
     match reply {
         ProgramReply::Encoded(reply) => Ok(reply),
-        ProgramReply::MustSplit | ProgramReply::Lost => Err(Failure::early(Cause::TooFewAcks).in_doubt()),
+        ProgramReply::MustSplit => Err(no_reply()),
     }
 }
 
 /// Repeats a request that an overloaded node has refused. Quoral's own clients do so, but those of Redis would fail. `request` gets
-/// the time that is left, and whether an earlier attempt may have taken effect.
+/// the time that is left. A write that may have taken effect is not repeated here, because only the node knows its request id.
 pub async fn patiently<T, F: Future<Output = Result<T, Failure>>>(
-    request: impl Fn(Duration, bool) -> Result<F, Invalid>,
+    request: impl Fn(Duration) -> Result<F, Invalid>,
 ) -> Result<T, Failure> {
     let deadline = Instant::now() + TIMEOUT_DEFAULT;
     let mut left = TIMEOUT_DEFAULT;
-    let mut is_in_doubt = false;
     loop {
-        let failure = match request(left, is_in_doubt)?.await {
+        let failure = match request(left)?.await {
             Ok(done) => return Ok(done),
-            Err(failure) if is_in_doubt => failure.in_doubt(),
             Err(failure) => failure,
         };
-        is_in_doubt = failure.applied == Applied::Maybe;
-        let Cause::Overloaded(delay) = failure.cause else { return Err(failure) };
-        sleep(delay).await;
+        let (Applied::No, Cause::Overloaded(delay)) = (failure.applied, &failure.cause) else {
+            return Err(failure);
+        };
+        sleep(*delay).await;
         left = deadline.saturating_duration_since(Instant::now());
         if left < WRITE_TIME_MIN {
             return Err(failure);
@@ -161,7 +163,7 @@ impl Scope {
 
     /// Reads a key. A deleted key has the stamp of its tombstone, so `WATCH` notices a key that was set and deleted.
     pub async fn get(&self, key: Key) -> Result<Register, Failure> {
-        let done = patiently(|timeout, _| {
+        let done = patiently(|timeout| {
             let keyspace = self.keyspace().to_owned();
             let request =
                 GetRequest { keyspace, key: key.clone(), r: None, sloppy: None, session: None, timeout };
@@ -177,7 +179,7 @@ impl Scope {
         })
     }
 
-    /// Builds a write without a request id. [`Scope::write`] adds one.
+    /// Builds a write without a request id. So the node gives it one, and repeats it while its outcome is in doubt.
     pub fn request(&self, key: Key, operation: Operation) -> WriteRequest {
         WriteRequest {
             keyspace: self.keyspace().to_owned(),
@@ -202,14 +204,10 @@ impl Scope {
         self.server.node.guard().permit_again(&self.caller, self.validate(request)?)
     }
 
-    /// Sends a write with a new request id. A successful write without a condition is reported as `applied`.
+    /// A successful write without a condition is reported as `applied`.
     pub async fn write(&self, request: WriteRequest) -> Result<ConditionalDone, Failure> {
-        let request_id = Some(RequestId(u128::from(random()) << 64 | u128::from(random())));
-        let id_time = Some((self.server.node.guard().now)().believed);
-        let done = patiently(|timeout, is_in_doubt| {
-            let idempotency =
-                Idempotency { request_id, id_time, is_first_attempt: !is_in_doubt, ..Idempotency::default() };
-            let attempt = WriteRequest { idempotency, timeout, ..request.clone() };
+        let done = patiently(|timeout| {
+            let attempt = WriteRequest { timeout, ..request.clone() };
             Ok(self.server.node.write(&self.caller, self.validate(attempt)?))
         })
         .await?;
@@ -221,7 +219,7 @@ impl Scope {
     /// Runs a program at the coordinator of its key.
     pub async fn write_program(&self, key: Key, program: Arc<Program>) -> Result<ProgramReply, Failure> {
         let done = self.write(self.request(key, Operation::Redis(program))).await?;
-        Ok(done.reply.unwrap_or(ProgramReply::Lost))
+        done.reply.ok_or_else(no_reply)
     }
 
     /// Runs a program, and returns its reply. One that only reads is a get, and runs on this node.
@@ -255,16 +253,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_write_in_doubt_is_repeated_as_such_and_never_ends_as_not_applied() {
+    async fn a_refused_write_is_repeated_and_one_in_doubt_is_not() {
         let overloaded = Failure::early(Cause::Overloaded(Duration::ZERO));
-        let failures =
-            RefCell::new(vec![Failure::early(Cause::Unavailable), overloaded.clone().in_doubt(), overloaded]);
-        let told = RefCell::new(Vec::new());
-        let result = patiently(|_, is_in_doubt| {
-            told.borrow_mut().push(is_in_doubt);
-            Ok(std::future::ready(Err::<(), _>(failures.borrow_mut().pop().expect("three attempts"))))
+        let failures = RefCell::new(vec![overloaded.clone().in_doubt(), overloaded]);
+        let result = patiently(|_| {
+            Ok(std::future::ready(Err::<(), _>(failures.borrow_mut().pop().expect("two attempts"))))
         });
         assert_eq!(result.await.map_err(|failure| failure.applied), Err(Applied::Maybe));
-        assert_eq!(told.into_inner(), [false, false, true]);
     }
 }

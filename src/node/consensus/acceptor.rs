@@ -13,6 +13,7 @@ use crate::node::store::job::{Done, Job, Vote, copy_cause};
 use crate::node::store::shown::Shown;
 use crate::node::store::writer::load_cause;
 use crate::quorum::cas::messages::Response;
+use crate::replica::annexes::Annexes;
 use crate::replica::fetch::Copy;
 use crate::replica::partition_copies::Condition;
 use crate::replica::promises::{KeyHash, Promised, Promises};
@@ -28,6 +29,7 @@ use crate::version::cas::version::{BallotNumber, CasBallot};
 /// This node as a replica of `cas` keys.
 pub struct Acceptor {
     pub promises: Arc<Mutex<Promises>>,
+    pub annexes: Mutex<Annexes>,
     pub committer: Committer,
     pub refill: Arc<Refill>,
     pub clock: Arc<dyn Clock>,
@@ -50,7 +52,11 @@ impl Acceptor {
         }
         match motion {
             Motion::Prepare(ballot) => self.promise(tree, storage_key, ballot, done),
-            Motion::Accept(version, bytes) => {
+            Motion::Accept(version, bytes, annex) => {
+                // Even if this replica refuses the version, the next coordinator may find it on another one.
+                if let Some(annex) = annex {
+                    self.annexes.lock().keep(self.clock.mono(), KeyHash::of(&storage_key), annex);
+                }
                 let condition = Condition::Counts(tree, version.ballot.epoch);
                 let vote = Vote { promises: self.promises.clone(), storage_key, version, bytes };
                 self.committer.submit_if(condition, Job::Accept(vote, done));

@@ -298,7 +298,7 @@ impl RunningKey {
                 self.missed = None;
                 self.ask_all(poll, &Motion::Prepare(ballot));
             }
-            Effect::Accept(poll, version) => {
+            Effect::Accept(poll, version, annex) => {
                 acceptor.metrics.cas_versions.inc();
                 let record = Bytes::from(codec::encode_record(&Record::Cas(version.clone())));
                 self.missed = Some(Arc::new(Missed {
@@ -308,7 +308,8 @@ impl RunningKey {
                     nodes: Mutex::new(self.route.homes.iter().copied().filter(|node| node != me).collect()),
                     is_decided: AtomicBool::new(false),
                 }));
-                self.ask_all(poll, &Motion::Accept(version, record));
+                let is_sent = !annex.is_empty() && self.route.map.level.brings().annexes;
+                self.ask_all(poll, &Motion::Accept(version, record, is_sent.then(|| Arc::new(annex))));
             }
             Effect::Decided => {
                 self.missed.take().inspect(|missed| missed.is_decided.store(true, Ordering::Relaxed));

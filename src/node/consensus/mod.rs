@@ -2,6 +2,7 @@
 //!
 //! - [`dispatch`] brings a command to the coordinator of its key.
 //! - [`holds`] gets it past the hold of a transaction, and makes the calls to the ledger.
+//! - [`answers`] finds the whole answer to a write that was sent more than once.
 //! - [`queues`] has a queue for each key that is being written here, and the head starts of those that just were.
 //! - [`driver`] runs the coordinator's machine for one such key.
 //! - [`acceptor`] is this node's part as a replica.
@@ -19,6 +20,7 @@
 //! A get goes the usual way. If its replicas don't show votes for one version, it becomes a command too.
 
 pub mod acceptor;
+pub mod answers;
 pub mod dispatch;
 pub mod driver;
 pub mod fence;
@@ -74,6 +76,7 @@ impl Consensus {
         let promises = Arc::new(Mutex::new(Promises::new(bound)));
         let acceptor = Arc::new(Acceptor {
             promises,
+            annexes: Mutex::default(),
             committer,
             refill: maps.refill.clone(),
             clock,

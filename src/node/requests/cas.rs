@@ -4,8 +4,10 @@
 //! replicas don't show that a version is decided, or if it is held or has expired, that key becomes a command too.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::sleep;
 
 use super::Coordinator;
 use super::context::{client_context, context_of_stamp};
@@ -15,18 +17,20 @@ use crate::api::{ConditionalDone, GetDone, GetRequest, Idempotency, Operation, W
 use crate::quorum::page::RecordPage;
 use crate::ring::route::Route;
 use crate::storage::schema::{self, StoredKey};
-use crate::types::error::{Cause, Failure, Invalid};
+use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::key::Key;
 use crate::types::limits::{CAS_PINNED_RECEIPTS, RETRY_DELAY};
 use crate::types::policy::{Level, check_cas_quorum};
 use crate::types::time::Mono;
 use crate::version::cas::command::{CasWrite, Command, CommandResult, Mutation, number_in};
-use crate::version::cas::program_reply::ProgramReply;
 use crate::version::cas::receipts::{Attempt, Obstacle, Outcome};
 use crate::version::cas::version::Register;
 use crate::version::hlc::Stamp;
 use crate::version::record::{Live, Payload, Record};
 use crate::version::session::Session;
+
+/// The longest pause between the repeats of a write. Each one may wait in the connection to a silent node.
+const REPEAT_PAUSE_MAX: Duration = Duration::from_millis(400);
 
 /// Refuses what asks for other replicas than a majority. Returns the majority.
 pub(super) fn majority(
@@ -70,30 +74,35 @@ fn same_session(token: Option<&Bytes>) -> Result<Bytes, Invalid> {
 /// The stamp and the sum of a write that took effect, or `None` if its condition failed.
 pub(super) fn effect_of(outcome: Result<Outcome, Obstacle>) -> Result<Option<(Stamp, i64)>, Failure> {
     let range = || format!("from {} to {}", i64::MIN, i64::MAX);
-    Err(match outcome {
-        Ok(Outcome::Applied { stamp, sum }) => return Ok(Some((stamp, sum))),
-        Ok(Outcome::Replied(_)) => return Ok(Some(Default::default())),
-        Ok(Outcome::Unchanged) => return Ok(None),
-        Ok(Outcome::NotANumber) => {
+    Err(match outcome.map_err(failure_of)? {
+        Outcome::Applied { stamp, sum } => return Ok(Some((stamp, sum))),
+        Outcome::Replied(_) => return Ok(Some(Default::default())),
+        Outcome::Unchanged => return Ok(None),
+        Outcome::NotANumber => {
             Invalid::new("key", format!("its value is not a whole decimal number {}", range())).into()
         }
-        Ok(Outcome::Overflow) => {
+        Outcome::Overflow => {
             Invalid::new("amount", format!("the sum would overflow: it must be {}", range())).into()
         }
-        Err(Obstacle::IdTaken) => Invalid::new("request_id", "was used for another write of this key").into(),
-        Err(Obstacle::Held(_)) => Failure::early(Cause::Conflict),
-        Err(Obstacle::Forgotten) => {
+    })
+}
+
+fn failure_of(obstacle: Obstacle) -> Failure {
+    match obstacle {
+        Obstacle::IdTaken => Invalid::new("request_id", "was used for another write of this key").into(),
+        Obstacle::Held(_) => Failure::early(Cause::Conflict),
+        Obstacle::Forgotten => {
             let text = "the key was written so often since an earlier attempt that its outcome is forgotten";
             Failure::with_text(Cause::TooFewAcks, text).in_doubt()
         }
-        Err(Obstacle::TooManyPinned) => {
+        Obstacle::TooManyPinned => {
             let text = format!(
                 "this key already remembers {CAS_PINNED_RECEIPTS} request ids for ten minutes: let the client choose the \
                  id, or send a timed id with `first_attempt` (see docs/conditional.md)"
             );
             Failure::with_text(Cause::Overloaded(RETRY_DELAY), text)
         }
-    })
+    }
 }
 
 impl Coordinator {
@@ -114,16 +123,17 @@ impl Coordinator {
         let session = same_session(request.session.as_ref())?;
         let write = self.cas_write(&request, route)?;
         let is_add = matches!(write.mutation, Mutation::Add(_));
-        let decision = self.consensus.run(route, &request.key, Command::Write(write), deadline).await?;
-        let CommandResult { outcome, mut found, reply } = decision.result;
+        let result = match self.attempt_cas(route, &request.key, &write, false, deadline).await {
+            Err(doubt) if doubt.applied == Applied::Maybe && request.idempotency.request_id.is_none() => {
+                Box::pin(self.repeat_cas(route, &request.key, &write, deadline)).await.ok_or(doubt)?
+            }
+            result => result?,
+        };
+        let CommandResult { outcome, mut found, reply } = result;
         let effect = effect_of(outcome)?;
         let tells_value = match &request.operation {
             // If the first attempt found the key absent, a retry must not return a later value, because it has not touched that.
             Operation::Touch { gets_value: true, condition } => effect.is_some() || condition.is_some(),
-            Operation::Redis(_) | Operation::Item(_) if reply == Some(ProgramReply::Lost) => {
-                let text = "an earlier attempt was carried out, but its reply is lost";
-                return Err(Failure::with_text(Cause::TooFewAcks, text).in_doubt());
-            }
             Operation::Redis(_) | Operation::Item(_) => false,
             _ => effect.is_none(),
         };
@@ -133,8 +143,12 @@ impl Coordinator {
             found = read.map_err(Failure::in_doubt)?.result.found;
         }
         let current = Live::of(&found).filter(|_| tells_value);
-        let there = || if is_add { number_in(found.value()).unwrap_or(0) } else { 0 };
-        let (stamp, number) = effect.unwrap_or_else(|| (Stamp::default(), there()));
+        let stamp = effect.map(|(stamp, _)| stamp).unwrap_or_default();
+        let number = match effect {
+            _ if !is_add => 0,
+            Some((_, sum)) => sum,
+            None => number_in(found.value()).unwrap_or(0),
+        };
         let done = || Box::new(ConditionalDone { applied: effect.is_some(), current, number, reply });
         let conditional = if request.operation.is_plain() { None } else { Some(done()) };
         let context =
@@ -149,6 +163,43 @@ impl Coordinator {
             clock: None,
             conditional,
         })
+    }
+
+    /// Fails unless the write was judged, and its whole answer is known.
+    async fn attempt_cas(
+        &self,
+        route: &Route,
+        key: &Key,
+        write: &CasWrite,
+        is_in_doubt: bool,
+        deadline: Mono,
+    ) -> Result<CommandResult, Failure> {
+        let result = self.consensus.write(route, key, write, is_in_doubt, deadline).await?;
+        if matches!(result.outcome.map_err(failure_of)?, Outcome::Replied(_)) && result.reply.is_none() {
+            let text = "the write was carried out, but no replica that answers still has its reply";
+            return Err(Failure::with_text(Cause::TooFewAcks, text).in_doubt());
+        }
+        Ok(result)
+    }
+
+    /// Repeats a write whose outcome is in doubt, until the deadline. Only this node knows its request id, so its client could
+    /// only apply it a second time.
+    async fn repeat_cas(
+        &self,
+        route: &Route,
+        key: &Key,
+        write: &CasWrite,
+        deadline: Mono,
+    ) -> Option<CommandResult> {
+        let mut pause = RETRY_DELAY / 2;
+        while self.clock.mono() + pause + RETRY_DELAY < deadline {
+            sleep(pause).await;
+            if let Ok(result) = self.attempt_cas(route, key, write, true, deadline).await {
+                return Some(result);
+            }
+            pause = REPEAT_PAUSE_MAX.min(pause * 2);
+        }
+        None
     }
 
     fn cas_write(&self, request: &WriteRequest, route: &Route) -> Result<CasWrite, Invalid> {

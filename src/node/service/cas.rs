@@ -7,11 +7,12 @@ use super::peers::Peers;
 use super::replica::tree_of;
 use crate::node::cluster::ownership::Role;
 use crate::node::host::tasks::spawn_boxed;
+use crate::replica::promises::KeyHash;
 use crate::ring::route::Route;
-use crate::rpc::messages::cas::{AskAcceptor, Fence, Propose};
+use crate::rpc::messages::cas::{AskAcceptor, AskAnnexes, Fence, Propose};
 use crate::rpc::messages::{PeerRefusal, Reply};
 use crate::rpc::service::Sender;
-use crate::storage::schema::StoredKey;
+use crate::storage::schema::{self, StoredKey};
 use crate::types::ids::KeyspaceId;
 use crate::types::key::Key;
 use crate::types::policy::Conflicts;
@@ -36,6 +37,16 @@ impl Peers {
         self.coordinator.admission.note_served();
         let done = Box::new(|answer: Result<_, _>| reply.finish(answer.map_err(PeerRefusal::of_job)));
         self.coordinator.consensus.acceptor.answer(tree, storage_key, request.motion, done);
+    }
+
+    /// A former owner answers too, because what an annex says stays true.
+    pub(super) fn ask_annexes(&self, request: &AskAnnexes, reply: Reply<AskAnnexes>) {
+        let AskAnnexes { keyspace, key, topic } = request;
+        let route = Route::of_key(self.maps.current(), *keyspace, key.partition_key());
+        let hash = route.map(|route| KeyHash::of(&schema::record_key(route.partition, *keyspace, key)));
+        reply.send(
+            hash.and_then(|hash| self.coordinator.consensus.acceptor.annexes.lock().find(hash, *topic)),
+        );
     }
 
     pub(super) fn propose(&self, from: &Sender, request: Propose, reply: Reply<Propose>) {

@@ -271,6 +271,7 @@ impl Peers {
             Asked::Disk(reply) => reply.send(self.standing.disk.report()),
             Asked::Workers(request, reply) => reply.finish(self.workers.answer(&request)),
             Asked::Acceptor(request, reply) => self.ask_acceptor(from, request, reply),
+            Asked::Annexes(request, reply) => self.ask_annexes(&request, reply),
             Asked::Propose(request, reply) => self.propose(from, *request, reply),
             Asked::Fence(request, reply) => self.fence(request, reply),
             Asked::ListJournal(request, reply) => self.list_journal(request, reply),

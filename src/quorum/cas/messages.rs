@@ -8,6 +8,7 @@ use crate::quorum::tally::Tally;
 use crate::types::error::Applied;
 use crate::types::ids::NodeId;
 use crate::types::time::Mono;
+use crate::version::cas::annex::Annex;
 use crate::version::cas::command::{Command, CommandResult};
 use crate::version::cas::draft::Moment;
 use crate::version::cas::version::{BallotNumber, CasBallot, CasVersion};
@@ -39,6 +40,8 @@ pub struct HeadStart {
     pub base: Option<Arc<CasVersion>>,
     /// After this time a low-water mark has probably passed the ballot. Safety does not depend on it.
     pub until: Mono,
+    /// Until this time the key counts as just taken over from another coordinator. Safety does not depend on it either.
+    pub takeover_ends: Mono,
 }
 
 /// What the machine needs for one attempt to decide a version.
@@ -83,8 +86,8 @@ pub struct Decision {
 pub enum Effect {
     /// Ask for promises.
     Prepare(Poll, CasBallot),
-    /// Ask for votes.
-    Accept(Poll, Arc<CasVersion>),
+    /// Ask for votes. Each replica keeps the annex, whether or not it votes.
+    Accept(Poll, Arc<CasVersion>, Annex),
     /// A majority has voted for the last version. Replicas that miss it may get a hint.
     Decided,
     /// Each command gets exactly one. The error says that no majority was found in time.

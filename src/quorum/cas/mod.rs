@@ -16,6 +16,7 @@
 //! 4. **Once a version was sent for a write, the write is answered only when a newer version is decided**, or as "maybe". Otherwise
 //!    the client hears "no", and its write appears later.
 //! 5. **A version carries the outcomes of its key's latest writes** (`src/version/cas/receipts.rs`). Otherwise a retry counts twice.
+//!    The answers that it has no room for travel beside it, and the replicas keep them in memory (`src/version/cas/annex.rs`).
 //! 6. **A copy is no vote.** Hints, anti-entropy, transfers and healing keep the version with the greatest ballot, decided or not.
 //!    Paxos allows a coordinator to build on any such version. But if copies counted in rule 3, half a write would seem decided.
 //! 7. **A replica that has lost its disk, or a record, takes no part until it has copied the newest version of all others. Before it

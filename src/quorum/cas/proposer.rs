@@ -17,10 +17,10 @@ use crate::machine::Machine;
 use crate::quorum::tally::{Tally, Verdict};
 use crate::types::error::Applied;
 use crate::types::ids::NodeId;
-use crate::types::limits::{CAS_BATCH, CAS_PROMISE_LIFE, HOLD_WAIT, HOLD_WAITERS};
+use crate::types::limits::{CAS_BATCH, CAS_PROMISE_LIFE, CAS_TAKEOVER, HOLD_WAIT, HOLD_WAITERS};
 use crate::types::time::Mono;
 use crate::version::cas::command::{Command, CommandResult};
-use crate::version::cas::draft::Draft;
+use crate::version::cas::draft::{Draft, Footing};
 use crate::version::cas::holder::Holder;
 use crate::version::cas::program::{Effort, Interpreter};
 use crate::version::cas::receipts::{Obstacle, Outcome, Serial};
@@ -54,17 +54,15 @@ enum Pass {
     Reads,
 }
 
-impl Pass {
-    fn of(command: &Command) -> Pass {
-        match command {
+impl Pending {
+    fn pass(&self) -> Pass {
+        match self.command {
             Command::Release(_) => Pass::Releases,
             Command::Write(_) | Command::Hold { .. } => Pass::Writes,
             Command::Read => Pass::Reads,
         }
     }
-}
 
-impl Pending {
     fn answer(self, ballot: Option<CasBallot>) -> Effect {
         let result = self.result.expect("each command of the batch was part of the draft");
         Effect::Answer(self.id, Ok(Decision { result, ballot }))
@@ -124,6 +122,8 @@ pub struct Proposer {
     round: Option<Round>,
     poll: Poll,
     head_start: Option<HeadStart>,
+    /// See [`Footing::TakenOver`].
+    takeover_ends: Mono,
     /// Ballots that were outbid since the last answer.
     losses: u32,
     paused_until: Option<Mono>,
@@ -133,7 +133,8 @@ pub struct Proposer {
 impl Proposer {
     /// `head_start` is what the last machine for this key has left.
     pub fn new(head_start: Option<HeadStart>) -> Proposer {
-        Proposer { head_start, ..Proposer::default() }
+        let takeover_ends = head_start.as_ref().map_or(Mono::default(), |head| head.takeover_ends);
+        Proposer { head_start, takeover_ends, ..Proposer::default() }
     }
 
     /// Sets the Lua interpreter. Without one, each script fails.
@@ -215,7 +216,8 @@ impl Proposer {
         if let Some(head) = self.head_start.take().filter(is_usable) {
             let draft = self.draft(head.base.as_deref(), &plan);
             if draft.is_changed() {
-                return self.propose(draft.finish(head.ballot), plan, head.until, effects);
+                let plan = Plan { ballot: head.ballot, ..plan };
+                return self.propose(draft, self.footing(now, true), plan, head.until, effects);
             }
         }
         self.poll.0 += 1;
@@ -226,8 +228,15 @@ impl Proposer {
 
     fn draft(&mut self, base: Option<&CasVersion>, plan: &Plan) -> Draft {
         let mut draft = Draft::new(base, plan.moment).with_interpreter(self.interpreter);
+        let mut first_deferred = self.batch.len();
         for pass in [Pass::Releases, Pass::Writes, Pass::Reads] {
-            for pending in self.batch.iter_mut().filter(|pending| Pass::of(&pending.command) == pass) {
+            for (at, pending) in
+                self.batch.iter_mut().enumerate().filter(|(_, pending)| pending.pass() == pass)
+            {
+                if pass == Pass::Writes && draft.is_full() {
+                    first_deferred = at;
+                    break;
+                }
                 let result = draft.run(&pending.command, pending.sent_in);
                 // A receipt has only the digest of a long reply. If it matches the previous draft's result, that full reply is kept.
                 let is_known = matches!(result.outcome, Ok(Outcome::Replied(_)))
@@ -237,10 +246,31 @@ impl Proposer {
                 }
             }
         }
+        let deferred = self.batch.extract_if(first_deferred.., |pending| pending.pass() == Pass::Writes);
+        for pending in Vec::from_iter(deferred).into_iter().rev() {
+            self.queue.push_front(pending);
+        }
         draft
     }
 
-    fn propose(&mut self, version: CasVersion, plan: Plan, until: Mono, effects: &mut Vec<Effect>) {
+    fn footing(&self, now: Mono, is_base_decided: bool) -> Footing {
+        match is_base_decided {
+            true if now < self.takeover_ends => Footing::TakenOver,
+            true => Footing::Settled,
+            false => Footing::Undecided,
+        }
+    }
+
+    fn propose(
+        &mut self,
+        mut draft: Draft,
+        footing: Footing,
+        plan: Plan,
+        until: Mono,
+        effects: &mut Vec<Effect>,
+    ) {
+        let annex = draft.split_off_annex(footing);
+        let version = draft.finish(plan.ballot);
         let serial = version.receipts.serial();
         for pending in &mut self.batch {
             if pending.result.as_ref().is_some_and(|result| result.outcome.is_ok_and(Outcome::has_effect)) {
@@ -249,7 +279,7 @@ impl Proposer {
         }
         let version = Arc::new(version);
         self.poll.0 += 1;
-        effects.push(Effect::Accept(self.poll, version.clone()));
+        effects.push(Effect::Accept(self.poll, version.clone(), annex));
         self.round =
             Some(Round { tally: plan.voters.clone(), plan, phase: Phase::Accepting(version), until });
     }
@@ -284,11 +314,15 @@ impl Proposer {
     fn advance(&mut self, now: Mono, Round { plan, phase, until, .. }: Round, effects: &mut Vec<Effect>) {
         let (decided, unused) = match phase {
             Phase::Preparing { newest, is_unanimous } => {
+                if newest.as_ref().is_some_and(|newest| !newest.receipts.is_made_by(plan.moment.mono.process))
+                {
+                    self.takeover_ends = now + CAS_TAKEOVER;
+                }
                 let draft = self.draft(newest.as_deref(), &plan);
                 let was_sent = self.batch.iter().any(|pending| pending.sent_in.is_some());
                 // Rules 3 and 4.
                 if draft.is_changed() || !is_unanimous || was_sent {
-                    return self.propose(draft.finish(plan.ballot), plan, until, effects);
+                    return self.propose(draft, self.footing(now, is_unanimous), plan, until, effects);
                 }
                 (newest, Some(plan.ballot))
             }
@@ -308,7 +342,8 @@ impl Proposer {
                 effects.push(pending.answer(ballot_of(&decided)));
             }
         }
-        self.head_start = unused.map(|ballot| HeadStart { ballot, base: decided, until });
+        let takeover_ends = self.takeover_ends;
+        self.head_start = unused.map(|ballot| HeadStart { ballot, base: decided, until, takeover_ends });
         self.losses = 0;
     }
 

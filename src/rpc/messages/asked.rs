@@ -1,6 +1,6 @@
 //! Decodes the requests of other nodes.
 
-use super::cas::{AskAcceptor, Fence, Motion, Propose};
+use super::cas::{AskAcceptor, AskAnnexes, Fence, Motion, Propose};
 use super::disk::AskDisk;
 use super::feed::{self, BackupMarks, FetchListed, ListJournal, SiteMarks};
 use super::forward::{self, Forward};
@@ -52,6 +52,7 @@ pub enum Asked {
     Top(Reply<AskTop>),
     Ping(Reply<Ping>),
     Acceptor(AskAcceptor, Reply<AskAcceptor>),
+    Annexes(AskAnnexes, Reply<AskAnnexes>),
     Propose(Box<Propose>, Reply<Propose>),
     Fence(Fence, Reply<Fence>),
     ListJournal(ListJournal, Reply<ListJournal>),
@@ -161,7 +162,13 @@ impl Asked {
                 accept(ask_acceptor(key(), Motion::read_prepare(&body)), slot, Asked::Acceptor)
             }
             operation::Kind::Accept(body) => {
-                accept(ask_acceptor(key(), Motion::read_accept(body)), slot, Asked::Acceptor)
+                accept(ask_acceptor(key(), Motion::read_accept(body, None)), slot, Asked::Acceptor)
+            }
+            operation::Kind::AcceptAnnexed(body) => {
+                accept(ask_acceptor(key(), Motion::read_accept_annexed(&body)), slot, Asked::Acceptor)
+            }
+            operation::Kind::AskAnnexes(body) => {
+                accept(key().and_then(|key| AskAnnexes::read(keyspace, key, &body)), slot, Asked::Annexes)
             }
             operation::Kind::Propose(body) => {
                 let propose = key().and_then(|key| Propose::read(keyspace, key, &body));

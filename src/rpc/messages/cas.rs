@@ -18,6 +18,7 @@ use crate::types::error::{Failure, Invalid};
 use crate::types::ids::KeyspaceId;
 use crate::types::key::Key;
 use crate::types::limits::{TIMEOUT_MAX, VALUE_BYTES_MAX};
+use crate::version::cas::annex::{Annex, Topic};
 use crate::version::cas::command::{Command, CommandResult};
 use crate::version::cas::program_reply::ProgramReply;
 use crate::version::cas::receipts::{Obstacle, Outcome};
@@ -48,7 +49,7 @@ pub enum Motion {
     /// Asks for a promise.
     Prepare(CasBallot),
     /// Asks for a vote. The bytes are the version as a record, which is encoded once for all replicas.
-    Accept(Arc<CasVersion>, Bytes),
+    Accept(Arc<CasVersion>, Bytes, Option<Arc<Annex>>),
 }
 
 impl Motion {
@@ -56,10 +57,17 @@ impl Motion {
         decode(body).map(Motion::Prepare)
     }
 
-    pub(super) fn read_accept(body: Bytes) -> Result<Motion, PeerRefusal> {
+    pub(super) fn read_accept(body: Bytes, annex: Option<Arc<Annex>>) -> Result<Motion, PeerRefusal> {
         let record = codec::decode_record(&body).map_err(|bad| PeerRefusal::bad_request(bad.to_string()))?;
         let version = record.cas().map_err(|bad| PeerRefusal::bad_request(bad.to_string()))?;
-        Ok(Motion::Accept(version.clone(), body))
+        Ok(Motion::Accept(version.clone(), body, annex))
+    }
+
+    /// The body has the annex, and then the record.
+    pub(super) fn read_accept_annexed(body: &Bytes) -> Result<Motion, PeerRefusal> {
+        let (annex, record) = postcard::take_from_bytes(body)
+            .map_err(|_| PeerRefusal::bad_request("the annex of a version can't be decoded"))?;
+        Motion::read_accept(body.slice_ref(record), Some(Arc::new(annex)))
     }
 }
 
@@ -80,7 +88,13 @@ impl PeerRequest for AskAcceptor {
     fn into_wire(self) -> proto::Operation {
         let kind = match self.motion {
             Motion::Prepare(ballot) => operation::Kind::Prepare(encode(&ballot)),
-            Motion::Accept(_, record) => operation::Kind::Accept(record),
+            Motion::Accept(_, record, None) => operation::Kind::Accept(record),
+            Motion::Accept(_, record, Some(annex)) => {
+                let room = Vec::with_capacity(annex.bytes() + record.len());
+                let mut body = postcard::to_io(&*annex, room).expect("a Vec takes any annex");
+                body.extend_from_slice(&record);
+                operation::Kind::AcceptAnnexed(body.into())
+            }
         };
         on_key(self.keyspace, &self.key, kind)
     }
@@ -90,6 +104,39 @@ impl PeerRequest for AskAcceptor {
     }
 
     fn read_answer((): (), answer: answer::Kind) -> Option<Response> {
+        read_answer(answer)
+    }
+}
+
+/// Asks a replica for an entry of the annexes that it keeps for a key. It needs level 14.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AskAnnexes {
+    pub keyspace: KeyspaceId,
+    pub key: Key,
+    pub topic: Topic,
+}
+
+impl AskAnnexes {
+    pub(super) fn read(keyspace: KeyspaceId, key: Key, body: &[u8]) -> Result<AskAnnexes, PeerRefusal> {
+        Ok(AskAnnexes { keyspace, key, topic: decode(body)? })
+    }
+}
+
+impl PeerRequest for AskAnnexes {
+    type Answer = Option<CommandResult>;
+    type Context = ();
+
+    fn context(&self) {}
+
+    fn into_wire(self) -> proto::Operation {
+        on_key(self.keyspace, &self.key, operation::Kind::AskAnnexes(encode(&self.topic)))
+    }
+
+    fn write_answer((): (), found: Self::Answer) -> answer::Kind {
+        answer::Kind::Cas(encode(&found))
+    }
+
+    fn read_answer((): (), answer: answer::Kind) -> Option<Self::Answer> {
         read_answer(answer)
     }
 }
@@ -117,8 +164,8 @@ impl Propose {
 #[derive(Serialize, Deserialize)]
 struct SentDecision {
     outcome: Result<Outcome, Obstacle>,
-    /// If the command has a reply, that is the value here. It is empty if the program must be split, and a tombstone if the reply
-    /// is lost.
+    /// If the result has a reply, that is the value here, because releases since level 9 expect it there. It is empty if the program
+    /// must be split.
     found: Register,
     ballot: Option<CasBallot>,
 }
@@ -130,7 +177,6 @@ impl SentDecision {
             None => result.found,
             Some(ProgramReply::Encoded(reply)) => with_value(reply),
             Some(ProgramReply::MustSplit) => with_value(Bytes::new()),
-            Some(ProgramReply::Lost) => Register::ABSENT,
         };
         SentDecision { outcome: result.outcome, found, ballot }
     }
@@ -140,12 +186,10 @@ impl SentDecision {
         if !has_reply {
             return Decision { result: CommandResult { outcome, found, reply: None }, ballot };
         }
-        let reply = match found.payload {
-            Payload::Value(reply) if reply.is_empty() => ProgramReply::MustSplit,
-            Payload::Value(reply) => ProgramReply::Encoded(reply),
-            Payload::Tombstone => ProgramReply::Lost,
-        };
-        Decision { result: CommandResult { outcome, found: Register::ABSENT, reply: Some(reply) }, ballot }
+        let reply = found.value().map(|reply| {
+            if reply.is_empty() { ProgramReply::MustSplit } else { ProgramReply::Encoded(reply.clone()) }
+        });
+        Decision { result: CommandResult { outcome, found: Register::ABSENT, reply }, ballot }
     }
 }
 

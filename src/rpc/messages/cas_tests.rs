@@ -6,10 +6,11 @@ use crate::types::ids::{MapVersion, Nonce, RequestId};
 use crate::types::time::{ClockReading, Mono, WallMs, WallRange};
 use crate::types::value_kind::ValueKind;
 use crate::version::cas::command::{Addition, CasWrite, Mutation, Precondition};
-use crate::version::cas::draft::{Draft, Moment};
+use crate::version::cas::draft::{Draft, Footing, Moment};
 use crate::version::cas::program::{Framing, Program, Step};
 use crate::version::cas::receipts::Attempt;
 use crate::version::hlc::Stamp;
+use crate::version::record::Record;
 
 fn write(mutation: Mutation, id: u128) -> CasWrite {
     let attempt = Attempt { id: RequestId(id), id_time: None, is_first: false };
@@ -33,7 +34,7 @@ fn the_bytes_of_a_decision_stay() {
     let too_large = command(redis(&[&["SETRANGE k 99999 x"][..], &["GET k"; 11]].concat()), 4);
     let digest: &[u8] = b"\x00\x04\x16\x00\tW\\\xb9vNE\xaek\x9e\xafV\x98Y\xc2\xff\xd2k\x0c\xb5>";
     let whole = [digest, b"\x00\x00\x1f$24\r\na-value-that-is-too-long\r\n\x00\x00"].concat();
-    let lost = [digest, b"\x00\x01\x00\x00"].concat();
+    let only_digest = [digest, b"\x00\x01\x00\x00"].concat();
     // The commands run one after the other on one key. The second attempt of a command finds its receipt.
     let cases: [(&str, Command, &[u8]); 10] = [
         (
@@ -43,7 +44,7 @@ fn the_bytes_of_a_decision_stay() {
         ),
         ("a value", Command::Read, b"\x00\x01\x07\x00\x18a-value-that-is-too-long\x00\x00"),
         ("a long reply", long_reply.clone(), &whole),
-        ("a lost reply", long_reply, &lost),
+        ("a long reply again", long_reply, &only_digest),
         ("a short reply", short_reply.clone(), b"\x00\x04\x04:1\r\n\x00\x00\x04:1\r\n\x00\x00"),
         ("a short reply again", short_reply, b"\x00\x04\x04:1\r\n\x00\x00\x04:1\r\n\x00\x00"),
         ("a split", too_large.clone(), b"\x00\x04\x00\x00\x00\x00\x00\x00"),
@@ -63,6 +64,27 @@ fn the_bytes_of_a_decision_stay() {
         assert_eq!(sent, answer::Kind::Cas([result_bytes, ballot_bytes].concat().into()), "{name}");
         assert_eq!(Propose::read_answer(request.context(), sent), Some(Ok(decision)), "{name}");
     }
+}
+
+#[test]
+fn an_annex_arrives_with_its_version() {
+    let mono = ClockReading { process: Nonce(3), at: Mono(0) };
+    let mut draft = Draft::new(None, Moment { wall: WallRange::exact(WallMs(1)), stamp: Stamp(7), mono });
+    let write = write(redis(&["SET k a-value-that-is-too-long", "GET k"]), 1);
+    let result = draft.run(&Command::Write(write.clone()), None);
+    let topic = Topic::details_of(&write, result.outcome.expect("it has run")).expect("a long reply");
+    let annex = draft.split_off_annex(Footing::Settled);
+    assert_eq!(annex.find(topic), Some(&result));
+
+    let ballot = CasBallot { epoch: MapVersion(1), number: BallotNumber(2), process: Nonce(3), sequel: 4 };
+    let version = Arc::new(draft.finish(ballot));
+    let record = codec::encode_record(&Record::Cas(version.clone()));
+    let motion = Motion::Accept(version, record.into(), Some(Arc::new(annex)));
+    let key = Key::new("k", "").expect("a key");
+    let sent = AskAcceptor { keyspace: KeyspaceId(1), key, motion: motion.clone() }.into_wire();
+    let Some(operation::Kind::AcceptAnnexed(body)) = sent.kind else { panic!("{sent:?}") };
+    assert_eq!(Motion::read_accept_annexed(&body).ok(), Some(motion));
+    assert!((0..body.len()).all(|length| Motion::read_accept_annexed(&body.slice(..length)).is_err()));
 }
 
 #[test]

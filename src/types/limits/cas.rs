@@ -8,6 +8,11 @@ pub const CAS_BATCH: usize = 64;
 pub const CAS_RECEIPTS: usize = 32;
 /// It also keeps all receipts of this many versions, because a busy key can have more than `CAS_RECEIPTS` writes in flight.
 pub const CAS_RECEIPT_VERSIONS: u64 = 4;
+/// It keeps this many instead while it is not known whether they are decided, and for `CAS_TAKEOVER` after it has got another
+/// coordinator. That is enough for the writes of a very busy key during the time in which a node finds a coordinator silent.
+pub const CAS_RECEIPTS_IN_DOUBT: usize = 1_024;
+/// After this time no node sends writes to a coordinator that has stopped, because their connections have been found dead.
+pub const CAS_TAKEOVER: Duration = Duration::from_secs(2);
 /// The most receipts that a `cas` key keeps for all of `REQUEST_MEMORY`. Each write of the key stores them again.
 pub const CAS_PINNED_RECEIPTS: usize = 1_024;
 /// A promise without a vote is kept at least this long, unless `CAS_PROMISES` newer ones come first.
@@ -16,6 +21,12 @@ pub const CAS_PROMISE_LIFE: Duration = Duration::from_secs(10);
 pub const CAS_PROMISES: usize = 32_768;
 /// The most memory for each of the two generations of versions with which a coordinator saves a round trip.
 pub const CAS_HEAD_START_BYTES: usize = 16 << 20;
+/// A version takes no more writes once its annex has this many bytes. They go into the next one.
+pub const ANNEX_BYTES: usize = 4 << 20;
+/// The most memory for the annexes that a replica keeps. It has room for the largest one.
+pub const ANNEX_MEMORY_BYTES: usize = 64 << 20;
+/// An annex is of use for this long. It is twice the timeout of Redis and DynamoDB requests.
+pub const ANNEX_LIFE: Duration = Duration::from_secs(10);
 
 /// The most keys in a transaction, as in DynamoDB.
 pub const TRANSACTION_KEYS: usize = 100;

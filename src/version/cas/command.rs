@@ -224,15 +224,34 @@ impl Command {
 }
 
 /// The result of a command. It may be told only when its version is decided.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CommandResult {
     /// A read has [`Outcome::Unchanged`].
     pub outcome: Result<Outcome, Obstacle>,
     /// What the key holds after the command, if that gets the value, or its outcome is [`Outcome::Unchanged`].
     /// Otherwise, and for a refused hold, a release and each command with a reply, it is [`Register::ABSENT`].
     pub found: Register,
-    /// Set exactly if [`Command::has_reply`].
+    /// Set if [`Command::has_reply`], and the command has run now or its receipt has the reply.
     pub reply: Option<ProgramReply>,
+}
+
+impl CommandResult {
+    /// All that a receipt with this outcome tells.
+    pub fn of_receipt(outcome: Outcome) -> CommandResult {
+        let reply = if let Outcome::Replied(note) = outcome { note.reply() } else { None };
+        CommandResult { outcome: Ok(outcome), found: Register::ABSENT, reply }
+    }
+
+    /// Whether it has the reply, or the value, of the very write that its outcome names.
+    pub fn has_details(&self) -> bool {
+        self.reply.is_some()
+            || matches!(self.outcome, Ok(Outcome::Applied { stamp, .. }) if stamp == self.found.stamp)
+    }
+
+    /// The length of its value and its reply.
+    pub fn bytes(&self) -> usize {
+        self.found.bytes() + self.reply.as_ref().map_or(0, ProgramReply::bytes)
+    }
 }
 
 /// The number in a value, or 0 for an absent key. Blanks, line ends and a byte order mark are allowed, as `echo` and editors add them.

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use super::annex::{Annex, Topic};
 use super::command::{Addition, CasWrite, Command, CommandResult, Mutation, number_in};
 use super::holder::{Holder, Release};
 use super::program::{Interpreter, Program};
@@ -15,6 +16,9 @@ use super::receipts::{Attempt, Obstacle, Outcome, Receipts, ReplyNote, Serial};
 use super::version::{CasBallot, CasVersion, Hold, PendingChange, Register};
 use crate::dynamodb::write::{Effect, ItemReply, ItemWrite};
 use crate::redis::slot::Decoded;
+use crate::types::hash;
+use crate::types::ids::RequestId;
+use crate::types::limits::{ANNEX_BYTES, CAS_RECEIPT_VERSIONS, CAS_RECEIPTS, CAS_RECEIPTS_IN_DOUBT};
 use crate::types::time::{ClockReading, WallMs, WallRange};
 use crate::types::value_kind::ValueKind;
 use crate::version::hlc::Stamp;
@@ -31,6 +35,18 @@ pub struct Moment {
     pub mono: ClockReading,
 }
 
+/// What the coordinator knows about the version that a draft builds on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Footing {
+    /// It is decided, and the key has had this coordinator for a while.
+    Settled,
+    /// It is decided, but writes that were sent to the former coordinator may still be repeated. Rule 1 of the receipts would refuse
+    /// those that have not taken effect, so more receipts are kept.
+    TakenOver,
+    /// It may never be decided. So its receipts must not go into an annex, and more of them are kept.
+    Undecided,
+}
+
 /// A version in the making.
 #[derive(Debug)]
 pub struct Draft {
@@ -38,6 +54,7 @@ pub struct Draft {
     /// The collection in `register`, if a program has decoded it. Otherwise each program of the version would decode it again.
     decoded: Decoded,
     receipts: Receipts,
+    annex: Annex,
     now: Moment,
     is_aging: bool,
     is_changed: bool,
@@ -55,6 +72,7 @@ impl Draft {
             register: base.map_or(Register::ABSENT, |base| base.register.clone()),
             decoded: Decoded::default(),
             receipts: receipts.next(now.mono),
+            annex: Annex::default(),
             now,
             is_aging: receipts.is_made_by(now.mono.process),
             is_changed: false,
@@ -72,6 +90,17 @@ impl Draft {
 
     /// Carries out one command. See [`Receipts::find`] for `sent_in`.
     pub fn run(&mut self, command: &Command, sent_in: Option<Serial>) -> CommandResult {
+        let result = self.result_of(command, sent_in);
+        if result.has_details()
+            && let (Some(write), Ok(outcome)) = (command.write(), result.outcome)
+            && let Some(topic) = Topic::details_of(write, outcome)
+        {
+            self.annex.add(topic, result.clone());
+        }
+        result
+    }
+
+    fn result_of(&mut self, command: &Command, sent_in: Option<Serial>) -> CommandResult {
         let outcome = match command {
             Command::Read => Ok(Outcome::Unchanged),
             Command::Write(write) => self.write_once(write, None, sent_in),
@@ -81,12 +110,8 @@ impl Draft {
         // Without a version of this process, the pinned receipts would never grow old.
         self.is_changed |= outcome == Err(Obstacle::TooManyPinned) && !self.is_aging;
         if command.has_reply() {
-            let reply = match (self.reply.take(), outcome) {
-                (Some(reply), _) => reply,
-                (None, Ok(Outcome::Replied(note))) => note.reply(),
-                (None, _) => ProgramReply::Lost,
-            };
-            return CommandResult { outcome, found: Register::ABSENT, reply: Some(reply) };
+            let reply = self.reply.take().or_else(|| CommandResult::of_receipt(outcome.ok()?).reply);
+            return CommandResult { outcome, found: Register::ABSENT, reply };
         }
         let tells_value = match command {
             Command::Read => true,
@@ -105,10 +130,28 @@ impl Draft {
         self.is_changed
     }
 
+    /// Whether further writes must wait for the next version.
+    pub fn is_full(&self) -> bool {
+        self.annex.bytes() >= ANNEX_BYTES
+    }
+
+    /// Drops the receipts that are over the limits, and returns what the version has no room for. Call it after the last command.
+    pub fn split_off_annex(&mut self, footing: Footing) -> Annex {
+        let count = if footing == Footing::Settled { CAS_RECEIPTS } else { CAS_RECEIPTS_IN_DOUBT };
+        let dropped = self.receipts.trim_to(count, CAS_RECEIPT_VERSIONS);
+        let mut annex = std::mem::take(&mut self.annex);
+        if footing != Footing::Undecided {
+            for receipt in dropped {
+                let topic = Topic::outcome_of(RequestId(receipt.id), receipt.fingerprint);
+                annex.add(topic, CommandResult::of_receipt(receipt.outcome));
+            }
+        }
+        annex
+    }
+
     /// The version, as the replicas that accept it will store it.
     pub fn finish(mut self, ballot: CasBallot) -> CasVersion {
         self.stamp_if_absent();
-        self.receipts.trim();
         CasVersion { ballot, is_vote: true, register: self.register, receipts: self.receipts }
     }
 
@@ -188,8 +231,14 @@ impl Draft {
             (Mutation::PutTyped(kind, value), _) => {
                 self.set_typed(*kind, Payload::Value(value.clone()), anew)
             }
-            (Mutation::Touch | Mutation::GetAndTouch, Some(value)) => {
+            (Mutation::Touch, Some(value)) => {
                 self.set_typed(self.register.kind, Payload::Value(value.clone()), anew)
+            }
+            (Mutation::GetAndTouch, Some(value)) => {
+                // Two coordinators can give this write the same stamp on different values. Their annexes must not be mixed up.
+                let sum = i64::from_be_bytes(hash::of(value));
+                let stamp = self.set_typed(self.register.kind, Payload::Value(value.clone()), anew);
+                return Outcome::Applied { stamp, sum };
             }
             (Mutation::Update(value), _) => self.set(Payload::Value(value.clone()), kept),
             (Mutation::PutUntil(kind, value, at), _) => {

@@ -6,9 +6,11 @@
 //! - [`draft`] is the pure function from a version and some commands to the next version and their answers. A new kind of command
 //!   needs a variant in the one file, and an arm in the other.
 //! - [`receipts`] lets a command that is sent again take effect once.
+//! - [`annex`] has the answers for which the receipts have no room.
 //! - [`holder`] names the transaction that holds a key.
 //! - [`program`] runs the commands of a Redis client (`src/redis/mod.rs`) on a key, and gives a [`program_reply`].
 
+pub mod annex;
 pub mod command;
 pub mod draft;
 pub mod holder;

@@ -113,7 +113,6 @@ pub enum Effort {
 /// The result of a program.
 #[derive(Debug)]
 pub struct Ran {
-    /// It is never [`ProgramReply::Lost`].
     pub reply: ProgramReply,
     /// `None` if nothing has changed, and `Some(None)` if the key was deleted.
     pub change: Option<Option<Stored>>,

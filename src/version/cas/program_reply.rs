@@ -1,18 +1,15 @@
-//! What a Redis program or the write of an item tells its client. It has no encoding of its own: `receipts.rs` has the stored one, and
-//! `src/rpc/messages/cas.rs` the one that nodes send.
+//! What a Redis program or the write of an item tells its client.
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
-/// A reply, or the reason why there is none.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+/// Annexes have this encoding. `receipts.rs` has the stored one, and `src/rpc/messages/cas.rs` that of a coordinator's answer.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ProgramReply {
     /// The reply in RESP, as the client gets it, or an encoded `ItemReply`.
     Encoded(Bytes),
     /// One of several pipelined commands has exceeded a limit. Nothing was changed, and the commands must be sent one by one.
     MustSplit,
-    /// The program did not run now, and no receipt has its reply. If an earlier attempt was carried out, the reply was too long
-    /// for the receipt.
-    Lost,
 }
 
 impl ProgramReply {
@@ -20,7 +17,7 @@ impl ProgramReply {
     pub fn bytes(&self) -> usize {
         match self {
             ProgramReply::Encoded(reply) => reply.len(),
-            ProgramReply::MustSplit | ProgramReply::Lost => 0,
+            ProgramReply::MustSplit => 0,
         }
     }
 }

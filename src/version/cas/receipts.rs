@@ -9,8 +9,8 @@
 //!    It does so even if its condition fails. When too many are pinned, such attempts are refused.
 //! 3. The ten minutes are measured by the *age* of the key. That grows only by the monotonic clock of one process, between two
 //!    versions that this process has made. So it can be slow, but no step of a wall clock shortens it.
-//! 4. The receipt of a Redis command has its reply, or only a digest of a long one. So receipts stay small, and a coordinator still
-//!    recognizes the reply that it has computed itself.
+//! 4. The receipt of a Redis command or of the write of an item has its reply, or only a digest of a long one. So receipts stay small.
+//!    The long reply goes into the annex of the version (`annex.rs`), and so does the outcome of a receipt that is dropped early.
 //!
 //! Caveat: after an id from a clock that is far ahead, rule 1 refuses all repeats without a receipt, until the key has dropped
 //! nothing for ten minutes. First attempts are not affected.
@@ -23,7 +23,7 @@ use super::holder::Holder;
 use super::program_reply::ProgramReply;
 use crate::types::hash;
 use crate::types::ids::{Nonce, RequestId};
-use crate::types::limits::{CAS_PINNED_RECEIPTS, CAS_RECEIPT_VERSIONS, CAS_RECEIPTS, REQUEST_MEMORY};
+use crate::types::limits::{ANNEX_LIFE, CAS_PINNED_RECEIPTS, REQUEST_MEMORY};
 use crate::types::time::{ClockReading, WallMs};
 use crate::version::hlc::Stamp;
 
@@ -63,7 +63,7 @@ pub enum Outcome {
     Applied {
         /// Each write of a version has its own.
         stamp: Stamp,
-        /// 0 unless it was an `add`.
+        /// The sum of an `add`, or the checksum of the value that a get-and-touch has found. Otherwise it is 0.
         sum: i64,
     },
     /// The condition did not hold, the sum was out of bounds, or there was nothing to touch.
@@ -98,21 +98,24 @@ impl ReplyNote {
         ReplyNote { length: reply.len().min(NOTE_BYTES) as u8, bytes }
     }
 
-    /// The note of a program that has just run, so its reply is not lost.
     pub fn of_program(reply: &ProgramReply) -> ReplyNote {
         match reply {
             ProgramReply::Encoded(reply) => ReplyNote::of(reply),
             ProgramReply::MustSplit => ReplyNote::of(&[]),
-            ProgramReply::Lost => unreachable!("a program that has run has a reply"),
         }
     }
 
-    /// What a repeat of the program is told.
-    pub fn reply(&self) -> ProgramReply {
+    /// Whether the reply was too long for the note.
+    pub fn is_digest(&self) -> bool {
+        self.length > 0 && self.bytes[0] == 0
+    }
+
+    /// `None` if the note is a digest.
+    pub fn reply(&self) -> Option<ProgramReply> {
         match &self.bytes[..self.length.into()] {
-            [] => ProgramReply::MustSplit,
-            [0, ..] => ProgramReply::Lost,
-            reply => ProgramReply::Encoded(Bytes::copy_from_slice(reply)),
+            _ if self.is_digest() => None,
+            [] => Some(ProgramReply::MustSplit),
+            reply => Some(ProgramReply::Encoded(Bytes::copy_from_slice(reply))),
         }
     }
 }
@@ -164,12 +167,13 @@ struct Origin {
     age_ms: u64,
 }
 
+/// The outcome of one write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-struct Receipt {
+pub struct Receipt {
     #[serde(with = "postcard::fixint::be")]
-    id: u128,
-    fingerprint: [u8; 4],
-    outcome: Outcome,
+    pub id: u128,
+    pub fingerprint: [u8; 4],
+    pub outcome: Outcome,
     origin: Origin,
 }
 
@@ -264,23 +268,25 @@ impl Receipts {
         is_needed
     }
 
-    /// Drops what is over the limits.
-    pub fn trim(&mut self) {
-        self.trim_to(CAS_RECEIPTS, CAS_RECEIPT_VERSIONS);
-    }
-
-    /// Keeps the pinned receipts, the latest `count` others, and all of the latest `versions`. Any numbers are safe.
-    pub fn trim_to(&mut self, count: usize, versions: u64) {
+    /// Keeps the pinned receipts, the latest `count` others, and all of the latest `versions`. Any numbers are safe. Returns those
+    /// of the dropped receipts for which a sender may still wait.
+    pub fn trim_to(&mut self, count: usize, versions: u64) -> Vec<Receipt> {
         let mut surplus = (self.kept.len() - self.pinned()).saturating_sub(count);
-        self.kept.retain(|Receipt { origin, .. }| {
+        let mut awaited = Vec::new();
+        self.kept.retain(|receipt| {
+            let origin = receipt.origin;
             let is_recent = self.serial.0.saturating_sub(origin.serial.0) < versions;
             if surplus == 0 || is_recent || origin.id_time.is_none() {
                 return true;
             }
             surplus -= 1;
             let id_time = origin.id_time.max(self.dropped.and_then(|dropped| dropped.id_time));
-            self.dropped = Some(Origin { id_time, ..*origin });
+            self.dropped = Some(Origin { id_time, ..origin });
+            if u128::from(self.age_ms.saturating_sub(origin.age_ms)) <= ANNEX_LIFE.as_millis() {
+                awaited.push(*receipt);
+            }
             false
         });
+        awaited
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use quoral::types::hash;
 use quoral::types::ids::RequestId;
 use quoral::types::time::{ClockReading, Mono, WallMs, WallRange};
 use quoral::version::cas::command::{Addition, CasWrite, Command, Mutation, Precondition};
@@ -66,7 +67,11 @@ impl Reference {
                 unreachable!("this model has only plain bytes")
             }
             Mutation::Touch | Mutation::GetAndTouch if self.value.is_none() => return Outcome::Unchanged,
-            Mutation::Touch | Mutation::GetAndTouch => self.set(now, self.value.clone(), expires_at),
+            Mutation::Touch => self.set(now, self.value.clone(), expires_at),
+            Mutation::GetAndTouch => {
+                sum = i64::from_be_bytes(hash::of(self.value.as_deref().expect("it is there")));
+                self.set(now, self.value.clone(), expires_at);
+            }
             Mutation::Add(addition) => {
                 sum = match self.sum(*addition) {
                     Ok(sum) => sum,

@@ -1,5 +1,6 @@
 //! Properties of the pure parts of `cas` keyspaces, with the real limits. Each case follows from its seed, which a failure names.
 
+mod annexes;
 mod draft;
 mod programs;
 mod promises;

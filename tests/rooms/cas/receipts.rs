@@ -99,7 +99,7 @@ fn a_busy_key_keeps_a_bounded_number_of_receipts_and_none_after_ten_minutes() {
                     }
                 }
             }
-            receipts.trim();
+            receipts.trim_to(CAS_RECEIPTS, CAS_RECEIPT_VERSIONS);
         }
         let found: Vec<_> = taken
             .iter()

@@ -55,7 +55,7 @@ fn a_write_that_reaches_a_second_coordinator_is_applied_once() {
         (count(1, true, Returned::Nothing), applied(None)),
         (count(1, false, Returned::Nothing), applied(None)),
         (count(2, true, Returned::AllNew), applied(Some(item(json!({ "id": "a", "n": 2 })).to_json()))),
-        (count(2, false, Returned::AllNew), Some(ProgramReply::Lost)),
+        (count(2, false, Returned::AllNew), None),
         (count(3, true, Returned::Nothing), encoded(ItemReply::ConditionFailed(None))),
     ] {
         let sent = postcard::to_extend(&command, Vec::new()).expect("encoded");

@@ -11,8 +11,9 @@ use quoral::quorum::read::Readable;
 use quoral::quorum::tally::Tally;
 use quoral::types::ids::{MapVersion, Nonce, RequestId};
 use quoral::types::time::{ClockReading, WallRange};
+use quoral::version::cas::annex::{Annex, Topic};
 use quoral::version::cas::command::{Addition, CasWrite, Command, CommandResult, Mutation, Precondition};
-use quoral::version::cas::draft::{Draft, Moment};
+use quoral::version::cas::draft::{Draft, Footing, Moment};
 use quoral::version::cas::holder::{AttemptId, Holder, Release, Token};
 use quoral::version::cas::program::{Framing, Program, Step};
 use quoral::version::cas::program_reply::ProgramReply;
@@ -111,7 +112,6 @@ fn show_reply(result: &CommandResult) -> Option<String> {
     match result.reply.as_ref()? {
         ProgramReply::Encoded(reply) => Some(reply.escape_ascii().to_string()),
         ProgramReply::MustSplit => Some("must split".into()),
-        ProgramReply::Lost => None,
     }
 }
 
@@ -123,7 +123,7 @@ fn show_result(result: &CommandResult) -> String {
         }
         Ok(Outcome::Replied(_)) => match show_reply(result) {
             Some(reply) => format!("replied {reply}"),
-            None => "applied, reply lost".into(),
+            None => "applied".into(),
         },
         Ok(other) => format!("{other:?}"),
         Err(Obstacle::Held(holder)) => format!("held by {}", holder.attempt.0),
@@ -178,7 +178,7 @@ impl ProposerScript {
                 self.poll = poll;
                 format!("prepare {}", show_ballot(ballot))
             }
-            Effect::Accept(poll, version) => {
+            Effect::Accept(poll, version, _) => {
                 self.poll = poll;
                 let version = self.sent.insert(version);
                 format!("accept {} stamp={}", show_version(version), version.register.stamp.0)
@@ -220,11 +220,23 @@ impl Scripted for GetScript {
 struct ReceiptsScript {
     keep: usize,
     version: Option<CasVersion>,
+    annexes: Vec<Annex>,
+}
+
+impl ReceiptsScript {
+    fn annexed_details(&self, command: &Command, result: &CommandResult) -> Option<&CommandResult> {
+        let topic = Topic::details_of(command.write()?, result.outcome.ok()?)?;
+        self.annexes.iter().find_map(|annex| annex.find(topic))
+    }
 }
 
 /// Each write is a version of its own, which keeps `keep=` unpinned receipts. `pin N` is one version with N untimed writes.
 pub fn receipts(plan: &[&str]) -> Box<dyn Scripted> {
-    Box::new(ReceiptsScript { keep: options(plan)["keep"].parse().expect("a number"), version: None })
+    Box::new(ReceiptsScript {
+        keep: options(plan)["keep"].parse().expect("a number"),
+        version: None,
+        annexes: Vec::new(),
+    })
 }
 
 impl Scripted for ReceiptsScript {
@@ -236,9 +248,17 @@ impl Scripted for ReceiptsScript {
                 draft.run(&command(&["add", "0", "untimed", &format!("id={id}")]), None);
             }
         } else {
-            lines.push(show_result(&draft.run(&command(words), None)));
+            let command = command(words);
+            let result = draft.run(&command, None);
+            lines.push(match self.annexed_details(&command, &result) {
+                Some(details) => {
+                    format!("{}, and an annex has: {}", show_result(&result), show_result(details))
+                }
+                None => show_result(&result),
+            });
         }
         if draft.is_changed() {
+            self.annexes.push(draft.split_off_annex(Footing::Settled));
             let version = self.version.insert(draft.finish(ballot("1.1.0")));
             version.receipts.trim_to(self.keep, 0);
             lines.push(format!(

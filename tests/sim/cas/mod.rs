@@ -1,12 +1,13 @@
 //! Whole nodes with a `cas` keyspace, under the faults of the swarm, and with damaged records and changing owners.
 //!
 //! [`scenario`] draws a seed, [`run`] plays it with the clients of [`workload`], and [`checker`] judges what they were told.
-//! [`scripts`] has short scenarios with one subject each. The environment variables are those of the swarm.
+//! [`scripts`] has short scenarios with one subject each, and [`replies`] those in which a coordinator can't answer. The environment variables are those of the swarm.
 
 mod checker;
 mod checker_tests;
 pub mod client;
 pub mod history;
+mod replies;
 pub mod run;
 pub mod scenario;
 mod scripts;

@@ -103,7 +103,7 @@ fn reason(result: ActionResult) -> Reason {
         _ if !result.has_failed => Reason::None,
         Some(ItemReply::ConditionFailed(item)) => Reason::ConditionFailed(item),
         Some(ItemReply::Refused(why)) => Reason::Invalid(why),
-        // The reply was lost with the item's first coordinator. A client may try again after this reason.
+        // The receipt of a repeated hold does not say why it has failed. Nothing was applied, and a client may try again.
         Some(ItemReply::Applied { .. }) | None => Reason::Conflict,
     }
 }

@@ -140,7 +140,7 @@ impl Intent {
 pub fn decoded(reply: Option<ProgramReply>) -> Option<ItemReply> {
     match reply? {
         ProgramReply::Encoded(reply) => ItemReply::decode(&reply),
-        ProgramReply::MustSplit | ProgramReply::Lost => None,
+        ProgramReply::MustSplit => None,
     }
 }
 
@@ -155,9 +155,8 @@ pub async fn send(call: &Call, request: Valid<WriteRequest>) -> Result<Written, 
             Err(ApiError { detail, ..ErrorType::ConditionalCheckFailed.with(CONDITION_FAILED) })
         }
         Some(ItemReply::Refused(why)) => Err(ErrorType::Validation.with(why)),
-        None => {
-            Err(ErrorType::InternalServerError.with("The write may have been applied, but its reply is lost"))
-        }
+        None => Err(ErrorType::InternalServerError
+            .with("The write may have been applied, but its reply can't be read")),
     }
 }
 

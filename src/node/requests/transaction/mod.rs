@@ -43,7 +43,7 @@ fn result_of(position: usize, judged: Judged, is_applied: bool) -> Result<Action
     })?;
     let (stamp, number) = effect.filter(|_| is_applied).unwrap_or_default();
     let reply = match outcome {
-        Outcome::Replied(note) => Some(note.reply()),
+        Outcome::Replied(note) => note.reply(),
         _ => judged.heard.and_then(|heard| heard.reply),
     };
     Ok(ActionResult { has_failed: effect.is_none(), stamp, number, reply })

@@ -219,7 +219,7 @@ impl Cluster<'_> {
                 Effect::Prepare(poll, ballot) => {
                     self.coordinator(node).request = request(poll, ballot, false)
                 }
-                Effect::Accept(poll, version) => {
+                Effect::Accept(poll, version, _) => {
                     self.coordinator(node).request = request(poll, version.ballot, true);
                     self.send(node, version);
                 }
