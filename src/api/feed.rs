@@ -1,13 +1,16 @@
 //! The requests of watchers, backups and mirrors. `proto/quoral/v1/feed.proto` explains their fields.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::requests::ScanEntry;
+use crate::quorum::transaction::ledger::Participant;
+use crate::quorum::whole::census::Finding;
 use crate::ring::sites::Site;
-use crate::types::ids::LinkId;
+use crate::types::ids::{KeyspaceId, LinkId};
 use crate::types::key::Key;
 use crate::types::time::WallMs;
 
@@ -51,6 +54,26 @@ pub struct WatchPage {
     pub is_scanned: bool,
     pub partitions_left: usize,
     pub read_at: WallMs,
+}
+
+/// One call of a backup that catches up with transactions (`src/quorum/whole/mod.rs`).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CatchUpRequest {
+    pub keyspaces: BTreeSet<KeyspaceId>,
+    pub cursor: Bytes,
+    pub read: Vec<Participant>,
+    pub pause: u32,
+    pub end: bool,
+}
+
+/// The answer to it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CatchUpPage {
+    pub cursor: Bytes,
+    /// Each has its encoded record, or no bytes if there is none.
+    pub records: Vec<(Participant, Bytes)>,
+    /// `None` if the cluster has never run a transaction.
+    pub finding: Option<Finding>,
 }
 
 /// Stores encoded records in a keyspace that is closed for a restore.

@@ -8,9 +8,11 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::sync::watch;
 
 use super::batch::{BatchRequest, Item};
+use super::feed::{CatchUpRequest, WatchRequest};
 use super::requests::WriteRequest;
 use super::top::{ClusterTop, TopView};
 use super::touch::{AtomicRequest, KeyRequest, Touch};
@@ -341,6 +343,45 @@ impl Guard {
             .filter(|known| *known == id)
             .map(AsBackup)
             .ok_or_else(|| Failure::early(Cause::UnknownKeyspace(keyspace.into())))
+    }
+
+    /// A backup that catches up reads like a watch of each keyspace. It also delays transactions, so it needs `monitor` too. There is
+    /// an entry for each keyspace whose values it reads. Keyspaces that were dropped are taken out of the request.
+    pub fn permit_catch_up(
+        &self,
+        caller: &Caller,
+        request: Valid<CatchUpRequest>,
+    ) -> Result<(Permitted<CatchUpRequest>, Vec<Entry>), Failure> {
+        self.monitor(caller, "catch up")?;
+        let map = self.map();
+        let who = self.identify(&map, caller).map_err(|why| self.refuse_login(caller, &why))?;
+        let mut request = request.0;
+        request.keyspaces.retain(|id| !map.has_dropped(*id));
+        let mut entries = Vec::new();
+        for id in &request.keyspaces {
+            let unknown =
+                || Failure::early(Cause::NotServing(format!("without a keyspace that has the id {id}")));
+            let watch = WatchRequest {
+                keyspace: map.keyspace_by_id(*id).ok_or_else(unknown)?.name.clone(),
+                partition_key: None,
+                from_start: false,
+                cursor: Bytes::new(),
+                whole: true,
+                scan_only: false,
+                hashed: false,
+            };
+            // The validation refuses the names of internal keyspaces.
+            let mut watch = watch.validate()?.0;
+            let mut entry = match self.check(&map, caller, who, &mut watch) {
+                Ok(entry) => entry,
+                Err(refusal) => return Entry::finish_all(entries, Err(refusal)),
+            };
+            if request.read.iter().all(|one| one.keyspace != *id) {
+                entry.0 = None;
+            }
+            entries.push(entry);
+        }
+        Ok((Permitted { request, permit: Permit { next_keyspace: map.next_keyspace } }, entries))
     }
 
     /// A mirror's marks allow tombstones to be purged and clear the lag alert, so it needs `monitor` besides `read` and `write`.

@@ -24,7 +24,9 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 use self::batch::{BatchRequest, ItemOutcome};
-use self::feed::{ImportRequest, Marks, SiteImport, SiteStatus, WatchPage, WatchRequest};
+use self::feed::{
+    CatchUpPage, CatchUpRequest, ImportRequest, Marks, SiteImport, SiteStatus, WatchPage, WatchRequest,
+};
 use self::guard::{AsAdmin, AsBackup, AsMirror, AsMonitor, AsUserAdmin, Guard};
 use self::index::{IndexView, QueryPage, QueryRequest};
 pub use self::operation::Operation;
@@ -157,6 +159,13 @@ pub trait FeedHandler: KvHandler {
 
     /// Tells all nodes that answer the mark of a complete backup.
     fn confirm_backup(&self, by: AsBackup, mark: WallMs) -> BoxFuture<'_, Result<(), Failure>>;
+
+    /// Reads keys for a backup, and then returns those that transactions have changed since its last call.
+    fn catch_up<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<CatchUpRequest>,
+    ) -> BoxFuture<'a, Result<CatchUpPage, Failure>>;
 }
 
 /// Serves queries, and manages their indexes.

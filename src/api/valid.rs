@@ -8,7 +8,7 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use super::batch::{BatchRequest, Item};
-use super::feed::{ImportRequest, SiteImport, WatchRequest};
+use super::feed::{CatchUpRequest, ImportRequest, SiteImport, WatchRequest};
 use super::index::QueryRequest;
 use super::requests::{ExplainRequest, GetRequest, ScanRequest, WriteRequest};
 use super::transaction::{self, NamedKey, TransactGetRequest, TransactRequest};
@@ -152,6 +152,23 @@ impl WatchRequest {
     pub fn validate(self) -> Result<Valid<WatchRequest>, Invalid> {
         self.partition_key.iter().try_for_each(|key| check_partition_key(key))?;
         Ok(Valid(WatchRequest { keyspace: keyspace(self.keyspace)?, ..self }))
+    }
+}
+
+impl CatchUpRequest {
+    /// The cursor is checked by the coordinator.
+    pub fn validate(self) -> Result<Valid<CatchUpRequest>, Invalid> {
+        if self.keyspaces.is_empty() {
+            return Err(Invalid::new("keyspace_ids", "must name a keyspace"));
+        }
+        Invalid::check_max("keyspace_ids", self.keyspaces.len(), limits::KEYSPACES_MAX, "keyspaces")?;
+        Invalid::check_max("read", self.read.len(), limits::BATCH_ITEMS, "keys")?;
+        // Rights are checked for `keyspaces` only.
+        if let Some(other) = self.read.iter().find(|one| !self.keyspaces.contains(&one.keyspace)) {
+            let problem = format!("has a key of keyspace {}, which is not in keyspace_ids", other.keyspace);
+            return Err(Invalid::new("read", problem));
+        }
+        Ok(Valid(self))
     }
 }
 

@@ -140,6 +140,8 @@ pub struct Selection {
     pub is_done: bool,
     /// Whether it surely has all keyspaces that were asked for.
     pub is_complete: bool,
+    /// The number of backups from which its `cas` keyspaces come.
+    cas_backups: usize,
 }
 
 impl Selection {
@@ -155,6 +157,17 @@ impl Selection {
         ))
     }
 
+    /// Says why a restore may get a part of a transaction.
+    pub fn split(&self) -> Option<String> {
+        let saved = self.keyspaces.values().map(|(_, saved)| saved);
+        let doubted: Vec<String> =
+            saved.filter(|saved| saved.is_whole() != Some(true)).map(|saved| saved.name.clone()).collect();
+        if !doubted.is_empty() {
+            return Some(format!("the backup of {} is not known to be whole", some_names(&doubted)));
+        }
+        (self.cas_backups > 1).then(|| "the `cas` keyspaces come from different backups".into())
+    }
+
     /// Takes the manifests from the newest to the oldest.
     pub fn offer(&mut self, mut manifest: Manifest, only: Option<&str>) {
         manifest.keyspaces.retain(|saved| only.is_none_or(|name| name == saved.name));
@@ -162,6 +175,8 @@ impl Selection {
         if self.is_done || manifest.keyspaces.is_empty() {
             return;
         }
+        let adds_cas = |saved: &Saved| saved.has_transactions() && !self.keyspaces.contains_key(&saved.name);
+        self.cas_backups += usize::from(manifest.keyspaces.iter().any(adds_cas));
         for saved in manifest.keyspaces {
             self.keyspaces.entry(saved.name.clone()).or_insert((manifest.number, saved));
         }
@@ -179,6 +194,27 @@ impl Selection {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_restore_is_whole_only_with_the_cas_keyspaces_of_one_whole_backup() {
+        let split = |backups: &[(&[&str], Option<bool>)]| {
+            let mut selection = Selection::default();
+            for (names, whole) in backups {
+                let mut manifest = Manifest::sample(1, "c", false, names);
+                for saved in manifest.keyspaces.iter_mut().filter(|saved| saved.name != "lww") {
+                    saved.settings.conflicts = crate::types::policy::Conflicts::Cas;
+                    saved.whole = *whole;
+                }
+                selection.offer(manifest, None);
+            }
+            selection.split().unwrap_or_default()
+        };
+        assert_eq!(split(&[(&["a", "b"], Some(true)), (&["a", "lww"], Some(false))]), "");
+        assert!(split(&[(&["a"], Some(true)), (&["b"], Some(true))]).contains("different backups"));
+        for whole in [None, Some(false)] {
+            assert!(split(&[(&["a", "lww"], whole)]).contains("of a is not known"));
+        }
+    }
 
     #[test]
     fn a_dropped_keyspace_is_found_only_by_its_name() {

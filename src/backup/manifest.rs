@@ -77,6 +77,10 @@ pub struct Saved {
     /// What this backup has added to the chain: events, and compressed bytes.
     pub records: u64,
     pub bytes: u64,
+    /// For a `cas` keyspace: whether each transaction is complete or absent in all keyspaces of this backup. Older releases
+    /// don't write this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub whole: Option<bool>,
 }
 
 /// These fields of `KeyspaceInfo`, and the indexes.
@@ -208,6 +212,19 @@ impl Manifest {
 }
 
 impl Saved {
+    /// Whether transactions can change this keyspace.
+    pub fn has_transactions(&self) -> bool {
+        match self.settings.conflicts {
+            Conflicts::Cas => true,
+            Conflicts::Lww | Conflicts::Siblings => false,
+        }
+    }
+
+    /// Whether it has no part of a transaction without the rest. `None` if an older release has made the backup.
+    pub fn is_whole(&self) -> Option<bool> {
+        if self.has_transactions() { self.whole } else { Some(true) }
+    }
+
     /// Whether it needs [`TABLES_FORMAT`], and a cluster at level 12.
     pub fn has_table_or_long_name(&self) -> bool {
         let mut names = self.settings.indexes.iter().map(|index| &index.name).chain([&self.name]);
@@ -260,6 +277,7 @@ impl Manifest {
             incremental: false,
             records: 0,
             bytes: 0,
+            whole: None,
         };
         Manifest {
             format: FORMAT,

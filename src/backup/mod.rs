@@ -6,6 +6,8 @@
 //! Each of its files names the one before, and has the cursor behind it. So a stopped backup goes on from its last file. A *manifest*
 //! is one backup: the users, and for each keyspace its settings, its mark and the last file of its chain.
 //!
+//! Last come the keys that transactions have changed during the backup, as events like those of the feed (`src/quorum/whole/mod.rs`).
+//!
 //! # Rules
 //!
 //! They continue those of the feed.

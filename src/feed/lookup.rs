@@ -37,6 +37,13 @@ impl Found {
     pub fn digest(&self) -> Option<ShortDigest> {
         self.record.as_ref().map(|record| record.digest().into())
     }
+
+    /// Whether a transaction has taken the key during the lookup. Only the lookups of backups show that.
+    pub fn is_held(&self) -> bool {
+        self.record
+            .as_ref()
+            .is_some_and(|record| record.cas().is_ok_and(|version| version.register.hold.is_some()))
+    }
 }
 
 /// The outcome of the last effect.

@@ -249,7 +249,10 @@ impl Reader {
             if !self.was_sent_last(&key, digest)
                 && (digest.is_some() || !canary::is_on(Canary::PurgedKeyUnsent))
             {
-                self.recent[0].insert(hash(&key), digest);
+                // The lookup has not waited for this hold, so the hold's own entry must lead to another one.
+                if !found.is_held() {
+                    self.recent[0].insert(hash(&key), digest);
+                }
                 self.cursor.has_changes = true;
                 effects.push(Effect::Change(key, found));
             }

@@ -14,7 +14,8 @@
 //! [`choice`] decides which replicas a read asks first, and when it asks one more. [`limiter`] limits how
 //! many requests a node accepts at a time. [`silence`] notices a node that stands still, so that writes go to another
 //! one. [`recall`] and [`inquiry`] find out what became of the earlier attempts of a repeated write without offers.
-//! [`lease`] says how long their answers hold. A [`query`] finds keys through an index. A [`transaction`] changes several [`cas`] keys together.
+//! [`lease`] says how long their answers hold. A [`query`] finds keys through an index. A [`transaction`] changes several [`cas`] keys together,
+//! and [`whole`] keeps a backup from splitting one.
 //!
 //! The machines are pure. The drivers in `node/requests` pass events to them and carry out their effects in
 //! order. Each rule of a machine has a golden script in `scripts`, whose first line states the rule.
@@ -41,4 +42,5 @@ pub mod recall;
 pub mod silence;
 pub mod tally;
 pub mod transaction;
+pub mod whole;
 pub mod write;

@@ -71,6 +71,8 @@ pub struct Brings {
     pub transactions: bool,
     /// Whether the versions of `cas` keys travel with annexes, and replicas can be asked for these (`src/version/cas/annex.rs`).
     pub annexes: bool,
+    /// Whether nodes note the keys of transactions for a backup (`src/quorum/whole/mod.rs`).
+    pub whole_backups: bool,
 }
 
 impl ReleaseLevel {
@@ -116,6 +118,7 @@ impl ReleaseLevel {
             dynamodb: level >= 12,
             transactions: level >= 13,
             annexes: level >= 14,
+            whole_backups: level >= 14,
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Metrics of transactions. Each also counts as one put or one get in the metrics of all requests.
 
+use std::sync::atomic::AtomicU64;
+
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -12,6 +14,8 @@ pub struct TransactionMetrics {
     pub failed: Counter,
     pub unfinished: Gauge,
     pub oldest_seconds: Gauge,
+    pub paused: Counter,
+    pub pause_longest_seconds: Gauge<f64, AtomicU64>,
 }
 
 impl TransactionMetrics {
@@ -32,6 +36,9 @@ impl TransactionMetrics {
         registry.register("unfinished", help, metrics.unfinished.clone());
         let help = "For how long this node has seen the oldest unfinished transaction";
         registry.register("oldest_seconds", help, metrics.oldest_seconds.clone());
+        registry.register("paused", "Transactions that have waited for a backup", metrics.paused.clone());
+        let help = "The longest of these waits since the node started";
+        registry.register("pause_longest_seconds", help, metrics.pause_longest_seconds.clone());
         metrics
     }
 }

@@ -151,10 +151,14 @@ pub fn decode_for_get(bytes: &[u8]) -> Result<Record, BadBytes> {
     Ok(Record::Cas(CasVersion { ballot, is_vote, register, receipts: Receipts::default() }.into()))
 }
 
-/// An encoded record as a backup gets it. A restore drops receipts anyway, and older releases can't decode those of Redis commands.
-pub fn without_receipts(bytes: Bytes) -> Result<Bytes, BadBytes> {
+/// An encoded record as a backup gets it. A restore drops receipts and holds anyway, and older releases can't decode all of them.
+pub fn for_backup(bytes: Bytes) -> Result<Bytes, BadBytes> {
     let [RECORD_MARKER, FORMAT_VERSION, CAS, ..] = bytes[..] else { return Ok(bytes) };
-    Ok(encode_record(&decode_for_get(&bytes)?).into())
+    let mut record = decode_for_get(&bytes)?;
+    if let Record::Cas(version) = &mut record {
+        std::sync::Arc::make_mut(version).register.hold = None;
+    }
+    Ok(encode_record(&record).into())
 }
 
 /// [`Record::is_collection`] for an encoded record. Only a `cas` record is decoded for it.

@@ -106,6 +106,7 @@ fn operation(operation: proto::Operation) {
         Some(Asked::ListJournal(request, _)) => again!(ListJournal, request),
         Some(Asked::FetchListed(request, _)) => again!(FetchListed, request),
         Some(Asked::BackupMarks(request, _)) => again!(BackupMarks, request),
+        Some(Asked::Notes(request, _)) => again!(Notes, request),
         Some(Asked::SiteMarks(request, _)) => again!(SiteMarks, request),
         Some(Asked::ListEntries(request, _)) => again!(ListEntries, request),
         Some(Asked::ListBuilds(request, _)) => again!(ListBuilds, request),

@@ -5281,6 +5281,55 @@ pub struct ConfirmBackupRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfirmBackupResponse {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CatchUpKey {
+    #[prost(uint32, tag = "1")]
+    pub keyspace_id: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub sort: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CatchUpRecord {
+    #[prost(message, optional, tag = "1")]
+    pub key: ::core::option::Option<CatchUpKey>,
+    /// As in a `Change`.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub record: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CatchUpRequest {
+    /// The `cas` keyspaces of the backup. They are the same in all its calls.
+    #[prost(uint32, repeated, tag = "1")]
+    pub keyspace_ids: ::prost::alloc::vec::Vec<u32>,
+    /// That of the last answer. It is empty in the first call, which must return before the backup reads these keyspaces.
+    /// The nodes forget a backup that makes no call for 30 seconds.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub cursor: ::prost::bytes::Bytes,
+    /// At most 1 000 keys.
+    #[prost(message, repeated, tag = "3")]
+    pub read: ::prost::alloc::vec::Vec<CatchUpKey>,
+    /// A number above all earlier ones delays new transactions on these keyspaces, for 250 ms at most. 0 ends that pause.
+    #[prost(uint32, tag = "4")]
+    pub pause: u32,
+    /// The nodes forget the backup at once, and end its pause.
+    #[prost(bool, tag = "5")]
+    pub end: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CatchUpResponse {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub cursor: ::prost::bytes::Bytes,
+    /// Some of the keys in `read`, and at least one.
+    #[prost(message, repeated, tag = "2")]
+    pub records: ::prost::alloc::vec::Vec<CatchUpRecord>,
+    /// The keys that must be read after this answer.
+    #[prost(message, repeated, tag = "3")]
+    pub noted: ::prost::alloc::vec::Vec<CatchUpKey>,
+    #[prost(enumeration = "CatchUpState", tag = "4")]
+    pub state: i32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeSitesRequest {
     #[prost(string, tag = "1")]
     pub keyspace: ::prost::alloc::string::String,
@@ -5372,6 +5421,42 @@ impl WatchFrom {
         match value {
             "WATCH_FROM_NOW" => Some(Self::Now),
             "WATCH_FROM_START" => Some(Self::Start),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum CatchUpState {
+    /// There are new keys, or too few nodes have answered.
+    Behind = 0,
+    /// The backup is whole if it has read each key after the last earlier answer that named it. It must read nothing more.
+    Quiet = 1,
+    /// The nodes no longer know all transactions since the first call.
+    Lost = 2,
+    /// The cluster has never run a transaction. The backup needs only one more call, after it has read everything.
+    Unused = 3,
+}
+impl CatchUpState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Behind => "CATCH_UP_STATE_BEHIND",
+            Self::Quiet => "CATCH_UP_STATE_QUIET",
+            Self::Lost => "CATCH_UP_STATE_LOST",
+            Self::Unused => "CATCH_UP_STATE_UNUSED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CATCH_UP_STATE_BEHIND" => Some(Self::Behind),
+            "CATCH_UP_STATE_QUIET" => Some(Self::Quiet),
+            "CATCH_UP_STATE_LOST" => Some(Self::Lost),
+            "CATCH_UP_STATE_UNUSED" => Some(Self::Unused),
             _ => None,
         }
     }
@@ -5542,6 +5627,30 @@ pub mod feed_client {
                 .insert(GrpcMethod::new("quoral.v1.Feed", "ConfirmBackup"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lets a backup get whole transactions. The first call makes the nodes note the keys of each transaction. Each later one
+        /// reads some keys, and then returns those that were noted since the call before. It can be repeated. It needs the rights
+        /// `monitor`, and `read` for the whole of each keyspace. A cluster that has run a transaction needs level 14.
+        pub async fn catch_up(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CatchUpRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CatchUpResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Feed/CatchUp");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Feed", "CatchUp"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -5590,6 +5699,13 @@ pub mod feed_server {
             tonic::Response<super::ConfirmBackupResponse>,
             tonic::Status,
         >;
+        /// Lets a backup get whole transactions. The first call makes the nodes note the keys of each transaction. Each later one
+        /// reads some keys, and then returns those that were noted since the call before. It can be repeated. It needs the rights
+        /// `monitor`, and `read` for the whole of each keyspace. A cluster that has run a transaction needs level 14.
+        async fn catch_up(
+            &self,
+            request: tonic::Request<super::CatchUpRequest>,
+        ) -> std::result::Result<tonic::Response<super::CatchUpResponse>, tonic::Status>;
     }
     /// Tells programs what has changed in a keyspace, and serves backups. Any node answers.
     #[derive(Debug)]
@@ -5787,6 +5903,49 @@ pub mod feed_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ConfirmBackupSvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quoral.v1.Feed/CatchUp" => {
+                    #[allow(non_camel_case_types)]
+                    struct CatchUpSvc<T: Feed>(pub Arc<T>);
+                    impl<T: Feed> tonic::server::UnaryService<super::CatchUpRequest>
+                    for CatchUpSvc<T> {
+                        type Response = super::CatchUpResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CatchUpRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Feed>::catch_up(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CatchUpSvc(inner);
                         let codec = crate::codec::SmallBuffers::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

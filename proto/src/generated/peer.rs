@@ -170,7 +170,7 @@ pub struct Operation {
     pub until_us: u64,
     #[prost(
         oneof = "operation::Kind",
-        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 40, 41, 42, 43, 90, 91, 44, 45, 46, 50, 51, 52, 53, 54, 55, 60, 70"
+        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 40, 41, 42, 43, 90, 91, 44, 45, 46, 50, 51, 52, 53, 54, 55, 58, 60, 70"
     )]
     pub kind: ::core::option::Option<operation::Kind>,
 }
@@ -259,6 +259,9 @@ pub mod operation {
         /// From level 10 on. src/rpc/messages/feed.rs encodes the body.
         #[prost(bytes, tag = "55")]
         SiteMarks(::prost::bytes::Bytes),
+        /// From level 14 on. src/rpc/messages/feed.rs encodes the body.
+        #[prost(bytes, tag = "58")]
+        AskNotes(::prost::bytes::Bytes),
         /// Asks for the answering node's busiest keys and slowest requests.
         #[prost(bool, tag = "60")]
         Top(bool),
@@ -621,7 +624,7 @@ pub mod answer {
         #[prost(bytes, tag = "41")]
         Vote(::prost::bytes::Bytes),
         /// The answer to `list_journal`, `fetch_listed`, `backup_marks`, `site_marks`, `list_entries`, `list_builds`,
-        /// `list_consents` or `await_puts`.
+        /// `list_consents`, `await_puts` or `ask_notes`.
         #[prost(bytes, tag = "50")]
         Feed(::prost::bytes::Bytes),
         /// src/rpc/messages/top.rs encodes it.

@@ -17,6 +17,9 @@ use crate::cli::columns::table;
 use crate::cli::global::{Global, parse_ttl};
 use crate::cli::output::{self, CliError, CliResult, Exit, note};
 
+/// So many backups are made at most, until one is whole.
+const TRIES: u32 = 3;
+
 /// Save keyspaces, their settings and the users, while clients work.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -40,6 +43,9 @@ pub struct CreateArgs {
     /// Confirm that this cluster replaces the one of the last backup.
     #[arg(long)]
     new_cluster: bool,
+    /// Never delay transactions. The backup may then have a part of one.
+    #[arg(long)]
+    no_pause: bool,
 }
 
 fn print(global: &Global, made: &Made) -> Result<(), CliError> {
@@ -73,8 +79,18 @@ impl CreateArgs {
             keep: self.keep,
             is_first,
             may_replace_cluster: self.new_cluster && is_first,
+            may_pause: !self.no_pause,
         };
         let mut made = round.back_up(if self.full { Kind::Full } else { Kind::Incremental }).await?;
+        for _ in 1..TRIES {
+            if round.may_pause
+                && made.is_worth_another_try()
+                && let Some(split) = &made.split
+            {
+                note(format!("backup: it is saved, but one more follows, because it is not whole: {split}"));
+                made.follow_with(round.back_up(Kind::Incremental).await?);
+            }
+        }
         print(global, &made)?;
         if is_first {
             self.advise(global, &made.manifest);
@@ -93,6 +109,9 @@ impl CreateArgs {
             made.follow_with(round.back_up(Kind::Incremental).await?);
         }
         let deleted = self.delete_old(global, &round, &mut made).await;
+        if let Some(split) = &made.split {
+            note(format!("backup: warning: it is saved, but may have a part of a transaction: {split}"));
+        }
         Ok(made.failure.map_or(deleted, Err)?)
     }
 

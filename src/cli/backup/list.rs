@@ -14,7 +14,7 @@ use crate::cli::global::Global;
 use crate::cli::output::{self, CliResult, Exit};
 use crate::cli::progress::{Progress, thousands};
 
-pub const HEAD: [&str; 5] = ["ENDED", "KEYSPACE", "KIND", "RECORDS", "SIZE"];
+pub const HEAD: [&str; 6] = ["ENDED", "KEYSPACE", "KIND", "RECORDS", "SIZE", "WHOLE"];
 /// A longer list is printed as several tables, which bounds the memory.
 const TABLE_ROWS: usize = 10_000;
 
@@ -80,6 +80,14 @@ fn kind(saved: &Saved) -> &'static str {
     if saved.incremental { "incremental" } else { "full" }
 }
 
+fn whole(saved: &Saved) -> &'static str {
+    match saved.is_whole() {
+        Some(true) => "yes",
+        Some(false) => "no",
+        None => "unknown",
+    }
+}
+
 pub fn rows(manifest: &Manifest) -> Vec<Vec<String>> {
     let row = |saved: &Saved| {
         vec![
@@ -88,6 +96,7 @@ pub fn rows(manifest: &Manifest) -> Vec<Vec<String>> {
             kind(saved).into(),
             thousands(saved.records),
             show_size(saved.bytes),
+            whole(saved).into(),
         ]
     };
     manifest.keyspaces.iter().map(row).collect()
@@ -96,7 +105,7 @@ pub fn rows(manifest: &Manifest) -> Vec<Vec<String>> {
 pub fn to_json(name: ManifestName, manifest: &Manifest) -> Value {
     let keyspace = |saved: &Saved| {
         let Saved { name, mark_ms, records, bytes, .. } = saved;
-        json!({ "name": name, "kind": kind(saved), "mark_ms": mark_ms, "records": records, "bytes": bytes })
+        json!({ "name": name, "kind": kind(saved), "mark_ms": mark_ms, "records": records, "bytes": bytes, "whole": saved.is_whole() })
     };
     json!({
         "manifest": name.path(),
@@ -104,6 +113,7 @@ pub fn to_json(name: ManifestName, manifest: &Manifest) -> Value {
         "ended_ms": manifest.ended_ms,
         "cluster": manifest.cluster,
         "complete": manifest.complete,
+        "whole": manifest.keyspaces.iter().map(Saved::is_whole).min().flatten(),
         "left_out": manifest.left_out,
         "users": manifest.users.as_ref().map(Vec::len),
         "keyspaces": manifest.keyspaces.iter().map(keyspace).collect::<Vec<_>>(),

@@ -20,6 +20,7 @@ mod times;
 mod users;
 mod verify;
 mod waits;
+mod whole;
 
 use clap::Subcommand;
 

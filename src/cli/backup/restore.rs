@@ -185,6 +185,9 @@ impl Restore<'_> {
         if let Some(lack) = selection.lack().filter(|_| self.new_name.is_none()) {
             note(format!("restore: {lack}"));
         }
+        if let Some(split) = selection.split().filter(|_| self.with_data) {
+            note(format!("restore: warning: {split}, so the data may have a part of a transaction"));
+        }
         let is_other_cluster = selection.cluster.as_ref() != Some(&cluster.id);
         if self.with_users {
             let saved = selection.users.as_ref().ok_or_else(|| {

@@ -12,20 +12,22 @@ use super::save::Saver;
 use super::terminal::Terminal;
 use super::times::now;
 use super::users;
+use super::whole::{CatchUp, SavedById, Split};
 use crate::backup::base::Base;
 use crate::backup::chain::Chain;
 use crate::backup::error::BackupError;
 use crate::backup::folder::check_size;
 use crate::backup::history::History;
-use crate::backup::manifest::{FORMAT, Job, JobName, MANIFEST_BYTES, Manifest};
+use crate::backup::manifest::{FORMAT, Job, JobName, MANIFEST_BYTES, Manifest, Saved};
 use crate::backup::names::{ChainName, ManifestName};
 use crate::backup::prune::{Pruned, Pruner};
 use crate::backup::retention::{Scope, Wish};
 use crate::backup::store::Store;
 use crate::cli::columns::count;
 use crate::cli::output::{CliError, Exit, note};
-use crate::cli::request::{self, millis, not_found, who_am_i};
+use crate::cli::request::{self, conflicts, millis, not_found, who_am_i};
 use crate::proto::{self, KeyspaceInfo, UserRight};
+use crate::types::policy::Conflicts;
 use crate::types::time::WallMs;
 
 /// `--keep` reads all manifests, so it waits until one in so many has become old. Otherwise each minute would cost thousands of requests.
@@ -42,6 +44,7 @@ pub struct Round<'a> {
     pub keep: Option<Duration>,
     pub is_first: bool,
     pub may_replace_cluster: bool,
+    pub may_pause: bool,
 }
 
 /// What a command is to save.
@@ -97,6 +100,8 @@ pub struct Made {
     pub manifest: Manifest,
     /// The last keyspace that could not be saved.
     pub failure: Option<CliError>,
+    /// Why it may have a part of a transaction.
+    pub split: Option<Split>,
     pub is_pruning_due: bool,
     /// The chains that it has written from their beginning.
     pub fresh: BTreeSet<ChainName>,
@@ -105,6 +110,18 @@ pub struct Made {
 }
 
 impl Made {
+    /// Whether it is not whole for a reason that another backup may not meet.
+    pub fn is_worth_another_try(&self) -> bool {
+        let has_scanned_with_feed =
+            |saved: &Saved| saved.has_transactions() && saved.settings.feed && !saved.incremental;
+        match self.split {
+            Some(Split::Lost | Split::Resumed) => true,
+            // The next one is incremental, and so much shorter.
+            Some(Split::TooManyKeys) => self.manifest.keyspaces.iter().any(has_scanned_with_feed),
+            Some(Split::Busy | Split::Failed(_)) | None => false,
+        }
+    }
+
     /// Replaces this backup by `next`, a further backup of the same command. The failure, the need to prune and the
     /// fresh chains of this one are carried over, because the command has not acted on them yet.
     pub fn follow_with(&mut self, mut next: Made) {
@@ -230,7 +247,8 @@ impl Round<'_> {
             left_out: wanted.seen.clone(),
             job: None,
         };
-        let failure = self.save_all(&base, &mut manifest).await?;
+        let mut failure = None;
+        let split = self.save_all(&base, &mut manifest, &mut failure).await?;
         manifest.format = manifest.needed_format();
         if manifest.keyspaces.is_empty() {
             return Err(match failure {
@@ -263,14 +281,42 @@ impl Round<'_> {
         self.confirm(&manifest).await;
         let chains = manifest.keyspaces.iter().map(|saved| saved.chain.clone());
         let fresh = chains.filter(|chain| chain.nonce == base.nonce).collect();
-        Ok(Made { name, manifest, failure, is_pruning_due, fresh, earlier: base.names })
+        Ok(Made { name, manifest, failure, split, is_pruning_due, fresh, earlier: base.names })
     }
 
-    /// Adds the keyspaces that can be saved to the manifest, and returns the last failure.
-    async fn save_all(&self, base: &Base, manifest: &mut Manifest) -> Result<Option<CliError>, CliError> {
+    /// Adds the keyspaces that can be saved to the manifest, and says why they are not whole.
+    async fn save_all(
+        &self,
+        base: &Base,
+        manifest: &mut Manifest,
+        failure: &mut Option<CliError>,
+    ) -> Result<Option<Split>, CliError> {
         let saver = Saver { cluster: self.cluster, store: self.store, base };
-        let mut failure = None;
-        for info in &self.wanted.keyspaces {
+        let is_cas = |info: &&KeyspaceInfo| matches!(conflicts(info), Ok(Conflicts::Cas));
+        // The `cas` keyspaces come last, because what transactions change from their beginning on is read twice.
+        let (cas, others): (Vec<_>, Vec<_>) = self.wanted.keyspaces.iter().partition(is_cas);
+        manifest.keyspaces.extend(self.save_each(&saver, &others, failure).await?.into_values());
+        let mut split = None;
+        if !cas.is_empty() {
+            let mut catch_up = CatchUp::begin(self.cluster, cas.iter().map(|info| info.id).collect()).await;
+            let mut saved = catch_up.during(Box::pin(self.save_each(&saver, &cas, failure))).await?;
+            split = Box::pin(catch_up.finish(&saver, &mut saved, self.may_pause)).await?;
+            let whole = Some(split.is_none());
+            manifest.keyspaces.extend(saved.into_values().map(|saved| Saved { whole, ..saved }));
+        }
+        manifest.keyspaces.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(split)
+    }
+
+    /// Returns the keyspaces that can be saved, and leaves the last failure in `failure`.
+    async fn save_each(
+        &self,
+        saver: &Saver<'_>,
+        keyspaces: &[&KeyspaceInfo],
+        failure: &mut Option<CliError>,
+    ) -> Result<SavedById, CliError> {
+        let mut all = SavedById::new();
+        for info in keyspaces {
             let name = &info.name;
             let saved = saver.save(info).await;
             // If the keyspace was dropped and created again meanwhile, the saved records may not fit the saved settings.
@@ -284,7 +330,7 @@ impl Round<'_> {
                 _ if !is_there => {
                     note(format!("backup: {name} is left out, because it was dropped or closed meanwhile"))
                 }
-                Ok(saved) => manifest.keyspaces.push(saved),
+                Ok(saved) => drop(all.insert(info.id, saved)),
                 Err(error) => {
                     let error =
                         CliError { message: format!("keyspace {name:?} is not saved: {error}"), ..error };
@@ -294,7 +340,7 @@ impl Round<'_> {
                 }
             }
         }
-        Ok(failure)
+        Ok(all)
     }
 
     /// Tells the nodes the marks. The backup is good even if this fails.

@@ -133,9 +133,47 @@ impl Saver<'_> {
                 incremental: base.is_some(),
                 records,
                 bytes,
+                whole: None,
             });
         }
         Err(CliError::new(Exit::Unavailable, "all nodes were restarted during each of its scans"))
+    }
+
+    /// Whether some of the keyspace was read before this backup began, and no feed has brought the changes since.
+    pub fn has_resumed_scan(&self, saved: &Saved) -> bool {
+        saved.tip.scan_only && saved.chain.nonce != self.base.nonce
+    }
+
+    /// Adds records that were read after all others to the chains. Both maps are keyed by the ids of the keyspaces.
+    pub async fn append_all(
+        &self,
+        all: &mut BTreeMap<u32, Saved>,
+        mut changes: BTreeMap<u32, Vec<proto::Change>>,
+    ) -> Result<(), CliError> {
+        for (id, saved) in all {
+            let Some(changes) = changes.remove(id) else { continue };
+            let mut writer = Writer {
+                cluster: self.cluster,
+                store: self.store,
+                keyspace: &saved.name,
+                chain: saved.chain.clone(),
+                tip: saved.tip.clone(),
+                incarnations: Incarnations::new(),
+                draft: Draft::default(),
+                upload: None,
+            };
+            let cursor = parse_base64("cursor", &saved.tip.cursor)?.into();
+            writer.add(&proto::WatchResponse { changes, cursor, ..Default::default() }).await?;
+            writer.flush().await?;
+            writer.settle().await?;
+            let mut tip = writer.tip;
+            // A restore reads a file for each piece, and this is one more.
+            tip.pieces += 1;
+            saved.records += tip.records - saved.tip.records;
+            saved.bytes += tip.stored_bytes - saved.tip.stored_bytes;
+            saved.tip = tip;
+        }
+        Ok(())
     }
 
     /// The chain of a stopped backup, or that of the last one. The node finds out if its cursor is of an

@@ -14,10 +14,12 @@ use tonic::{Request, Response, Status};
 
 use super::call::{Call, split};
 use super::convert;
-use crate::api::feed::{ImportRequest, KeyChange, WatchPage, WatchRequest};
+use crate::api::feed::{CatchUpPage, CatchUpRequest, ImportRequest, KeyChange, WatchPage, WatchRequest};
 use crate::api::{FeedHandler, HeldBytes, ScanEntry, Watching, valid};
 use crate::frontend::admission::hold;
 use crate::proto::{self, feed_server::Feed};
+use crate::quorum::transaction::ledger::Participant;
+use crate::quorum::whole::census::Verdict;
 use crate::types::error::{Failure, Invalid};
 use crate::types::ids::KeyspaceId;
 use crate::types::key::Key;
@@ -49,6 +51,27 @@ fn response(page: WatchPage) -> proto::WatchResponse {
         scanned: page.is_scanned,
         partitions_left: u32::try_from(page.partitions_left).unwrap_or(u32::MAX),
         read_at_ms: page.read_at.0,
+    }
+}
+
+fn catch_up_response(CatchUpPage { cursor, records, finding }: CatchUpPage) -> proto::CatchUpResponse {
+    let key = |Participant { keyspace, key }| proto::CatchUpKey {
+        keyspace_id: keyspace.0,
+        key: key.partition_key().clone(),
+        sort: key.sort_key().clone(),
+    };
+    let state = match finding.as_ref().map(|finding| finding.verdict) {
+        Some(Verdict::Behind) => proto::CatchUpState::Behind,
+        Some(Verdict::Quiet) => proto::CatchUpState::Quiet,
+        Some(Verdict::Lost) => proto::CatchUpState::Lost,
+        None => proto::CatchUpState::Unused,
+    };
+    let record = |(read, record)| proto::CatchUpRecord { key: Some(key(read)), record };
+    proto::CatchUpResponse {
+        cursor,
+        records: records.into_iter().map(record).collect(),
+        noted: finding.into_iter().flat_map(|finding| finding.keys).map(key).collect(),
+        state: state.into(),
     }
 }
 
@@ -133,5 +156,20 @@ impl<H: FeedHandler> Feed for FeedService<H> {
             .map_err(|f| convert::status(&f))?;
         self.0.confirm_backup(by, WallMs(mark_ms)).await.map_err(|f| convert::status(&f))?;
         Ok(Response::new(proto::ConfirmBackupResponse {}))
+    }
+
+    async fn catch_up(
+        &self,
+        request: Request<proto::CatchUpRequest>,
+    ) -> Result<Response<proto::CatchUpResponse>, Status> {
+        let (call, proto::CatchUpRequest { keyspace_ids, cursor, read, pause, end }) = split(request)?;
+        let key = |one: proto::CatchUpKey| {
+            Ok(Participant { keyspace: KeyspaceId(one.keyspace_id), key: Key::new(one.key, one.sort)? })
+        };
+        let read = read.into_iter().map(key).collect::<Result<_, Invalid>>().map_err(convert::invalid)?;
+        let keyspaces = keyspace_ids.into_iter().map(KeyspaceId).collect();
+        let request = CatchUpRequest { keyspaces, cursor, read, pause, end };
+        let page = self.0.catch_up(&call.caller, request.validate().map_err(convert::invalid)?).await;
+        Ok(Response::new(catch_up_response(page.map_err(|f| convert::status(&f))?)))
     }
 }

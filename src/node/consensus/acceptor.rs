@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::backups::RunningBackups;
 use crate::node::host::env::Clock;
 use crate::node::host::tasks::spawn_boxed;
 use crate::node::store::Committer;
@@ -32,6 +33,7 @@ pub struct Acceptor {
     pub annexes: Mutex<Annexes>,
     pub committer: Committer,
     pub refill: Arc<Refill>,
+    pub backups: RunningBackups,
     pub clock: Arc<dyn Clock>,
     pub metrics: Arc<Metrics>,
 }
@@ -57,6 +59,7 @@ impl Acceptor {
                 if let Some(annex) = annex {
                     self.annexes.lock().keep(self.clock.mono(), KeyHash::of(&storage_key), annex);
                 }
+                self.backups.note_vote(tree.keyspace, &version.register);
                 let condition = Condition::Counts(tree, version.ballot.epoch);
                 let vote = Vote { promises: self.promises.clone(), storage_key, version, bytes };
                 self.committer.submit_if(condition, Job::Accept(vote, done));

@@ -25,6 +25,8 @@ use crate::version::cas::receipts::Obstacle;
 
 /// The pause before a write is tried again, while a running transaction holds its key.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(2);
+/// A backup waits for many holds at once, so its pauses grow up to this. Each read of the ledger competes with the commit.
+const BACKUP_ASKS_WITHIN: Duration = Duration::from_millis(16);
 
 /// The failure of a request, after a step that it needed has failed. Whatever became of that step, the request has this outcome.
 pub fn caused_by(step: Failure, applied: Applied) -> Failure {
@@ -79,6 +81,37 @@ impl Consensus {
             }
         };
         Err(caused_by(failure, if is_in_doubt && !is_read { Applied::Maybe } else { Applied::No }))
+    }
+
+    /// Reads a key for a backup (rule 1 of `src/quorum/whole/mod.rs`). It waits for the first hold that it meets, like a write.
+    /// A later one stays in the result.
+    pub async fn read_decided(
+        self: &Arc<Self>,
+        route: &Route,
+        key: &Key,
+        deadline: Mono,
+    ) -> Result<Decision, Failure> {
+        let mut first_holder = None;
+        loop {
+            let decision = self.dispatch(route, key, &Command::Read, &mut false, deadline).await?;
+            let holder = match decision.result.found.holder() {
+                Some(holder) if *first_holder.get_or_insert(holder) == holder => holder,
+                Some(_) | None => return Ok(decision),
+            };
+            let mut pause = ASK_AGAIN_AFTER;
+            loop {
+                if self.acceptor.clock.mono() + pause >= deadline {
+                    return Err(Failure::early(Cause::Conflict));
+                }
+                let ending =
+                    self.finish(holder.token, self.goal_for(route, key, holder, false), deadline).await;
+                match ending.map_err(|failure| caused_by(failure, Applied::No))? {
+                    Ending::Done => break,
+                    Ending::Uncommitted => sleep(pause).await,
+                }
+                pause = BACKUP_ASKS_WITHIN.min(pause * 2);
+            }
+        }
     }
 
     fn goal_for(&self, route: &Route, key: &Key, holder: Holder, is_read: bool) -> Goal {

@@ -6,6 +6,7 @@
 //! - [`queues`] has a queue for each key that is being written here, and the head starts of those that just were.
 //! - [`driver`] runs the coordinator's machine for one such key.
 //! - [`acceptor`] is this node's part as a replica.
+//! - [`backups`] notes its votes for commits while a backup runs, and pauses transactions.
 //! - [`fence`] raises the low-water marks of several nodes.
 //!
 //! # The way of a conditional write
@@ -21,6 +22,7 @@
 
 pub mod acceptor;
 pub mod answers;
+pub mod backups;
 pub mod dispatch;
 pub mod driver;
 pub mod fence;
@@ -33,6 +35,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use self::acceptor::Acceptor;
+use self::backups::RunningBackups;
 use self::queues::{KeyOrder, Queues};
 use crate::node::cluster::maps::Maps;
 use crate::node::hinted::Hints;
@@ -79,6 +82,7 @@ impl Consensus {
             annexes: Mutex::default(),
             committer,
             refill: maps.refill.clone(),
+            backups: RunningBackups::new(clock.clone()),
             clock,
             metrics: metrics.clone(),
         });

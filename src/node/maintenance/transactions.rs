@@ -57,6 +57,7 @@ impl Abandoned {
         let mut seen = Seen::new();
         while maps.wait_for(|map| map.keyspace(LEDGER).is_some()).await.is_ok() {
             tokio::time::sleep(LOOK_EVERY).await;
+            self.consensus.acceptor.backups.expire();
             if self.admission.check_serving().is_ok()
                 && let Err(failure) = self.pass(&mut seen).await
             {

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::clients::NodeService;
 use super::peers::Peers;
-use crate::api::feed::{ImportRequest, WatchPage, WatchRequest};
-use crate::api::guard::{AsAdmin, AsBackup, Guard};
+use crate::api::feed::{CatchUpPage, CatchUpRequest, ImportRequest, WatchPage, WatchRequest};
+use crate::api::guard::{AsAdmin, AsBackup, Entry, Guard};
 use crate::api::valid::Valid;
 use crate::api::{FeedHandler, Watching};
 use crate::net::transport::BoxFuture;
@@ -141,6 +141,20 @@ impl FeedHandler for NodeService {
                 .map_err(Failure::early)?;
             self.standing.backups.exchange().await;
             Ok(())
+        })
+    }
+
+    fn catch_up<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<CatchUpRequest>,
+    ) -> BoxFuture<'a, Result<CatchUpPage, Failure>> {
+        Box::pin(async move {
+            // Like a watch, it is not counted as a request. The transactions that wait for it could leave it no room.
+            self.coordinator.admission.check_serving()?;
+            let _seat = Seat::take(&self.coordinator.metrics)?;
+            let (permitted, entries) = self.guard.permit_catch_up(caller, request)?;
+            Entry::finish_all(entries, self.coordinator.catch_up(permitted).await)
         })
     }
 }

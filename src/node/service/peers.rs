@@ -277,6 +277,7 @@ impl Peers {
             Asked::ListJournal(request, reply) => self.list_journal(request, reply),
             Asked::FetchListed(request, reply) => self.fetch_listed(from, request, reply),
             Asked::BackupMarks(marks, reply) => self.merge_backups(marks, reply),
+            Asked::Notes(request, reply) => reply.send(self.coordinator.own_notes(request)),
             Asked::SiteMarks(marks, reply) => reply.send(self.standing.sites.merge(marks)),
             Asked::ListEntries(request, reply) => self.list_entries(from, request, reply),
             Asked::ListBuilds(_, reply) => self.list_builds(reply),

@@ -2,7 +2,7 @@
 
 use super::cas::{AskAcceptor, AskAnnexes, Fence, Motion, Propose};
 use super::disk::AskDisk;
-use super::feed::{self, BackupMarks, FetchListed, ListJournal, SiteMarks};
+use super::feed::{self, AskNotes, BackupMarks, FetchListed, ListJournal, SiteMarks};
 use super::forward::{self, Forward};
 use super::frames::{Framed, Read};
 use super::history::AskHistory;
@@ -58,6 +58,7 @@ pub enum Asked {
     ListJournal(ListJournal, Reply<ListJournal>),
     FetchListed(FetchListed, Reply<FetchListed>),
     BackupMarks(BackupMarks, Reply<BackupMarks>),
+    Notes(AskNotes, Reply<AskNotes>),
     SiteMarks(SiteMarks, Reply<SiteMarks>),
     ListEntries(ListEntries, Reply<ListEntries>),
     ListBuilds(ListBuilds, Reply<ListBuilds>),
@@ -178,6 +179,7 @@ impl Asked {
             operation::Kind::ListJournal(body) => accept(feed::read(&body), slot, Asked::ListJournal),
             operation::Kind::FetchListed(body) => accept(feed::read(&body), slot, Asked::FetchListed),
             operation::Kind::BackupMarks(body) => accept(feed::read(&body), slot, Asked::BackupMarks),
+            operation::Kind::AskNotes(body) => accept(feed::read(&body), slot, Asked::Notes),
             operation::Kind::SiteMarks(body) => accept(feed::read(&body), slot, Asked::SiteMarks),
             operation::Kind::ListEntries(body) => accept(feed::read(&body), slot, Asked::ListEntries),
             operation::Kind::ListBuilds(body) => accept(feed::read(&body), slot, Asked::ListBuilds),

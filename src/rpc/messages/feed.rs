@@ -12,6 +12,8 @@ use super::peer_request::{PeerRefusal, PeerRequest, on_keyspace};
 use crate::api::feed::Marks;
 use crate::feed::entry::{After, FeedKey, JournalId, Listing};
 use crate::proto::{self, answer, operation};
+use crate::quorum::whole::census::Noted;
+use crate::quorum::whole::notes::{NotesId, Order};
 use crate::types::ids::{KeyspaceId, LinkId, MapVersion};
 use crate::types::limits::{FEED_CURSOR_BYTES, FEED_LISTED_BYTES, MESSAGE_BYTES_MAX};
 use crate::types::time::WallMs;
@@ -49,6 +51,13 @@ pub struct FetchListed {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct BackupMarks(pub BTreeMap<KeyspaceId, WallMs>);
 
+/// Asks a replica of the ledger for its notes (`src/quorum/whole/mod.rs`), from level 14 on.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AskNotes {
+    pub id: NotesId,
+    pub order: Order,
+}
+
 /// The marks of mirrors that a node knows. The request and its answer both carry them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SiteMarks(pub BTreeMap<LinkId, Marks>);
@@ -83,3 +92,4 @@ postcard_request!(ListJournal, Listing, 4 * FEED_LISTED_BYTES);
 postcard_request!(FetchListed, (JournalId, Option<Bytes>), MESSAGE_BYTES_MAX);
 postcard_request!(BackupMarks, BackupMarks, FEED_CURSOR_BYTES);
 postcard_request!(SiteMarks, SiteMarks, FEED_CURSOR_BYTES);
+postcard_request!(AskNotes, Option<Noted>, 2 * FEED_LISTED_BYTES);

@@ -36,3 +36,14 @@ pub const HOLD_WAIT: Duration = Duration::from_millis(100);
 pub const HOLD_WAITERS: usize = CAS_BATCH / 2;
 /// A write that meets the hold of an older attempt aborts it. With the default timeout it then still succeeds.
 pub const HOLD_PATIENCE: Duration = Duration::from_secs(3);
+
+/// How long a backup delays new transactions at most. The rest of 0.3 s is left for a timer that rings late.
+pub const BACKUP_PAUSE_MAX: Duration = Duration::from_millis(250);
+/// The backups for which a node notes the keys of transactions at a time.
+pub const NOTED_BACKUPS: usize = 256;
+/// The memory of all these notes. A backup fetches its own each second.
+pub const NOTES_BYTES: usize = 32 << 20;
+/// A node forgets the notes of a backup that has not asked for this long.
+pub const NOTES_KEPT: Duration = Duration::from_secs(30);
+/// An answer to such a backup takes no more keys at this size, and no more records.
+pub const CATCH_UP_BYTES: usize = 4 << 20;

@@ -11,6 +11,7 @@ pub mod place;
 mod recovery;
 mod refusals;
 mod stops;
+mod whole;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

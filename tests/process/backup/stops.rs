@@ -83,7 +83,7 @@ async fn assert_progress_is_shown(place: &Place) {
 }
 
 pub async fn connect(place: &Place) -> Client {
-    let builder = Client::builder().endpoints([&place.variables["QUORAL_ENDPOINTS"]]);
+    let builder = Client::builder().endpoints(place.variables["QUORAL_ENDPOINTS"].split(','));
     let credentials = place.variables.get("QUORAL_KEY_FILE").map(|key| Credentials::new().key_file(key));
     builder
         .credentials(credentials.unwrap_or_default())

@@ -37,6 +37,7 @@ const ROWS: [(&str, &[&str]); 21] = [
             "Sites/ChangeSites",
             // These need several rights, and each user of the table has one.
             "Feed/ConfirmBackup",
+            "Feed/CatchUp",
             "Sites/ImportFromSite",
             "Sites/ConfirmSite",
         ],
@@ -121,6 +122,15 @@ async fn is_allowed(secured: &Secured, dialer: &Dialer, port: &str, call: &str) 
         (_, "Kv/PutTyped") => {
             let put = Some(proto::PutRequest { key: "k".into(), ..Default::default() });
             dialer.call(node.client, &path, &proto::PutTypedRequest { put, r#type: "string".into() }).await
+        }
+        (_, "Feed/CatchUp") => {
+            dialer
+                .call(
+                    node.client,
+                    &path,
+                    &proto::CatchUpRequest { keyspace_ids: vec![1], ..Default::default() },
+                )
+                .await
         }
         (_, "Kv/Transact" | "Kv/TransactGet") => dialer.call(node.client, &path, &transaction()).await,
         // These have the key in the same field.

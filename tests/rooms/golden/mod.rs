@@ -24,6 +24,7 @@ mod rebalance;
 mod replay;
 mod sites;
 mod transaction;
+mod whole;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -145,7 +146,7 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 33] = [
+const MACHINES: [(&str, Begin); 35] = [
     ("put", quorum::put),
     ("consent", consent::consent),
     ("write", write::write),
@@ -175,6 +176,8 @@ const MACHINES: [(&str, Begin); 33] = [
     ("receipts", cas::receipts),
     ("runner", transaction::runner),
     ("finisher", transaction::finisher),
+    ("census", whole::census),
+    ("notes", whole::notes),
     ("feed", feed::feed),
     ("lookup", feed::lookup),
     ("mirror", sites::mirror),

@@ -22,6 +22,7 @@ mod shared;
 mod siblings;
 mod sites;
 mod transaction;
+mod whole;
 
 use std::collections::HashSet;
 use std::fmt::Debug;

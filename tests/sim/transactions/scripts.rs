@@ -12,7 +12,7 @@ use quoral::proto::{
     kv_client::KvClient,
 };
 use quoral::quorum::transaction::ledger::State;
-use quoral::types::limits::HOLD_PATIENCE;
+use quoral::types::limits::{BACKUP_PAUSE_MAX, HOLD_PATIENCE, NOTES_KEPT};
 use quoral::version::cas::version::Register;
 
 use super::client::{KEYSPACE, send};
@@ -319,6 +319,60 @@ fn a_feed_shows_only_committed_values() {
         script.strand(put_both(6), Moment::Committed);
         wait_for(script, 6);
         assert!(seen.borrow().iter().all(|(number, _)| number.is_multiple_of(2)), "{seen:?}");
+    });
+}
+
+#[test]
+fn the_scan_of_a_backup_passes_no_undecided_hold() {
+    apart!();
+    play(|script| {
+        script.strand(put_both(1), Moment::Held);
+        script.run(async {
+            let request = proto::WatchRequest {
+                keyspace: KEYSPACE.into(),
+                whole: true,
+                scan_only: true,
+                ..Default::default()
+            };
+            let mut stream =
+                FeedClient::new(channel(WITNESS_NAME)).watch(request).await.unwrap().into_inner();
+            while stream.message().await.unwrap().is_some() {}
+        });
+        assert!(unfinished(&script.stage, WITNESS).iter().all(|entry| entry.state == State::Aborted));
+        assert_eq!(script.holds(), 0);
+    });
+}
+
+#[test]
+fn the_pause_and_the_notes_of_a_killed_backup_go_away() {
+    apart!();
+    play(|script| {
+        let service = script.stage.service(WITNESS);
+        let keyspace_ids = vec![service.maps.current().keyspace(KEYSPACE).unwrap().id.0];
+        let metrics = service.coordinator.metrics.clone();
+        let mut cursor = bytes::Bytes::new();
+        let mut catch_up = |script: &mut Script, pause| {
+            let keyspace_ids = keyspace_ids.clone();
+            let request =
+                proto::CatchUpRequest { keyspace_ids, cursor: cursor.clone(), pause, ..Default::default() };
+            let answer = script.run(async { FeedClient::new(channel(WITNESS_NAME)).catch_up(request).await });
+            let answer = answer.unwrap().into_inner();
+            cursor = answer.cursor.clone();
+            (answer.state(), answer.noted.len())
+        };
+        catch_up(script, 0);
+        catch_up(script, 1);
+        assert_eq!(script.gets(), [0, 0]);
+        assert_eq!(metrics.transactions.paused.get(), 0);
+        catch_up(script, 2);
+        script.ask(put_both(1));
+        assert_eq!(metrics.transactions.paused.get(), 1);
+        let waited = metrics.transactions.pause_longest_seconds.get();
+        assert!(waited > 0.0 && waited < BACKUP_PAUSE_MAX.as_secs_f64() + 0.01, "{waited}");
+        assert_eq!(catch_up(script, 0), (proto::CatchUpState::Behind, KEYS.len()));
+        assert_eq!(catch_up(script, 0).0, proto::CatchUpState::Quiet);
+        script.stage.cluster.run_for(NOTES_KEPT.as_millis() as u64 + 1_000);
+        assert_eq!(catch_up(script, 0).0, proto::CatchUpState::Lost);
     });
 }
 

@@ -69,6 +69,62 @@ func (WatchFrom) EnumDescriptor() ([]byte, []int) {
 	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{0}
 }
 
+type CatchUpState int32
+
+const (
+	// There are new keys, or too few nodes have answered.
+	CatchUpState_CATCH_UP_STATE_BEHIND CatchUpState = 0
+	// The backup is whole if it has read each key after the last earlier answer that named it. It must read nothing more.
+	CatchUpState_CATCH_UP_STATE_QUIET CatchUpState = 1
+	// The nodes no longer know all transactions since the first call.
+	CatchUpState_CATCH_UP_STATE_LOST CatchUpState = 2
+	// The cluster has never run a transaction. The backup needs only one more call, after it has read everything.
+	CatchUpState_CATCH_UP_STATE_UNUSED CatchUpState = 3
+)
+
+// Enum value maps for CatchUpState.
+var (
+	CatchUpState_name = map[int32]string{
+		0: "CATCH_UP_STATE_BEHIND",
+		1: "CATCH_UP_STATE_QUIET",
+		2: "CATCH_UP_STATE_LOST",
+		3: "CATCH_UP_STATE_UNUSED",
+	}
+	CatchUpState_value = map[string]int32{
+		"CATCH_UP_STATE_BEHIND": 0,
+		"CATCH_UP_STATE_QUIET":  1,
+		"CATCH_UP_STATE_LOST":   2,
+		"CATCH_UP_STATE_UNUSED": 3,
+	}
+)
+
+func (x CatchUpState) Enum() *CatchUpState {
+	p := new(CatchUpState)
+	*p = x
+	return p
+}
+
+func (x CatchUpState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (CatchUpState) Descriptor() protoreflect.EnumDescriptor {
+	return file_quoral_v1_feed_proto_enumTypes[1].Descriptor()
+}
+
+func (CatchUpState) Type() protoreflect.EnumType {
+	return &file_quoral_v1_feed_proto_enumTypes[1]
+}
+
+func (x CatchUpState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use CatchUpState.Descriptor instead.
+func (CatchUpState) EnumDescriptor() ([]byte, []int) {
+	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{1}
+}
+
 type WatchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty means "default".
@@ -596,6 +652,271 @@ func (*ConfirmBackupResponse) Descriptor() ([]byte, []int) {
 	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{7}
 }
 
+type CatchUpKey struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	KeyspaceId    uint32                 `protobuf:"varint,1,opt,name=keyspace_id,json=keyspaceId,proto3" json:"keyspace_id,omitempty"`
+	Key           []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Sort          []byte                 `protobuf:"bytes,3,opt,name=sort,proto3" json:"sort,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CatchUpKey) Reset() {
+	*x = CatchUpKey{}
+	mi := &file_quoral_v1_feed_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CatchUpKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CatchUpKey) ProtoMessage() {}
+
+func (x *CatchUpKey) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_feed_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CatchUpKey.ProtoReflect.Descriptor instead.
+func (*CatchUpKey) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *CatchUpKey) GetKeyspaceId() uint32 {
+	if x != nil {
+		return x.KeyspaceId
+	}
+	return 0
+}
+
+func (x *CatchUpKey) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *CatchUpKey) GetSort() []byte {
+	if x != nil {
+		return x.Sort
+	}
+	return nil
+}
+
+type CatchUpRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Key   *CatchUpKey            `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// As in a `Change`.
+	Record        []byte `protobuf:"bytes,2,opt,name=record,proto3" json:"record,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CatchUpRecord) Reset() {
+	*x = CatchUpRecord{}
+	mi := &file_quoral_v1_feed_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CatchUpRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CatchUpRecord) ProtoMessage() {}
+
+func (x *CatchUpRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_feed_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CatchUpRecord.ProtoReflect.Descriptor instead.
+func (*CatchUpRecord) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *CatchUpRecord) GetKey() *CatchUpKey {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *CatchUpRecord) GetRecord() []byte {
+	if x != nil {
+		return x.Record
+	}
+	return nil
+}
+
+type CatchUpRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The `cas` keyspaces of the backup. They are the same in all its calls.
+	KeyspaceIds []uint32 `protobuf:"varint,1,rep,packed,name=keyspace_ids,json=keyspaceIds,proto3" json:"keyspace_ids,omitempty"`
+	// That of the last answer. It is empty in the first call, which must return before the backup reads these keyspaces.
+	// The nodes forget a backup that makes no call for 30 seconds.
+	Cursor []byte `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	// At most 1 000 keys.
+	Read []*CatchUpKey `protobuf:"bytes,3,rep,name=read,proto3" json:"read,omitempty"`
+	// A number above all earlier ones delays new transactions on these keyspaces, for 250 ms at most. 0 ends that pause.
+	Pause uint32 `protobuf:"varint,4,opt,name=pause,proto3" json:"pause,omitempty"`
+	// The nodes forget the backup at once, and end its pause.
+	End           bool `protobuf:"varint,5,opt,name=end,proto3" json:"end,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CatchUpRequest) Reset() {
+	*x = CatchUpRequest{}
+	mi := &file_quoral_v1_feed_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CatchUpRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CatchUpRequest) ProtoMessage() {}
+
+func (x *CatchUpRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_feed_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CatchUpRequest.ProtoReflect.Descriptor instead.
+func (*CatchUpRequest) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *CatchUpRequest) GetKeyspaceIds() []uint32 {
+	if x != nil {
+		return x.KeyspaceIds
+	}
+	return nil
+}
+
+func (x *CatchUpRequest) GetCursor() []byte {
+	if x != nil {
+		return x.Cursor
+	}
+	return nil
+}
+
+func (x *CatchUpRequest) GetRead() []*CatchUpKey {
+	if x != nil {
+		return x.Read
+	}
+	return nil
+}
+
+func (x *CatchUpRequest) GetPause() uint32 {
+	if x != nil {
+		return x.Pause
+	}
+	return 0
+}
+
+func (x *CatchUpRequest) GetEnd() bool {
+	if x != nil {
+		return x.End
+	}
+	return false
+}
+
+type CatchUpResponse struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Cursor []byte                 `protobuf:"bytes,1,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	// Some of the keys in `read`, and at least one.
+	Records []*CatchUpRecord `protobuf:"bytes,2,rep,name=records,proto3" json:"records,omitempty"`
+	// The keys that must be read after this answer.
+	Noted         []*CatchUpKey `protobuf:"bytes,3,rep,name=noted,proto3" json:"noted,omitempty"`
+	State         CatchUpState  `protobuf:"varint,4,opt,name=state,proto3,enum=quoral.v1.CatchUpState" json:"state,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CatchUpResponse) Reset() {
+	*x = CatchUpResponse{}
+	mi := &file_quoral_v1_feed_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CatchUpResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CatchUpResponse) ProtoMessage() {}
+
+func (x *CatchUpResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_feed_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CatchUpResponse.ProtoReflect.Descriptor instead.
+func (*CatchUpResponse) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *CatchUpResponse) GetCursor() []byte {
+	if x != nil {
+		return x.Cursor
+	}
+	return nil
+}
+
+func (x *CatchUpResponse) GetRecords() []*CatchUpRecord {
+	if x != nil {
+		return x.Records
+	}
+	return nil
+}
+
+func (x *CatchUpResponse) GetNoted() []*CatchUpKey {
+	if x != nil {
+		return x.Noted
+	}
+	return nil
+}
+
+func (x *CatchUpResponse) GetState() CatchUpState {
+	if x != nil {
+		return x.State
+	}
+	return CatchUpState_CATCH_UP_STATE_BEHIND
+}
+
 type ChangeSitesRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Keyspace string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
@@ -612,7 +933,7 @@ type ChangeSitesRequest struct {
 
 func (x *ChangeSitesRequest) Reset() {
 	*x = ChangeSitesRequest{}
-	mi := &file_quoral_v1_feed_proto_msgTypes[8]
+	mi := &file_quoral_v1_feed_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -624,7 +945,7 @@ func (x *ChangeSitesRequest) String() string {
 func (*ChangeSitesRequest) ProtoMessage() {}
 
 func (x *ChangeSitesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_feed_proto_msgTypes[8]
+	mi := &file_quoral_v1_feed_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -637,7 +958,7 @@ func (x *ChangeSitesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeSitesRequest.ProtoReflect.Descriptor instead.
 func (*ChangeSitesRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{8}
+	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ChangeSitesRequest) GetKeyspace() string {
@@ -708,7 +1029,7 @@ type NewSite struct {
 
 func (x *NewSite) Reset() {
 	*x = NewSite{}
-	mi := &file_quoral_v1_feed_proto_msgTypes[9]
+	mi := &file_quoral_v1_feed_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -720,7 +1041,7 @@ func (x *NewSite) String() string {
 func (*NewSite) ProtoMessage() {}
 
 func (x *NewSite) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_feed_proto_msgTypes[9]
+	mi := &file_quoral_v1_feed_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -733,7 +1054,7 @@ func (x *NewSite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewSite.ProtoReflect.Descriptor instead.
 func (*NewSite) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{9}
+	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *NewSite) GetName() string {
@@ -766,7 +1087,7 @@ type ChangeSitesResponse struct {
 
 func (x *ChangeSitesResponse) Reset() {
 	*x = ChangeSitesResponse{}
-	mi := &file_quoral_v1_feed_proto_msgTypes[10]
+	mi := &file_quoral_v1_feed_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -778,7 +1099,7 @@ func (x *ChangeSitesResponse) String() string {
 func (*ChangeSitesResponse) ProtoMessage() {}
 
 func (x *ChangeSitesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_feed_proto_msgTypes[10]
+	mi := &file_quoral_v1_feed_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -791,7 +1112,7 @@ func (x *ChangeSitesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeSitesResponse.ProtoReflect.Descriptor instead.
 func (*ChangeSitesResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{10}
+	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ChangeSitesResponse) GetMapVersion() uint64 {
@@ -814,7 +1135,7 @@ type ImportFromSiteRequest struct {
 
 func (x *ImportFromSiteRequest) Reset() {
 	*x = ImportFromSiteRequest{}
-	mi := &file_quoral_v1_feed_proto_msgTypes[11]
+	mi := &file_quoral_v1_feed_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -826,7 +1147,7 @@ func (x *ImportFromSiteRequest) String() string {
 func (*ImportFromSiteRequest) ProtoMessage() {}
 
 func (x *ImportFromSiteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_feed_proto_msgTypes[11]
+	mi := &file_quoral_v1_feed_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -839,7 +1160,7 @@ func (x *ImportFromSiteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportFromSiteRequest.ProtoReflect.Descriptor instead.
 func (*ImportFromSiteRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{11}
+	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ImportFromSiteRequest) GetKeyspace() string {
@@ -884,7 +1205,7 @@ type ConfirmSiteRequest struct {
 
 func (x *ConfirmSiteRequest) Reset() {
 	*x = ConfirmSiteRequest{}
-	mi := &file_quoral_v1_feed_proto_msgTypes[12]
+	mi := &file_quoral_v1_feed_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -896,7 +1217,7 @@ func (x *ConfirmSiteRequest) String() string {
 func (*ConfirmSiteRequest) ProtoMessage() {}
 
 func (x *ConfirmSiteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_feed_proto_msgTypes[12]
+	mi := &file_quoral_v1_feed_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -909,7 +1230,7 @@ func (x *ConfirmSiteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmSiteRequest.ProtoReflect.Descriptor instead.
 func (*ConfirmSiteRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{12}
+	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ConfirmSiteRequest) GetKeyspace() string {
@@ -950,7 +1271,7 @@ type ConfirmSiteResponse struct {
 
 func (x *ConfirmSiteResponse) Reset() {
 	*x = ConfirmSiteResponse{}
-	mi := &file_quoral_v1_feed_proto_msgTypes[13]
+	mi := &file_quoral_v1_feed_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -962,7 +1283,7 @@ func (x *ConfirmSiteResponse) String() string {
 func (*ConfirmSiteResponse) ProtoMessage() {}
 
 func (x *ConfirmSiteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_feed_proto_msgTypes[13]
+	mi := &file_quoral_v1_feed_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -975,7 +1296,7 @@ func (x *ConfirmSiteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmSiteResponse.ProtoReflect.Descriptor instead.
 func (*ConfirmSiteResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{13}
+	return file_quoral_v1_feed_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ConfirmSiteResponse) GetNowMs() uint64 {
@@ -1026,7 +1347,27 @@ const file_quoral_v1_feed_proto_rawDesc = "" +
 	"\vkeyspace_id\x18\x02 \x01(\rR\n" +
 	"keyspaceId\x12\x17\n" +
 	"\amark_ms\x18\x03 \x01(\x04R\x06markMs\"\x17\n" +
-	"\x15ConfirmBackupResponse\"\x90\x01\n" +
+	"\x15ConfirmBackupResponse\"S\n" +
+	"\n" +
+	"CatchUpKey\x12\x1f\n" +
+	"\vkeyspace_id\x18\x01 \x01(\rR\n" +
+	"keyspaceId\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\x12\x12\n" +
+	"\x04sort\x18\x03 \x01(\fR\x04sort\"P\n" +
+	"\rCatchUpRecord\x12'\n" +
+	"\x03key\x18\x01 \x01(\v2\x15.quoral.v1.CatchUpKeyR\x03key\x12\x16\n" +
+	"\x06record\x18\x02 \x01(\fR\x06record\"\x9e\x01\n" +
+	"\x0eCatchUpRequest\x12!\n" +
+	"\fkeyspace_ids\x18\x01 \x03(\rR\vkeyspaceIds\x12\x16\n" +
+	"\x06cursor\x18\x02 \x01(\fR\x06cursor\x12)\n" +
+	"\x04read\x18\x03 \x03(\v2\x15.quoral.v1.CatchUpKeyR\x04read\x12\x14\n" +
+	"\x05pause\x18\x04 \x01(\rR\x05pause\x12\x10\n" +
+	"\x03end\x18\x05 \x01(\bR\x03end\"\xb9\x01\n" +
+	"\x0fCatchUpResponse\x12\x16\n" +
+	"\x06cursor\x18\x01 \x01(\fR\x06cursor\x122\n" +
+	"\arecords\x18\x02 \x03(\v2\x18.quoral.v1.CatchUpRecordR\arecords\x12+\n" +
+	"\x05noted\x18\x03 \x03(\v2\x15.quoral.v1.CatchUpKeyR\x05noted\x12-\n" +
+	"\x05state\x18\x04 \x01(\x0e2\x17.quoral.v1.CatchUpStateR\x05state\"\x90\x01\n" +
 	"\x12ChangeSitesRequest\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x12\n" +
 	"\x04link\x18\x02 \x01(\x06R\x04link\x12&\n" +
@@ -1056,11 +1397,17 @@ const file_quoral_v1_feed_proto_rawDesc = "" +
 	"\x06now_ms\x18\x01 \x01(\x04R\x05nowMs*5\n" +
 	"\tWatchFrom\x12\x12\n" +
 	"\x0eWATCH_FROM_NOW\x10\x00\x12\x14\n" +
-	"\x10WATCH_FROM_START\x10\x012\xd7\x01\n" +
+	"\x10WATCH_FROM_START\x10\x01*w\n" +
+	"\fCatchUpState\x12\x19\n" +
+	"\x15CATCH_UP_STATE_BEHIND\x10\x00\x12\x18\n" +
+	"\x14CATCH_UP_STATE_QUIET\x10\x01\x12\x17\n" +
+	"\x13CATCH_UP_STATE_LOST\x10\x02\x12\x19\n" +
+	"\x15CATCH_UP_STATE_UNUSED\x10\x032\x99\x02\n" +
 	"\x04Feed\x12<\n" +
 	"\x05Watch\x12\x17.quoral.v1.WatchRequest\x1a\x18.quoral.v1.WatchResponse0\x01\x12=\n" +
 	"\x06Import\x12\x18.quoral.v1.ImportRequest\x1a\x19.quoral.v1.ImportResponse\x12R\n" +
-	"\rConfirmBackup\x12\x1f.quoral.v1.ConfirmBackupRequest\x1a .quoral.v1.ConfirmBackupResponse2\xf2\x01\n" +
+	"\rConfirmBackup\x12\x1f.quoral.v1.ConfirmBackupRequest\x1a .quoral.v1.ConfirmBackupResponse\x12@\n" +
+	"\aCatchUp\x12\x19.quoral.v1.CatchUpRequest\x1a\x1a.quoral.v1.CatchUpResponse2\xf2\x01\n" +
 	"\x05Sites\x12L\n" +
 	"\vChangeSites\x12\x1d.quoral.v1.ChangeSitesRequest\x1a\x1e.quoral.v1.ChangeSitesResponse\x12M\n" +
 	"\x0eImportFromSite\x12 .quoral.v1.ImportFromSiteRequest\x1a\x19.quoral.v1.ImportResponse\x12L\n" +
@@ -1079,50 +1426,62 @@ func file_quoral_v1_feed_proto_rawDescGZIP() []byte {
 	return file_quoral_v1_feed_proto_rawDescData
 }
 
-var file_quoral_v1_feed_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_quoral_v1_feed_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_quoral_v1_feed_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_quoral_v1_feed_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_quoral_v1_feed_proto_goTypes = []any{
 	(WatchFrom)(0),                // 0: quoral.v1.WatchFrom
-	(*WatchRequest)(nil),          // 1: quoral.v1.WatchRequest
-	(*Change)(nil),                // 2: quoral.v1.Change
-	(*WatchResponse)(nil),         // 3: quoral.v1.WatchResponse
-	(*WholeRecord)(nil),           // 4: quoral.v1.WholeRecord
-	(*ImportRequest)(nil),         // 5: quoral.v1.ImportRequest
-	(*ImportResponse)(nil),        // 6: quoral.v1.ImportResponse
-	(*ConfirmBackupRequest)(nil),  // 7: quoral.v1.ConfirmBackupRequest
-	(*ConfirmBackupResponse)(nil), // 8: quoral.v1.ConfirmBackupResponse
-	(*ChangeSitesRequest)(nil),    // 9: quoral.v1.ChangeSitesRequest
-	(*NewSite)(nil),               // 10: quoral.v1.NewSite
-	(*ChangeSitesResponse)(nil),   // 11: quoral.v1.ChangeSitesResponse
-	(*ImportFromSiteRequest)(nil), // 12: quoral.v1.ImportFromSiteRequest
-	(*ConfirmSiteRequest)(nil),    // 13: quoral.v1.ConfirmSiteRequest
-	(*ConfirmSiteResponse)(nil),   // 14: quoral.v1.ConfirmSiteResponse
-	(*Sibling)(nil),               // 15: quoral.v1.Sibling
+	(CatchUpState)(0),             // 1: quoral.v1.CatchUpState
+	(*WatchRequest)(nil),          // 2: quoral.v1.WatchRequest
+	(*Change)(nil),                // 3: quoral.v1.Change
+	(*WatchResponse)(nil),         // 4: quoral.v1.WatchResponse
+	(*WholeRecord)(nil),           // 5: quoral.v1.WholeRecord
+	(*ImportRequest)(nil),         // 6: quoral.v1.ImportRequest
+	(*ImportResponse)(nil),        // 7: quoral.v1.ImportResponse
+	(*ConfirmBackupRequest)(nil),  // 8: quoral.v1.ConfirmBackupRequest
+	(*ConfirmBackupResponse)(nil), // 9: quoral.v1.ConfirmBackupResponse
+	(*CatchUpKey)(nil),            // 10: quoral.v1.CatchUpKey
+	(*CatchUpRecord)(nil),         // 11: quoral.v1.CatchUpRecord
+	(*CatchUpRequest)(nil),        // 12: quoral.v1.CatchUpRequest
+	(*CatchUpResponse)(nil),       // 13: quoral.v1.CatchUpResponse
+	(*ChangeSitesRequest)(nil),    // 14: quoral.v1.ChangeSitesRequest
+	(*NewSite)(nil),               // 15: quoral.v1.NewSite
+	(*ChangeSitesResponse)(nil),   // 16: quoral.v1.ChangeSitesResponse
+	(*ImportFromSiteRequest)(nil), // 17: quoral.v1.ImportFromSiteRequest
+	(*ConfirmSiteRequest)(nil),    // 18: quoral.v1.ConfirmSiteRequest
+	(*ConfirmSiteResponse)(nil),   // 19: quoral.v1.ConfirmSiteResponse
+	(*Sibling)(nil),               // 20: quoral.v1.Sibling
 }
 var file_quoral_v1_feed_proto_depIdxs = []int32{
 	0,  // 0: quoral.v1.WatchRequest.begin:type_name -> quoral.v1.WatchFrom
-	15, // 1: quoral.v1.Change.siblings:type_name -> quoral.v1.Sibling
-	2,  // 2: quoral.v1.WatchResponse.changes:type_name -> quoral.v1.Change
-	4,  // 3: quoral.v1.ImportRequest.records:type_name -> quoral.v1.WholeRecord
-	10, // 4: quoral.v1.ChangeSitesRequest.add:type_name -> quoral.v1.NewSite
-	4,  // 5: quoral.v1.ImportFromSiteRequest.records:type_name -> quoral.v1.WholeRecord
-	1,  // 6: quoral.v1.Feed.Watch:input_type -> quoral.v1.WatchRequest
-	5,  // 7: quoral.v1.Feed.Import:input_type -> quoral.v1.ImportRequest
-	7,  // 8: quoral.v1.Feed.ConfirmBackup:input_type -> quoral.v1.ConfirmBackupRequest
-	9,  // 9: quoral.v1.Sites.ChangeSites:input_type -> quoral.v1.ChangeSitesRequest
-	12, // 10: quoral.v1.Sites.ImportFromSite:input_type -> quoral.v1.ImportFromSiteRequest
-	13, // 11: quoral.v1.Sites.ConfirmSite:input_type -> quoral.v1.ConfirmSiteRequest
-	3,  // 12: quoral.v1.Feed.Watch:output_type -> quoral.v1.WatchResponse
-	6,  // 13: quoral.v1.Feed.Import:output_type -> quoral.v1.ImportResponse
-	8,  // 14: quoral.v1.Feed.ConfirmBackup:output_type -> quoral.v1.ConfirmBackupResponse
-	11, // 15: quoral.v1.Sites.ChangeSites:output_type -> quoral.v1.ChangeSitesResponse
-	6,  // 16: quoral.v1.Sites.ImportFromSite:output_type -> quoral.v1.ImportResponse
-	14, // 17: quoral.v1.Sites.ConfirmSite:output_type -> quoral.v1.ConfirmSiteResponse
-	12, // [12:18] is the sub-list for method output_type
-	6,  // [6:12] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	20, // 1: quoral.v1.Change.siblings:type_name -> quoral.v1.Sibling
+	3,  // 2: quoral.v1.WatchResponse.changes:type_name -> quoral.v1.Change
+	5,  // 3: quoral.v1.ImportRequest.records:type_name -> quoral.v1.WholeRecord
+	10, // 4: quoral.v1.CatchUpRecord.key:type_name -> quoral.v1.CatchUpKey
+	10, // 5: quoral.v1.CatchUpRequest.read:type_name -> quoral.v1.CatchUpKey
+	11, // 6: quoral.v1.CatchUpResponse.records:type_name -> quoral.v1.CatchUpRecord
+	10, // 7: quoral.v1.CatchUpResponse.noted:type_name -> quoral.v1.CatchUpKey
+	1,  // 8: quoral.v1.CatchUpResponse.state:type_name -> quoral.v1.CatchUpState
+	15, // 9: quoral.v1.ChangeSitesRequest.add:type_name -> quoral.v1.NewSite
+	5,  // 10: quoral.v1.ImportFromSiteRequest.records:type_name -> quoral.v1.WholeRecord
+	2,  // 11: quoral.v1.Feed.Watch:input_type -> quoral.v1.WatchRequest
+	6,  // 12: quoral.v1.Feed.Import:input_type -> quoral.v1.ImportRequest
+	8,  // 13: quoral.v1.Feed.ConfirmBackup:input_type -> quoral.v1.ConfirmBackupRequest
+	12, // 14: quoral.v1.Feed.CatchUp:input_type -> quoral.v1.CatchUpRequest
+	14, // 15: quoral.v1.Sites.ChangeSites:input_type -> quoral.v1.ChangeSitesRequest
+	17, // 16: quoral.v1.Sites.ImportFromSite:input_type -> quoral.v1.ImportFromSiteRequest
+	18, // 17: quoral.v1.Sites.ConfirmSite:input_type -> quoral.v1.ConfirmSiteRequest
+	4,  // 18: quoral.v1.Feed.Watch:output_type -> quoral.v1.WatchResponse
+	7,  // 19: quoral.v1.Feed.Import:output_type -> quoral.v1.ImportResponse
+	9,  // 20: quoral.v1.Feed.ConfirmBackup:output_type -> quoral.v1.ConfirmBackupResponse
+	13, // 21: quoral.v1.Feed.CatchUp:output_type -> quoral.v1.CatchUpResponse
+	16, // 22: quoral.v1.Sites.ChangeSites:output_type -> quoral.v1.ChangeSitesResponse
+	7,  // 23: quoral.v1.Sites.ImportFromSite:output_type -> quoral.v1.ImportResponse
+	19, // 24: quoral.v1.Sites.ConfirmSite:output_type -> quoral.v1.ConfirmSiteResponse
+	18, // [18:25] is the sub-list for method output_type
+	11, // [11:18] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_quoral_v1_feed_proto_init() }
@@ -1131,7 +1490,7 @@ func file_quoral_v1_feed_proto_init() {
 		return
 	}
 	file_quoral_v1_kv_proto_init()
-	file_quoral_v1_feed_proto_msgTypes[8].OneofWrappers = []any{
+	file_quoral_v1_feed_proto_msgTypes[12].OneofWrappers = []any{
 		(*ChangeSitesRequest_Add)(nil),
 		(*ChangeSitesRequest_Remove)(nil),
 	}
@@ -1140,8 +1499,8 @@ func file_quoral_v1_feed_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quoral_v1_feed_proto_rawDesc), len(file_quoral_v1_feed_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   14,
+			NumEnums:      2,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -21,6 +21,7 @@ const (
 	Feed_Watch_FullMethodName         = "/quoral.v1.Feed/Watch"
 	Feed_Import_FullMethodName        = "/quoral.v1.Feed/Import"
 	Feed_ConfirmBackup_FullMethodName = "/quoral.v1.Feed/ConfirmBackup"
+	Feed_CatchUp_FullMethodName       = "/quoral.v1.Feed/CatchUp"
 )
 
 // FeedClient is the client API for Feed service.
@@ -42,6 +43,10 @@ type FeedClient interface {
 	// Tells all nodes that a backup is complete, for `Status` and the metrics. It needs the rights `monitor`, and `read` for
 	// the whole keyspace.
 	ConfirmBackup(ctx context.Context, in *ConfirmBackupRequest, opts ...grpc.CallOption) (*ConfirmBackupResponse, error)
+	// Lets a backup get whole transactions. The first call makes the nodes note the keys of each transaction. Each later one
+	// reads some keys, and then returns those that were noted since the call before. It can be repeated. It needs the rights
+	// `monitor`, and `read` for the whole of each keyspace. A cluster that has run a transaction needs level 14.
+	CatchUp(ctx context.Context, in *CatchUpRequest, opts ...grpc.CallOption) (*CatchUpResponse, error)
 }
 
 type feedClient struct {
@@ -91,6 +96,16 @@ func (c *feedClient) ConfirmBackup(ctx context.Context, in *ConfirmBackupRequest
 	return out, nil
 }
 
+func (c *feedClient) CatchUp(ctx context.Context, in *CatchUpRequest, opts ...grpc.CallOption) (*CatchUpResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CatchUpResponse)
+	err := c.cc.Invoke(ctx, Feed_CatchUp_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // FeedServer is the server API for Feed service.
 // All implementations must embed UnimplementedFeedServer
 // for forward compatibility.
@@ -110,6 +125,10 @@ type FeedServer interface {
 	// Tells all nodes that a backup is complete, for `Status` and the metrics. It needs the rights `monitor`, and `read` for
 	// the whole keyspace.
 	ConfirmBackup(context.Context, *ConfirmBackupRequest) (*ConfirmBackupResponse, error)
+	// Lets a backup get whole transactions. The first call makes the nodes note the keys of each transaction. Each later one
+	// reads some keys, and then returns those that were noted since the call before. It can be repeated. It needs the rights
+	// `monitor`, and `read` for the whole of each keyspace. A cluster that has run a transaction needs level 14.
+	CatchUp(context.Context, *CatchUpRequest) (*CatchUpResponse, error)
 	mustEmbedUnimplementedFeedServer()
 }
 
@@ -128,6 +147,9 @@ func (UnimplementedFeedServer) Import(context.Context, *ImportRequest) (*ImportR
 }
 func (UnimplementedFeedServer) ConfirmBackup(context.Context, *ConfirmBackupRequest) (*ConfirmBackupResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ConfirmBackup not implemented")
+}
+func (UnimplementedFeedServer) CatchUp(context.Context, *CatchUpRequest) (*CatchUpResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CatchUp not implemented")
 }
 func (UnimplementedFeedServer) mustEmbedUnimplementedFeedServer() {}
 func (UnimplementedFeedServer) testEmbeddedByValue()              {}
@@ -197,6 +219,24 @@ func _Feed_ConfirmBackup_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Feed_CatchUp_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CatchUpRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(FeedServer).CatchUp(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Feed_CatchUp_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(FeedServer).CatchUp(ctx, req.(*CatchUpRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Feed_ServiceDesc is the grpc.ServiceDesc for Feed service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -211,6 +251,10 @@ var Feed_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ConfirmBackup",
 			Handler:    _Feed_ConfirmBackup_Handler,
+		},
+		{
+			MethodName: "CatchUp",
+			Handler:    _Feed_CatchUp_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

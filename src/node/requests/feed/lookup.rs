@@ -33,6 +33,15 @@ use crate::version::record::Record;
 /// How many keys are read at once: at first, and when their values have proved small.
 const WIDTH: (usize, usize) = (2, 128);
 
+/// What a lookup does when a transaction holds the key.
+#[derive(Clone, Copy)]
+pub(super) enum Holds {
+    /// It returns the last committed value, like a get.
+    Pass,
+    /// It waits for the decision, as a backup must.
+    Await,
+}
+
 /// The request for one node.
 pub(super) struct Inquiry<Q> {
     pub node: NodeId,
@@ -79,6 +88,7 @@ impl Coordinator {
         self: &Arc<Self>,
         route: &Route,
         wanted: Vec<Wanted>,
+        holds: Holds,
     ) -> (BTreeMap<FeedKey, Found>, Option<Failure>) {
         let deadline = self.clock.mono() + FEED_ANSWER_WITHIN;
         let mut wanted = wanted.into_iter();
@@ -97,7 +107,7 @@ impl Coordinator {
                 let this = self.clone();
                 let route = route.in_partition(one.key.partition);
                 running.spawn(async move {
-                    this.look_up(&route, &one, deadline).await.map(|found| (one.key, found))
+                    this.look_up(&route, &one, holds, deadline).await.map(|found| (one.key, found))
                 });
             }
             match running.join_next().await {
@@ -117,6 +127,7 @@ impl Coordinator {
         self: &Arc<Self>,
         route: &Route,
         wanted: &Wanted,
+        holds: Holds,
         deadline: Mono,
     ) -> Result<Found, Failure> {
         let key = schema::split_suffix(&wanted.key.suffix);
@@ -145,7 +156,7 @@ impl Coordinator {
                         ))
                         .await?;
                     }
-                    Event::Got(self.get_whole(route, &key, deadline).await?)
+                    Event::Got(self.get_whole(route, &key, holds, deadline).await?)
                 }
             };
             machine.checked_step(self.clock.mono(), event, &mut effects);
@@ -180,6 +191,7 @@ impl Coordinator {
         self: &Arc<Self>,
         route: &Route,
         key: &StoredKey,
+        holds: Holds,
         deadline: Mono,
     ) -> Result<Single, Failure> {
         let plan = self.read_plan(
@@ -200,7 +212,12 @@ impl Coordinator {
                 Box::pin(self.remove_late_copies(key.storage_key.clone(), &mut record, deadline)).await?;
             }
             Record::Cas(_) if self.decided(route, &record).is_none() => {
-                let decision = Box::pin(self.consensus.run(route, &key.key, Command::Read, deadline)).await?;
+                let decision = match holds {
+                    Holds::Pass => {
+                        Box::pin(self.consensus.run(route, &key.key, Command::Read, deadline)).await?
+                    }
+                    Holds::Await => Box::pin(self.consensus.read_decided(route, &key.key, deadline)).await?,
+                };
                 let version = |ballot| CasVersion {
                     ballot,
                     is_vote: false,

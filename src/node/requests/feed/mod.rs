@@ -3,6 +3,7 @@
 //! - [`watch`] runs one stream, after [`opening`] has made or checked its cursor.
 //! - [`lookup`] reads the keys of a round, and [`scan`] the pages of the first scan.
 //! - [`own`] has the answers of this node, for its own readers and for those of other nodes.
+//! - [`catch_up`] gives a backup the keys that transactions have changed while it was made.
 //! - [`import`] stores whole records on their owners.
 //!
 //! # The way of a change to a watcher
@@ -15,6 +16,7 @@
 //! A backup (`src/cli/backup`) is a watcher that writes whole records to files. A restore closes a new keyspace, and fills it through
 //! `src/node/requests/feed/import.rs`.
 
+pub mod catch_up;
 pub mod import;
 pub mod lookup;
 pub mod opening;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::lookup::Inquiry;
+use super::lookup::{Holds, Inquiry};
 use crate::feed::cursor::Cursor;
 use crate::feed::entry::{FeedKey, ShortDigest};
 use crate::feed::lookup::{Found, Wanted};
@@ -97,6 +97,7 @@ impl Coordinator {
         route: &Route,
         request: PageRequest,
         cursor: &Cursor,
+        holds: Holds,
     ) -> Result<ScannedPage, Failure> {
         let route = &route.in_partition(request.partition);
         let pages = self.pages(route, request, cursor).await?;
@@ -143,7 +144,7 @@ impl Coordinator {
                 );
             }
         }
-        let (found, failure) = self.look_up_some(route, disputed.values().cloned().collect()).await;
+        let (found, failure) = self.look_up_some(route, disputed.values().cloned().collect(), holds).await;
         let mut page = ScannedPage { records: Vec::with_capacity(copies.len()), covered, more_after };
         let mut last = None;
         for (suffix, mut copies) in copies {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::lookup::Inquiry;
+use super::lookup::{Holds, Inquiry};
 use super::opening::subject_in;
 use super::scan::page_after;
 use crate::api::ScanEntry;
@@ -203,6 +203,10 @@ impl Watch {
         self.node.clock.mono()
     }
 
+    fn holds(&self) -> Holds {
+        if self.request.whole && !self.request.hashed { Holds::Await } else { Holds::Pass }
+    }
+
     fn step(&mut self, event: Event) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.reader.checked_step(self.node.clock.mono(), event, &mut effects);
@@ -276,7 +280,7 @@ impl Watch {
             match effect {
                 Effect::Read(wanted) => {
                     let found;
-                    (found, failure) = self.node.look_up_some(&self.scope.route, wanted).await;
+                    (found, failure) = self.node.look_up_some(&self.scope.route, wanted, self.holds()).await;
                     effects = self.step(Event::Read(found)).into_iter();
                 }
                 Effect::Change(key, found) => {
@@ -312,7 +316,7 @@ impl Watch {
         let Scope { route, only } = &self.scope;
         let request =
             page_after(route, &at, only.as_ref(), if is_busy { BUSY_PAGE_ITEMS } else { SCAN_PAGE_ITEMS });
-        let page = match self.node.scan_whole(route, request, self.reader.cursor()).await {
+        let page = match self.node.scan_whole(route, request, self.reader.cursor(), self.holds()).await {
             Ok(page) => page,
             Err(failure) => {
                 self.page_due = self.now() + POLL;
@@ -356,7 +360,7 @@ impl Watch {
             return Ok(KeyChange::Whole(key, hashed(&record).map_err(|_| damaged())?.into()));
         }
         if self.request.whole {
-            return Ok(KeyChange::Whole(key, codec::without_receipts(record).map_err(|_| damaged())?));
+            return Ok(KeyChange::Whole(key, codec::for_backup(record).map_err(|_| damaged())?));
         }
         if record.is_empty() {
             return Ok(KeyChange::Values(ScanEntry { key, siblings: Values::new(), context: Bytes::new() }));

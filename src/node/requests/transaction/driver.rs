@@ -85,18 +85,26 @@ pub async fn run(
     deadline: Mono,
 ) -> Result<Decided, Failure> {
     let clock = &consensus.acceptor.clock;
+    let mut order = Vec::from_iter(0..parts.len());
+    order.sort_by_cached_key(|at| parts[*at].participant());
+    let keys: Vec<Participant> = order.iter().map(|at| parts[*at].participant()).collect();
+    // A backup must not make a transaction fail, so half of its time is kept for the work.
+    let half = Duration::from_micros(deadline.micros_since(clock.mono()) / 2);
+    consensus
+        .acceptor
+        .backups
+        .await_pause(&keys, deadline.minus(half), &consensus.acceptor.metrics.transactions)
+        .await;
     let began = clock.mono();
     let left = Duration::from_micros(deadline.micros_since(began));
     // The rest of the time is for the commit and the releases.
     let for_holds = left - left / 10;
-    let mut order = Vec::from_iter(0..parts.len());
-    order.sort_by_cached_key(|at| parts[*at].participant());
     let entry = Entry {
         attempt: AttemptId(consensus.maps.env.random()),
         state: State::Open,
         fingerprint: fingerprint(&parts),
         is_named: request_id.is_some(),
-        keys: order.iter().map(|at| parts[*at].participant()).collect(),
+        keys,
         runner: consensus.maps.me,
         began: clock.wall(),
         timeout: for_holds,

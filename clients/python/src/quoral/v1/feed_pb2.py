@@ -15,7 +15,7 @@ _sym_db = _symbol_database.Default()
 from quoral.v1 import kv_pb2 as quoral_dot_v1_dot_kv__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x14quoral/v1/feed.proto\x12\tquoral.v1\x1a\x12quoral/v1/kv.proto\"\x94\x01\n\x0cWatchRequest\x12\x10\n\x08keyspace\x18\x01 \x01(\t\x12\x0b\n\x03key\x18\x02 \x01(\x0c\x12#\n\x05\x62\x65gin\x18\x03 \x01(\x0e\x32\x14.quoral.v1.WatchFrom\x12\x0e\n\x06\x63ursor\x18\x04 \x01(\x0c\x12\r\n\x05whole\x18\x05 \x01(\x08\x12\x11\n\tscan_only\x18\x06 \x01(\x08\x12\x0e\n\x06hashed\x18\x07 \x01(\x08\"j\n\x06\x43hange\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x0c\n\x04sort\x18\x02 \x01(\x0c\x12$\n\x08siblings\x18\x03 \x03(\x0b\x32\x12.quoral.v1.Sibling\x12\x0f\n\x07\x63ontext\x18\x04 \x01(\x0c\x12\x0e\n\x06record\x18\x05 \x01(\x0c\"\x92\x01\n\rWatchResponse\x12\"\n\x07\x63hanges\x18\x01 \x03(\x0b\x32\x11.quoral.v1.Change\x12\x0e\n\x06\x63ursor\x18\x02 \x01(\x0c\x12\x0f\n\x07mark_ms\x18\x03 \x01(\x04\x12\x0f\n\x07scanned\x18\x04 \x01(\x08\x12\x17\n\x0fpartitions_left\x18\x05 \x01(\r\x12\x12\n\nread_at_ms\x18\x06 \x01(\x04\"8\n\x0bWholeRecord\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x0c\n\x04sort\x18\x02 \x01(\x0c\x12\x0e\n\x06record\x18\x03 \x01(\x0c\"]\n\rImportRequest\x12\x10\n\x08keyspace\x18\x01 \x01(\t\x12\'\n\x07records\x18\x02 \x03(\x0b\x32\x16.quoral.v1.WholeRecord\x12\x11\n\trestoring\x18\x03 \x01(\t\"\x10\n\x0eImportResponse\"N\n\x14\x43onfirmBackupRequest\x12\x10\n\x08keyspace\x18\x01 \x01(\t\x12\x13\n\x0bkeyspace_id\x18\x02 \x01(\r\x12\x0f\n\x07mark_ms\x18\x03 \x01(\x04\"\x17\n\x15\x43onfirmBackupResponse\"s\n\x12\x43hangeSitesRequest\x12\x10\n\x08keyspace\x18\x01 \x01(\t\x12\x0c\n\x04link\x18\x02 \x01(\x06\x12!\n\x03\x61\x64\x64\x18\x03 \x01(\x0b\x32\x12.quoral.v1.NewSiteH\x00\x12\x10\n\x06remove\x18\x04 \x01(\x08H\x00\x42\x08\n\x06\x63hange\"<\n\x07NewSite\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08own_name\x18\x02 \x01(\t\x12\x11\n\tendpoints\x18\x03 \x03(\t\"*\n\x13\x43hangeSitesResponse\x12\x13\n\x0bmap_version\x18\x01 \x01(\x04\"t\n\x15ImportFromSiteRequest\x12\x10\n\x08keyspace\x18\x01 \x01(\t\x12\x0c\n\x04link\x18\x02 \x01(\x06\x12\'\n\x07records\x18\x03 \x03(\x0b\x32\x16.quoral.v1.WholeRecord\x12\x12\n\nread_at_ms\x18\x04 \x01(\x04\"Z\n\x12\x43onfirmSiteRequest\x12\x10\n\x08keyspace\x18\x01 \x01(\t\x12\x0c\n\x04link\x18\x02 \x01(\x06\x12\x0f\n\x07sent_ms\x18\x03 \x01(\x04\x12\x13\n\x0breceived_ms\x18\x04 \x01(\x04\"%\n\x13\x43onfirmSiteResponse\x12\x0e\n\x06now_ms\x18\x01 \x01(\x04*5\n\tWatchFrom\x12\x12\n\x0eWATCH_FROM_NOW\x10\x00\x12\x14\n\x10WATCH_FROM_START\x10\x01\x32\xd7\x01\n\x04\x46\x65\x65\x64\x12<\n\x05Watch\x12\x17.quoral.v1.WatchRequest\x1a\x18.quoral.v1.WatchResponse0\x01\x12=\n\x06Import\x12\x18.quoral.v1.ImportRequest\x1a\x19.quoral.v1.ImportResponse\x12R\n\rConfirmBackup\x12\x1f.quoral.v1.ConfirmBackupRequest\x1a .quoral.v1.ConfirmBackupResponse2\xf2\x01\n\x05Sites\x12L\n\x0b\x43hangeSites\x12\x1d.quoral.v1.ChangeSitesRequest\x1a\x1e.quoral.v1.ChangeSitesResponse\x12M\n\x0eImportFromSite\x12 .quoral.v1.ImportFromSiteRequest\x1a\x19.quoral.v1.ImportResponse\x12L\n\x0b\x43onfirmSite\x12\x1d.quoral.v1.ConfirmSiteRequest\x1a\x1e.quoral.v1.ConfirmSiteResponseB!\n\tquoral.v1P\x01Z\x12quoral/v1;quoralv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x14quoral/v1/feed.proto\x12\tquoral.v1\x1a\x12quoral/v1/kv.proto\"\x94\x01\n\x0cWatchRequest\x12\x10\n\x08keyspace\x18\x01 \x01(\t\x12\x0b\n\x03key\x18\x02 \x01(\x0c\x12#\n\x05\x62\x65gin\x18\x03 \x01(\x0e\x32\x14.quoral.v1.WatchFrom\x12\x0e\n\x06\x63ursor\x18\x04 \x01(\x0c\x12\r\n\x05whole\x18\x05 \x01(\x08\x12\x11\n\tscan_only\x18\x06 \x01(\x08\x12\x0e\n\x06hashed\x18\x07 \x01(\x08\"j\n\x06\x43hange\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x0c\n\x04sort\x18\x02 \x01(\x0c\x12$\n\x08siblings\x18\x03 \x03(\x0b\x32\x12.quoral.v1.Sibling\x12\x0f\n\x07\x63ontext\x18\x04 \x01(\x0c\x12\x0e\n\x06record\x18\x05 \x01(\x0c\"\x92\x01\n\rWatchResponse\x12\"\n\x07\x63hanges\x18\x01 \x03(\x0b\x32\x11.quoral.v1.Change\x12\x0e\n\x06\x63ursor\x18\x02 \x01(\x0c\x12\x0f\n\x07mark_ms\x18\x03 \x01(\x04\x12\x0f\n\x07scanned\x18\x04 \x01(\x08\x12\x17\n\x0fpartitions_left\x18\x05 \x01(\r\x12\x12\n\nread_at_ms\x18\x06 \x01(\x04\"8\n\x0bWholeRecord\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x0c\n\x04sort\x18\x02 \x01(\x0c\x12\x0e\n\x06record\x18\x03 \x01(\x0c\"]\n\rImportRequest\x12\x10\n\x08keyspace\x18\x01 \x01(\t\x12\'\n\x07records\x18\x02 \x03(\x0b\x32\x16.quoral.v1.WholeRecord\x12\x11\n\trestoring\x18\x03 \x01(\t\"\x10\n\x0eImportResponse\"N\n\x14\x43onfirmBackupRequest\x12\x10\n\x08keyspace\x18\x01 \x01(\t\x12\x13\n\x0bkeyspace_id\x18\x02 \x01(\r\x12\x0f\n\x07mark_ms\x18\x03 \x01(\x04\"\x17\n\x15\x43onfirmBackupResponse\"<\n\nCatchUpKey\x12\x13\n\x0bkeyspace_id\x18\x01 \x01(\r\x12\x0b\n\x03key\x18\x02 \x01(\x0c\x12\x0c\n\x04sort\x18\x03 \x01(\x0c\"C\n\rCatchUpRecord\x12\"\n\x03key\x18\x01 \x01(\x0b\x32\x15.quoral.v1.CatchUpKey\x12\x0e\n\x06record\x18\x02 \x01(\x0c\"w\n\x0e\x43\x61tchUpRequest\x12\x14\n\x0ckeyspace_ids\x18\x01 \x03(\r\x12\x0e\n\x06\x63ursor\x18\x02 \x01(\x0c\x12#\n\x04read\x18\x03 \x03(\x0b\x32\x15.quoral.v1.CatchUpKey\x12\r\n\x05pause\x18\x04 \x01(\r\x12\x0b\n\x03\x65nd\x18\x05 \x01(\x08\"\x9a\x01\n\x0f\x43\x61tchUpResponse\x12\x0e\n\x06\x63ursor\x18\x01 \x01(\x0c\x12)\n\x07records\x18\x02 \x03(\x0b\x32\x18.quoral.v1.CatchUpRecord\x12$\n\x05noted\x18\x03 \x03(\x0b\x32\x15.quoral.v1.CatchUpKey\x12&\n\x05state\x18\x04 \x01(\x0e\x32\x17.quoral.v1.CatchUpState\"s\n\x12\x43hangeSitesRequest\x12\x10\n\x08keyspace\x18\x01 \x01(\t\x12\x0c\n\x04link\x18\x02 \x01(\x06\x12!\n\x03\x61\x64\x64\x18\x03 \x01(\x0b\x32\x12.quoral.v1.NewSiteH\x00\x12\x10\n\x06remove\x18\x04 \x01(\x08H\x00\x42\x08\n\x06\x63hange\"<\n\x07NewSite\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08own_name\x18\x02 \x01(\t\x12\x11\n\tendpoints\x18\x03 \x03(\t\"*\n\x13\x43hangeSitesResponse\x12\x13\n\x0bmap_version\x18\x01 \x01(\x04\"t\n\x15ImportFromSiteRequest\x12\x10\n\x08keyspace\x18\x01 \x01(\t\x12\x0c\n\x04link\x18\x02 \x01(\x06\x12\'\n\x07records\x18\x03 \x03(\x0b\x32\x16.quoral.v1.WholeRecord\x12\x12\n\nread_at_ms\x18\x04 \x01(\x04\"Z\n\x12\x43onfirmSiteRequest\x12\x10\n\x08keyspace\x18\x01 \x01(\t\x12\x0c\n\x04link\x18\x02 \x01(\x06\x12\x0f\n\x07sent_ms\x18\x03 \x01(\x04\x12\x13\n\x0breceived_ms\x18\x04 \x01(\x04\"%\n\x13\x43onfirmSiteResponse\x12\x0e\n\x06now_ms\x18\x01 \x01(\x04*5\n\tWatchFrom\x12\x12\n\x0eWATCH_FROM_NOW\x10\x00\x12\x14\n\x10WATCH_FROM_START\x10\x01*w\n\x0c\x43\x61tchUpState\x12\x19\n\x15\x43\x41TCH_UP_STATE_BEHIND\x10\x00\x12\x18\n\x14\x43\x41TCH_UP_STATE_QUIET\x10\x01\x12\x17\n\x13\x43\x41TCH_UP_STATE_LOST\x10\x02\x12\x19\n\x15\x43\x41TCH_UP_STATE_UNUSED\x10\x03\x32\x99\x02\n\x04\x46\x65\x65\x64\x12<\n\x05Watch\x12\x17.quoral.v1.WatchRequest\x1a\x18.quoral.v1.WatchResponse0\x01\x12=\n\x06Import\x12\x18.quoral.v1.ImportRequest\x1a\x19.quoral.v1.ImportResponse\x12R\n\rConfirmBackup\x12\x1f.quoral.v1.ConfirmBackupRequest\x1a .quoral.v1.ConfirmBackupResponse\x12@\n\x07\x43\x61tchUp\x12\x19.quoral.v1.CatchUpRequest\x1a\x1a.quoral.v1.CatchUpResponse2\xf2\x01\n\x05Sites\x12L\n\x0b\x43hangeSites\x12\x1d.quoral.v1.ChangeSitesRequest\x1a\x1e.quoral.v1.ChangeSitesResponse\x12M\n\x0eImportFromSite\x12 .quoral.v1.ImportFromSiteRequest\x1a\x19.quoral.v1.ImportResponse\x12L\n\x0b\x43onfirmSite\x12\x1d.quoral.v1.ConfirmSiteRequest\x1a\x1e.quoral.v1.ConfirmSiteResponseB!\n\tquoral.v1P\x01Z\x12quoral/v1;quoralv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -23,8 +23,10 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'quoral.v1.feed_pb2', _globa
 if _descriptor._USE_C_DESCRIPTORS == False:
   _globals['DESCRIPTOR']._options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\tquoral.v1P\001Z\022quoral/v1;quoralv1'
-  _globals['_WATCHFROM']._serialized_start=1211
-  _globals['_WATCHFROM']._serialized_end=1264
+  _globals['_WATCHFROM']._serialized_start=1620
+  _globals['_WATCHFROM']._serialized_end=1673
+  _globals['_CATCHUPSTATE']._serialized_start=1675
+  _globals['_CATCHUPSTATE']._serialized_end=1794
   _globals['_WATCHREQUEST']._serialized_start=56
   _globals['_WATCHREQUEST']._serialized_end=204
   _globals['_CHANGE']._serialized_start=206
@@ -41,20 +43,28 @@ if _descriptor._USE_C_DESCRIPTORS == False:
   _globals['_CONFIRMBACKUPREQUEST']._serialized_end=712
   _globals['_CONFIRMBACKUPRESPONSE']._serialized_start=714
   _globals['_CONFIRMBACKUPRESPONSE']._serialized_end=737
-  _globals['_CHANGESITESREQUEST']._serialized_start=739
-  _globals['_CHANGESITESREQUEST']._serialized_end=854
-  _globals['_NEWSITE']._serialized_start=856
-  _globals['_NEWSITE']._serialized_end=916
-  _globals['_CHANGESITESRESPONSE']._serialized_start=918
-  _globals['_CHANGESITESRESPONSE']._serialized_end=960
-  _globals['_IMPORTFROMSITEREQUEST']._serialized_start=962
-  _globals['_IMPORTFROMSITEREQUEST']._serialized_end=1078
-  _globals['_CONFIRMSITEREQUEST']._serialized_start=1080
-  _globals['_CONFIRMSITEREQUEST']._serialized_end=1170
-  _globals['_CONFIRMSITERESPONSE']._serialized_start=1172
-  _globals['_CONFIRMSITERESPONSE']._serialized_end=1209
-  _globals['_FEED']._serialized_start=1267
-  _globals['_FEED']._serialized_end=1482
-  _globals['_SITES']._serialized_start=1485
-  _globals['_SITES']._serialized_end=1727
+  _globals['_CATCHUPKEY']._serialized_start=739
+  _globals['_CATCHUPKEY']._serialized_end=799
+  _globals['_CATCHUPRECORD']._serialized_start=801
+  _globals['_CATCHUPRECORD']._serialized_end=868
+  _globals['_CATCHUPREQUEST']._serialized_start=870
+  _globals['_CATCHUPREQUEST']._serialized_end=989
+  _globals['_CATCHUPRESPONSE']._serialized_start=992
+  _globals['_CATCHUPRESPONSE']._serialized_end=1146
+  _globals['_CHANGESITESREQUEST']._serialized_start=1148
+  _globals['_CHANGESITESREQUEST']._serialized_end=1263
+  _globals['_NEWSITE']._serialized_start=1265
+  _globals['_NEWSITE']._serialized_end=1325
+  _globals['_CHANGESITESRESPONSE']._serialized_start=1327
+  _globals['_CHANGESITESRESPONSE']._serialized_end=1369
+  _globals['_IMPORTFROMSITEREQUEST']._serialized_start=1371
+  _globals['_IMPORTFROMSITEREQUEST']._serialized_end=1487
+  _globals['_CONFIRMSITEREQUEST']._serialized_start=1489
+  _globals['_CONFIRMSITEREQUEST']._serialized_end=1579
+  _globals['_CONFIRMSITERESPONSE']._serialized_start=1581
+  _globals['_CONFIRMSITERESPONSE']._serialized_end=1618
+  _globals['_FEED']._serialized_start=1797
+  _globals['_FEED']._serialized_end=2078
+  _globals['_SITES']._serialized_start=2081
+  _globals['_SITES']._serialized_end=2323
 # @@protoc_insertion_point(module_scope)

@@ -11,8 +11,19 @@ class WatchFrom(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     WATCH_FROM_NOW: _ClassVar[WatchFrom]
     WATCH_FROM_START: _ClassVar[WatchFrom]
+
+class CatchUpState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    CATCH_UP_STATE_BEHIND: _ClassVar[CatchUpState]
+    CATCH_UP_STATE_QUIET: _ClassVar[CatchUpState]
+    CATCH_UP_STATE_LOST: _ClassVar[CatchUpState]
+    CATCH_UP_STATE_UNUSED: _ClassVar[CatchUpState]
 WATCH_FROM_NOW: WatchFrom
 WATCH_FROM_START: WatchFrom
+CATCH_UP_STATE_BEHIND: CatchUpState
+CATCH_UP_STATE_QUIET: CatchUpState
+CATCH_UP_STATE_LOST: CatchUpState
+CATCH_UP_STATE_UNUSED: CatchUpState
 
 class WatchRequest(_message.Message):
     __slots__ = ("keyspace", "key", "begin", "cursor", "whole", "scan_only", "hashed")
@@ -99,6 +110,50 @@ class ConfirmBackupRequest(_message.Message):
 class ConfirmBackupResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
+
+class CatchUpKey(_message.Message):
+    __slots__ = ("keyspace_id", "key", "sort")
+    KEYSPACE_ID_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    SORT_FIELD_NUMBER: _ClassVar[int]
+    keyspace_id: int
+    key: bytes
+    sort: bytes
+    def __init__(self, keyspace_id: _Optional[int] = ..., key: _Optional[bytes] = ..., sort: _Optional[bytes] = ...) -> None: ...
+
+class CatchUpRecord(_message.Message):
+    __slots__ = ("key", "record")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    RECORD_FIELD_NUMBER: _ClassVar[int]
+    key: CatchUpKey
+    record: bytes
+    def __init__(self, key: _Optional[_Union[CatchUpKey, _Mapping]] = ..., record: _Optional[bytes] = ...) -> None: ...
+
+class CatchUpRequest(_message.Message):
+    __slots__ = ("keyspace_ids", "cursor", "read", "pause", "end")
+    KEYSPACE_IDS_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
+    READ_FIELD_NUMBER: _ClassVar[int]
+    PAUSE_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    keyspace_ids: _containers.RepeatedScalarFieldContainer[int]
+    cursor: bytes
+    read: _containers.RepeatedCompositeFieldContainer[CatchUpKey]
+    pause: int
+    end: bool
+    def __init__(self, keyspace_ids: _Optional[_Iterable[int]] = ..., cursor: _Optional[bytes] = ..., read: _Optional[_Iterable[_Union[CatchUpKey, _Mapping]]] = ..., pause: _Optional[int] = ..., end: bool = ...) -> None: ...
+
+class CatchUpResponse(_message.Message):
+    __slots__ = ("cursor", "records", "noted", "state")
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    NOTED_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    cursor: bytes
+    records: _containers.RepeatedCompositeFieldContainer[CatchUpRecord]
+    noted: _containers.RepeatedCompositeFieldContainer[CatchUpKey]
+    state: CatchUpState
+    def __init__(self, cursor: _Optional[bytes] = ..., records: _Optional[_Iterable[_Union[CatchUpRecord, _Mapping]]] = ..., noted: _Optional[_Iterable[_Union[CatchUpKey, _Mapping]]] = ..., state: _Optional[_Union[CatchUpState, str]] = ...) -> None: ...
 
 class ChangeSitesRequest(_message.Message):
     __slots__ = ("keyspace", "link", "add", "remove")

@@ -30,6 +30,11 @@ class FeedStub(object):
                 request_serializer=quoral_dot_v1_dot_feed__pb2.ConfirmBackupRequest.SerializeToString,
                 response_deserializer=quoral_dot_v1_dot_feed__pb2.ConfirmBackupResponse.FromString,
                 )
+        self.CatchUp = channel.unary_unary(
+                '/quoral.v1.Feed/CatchUp',
+                request_serializer=quoral_dot_v1_dot_feed__pb2.CatchUpRequest.SerializeToString,
+                response_deserializer=quoral_dot_v1_dot_feed__pb2.CatchUpResponse.FromString,
+                )
 
 
 class FeedServicer(object):
@@ -64,6 +69,15 @@ class FeedServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def CatchUp(self, request, context):
+        """Lets a backup get whole transactions. The first call makes the nodes note the keys of each transaction. Each later one
+        reads some keys, and then returns those that were noted since the call before. It can be repeated. It needs the rights
+        `monitor`, and `read` for the whole of each keyspace. A cluster that has run a transaction needs level 14.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_FeedServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -81,6 +95,11 @@ def add_FeedServicer_to_server(servicer, server):
                     servicer.ConfirmBackup,
                     request_deserializer=quoral_dot_v1_dot_feed__pb2.ConfirmBackupRequest.FromString,
                     response_serializer=quoral_dot_v1_dot_feed__pb2.ConfirmBackupResponse.SerializeToString,
+            ),
+            'CatchUp': grpc.unary_unary_rpc_method_handler(
+                    servicer.CatchUp,
+                    request_deserializer=quoral_dot_v1_dot_feed__pb2.CatchUpRequest.FromString,
+                    response_serializer=quoral_dot_v1_dot_feed__pb2.CatchUpResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -141,6 +160,23 @@ class Feed(object):
         return grpc.experimental.unary_unary(request, target, '/quoral.v1.Feed/ConfirmBackup',
             quoral_dot_v1_dot_feed__pb2.ConfirmBackupRequest.SerializeToString,
             quoral_dot_v1_dot_feed__pb2.ConfirmBackupResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def CatchUp(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/quoral.v1.Feed/CatchUp',
+            quoral_dot_v1_dot_feed__pb2.CatchUpRequest.SerializeToString,
+            quoral_dot_v1_dot_feed__pb2.CatchUpResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
 
