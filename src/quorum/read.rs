@@ -30,6 +30,8 @@
 //! 13. A replica may receive a newer version between its answer and the write-back. Then it reports this, and the read asks
 //!     it again, because the read must not return a version that too few have stored. Its write may still get a greater
 //!     stamp (`put/offers.rs`), and clients would see the write twice.
+//! 14. If too many write-backs fail, as on full disks, but `r` of the replicas that refused them agree, their answer is the result.
+//!     They are a quorum by themselves, and a read that had asked only them would have returned the same.
 //!
 //! If a replica has a newer map, the driver begins the read again with a new machine and the home replicas of that
 //! map. Answers under the older map no longer count.
@@ -245,9 +247,12 @@ impl<A: Readable> Read<A> {
     }
 
     fn fail(&mut self, cause: Cause, effects: &mut Vec<Effect<A>>) {
+        self.finish(Err(self.failure(cause)), effects);
+    }
+
+    fn finish(&mut self, result: Result<Done<A>, Failure>, effects: &mut Vec<Effect<A>>) {
         assert!(!self.finished, "a read ends only once");
-        let failure = self.failure(cause);
-        self.reply(Err(failure), effects);
+        self.reply(result, effects);
         self.finished = true;
         effects.push(Effect::Finished);
     }
@@ -436,9 +441,29 @@ impl<A: Readable> Read<A> {
         while let Some(widening) = self.widen_for_holders() {
             match widening {
                 Widening::Ask(next) => self.ask(next, effects),
-                Widening::Fail(cause) => return self.fail(cause, effects),
+                Widening::Fail(cause) => {
+                    let result = self.result_of_refusers().ok_or_else(|| self.failure(cause));
+                    return self.finish(result, effects);
+                }
             }
         }
+    }
+
+    /// The result by rule 14, if there is one.
+    fn result_of_refusers(&self) -> Option<Done<A>> {
+        let refusers = || self.answers.iter().filter(|(node, _)| self.repair_failed.contains(*node));
+        let answers: Vec<&A> = refusers().map(|(_, answer)| answer).collect();
+        if answers.is_empty() {
+            return None;
+        }
+        let answer = A::merge(&answers)?;
+        let holders: Nodes =
+            refusers().filter(|(_, own)| answer.missing(own).is_none()).map(|(node, _)| *node).collect();
+        let is_quorum = self.lists().all(|list| self.count(list, &holders) >= list.r);
+        let is_new_enough = self.plan.floor.as_ref().is_none_or(|floor| answer.reaches(floor));
+        let count = u32::try_from(holders.len()).unwrap_or(u32::MAX);
+        let done = Done { answer, replies: count, holders: count, sloppy: false, repaired: self.differed };
+        (is_quorum && is_new_enough).then_some(done)
     }
 }
 

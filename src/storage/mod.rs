@@ -215,7 +215,7 @@ pub trait Storage: Send + Sync {
     /// Checks whether the disk has room for a client's value of `bytes` bytes. Returns [`StorageError::Full`]
     /// if the value would leave less free space than deletes and the node's own state may need.
     ///
-    /// Call this before the value of a client is written, and in no other case. All other data is written
+    /// Call this before the value of a client or a copy of it is written. All other data is written
     /// without this check: [`Storage::write`] may use the last free bytes, and fails when there are none.
     fn check_room(&self, bytes: u64) -> Result<(), StorageError> {
         let _ = bytes;

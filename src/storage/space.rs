@@ -8,10 +8,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use super::StorageError;
 use crate::types::disk::DiskSpace;
 
-/// How many bytes of the disk are reserved. On a small disk, the reserve is only `1 / RESERVE_PART` of the disk.
-const RESERVE_BYTES: u64 = 32 << 20;
-const RESERVE_PART: u64 = 16;
-
 /// With this many free bytes, a disk is far from full.
 pub(super) const AMPLE_BYTES: u64 = 1 << 30;
 /// How many checks may be left out after one that has found ample room.
@@ -58,7 +54,7 @@ impl Room {
 
     /// How many bytes the values of clients must leave free.
     pub fn reserve(&self) -> u64 {
-        RESERVE_BYTES.min(self.disk.size / RESERVE_PART)
+        self.disk.reserve()
     }
 
     /// Whether the disk has room for `bytes` more bytes without using the reserve.

@@ -1,6 +1,6 @@
 //! How much space a disk has, and when a node should put no more data on it.
 
-use super::limits::DISK_PERCENT_MAX;
+use super::limits::{DISK_PERCENT_MAX, DISK_RESERVE_BYTES, DISK_RESERVE_PART};
 
 /// The space on a disk, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,6 +16,11 @@ impl DiskSpace {
     pub fn used_percent(self) -> u64 {
         let used = u128::from(self.size.saturating_sub(self.free)) * 100;
         u64::try_from(used.div_ceil(u128::from(self.size.max(1)))).unwrap_or(u64::MAX)
+    }
+
+    /// How many bytes the values of clients must leave free.
+    pub fn reserve(self) -> u64 {
+        DISK_RESERVE_BYTES.min(self.size / DISK_RESERVE_PART)
     }
 
     /// The same disk with `bytes` more bytes on it.

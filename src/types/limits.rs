@@ -91,6 +91,12 @@ pub const DECREE_BACKOFF: Duration = Duration::from_millis(10);
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 /// The longest deadline of a request. A longer deadline is reduced to this.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+/// `status` reports a failed request only if it had at least this much time. A healthy cluster can miss a shorter deadline.
+pub const FAIR_TIMEOUT: Duration = Duration::from_secs(1);
+/// `status` reports failed requests until none has failed for this long. That outlasts the pauses of clients that try again.
+pub const FAILURES_FADE: Duration = Duration::from_secs(10);
+/// `status` exits with 5 once requests have kept failing for this long. Those that a stopping node takes with it end sooner.
+pub const FAILURES_LAST: Duration = TIMEOUT_DEFAULT;
 /// When a replica has not answered a read for this long, the coordinator asks one more replica (this is
 /// called a *hedge*).
 pub const HEDGE_AFTER: Duration = Duration::from_millis(100);
@@ -330,6 +336,14 @@ pub const HINT_DISK_PERCENT_DEFAULT: u64 = 10;
 /// A node copies no partitions to itself while more than this of its disk is used, in percent. The engine needs room to
 /// compact its files, and the next change needs time. `src/types/disk.rs` has the exact rule.
 pub const DISK_PERCENT_MAX: u64 = 85;
+/// The values of clients leave this much of a disk free, so that a full node can still delete, compact and serve reads.
+pub const DISK_RESERVE_BYTES: u64 = 32 << 20;
+/// On a small disk, the reserve is only one of this many parts of the disk.
+pub const DISK_RESERVE_PART: u64 = 16;
+/// What reads write back to a full disk may take one of this many parts of its reserve. Deletes and compaction need the rest.
+pub const RESERVE_PART_FOR_READS: u64 = 2;
+/// The same for the records of transactions. They have their own part, so that they can't use up that of reads.
+pub const RESERVE_PART_FOR_LEDGER: u64 = 8;
 /// The greatest value that can be configured for the limits on stored bytes of hints (for one node and for
 /// all nodes).
 pub const HINT_BYTES_MAX: u64 = 1 << 40;

@@ -26,6 +26,7 @@ mod draw;
 mod dynamodb;
 mod feed;
 mod founding;
+mod full_disks;
 mod hints;
 mod history;
 mod index;

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::Consensus;
+use super::acceptor::Acceptor;
 use super::queues::{Added, Claim, KeyOrder, News, Queued, Report, Waiter};
 use crate::lua;
 use crate::machine::Machine as _;
@@ -22,6 +23,7 @@ use crate::node::host::request_loop::{Address, Driver, NEVER, Wake};
 use crate::node::host::tasks::spawn_boxed;
 use crate::node::host::trace::Trace;
 use crate::node::peers::refusals::Refusals;
+use crate::node::store::disks::full_disks;
 use crate::quorum::cas::messages::{CommandId, Decision, Effect, Event, Plan, Poll, Response};
 use crate::quorum::cas::proposer::Proposer;
 use crate::quorum::tally::Tally;
@@ -54,12 +56,12 @@ impl Consensus {
         command: Command,
         deadline: Mono,
     ) -> Result<Decision, Failure> {
-        // A full disk must not prevent the abort of a transaction. Its replicas still refuse a record that grows.
+        // The records of transactions may use the reserve of a full disk.
         if let Some(write) = command.write()
             && !route.keyspace.is_internal()
             && let Some(bytes) = write.mutation.room()
         {
-            self.acceptor.committer.check_room(bytes).map_err(Failure::early)?;
+            self.check_disks(route, bytes).map_err(Failure::early)?;
         }
         let (reply, answer) = oneshot::channel();
         let waiter = Waiter { reply, trace: Trace::current() };
@@ -75,6 +77,16 @@ impl Consensus {
             Added::Nothing => {}
         }
         answer.await.unwrap_or_else(|_| Err(Failure::early(Cause::NotServing("stopping".into())).in_doubt()))
+    }
+
+    /// Refuses a value if this node or too many others have no room for it.
+    fn check_disks(&self, route: &Route, bytes: usize) -> Result<(), Cause> {
+        let Acceptor { committer, clock, .. } = &*self.acceptor;
+        committer.check_room(bytes)?;
+        let reachable = route.homes.iter().copied().filter(|node| self.is_reachable(*node));
+        let full =
+            committer.disks().in_the_way(reachable, route.replicas.owners.quorum.usual().w, || clock.mono());
+        full.map_or(Ok(()), |full| Err(full_disks(&route.map, &full)))
     }
 }
 
@@ -120,6 +132,8 @@ pub struct RunningKey {
     waiters: BTreeMap<CommandId, Waiter>,
     commands: u64,
     report: PollReport,
+    /// The replicas that have had no room for a version of the present commands.
+    full: Nodes,
     missed: Option<Arc<Missed>>,
 }
 
@@ -142,6 +156,7 @@ impl Driver for RunningKey {
             waiters: BTreeMap::new(),
             commands: 0,
             report: PollReport::default(),
+            full: Nodes::new(),
             missed: None,
         }
     }
@@ -223,6 +238,7 @@ impl RunningKey {
 
     fn event_of(&mut self, report: Report) -> Event {
         let acceptor = &self.consensus.acceptor;
+        let is_full = matches!(report, Report::Full(..));
         let (poll, node, response, refusal) = match report {
             Report::Heard(poll, node, response @ Response::Outbid(_)) => {
                 acceptor.metrics.cas_outbid.inc();
@@ -230,6 +246,12 @@ impl RunningKey {
             }
             Report::Heard(poll, node, response) => (poll, node, Some(response), None),
             Report::Failed(poll, node, why) => (poll, node, None, why),
+            Report::Full(poll, node) => {
+                if poll == self.report.poll && !self.full.contains(&node) {
+                    self.full.push(node);
+                }
+                (poll, node, None, None)
+            }
             Report::Moved(poll, node) => {
                 let consensus = self.consensus.clone();
                 spawn_boxed(async move { consensus.catch_up(node, TIMEOUT_DEFAULT).await });
@@ -251,7 +273,7 @@ impl RunningKey {
             Some(why) => self.report.refusals.push((node, why)),
             None => self.report.agreed.extend(response.is_some().then_some(node)),
         }
-        Event::Heard(poll, node, response)
+        if is_full { Event::Full(poll, node) } else { Event::Heard(poll, node, response) }
     }
 
     fn plan(&mut self) -> Plan {
@@ -264,6 +286,9 @@ impl RunningKey {
             self.route = newer;
         }
         self.report = PollReport::default();
+        if !self.machine.is_retreating() {
+            self.full.clear();
+        }
         let owners = &self.route.replicas.owners;
         let mut voters = Tally::new(owners.nodes.clone(), owners.quorum.usual().w);
         if let Some(second) = &self.route.replicas.second {
@@ -363,16 +388,22 @@ impl RunningKey {
                 send(match answer {
                     Ok(response) => note(response),
                     Err(Cause::OwnersChanged(_)) => Report::Moved(poll, node),
+                    Err(Cause::DiskFull(_)) => Report::Full(poll, node),
                     Err(cause) => Report::Failed(poll, node, Some(Failure::early(cause).problem())),
                 });
             };
             return acceptor.answer(self.route.tree(), self.key.storage_key.to_vec(), motion, Box::new(done));
         }
+        let acceptor = acceptor.clone();
         let heard = move |heard: Heard<Response>| {
             send(match heard.answer {
                 Ok(response) => note(response),
                 Err(NoAnswer::Refused(refusal)) if refusal.reason == Reason::OwnersChanged => {
                     Report::Moved(poll, node)
+                }
+                Err(NoAnswer::Refused(refusal)) if refusal.reason == Reason::DiskFull => {
+                    acceptor.committer.disks().refused_by(node, acceptor.clock.mono());
+                    Report::Full(poll, node)
                 }
                 Err(NoAnswer::Refused(refusal)) => Report::Failed(poll, node, Some(refusal.message)),
                 Err(NoAnswer::Lost | NoAnswer::Nonsense) => Report::Failed(poll, node, None),
@@ -390,6 +421,8 @@ impl RunningKey {
         let mut failure = self.consensus.no_majority(&self.route, applied);
         if !self.route.homes.contains(&self.consensus.me) {
             failure.cause = Cause::OwnersChanged("this node is no home replica any more".into());
+        } else if !self.full.is_empty() {
+            failure.cause = full_disks(&self.route.map, &self.full);
         }
         // While there are two lists of owners, a majority of one of them is not enough.
         failure.received = u32::try_from(agreed.len()).unwrap_or(0).min(failure.required - 1);

@@ -79,6 +79,8 @@ pub enum Report {
     Heard(Poll, NodeId, Response),
     /// With the reason, if the replica gave one.
     Failed(Poll, NodeId, Option<String>),
+    /// The replica has no room for the version.
+    Full(Poll, NodeId),
     /// The replica has a cluster map with a later epoch.
     Moved(Poll, NodeId),
 }

@@ -187,6 +187,7 @@ impl Node {
         let consensus = Consensus::load(&maps, &links, &hints, clock.clone(), &metrics)?;
         let core = Core {
             consensus,
+            disks: committer.disks().clone(),
             me,
             env,
             clock,
@@ -197,7 +198,6 @@ impl Node {
             maps,
             hints,
             admission,
-            disks: Arc::default(),
             message_age,
         };
         Node::build(core, config, ports, tasks, serving, serving_seen).await

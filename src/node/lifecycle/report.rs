@@ -6,7 +6,10 @@ use std::time::Duration;
 use crate::api::feed::SiteStatus;
 use crate::gossip::digest::NodeReport;
 use crate::node::host::env::{Clock as _, ClusterClock};
+use crate::node::requests::Coordinator;
 use crate::node::service::clients::NodeService;
+use crate::rpc::link::Heard;
+use crate::rpc::messages::disk::{AskDisk, DiskReport};
 use crate::telemetry::keyspaces::SiteLag;
 use crate::telemetry::metrics::Metrics;
 use crate::types::time::{WallMs, WallRange};
@@ -43,6 +46,21 @@ fn site_lag(SiteStatus { keyspace, site, marks, .. }: SiteStatus, now: WallMs) -
     SiteLag { keyspace, outgoing: age(marks.sent), incoming: age(marks.received), site: site.name }
 }
 
+/// Asks the nodes that have refused a value whether they are still full. A put that found this out could stay on a minority.
+fn ask_full_disks(coordinator: &Coordinator) {
+    let now = coordinator.clock.mono();
+    for node in coordinator.disks.refusing(now) {
+        let disks = coordinator.disks.clone();
+        let note = move |heard: Heard<DiskReport>| match heard.answer {
+            Ok(report) if report.is_full => disks.refused_by(node, now),
+            Ok(_) => disks.has_room(node),
+            Err(_) => {}
+        };
+        // A node that can't be asked is soon forgotten.
+        let _ = coordinator.links.ask_then(node, AskDisk, Some(now + REPORT_PERIOD), note);
+    }
+}
+
 /// Reports for as long as the node runs.
 pub async fn run(service: Arc<NodeService>, clock: Arc<ClusterClock>, metrics: Arc<Metrics>) {
     let coordinator = &service.coordinator;
@@ -51,6 +69,7 @@ pub async fn run(service: Arc<NodeService>, clock: Arc<ClusterClock>, metrics: A
     loop {
         let map = maps.borrow_and_update().clone();
         let disk_bytes = coordinator.disks.check(coordinator.committer.storage(), &metrics);
+        ask_full_disks(coordinator);
         let load = coordinator.admission.requests();
         metrics.map_version.set(map.version.0);
         metrics.members.set(map.layout.members.len() as u64);

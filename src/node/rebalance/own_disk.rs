@@ -88,6 +88,7 @@ impl OwnDisk {
         DiskReport {
             space: self.committer.storage().disk_space(),
             waits_for_room: self.waits_for_room.load(Ordering::Relaxed),
+            is_full: self.committer.check_room(0).is_err(),
             speed: speed.or(self.limit.map(|limit| limit.min(TRANSFER_SPEED))),
             newcomers: self.newcomers.lock().clone(),
         }

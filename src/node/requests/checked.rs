@@ -7,11 +7,11 @@ use super::context::{client_context, context_of_write};
 use super::put_news::{PreparedPut, PutDone, PutEnd, PutTerms};
 use super::session::{RequestSession, Wrote};
 use crate::api::{WriteDone, WriteRequest};
+use crate::node::store::disks::full_disks;
 use crate::quorum::put;
 use crate::replica::mint::Mint;
 use crate::replica::refill::{self, Fresh};
 use crate::replica::requests::{Fingerprint, WriteOutcome};
-use crate::ring::layout::ClusterMap;
 use crate::ring::route::Route;
 use crate::ring::transition::replicas::OwnerList;
 use crate::rpc::messages::owners::BasedOn;
@@ -232,21 +232,14 @@ impl Coordinator {
     /// Refuses a value if too few home replicas have room for it on their disks. Then nothing is stored.
     fn check_disks(&self, route: &Route, plan: &put::plan::Plan, payload: &Payload) -> Result<(), Failure> {
         let Payload::Value(value) = payload else { return Ok(()) };
-        let full = |nodes: &[NodeId]| Err(Failure::early(Cause::DiskFull(names(&route.map, nodes))));
+        let full = |nodes: &[NodeId]| Err(Failure::early(full_disks(&route.map, nodes)));
         if self.committer.storage().check_room(value.len() as u64) == Err(StorageError::Full) {
             return full(&[self.me]);
         }
-        if self.disks.have_never_refused() {
-            return Ok(());
-        }
-        let now = self.clock.mono();
         let reachable = plan.homes.iter().filter(|(_, is_reachable)| *is_reachable).map(|(node, _)| *node);
-        let (refusing, taking): (Nodes, Nodes) =
-            reachable.partition(|node| self.disks.has_refused(*node, now));
-        let w = usize::from(plan.w);
-        match plan.fallbacks.is_empty() && taking.len() < w && taking.len() + refusing.len() >= w {
-            true => full(&refusing),
-            false => Ok(()),
+        match self.disks.in_the_way(reachable, plan.w, || self.clock.mono()) {
+            Some(refusing) if plan.fallbacks.is_empty() => full(&refusing),
+            Some(_) | None => Ok(()),
         }
     }
 
@@ -258,13 +251,6 @@ impl Coordinator {
         if failure.own_cause() != Some(&Cause::TooFewAcks) || full.is_empty() {
             return failure;
         }
-        Failure { cause: Cause::DiskFull(names(&route.map, &full)), ..failure }
+        Failure { cause: full_disks(&route.map, &full), ..failure }
     }
-}
-
-/// The names of nodes, for an error message.
-fn names(map: &ClusterMap, nodes: &[NodeId]) -> String {
-    let name =
-        |node: &NodeId| map.member(*node).map_or_else(|| node.to_string(), |member| member.name.clone());
-    nodes.iter().map(name).collect::<Vec<_>>().join(", ")
 }

@@ -155,7 +155,7 @@ impl Replica {
         // This node's clock must stay ahead of all stamps that it has seen. The writer takes care of
         // that when it stores the record. But a fallback stores only a hint.
         self.links.observe_clock(record.stamp());
-        // A repair is part of a read, which waits for it, so it is stored even if the disk is nearly full.
+        // A repair is part of a read, which waits for it, so it may use the reserve of a full disk.
         // All other records can be sent again when there is room.
         if matches!(store.reason, StoreReason::Read | StoreReason::Repair | StoreReason::Witnessed) {
             return self.store_with_room(from, key, store, record, reply);

@@ -5,6 +5,7 @@ use super::attempt;
 use super::disks::{CHECKED_TWICE_BYTES, has_room_for};
 use super::job::{Incoming, Origin};
 use super::offers::OVERRULED;
+use super::reserve::Share;
 use super::unsynced::fingerprint;
 use super::writer::{Writer, load_cause, storage_cause};
 use crate::canary::{self, Canary};
@@ -65,6 +66,14 @@ impl Writer {
         }
         let ApplyResult { mut outcome, change, damage, had_late_copy, newer } =
             applied.map_err(|error| load_cause(&error))?;
+        // Only the copies of reads come here without a check for room.
+        if matches!(origin, Origin::Read | Origin::Copy)
+            && change.is_some()
+            && damage.is_none()
+            && !has_room_for(&*self.storage, storage_key, record.has_value(), bytes.len())
+        {
+            self.use_reserve(Share::Reads, bytes.len())?;
+        }
         match (*origin, &outcome, newer) {
             // It came from a read earlier, and was replaced since. So this replica has stored it.
             (Origin::Write, ApplyOutcome::Superseded(_), _)

@@ -2,7 +2,10 @@
 //!
 //! A node with a full disk keeps running. It answers reads, and accepts deletes and everything else that
 //! frees space. It accepts no values, whether they come from clients, as copies, as hints or as repairs. The
-//! only exception is a copy that a read needs, because the read would fail without it (`src/quorum/read.rs`).
+//! exceptions are a copy that a read needs and the record of a transaction, which `reserve.rs` bounds.
+//!
+//! A write that full replicas refuse may stay on the others, where reads meet it. So a coordinator that has been refused once
+//! sends no further value that can't find its quorum, until the full replicas say that they have room.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,14 +13,16 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::reserve::Reserve;
+use crate::ring::layout::ClusterMap;
 use crate::storage::{Storage, StorageError};
 use crate::telemetry::metrics::Metrics;
-use crate::types::ids::NodeId;
+use crate::types::error::Cause;
+use crate::types::ids::{NodeId, Nodes};
 use crate::types::time::Mono;
 
-/// After a replica has refused a value, it gets no more values for this long, unless nothing else is
-/// possible.
-const REFUSED_FOR: Duration = Duration::from_secs(1);
+/// A replica counts as full for this long after it has last said so. It is asked again each second.
+const REFUSED_FOR: Duration = Duration::from_secs(3);
 /// This much more space must be free before the own disk counts as not full again. Otherwise small changes
 /// would be logged again and again.
 const ROOM_AGAIN: u64 = 4 << 20;
@@ -35,6 +40,7 @@ pub struct Disks {
     is_full: AtomicBool,
     /// When each other node has last refused a value.
     refused: Mutex<BTreeMap<NodeId, Mono>>,
+    pub(super) reserve: Reserve,
 }
 
 impl Disks {
@@ -44,6 +50,9 @@ impl Disks {
         let was_full = self.is_full();
         let is_full = storage.check_room(if was_full { ROOM_AGAIN } else { 0 }) == Err(StorageError::Full);
         self.is_full.store(is_full, Ordering::Relaxed);
+        if !is_full {
+            self.reserve.renew();
+        }
         metrics.disk_full.set(i64::from(is_full));
         match (was_full, is_full) {
             (false, true) => tracing::error!(
@@ -73,9 +82,32 @@ impl Disks {
         self.refused.lock().insert(node, now);
     }
 
-    /// Whether no other node has refused a value since this one was started.
-    pub fn have_never_refused(&self) -> bool {
-        self.refused.lock().is_empty()
+    /// Notes that another node has room again.
+    pub fn has_room(&self, node: NodeId) {
+        self.refused.lock().remove(&node);
+    }
+
+    /// The other nodes that count as full. Those that have been silent about it for too long are forgotten.
+    pub fn refusing(&self, now: Mono) -> Nodes {
+        let mut refused = self.refused.lock();
+        refused.retain(|_, at| now < *at + REFUSED_FOR);
+        refused.keys().copied().collect()
+    }
+
+    /// The full ones among the `reachable` replicas, if it is only because of them that fewer than `w` can take a value.
+    pub fn in_the_way(
+        &self,
+        reachable: impl Iterator<Item = NodeId>,
+        w: u8,
+        now: impl FnOnce() -> Mono,
+    ) -> Option<Nodes> {
+        if self.refused.lock().is_empty() {
+            return None;
+        }
+        let now = now();
+        let (full, taking): (Nodes, Nodes) = reachable.partition(|node| self.has_refused(*node, now));
+        let w = usize::from(w);
+        (taking.len() < w && taking.len() + full.len() >= w).then_some(full)
     }
 
     /// Whether another node has refused a value in the last seconds.
@@ -83,6 +115,13 @@ impl Disks {
         let refused = self.refused.lock();
         refused.get(&node).is_some_and(|at| now < *at + REFUSED_FOR)
     }
+}
+
+/// Says that the disks of these nodes are full.
+pub fn full_disks(map: &ClusterMap, nodes: &[NodeId]) -> Cause {
+    let name =
+        |node: &NodeId| map.member(*node).map_or_else(|| node.to_string(), |member| member.name.clone());
+    Cause::DiskFull(nodes.iter().map(name).collect::<Vec<_>>().join(", "))
 }
 
 /// Whether the own disk has room for a record from another node. There is always room for a record without a

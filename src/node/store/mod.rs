@@ -27,7 +27,7 @@
 //! - [`drops`] removes whole trees.
 //! - [`trees`] stores and rebuilds the Merkle trees.
 //! - [`blind`] corrects the Merkle trees after writes that have read nothing.
-//! - [`disks`] knows which disks are full.
+//! - [`disks`] knows which disks are full, and `reserve` bounds what is stored on a full one.
 //! - [`flusher`] moves writes from the commit log to the storage engine.
 //! - [`compactor`] frees the disk space of deleted data.
 //! - [`interval`] syncs every 200 ms if writes are acknowledged before they are synced.
@@ -66,6 +66,7 @@ mod queues;
 mod readers;
 pub mod reads;
 pub mod requests;
+mod reserve;
 #[cfg(test)]
 pub mod samples;
 pub mod shard;
@@ -159,6 +160,11 @@ impl Committer {
     /// The state that writes share with readers.
     pub(super) fn writer(&self) -> &Writer {
         &self.writer
+    }
+
+    /// Which disks are full.
+    pub fn disks(&self) -> &Arc<disks::Disks> {
+        &self.writer.disks
     }
 
     /// Hands over a job. If the queues are full, the job is refused at once.

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 
 use super::Committer;
 use super::job::{Job, Vote};
+use super::reserve::Share;
 use super::writer::{Writer, load_cause};
 use crate::quorum::cas::messages::Response;
 use crate::replica::mint::put_number;
@@ -15,7 +16,7 @@ use crate::replica::stored::{self, LoadError};
 use crate::storage::{Batch, StorageError, schema};
 use crate::types::error::Cause;
 use crate::types::policy::Durability;
-use crate::version::cas::version::BallotNumber;
+use crate::version::cas::version::{BallotNumber, CasVersion};
 use crate::version::record::{Change, Record};
 
 impl Committer {
@@ -78,8 +79,8 @@ impl Writer {
         })?;
         let old = old.map(|old| old.record);
         let grows = version.register.bytes() > old.as_ref().map_or(0, Record::payload_bytes);
-        if grows {
-            self.check_room(bytes.len())?;
+        if grows && let Err(full) = self.check_room(bytes.len()) {
+            self.use_reserve(self.share_for(storage_key, version).ok_or(full)?, bytes.len())?;
         }
         let stored =
             old.as_ref().map(Record::cas).transpose().map_err(|bad| Cause::Storage(bad.to_string()))?;
@@ -98,6 +99,20 @@ impl Writer {
         self.force_sync(storage_key);
         let written = self.write_record(storage_key, &mut batch, Some(change));
         promises.lock().end_accept(written.is_ok().then_some(version.ballot));
-        written.map(|()| Response::Accepted)
+        match written {
+            Ok(()) => Ok(Response::Accepted),
+            // Not even the reserve is left. The coordinator must learn that, because it may find a way without a write.
+            Err(Cause::Storage(_)) if self.check_room(0).is_err() => Err(self.disk_full()),
+            Err(cause) => Err(cause),
+        }
+    }
+
+    /// The share of the reserve that a version may use. The new value of a client has none.
+    fn share_for(&self, storage_key: &[u8], version: &CasVersion) -> Option<Share> {
+        if !version.receipts.has_new_effect() {
+            return Some(Share::Reads);
+        }
+        let (_, keyspace) = schema::split_range(storage_key)?;
+        self.map.borrow().keyspace_by_id(keyspace)?.is_internal().then_some(Share::Ledger)
     }
 }

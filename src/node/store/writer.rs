@@ -27,6 +27,8 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 
 use super::attempt;
+use super::disks::{Disks, full_disks};
+use super::reserve::Share;
 use super::unsynced::Unsynced;
 use crate::antientropy::debts::Debt;
 use crate::antientropy::forest::Forest;
@@ -107,6 +109,7 @@ pub struct Writer {
     /// The versions that have lately arrived as copies.
     pub(super) copied: Mutex<Copied>,
     pub(super) offers: Mutex<OpenOffers>,
+    pub(super) disks: Arc<Disks>,
     pub(super) refill: Arc<Refill>,
     pub(super) unsynced: Mutex<Unsynced>,
     /// The groups up to this number are synced.
@@ -187,6 +190,7 @@ impl Writer {
             storage,
             order: Mutex::default(),
             offers: Mutex::new(offers),
+            disks: Arc::default(),
             refill,
             ceilings: Mutex::new(StampCeilings::new(minter.clock().bound())),
             minter: Mutex::new(minter),
@@ -298,9 +302,13 @@ impl Writer {
     /// Why a value is refused when this node has no room for it.
     pub(super) fn disk_full(&self) -> Cause {
         let me = self.minter.lock().node();
-        Cause::DiskFull(
-            self.map.borrow().member(me).map_or_else(|| me.to_string(), |member| member.name.clone()),
-        )
+        full_disks(&self.map.borrow(), &[me])
+    }
+
+    /// Takes room in the reserve for a record that does not fit on the disk otherwise.
+    pub(super) fn use_reserve(&self, share: Share, bytes: usize) -> Result<(), Cause> {
+        let has_room = self.disks.reserve.take(share, bytes, self.storage.disk_space());
+        if has_room { Ok(()) } else { Err(self.disk_full()) }
     }
 
     /// Writes a batch, with the entries that indexes need for it. Its keys count as unsynced before readers can see them.

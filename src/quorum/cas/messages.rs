@@ -68,6 +68,8 @@ pub enum Event {
     Begin(Plan),
     /// `None` if the replica has refused, or its link is broken.
     Heard(Poll, NodeId, Option<Response>),
+    /// The replica has not voted, because its disk has no room for the version.
+    Full(Poll, NodeId),
     /// The time of the machine's alarm has come.
     Alarm,
 }
@@ -90,6 +92,6 @@ pub enum Effect {
     Accept(Poll, Arc<CasVersion>, Annex),
     /// A majority has voted for the last version. Replicas that miss it may get a hint.
     Decided,
-    /// Each command gets exactly one. The error says that no majority was found in time.
+    /// Each command gets exactly one. The error says that no majority was found in time, or that none has room.
     Answer(CommandId, Result<Decision, Applied>),
 }

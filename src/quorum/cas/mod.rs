@@ -31,6 +31,9 @@
 //! 12. **A value expires when a coordinator decides its tombstone.** Otherwise it comes back for a reader whose clock is behind.
 //! 13. **The coordinator of a decided version may use the ballot's successor without asking.** That *head start* makes its next
 //!     write one round trip. It proves nothing about the present, so a command that writes nothing can't use it.
+//! 14. **If a majority has no room for a version, the coordinator *retreats*:** it begins again with the promises of those replicas
+//!     alone, and leaves out the writes that need room. Paxos allows any majority. Otherwise the version stays on the others, and
+//!     each read that meets it must bring it to the full disks.
 //!
 //! [`proposer`] is the coordinator's machine, and `src/replica/promises.rs` the replica's part. `src/node/consensus` drives both.
 //!

@@ -3,7 +3,7 @@
 //! Invariants:
 //! 1. A ballot is sent with one version at most.
 //! 2. A command is answered only from replies to peer requests that were sent after it had arrived.
-//! 3. A command fails as [`Applied::No`] only if no version with its effect was sent.
+//! 3. A command fails as [`Applied::No`] only if no version with its effect was sent, or a newer one without it is decided.
 //!
 //! A write that meets the hold of a transaction is *parked* for a moment, and is judged again in each version. So the version that
 //! releases the key also gives it to the write that has waited longest.
@@ -16,7 +16,7 @@ use super::messages::{CommandId, Decision, Effect, Event, HeadStart, Plan, Poll,
 use crate::machine::Machine;
 use crate::quorum::tally::{Tally, Verdict};
 use crate::types::error::Applied;
-use crate::types::ids::NodeId;
+use crate::types::ids::{NodeId, Nodes};
 use crate::types::limits::{CAS_BATCH, CAS_PROMISE_LIFE, CAS_TAKEOVER, HOLD_WAIT, HOLD_WAITERS};
 use crate::types::time::Mono;
 use crate::version::cas::command::{Command, CommandResult};
@@ -40,6 +40,8 @@ struct Pending {
     sent_in: Option<Serial>,
     /// By the latest draft.
     result: Option<CommandResult>,
+    /// Whether the latest draft has left it out, because it needs room (rule 14).
+    lacks_room: bool,
     /// These two are set once the command has met a hold.
     parked_behind: Option<Holder>,
     parked_until: Option<Mono>,
@@ -109,6 +111,20 @@ struct Round {
     phase: Phase,
     /// Until when the promises of this round give a head start.
     until: Mono,
+    /// The replicas that have no room for its version.
+    full: Nodes,
+}
+
+impl Round {
+    fn new(plan: Plan, phase: Phase, until: Mono) -> Round {
+        Round { tally: plan.voters.clone(), plan, phase, until, full: Nodes::new() }
+    }
+
+    fn is_majority_full(&self) -> bool {
+        let mut tally = self.plan.voters.clone();
+        self.full.iter().for_each(|node| tally.ack(*node));
+        tally.verdict() == Verdict::Met
+    }
 }
 
 /// The state machine. Its driver sends [`Event::Begin`] whenever [`Proposer::wants_plan`], and [`Event::Alarm`] at [`Proposer::alarm`].
@@ -127,6 +143,8 @@ pub struct Proposer {
     /// Ballots that were outbid since the last answer.
     losses: u32,
     paused_until: Option<Mono>,
+    /// The full replicas to whose version the batch retreats (rule 14). Usually there are none.
+    retreat: Nodes,
     interpreter: Interpreter,
 }
 
@@ -180,6 +198,11 @@ impl Proposer {
         !self.has_work() && self.parked.is_empty()
     }
 
+    /// Whether the next round is for commands whose version a majority has refused (rule 14).
+    pub fn is_retreating(&self) -> bool {
+        !self.retreat.is_empty()
+    }
+
     fn has_work(&self) -> bool {
         !self.batch.is_empty() || !self.queue.is_empty()
     }
@@ -205,8 +228,11 @@ impl Proposer {
         assert!(self.wants_plan(), "two rounds of one key would compete");
         self.expire(now, effects);
         self.batch.append(&mut self.parked);
-        let room = (CAS_BATCH - self.batch.len()).min(self.queue.len());
-        self.batch.extend(self.queue.drain(..room));
+        // The disks may have room for the commands that have arrived since.
+        if !self.is_retreating() {
+            let room = (CAS_BATCH - self.batch.len()).min(self.queue.len());
+            self.batch.extend(self.queue.drain(..room));
+        }
         if self.batch.is_empty() || plan.voters.verdict() == Verdict::Impossible {
             return self.fail(effects);
         }
@@ -223,12 +249,13 @@ impl Proposer {
         self.poll.0 += 1;
         effects.push(Effect::Prepare(self.poll, plan.ballot));
         let phase = Phase::Preparing { newest: None, is_unanimous: true };
-        self.round = Some(Round { tally: plan.voters.clone(), plan, phase, until: now + CAS_PROMISE_LIFE });
+        self.round = Some(Round::new(plan, phase, now + CAS_PROMISE_LIFE));
     }
 
     fn draft(&mut self, base: Option<&CasVersion>, plan: &Plan) -> Draft {
         let mut draft = Draft::new(base, plan.moment).with_interpreter(self.interpreter);
         let mut first_deferred = self.batch.len();
+        let is_retreating = self.is_retreating();
         for pass in [Pass::Releases, Pass::Writes, Pass::Reads] {
             for (at, pending) in
                 self.batch.iter_mut().enumerate().filter(|(_, pending)| pending.pass() == pass)
@@ -237,7 +264,13 @@ impl Proposer {
                     first_deferred = at;
                     break;
                 }
-                let result = draft.run(&pending.command, pending.sent_in);
+                let result = if is_retreating {
+                    draft.run_in_place(&pending.command, pending.sent_in)
+                } else {
+                    Some(draft.run(&pending.command, pending.sent_in))
+                };
+                pending.lacks_room = result.is_none();
+                let Some(result) = result else { continue };
                 // A receipt has only the digest of a long reply. If it matches the previous draft's result, that full reply is kept.
                 let is_known = matches!(result.outcome, Ok(Outcome::Replied(_)))
                     && pending.result.as_ref().is_some_and(|earlier| earlier.outcome == result.outcome);
@@ -280,8 +313,7 @@ impl Proposer {
         let version = Arc::new(version);
         self.poll.0 += 1;
         effects.push(Effect::Accept(self.poll, version.clone(), annex));
-        self.round =
-            Some(Round { tally: plan.voters.clone(), plan, phase: Phase::Accepting(version), until });
+        self.round = Some(Round::new(plan, Phase::Accepting(version), until));
     }
 
     fn hear(&mut self, now: Mono, from: NodeId, response: Option<Response>, effects: &mut Vec<Effect>) {
@@ -290,6 +322,9 @@ impl Proposer {
         match (&mut round.phase, response) {
             // The round does not wait for the others, because one of them may be silent.
             (_, Some(Response::Outbid(_))) => return self.lose(now, &round),
+            (Phase::Preparing { .. }, _) if self.is_retreating() && !self.retreat.contains(&from) => {
+                round.tally.fail(from);
+            }
             (Phase::Preparing { newest, is_unanimous }, Some(Response::Promised(found))) => {
                 if ballot_of(&found) >= Some(ballot) {
                     return self.lose(now, &round);
@@ -306,6 +341,9 @@ impl Proposer {
         }
         match round.tally.verdict() {
             Verdict::Pending => self.round = Some(round),
+            Verdict::Impossible if !self.is_retreating() && round.is_majority_full() => {
+                self.retreat = round.full
+            }
             Verdict::Impossible => self.fail(effects),
             Verdict::Met => self.advance(now, round, effects),
         }
@@ -333,7 +371,9 @@ impl Proposer {
             }
         };
         for mut pending in self.batch.drain(..) {
-            if let Some(holder) = pending.awaited_holder()
+            if pending.lacks_room {
+                effects.push(Effect::Answer(pending.id, Err(Applied::No)));
+            } else if let Some(holder) = pending.awaited_holder()
                 && self.parked.len() < HOLD_WAITERS
             {
                 pending.park(now, holder);
@@ -372,6 +412,7 @@ impl Proposer {
         self.paused_until.take_if(|until| *until <= now);
         if self.batch.is_empty() {
             self.round = None;
+            self.retreat.clear();
         }
     }
 }
@@ -393,6 +434,7 @@ impl Machine for Proposer {
                     deadline,
                     sent_in: None,
                     result: None,
+                    lacks_room: false,
                     parked_behind: None,
                     parked_until: None,
                 });
@@ -401,8 +443,17 @@ impl Machine for Proposer {
             Event::Heard(poll, from, response) if poll == self.poll => {
                 self.hear(now, from, response, effects)
             }
-            Event::Heard(..) => {}
+            Event::Full(poll, from) if poll == self.poll => {
+                if let Some(round) = &mut self.round {
+                    round.full.push(from);
+                }
+                self.hear(now, from, None, effects);
+            }
+            Event::Heard(..) | Event::Full(..) => {}
             Event::Alarm => self.expire(now, effects),
+        }
+        if self.batch.is_empty() {
+            self.retreat.clear();
         }
     }
 

@@ -1,5 +1,5 @@
 //! The peer request that asks how much space a node's disk has. Operators need the answer when the nodes of a cluster
-//! change.
+//! change, and coordinators after the node has refused a value.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +19,8 @@ pub struct DiskReport {
     pub space: Option<DiskSpace>,
     /// Whether the node copies no partitions to itself now, because its disk is too full.
     pub waits_for_room: bool,
+    /// Whether the node refuses all values.
+    pub is_full: bool,
     /// How many bytes the node copies in a second, if it knows that.
     pub speed: Option<u64>,
     /// The disks of the nodes that have asked this one to become members.
@@ -50,6 +52,7 @@ impl PeerRequest for AskDisk {
             size: answer.space.map_or(0, |space| space.size),
             free: answer.space.map_or(0, |space| space.free),
             waits_for_room: answer.waits_for_room,
+            full: answer.is_full,
             bytes_per_second: answer.speed.unwrap_or(0),
             newcomers: answer.newcomers.iter().map(newcomer).collect(),
         })
@@ -62,6 +65,7 @@ impl PeerRequest for AskDisk {
         Some(DiskReport {
             space: space_of(told.size, told.free),
             waits_for_room: told.waits_for_room,
+            is_full: told.full,
             speed: (told.bytes_per_second > 0).then_some(told.bytes_per_second),
             newcomers: told.newcomers.iter().filter_map(newcomer).collect(),
         })

@@ -125,6 +125,22 @@ impl Draft {
         CommandResult { outcome, found, reply: None }
     }
 
+    /// Like [`Draft::run`], but a command that would need more room on the disks changes nothing, and has no result.
+    pub fn run_in_place(&mut self, command: &Command, sent_in: Option<Serial>) -> Option<CommandResult> {
+        let register = self.register.clone();
+        let receipts = self.receipts.clone();
+        let was_changed = self.is_changed;
+        let result = self.run(command, sent_in);
+        if self.register.bytes() <= register.bytes() {
+            return Some(result);
+        }
+        self.register = register;
+        self.receipts = receipts;
+        self.is_changed = was_changed;
+        self.decoded = Decoded::default();
+        None
+    }
+
     /// Whether the results are true only if this version is decided.
     pub fn is_changed(&self) -> bool {
         self.is_changed

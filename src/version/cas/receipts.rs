@@ -219,6 +219,11 @@ impl Receipts {
         self.serial
     }
 
+    /// Whether a write has taken effect in this very version. If not, it only passes on earlier ones, or ends a hold or a value's life.
+    pub fn has_new_effect(&self) -> bool {
+        self.kept.iter().any(|receipt| receipt.origin.serial == self.serial && receipt.outcome.has_effect())
+    }
+
     /// The memory that they take.
     pub fn bytes(&self) -> usize {
         self.kept.capacity() * size_of::<Receipt>()

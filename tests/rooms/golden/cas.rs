@@ -164,6 +164,7 @@ impl ProposerScript {
             ["promised", from, text] => heard(from, Response::Promised(version(text))),
             ["accepted", from] => heard(from, Response::Accepted),
             ["outbid", from] => heard(from, Response::Outbid(BallotNumber(0))),
+            ["full", from] => Event::Full(self.poll, node(from)),
             ["alarm"] => Event::Alarm,
             _ => {
                 self.commands += 1;

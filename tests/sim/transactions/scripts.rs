@@ -21,6 +21,7 @@ use super::suite::request::{Request, Response};
 use crate::cas::client::KEYSPACE as OTHER_KEYSPACE;
 use crate::cas::stage::{Stage, setup};
 use crate::cluster::{Cluster, Setup};
+use crate::full_disks::fill;
 use crate::history::Space;
 use crate::keyspaces::channel;
 
@@ -280,6 +281,50 @@ fn gets_scans_and_queries_show_only_committed_values() {
         for (number, view) in (2..).zip([Script::gets, Script::scan]) {
             script.strand(put_both(number), Moment::Committed);
             assert_eq!(view(script), [number; 2]);
+        }
+    });
+}
+
+#[test]
+fn held_keys_are_read_and_deleted_on_full_disks() {
+    apart!();
+    play(|script| {
+        script.create_index();
+        for (number, moment, expected) in [(10, Moment::Held, 0), (100, Moment::Committed, 100)] {
+            script.strand(put_both(number), moment);
+            (0..3).for_each(|node| fill(&script.stage.cluster, node));
+            let views = [Script::gets, Script::scan, Script::query, Script::snapshot];
+            assert_eq!(views.map(|view| view(script)), [[expected; 2]; 4], "{moment:?}");
+            let delete = |key: &'static str| TransactAction {
+                key: key.into(),
+                kind: Some(Kind::Delete(proto::TransactDelete {})),
+                ..Default::default()
+            };
+            script.ask(Request::Transact { actions: KEYS.map(delete).into(), id: [number + 1; 16] });
+            assert!(script.gets().is_empty());
+            script.stage.cluster.heal();
+            script.stage.wait_out(Stage::unconnected).unwrap();
+            script.ask(put_both(number + 2));
+        }
+    });
+}
+
+#[test]
+fn a_refusal_and_its_repeat_name_the_held_key_as_unjudged() {
+    apart!();
+    play(|script| {
+        script.ask(Request::Transact { actions: vec![put("c", 1, 0)], id: [1; 16] });
+        script.strand(put_both(2), Moment::Held);
+        script.restart_runner();
+        let if_absent = |key| {
+            let condition = proto::Precondition { kind: Some(proto::precondition::Kind::Absent(true)) };
+            TransactAction { condition: Some(condition), ..put(key, 3, 0) }
+        };
+        let request = Request::Transact { actions: ["d", KEYS[0], "c"].map(if_absent).into(), id: [3; 16] };
+        for _ in 0..2 {
+            let response = script.run(send(script.stage.client.clone(), WITNESS, request.clone())).unwrap();
+            let told = Vec::from_iter(response.results.iter().map(|result| (result.failed, result.unjudged)));
+            assert_eq!(told, [(false, false), (false, true), (true, false)]);
         }
     });
 }

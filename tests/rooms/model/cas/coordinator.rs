@@ -160,6 +160,10 @@ impl Cluster<'_> {
         if !is_accept {
             let response = self.promise(replica, self.coordinators[node].epoch, ballot)?;
             self.hear(node, replica, response);
+        } else if self.setup.full.contains(&replica)
+            && self.sent[self.position_of(ballot)].version.register.bytes() > 1
+        {
+            self.report(node, replica, Event::Full);
         } else if let Err(number) = self.accept(replica, &self.sent[self.position_of(ballot)].clone())? {
             self.hear(node, replica, Response::Outbid(number));
         }
@@ -171,9 +175,9 @@ impl Cluster<'_> {
     }
 
     pub fn hear(&mut self, node: usize, replica: usize, response: Response) {
-        let Some(request) = &mut self.coordinator(node).request else { return };
-        request.answered |= 1 << replica;
-        let request = *request;
+        if self.coordinators[node].request.is_none() {
+            return;
+        }
         match &response {
             Response::Outbid(number) => self.replica(node).promises.edit().observe(*number),
             Response::Promised(Some(version)) => {
@@ -181,7 +185,14 @@ impl Cluster<'_> {
             }
             Response::Promised(None) | Response::Accepted => {}
         }
-        self.feed(node, Mono(0), Event::Heard(request.poll, NodeId(replica as u64), Some(response)));
+        self.report(node, replica, |poll, from| Event::Heard(poll, from, Some(response)));
+    }
+
+    fn report(&mut self, node: usize, replica: usize, event: impl FnOnce(Poll, NodeId) -> Event) {
+        let request = self.coordinator(node).request.as_mut().expect("the replica was asked");
+        request.answered |= 1 << replica;
+        let event = event(request.poll, NodeId(replica as u64));
+        self.feed(node, Mono(0), event);
         if self.coordinators[node].machine.alarm() == Some(Mono(0)) {
             self.feed(node, Mono(0), Event::Alarm);
         }

@@ -154,6 +154,13 @@ fn a_slow_get() {
     assert_sound(Setup { requests, copies: 1, ..THREE_NODES }, 60_000);
 }
 
+/// The add is told "not applied" only if no read can find its sum.
+#[test]
+fn a_retreat_from_full_disks() {
+    let requests = const { &[at(0, Add(10)), at(1, Read)] };
+    assert_sound(Setup { requests, full: &[1, 2], retries: 1, copies: 1, ..THREE_NODES }, 2_000);
+}
+
 #[test]
 fn a_slow_disk() {
     assert_sound(SLOW_DISK, 2_000);

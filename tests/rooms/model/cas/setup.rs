@@ -135,6 +135,8 @@ pub struct Setup {
     /// At this node, the check and the write of a vote are two steps.
     pub slow_disk: Option<usize>,
     pub fast_clock: Option<usize>,
+    /// These nodes have no room for a value of two digits when its coordinator asks. It may still reach them later, or as a copy.
+    pub full: &'static [usize],
     /// Whether a purge sets its fence before its read, in one step, rather than after it.
     pub fences_first: bool,
     pub without: Option<Rule>,
@@ -153,6 +155,7 @@ pub const THREE_NODES: Setup = Setup {
     receipts: None,
     slow_disk: None,
     fast_clock: None,
+    full: &[],
     fences_first: false,
     without: None,
 };
