@@ -161,8 +161,10 @@ pub struct Transacted {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ActionResult {
-    /// Whether the condition did not hold, or the sum was out of bounds. Once one action has failed, others may stay unchecked.
+    /// Whether the condition did not hold, or the sum was out of bounds.
     pub failed: bool,
+    /// Whether it is unknown if the condition holds. Once an action has failed, the transaction does not wait for the other keys.
+    pub unjudged: bool,
     /// The stamp of the write, if the transaction was applied. A check has none.
     pub stamp: Option<Stamp>,
     /// The sum of an add, if the transaction was applied. Otherwise it is 0.
@@ -171,8 +173,8 @@ pub struct ActionResult {
 
 impl ActionResult {
     fn new(result: proto::TransactResult) -> ActionResult {
-        let proto::TransactResult { failed, stamp, number } = result;
-        ActionResult { failed, stamp: (stamp > 0).then_some(Stamp(stamp)), number }
+        let proto::TransactResult { failed, unjudged, stamp, number } = result;
+        ActionResult { failed, unjudged, stamp: (stamp > 0).then_some(Stamp(stamp)), number }
     }
 }
 

@@ -48,6 +48,8 @@ pub struct TransactDone {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ActionResult {
     pub has_failed: bool,
+    /// Whether the transaction was refused for another action before this one was judged.
+    pub is_unjudged: bool,
     /// The stamp of a put, a delete or an add that was applied. Otherwise it is 0.
     pub stamp: Stamp,
     /// The sum of an add that was applied.

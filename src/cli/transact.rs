@@ -220,6 +220,9 @@ fn report(global: &Global, actions: &[proto::TransactAction], answer: &proto::Tr
         } else if result.failed {
             let key = show_key(&Key::new(action.key.clone(), action.sort.clone())?);
             output::note(format!("quoral: {key}: {}; nothing was applied", why_failed(action)));
+        } else if result.unjudged && (action.condition.is_some() || has_bounds(action)) {
+            let key = show_key(&Key::new(action.key.clone(), action.sort.clone())?);
+            output::note(format!("quoral: {key}: was not judged, so it may fail too"));
         }
     }
     if global.json() {
@@ -228,9 +231,12 @@ fn report(global: &Global, actions: &[proto::TransactAction], answer: &proto::Tr
     Ok(if answer.applied { Exit::Done } else { Exit::Conflict })
 }
 
+fn has_bounds(action: &proto::TransactAction) -> bool {
+    matches!(&action.kind, Some(Kind::Add(add)) if add.min.or(add.max).is_some())
+}
+
 fn why_failed(action: &proto::TransactAction) -> &'static str {
-    let has_bounds = matches!(&action.kind, Some(Kind::Add(add)) if add.min.or(add.max).is_some());
-    match (has_bounds, &action.condition) {
+    match (has_bounds(action), &action.condition) {
         (false, _) => "the condition does not hold",
         (true, None) => "the sum would be out of bounds",
         (true, Some(_)) => "the condition does not hold, or the sum would be out of bounds",
@@ -240,6 +246,7 @@ fn why_failed(action: &proto::TransactAction) -> &'static str {
 fn result_json(action: &proto::TransactAction, result: &proto::TransactResult, has_sum: bool) -> Value {
     let mut object = key_object(&action.key, &action.sort);
     object.insert("failed".into(), result.failed.into());
+    object.insert("unjudged".into(), result.unjudged.into());
     if result.stamp > 0 {
         object.insert("stamp".into(), result.stamp.to_string().into());
     }

@@ -70,8 +70,9 @@ pub fn transact_request(
 }
 
 pub fn transact_response(done: TransactDone) -> proto::TransactResponse {
-    let result = |ActionResult { has_failed, stamp, number, reply: _ }| proto::TransactResult {
+    let result = |ActionResult { has_failed, is_unjudged, stamp, number, reply: _ }| proto::TransactResult {
         failed: has_failed,
+        unjudged: is_unjudged,
         stamp: stamp.0,
         number,
     };

@@ -138,8 +138,10 @@ async fn the_command_line_takes_actions_from_arguments_and_from_stdin() {
         assert_eq!(run(node, 0, &format!("{order} --request-id {:032}", 7)), "mugs\t\t1\n");
     }
     assert!(run(node, 4, order).contains("mugs: the sum would be out of bounds"));
-    let results =
-        json!([{"key": "mugs", "sort": "", "failed": false}, {"key": "note", "sort": "", "failed": true}]);
+    let results = json!([
+        {"key": "mugs", "sort": "", "failed": false, "unjudged": false},
+        {"key": "note", "sort": "", "failed": true, "unjudged": false},
+    ]);
     assert_eq!(
         json(4, "transact 'add mugs' 'check note --if-absent'"),
         json!({"applied": false, "results": results})

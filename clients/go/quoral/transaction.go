@@ -24,7 +24,8 @@ type ActionResult struct {
 
 // A TransactionRefusedError says that a transaction has changed nothing, and never will, because a condition did not hold.
 type TransactionRefusedError struct {
-	// Failed has the indexes of the items whose conditions did not hold. Other conditions may have stayed unchecked.
+	// Failed has the indexes of the items whose conditions did not hold. Others may not have been judged, and
+	// [Keyspace.TryTransact] tells which.
 	Failed []int
 }
 
@@ -34,6 +35,45 @@ func (e *TransactionRefusedError) Error() string {
 
 // Unwrap returns [ErrCondition].
 func (e *TransactionRefusedError) Unwrap() error { return ErrCondition }
+
+// A TransactionOutcome says what became of each item of a transaction.
+type TransactionOutcome struct {
+	results []*quoralv1.TransactResult
+	applied bool
+}
+
+// Applied is false if a condition did not hold. Then the transaction has changed nothing, and never will.
+func (o TransactionOutcome) Applied() bool { return o.applied }
+
+// Results returns one result for each item if the transaction was applied, and otherwise nil.
+func (o TransactionOutcome) Results() []ActionResult {
+	if !o.applied {
+		return nil
+	}
+	var results []ActionResult
+	for _, result := range o.results {
+		results = append(results, ActionResult{Stamp: result.Stamp, Number: result.Number})
+	}
+	return results
+}
+
+// Failed returns the indexes of the items whose conditions did not hold.
+func (o TransactionOutcome) Failed() []int { return o.indexes((*quoralv1.TransactResult).GetFailed) }
+
+// Unjudged returns the indexes of the items that were not judged, so that their conditions may or may not hold.
+func (o TransactionOutcome) Unjudged() []int {
+	return o.indexes((*quoralv1.TransactResult).GetUnjudged)
+}
+
+func (o TransactionOutcome) indexes(isWanted func(*quoralv1.TransactResult) bool) []int {
+	var indexes []int
+	for i, result := range o.results {
+		if isWanted(result) {
+			indexes = append(indexes, i)
+		}
+	}
+	return indexes
+}
 
 // Check makes an item with which a transaction depends on a row that it does not change. Options: [Sort], and exactly one of
 // [IfAbsent], [IfStamp] and [IfValue].
@@ -54,14 +94,23 @@ func (i Item) In(keyspace string) Item {
 // Transact changes 1 to 100 different rows of cas keyspaces together or not at all. It takes [Put], [Delete], [Add] and
 // [Check], and returns their results in the same order. A failed condition is a [TransactionRefusedError].
 func (k *Keyspace) Transact(ctx context.Context, items ...Item) ([]ActionResult, error) {
+	outcome, err := k.TryTransact(ctx, items...)
+	if err == nil && !outcome.Applied() {
+		err = &TransactionRefusedError{Failed: outcome.Failed()}
+	}
+	return outcome.Results(), err
+}
+
+// TryTransact is like [Keyspace.Transact], but a failed condition is no error. Use it to learn which conditions did hold.
+func (k *Keyspace) TryTransact(ctx context.Context, items ...Item) (TransactionOutcome, error) {
 	if err := checkTransaction(items); err != nil {
-		return nil, err
+		return TransactionOutcome{}, err
 	}
 	r := request{key: items[0].key}
 	actions := make([]*quoralv1.TransactAction, len(items))
 	for i, item := range items {
 		if actions[i] = item.action(); actions[i] == nil {
-			return nil, invalid("item %d must be a Put, a Delete, an Add or a Check", i)
+			return TransactionOutcome{}, invalid("item %d must be a Put, a Delete, an Add or a Check", i)
 		}
 		r.bytes += item.bytes()
 	}
@@ -71,20 +120,9 @@ func (k *Keyspace) Transact(ctx context.Context, items ...Item) ([]ActionResult,
 		return quoralv1.NewKvClient(to.node).Transact(ctx, message)
 	})
 	if err != nil {
-		return nil, explainTransaction(err)
+		return TransactionOutcome{}, explainTransaction(err)
 	}
-	var results []ActionResult
-	var failed []int
-	for i, result := range answer.Results {
-		results = append(results, ActionResult{Stamp: result.Stamp, Number: result.Number})
-		if result.Failed {
-			failed = append(failed, i)
-		}
-	}
-	if !answer.Applied {
-		return nil, &TransactionRefusedError{Failed: failed}
-	}
-	return results, nil
+	return TransactionOutcome{results: answer.Results, applied: answer.Applied}, nil
 }
 
 // TransactGet reads 1 to 100 different rows of cas keyspaces at one instant. It takes items of [Get], and returns their

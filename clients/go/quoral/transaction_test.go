@@ -4,6 +4,7 @@ package quoral
 
 import (
 	"context"
+	"slices"
 	"testing"
 
 	"google.golang.org/grpc/codes"
@@ -27,6 +28,17 @@ func TestATransactionIsSentAgainAfterAHeldKey(t *testing.T) {
 	expect(t, err, ErrCondition)
 	if len(ids) != 2 || ids[0] != ids[1] {
 		t.Errorf("the ids were %q, must be the same one twice", ids)
+	}
+}
+
+func TestARefusalNamesTheItemsThatWereNotJudged(t *testing.T) {
+	k := mocked(t, func(_ context.Context, _ string, read func(any)) (proto.Message, error) {
+		read(&quoralv1.TransactRequest{})
+		return &quoralv1.TransactResponse{Results: []*quoralv1.TransactResult{{Unjudged: true}, {}, {Failed: true}}}, nil
+	})
+	outcome, err := k.TryTransact(t.Context(), Check("a", IfAbsent()), Check("b", IfAbsent()), Check("c", IfAbsent()))
+	if err != nil || outcome.Applied() || !slices.Equal(outcome.Failed(), []int{2}) || !slices.Equal(outcome.Unjudged(), []int{0}) {
+		t.Errorf("failed %v and unjudged %v with the error %v, must be [2] and [0]", outcome.Failed(), outcome.Unjudged(), err)
 	}
 }
 

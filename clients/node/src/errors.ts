@@ -66,12 +66,15 @@ export class ConditionFailedError extends QuoralError {
 
 /** A condition of a transaction did not hold, or a sum was out of bounds. The transaction has changed nothing, and never will. */
 export class TransactionRefusedError extends QuoralError {
-  /** The indexes of the failed actions. Other conditions may have stayed unchecked. */
+  /** The indexes of the failed actions. */
   readonly failed: readonly number[];
+  /** The indexes of the actions that were not judged, so that their conditions may or may not hold. */
+  readonly unjudged: readonly number[];
 
-  constructor(failed: readonly number[]) {
+  constructor(failed: readonly number[], unjudged: readonly number[] = []) {
     super('CONDITION', `not applied: the conditions of the actions [${failed.join(', ')}] do not hold`);
     this.failed = failed;
+    this.unjudged = unjudged;
   }
 }
 

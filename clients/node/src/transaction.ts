@@ -76,7 +76,8 @@ export async function transact(transport: Transport, keyspace: string, given: re
   const actions = Array.from(given, actionOf);
   const plan: Plan = { limit, kind: 'write', key: actions[0]!.key };
   const { applied, results } = await send(transport, plan, Kv.Transact, { keyspace, actions, requestId: timedId() });
-  if (!applied) throw new TransactionRefusedError(results.flatMap(({ failed }, index) => (failed ? [index] : [])));
+  const indexesOf = (flag: 'failed' | 'unjudged') => results.flatMap((result, index) => (result[flag] ? [index] : []));
+  if (!applied) throw new TransactionRefusedError(indexesOf('failed'), indexesOf('unjudged'));
   return results.map(({ stamp, number }) => withJson({ stamp: BigInt(stamp), number: BigInt(number) }));
 }
 

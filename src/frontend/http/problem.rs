@@ -24,6 +24,9 @@ pub struct Problem {
     /// The positions of the actions of a transaction that have failed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     failed: Vec<usize>,
+    /// The positions of those that were not judged.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unjudged: Vec<usize>,
     #[serde(flatten)]
     replicas: Option<Box<Replicas>>,
 }
@@ -58,12 +61,13 @@ impl Problem {
             code: code_name(code),
             applied: "NO",
             failed: Vec::new(),
+            unjudged: Vec::new(),
             replicas: None,
         }
     }
 
-    pub fn with_failed(self, failed: Vec<usize>) -> Problem {
-        Problem { failed, ..self }
+    pub fn with_actions(self, failed: Vec<usize>, unjudged: Vec<usize>) -> Problem {
+        Problem { failed, unjudged, ..self }
     }
 }
 

@@ -1578,6 +1578,87 @@ func (x *FinishedRequests) GetFailed() uint64 {
 	return 0
 }
 
+// Reads or writes of clients that have lately failed on one node for the cluster's reasons. Requests don't count if their
+// own input, quorum or short timeout may be the reason, if they met overload, or if too few replicas were up.
+type RecentFailures struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// How many have failed, without a pause of ten seconds between two of them.
+	Count uint64 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	// How long ago the first and the last of them failed, in milliseconds.
+	FirstAgoMs uint64 `protobuf:"varint,2,opt,name=first_ago_ms,json=firstAgoMs,proto3" json:"first_ago_ms,omitempty"`
+	LastAgoMs  uint64 `protobuf:"varint,3,opt,name=last_ago_ms,json=lastAgoMs,proto3" json:"last_ago_ms,omitempty"`
+	// The keyspace and the error of the last one.
+	Keyspace      string `protobuf:"bytes,4,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
+	Problem       string `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecentFailures) Reset() {
+	*x = RecentFailures{}
+	mi := &file_quoral_v1_cluster_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecentFailures) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecentFailures) ProtoMessage() {}
+
+func (x *RecentFailures) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_cluster_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecentFailures.ProtoReflect.Descriptor instead.
+func (*RecentFailures) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *RecentFailures) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *RecentFailures) GetFirstAgoMs() uint64 {
+	if x != nil {
+		return x.FirstAgoMs
+	}
+	return 0
+}
+
+func (x *RecentFailures) GetLastAgoMs() uint64 {
+	if x != nil {
+		return x.LastAgoMs
+	}
+	return 0
+}
+
+func (x *RecentFailures) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
+	}
+	return ""
+}
+
+func (x *RecentFailures) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
 type NodeStatus struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
@@ -1629,14 +1710,17 @@ type NodeStatus struct {
 	// a change of owners. 0 if the node does not answer.
 	IncompletePartitions uint32 `protobuf:"varint,26,opt,name=incomplete_partitions,json=incompletePartitions,proto3" json:"incomplete_partitions,omitempty"`
 	// Not set if the node does not answer, or runs a release without TLS.
-	Security      *NodeSecurity `protobuf:"bytes,27,opt,name=security,proto3" json:"security,omitempty"`
+	Security *NodeSecurity `protobuf:"bytes,27,opt,name=security,proto3" json:"security,omitempty"`
+	// Not set if none has failed in the last ten seconds, or if the node does not answer.
+	FailedReads   *RecentFailures `protobuf:"bytes,28,opt,name=failed_reads,json=failedReads,proto3" json:"failed_reads,omitempty"`
+	FailedWrites  *RecentFailures `protobuf:"bytes,29,opt,name=failed_writes,json=failedWrites,proto3" json:"failed_writes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[22]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1648,7 +1732,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[22]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1661,7 +1745,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *NodeStatus) GetNodeId() string {
@@ -1853,6 +1937,20 @@ func (x *NodeStatus) GetSecurity() *NodeSecurity {
 	return nil
 }
 
+func (x *NodeStatus) GetFailedReads() *RecentFailures {
+	if x != nil {
+		return x.FailedReads
+	}
+	return nil
+}
+
+func (x *NodeStatus) GetFailedWrites() *RecentFailures {
+	if x != nil {
+		return x.FailedWrites
+	}
+	return nil
+}
+
 // How a node protects its ports.
 type NodeSecurity struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1880,7 +1978,7 @@ type NodeSecurity struct {
 
 func (x *NodeSecurity) Reset() {
 	*x = NodeSecurity{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[23]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1892,7 +1990,7 @@ func (x *NodeSecurity) String() string {
 func (*NodeSecurity) ProtoMessage() {}
 
 func (x *NodeSecurity) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[23]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1905,7 +2003,7 @@ func (x *NodeSecurity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSecurity.ProtoReflect.Descriptor instead.
 func (*NodeSecurity) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *NodeSecurity) GetMode() string {
@@ -1987,7 +2085,7 @@ type KeyspaceService struct {
 
 func (x *KeyspaceService) Reset() {
 	*x = KeyspaceService{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[24]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1999,7 +2097,7 @@ func (x *KeyspaceService) String() string {
 func (*KeyspaceService) ProtoMessage() {}
 
 func (x *KeyspaceService) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[24]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2012,7 +2110,7 @@ func (x *KeyspaceService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyspaceService.ProtoReflect.Descriptor instead.
 func (*KeyspaceService) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{24}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *KeyspaceService) GetKeyspace() string {
@@ -2091,7 +2189,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[25]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2103,7 +2201,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[25]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2116,7 +2214,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{25}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StatusResponse) GetClusterId() string {
@@ -2279,7 +2377,7 @@ type SiteStatus struct {
 
 func (x *SiteStatus) Reset() {
 	*x = SiteStatus{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[26]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2291,7 +2389,7 @@ func (x *SiteStatus) String() string {
 func (*SiteStatus) ProtoMessage() {}
 
 func (x *SiteStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[26]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2304,7 +2402,7 @@ func (x *SiteStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SiteStatus.ProtoReflect.Descriptor instead.
 func (*SiteStatus) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{26}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SiteStatus) GetKeyspace() string {
@@ -2379,7 +2477,7 @@ type UnbuiltIndex struct {
 
 func (x *UnbuiltIndex) Reset() {
 	*x = UnbuiltIndex{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[27]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2391,7 +2489,7 @@ func (x *UnbuiltIndex) String() string {
 func (*UnbuiltIndex) ProtoMessage() {}
 
 func (x *UnbuiltIndex) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[27]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2404,7 +2502,7 @@ func (x *UnbuiltIndex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnbuiltIndex.ProtoReflect.Descriptor instead.
 func (*UnbuiltIndex) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{27}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *UnbuiltIndex) GetKeyspace() string {
@@ -2453,7 +2551,7 @@ type LastBackup struct {
 
 func (x *LastBackup) Reset() {
 	*x = LastBackup{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[28]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2465,7 +2563,7 @@ func (x *LastBackup) String() string {
 func (*LastBackup) ProtoMessage() {}
 
 func (x *LastBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[28]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2478,7 +2576,7 @@ func (x *LastBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastBackup.ProtoReflect.Descriptor instead.
 func (*LastBackup) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{28}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *LastBackup) GetKeyspace() string {
@@ -2503,7 +2601,7 @@ type LayoutRequest struct {
 
 func (x *LayoutRequest) Reset() {
 	*x = LayoutRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[29]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2515,7 +2613,7 @@ func (x *LayoutRequest) String() string {
 func (*LayoutRequest) ProtoMessage() {}
 
 func (x *LayoutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[29]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2528,7 +2626,7 @@ func (x *LayoutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LayoutRequest.ProtoReflect.Descriptor instead.
 func (*LayoutRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{29}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{30}
 }
 
 type LayoutMember struct {
@@ -2544,7 +2642,7 @@ type LayoutMember struct {
 
 func (x *LayoutMember) Reset() {
 	*x = LayoutMember{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[30]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2556,7 +2654,7 @@ func (x *LayoutMember) String() string {
 func (*LayoutMember) ProtoMessage() {}
 
 func (x *LayoutMember) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[30]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2569,7 +2667,7 @@ func (x *LayoutMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LayoutMember.ProtoReflect.Descriptor instead.
 func (*LayoutMember) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{30}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *LayoutMember) GetNodeId() string {
@@ -2617,7 +2715,7 @@ type PartitionOwners struct {
 
 func (x *PartitionOwners) Reset() {
 	*x = PartitionOwners{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[31]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2629,7 +2727,7 @@ func (x *PartitionOwners) String() string {
 func (*PartitionOwners) ProtoMessage() {}
 
 func (x *PartitionOwners) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[31]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2642,7 +2740,7 @@ func (x *PartitionOwners) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionOwners.ProtoReflect.Descriptor instead.
 func (*PartitionOwners) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{31}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PartitionOwners) GetOwners() []string {
@@ -2666,7 +2764,7 @@ type LayoutResponse struct {
 
 func (x *LayoutResponse) Reset() {
 	*x = LayoutResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[32]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2678,7 +2776,7 @@ func (x *LayoutResponse) String() string {
 func (*LayoutResponse) ProtoMessage() {}
 
 func (x *LayoutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[32]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2691,7 +2789,7 @@ func (x *LayoutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LayoutResponse.ProtoReflect.Descriptor instead.
 func (*LayoutResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{32}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *LayoutResponse) GetClusterId() string {
@@ -2756,7 +2854,7 @@ type KeyspaceInfo struct {
 
 func (x *KeyspaceInfo) Reset() {
 	*x = KeyspaceInfo{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2768,7 +2866,7 @@ func (x *KeyspaceInfo) String() string {
 func (*KeyspaceInfo) ProtoMessage() {}
 
 func (x *KeyspaceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2781,7 +2879,7 @@ func (x *KeyspaceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyspaceInfo.ProtoReflect.Descriptor instead.
 func (*KeyspaceInfo) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{33}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *KeyspaceInfo) GetId() uint32 {
@@ -2892,7 +2990,7 @@ type CreateKeyspaceRequest struct {
 
 func (x *CreateKeyspaceRequest) Reset() {
 	*x = CreateKeyspaceRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2904,7 +3002,7 @@ func (x *CreateKeyspaceRequest) String() string {
 func (*CreateKeyspaceRequest) ProtoMessage() {}
 
 func (x *CreateKeyspaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2917,7 +3015,7 @@ func (x *CreateKeyspaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateKeyspaceRequest.ProtoReflect.Descriptor instead.
 func (*CreateKeyspaceRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{34}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CreateKeyspaceRequest) GetName() string {
@@ -3000,7 +3098,7 @@ type CreateKeyspaceResponse struct {
 
 func (x *CreateKeyspaceResponse) Reset() {
 	*x = CreateKeyspaceResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3012,7 +3110,7 @@ func (x *CreateKeyspaceResponse) String() string {
 func (*CreateKeyspaceResponse) ProtoMessage() {}
 
 func (x *CreateKeyspaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3025,7 +3123,7 @@ func (x *CreateKeyspaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateKeyspaceResponse.ProtoReflect.Descriptor instead.
 func (*CreateKeyspaceResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{35}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CreateKeyspaceResponse) GetKeyspace() *KeyspaceInfo {
@@ -3064,7 +3162,7 @@ type UpdateKeyspaceRequest struct {
 
 func (x *UpdateKeyspaceRequest) Reset() {
 	*x = UpdateKeyspaceRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3076,7 +3174,7 @@ func (x *UpdateKeyspaceRequest) String() string {
 func (*UpdateKeyspaceRequest) ProtoMessage() {}
 
 func (x *UpdateKeyspaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3089,7 +3187,7 @@ func (x *UpdateKeyspaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateKeyspaceRequest.ProtoReflect.Descriptor instead.
 func (*UpdateKeyspaceRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{36}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *UpdateKeyspaceRequest) GetName() string {
@@ -3165,7 +3263,7 @@ type UpdateKeyspaceResponse struct {
 
 func (x *UpdateKeyspaceResponse) Reset() {
 	*x = UpdateKeyspaceResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3177,7 +3275,7 @@ func (x *UpdateKeyspaceResponse) String() string {
 func (*UpdateKeyspaceResponse) ProtoMessage() {}
 
 func (x *UpdateKeyspaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3190,7 +3288,7 @@ func (x *UpdateKeyspaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateKeyspaceResponse.ProtoReflect.Descriptor instead.
 func (*UpdateKeyspaceResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *UpdateKeyspaceResponse) GetKeyspace() *KeyspaceInfo {
@@ -3218,7 +3316,7 @@ type DropKeyspaceRequest struct {
 
 func (x *DropKeyspaceRequest) Reset() {
 	*x = DropKeyspaceRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3230,7 +3328,7 @@ func (x *DropKeyspaceRequest) String() string {
 func (*DropKeyspaceRequest) ProtoMessage() {}
 
 func (x *DropKeyspaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3243,7 +3341,7 @@ func (x *DropKeyspaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropKeyspaceRequest.ProtoReflect.Descriptor instead.
 func (*DropKeyspaceRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DropKeyspaceRequest) GetName() string {
@@ -3271,7 +3369,7 @@ type DropKeyspaceResponse struct {
 
 func (x *DropKeyspaceResponse) Reset() {
 	*x = DropKeyspaceResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3283,7 +3381,7 @@ func (x *DropKeyspaceResponse) String() string {
 func (*DropKeyspaceResponse) ProtoMessage() {}
 
 func (x *DropKeyspaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3296,7 +3394,7 @@ func (x *DropKeyspaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropKeyspaceResponse.ProtoReflect.Descriptor instead.
 func (*DropKeyspaceResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *DropKeyspaceResponse) GetKeyspace() *KeyspaceInfo {
@@ -3321,7 +3419,7 @@ type ListKeyspacesRequest struct {
 
 func (x *ListKeyspacesRequest) Reset() {
 	*x = ListKeyspacesRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3333,7 +3431,7 @@ func (x *ListKeyspacesRequest) String() string {
 func (*ListKeyspacesRequest) ProtoMessage() {}
 
 func (x *ListKeyspacesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3346,7 +3444,7 @@ func (x *ListKeyspacesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeyspacesRequest.ProtoReflect.Descriptor instead.
 func (*ListKeyspacesRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 type ListKeyspacesResponse struct {
@@ -3359,7 +3457,7 @@ type ListKeyspacesResponse struct {
 
 func (x *ListKeyspacesResponse) Reset() {
 	*x = ListKeyspacesResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3371,7 +3469,7 @@ func (x *ListKeyspacesResponse) String() string {
 func (*ListKeyspacesResponse) ProtoMessage() {}
 
 func (x *ListKeyspacesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3384,7 +3482,7 @@ func (x *ListKeyspacesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeyspacesResponse.ProtoReflect.Descriptor instead.
 func (*ListKeyspacesResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ListKeyspacesResponse) GetKeyspaces() []*KeyspaceInfo {
@@ -3412,7 +3510,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3424,7 +3522,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3437,7 +3535,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{42}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ExplainRequest) GetKeyspace() string {
@@ -3478,7 +3576,7 @@ type ReplicaView struct {
 
 func (x *ReplicaView) Reset() {
 	*x = ReplicaView{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3490,7 +3588,7 @@ func (x *ReplicaView) String() string {
 func (*ReplicaView) ProtoMessage() {}
 
 func (x *ReplicaView) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3503,7 +3601,7 @@ func (x *ReplicaView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaView.ProtoReflect.Descriptor instead.
 func (*ReplicaView) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{43}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ReplicaView) GetNodeId() string {
@@ -3562,7 +3660,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3574,7 +3672,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3587,7 +3685,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{44}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ExplainResponse) GetKeyspace() string {
@@ -3633,7 +3731,7 @@ type HintsRequest struct {
 
 func (x *HintsRequest) Reset() {
 	*x = HintsRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3645,7 +3743,7 @@ func (x *HintsRequest) String() string {
 func (*HintsRequest) ProtoMessage() {}
 
 func (x *HintsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3658,7 +3756,7 @@ func (x *HintsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsRequest.ProtoReflect.Descriptor instead.
 func (*HintsRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{45}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 // The hints that one node (the holder) keeps for another one (the target).
@@ -3690,7 +3788,7 @@ type HintLog struct {
 
 func (x *HintLog) Reset() {
 	*x = HintLog{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3702,7 +3800,7 @@ func (x *HintLog) String() string {
 func (*HintLog) ProtoMessage() {}
 
 func (x *HintLog) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3715,7 +3813,7 @@ func (x *HintLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintLog.ProtoReflect.Descriptor instead.
 func (*HintLog) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{46}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *HintLog) GetHolder() string {
@@ -3828,7 +3926,7 @@ type HintsResponse struct {
 
 func (x *HintsResponse) Reset() {
 	*x = HintsResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3840,7 +3938,7 @@ func (x *HintsResponse) String() string {
 func (*HintsResponse) ProtoMessage() {}
 
 func (x *HintsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3853,7 +3951,7 @@ func (x *HintsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsResponse.ProtoReflect.Descriptor instead.
 func (*HintsResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{47}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *HintsResponse) GetLogs() []*HintLog {
@@ -3889,7 +3987,7 @@ type WorkersRequest struct {
 
 func (x *WorkersRequest) Reset() {
 	*x = WorkersRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3901,7 +3999,7 @@ func (x *WorkersRequest) String() string {
 func (*WorkersRequest) ProtoMessage() {}
 
 func (x *WorkersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3914,7 +4012,7 @@ func (x *WorkersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkersRequest.ProtoReflect.Descriptor instead.
 func (*WorkersRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{48}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *WorkersRequest) GetNode() string {
@@ -3956,7 +4054,7 @@ type Worker struct {
 
 func (x *Worker) Reset() {
 	*x = Worker{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3968,7 +4066,7 @@ func (x *Worker) String() string {
 func (*Worker) ProtoMessage() {}
 
 func (x *Worker) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3981,7 +4079,7 @@ func (x *Worker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Worker.ProtoReflect.Descriptor instead.
 func (*Worker) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{49}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Worker) GetWork() string {
@@ -4053,7 +4151,7 @@ type NodeWorkers struct {
 
 func (x *NodeWorkers) Reset() {
 	*x = NodeWorkers{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4065,7 +4163,7 @@ func (x *NodeWorkers) String() string {
 func (*NodeWorkers) ProtoMessage() {}
 
 func (x *NodeWorkers) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4078,7 +4176,7 @@ func (x *NodeWorkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeWorkers.ProtoReflect.Descriptor instead.
 func (*NodeWorkers) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{50}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *NodeWorkers) GetNodeId() string {
@@ -4118,7 +4216,7 @@ type WorkersResponse struct {
 
 func (x *WorkersResponse) Reset() {
 	*x = WorkersResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4130,7 +4228,7 @@ func (x *WorkersResponse) String() string {
 func (*WorkersResponse) ProtoMessage() {}
 
 func (x *WorkersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4143,7 +4241,7 @@ func (x *WorkersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkersResponse.ProtoReflect.Descriptor instead.
 func (*WorkersResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{51}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *WorkersResponse) GetNodes() []*NodeWorkers {
@@ -4165,7 +4263,7 @@ type RepairRequest struct {
 
 func (x *RepairRequest) Reset() {
 	*x = RepairRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4177,7 +4275,7 @@ func (x *RepairRequest) String() string {
 func (*RepairRequest) ProtoMessage() {}
 
 func (x *RepairRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4190,7 +4288,7 @@ func (x *RepairRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairRequest.ProtoReflect.Descriptor instead.
 func (*RepairRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{52}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RepairRequest) GetKeyspace() string {
@@ -4219,7 +4317,7 @@ type RepairProblem struct {
 
 func (x *RepairProblem) Reset() {
 	*x = RepairProblem{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4231,7 +4329,7 @@ func (x *RepairProblem) String() string {
 func (*RepairProblem) ProtoMessage() {}
 
 func (x *RepairProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4244,7 +4342,7 @@ func (x *RepairProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairProblem.ProtoReflect.Descriptor instead.
 func (*RepairProblem) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{53}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RepairProblem) GetPeer() string {
@@ -4291,7 +4389,7 @@ type NodeRepair struct {
 
 func (x *NodeRepair) Reset() {
 	*x = NodeRepair{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4303,7 +4401,7 @@ func (x *NodeRepair) String() string {
 func (*NodeRepair) ProtoMessage() {}
 
 func (x *NodeRepair) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4316,7 +4414,7 @@ func (x *NodeRepair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRepair.ProtoReflect.Descriptor instead.
 func (*NodeRepair) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{54}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *NodeRepair) GetNodeId() string {
@@ -4414,7 +4512,7 @@ type RepairResponse struct {
 
 func (x *RepairResponse) Reset() {
 	*x = RepairResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4426,7 +4524,7 @@ func (x *RepairResponse) String() string {
 func (*RepairResponse) ProtoMessage() {}
 
 func (x *RepairResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4439,7 +4537,7 @@ func (x *RepairResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairResponse.ProtoReflect.Descriptor instead.
 func (*RepairResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{55}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RepairResponse) GetNodes() []*NodeRepair {
@@ -4464,7 +4562,7 @@ type TopRequest struct {
 
 func (x *TopRequest) Reset() {
 	*x = TopRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4476,7 +4574,7 @@ func (x *TopRequest) String() string {
 func (*TopRequest) ProtoMessage() {}
 
 func (x *TopRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4489,7 +4587,7 @@ func (x *TopRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopRequest.ProtoReflect.Descriptor instead.
 func (*TopRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{56}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{57}
 }
 
 // Each of the first three lists has at most 20 rows, the greatest first. Nodes are given by their names.
@@ -4508,7 +4606,7 @@ type TopResponse struct {
 
 func (x *TopResponse) Reset() {
 	*x = TopResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4520,7 +4618,7 @@ func (x *TopResponse) String() string {
 func (*TopResponse) ProtoMessage() {}
 
 func (x *TopResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4533,7 +4631,7 @@ func (x *TopResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopResponse.ProtoReflect.Descriptor instead.
 func (*TopResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{57}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *TopResponse) GetKeyspaces() []*RequestRate {
@@ -4579,7 +4677,7 @@ type RequestRate struct {
 
 func (x *RequestRate) Reset() {
 	*x = RequestRate{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4591,7 +4689,7 @@ func (x *RequestRate) String() string {
 func (*RequestRate) ProtoMessage() {}
 
 func (x *RequestRate) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4604,7 +4702,7 @@ func (x *RequestRate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestRate.ProtoReflect.Descriptor instead.
 func (*RequestRate) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{58}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RequestRate) GetKeyspace() string {
@@ -4677,7 +4775,7 @@ type SlowRequest struct {
 
 func (x *SlowRequest) Reset() {
 	*x = SlowRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4689,7 +4787,7 @@ func (x *SlowRequest) String() string {
 func (*SlowRequest) ProtoMessage() {}
 
 func (x *SlowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4702,7 +4800,7 @@ func (x *SlowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowRequest.ProtoReflect.Descriptor instead.
 func (*SlowRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{59}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *SlowRequest) GetVerb() string {
@@ -4823,7 +4921,7 @@ type NodeWait struct {
 
 func (x *NodeWait) Reset() {
 	*x = NodeWait{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[60]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4835,7 +4933,7 @@ func (x *NodeWait) String() string {
 func (*NodeWait) ProtoMessage() {}
 
 func (x *NodeWait) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[60]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4848,7 +4946,7 @@ func (x *NodeWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeWait.ProtoReflect.Descriptor instead.
 func (*NodeWait) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{60}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *NodeWait) GetNode() string {
@@ -4882,7 +4980,7 @@ type MissingNode struct {
 
 func (x *MissingNode) Reset() {
 	*x = MissingNode{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[61]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4894,7 +4992,7 @@ func (x *MissingNode) String() string {
 func (*MissingNode) ProtoMessage() {}
 
 func (x *MissingNode) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[61]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4907,7 +5005,7 @@ func (x *MissingNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingNode.ProtoReflect.Descriptor instead.
 func (*MissingNode) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{61}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *MissingNode) GetNode() string {
@@ -5041,7 +5139,14 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\x10FinishedRequests\x12\x16\n" +
 	"\x06writes\x18\x01 \x03(\x04R\x06writes\x12\x14\n" +
 	"\x05reads\x18\x02 \x03(\x04R\x05reads\x12\x16\n" +
-	"\x06failed\x18\x03 \x01(\x04R\x06failed\"\xbd\a\n" +
+	"\x06failed\x18\x03 \x01(\x04R\x06failed\"\x9e\x01\n" +
+	"\x0eRecentFailures\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\x04R\x05count\x12 \n" +
+	"\ffirst_ago_ms\x18\x02 \x01(\x04R\n" +
+	"firstAgoMs\x12\x1e\n" +
+	"\vlast_ago_ms\x18\x03 \x01(\x04R\tlastAgoMs\x12\x1a\n" +
+	"\bkeyspace\x18\x04 \x01(\tR\bkeyspace\x12\x18\n" +
+	"\aproblem\x18\x05 \x01(\tR\aproblem\"\xbb\b\n" +
 	"\n" +
 	"NodeStatus\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
@@ -5078,7 +5183,9 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"stateForMs\x127\n" +
 	"\bfinished\x18\x19 \x01(\v2\x1b.quoral.v1.FinishedRequestsR\bfinished\x123\n" +
 	"\x15incomplete_partitions\x18\x1a \x01(\rR\x14incompletePartitions\x123\n" +
-	"\bsecurity\x18\x1b \x01(\v2\x17.quoral.v1.NodeSecurityR\bsecurity\"\xea\x02\n" +
+	"\bsecurity\x18\x1b \x01(\v2\x17.quoral.v1.NodeSecurityR\bsecurity\x12<\n" +
+	"\ffailed_reads\x18\x1c \x01(\v2\x19.quoral.v1.RecentFailuresR\vfailedReads\x12>\n" +
+	"\rfailed_writes\x18\x1d \x01(\v2\x19.quoral.v1.RecentFailuresR\ffailedWrites\"\xea\x02\n" +
 	"\fNodeSecurity\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\tR\x04mode\x12\x12\n" +
 	"\x04keys\x18\x02 \x03(\tR\x04keys\x12.\n" +
@@ -5393,7 +5500,7 @@ func file_quoral_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_quoral_v1_cluster_proto_rawDescData
 }
 
-var file_quoral_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 62)
+var file_quoral_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 63)
 var file_quoral_v1_cluster_proto_goTypes = []any{
 	(*IdentifyRequest)(nil),        // 0: quoral.v1.IdentifyRequest
 	(*IdentifyResponse)(nil),       // 1: quoral.v1.IdentifyResponse
@@ -5417,46 +5524,47 @@ var file_quoral_v1_cluster_proto_goTypes = []any{
 	(*DueTombstones)(nil),          // 19: quoral.v1.DueTombstones
 	(*TombstonesFor)(nil),          // 20: quoral.v1.TombstonesFor
 	(*FinishedRequests)(nil),       // 21: quoral.v1.FinishedRequests
-	(*NodeStatus)(nil),             // 22: quoral.v1.NodeStatus
-	(*NodeSecurity)(nil),           // 23: quoral.v1.NodeSecurity
-	(*KeyspaceService)(nil),        // 24: quoral.v1.KeyspaceService
-	(*StatusResponse)(nil),         // 25: quoral.v1.StatusResponse
-	(*SiteStatus)(nil),             // 26: quoral.v1.SiteStatus
-	(*UnbuiltIndex)(nil),           // 27: quoral.v1.UnbuiltIndex
-	(*LastBackup)(nil),             // 28: quoral.v1.LastBackup
-	(*LayoutRequest)(nil),          // 29: quoral.v1.LayoutRequest
-	(*LayoutMember)(nil),           // 30: quoral.v1.LayoutMember
-	(*PartitionOwners)(nil),        // 31: quoral.v1.PartitionOwners
-	(*LayoutResponse)(nil),         // 32: quoral.v1.LayoutResponse
-	(*KeyspaceInfo)(nil),           // 33: quoral.v1.KeyspaceInfo
-	(*CreateKeyspaceRequest)(nil),  // 34: quoral.v1.CreateKeyspaceRequest
-	(*CreateKeyspaceResponse)(nil), // 35: quoral.v1.CreateKeyspaceResponse
-	(*UpdateKeyspaceRequest)(nil),  // 36: quoral.v1.UpdateKeyspaceRequest
-	(*UpdateKeyspaceResponse)(nil), // 37: quoral.v1.UpdateKeyspaceResponse
-	(*DropKeyspaceRequest)(nil),    // 38: quoral.v1.DropKeyspaceRequest
-	(*DropKeyspaceResponse)(nil),   // 39: quoral.v1.DropKeyspaceResponse
-	(*ListKeyspacesRequest)(nil),   // 40: quoral.v1.ListKeyspacesRequest
-	(*ListKeyspacesResponse)(nil),  // 41: quoral.v1.ListKeyspacesResponse
-	(*ExplainRequest)(nil),         // 42: quoral.v1.ExplainRequest
-	(*ReplicaView)(nil),            // 43: quoral.v1.ReplicaView
-	(*ExplainResponse)(nil),        // 44: quoral.v1.ExplainResponse
-	(*HintsRequest)(nil),           // 45: quoral.v1.HintsRequest
-	(*HintLog)(nil),                // 46: quoral.v1.HintLog
-	(*HintsResponse)(nil),          // 47: quoral.v1.HintsResponse
-	(*WorkersRequest)(nil),         // 48: quoral.v1.WorkersRequest
-	(*Worker)(nil),                 // 49: quoral.v1.Worker
-	(*NodeWorkers)(nil),            // 50: quoral.v1.NodeWorkers
-	(*WorkersResponse)(nil),        // 51: quoral.v1.WorkersResponse
-	(*RepairRequest)(nil),          // 52: quoral.v1.RepairRequest
-	(*RepairProblem)(nil),          // 53: quoral.v1.RepairProblem
-	(*NodeRepair)(nil),             // 54: quoral.v1.NodeRepair
-	(*RepairResponse)(nil),         // 55: quoral.v1.RepairResponse
-	(*TopRequest)(nil),             // 56: quoral.v1.TopRequest
-	(*TopResponse)(nil),            // 57: quoral.v1.TopResponse
-	(*RequestRate)(nil),            // 58: quoral.v1.RequestRate
-	(*SlowRequest)(nil),            // 59: quoral.v1.SlowRequest
-	(*NodeWait)(nil),               // 60: quoral.v1.NodeWait
-	(*MissingNode)(nil),            // 61: quoral.v1.MissingNode
+	(*RecentFailures)(nil),         // 22: quoral.v1.RecentFailures
+	(*NodeStatus)(nil),             // 23: quoral.v1.NodeStatus
+	(*NodeSecurity)(nil),           // 24: quoral.v1.NodeSecurity
+	(*KeyspaceService)(nil),        // 25: quoral.v1.KeyspaceService
+	(*StatusResponse)(nil),         // 26: quoral.v1.StatusResponse
+	(*SiteStatus)(nil),             // 27: quoral.v1.SiteStatus
+	(*UnbuiltIndex)(nil),           // 28: quoral.v1.UnbuiltIndex
+	(*LastBackup)(nil),             // 29: quoral.v1.LastBackup
+	(*LayoutRequest)(nil),          // 30: quoral.v1.LayoutRequest
+	(*LayoutMember)(nil),           // 31: quoral.v1.LayoutMember
+	(*PartitionOwners)(nil),        // 32: quoral.v1.PartitionOwners
+	(*LayoutResponse)(nil),         // 33: quoral.v1.LayoutResponse
+	(*KeyspaceInfo)(nil),           // 34: quoral.v1.KeyspaceInfo
+	(*CreateKeyspaceRequest)(nil),  // 35: quoral.v1.CreateKeyspaceRequest
+	(*CreateKeyspaceResponse)(nil), // 36: quoral.v1.CreateKeyspaceResponse
+	(*UpdateKeyspaceRequest)(nil),  // 37: quoral.v1.UpdateKeyspaceRequest
+	(*UpdateKeyspaceResponse)(nil), // 38: quoral.v1.UpdateKeyspaceResponse
+	(*DropKeyspaceRequest)(nil),    // 39: quoral.v1.DropKeyspaceRequest
+	(*DropKeyspaceResponse)(nil),   // 40: quoral.v1.DropKeyspaceResponse
+	(*ListKeyspacesRequest)(nil),   // 41: quoral.v1.ListKeyspacesRequest
+	(*ListKeyspacesResponse)(nil),  // 42: quoral.v1.ListKeyspacesResponse
+	(*ExplainRequest)(nil),         // 43: quoral.v1.ExplainRequest
+	(*ReplicaView)(nil),            // 44: quoral.v1.ReplicaView
+	(*ExplainResponse)(nil),        // 45: quoral.v1.ExplainResponse
+	(*HintsRequest)(nil),           // 46: quoral.v1.HintsRequest
+	(*HintLog)(nil),                // 47: quoral.v1.HintLog
+	(*HintsResponse)(nil),          // 48: quoral.v1.HintsResponse
+	(*WorkersRequest)(nil),         // 49: quoral.v1.WorkersRequest
+	(*Worker)(nil),                 // 50: quoral.v1.Worker
+	(*NodeWorkers)(nil),            // 51: quoral.v1.NodeWorkers
+	(*WorkersResponse)(nil),        // 52: quoral.v1.WorkersResponse
+	(*RepairRequest)(nil),          // 53: quoral.v1.RepairRequest
+	(*RepairProblem)(nil),          // 54: quoral.v1.RepairProblem
+	(*NodeRepair)(nil),             // 55: quoral.v1.NodeRepair
+	(*RepairResponse)(nil),         // 56: quoral.v1.RepairResponse
+	(*TopRequest)(nil),             // 57: quoral.v1.TopRequest
+	(*TopResponse)(nil),            // 58: quoral.v1.TopResponse
+	(*RequestRate)(nil),            // 59: quoral.v1.RequestRate
+	(*SlowRequest)(nil),            // 60: quoral.v1.SlowRequest
+	(*NodeWait)(nil),               // 61: quoral.v1.NodeWait
+	(*MissingNode)(nil),            // 62: quoral.v1.MissingNode
 }
 var file_quoral_v1_cluster_proto_depIdxs = []int32{
 	3,  // 0: quoral.v1.ChangeNodesRequest.replace:type_name -> quoral.v1.ReplaceNode
@@ -5465,7 +5573,7 @@ var file_quoral_v1_cluster_proto_depIdxs = []int32{
 	6,  // 3: quoral.v1.ChangeNodesRequest.replicas:type_name -> quoral.v1.KeyspaceReplicas
 	7,  // 4: quoral.v1.ChangeNodesRequest.clear:type_name -> quoral.v1.Clear
 	8,  // 5: quoral.v1.ChangeNodesRequest.abort:type_name -> quoral.v1.Abort
-	33, // 6: quoral.v1.Obstacle.keyspaces:type_name -> quoral.v1.KeyspaceInfo
+	34, // 6: quoral.v1.Obstacle.keyspaces:type_name -> quoral.v1.KeyspaceInfo
 	11, // 7: quoral.v1.NodesChange.moves:type_name -> quoral.v1.NodeMoves
 	12, // 8: quoral.v1.NodesChange.waits_for:type_name -> quoral.v1.Obstacle
 	10, // 9: quoral.v1.PlanResponse.staged:type_name -> quoral.v1.StagedChange
@@ -5478,64 +5586,66 @@ var file_quoral_v1_cluster_proto_depIdxs = []int32{
 	18, // 16: quoral.v1.NodeStatus.damage:type_name -> quoral.v1.Damage
 	19, // 17: quoral.v1.NodeStatus.tombstones:type_name -> quoral.v1.DueTombstones
 	21, // 18: quoral.v1.NodeStatus.finished:type_name -> quoral.v1.FinishedRequests
-	23, // 19: quoral.v1.NodeStatus.security:type_name -> quoral.v1.NodeSecurity
-	22, // 20: quoral.v1.StatusResponse.nodes:type_name -> quoral.v1.NodeStatus
-	24, // 21: quoral.v1.StatusResponse.keyspaces:type_name -> quoral.v1.KeyspaceService
-	13, // 22: quoral.v1.StatusResponse.change:type_name -> quoral.v1.NodesChange
-	28, // 23: quoral.v1.StatusResponse.backups:type_name -> quoral.v1.LastBackup
-	27, // 24: quoral.v1.StatusResponse.unbuilt_indexes:type_name -> quoral.v1.UnbuiltIndex
-	26, // 25: quoral.v1.StatusResponse.sites:type_name -> quoral.v1.SiteStatus
-	30, // 26: quoral.v1.LayoutResponse.members:type_name -> quoral.v1.LayoutMember
-	31, // 27: quoral.v1.LayoutResponse.partitions:type_name -> quoral.v1.PartitionOwners
-	33, // 28: quoral.v1.CreateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
-	33, // 29: quoral.v1.UpdateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
-	33, // 30: quoral.v1.DropKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
-	33, // 31: quoral.v1.ListKeyspacesResponse.keyspaces:type_name -> quoral.v1.KeyspaceInfo
-	43, // 32: quoral.v1.ExplainResponse.replicas:type_name -> quoral.v1.ReplicaView
-	46, // 33: quoral.v1.HintsResponse.logs:type_name -> quoral.v1.HintLog
-	49, // 34: quoral.v1.NodeWorkers.workers:type_name -> quoral.v1.Worker
-	50, // 35: quoral.v1.WorkersResponse.nodes:type_name -> quoral.v1.NodeWorkers
-	53, // 36: quoral.v1.NodeRepair.problems:type_name -> quoral.v1.RepairProblem
-	54, // 37: quoral.v1.RepairResponse.nodes:type_name -> quoral.v1.NodeRepair
-	58, // 38: quoral.v1.TopResponse.keyspaces:type_name -> quoral.v1.RequestRate
-	58, // 39: quoral.v1.TopResponse.keys:type_name -> quoral.v1.RequestRate
-	59, // 40: quoral.v1.TopResponse.slowest:type_name -> quoral.v1.SlowRequest
-	61, // 41: quoral.v1.TopResponse.missing:type_name -> quoral.v1.MissingNode
-	60, // 42: quoral.v1.SlowRequest.replicas:type_name -> quoral.v1.NodeWait
-	60, // 43: quoral.v1.SlowRequest.forwarded_to:type_name -> quoral.v1.NodeWait
-	16, // 44: quoral.v1.Cluster.Status:input_type -> quoral.v1.StatusRequest
-	29, // 45: quoral.v1.Cluster.Layout:input_type -> quoral.v1.LayoutRequest
-	34, // 46: quoral.v1.Cluster.CreateKeyspace:input_type -> quoral.v1.CreateKeyspaceRequest
-	36, // 47: quoral.v1.Cluster.UpdateKeyspace:input_type -> quoral.v1.UpdateKeyspaceRequest
-	38, // 48: quoral.v1.Cluster.DropKeyspace:input_type -> quoral.v1.DropKeyspaceRequest
-	40, // 49: quoral.v1.Cluster.ListKeyspaces:input_type -> quoral.v1.ListKeyspacesRequest
-	42, // 50: quoral.v1.Cluster.Explain:input_type -> quoral.v1.ExplainRequest
-	45, // 51: quoral.v1.Cluster.Hints:input_type -> quoral.v1.HintsRequest
-	52, // 52: quoral.v1.Cluster.Repair:input_type -> quoral.v1.RepairRequest
-	48, // 53: quoral.v1.Cluster.Workers:input_type -> quoral.v1.WorkersRequest
-	56, // 54: quoral.v1.Cluster.Top:input_type -> quoral.v1.TopRequest
-	2,  // 55: quoral.v1.Cluster.ChangeNodes:input_type -> quoral.v1.ChangeNodesRequest
-	9,  // 56: quoral.v1.Cluster.Plan:input_type -> quoral.v1.PlanRequest
-	0,  // 57: quoral.v1.Cluster.Identify:input_type -> quoral.v1.IdentifyRequest
-	25, // 58: quoral.v1.Cluster.Status:output_type -> quoral.v1.StatusResponse
-	32, // 59: quoral.v1.Cluster.Layout:output_type -> quoral.v1.LayoutResponse
-	35, // 60: quoral.v1.Cluster.CreateKeyspace:output_type -> quoral.v1.CreateKeyspaceResponse
-	37, // 61: quoral.v1.Cluster.UpdateKeyspace:output_type -> quoral.v1.UpdateKeyspaceResponse
-	39, // 62: quoral.v1.Cluster.DropKeyspace:output_type -> quoral.v1.DropKeyspaceResponse
-	41, // 63: quoral.v1.Cluster.ListKeyspaces:output_type -> quoral.v1.ListKeyspacesResponse
-	44, // 64: quoral.v1.Cluster.Explain:output_type -> quoral.v1.ExplainResponse
-	47, // 65: quoral.v1.Cluster.Hints:output_type -> quoral.v1.HintsResponse
-	55, // 66: quoral.v1.Cluster.Repair:output_type -> quoral.v1.RepairResponse
-	51, // 67: quoral.v1.Cluster.Workers:output_type -> quoral.v1.WorkersResponse
-	57, // 68: quoral.v1.Cluster.Top:output_type -> quoral.v1.TopResponse
-	15, // 69: quoral.v1.Cluster.ChangeNodes:output_type -> quoral.v1.PlanResponse
-	15, // 70: quoral.v1.Cluster.Plan:output_type -> quoral.v1.PlanResponse
-	1,  // 71: quoral.v1.Cluster.Identify:output_type -> quoral.v1.IdentifyResponse
-	58, // [58:72] is the sub-list for method output_type
-	44, // [44:58] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	24, // 19: quoral.v1.NodeStatus.security:type_name -> quoral.v1.NodeSecurity
+	22, // 20: quoral.v1.NodeStatus.failed_reads:type_name -> quoral.v1.RecentFailures
+	22, // 21: quoral.v1.NodeStatus.failed_writes:type_name -> quoral.v1.RecentFailures
+	23, // 22: quoral.v1.StatusResponse.nodes:type_name -> quoral.v1.NodeStatus
+	25, // 23: quoral.v1.StatusResponse.keyspaces:type_name -> quoral.v1.KeyspaceService
+	13, // 24: quoral.v1.StatusResponse.change:type_name -> quoral.v1.NodesChange
+	29, // 25: quoral.v1.StatusResponse.backups:type_name -> quoral.v1.LastBackup
+	28, // 26: quoral.v1.StatusResponse.unbuilt_indexes:type_name -> quoral.v1.UnbuiltIndex
+	27, // 27: quoral.v1.StatusResponse.sites:type_name -> quoral.v1.SiteStatus
+	31, // 28: quoral.v1.LayoutResponse.members:type_name -> quoral.v1.LayoutMember
+	32, // 29: quoral.v1.LayoutResponse.partitions:type_name -> quoral.v1.PartitionOwners
+	34, // 30: quoral.v1.CreateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
+	34, // 31: quoral.v1.UpdateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
+	34, // 32: quoral.v1.DropKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
+	34, // 33: quoral.v1.ListKeyspacesResponse.keyspaces:type_name -> quoral.v1.KeyspaceInfo
+	44, // 34: quoral.v1.ExplainResponse.replicas:type_name -> quoral.v1.ReplicaView
+	47, // 35: quoral.v1.HintsResponse.logs:type_name -> quoral.v1.HintLog
+	50, // 36: quoral.v1.NodeWorkers.workers:type_name -> quoral.v1.Worker
+	51, // 37: quoral.v1.WorkersResponse.nodes:type_name -> quoral.v1.NodeWorkers
+	54, // 38: quoral.v1.NodeRepair.problems:type_name -> quoral.v1.RepairProblem
+	55, // 39: quoral.v1.RepairResponse.nodes:type_name -> quoral.v1.NodeRepair
+	59, // 40: quoral.v1.TopResponse.keyspaces:type_name -> quoral.v1.RequestRate
+	59, // 41: quoral.v1.TopResponse.keys:type_name -> quoral.v1.RequestRate
+	60, // 42: quoral.v1.TopResponse.slowest:type_name -> quoral.v1.SlowRequest
+	62, // 43: quoral.v1.TopResponse.missing:type_name -> quoral.v1.MissingNode
+	61, // 44: quoral.v1.SlowRequest.replicas:type_name -> quoral.v1.NodeWait
+	61, // 45: quoral.v1.SlowRequest.forwarded_to:type_name -> quoral.v1.NodeWait
+	16, // 46: quoral.v1.Cluster.Status:input_type -> quoral.v1.StatusRequest
+	30, // 47: quoral.v1.Cluster.Layout:input_type -> quoral.v1.LayoutRequest
+	35, // 48: quoral.v1.Cluster.CreateKeyspace:input_type -> quoral.v1.CreateKeyspaceRequest
+	37, // 49: quoral.v1.Cluster.UpdateKeyspace:input_type -> quoral.v1.UpdateKeyspaceRequest
+	39, // 50: quoral.v1.Cluster.DropKeyspace:input_type -> quoral.v1.DropKeyspaceRequest
+	41, // 51: quoral.v1.Cluster.ListKeyspaces:input_type -> quoral.v1.ListKeyspacesRequest
+	43, // 52: quoral.v1.Cluster.Explain:input_type -> quoral.v1.ExplainRequest
+	46, // 53: quoral.v1.Cluster.Hints:input_type -> quoral.v1.HintsRequest
+	53, // 54: quoral.v1.Cluster.Repair:input_type -> quoral.v1.RepairRequest
+	49, // 55: quoral.v1.Cluster.Workers:input_type -> quoral.v1.WorkersRequest
+	57, // 56: quoral.v1.Cluster.Top:input_type -> quoral.v1.TopRequest
+	2,  // 57: quoral.v1.Cluster.ChangeNodes:input_type -> quoral.v1.ChangeNodesRequest
+	9,  // 58: quoral.v1.Cluster.Plan:input_type -> quoral.v1.PlanRequest
+	0,  // 59: quoral.v1.Cluster.Identify:input_type -> quoral.v1.IdentifyRequest
+	26, // 60: quoral.v1.Cluster.Status:output_type -> quoral.v1.StatusResponse
+	33, // 61: quoral.v1.Cluster.Layout:output_type -> quoral.v1.LayoutResponse
+	36, // 62: quoral.v1.Cluster.CreateKeyspace:output_type -> quoral.v1.CreateKeyspaceResponse
+	38, // 63: quoral.v1.Cluster.UpdateKeyspace:output_type -> quoral.v1.UpdateKeyspaceResponse
+	40, // 64: quoral.v1.Cluster.DropKeyspace:output_type -> quoral.v1.DropKeyspaceResponse
+	42, // 65: quoral.v1.Cluster.ListKeyspaces:output_type -> quoral.v1.ListKeyspacesResponse
+	45, // 66: quoral.v1.Cluster.Explain:output_type -> quoral.v1.ExplainResponse
+	48, // 67: quoral.v1.Cluster.Hints:output_type -> quoral.v1.HintsResponse
+	56, // 68: quoral.v1.Cluster.Repair:output_type -> quoral.v1.RepairResponse
+	52, // 69: quoral.v1.Cluster.Workers:output_type -> quoral.v1.WorkersResponse
+	58, // 70: quoral.v1.Cluster.Top:output_type -> quoral.v1.TopResponse
+	15, // 71: quoral.v1.Cluster.ChangeNodes:output_type -> quoral.v1.PlanResponse
+	15, // 72: quoral.v1.Cluster.Plan:output_type -> quoral.v1.PlanResponse
+	1,  // 73: quoral.v1.Cluster.Identify:output_type -> quoral.v1.IdentifyResponse
+	60, // [60:74] is the sub-list for method output_type
+	46, // [46:60] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_quoral_v1_cluster_proto_init() }
@@ -5554,18 +5664,18 @@ func file_quoral_v1_cluster_proto_init() {
 		(*ChangeNodesRequest_Clear)(nil),
 		(*ChangeNodesRequest_Abort)(nil),
 	}
-	file_quoral_v1_cluster_proto_msgTypes[36].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[38].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[49].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[52].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[59].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[37].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[39].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[50].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[53].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[60].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quoral_v1_cluster_proto_rawDesc), len(file_quoral_v1_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   62,
+			NumMessages:   63,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

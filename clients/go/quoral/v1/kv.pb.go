@@ -3209,13 +3209,15 @@ func (x *TransactResponse) GetResults() []*TransactResult {
 
 type TransactResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Whether the condition of this action did not hold. Once one has failed, the transaction does not wait for keys that other
-	// transactions hold, so their conditions stay unchecked.
+	// Whether the condition of this action did not hold. If this is false, it held, unless `unjudged` is set.
 	Failed bool `protobuf:"varint,1,opt,name=failed,proto3" json:"failed,omitempty"`
 	// If the transaction was applied: the stamp of this write. It is 0 for a check.
 	Stamp uint64 `protobuf:"varint,2,opt,name=stamp,proto3" json:"stamp,omitempty"`
 	// If the transaction was applied: the sum of an add.
-	Number        int64 `protobuf:"zigzag64,3,opt,name=number,proto3" json:"number,omitempty"`
+	Number int64 `protobuf:"zigzag64,3,opt,name=number,proto3" json:"number,omitempty"`
+	// Whether it is unknown if the condition holds. Once an action has failed, the transaction does not wait for the other keys,
+	// for example for those that another transaction holds. Release 0.3.0 never sets this.
+	Unjudged      bool `protobuf:"varint,4,opt,name=unjudged,proto3" json:"unjudged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3269,6 +3271,13 @@ func (x *TransactResult) GetNumber() int64 {
 		return x.Number
 	}
 	return 0
+}
+
+func (x *TransactResult) GetUnjudged() bool {
+	if x != nil {
+		return x.Unjudged
+	}
+	return false
 }
 
 type TransactGetRequest struct {
@@ -3739,11 +3748,12 @@ const file_quoral_v1_kv_proto_rawDesc = "" +
 	"\rTransactCheck\"a\n" +
 	"\x10TransactResponse\x12\x18\n" +
 	"\aapplied\x18\x01 \x01(\bR\aapplied\x123\n" +
-	"\aresults\x18\x02 \x03(\v2\x19.quoral.v1.TransactResultR\aresults\"V\n" +
+	"\aresults\x18\x02 \x03(\v2\x19.quoral.v1.TransactResultR\aresults\"r\n" +
 	"\x0eTransactResult\x12\x16\n" +
 	"\x06failed\x18\x01 \x01(\bR\x06failed\x12\x14\n" +
 	"\x05stamp\x18\x02 \x01(\x04R\x05stamp\x12\x16\n" +
-	"\x06number\x18\x03 \x01(\x12R\x06number\"{\n" +
+	"\x06number\x18\x03 \x01(\x12R\x06number\x12\x1a\n" +
+	"\bunjudged\x18\x04 \x01(\bR\bunjudged\"{\n" +
 	"\x12TransactGetRequest\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12*\n" +
 	"\x04keys\x18\x02 \x03(\v2\x16.quoral.v1.TransactKeyR\x04keys\x12\x1d\n" +

@@ -36,7 +36,10 @@ def write(
     )
     answer = yield from _send(core, request, request.actions, deadline)
     if not answer.applied:
-        raise TransactionRefused([position for position, result in enumerate(answer.results) if result.failed])
+        raise TransactionRefused(
+            [position for position, result in enumerate(answer.results) if result.failed],
+            [position for position, result in enumerate(answer.results) if result.unjudged],
+        )
     return [ActionResult(result.stamp, result.number) for result in answer.results]
 
 

@@ -165,13 +165,15 @@ class TransactionRefused(QuoralError):
     """A condition of a transaction did not hold, or a sum was out of bounds. The transaction has changed nothing, and
     never will."""
 
-    def __init__(self, failed: Sequence[int]) -> None:
+    def __init__(self, failed: Sequence[int], unjudged: Sequence[int] = ()) -> None:
         super().__init__(f"the conditions of the actions {list(failed)} do not hold", code="OK")
-        #: The positions of the failed actions, counted from 0. Other conditions may have stayed unchecked.
+        #: The positions of the failed actions, counted from 0.
         self.failed = list(failed)
+        #: The positions of the actions that were not judged, so that their conditions may or may not hold.
+        self.unjudged = list(unjudged)
 
     def __reduce__(self) -> Tuple[Any, ...]:
-        return type(self), (self.failed,)
+        return type(self), (self.failed, self.unjudged)
 
 
 class FeedGap(QuoralError):

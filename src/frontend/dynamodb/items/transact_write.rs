@@ -100,6 +100,7 @@ impl Entry {
 
 fn reason(result: ActionResult) -> Reason {
     match decoded(result.reply) {
+        _ if result.is_unjudged => Reason::Conflict,
         _ if !result.has_failed => Reason::None,
         Some(ItemReply::ConditionFailed(item)) => Reason::ConditionFailed(item),
         Some(ItemReply::Refused(why)) => Reason::Invalid(why),
@@ -169,5 +170,16 @@ impl TransactWrite {
             answer.add_json("ItemCollectionMetrics", &by_table.close());
         }
         Ok(answer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_condition_that_was_judged_has_the_reason_none() {
+        assert!(matches!(reason(ActionResult::default()), Reason::None));
+        assert!(matches!(reason(ActionResult { is_unjudged: true, ..Default::default() }), Reason::Conflict));
     }
 }

@@ -55,8 +55,13 @@ pub async fn write(call: Arc<HttpCall>, json: Bytes) -> Result<Response, Problem
 
 fn refusal(results: &[ActionResult]) -> Problem {
     let failed: Vec<_> = (0..results.len()).filter(|at| results[*at].has_failed).collect();
-    let why = format!("actions{failed:?}: the condition does not hold, or the sum would be out of bounds");
-    Problem::new(StatusCode::PRECONDITION_FAILED, why).with_failed(failed)
+    let unjudged: Vec<_> = (0..results.len()).filter(|at| results[*at].is_unjudged).collect();
+    let mut why =
+        format!("actions{failed:?}: the condition does not hold, or the sum would be out of bounds");
+    if !unjudged.is_empty() {
+        why += &format!("; actions{unjudged:?} were not judged");
+    }
+    Problem::new(StatusCode::PRECONDITION_FAILED, why).with_actions(failed, unjudged)
 }
 
 /// A stamp is a string, because many readers of JSON round large numbers.
@@ -149,5 +154,17 @@ fn condition(row: &mut Object<'_>) -> Result<Option<Precondition>, Invalid> {
         (None, Some(stamp), None) => Ok(Some(Precondition::Stamp(Stamp(stamp)))),
         (None, None, Some(value)) => Ok(Some(Precondition::Value(value))),
         _ => Err(Invalid::new("condition", "must be one of if_absent = true, if_stamp and if_value")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_lists_the_failed_rows_and_the_unjudged_ones() {
+        let result = |has_failed, is_unjudged| ActionResult { has_failed, is_unjudged, ..Default::default() };
+        let problem = json!(refusal(&[result(false, true), result(false, false), result(true, false)]));
+        assert_eq!((&problem["failed"], &problem["unjudged"]), (&json!([2]), &json!([0])));
     }
 }

@@ -36,7 +36,9 @@ fn check_answer(registers: &[Register]) -> Result<(), Invalid> {
 }
 
 fn result_of(position: usize, judged: Judged, is_applied: bool) -> Result<ActionResult, Failure> {
-    let Some(outcome) = judged.outcome else { return Ok(ActionResult::default()) };
+    let Some(outcome) = judged.outcome else {
+        return Ok(ActionResult { is_unjudged: true, ..Default::default() });
+    };
     let effect = effect_of(Ok(outcome)).map_err(|failure| match failure.cause {
         Cause::Invalid(invalid) => in_entry("actions", position, invalid).into(),
         _ => failure,
@@ -46,7 +48,7 @@ fn result_of(position: usize, judged: Judged, is_applied: bool) -> Result<Action
         Outcome::Replied(note) => note.reply(),
         _ => judged.heard.and_then(|heard| heard.reply),
     };
-    Ok(ActionResult { has_failed: effect.is_none(), stamp, number, reply })
+    Ok(ActionResult { has_failed: effect.is_none(), is_unjudged: false, stamp, number, reply })
 }
 
 impl Coordinator {

@@ -243,8 +243,22 @@ class FinishedRequests(_message.Message):
     failed: int
     def __init__(self, writes: _Optional[_Iterable[int]] = ..., reads: _Optional[_Iterable[int]] = ..., failed: _Optional[int] = ...) -> None: ...
 
+class RecentFailures(_message.Message):
+    __slots__ = ("count", "first_ago_ms", "last_ago_ms", "keyspace", "problem")
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    FIRST_AGO_MS_FIELD_NUMBER: _ClassVar[int]
+    LAST_AGO_MS_FIELD_NUMBER: _ClassVar[int]
+    KEYSPACE_FIELD_NUMBER: _ClassVar[int]
+    PROBLEM_FIELD_NUMBER: _ClassVar[int]
+    count: int
+    first_ago_ms: int
+    last_ago_ms: int
+    keyspace: str
+    problem: str
+    def __init__(self, count: _Optional[int] = ..., first_ago_ms: _Optional[int] = ..., last_ago_ms: _Optional[int] = ..., keyspace: _Optional[str] = ..., problem: _Optional[str] = ...) -> None: ...
+
 class NodeStatus(_message.Message):
-    __slots__ = ("node_id", "name", "address", "client_address", "zone", "state", "ownership", "hints", "disk_bytes", "durability", "map_version", "hints_delivered", "hints_per_second", "hints_refused", "hints_refusal", "proved_ms", "refill", "damage", "tombstones", "problem", "disk_full", "release", "release_level", "state_for_ms", "finished", "incomplete_partitions", "security")
+    __slots__ = ("node_id", "name", "address", "client_address", "zone", "state", "ownership", "hints", "disk_bytes", "durability", "map_version", "hints_delivered", "hints_per_second", "hints_refused", "hints_refusal", "proved_ms", "refill", "damage", "tombstones", "problem", "disk_full", "release", "release_level", "state_for_ms", "finished", "incomplete_partitions", "security", "failed_reads", "failed_writes")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -272,6 +286,8 @@ class NodeStatus(_message.Message):
     FINISHED_FIELD_NUMBER: _ClassVar[int]
     INCOMPLETE_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     SECURITY_FIELD_NUMBER: _ClassVar[int]
+    FAILED_READS_FIELD_NUMBER: _ClassVar[int]
+    FAILED_WRITES_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     name: str
     address: str
@@ -299,7 +315,9 @@ class NodeStatus(_message.Message):
     finished: FinishedRequests
     incomplete_partitions: int
     security: NodeSecurity
-    def __init__(self, node_id: _Optional[str] = ..., name: _Optional[str] = ..., address: _Optional[str] = ..., client_address: _Optional[str] = ..., zone: _Optional[str] = ..., state: _Optional[str] = ..., ownership: _Optional[float] = ..., hints: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., durability: _Optional[str] = ..., map_version: _Optional[int] = ..., hints_delivered: _Optional[int] = ..., hints_per_second: _Optional[int] = ..., hints_refused: _Optional[int] = ..., hints_refusal: _Optional[str] = ..., proved_ms: _Optional[int] = ..., refill: _Optional[_Union[Refill, _Mapping]] = ..., damage: _Optional[_Union[Damage, _Mapping]] = ..., tombstones: _Optional[_Union[DueTombstones, _Mapping]] = ..., problem: _Optional[str] = ..., disk_full: bool = ..., release: _Optional[str] = ..., release_level: _Optional[int] = ..., state_for_ms: _Optional[int] = ..., finished: _Optional[_Union[FinishedRequests, _Mapping]] = ..., incomplete_partitions: _Optional[int] = ..., security: _Optional[_Union[NodeSecurity, _Mapping]] = ...) -> None: ...
+    failed_reads: RecentFailures
+    failed_writes: RecentFailures
+    def __init__(self, node_id: _Optional[str] = ..., name: _Optional[str] = ..., address: _Optional[str] = ..., client_address: _Optional[str] = ..., zone: _Optional[str] = ..., state: _Optional[str] = ..., ownership: _Optional[float] = ..., hints: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., durability: _Optional[str] = ..., map_version: _Optional[int] = ..., hints_delivered: _Optional[int] = ..., hints_per_second: _Optional[int] = ..., hints_refused: _Optional[int] = ..., hints_refusal: _Optional[str] = ..., proved_ms: _Optional[int] = ..., refill: _Optional[_Union[Refill, _Mapping]] = ..., damage: _Optional[_Union[Damage, _Mapping]] = ..., tombstones: _Optional[_Union[DueTombstones, _Mapping]] = ..., problem: _Optional[str] = ..., disk_full: bool = ..., release: _Optional[str] = ..., release_level: _Optional[int] = ..., state_for_ms: _Optional[int] = ..., finished: _Optional[_Union[FinishedRequests, _Mapping]] = ..., incomplete_partitions: _Optional[int] = ..., security: _Optional[_Union[NodeSecurity, _Mapping]] = ..., failed_reads: _Optional[_Union[RecentFailures, _Mapping]] = ..., failed_writes: _Optional[_Union[RecentFailures, _Mapping]] = ...) -> None: ...
 
 class NodeSecurity(_message.Message):
     __slots__ = ("mode", "keys", "old_key_connections", "certificate_expires_ms", "beyond_loopback", "problem", "uses_new_key", "certificate_lifetime_ms", "certificate_problem")

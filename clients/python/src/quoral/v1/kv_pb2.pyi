@@ -497,14 +497,16 @@ class TransactResponse(_message.Message):
     def __init__(self, applied: bool = ..., results: _Optional[_Iterable[_Union[TransactResult, _Mapping]]] = ...) -> None: ...
 
 class TransactResult(_message.Message):
-    __slots__ = ("failed", "stamp", "number")
+    __slots__ = ("failed", "stamp", "number", "unjudged")
     FAILED_FIELD_NUMBER: _ClassVar[int]
     STAMP_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
+    UNJUDGED_FIELD_NUMBER: _ClassVar[int]
     failed: bool
     stamp: int
     number: int
-    def __init__(self, failed: bool = ..., stamp: _Optional[int] = ..., number: _Optional[int] = ...) -> None: ...
+    unjudged: bool
+    def __init__(self, failed: bool = ..., stamp: _Optional[int] = ..., number: _Optional[int] = ..., unjudged: bool = ...) -> None: ...
 
 class TransactGetRequest(_message.Message):
     __slots__ = ("keyspace", "keys", "timeout_ms")

@@ -3,10 +3,12 @@ package quoral;
 import io.grpc.Status;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Predicate;
 import java.util.stream.IntStream;
 import quoral.v1.KvGrpc;
 import quoral.v1.TransactRequest;
 import quoral.v1.TransactResponse;
+import quoral.v1.TransactResult;
 
 /**
  * Actions on 1 to 100 different rows of {@code cas} keyspaces, which take effect together or not at all. Each call of
@@ -42,9 +44,12 @@ public final class Transaction {
 
   private static List<ActionResult> results(TransactResponse answer) {
     if (!answer.getApplied()) {
-      throw new TransactionRefusedException(
-          IntStream.range(0, answer.getResultsCount()).filter(index -> answer.getResults(index).getFailed()).boxed().toList());
+      throw new TransactionRefusedException(positions(answer, TransactResult::getFailed), positions(answer, TransactResult::getUnjudged));
     }
     return answer.getResultsList().stream().map(ActionResult::new).toList();
+  }
+
+  private static List<Integer> positions(TransactResponse answer, Predicate<TransactResult> isWanted) {
+    return IntStream.range(0, answer.getResultsCount()).filter(index -> isWanted.test(answer.getResults(index))).boxed().toList();
   }
 }
