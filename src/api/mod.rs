@@ -53,6 +53,7 @@ use crate::security::login::Caller;
 use crate::security::posture::Posture;
 use crate::security::token::Secret;
 use crate::security::users::{UserChange, UserError};
+use crate::telemetry::failures::RecentFailures;
 use crate::telemetry::finished::FinishedRequests;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::workers::{Work, WorkReport};
@@ -269,6 +270,9 @@ pub struct NodeView {
     pub disk_full: bool,
     /// The requests of clients that the node has finished since it was started; `None` if it does not answer.
     pub finished: Option<FinishedRequests>,
+    /// The reads and the writes of clients that have just failed on the node.
+    pub failed_reads: Option<RecentFailures>,
+    pub failed_writes: Option<RecentFailures>,
     /// The release that the node ran when it was last connected; empty if it is not known.
     pub release: String,
     /// The level of that release; 0 if it is not known.

@@ -11,6 +11,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
 use super::dynamodb::DynamodbMetrics;
+use super::failures::Failures;
 use super::finished::{Finished, RequestOutcome, Verb};
 use super::indexes::IndexMetrics;
 use super::keyspaces::KeyspaceMetrics;
@@ -204,6 +205,9 @@ pub struct Metrics {
     pub workers: Workers,
     /// The same requests as in `requests` and `latency`, in a form that can be read back. This is not part of `/metrics`.
     pub finished: Finished,
+    /// The reads and the writes of clients that have just failed for the cluster's reasons. Only `status` shows them.
+    pub failed_reads: Failures,
+    pub failed_writes: Failures,
 }
 
 impl Default for Metrics {
@@ -490,6 +494,8 @@ impl Default for Metrics {
             ),
             workers: Workers::default(),
             finished: Finished::default(),
+            failed_reads: Failures::default(),
+            failed_writes: Failures::default(),
             registry,
         }
     }

@@ -3,6 +3,7 @@
 //! - [`metrics`] has all metrics of a node. Those of repair are in [`repair`], those of the process in
 //!   [`process`], and those by keyspace in [`keyspaces`].
 //! - [`finished`] counts the requests of clients by the time that they took, for `status --watch`.
+//! - [`failures`] remembers which requests have just failed, for the verdict of `status`.
 //! - [`history`] keeps these counts for the last hour, for the page.
 //! - [`top`] finds the busiest keys and the slowest requests.
 //! - [`workers`] says what the background jobs do now.
@@ -16,6 +17,7 @@
 
 pub mod audit;
 pub mod dynamodb;
+pub mod failures;
 pub mod finished;
 pub mod history;
 pub mod indexes;

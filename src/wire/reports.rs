@@ -7,6 +7,7 @@ use crate::proto;
 use crate::replica::quarantine::DamageReport;
 use crate::replica::refill::RefillView;
 use crate::security::posture::Posture;
+use crate::telemetry::failures::RecentFailures;
 use crate::telemetry::finished::FinishedRequests;
 use crate::telemetry::workers::WorkReport;
 use crate::tombstone::due::DueTombstones;
@@ -39,6 +40,19 @@ pub fn due_tombstones(due: DueTombstones) -> proto::DueTombstones {
 pub fn finished(requests: FinishedRequests) -> proto::FinishedRequests {
     let FinishedRequests { writes, reads, failed } = requests;
     proto::FinishedRequests { writes, reads, failed }
+}
+
+/// Encodes as a message which requests of clients have just failed.
+pub fn failures(failures: RecentFailures) -> proto::RecentFailures {
+    let RecentFailures { count, first_ago, last_ago, keyspace, problem } = failures;
+    let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    proto::RecentFailures {
+        count,
+        first_ago_ms: millis(first_ago),
+        last_ago_ms: millis(last_ago),
+        keyspace,
+        problem,
+    }
 }
 
 /// Encodes as a message what a background job does.

@@ -686,8 +686,7 @@ pub struct TransactResponse {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransactResult {
-    /// Whether the condition of this action did not hold. Once one has failed, the transaction does not wait for keys that other
-    /// transactions hold, so their conditions stay unchecked.
+    /// Whether the condition of this action did not hold. If this is false, it held, unless `unjudged` is set.
     #[prost(bool, tag = "1")]
     pub failed: bool,
     /// If the transaction was applied: the stamp of this write. It is 0 for a check.
@@ -696,6 +695,10 @@ pub struct TransactResult {
     /// If the transaction was applied: the sum of an add.
     #[prost(sint64, tag = "3")]
     pub number: i64,
+    /// Whether it is unknown if the condition holds. Once an action has failed, the transaction does not wait for the other keys,
+    /// for example for those that another transaction holds. Release 0.3.0 never sets this.
+    #[prost(bool, tag = "4")]
+    pub unjudged: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TransactGetRequest {
@@ -2318,6 +2321,24 @@ pub struct FinishedRequests {
     #[prost(uint64, tag = "3")]
     pub failed: u64,
 }
+/// Reads or writes of clients that have lately failed on one node for the cluster's reasons. Requests don't count if their
+/// own input, quorum or short timeout may be the reason, if they met overload, or if too few replicas were up.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecentFailures {
+    /// How many have failed, without a pause of ten seconds between two of them.
+    #[prost(uint64, tag = "1")]
+    pub count: u64,
+    /// How long ago the first and the last of them failed, in milliseconds.
+    #[prost(uint64, tag = "2")]
+    pub first_ago_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub last_ago_ms: u64,
+    /// The keyspace and the error of the last one.
+    #[prost(string, tag = "4")]
+    pub keyspace: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub problem: ::prost::alloc::string::String,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeStatus {
     #[prost(string, tag = "1")]
@@ -2397,6 +2418,11 @@ pub struct NodeStatus {
     /// Not set if the node does not answer, or runs a release without TLS.
     #[prost(message, optional, tag = "27")]
     pub security: ::core::option::Option<NodeSecurity>,
+    /// Not set if none has failed in the last ten seconds, or if the node does not answer.
+    #[prost(message, optional, tag = "28")]
+    pub failed_reads: ::core::option::Option<RecentFailures>,
+    #[prost(message, optional, tag = "29")]
+    pub failed_writes: ::core::option::Option<RecentFailures>,
 }
 /// How a node protects its ports.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -744,6 +744,11 @@ pub struct Proofs {
     /// Where the node refuses reads of some keys, because their records are damaged or lost.
     #[prost(message, optional, tag = "11")]
     pub damaged: ::core::option::Option<Gaps>,
+    /// Not set by releases below level 14.
+    #[prost(message, optional, tag = "12")]
+    pub failed_reads: ::core::option::Option<crate::RecentFailures>,
+    #[prost(message, optional, tag = "13")]
+    pub failed_writes: ::core::option::Option<crate::RecentFailures>,
 }
 /// Where a node refuses requests although it is an owner.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -889,6 +894,9 @@ pub struct DiskReport {
     /// The disks of the nodes that have asked this one to become members.
     #[prost(message, repeated, tag = "5")]
     pub newcomers: ::prost::alloc::vec::Vec<NewcomerDisk>,
+    /// Whether the node refuses all values. Not set by releases below level 14.
+    #[prost(bool, tag = "6")]
+    pub full: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NewcomerDisk {

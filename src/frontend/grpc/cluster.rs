@@ -119,6 +119,8 @@ fn node_status(node: NodeView) -> proto::NodeStatus {
         release: node.release,
         release_level: node.release_level,
         finished: node.finished.map(reports::finished),
+        failed_reads: node.failed_reads.map(reports::failures),
+        failed_writes: node.failed_writes.map(reports::failures),
         state_for_ms: u64::try_from(node.state_for.as_millis()).unwrap_or(u64::MAX),
     }
 }

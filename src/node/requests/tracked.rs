@@ -1,7 +1,9 @@
-//! The one place that counts a finished request: in the metrics, by its keyspace, and for `quoral top`.
+//! The one place that counts a finished request: in the metrics, by its keyspace, for `quoral top`, and for the verdict of `status`.
 //!
 //! A forwarded request is counted by the node that the client has asked. Its coordinator only keeps it if it is slow, because
 //! no other node knows what it has waited for there.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -18,7 +20,26 @@ use crate::telemetry::top::report::{OK, SlowRequest, Subject};
 use crate::types::error::{Cause, Failure};
 use crate::types::ids::{KeyspaceId, NodeId};
 use crate::types::key::Key;
+use crate::types::limits::FAIR_TIMEOUT;
+use crate::types::policy::{Keyspace, Level};
 use crate::types::time::Mono;
+
+/// What a client has asked of the cluster.
+#[derive(Clone, Copy)]
+struct Demand {
+    /// Its `r` or its `w`.
+    level: Option<Level>,
+    timeout: Duration,
+}
+
+impl Demand {
+    /// Whether a cluster that works must meet it.
+    fn is_fair(self, keyspace: &Keyspace, is_write: bool) -> bool {
+        let usual = if is_write { keyspace.w } else { keyspace.r };
+        let is_usual = |level: Level| level.resolve("level", keyspace.n).is_ok_and(|asked| asked <= usual);
+        self.timeout >= FAIR_TIMEOUT && self.level.is_none_or(is_usual)
+    }
+}
 
 enum Source {
     /// The keyspace is `None` if it does not exist.
@@ -26,6 +47,7 @@ enum Source {
         verb: Verb,
         keyspace: Option<KeyspaceRef>,
         permit: Permit,
+        demand: Demand,
     },
     Peer {
         node: NodeId,
@@ -63,31 +85,41 @@ impl Coordinator {
         }
     }
 
-    fn of_client(&self, verb: Verb, keyspace: &str, permit: Permit) -> Source {
-        Source::Client { verb, keyspace: KeyspaceRef::named(&self.map.borrow(), keyspace), permit }
+    fn of_client(&self, verb: Verb, keyspace: &str, permit: Permit, demand: Demand) -> Source {
+        Source::Client { verb, keyspace: KeyspaceRef::named(&self.map.borrow(), keyspace), permit, demand }
     }
 
     /// Begins to track any write of a client, also a conditional one.
     pub fn track_write(&self, request: &WriteRequest, permit: Permit) -> Tracked<'_> {
         let verb = if request.operation.is_delete() { Verb::Delete } else { Verb::Put };
-        let source = self.of_client(verb, &request.keyspace, permit);
+        let demand = Demand { level: request.w, timeout: request.timeout };
+        let source = self.of_client(verb, &request.keyspace, permit, demand);
         self.track(source, request.touch().verb, Some(&request.key))
     }
 
     /// Begins to track the get of a client.
     pub fn track_get(&self, request: &GetRequest, permit: Permit) -> Tracked<'_> {
-        let source = self.of_client(Verb::Get, &request.keyspace, permit);
+        let demand = Demand { level: request.r, timeout: request.timeout };
+        let source = self.of_client(Verb::Get, &request.keyspace, permit, demand);
         self.track(source, "get", Some(&request.key))
     }
 
     /// Begins to track a transaction, which counts as one put or one get of its first key.
-    pub fn track_transaction(&self, verb: Verb, first: &NamedKey, permit: Permit) -> Tracked<'_> {
-        self.track(self.of_client(verb, &first.keyspace, permit), "transact", Some(&first.key))
+    pub fn track_transaction(
+        &self,
+        verb: Verb,
+        first: &NamedKey,
+        timeout: Duration,
+        permit: Permit,
+    ) -> Tracked<'_> {
+        let source = self.of_client(verb, &first.keyspace, permit, Demand { level: None, timeout });
+        self.track(source, "transact", Some(&first.key))
     }
 
     /// Begins to track one page of a scan.
     pub fn track_scan(&self, request: &ScanRequest, permit: Permit) -> Tracked<'_> {
-        let source = self.of_client(Verb::Scan, &request.keyspace, permit);
+        let demand = Demand { level: request.r, timeout: request.timeout };
+        let source = self.of_client(Verb::Scan, &request.keyspace, permit, demand);
         let mut tracked = self.track(source, "scan", None);
         tracked.partition_key = request.partition_key.clone().unwrap_or_default();
         tracked
@@ -95,7 +127,8 @@ impl Coordinator {
 
     /// Begins to track one page of a query, which the metrics count as a scan. Its terms are not kept.
     pub fn track_query(&self, request: &QueryRequest, permit: Permit) -> Tracked<'_> {
-        let source = self.of_client(Verb::Scan, &request.keyspace, permit);
+        let demand = Demand { level: request.r, timeout: request.timeout };
+        let source = self.of_client(Verb::Scan, &request.keyspace, permit, demand);
         let mut tracked = self.track(source, "query", None);
         tracked.partition_key = request.partition_key.clone().unwrap_or_default();
         tracked
@@ -123,7 +156,21 @@ impl Tracked<'_> {
     pub fn finish<T>(mut self, result: &Result<T, Failure>) -> Mono {
         let now = self.coordinator.clock.mono();
         self.end = Some((outcome_of(result), now));
+        if let Err(failure) = result {
+            self.note_failure(now, failure);
+        }
         now
+    }
+
+    /// Lets `status` know of a failure, unless the client may have caused it.
+    fn note_failure(&self, now: Mono, failure: &Failure) {
+        let Source::Client { verb, keyspace: Some(keyspace), demand, .. } = &self.source else { return };
+        let is_write = matches!(verb, Verb::Put | Verb::Delete);
+        if is_for_status(failure) && demand.is_fair(keyspace, is_write) {
+            let metrics = &self.coordinator.metrics;
+            let failures = if is_write { &metrics.failed_writes } else { &metrics.failed_reads };
+            failures.note(now, &keyspace.name, &failure.problem());
+        }
     }
 
     /// Returns `None` if the keyspace does not exist.
@@ -170,6 +217,32 @@ impl Drop for Tracked<'_> {
                 waits: self.trace.with(|timeline| timeline.finish(now))?,
             })
         });
+    }
+}
+
+/// Whether a failure shows a fault of the cluster that `status` may not know otherwise.
+fn is_for_status(failure: &Failure) -> bool {
+    match &failure.cause {
+        Cause::TooFewAcks
+        | Cause::DiskFull(_)
+        | Cause::Storage(_)
+        | Cause::InDoubt(_)
+        | Cause::OwnersChanged(_) => true,
+        // `status` sees for itself which nodes are down, start or stop, and knows at once when they are back.
+        Cause::Unavailable => failure.alive >= failure.required,
+        Cause::NotServing(_) => false,
+        // The clients ask for too much at once.
+        Cause::Overloaded(_) | Cause::Conflict | Cause::NotBegun | Cause::NotArrived => false,
+        Cause::Invalid(_)
+        | Cause::UnknownKeyspace(_)
+        | Cause::UnknownIndex { .. }
+        | Cause::BehindSession
+        | Cause::AnswerFull(_)
+        | Cause::TooManySiblings(_)
+        | Cause::NoLogin(_)
+        | Cause::Denied(_)
+        | Cause::FeedGap(_)
+        | Cause::Unsupported(_) => false,
     }
 }
 

@@ -183,8 +183,12 @@ impl KvHandler for NodeService {
         Box::pin(async move {
             let (request, entries) = self.guard.permit_all(caller, request)?;
             let coordinator = &self.coordinator;
-            let tracked =
-                coordinator.track_transaction(Verb::Put, &request.actions[0].target, request.permit());
+            let tracked = coordinator.track_transaction(
+                Verb::Put,
+                &request.actions[0].target,
+                request.timeout,
+                request.permit(),
+            );
             let result = match coordinator.admission.admit_many(request.actions.len(), request.bytes()) {
                 Ok(_admitted) => coordinator.transact(request).await,
                 Err(failure) => Err(failure),
@@ -202,7 +206,12 @@ impl KvHandler for NodeService {
         Box::pin(async move {
             let (request, entries) = self.guard.permit_all(caller, request)?;
             let Coordinator { admission, .. } = &*self.coordinator;
-            let tracked = self.coordinator.track_transaction(Verb::Get, &request.keys[0], request.permit());
+            let tracked = self.coordinator.track_transaction(
+                Verb::Get,
+                &request.keys[0],
+                request.timeout,
+                request.permit(),
+            );
             let keys = request.keys.len();
             let result =
                 match admission.admit_many(keys, (keys * admission.usual_get()).min(BATCH_ANSWER_BYTES)) {

@@ -136,6 +136,8 @@ impl NodeService {
             problem: self.problem_of(member.id),
             disk_full: false,
             finished: None,
+            failed_reads: None,
+            failed_writes: None,
             release: String::new(),
             release_level: 0,
             state_for: self.state_for(member.id),
@@ -273,6 +275,8 @@ impl ClusterHandler for NodeService {
                     view.tombstones = standing.tombstones;
                     view.disk_full = standing.is_disk_full;
                     view.finished = standing.finished;
+                    view.failed_reads = standing.failed_reads;
+                    view.failed_writes = standing.failed_writes;
                     view.security = standing.security;
                 } else if view.problem.is_empty() && matches!(&*view.state, "alive" | "suspect") {
                     view.problem = "does not answer, or takes no requests yet: see its /readyz".into();

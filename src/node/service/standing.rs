@@ -135,6 +135,7 @@ impl OwnStanding {
         }
         let is_linked = |node: &NodeId| self.links.up(*node).is_some_and(|link| !link.is_silent());
         let posture = self.maps.env.tls.as_ref().map(|tls| tls.posture()).unwrap_or_default();
+        let now = parts.trees.clock.mono();
         Standing {
             security: Some(Posture { is_beyond_loopback: self.is_beyond_loopback, ..posture }),
             linked: map.layout.members.iter().map(|member| member.id).filter(is_linked).collect(),
@@ -147,6 +148,8 @@ impl OwnStanding {
             tombstones: Some(self.due_tombstones.borrow().clone()),
             is_disk_full: self.disks.is_full(),
             finished: Some(parts.metrics.finished.counts()),
+            failed_reads: parts.metrics.failed_reads.recent(now),
+            failed_writes: parts.metrics.failed_writes.recent(now),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::verdict;
+use super::{failures, verdict};
 use crate::proto;
 use crate::report::{indexes, sites};
 
@@ -93,6 +93,8 @@ pub fn to_json(status: &proto::StatusResponse, with_partitions: bool) -> Value {
             "hints_refusal": node.hints_refusal,
             "disk_bytes": node.disk_bytes,
             "disk_full": node.disk_full,
+            "failed_reads": node.failed_reads.as_ref().map(failures::to_json),
+            "failed_writes": node.failed_writes.as_ref().map(failures::to_json),
             "incomplete_partitions": node.incomplete_partitions,
             "release": node.release,
             "release_level": node.release_level,

@@ -2,6 +2,7 @@
 //!
 //! All of it reads the answer to the gRPC call `Status`. So the command line can also judge a cluster of an older release.
 
+mod failures;
 pub mod json;
 pub mod notes;
 pub mod verdict;

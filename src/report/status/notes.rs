@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use super::failures;
 use super::verdict::way_out;
 use super::words::{self, full_disk, refused_line};
 use crate::proto;
@@ -24,6 +25,7 @@ pub fn by_topic(status: &proto::StatusResponse) -> Vec<(&'static str, String)> {
     let must_follow = nodes().any(|node| (1..=status.release_level).contains(&node.release_level));
     vec![
         ("way_out", way_out(status)),
+        ("failures", failures::lines(status)),
         ("problems", problems.map(|node| format!("{} {}\n", node.name, node.problem)).collect()),
         ("map_problem", line(&status.map_problem)),
         ("upgrade", line(if must_follow { &status.upgrade } else { "" })),

@@ -1,12 +1,17 @@
 //! The first line of `status`: whether clients can read and write, whether the cluster map can be changed, which nodes are
 //! damaged or missing, and which sites are far behind.
 
+use super::failures::{self, Requests};
 use super::words::{self, how_long, some_of};
 use crate::proto;
 use crate::report::sites;
 
 /// Whether some keys can't be read or written now.
 pub fn is_refusing(status: &proto::StatusResponse) -> bool {
+    lacks_replicas(status) || failures::are_lasting(status)
+}
+
+fn lacks_replicas(status: &proto::StatusResponse) -> bool {
     status
         .keyspaces
         .iter()
@@ -15,12 +20,12 @@ pub fn is_refusing(status: &proto::StatusResponse) -> bool {
 
 /// The verdict, in a few short sentences.
 pub fn text(status: &proto::StatusResponse) -> String {
-    let works = |failing: fn(&proto::KeyspaceService) -> u32| {
+    let works = |requests: Requests, failing: fn(&proto::KeyspaceService) -> u32| {
         let failing = |of: &proto::KeyspaceService| (failing(of), of.keyspace.clone());
         let mut failing: Vec<(u32, String)> = status.keyspaces.iter().map(failing).collect();
         failing.retain(|(partitions, _)| *partitions > 0);
         let Some(most) = failing.iter().map(|(partitions, _)| *partitions).max() else {
-            return "fine".to_owned();
+            return requests.verdict(status).unwrap_or_else(|| "fine".to_owned());
         };
         let partitions = match most == status.partitions {
             true => String::new(),
@@ -32,7 +37,7 @@ pub fn text(status: &proto::StatusResponse) -> String {
         };
         format!("fail{partitions}{keyspaces}")
     };
-    let mut reads = works(|of| of.unreadable.saturating_add(of.damaged));
+    let mut reads = works(Requests::Reads, |of| of.unreadable.saturating_add(of.damaged));
     if status.keyspaces.iter().all(|of| of.unreadable == 0)
         && status.keyspaces.iter().any(|of| of.damaged > 0)
     {
@@ -42,7 +47,7 @@ pub fn text(status: &proto::StatusResponse) -> String {
         true => "Writes".to_owned(),
         false => format!("A restore has closed {}. Elsewhere: writes", some_of(status.restoring.clone())),
     };
-    let mut text = format!("{begin} {}, reads {reads}.", works(|of| of.unwritable));
+    let mut text = format!("{begin} {}, reads {reads}.", works(Requests::Writes, |of| of.unwritable));
     if !status.map_problem.is_empty() {
         text += " The cluster map can't be changed.";
     }
@@ -87,7 +92,7 @@ pub fn way_out(status: &proto::StatusResponse) -> String {
     if status.keyspaces.iter().any(|of| of.damaged > 0) {
         steps.extend(names(is_damaged).map(|names| format!("heal or abandon the damaged data on {names}")));
     }
-    if !is_refusing(status) || steps.is_empty() {
+    if !lacks_replicas(status) || steps.is_empty() {
         return String::new();
     }
     let if_lost =
@@ -177,6 +182,32 @@ mod tests {
             };
             assert_eq!((&*text(&status), is_refusing(&status)), (expected, refuses));
         }
+    }
+
+    #[test]
+    fn any_failure_changes_the_words_and_only_lasting_ones_the_exit_code() {
+        let said = |ages: &[(u64, u64)]| {
+            let node = |&(first_ago_ms, last_ago_ms): &(u64, u64)| proto::NodeStatus {
+                state: "alive".into(),
+                failed_reads: Some(proto::RecentFailures {
+                    first_ago_ms,
+                    last_ago_ms,
+                    keyspace: "carts".into(),
+                    ..Default::default()
+                }),
+                ..Default::default()
+            };
+            let status =
+                proto::StatusResponse { nodes: ages.iter().map(node).collect(), ..Default::default() };
+            (text(&status), is_refusing(&status))
+        };
+        assert_eq!(
+            said(&[(9_000, 8_000)]),
+            ("Writes fine, reads of some keys have just failed in carts.".into(), false)
+        );
+        let lasting = ("Writes fine, reads of some keys keep failing in carts.".to_owned(), true);
+        assert_eq!(said(&[(6_000, 1_000)]), lasting);
+        assert_eq!(said(&[(6_000, 6_000), (0, 0)]), lasting);
     }
 
     #[test]

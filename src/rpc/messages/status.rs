@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::peer_request::{PeerRefusal, PeerRequest, on_keyspace};
 use super::records::partition;
@@ -14,6 +15,7 @@ use crate::replica::quarantine::DamageReport;
 use crate::replica::refill::RefillView;
 use crate::ring::served::{Gap, Gaps};
 use crate::security::posture::Posture;
+use crate::telemetry::failures::RecentFailures;
 use crate::telemetry::finished::FinishedRequests;
 use crate::telemetry::workers::{Work, WorkReport};
 use crate::tombstone::due::DueTombstones;
@@ -228,6 +230,9 @@ pub struct Standing {
     pub is_disk_full: bool,
     /// The requests of clients that the node has finished since it was started.
     pub finished: Option<FinishedRequests>,
+    /// The reads and the writes of clients that have just failed. `None` from releases below level 14.
+    pub failed_reads: Option<RecentFailures>,
+    pub failed_writes: Option<RecentFailures>,
     /// `None` from release 0.1.0.
     pub gaps: Option<Gaps>,
     /// Where it refuses reads of some keys, because their records are damaged or lost. Empty from release 0.1.0.
@@ -263,6 +268,16 @@ fn read_gaps(told: proto::Gaps) -> Gaps {
     gaps
 }
 
+fn read_failures(told: proto::RecentFailures) -> RecentFailures {
+    RecentFailures {
+        count: told.count,
+        first_ago: Duration::from_millis(told.first_ago_ms),
+        last_ago: Duration::from_millis(told.last_ago_ms),
+        keyspace: told.keyspace,
+        problem: told.problem,
+    }
+}
+
 impl PeerRequest for AskStanding {
     type Answer = Standing;
     type Context = ();
@@ -281,6 +296,8 @@ impl PeerRequest for AskStanding {
             tombstones: answer.tombstones.map(reports::due_tombstones),
             disk_full: answer.is_disk_full,
             finished: answer.finished.map(reports::finished),
+            failed_reads: answer.failed_reads.map(reports::failures),
+            failed_writes: answer.failed_writes.map(reports::failures),
             gaps: answer.gaps.map(write_gaps),
             damaged: (!answer.damaged.is_empty()).then(|| write_gaps(answer.damaged)),
             abstains: answer.abstains,
@@ -323,6 +340,8 @@ impl PeerRequest for AskStanding {
             tombstones: told.tombstones.map(tombstones),
             is_disk_full: told.disk_full,
             finished: told.finished.map(finished),
+            failed_reads: told.failed_reads.map(read_failures),
+            failed_writes: told.failed_writes.map(read_failures),
             gaps: told.gaps.map(read_gaps),
             damaged: told.damaged.map(read_gaps).unwrap_or_default(),
             abstains: told.abstains,

@@ -332,6 +332,14 @@ fn requests_for_operators_arrive() {
         tombstones: Some(DueTombstones { waiting: 3, waits_for: [(NodeId(1), 2)].into() }),
         is_disk_full: true,
         finished: Some(FinishedRequests { writes: vec![0, 3], reads: vec![1], failed: 2 }),
+        failed_reads: Some(crate::telemetry::failures::RecentFailures {
+            count: 3,
+            first_ago: std::time::Duration::from_secs(2),
+            last_ago: std::time::Duration::from_secs(1),
+            keyspace: "carts".into(),
+            problem: "late".into(),
+        }),
+        failed_writes: None,
     };
     let take = |asked| match asked {
         Asked::Standing(reply) => Some((AskStanding, reply)),
@@ -344,7 +352,8 @@ fn requests_for_operators_arrive() {
     };
     let space = DiskSpace { size: 9, free: 2 };
     let newcomers = [(NodeId(4), space)].into();
-    let disk = DiskReport { space: Some(space), waits_for_room: true, speed: Some(7), newcomers };
+    let disk =
+        DiskReport { space: Some(space), waits_for_room: true, is_full: true, speed: Some(7), newcomers };
     for report in [disk, DiskReport::default()] {
         assert_eq!(travels(AskDisk, report.clone(), take), report);
     }

@@ -32,13 +32,18 @@ function ofRequests({ status, notes, hour }) {
   const failing = status.keyspaces.filter((keyspace) => keyspace.unreadable || keyspace.unwritable || keyspace.damaged);
   const [at = 0, last] = hour.at(-1) ?? [];
   return [
-    status.refusing && {
+    failing.length > 0 && {
       topic: "way_out", level: "bad", section: "What clients notice",
       title: `Too few replicas in ${names(failing)}`,
       advice: `${notes.way_out?.[0].replace(/^t/, "T").split(". ")[0] ?? "Bring all nodes back"}.`,
       why: failing.map((of) => `${of.name}: of ${status.partitions} partitions, ${of.unreadable} can't be read and ${of.unwritable} can't be written${of.damaged ? `; ${of.damaged} have damaged keys` : ""}`),
     },
-    !status.refusing && last && last.failed >= 1 && last.failed > (last.reads + last.writes) / 100 && {
+    failing.length === 0 && notes.failures && {
+      topic: "failures", level: status.refusing ? "bad" : "warn", section: "What clients notice",
+      title: status.refusing ? "Requests keep failing" : "Requests have just failed",
+      advice: "Enough replicas are up, so see the last error under “Why”.",
+    },
+    !status.refusing && !notes.failures && last && last.failed >= 1 && last.failed > (last.reads + last.writes) / 100 && {
       topic: "failed", level: "warn", section: "Too much load",
       title: `${count(last.failed, "request")} a second failed`,
       advice: "If this goes on, look under “Busy and slow”.",
