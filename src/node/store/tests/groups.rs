@@ -41,25 +41,6 @@ async fn jobs_that_come_together_share_a_sync_and_are_acknowledged_in_order() {
 }
 
 #[tokio::test]
-async fn a_version_is_announced_before_its_sync_has_ended() {
-    let (_storage, committer) = started();
-    let Some(Job::Mint(write, ..)) = jobs(1, &Arc::default()).into_iter().next() else { panic!("a mint") };
-    // Only a stamp below the durable bound of the clock may leave early.
-    committer.writer().kept_bound.store(u64::MAX, Ordering::Relaxed);
-
-    // The log thread can't end a sync while this is borrowed.
-    let sync_is_held = committer.writer().synced.borrow();
-    let ((on_made, made), (done, mut stored)) = (oneshot::channel(), oneshot::channel());
-    let on_made = Box::new(move |minted| drop(on_made.send(minted)));
-    let done = Box::new(move |result| drop(done.send(result)));
-    committer.submit(Job::Mint(write, on_made, done));
-    let made = tokio::time::timeout(Duration::from_secs(30), made).await.expect("it is announced early");
-    assert!(stored.try_recv().is_err());
-    drop(sync_is_held);
-    assert_eq!(stored.await.expect("a result").expect("stored").stamp, made.expect("a version").stamp);
-}
-
-#[tokio::test]
 async fn after_a_stop_each_job_is_durable_or_was_refused() {
     let (storage, committer) = started();
     let count = COMMIT_QUEUE;

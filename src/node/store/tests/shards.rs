@@ -88,6 +88,17 @@ fn hand_over(committer: &Committer, partition: u16, id: u128) -> Handed {
 }
 
 #[tokio::test]
+async fn a_version_is_announced_before_its_sync_has_ended() {
+    let (committer, mut beginnings, end) = with_held_syncs(1);
+    let Handed { made, mut stored } = hand_over(&committer, 0, 0);
+    beginnings.recv().await;
+    let made = tokio::time::timeout(Duration::from_secs(30), made).await.expect("it is announced early");
+    assert!(stored.try_recv().is_err());
+    end.send(()).expect("the sync waits");
+    assert_eq!(stored.await.expect("a result").expect("stored").stamp, made.expect("a version").stamp);
+}
+
+#[tokio::test]
 async fn what_is_written_during_a_sync_waits_for_the_next_one() {
     for shards in [1, 4] {
         let (committer, mut beginnings, end) = with_held_syncs(shards);
