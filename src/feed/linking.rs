@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use crate::canary::{self, Canary};
-use crate::ring::release::ReleaseLevel;
+use crate::ring::release::{Feature, ReleaseLevel};
 use crate::ring::sites::Sites;
+use crate::types::error::Invalid;
 use crate::types::ids::{LinkId, NodeId};
 use crate::types::policy::Conflicts;
 use crate::types::time::WallMs;
@@ -30,8 +31,8 @@ pub struct SiteView {
 pub enum Mismatch {
     #[error("both addresses lead to the same cluster")]
     SameCluster,
-    #[error("site {0} has level {1}, but sites need level 10: upgrade all its nodes (see docs/upgrading.md)")]
-    Level(String, ReleaseLevel),
+    #[error("site {0} {problem}", problem = .1.problem)]
+    Level(String, Invalid),
     #[error("the clusters have {0} and {1} partitions, but sites need the same number")]
     Partitions(u32, u32),
     #[error(
@@ -66,8 +67,8 @@ pub fn check_pair(here: &SiteView, there: &SiteView) -> Result<(), Mismatch> {
     if here.cluster == there.cluster {
         return Err(Mismatch::SameCluster);
     }
-    if let Some(old) = [here, there].into_iter().find(|view| !view.level.brings().sites) {
-        return Err(Mismatch::Level(old.name.clone(), old.level));
+    for view in [here, there] {
+        view.level.require(Feature::Sites).map_err(|lack| Mismatch::Level(view.name.clone(), lack))?;
     }
     if let Some(shared) = here.nodes.intersection(&there.nodes).find(|_| !canary::is_on(Canary::NodeIdShared))
     {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use super::access::{Access, Audited, Right, check_user_name};
 use super::layout::ClusterMap;
+use super::release::Feature;
 use crate::types::error::Invalid;
 use crate::types::limits;
 
@@ -27,22 +28,12 @@ impl ClusterMap {
         if *access == Access::default() {
             return Ok(());
         }
-        let too_low = |needs: &str| {
-            let problem = format!(
-                "is {}, but {needs}: all nodes must run this release and be connected (`quoral status --wide` shows them)",
-                self.level
-            );
-            Err(Invalid::new("the level of the cluster", problem))
-        };
-        if !self.level.brings().access {
-            return too_low("users and the audit of keyspaces need level 4");
+        self.level.require(Feature::Users)?;
+        if access.users.values().any(|rights| rights.contains(&Right::Scripts)) {
+            self.level.require(Feature::Scripts)?;
         }
-        if !self.level.brings().redis && access.users.values().any(|rights| rights.contains(&Right::Scripts))
-        {
-            return too_low("the right `scripts` needs level 9");
-        }
-        if !self.level.brings().dynamodb && !access.signing_keys.is_empty() {
-            return too_low("tokens for DynamoDB clients need level 12");
+        if !access.signing_keys.is_empty() {
+            self.level.require(Feature::SigningKeys)?;
         }
         let size = postcard::serialize_with_flavor(access, postcard::ser_flavors::Size::default());
         Invalid::check_max("users", size.unwrap_or(usize::MAX), limits::ACCESS_BYTES, "bytes")?;

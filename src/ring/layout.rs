@@ -29,7 +29,7 @@ use super::member::{check_addresses, check_members};
 use super::modes::{IndexError, Modes, ModesUpdate};
 use super::partition::Partitions;
 use super::placement::{self, Wanted};
-use super::release::ReleaseLevel;
+use super::release::{Feature, ReleaseLevel};
 use super::transition::plans::Plans;
 use super::transition::quorum::Quorum;
 use super::transition::tables::Owners;
@@ -303,15 +303,10 @@ impl ClusterMap {
 
     /// Refuses a keyspace that nodes of an older release could not read.
     fn check_level_for(&self, keyspace: &Keyspace) -> Result<(), Invalid> {
-        if keyspace.conflicts != Conflicts::Cas || self.level.brings().cas {
-            return Ok(());
+        match keyspace.conflicts {
+            Conflicts::Cas => self.level.require(Feature::Cas),
+            Conflicts::Lww | Conflicts::Siblings => Ok(()),
         }
-        let problem = format!(
-            "`cas` needs level 5, but the cluster has level {}: it rises when all nodes have run this release for \
-             upgrade.settle_ms (`quoral status --wide` says what it waits for)",
-            self.level
-        );
-        Err(Invalid::new("conflicts", problem))
     }
 
     /// The quorum of a keyspace in a list with `n` owners. While its number of replicas changes, a keyspace has a

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::layout::{ClusterMap, KeyspaceError, NewKeyspace};
 use super::modes::{IndexChange, ModesUpdate};
+use super::release::Feature;
 use super::transition::plans::Change;
 use super::transition::quorum::Quorum;
 use crate::types::error::Invalid;
@@ -30,7 +31,7 @@ impl ClusterMap {
         if self.keyspace(LEDGER).is_some() {
             return Ok(None);
         }
-        self.check_transactions()?;
+        self.level.require(Feature::Transactions)?;
         let change = self.plans.change.clone().unwrap_or_default();
         let settled = self.layout.members.len().saturating_sub(change.added.len() + change.leaving.len());
         let mut next = self.with_keyspace(NewKeyspace {
@@ -56,18 +57,6 @@ impl ClusterMap {
             next.version,
         )?;
         Ok(Some(next))
-    }
-
-    /// Refuses while some node may be unable to read a held record.
-    pub fn check_transactions(&self) -> Result<(), Invalid> {
-        if self.level.brings().transactions {
-            return Ok(());
-        }
-        let level = self.level;
-        let problem = format!(
-            "has level {level}, but transactions need level 13: upgrade all nodes (see docs/upgrading.md)"
-        );
-        Err(Invalid::new("cluster", problem))
     }
 
     /// Refuses a keyspace that was created with more replicas than the ledger has.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::release::ReleaseLevel;
+use super::release::{Feature, ReleaseLevel};
 use super::sites::{self, SiteChange, Sites};
 use super::tables;
 use crate::canary::{self, Canary};
@@ -187,7 +187,7 @@ impl Modes {
         self.check_tables(level, keyspaces)?;
         self.check_indexes(level, version)?;
         if *self != Modes::default() {
-            check_level(level)?;
+            level.require(Feature::Feeds)?;
         }
         let is_known = |id: &KeyspaceId| keyspaces.binary_search_by_key(id, |keyspace| keyspace.id).is_ok();
         let names: BTreeSet<&MapVersion> = self.feeds.values().filter(|since| **since <= version).collect();
@@ -206,24 +206,20 @@ impl Modes {
         for (keyspace, of) in
             keyspaces.iter().filter_map(|keyspace| Some((keyspace, self.sites.get(&keyspace.id)?)))
         {
-            if !level.brings().sites {
-                return Err(too_low(level, "sites need level 10"));
-            }
+            level.require(Feature::Sites)?;
             sites::check(keyspace, self.feeds.contains_key(&keyspace.id), of)?;
         }
         self.restoring.values().try_for_each(|name| check_name("restoring", name))
     }
 
     fn check_tables(&self, level: ReleaseLevel, keyspaces: &[Keyspace]) -> Result<(), Invalid> {
-        if !level.brings().dynamodb {
-            if !self.tables.is_empty() {
-                return Err(too_low(level, "DynamoDB tables need level 12"));
-            }
-            let of_indexes = self.all_indexes().map(|(_, _, index)| &index.name);
-            let mut names = keyspaces.iter().map(|keyspace| &keyspace.name).chain(of_indexes);
-            if names.any(|name| name.len() > NAME_BYTES) {
-                return Err(too_low(level, "names of over 64 characters need level 12"));
-            }
+        if !self.tables.is_empty() {
+            level.require(Feature::Tables)?;
+        }
+        let of_indexes = self.all_indexes().map(|(_, _, index)| &index.name);
+        let mut names = keyspaces.iter().map(|keyspace| &keyspace.name).chain(of_indexes);
+        if names.any(|name| name.len() > NAME_BYTES) {
+            level.require(Feature::LongNames)?;
         }
         let mut bytes = 0;
         for keyspace in keyspaces {
@@ -236,8 +232,8 @@ impl Modes {
     }
 
     fn check_indexes(&self, level: ReleaseLevel, version: MapVersion) -> Result<(), Invalid> {
-        if !self.indexes.is_empty() && !level.brings().indexes {
-            return Err(too_low(level, "indexes need level 8"));
+        if !self.indexes.is_empty() {
+            level.require(Feature::Indexes)?;
         }
         let mut ids = BTreeSet::new();
         let is_given = |id: &IndexId| !IndexId::after(version).iter().any(|later| later.contains(id));
@@ -255,17 +251,4 @@ impl Modes {
         }
         Invalid::check_max("cluster", ids.len(), INDEXES_MAX, "indexes")
     }
-}
-
-/// Nodes of an older release could read neither the modes nor the peer requests of a feed.
-pub fn check_level(level: ReleaseLevel) -> Result<(), Invalid> {
-    if level.brings().feed { Ok(()) } else { Err(too_low(level, "feeds and backups need level 6")) }
-}
-
-fn too_low(level: ReleaseLevel, need: &str) -> Invalid {
-    let problem = format!(
-        "is {level}, but {need}: it rises when all nodes have run this release for upgrade.settle_ms \
-         (`quoral status --wide` says what it waits for)"
-    );
-    Invalid::new("the cluster's level", problem)
 }

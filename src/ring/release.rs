@@ -1,7 +1,8 @@
 //! The levels of releases: which protocol and which formats a release can use, and which of them a cluster uses.
 //!
 //! A release that brings a new protocol between nodes, or a new format on disk, has the next *level*. Releases that
-//! change neither have the same level. [`ReleaseLevel::brings`] is the table of all levels.
+//! change neither have the same level. [`ReleaseLevel::brings`] is the table of all levels, and [`Feature`] that of
+//! what users can't have below some level.
 //!
 //! 1. **Two nodes speak the newest protocol that both know.** Each one says in its greeting which levels it speaks, and
 //!    both compute the same result ([`agree`]).
@@ -16,6 +17,8 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+
+use crate::types::error::Invalid;
 
 /// The version of this release, for people.
 pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
@@ -135,6 +138,84 @@ impl fmt::Display for ReleaseLevel {
     }
 }
 
+/// What a cluster lacks below some level, because a node of an older release could not read it or take part in it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Feature {
+    Users,
+    Cas,
+    Feeds,
+    Indexes,
+    Redis,
+    Scripts,
+    Sites,
+    Tables,
+    SigningKeys,
+    LongNames,
+    Transactions,
+    WholeBackups,
+}
+
+impl Feature {
+    /// All features, the oldest first.
+    const ALL: &[Feature] = &[
+        Feature::Users,
+        Feature::Cas,
+        Feature::Feeds,
+        Feature::Indexes,
+        Feature::Redis,
+        Feature::Scripts,
+        Feature::Sites,
+        Feature::Tables,
+        Feature::SigningKeys,
+        Feature::LongNames,
+        Feature::Transactions,
+        Feature::WholeBackups,
+    ];
+
+    /// The name that refusals and `status` give the feature, and whether a cluster of this level has it.
+    fn at(self, level: ReleaseLevel) -> (&'static str, bool) {
+        let brings = level.brings();
+        match self {
+            Feature::Users => ("users and audits", brings.access),
+            Feature::Cas => ("`cas` keyspaces", brings.cas),
+            Feature::Feeds => ("feeds and backups", brings.feed),
+            Feature::Indexes => ("indexes", brings.indexes),
+            Feature::Redis => ("Redis commands and types", brings.redis),
+            Feature::Scripts => ("the right `scripts`", brings.redis),
+            Feature::Sites => ("sites", brings.sites),
+            Feature::Tables => ("DynamoDB tables", brings.dynamodb),
+            Feature::SigningKeys => ("tokens for DynamoDB clients", brings.dynamodb),
+            Feature::LongNames => ("names of over 64 characters", brings.dynamodb),
+            Feature::Transactions => ("transactions", brings.transactions),
+            Feature::WholeBackups => ("backups with whole transactions", brings.whole_backups),
+        }
+    }
+}
+
+impl ReleaseLevel {
+    fn has(self, feature: Feature) -> bool {
+        feature.at(self).1
+    }
+
+    /// Refuses a feature that a cluster of this level lacks. The error names the level that it needs, and how the cluster gets there.
+    pub fn require(self, feature: Feature) -> Result<(), Invalid> {
+        let (name, false) = feature.at(self) else { return Ok(()) };
+        let mut later = (self.0..ReleaseLevel::NEWEST.0).map(ReleaseLevel);
+        let needed = later.find(|level| level.has(feature)).unwrap_or(ReleaseLevel::NEWEST);
+        let problem = format!(
+            "needs level {needed} for {name}, but has level {self}. The level rises when all nodes have run a newer release for \
+             upgrade.settle_ms, and `quoral status --wide` says what it waits for"
+        );
+        Err(Invalid::new("cluster", problem))
+    }
+
+    /// The names of the features that a cluster gains when it rises from this level to `higher`.
+    pub fn gains_at(self, higher: ReleaseLevel) -> Vec<&'static str> {
+        let gained = Feature::ALL.iter().filter(|feature| higher.has(**feature) && !self.has(**feature));
+        gained.map(|feature| feature.at(higher).0).collect()
+    }
+}
+
 /// The levels whose protocol a node speaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Spoken {
@@ -222,6 +303,22 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn a_feature_is_refused_exactly_below_the_level_that_its_refusal_names() {
+        let levels = || (ReleaseLevel::FIRST.0..=ReleaseLevel::NEWEST.0).map(ReleaseLevel);
+        for feature in Feature::ALL {
+            let first = levels().find(|level| level.require(*feature).is_ok()).expect("this release has it");
+            for level in levels() {
+                let (name, _) = feature.at(level);
+                let words = format!("cluster: needs level {first} for {name}, but has level {level}.");
+                let refusal = level.require(*feature).err().map(|invalid| invalid.to_string());
+                assert_eq!(refusal.is_some_and(|text| text.starts_with(&words)), level < first, "{words}");
+                assert_eq!(level.gains_at(ReleaseLevel::NEWEST).contains(&name), level < first, "{words}");
+            }
+        }
+        assert_eq!(ReleaseLevel(7).gains_at(ReleaseLevel(8)), ["indexes"]);
     }
 
     #[test]

@@ -177,7 +177,10 @@ mod tests {
         let add = edit(UserChange::Add(vec![Right::Scripts]), None);
         let old = ClusterMap { level: ReleaseLevel(8), ..samples::map(3) };
         let refused = old.with_access(add.applied(&old, false).expect("possible")).expect_err("too old");
-        assert!(refused.to_string().contains("is 8, but the right `scripts` needs level 9"), "{refused}");
+        assert!(
+            refused.to_string().contains("level 9 for the right `scripts`, but has level 8"),
+            "{refused}"
+        );
         let new = after(&ClusterMap { level: ReleaseLevel(9), ..old }, &add);
         assert_eq!(new.access.users["shop"], BTreeSet::from([Right::Scripts]));
     }

@@ -82,7 +82,7 @@ fn wait_for_level(all: &[SocketAddr], level: u32) {
 /// Only the first node runs this release. It must send the others nothing that they don't know.
 fn assert_level_7_is_kept(all: &[SocketAddr]) {
     let ask = |command: &str| json(&all[..1], &Vec::from_iter(command.split(' ')));
-    assert!(ask("index create i --field f").expect_err("too early").contains("indexes need level 8"));
+    assert!(ask("index create i --field f").expect_err("too early").contains("needs level 8 for indexes"));
     ask("keyspace create sessions --conflicts cas").expect("a keyspace");
     // Each node is the coordinator of some of these keys.
     for key in 0..20 {

@@ -18,7 +18,7 @@ use crate::cli::request::millis;
 use crate::feed::topology::owners_for_mark;
 use crate::proto;
 use crate::report::status::verdict;
-use crate::ring::release::ReleaseLevel;
+use crate::ring::release::{Feature, ReleaseLevel};
 use crate::ring::transition::quorum::Quorum;
 use crate::types::index::Index;
 use crate::types::limits::INDEXES_OF_KEYSPACE;
@@ -26,8 +26,6 @@ use crate::types::time::WallMs;
 use crate::version::codec::decode_record;
 use crate::version::record::Live;
 
-/// The level of a cluster that has `Watch` and `Import`.
-const LEVEL: u32 = 6;
 /// An import is a thousand writes, so it gets more time than other requests.
 const IMPORT_WITHIN: Duration = Duration::from_secs(20);
 const CLOCKS_AGREE_MS: u64 = 1_000;
@@ -39,6 +37,12 @@ const NODES_MEET_WITHIN: Duration = Duration::from_secs(5);
 const GOOD_STATUS_FOR: Duration = Duration::from_secs(30);
 const BAD_STATUS_FOR: Duration = Duration::from_secs(1);
 pub const ASK_EVERY: Duration = Duration::from_millis(20);
+
+/// Why the cluster can't use a feature. `None` if it can.
+fn lack_of(status: &proto::StatusResponse, feature: Feature) -> Option<String> {
+    let lack = ReleaseLevel::of_wire(status.release_level).require(feature).err()?;
+    Some(format!("the cluster {}", lack.problem))
+}
 
 pub struct Cluster {
     pub client: Client,
@@ -111,7 +115,8 @@ impl Cluster {
                     |mut node| async move { node.identify(proto::IdentifyRequest {}).await },
                 )
                 .await?;
-            if !ids.founding_id.is_empty() && (status.routing_only || status.release_level >= LEVEL) {
+            let lack = if status.routing_only { None } else { lack_of(&status, Feature::Feeds) };
+            if !ids.founding_id.is_empty() && lack.is_none() {
                 let routed = client::routed(endpoints, timeout.max(IMPORT_WITHIN), &access)?;
                 routed.refresh().await?;
                 return Ok(Cluster {
@@ -125,10 +130,9 @@ impl Cluster {
                 });
             }
             if asked >= until {
-                let text = format!(
-                    "backups need a cluster at format level {LEVEL}, but this one is starting or has nodes of an older release \
-                     (`quoral status --wide` says what it waits for)"
-                );
+                let text = lack.unwrap_or_else(|| {
+                    "the cluster is still starting, or has nodes of an older release".into()
+                });
                 return Err(CliError::new(Exit::Unavailable, text));
             }
             sleep(ASK_EVERY).await;
@@ -258,21 +262,9 @@ impl Cluster {
         Ok(listed.into_iter().filter_map(|info| info.index).map(index).collect())
     }
 
-    /// Fails if the cluster is below level 9, which Redis data needs. `what` begins the error text, and names that data.
-    pub async fn check_redis(&self, what: &str) -> Result<(), CliError> {
-        let text = format!(
-            "{what}, which needs a cluster at format level 9 (`quoral status --wide` says what it waits for)"
-        );
-        self.check(|view| (!ReleaseLevel(view.release_level).brings().redis).then(|| text.clone())).await
-    }
-
-    /// Fails if the cluster is below level 12. An older node would create a table without its schema.
-    pub async fn check_tables(&self, name: &str) -> Result<(), CliError> {
-        let text = format!(
-            "the backup of {name:?} has a DynamoDB table or a long name, which needs a cluster at format level 12 \
-             (`quoral status --wide` says what it waits for)"
-        );
-        self.check(|view| (!ReleaseLevel(view.release_level).brings().dynamodb).then(|| text.clone())).await
+    /// Fails if the cluster lacks a feature. `what` begins the error text, and names the data that needs it.
+    pub async fn require(&self, feature: Feature, what: &str) -> Result<(), CliError> {
+        self.check(|view| lack_of(view, feature).map(|lack| format!("{what}: {lack}"))).await
     }
 
     /// Fails if the cluster is too old for indexes, or if `name` keeps indexes beside which these can't be declared.
@@ -280,10 +272,7 @@ impl Cluster {
         if saved.is_empty() {
             return Ok(());
         }
-        let text = format!(
-            "the backup of {name:?} has indexes, which need a cluster at format level 8 (`quoral status --wide` says what it waits for)"
-        );
-        self.check(|view| (!ReleaseLevel(view.release_level).brings().indexes).then(|| text.clone())).await?;
+        self.require(Feature::Indexes, &format!("the backup of {name:?} has indexes")).await?;
         let mut own = if is_kept { self.indexes(name).await? } else { Vec::new() };
         own.retain(|index| !saved.contains(index));
         let is_too_many = own.len() + saved.len() > INDEXES_OF_KEYSPACE;

@@ -26,6 +26,7 @@ use crate::cli::progress::thousands;
 use crate::cli::request::millis;
 use crate::proto::KeyspaceInfo;
 use crate::ring::layout::DEFAULT_KEYSPACE;
+use crate::ring::release::Feature;
 use crate::types::policy::check_long_name;
 use crate::types::time::WallMs;
 
@@ -324,11 +325,16 @@ impl Restore<'_> {
         for destination in destinations {
             let source = Source::verify(self.store, &destination.saved).await.map_err(suggest_earlier)?;
             if destination.saved.has_table_or_long_name() {
-                self.cluster.check_tables(&destination.saved.name).await?;
+                // An older node would create a table without its schema.
+                let what =
+                    format!("the backup of {:?} has a DynamoDB table or a long name", destination.saved.name);
+                self.cluster.require(Feature::Tables, &what).await?;
             }
             if source.has_collection() {
                 let name = &destination.saved.name;
-                self.cluster.check_redis(&format!("the backup of {name:?} has a hash, list or set")).await?;
+                self.cluster
+                    .require(Feature::Redis, &format!("the backup of {name:?} has a hash, list or set"))
+                    .await?;
             }
             if let Err(error) = destination.check_usable(self.cluster, &source).await {
                 destination.give_back(self.cluster).await?;

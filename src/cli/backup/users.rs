@@ -12,6 +12,7 @@ use crate::cli::request::who_am_i;
 use crate::cli::user::users;
 use crate::proto;
 use crate::ring::layout::DEFAULT_KEYSPACE;
+use crate::ring::release::Feature;
 use crate::wire::failure::code_name;
 
 /// Returns `None` if the caller may not list the users.
@@ -46,7 +47,9 @@ pub async fn save(cluster: &Cluster, tells_why: bool) -> Result<Option<Vec<Saved
 pub async fn check(cluster: &Cluster, saved: &[SavedUser]) -> Result<(), CliError> {
     users(&cluster.client, "").await?;
     match saved.iter().find(|user| user.rights.iter().any(|of| of.right == "scripts")) {
-        Some(user) => cluster.check_redis(&format!("user {:?} has the right `scripts`", user.name)).await,
+        Some(user) => {
+            cluster.require(Feature::Scripts, &format!("user {:?} has the right `scripts`", user.name)).await
+        }
         None => Ok(()),
     }
 }

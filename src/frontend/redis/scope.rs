@@ -15,6 +15,7 @@ use crate::frontend::admission::CallAdmission;
 use crate::lua;
 use crate::net::keyed_lock::KeyedLock;
 use crate::redis::reply::{Protocol, Reply};
+use crate::ring::release::Feature;
 use crate::security::login::Caller;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::key::Key;
@@ -139,10 +140,13 @@ impl Scope {
 
     /// Refuses an atomic program with this many different keys, if the cluster can't run it.
     pub fn check_key_count(&self, count: usize) -> Result<(), Reply> {
-        if count > 1 && !self.server.node.guard().map().level.brings().transactions {
-            return Err(Reply::error(
-                "CROSSSLOT Several keys change atomically only when the cluster has reached level 13 (see docs/upgrading.md of Quoral)",
-            ));
+        if count > 1
+            && let Err(Invalid { problem, .. }) =
+                self.server.node.guard().map().level.require(Feature::Transactions)
+        {
+            return Err(Reply::error(format!(
+                "CROSSSLOT Several keys change atomically in a transaction. The cluster {problem}"
+            )));
         }
         if count > TRANSACTION_KEYS {
             return Err(Reply::error(format!(

@@ -15,6 +15,7 @@ use super::items;
 use super::read_driver::Repairs;
 use crate::api::{ConditionalDone, GetDone, GetRequest, Idempotency, Operation, WriteDone, WriteRequest};
 use crate::quorum::page::RecordPage;
+use crate::ring::release::Feature;
 use crate::ring::route::Route;
 use crate::storage::schema::{self, StoredKey};
 use crate::types::error::{Applied, Cause, Failure, Invalid};
@@ -52,18 +53,6 @@ pub(super) fn needs_cas(route: &Route) -> Invalid {
         route.keyspace.name, route.keyspace.conflicts
     );
     Invalid::new("keyspace", problem)
-}
-
-/// A node of an older release could neither run a Redis command nor read a collection.
-pub fn check_level(route: &Route) -> Result<(), Invalid> {
-    let level = route.map.level;
-    if level.brings().redis {
-        return Ok(());
-    }
-    let problem = format!(
-        "has level {level}, but Redis commands and their types need level 9: upgrade all nodes (see docs/upgrading.md)"
-    );
-    Err(Invalid::new("cluster", problem))
 }
 
 /// Each answer is the latest here, so the token learns nothing. It may still have keys of other keyspaces.
@@ -225,12 +214,12 @@ impl Coordinator {
             }
             Operation::Touch { .. } => Mutation::Touch,
             Operation::Typed { kind, value, .. } => {
-                check_level(route)?;
+                route.map.level.require(Feature::Redis)?;
                 Mutation::PutTyped(*kind, copy(value))
             }
             Operation::Item(write) => Mutation::Item(write.clone()),
             Operation::Redis(program) => {
-                check_level(route)?;
+                route.map.level.require(Feature::Redis)?;
                 Mutation::Redis(program.clone())
             }
         };

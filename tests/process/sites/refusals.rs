@@ -48,7 +48,7 @@ async fn clusters_that_do_not_fit_are_neither_linked_nor_mirrored() {
             (twin.address(), "lww", "a node with the id 00000000000000a1"),
             (other.address(), "siblings", "the policy siblings here, but lww there"),
             (wide.address(), "lww", "16 and 32 partitions"),
-            (old.nodes[0].client, "lww", "has level 1, but sites need level 10"),
+            (old.nodes[0].client, "lww", "needs level 10 for sites, but has level 1"),
         ] {
             shell.says(1, &format!("{verb} --at {at} --keyspace {keyspace}"), cause);
         }

@@ -63,8 +63,8 @@ fn changes_that_would_break_a_table_or_an_older_node_are_refused() {
     };
     let long_name = KeyspaceChange::Create(NewKeyspace::with_defaults(&"x".repeat(65), Conflicts::Lww));
     for (map, change, part) in [
-        (&map_at(11), create(), "tables need level 12"),
-        (&map_at(11), long_name, "64 characters need level 12"),
+        (&map_at(11), create(), "level 12 for DynamoDB tables"),
+        (&map_at(11), long_name, "level 12 for names of over 64 characters"),
         (&map, update(Some(Some(1)), None), "UpdateTimeToLive"),
         (&map, update(None, Some(IndexChange::Drop("by_n".into()))), "UpdateTable"),
         (&map, KeyspaceChange::Drop("t".into()), "protected"),

@@ -78,7 +78,7 @@ fn modes_are_refused_below_level_6() {
         for change in [create("b", modes.clone()), update("a", modes)] {
             for level in (1..6).map(ReleaseLevel) {
                 let error = Edit::new(change.clone(), None).next(&map_at(level)).expect_err("too early");
-                assert!(error.to_string().contains("need level 6"), "{error}");
+                assert!(error.to_string().contains("needs level 6"), "{error}");
             }
             let forged =
                 ClusterMap { level: ReleaseLevel(5), ..samples::changed(&map_at(ReleaseLevel(6)), change) };

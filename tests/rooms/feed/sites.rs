@@ -83,7 +83,7 @@ fn adding_a_link_again_changes_only_its_endpoints() {
 
 #[test]
 fn sites_need_level_10_a_feed_and_a_policy_that_merges() {
-    assert_refused(&map_with(Conflicts::Lww, 9), add(1, site("us", "eu")), "need level 10");
+    assert_refused(&map_with(Conflicts::Lww, 9), add(1, site("us", "eu")), "needs level 10 for sites");
     assert!(ClusterMap::decode(&ClusterMap { level: ReleaseLevel(9), ..linked() }.encode()).is_err());
     assert_refused(&map_with(Conflicts::Cas, 10), add(1, site("us", "eu")), "is a `cas` keyspace");
     assert_refused(&linked(), update(None, Some(false)), "needed by its sites");

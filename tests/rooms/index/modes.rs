@@ -50,7 +50,7 @@ fn a_creation_can_be_repeated_and_bad_ones_are_refused() {
     assert_refused(&map, create("i0", "g"), "another index of this name");
     assert_refused(&map, create("i8", "f"), "is 9 indexes, over the limit of 8");
     assert_refused(&map, change("a", IndexChange::Drop("i8".into())), "no index \"i8\"");
-    assert_refused(&map_at(7), create("i", "f"), "indexes need level 8");
+    assert_refused(&map_at(7), create("i", "f"), "needs level 8 for indexes");
     for field in ["", ".f", "f..g", "\x1b[2J", "a.b.c.d.e.f.g.h.i", &"f".repeat(257)] {
         assert_refused(&map_at(8), create("i", field), "field: is");
     }

@@ -18,12 +18,13 @@ use crate::quorum::transaction::ledger::Participant;
 use crate::quorum::whole::census::{Census, Finding, Noted, Round, Verdict, Voters};
 use crate::quorum::whole::notes::{NotesId, Order};
 use crate::ring::layout::ClusterMap;
+use crate::ring::release::Feature;
 use crate::ring::route::Route;
 use crate::ring::transition::owners_version::OwnersVersion;
 use crate::rpc::messages::feed::AskNotes;
 use crate::rpc::messages::owners::BasedOn;
 use crate::storage::schema::{self, StoredKey};
-use crate::types::error::{Cause, Failure, Invalid};
+use crate::types::error::{Cause, Failure};
 use crate::types::ids::{KeyspaceId, NodeId};
 use crate::types::key::{Key, Position};
 use crate::types::limits::CATCH_UP_BYTES;
@@ -81,13 +82,7 @@ impl Coordinator {
         let map = self.maps.current();
         let mut census = Census::new(NotesId(self.maps.env.random()));
         let Some(voters) = Voters::of(&map) else { return Ok(page(&census, Vec::new(), None)) };
-        if !map.level.brings().whole_backups {
-            let problem = format!(
-                "is {}, but whole backups need level 14 (`quoral status --wide` says what it waits for)",
-                map.level
-            );
-            return Err(Invalid::new("the cluster's level", problem).into());
-        }
+        map.level.require(Feature::WholeBackups)?;
         let orders = voters.nodes().into_iter().map(|node| (node, Order::Begin(keyspaces.clone()))).collect();
         let finding = self.count_notes(&map, voters, &mut census, orders).await;
         if finding.verdict == Verdict::Lost {

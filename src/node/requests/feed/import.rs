@@ -14,10 +14,10 @@ use crate::feed::topology::owners_for_get;
 use crate::node::peers::ask::AskError;
 use crate::node::peers::refusals::Refusals;
 use crate::node::requests::Coordinator;
-use crate::node::requests::cas::check_level;
 use crate::node::requests::items;
 use crate::node::store::job::{Incoming, Job, Origin};
 use crate::replica::partition_copies::Condition;
+use crate::ring::release::Feature;
 use crate::ring::route::Route;
 use crate::ring::transition::quorum::Quorum;
 use crate::rpc::messages::owners::BasedOn;
@@ -68,7 +68,7 @@ impl Coordinator {
             let record = convert(&bytes, route.keyspace.conflicts)
                 .map_err(|bad| Invalid::new(format!("records[{at}]"), bad.to_string()))?;
             if record.is_collection() {
-                check_level(route)?;
+                route.map.level.require(Feature::Redis)?;
             }
             if let Some(table) = route.map.modes.tables.get(&route.keyspace.id) {
                 for live in record.live(WallMs(0)) {

@@ -16,6 +16,7 @@ use crate::api::transaction::{
 };
 use crate::node::consensus::holds::caused_by;
 use crate::quorum::transaction::is_snapshot;
+use crate::ring::release::Feature;
 use crate::ring::route::Route;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::limits::BATCH_ANSWER_BYTES;
@@ -55,7 +56,7 @@ impl Coordinator {
     fn part(&self, permit: Permit, action: Action) -> Result<Part, Failure> {
         let NamedKey { keyspace, key } = &action.target;
         let route: Route = self.route(permit, keyspace, key.partition_key())?;
-        route.map.check_transactions()?;
+        route.map.level.require(Feature::Transactions)?;
         match route.keyspace.conflicts {
             Conflicts::Cas => {}
             Conflicts::Lww | Conflicts::Siblings => return Err(needs_cas(&route).into()),
