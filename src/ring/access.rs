@@ -24,7 +24,7 @@ pub struct Access {
     pub audited: BTreeMap<KeyspaceId, Audited>,
     /// Whether all nodes have required TLS and logins. Then a node without the cluster key does not serve.
     pub is_locked: bool,
-    /// The keys of the tokens that can sign DynamoDB requests. The encoded map has them at its end.
+    /// The keys of the tokens that can sign DynamoDB requests. The encoded map has them apart from the other fields.
     #[serde(skip)]
     pub signing_keys: BTreeMap<TokenHash, SigningKey>,
 }

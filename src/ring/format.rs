@@ -7,7 +7,9 @@
 //! Format 5 adds the modes of keyspaces (`src/ring/modes.rs`), and is used only while one has a mode. Format 6 adds indexes in the same way,
 //! format 7 sites, and format 8 DynamoDB tables and the keys for signed requests.
 //!
-//! A map is written in the oldest format that has room for it. So format 2 begins when an operator first wants to
+//! From level 14 on, each map has format 9 (`src/ring/sections.rs`), which takes new parts without a further format.
+//!
+//! Below that level, a map is written in the oldest format that has room for it. So format 2 begins when an operator first wants to
 //! change the nodes of the cluster, and format 3 when the cluster reaches level 2, which means that all members can
 //! read it. Format 4 begins with the first user. So a cluster can be upgraded node by node, and nodes of different releases compute the same bytes for the
 //! same map.
@@ -23,6 +25,7 @@ use super::layout::{BadMap, ClusterMap, Layout, MAP_FORMAT, MAP_MARKER, Member};
 use super::modes::Modes;
 use super::partition::Partitions;
 use super::release::ReleaseLevel;
+use super::sections;
 use super::transition::plans::Plans;
 use super::transition::tables::Owners;
 use crate::types::ids::{ClusterId, KeyspaceId, LayoutVersion, MapVersion, NodeId};
@@ -42,6 +45,8 @@ const FIFTH_FORMAT: u8 = 5;
 const SIXTH_FORMAT: u8 = 6;
 /// The newest format of a map without tables and signing keys.
 const SEVENTH_FORMAT: u8 = 7;
+/// The last format in which each part has a fixed position.
+const EIGHTH_FORMAT: u8 = 8;
 
 /// A layout in format 1.
 #[derive(Serialize, Deserialize)]
@@ -103,6 +108,14 @@ impl From<FirstMap<'_>> for ClusterMap {
     }
 }
 
+/// From format 3 on the level comes first, so that a newer cluster is recognised whatever else has changed.
+fn check_readable(body: &[u8]) -> Result<(), BadMap> {
+    match postcard::take_from_bytes::<ReleaseLevel>(body) {
+        Ok((level, _)) if level > ReleaseLevel::NEWEST => Err(BadMap::Level(level)),
+        _ => Ok(()),
+    }
+}
+
 impl ClusterMap {
     /// Encodes the map, for storage and for other nodes.
     pub fn encode(&self) -> Vec<u8> {
@@ -110,6 +123,9 @@ impl ClusterMap {
             Some(first) => postcard::to_extend(&first, vec![MAP_MARKER, FIRST_FORMAT]),
             None if self.level == ReleaseLevel::FIRST => {
                 postcard::to_extend(self, vec![MAP_MARKER, SECOND_FORMAT])
+            }
+            None if self.level.brings().map_format == MAP_FORMAT => {
+                sections::encode(self, vec![MAP_MARKER, MAP_FORMAT])
             }
             None if *self.access != Access::default() || *self.modes != Modes::default() => {
                 self.encode_with_access()
@@ -130,7 +146,7 @@ impl ClusterMap {
     fn encode_with_access(&self) -> postcard::Result<Vec<u8>> {
         let ClusterMap { access, modes, .. } = self;
         let format = if !modes.tables.is_empty() || !access.signing_keys.is_empty() {
-            MAP_FORMAT
+            EIGHTH_FORMAT
         } else if !modes.sites.is_empty() {
             SEVENTH_FORMAT
         } else if !modes.indexes.is_empty() {
@@ -166,14 +182,8 @@ impl ClusterMap {
                 postcard::take_from_bytes::<FirstMap<'_>>(body).map(|(map, rest)| (map.into(), rest))
             }
             SECOND_FORMAT => postcard::take_from_bytes::<ClusterMap>(body),
-            THIRD_FORMAT..=MAP_FORMAT => {
-                // The level comes first, so that a newer cluster is recognised whatever else has changed.
-                let level = postcard::take_from_bytes::<ReleaseLevel>(body);
-                if let Ok((level, _)) = level
-                    && level > ReleaseLevel::NEWEST
-                {
-                    return Err(BadMap::Level(level));
-                }
+            THIRD_FORMAT..=EIGHTH_FORMAT => {
+                check_readable(body)?;
                 let decoded = postcard::take_from_bytes::<(ReleaseLevel, ClusterMap)>(body);
                 decoded.and_then(|((level, map), mut rest)| {
                     let mut map = ClusterMap { level, ..map };
@@ -205,6 +215,10 @@ impl ClusterMap {
                     }
                     Ok((map, rest))
                 })
+            }
+            MAP_FORMAT => {
+                check_readable(body)?;
+                sections::decode(body)
             }
             other => return Err(BadMap::Version(other)),
         };

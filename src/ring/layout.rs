@@ -108,10 +108,10 @@ pub struct ClusterMap {
     /// has it in front of all other fields.
     #[serde(skip)]
     pub level: ReleaseLevel,
-    /// Users and their rights. The encoded form has them behind all other fields.
+    /// Users and their rights. The encoded form has them apart from the fields above.
     #[serde(skip)]
     pub access: Arc<Access>,
-    /// Feeds, restores and indexes. The encoded form has them behind the users.
+    /// Feeds, restores and indexes. The encoded form has them apart too.
     #[serde(skip)]
     pub modes: Arc<Modes>,
 }

@@ -231,7 +231,7 @@ fn each_kind_of_bad_bytes_has_its_own_error() {
     assert_eq!(ClusterMap::decode(&[]), Err(BadMap::Marker));
     assert_eq!(ClusterMap::decode(b"R\x01"), Err(BadMap::Marker));
     assert_eq!(ClusterMap::decode(b"M\x02"), Err(BadMap::Body));
-    assert_eq!(ClusterMap::decode(b"M\x09"), Err(BadMap::Version(9)));
+    assert_eq!(ClusterMap::decode(b"M\x0a"), Err(BadMap::Version(10)));
     for cut in 2..bytes.len() {
         assert!(ClusterMap::decode(&bytes[..cut]).is_err(), "cut at {cut}");
     }

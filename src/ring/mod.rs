@@ -60,6 +60,7 @@ pub mod preflist;
 pub mod release;
 pub mod route;
 pub mod samples;
+mod sections;
 pub mod served;
 mod share;
 pub mod sites;

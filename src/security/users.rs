@@ -193,7 +193,7 @@ mod tests {
     }
 
     fn with_shop() -> ClusterMap {
-        let map = with_carts(&ClusterMap { level: ReleaseLevel::NEWEST, ..samples::map(3) });
+        let map = with_carts(&ClusterMap { level: ReleaseLevel(13), ..samples::map(3) });
         after(&map, &edit(UserChange::Add(vec![read(""), Right::Monitor]), Some(1)))
     }
 

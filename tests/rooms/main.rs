@@ -9,6 +9,7 @@
 //! - [`feed`]: the same for journals, cursors, modes and restored records.
 //! - [`index`]: terms, entries and declarations of indexes, and a scene for each of their rules.
 //! - [`dynamodb`]: numbers, items, expressions and tables of DynamoDB.
+//! - [`map_format`]: the sections of the cluster map, with each subset of its parts.
 //! - [`storage_conformance`], [`storage_model`], [`storage_disk`], [`storage_file_systems`]: the storage engines, also
 //!   after crashes.
 //! - [`storage_space`]: the space of deleted data comes back.
@@ -21,6 +22,7 @@ mod feed;
 mod fuzz_corpora;
 mod golden;
 mod index;
+mod map_format;
 mod model;
 mod mounts;
 mod storage_conformance;

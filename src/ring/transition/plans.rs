@@ -92,7 +92,7 @@ pub struct Change {
     /// already.
     pub is_aborted: bool,
     /// The weights and zones of members before this change, if it has given them others. An abort restores them. The
-    /// encoded map has them at its end (`src/ring/format.rs`).
+    /// encoded map has them apart from the other fields (`src/ring/format.rs`).
     #[serde(skip)]
     pub former: BTreeMap<NodeId, Former>,
 }

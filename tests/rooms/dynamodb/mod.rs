@@ -2,7 +2,7 @@
 
 mod expressions;
 mod formats;
-mod tables;
+pub mod tables;
 mod values;
 mod writes;
 
@@ -13,7 +13,7 @@ use quoral::frontend::dynamodb::expression::{Expressions, Kind};
 use quoral::frontend::dynamodb::fields::Field;
 use serde_json::{Map, Value, json};
 
-fn seeded() -> Config {
+pub fn seeded() -> Config {
     Config { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Config::default() }
 }
 

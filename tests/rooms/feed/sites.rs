@@ -11,7 +11,7 @@ use quoral::types::ids::{LinkId, NodeId};
 use quoral::types::policy::Conflicts;
 use quoral::types::time::WallMs;
 
-fn site(name: &str, own_name: &str) -> Site {
+pub fn site(name: &str, own_name: &str) -> Site {
     Site { name: name.into(), own_name: own_name.into(), endpoints: vec!["n1:7400".into()], added: WallMs(7) }
 }
 

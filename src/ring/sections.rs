@@ -1,0 +1,88 @@
+//! The body of a cluster map in format 9: the level of the cluster, the number of sections, and the sections. Each section has
+//! a tag of one byte, a length, and one part of the map in `postcard`.
+//!
+//! A new part of the map gets the next tag, and needs no new format. It does need a new level, below which [`ClusterMap::check`]
+//! refuses it, because a node can't pass on what it does not know. The bytes of a section that a release has written never change.
+//!
+//! Invariants. `src/ring/format.rs` checks them by encoding each map that it has decoded:
+//! 1. The sections are in the order of their tags, and each tag is known and occurs once.
+//! 2. A part that is empty has no section. So a new part does not change the bytes of maps without it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::access::Access;
+use super::layout::ClusterMap;
+use super::modes::Modes;
+use super::release::ReleaseLevel;
+
+/// The fields that format 2 has: members, owners, keyspaces and plans. Each map has this section.
+const BASE: u8 = 1;
+/// The weights and zones that an abort restores.
+const FORMER: u8 = 2;
+/// Users, tokens and audits, and whether logins are required.
+const ACCESS: u8 = 3;
+const FEEDS: u8 = 4;
+const RESTORING: u8 = 5;
+const INDEXES: u8 = 6;
+const SITES: u8 = 7;
+const TABLES: u8 = 8;
+const SIGNING_KEYS: u8 = 9;
+
+/// The encoded parts, by their tags.
+struct Sections(BTreeMap<u8, Bytes>);
+
+impl Sections {
+    fn put<T: Serialize + Default + PartialEq>(&mut self, tag: u8, part: &T) -> postcard::Result<()> {
+        if *part != T::default() {
+            self.0.insert(tag, postcard::to_stdvec(part)?.into());
+        }
+        Ok(())
+    }
+
+    fn get<T: DeserializeOwned + Default>(&self, tag: u8) -> postcard::Result<T> {
+        self.0.get(&tag).map_or_else(|| Ok(T::default()), |bytes| postcard::from_bytes(bytes))
+    }
+}
+
+/// Appends the body of a map to `head`.
+pub(super) fn encode(map: &ClusterMap, head: Vec<u8>) -> postcard::Result<Vec<u8>> {
+    let Modes { feeds, restoring, indexes, sites, tables } = &*map.modes;
+    let mut sections = Sections([(BASE, postcard::to_stdvec(map)?.into())].into());
+    if let Some(change) = &map.plans.change {
+        sections.put(FORMER, &change.former)?;
+    }
+    sections.put(ACCESS, &*map.access)?;
+    sections.put(FEEDS, feeds)?;
+    sections.put(RESTORING, restoring)?;
+    sections.put(INDEXES, indexes)?;
+    sections.put(SITES, sites)?;
+    sections.put(TABLES, tables)?;
+    sections.put(SIGNING_KEYS, &map.access.signing_keys)?;
+    postcard::to_extend(&(map.level, sections.0), head)
+}
+
+/// Returns the map, which is not checked yet, and the bytes behind it.
+pub(super) fn decode(body: &[u8]) -> postcard::Result<(ClusterMap, &[u8])> {
+    let ((level, parts), rest) = postcard::take_from_bytes::<(ReleaseLevel, _)>(body)?;
+    let sections = Sections(parts);
+    let base = sections.0.get(&BASE).ok_or(postcard::Error::DeserializeUnexpectedEnd)?;
+    let mut map: ClusterMap = postcard::from_bytes(base)?;
+    if let Some(change) = &mut map.plans.change {
+        change.former = sections.get(FORMER)?;
+    }
+    let access = Access { signing_keys: sections.get(SIGNING_KEYS)?, ..sections.get(ACCESS)? };
+    let mut modes = Modes {
+        feeds: sections.get(FEEDS)?,
+        restoring: sections.get(RESTORING)?,
+        indexes: sections.get(INDEXES)?,
+        sites: sections.get(SITES)?,
+        tables: BTreeMap::new(),
+    };
+    modes.add_decoded(sections.get(TABLES)?);
+    Ok((ClusterMap { level, access: Arc::new(access), modes: Arc::new(modes), ..map }, rest))
+}
