@@ -223,8 +223,6 @@ fn to_text(status: &proto::StatusResponse, is_wide: bool, rates: &str) -> String
             status.partitions,
             status.answered_by,
         );
-        text += &status.upgrade;
-        text += if status.upgrade.is_empty() { "" } else { "\n" };
     }
     text
 }

@@ -7,8 +7,8 @@
 //! 1. **Two nodes speak the newest protocol that both know.** Each one says in its greeting which levels it speaks, and
 //!    both compute the same result ([`agree`]).
 //! 2. **A cluster has a level too, which stands in the cluster map.** New formats are written only from that level on.
-//!    The first map has level 1. The level rises when all members can read what it brings (`src/ring/upgrade.rs`), in a
-//!    new cluster with the vote that founds it. It never falls.
+//!    The first map has level 1. The vote that founds a cluster raises it to the level of the founders that are there. Later
+//!    it rises when all members can read what it brings (`src/ring/upgrade.rs`). It never falls.
 //! 3. **A node that does not reach the level of its cluster is refused**, because it could not read the cluster map.
 //!
 //! So the nodes of a cluster can get a new release one by one. Until the level rises, each of them can also go back to
@@ -205,7 +205,7 @@ impl ReleaseLevel {
         let needed = later.find(|level| level.has(feature)).unwrap_or(ReleaseLevel::NEWEST);
         let problem = format!(
             "needs level {needed} for {name}, but has level {self}. The level rises when all nodes have run a newer release for \
-             upgrade.settle_ms, and `quoral status --wide` says what it waits for"
+             upgrade.settle_ms, and `quoral status` says what it waits for"
         );
         Err(Invalid::new("cluster", problem))
     }

@@ -8,6 +8,8 @@
 //!    still go back. A restart or a broken connection does not begin this time anew, unless the node comes back with
 //!    an older release.
 //!
+//! A new cluster has no data and no release to go back to, so it waits for nobody ([`founding_level`]).
+//!
 //! Each member runs this machine, but only one of them proposes the map with the new level
 //! (`src/node/cluster/upgrades.rs`). If two do, one map wins.
 
@@ -85,6 +87,12 @@ impl Upgrade {
             false => Outlook::Away(away),
         }
     }
+}
+
+/// The level at which a new cluster begins: the newest one that all founders have which this node has met. A founder that comes
+/// later with an older release is refused, like any other such node.
+pub fn founding_level(founders: &[MemberLevel]) -> ReleaseLevel {
+    founders.iter().filter_map(|founder| founder.level).min().unwrap_or_default()
 }
 
 impl ClusterMap {
@@ -167,6 +175,15 @@ mod tests {
                 (22, "2 2 2", rises(2, 10)),
             ],
         );
+    }
+
+    #[test]
+    fn a_new_cluster_begins_at_the_level_of_the_founders_that_have_answered() {
+        for (founders, level) in
+            [("4 4 4", 4), ("4 4 4 ?-", 4), ("4 3 4 ?-", 3), ("4 4 4 2-", 2), ("4 1 ?-", 1)]
+        {
+            assert_eq!(founding_level(&members(founders)), ReleaseLevel(level), "{founders}");
+        }
     }
 
     #[test]

@@ -83,6 +83,11 @@ fn fixtures(kind: &str) -> impl Iterator<Item = Fixture> {
     names.into_iter().rev().map(move |name| Fixture::unpack(name, nodes))
 }
 
+/// One node that is not started yet. Its cluster keeps that level for the ten minutes of `upgrade.settle_ms`.
+pub fn cluster_of_level_9() -> Cluster {
+    Fixture::unpack("level-9-d046e596-index".into(), 1).cluster
+}
+
 impl Fixture {
     fn unpack(name: String, nodes: u16) -> Fixture {
         let archive = format!("{FOLDER}/{name}.tar.gz");

@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::client::{MARGIN, channel};
-use crate::cluster::{BINARY, Cluster, Node, cli, copy_dir, eventually, free_ports, said};
+use crate::cluster::{BINARY, Cluster, Node, cli, copy_dir, eventually, free_ports, in_one_line, said};
 use crate::load::{Load, Plan, Report, missing};
 use crate::releases::{LEVEL_1, LEVEL_7, LEVEL_10, RELEASE_0_1, binary_of, run};
 
@@ -387,5 +387,8 @@ fn data_directories_of_the_older_release_open() {
         assert_eq!(status.status.code(), Some(5), "one of two nodes is down: {}", said(&status));
         let status: Value = serde_json::from_slice(&status.stdout).expect("JSON");
         assert_eq!(status["release_level"], 1, "an older release could still read the directory");
+        let text = in_one_line(&said(&cli(&at, &["status"]).0));
+        assert!(text.contains("so clients can't use: users and audits, `cas` keyspaces"), "{text}");
+        assert!(text.contains("it waits for n2"), "{text}");
     }
 }

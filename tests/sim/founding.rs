@@ -76,13 +76,21 @@ fn founders_of_a_grown_cluster_that_lose_their_disks_do_not_found_it_again() {
 }
 
 #[test]
-fn a_new_cluster_begins_with_the_newest_level_unless_a_founder_is_missing() {
+fn a_new_cluster_begins_with_the_newest_level_even_if_founders_are_late() {
     apart!();
-    for (missing, level) in [(0, ReleaseLevel::NEWEST), (1, ReleaseLevel::FIRST)] {
-        let mut cluster = unfounded(1, 4);
-        (0..missing).for_each(|host| cluster.crash(host, 1, false));
+    for (founders, late) in [(4, 0), (4, 1), (7, 2)] {
+        let mut cluster = unfounded(1, founders);
+        (0..late).for_each(|host| cluster.crash(host, 1, false));
         step_until(&mut cluster, "the start", 20_000, |cluster| !cluster.maps().is_empty());
         let map = cluster.newest_map();
-        assert_eq!((map.version, map.level), (FOUNDING_MAP, level), "{missing} founders are missing");
+        assert_eq!(
+            (map.version, map.level),
+            (FOUNDING_MAP, ReleaseLevel::NEWEST),
+            "{late} of {founders} are late"
+        );
+
+        (0..late).for_each(|host| cluster.bounce(host));
+        assert_eq!(served(&mut cluster), [map.founding()].into());
+        assert!(cluster.maps().iter().all(|(_, map)| map.level == ReleaseLevel::NEWEST));
     }
 }

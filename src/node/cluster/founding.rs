@@ -14,22 +14,19 @@ use crate::node::peers::links::Links;
 use crate::ring::founding::{FIRST_MAP, FOUNDING_MAP};
 use crate::ring::layout::ClusterMap;
 use crate::ring::release::ReleaseLevel;
-use crate::ring::upgrade::{Outlook, Upgrade};
+use crate::ring::upgrade::founding_level;
 use crate::rpc::messages::maps::Decree;
 
 /// How often a cluster of an older release tries to get its id.
 const TRY_AGAIN: Duration = Duration::from_secs(1);
 
 impl Maps {
-    /// Proposes the second map of a new cluster. If all founders are there, it has the newest level that they all can
-    /// read, because a new cluster has no release to go back to.
+    /// Proposes the second map of a new cluster, with the level at which it begins.
     pub async fn found(self: &Arc<Maps>, links: &Arc<Links>, first: &ClusterMap) {
-        let members = member_levels(self.me, links, first);
-        let outlook = Upgrade::default().judge(self.env.clock.mono(), Duration::ZERO, first.level, &members);
-        let level = match outlook {
-            // If this node has lost a disk, the cluster is not new, and its operator may still want to go back.
-            Outlook::RisesIn(level, _) if !self.refill.is_filling() => level,
-            Outlook::RisesIn(..) | Outlook::Newest | Outlook::WaitsFor(_) | Outlook::Away(_) => first.level,
+        // If this node has lost a disk, the cluster is not new, and its operator may still want to go back.
+        let level = match self.refill.is_filling() {
+            true => first.level,
+            false => founding_level(&member_levels(self.me, links, first)),
         };
         self.propose_id(links, first, level).await;
     }

@@ -7,6 +7,7 @@ use super::verdict::way_out;
 use super::words::{self, full_disk, refused_line};
 use crate::proto;
 use crate::report::{indexes, sites};
+use crate::ring::release::ReleaseLevel;
 use crate::text::escape::printable;
 use crate::types::limits::QUARANTINE_WAITING;
 
@@ -20,15 +21,12 @@ pub fn by_topic(status: &proto::StatusResponse) -> Vec<(&'static str, String)> {
     let nodes = || status.nodes.iter();
     let problems = nodes().filter(|node| !node.problem.is_empty());
     let line = |text: &str| if text.is_empty() { String::new() } else { format!("{text}\n") };
-    // A new cluster also takes a while to reach the level of its release. That needs nobody's attention. The release of a
-    // node that can't be reached is unknown (0).
-    let must_follow = nodes().any(|node| (1..=status.release_level).contains(&node.release_level));
     vec![
         ("way_out", way_out(status)),
         ("failures", failures::lines(status)),
         ("problems", problems.map(|node| format!("{} {}\n", node.name, node.problem)).collect()),
         ("map_problem", line(&status.map_problem)),
-        ("upgrade", line(if must_follow { &status.upgrade } else { "" })),
+        ("upgrade", level_line(status) + &line(&status.upgrade)),
         ("restores", status.restoring.iter().map(|name| closed_line(name)).collect()),
         ("full_disks", nodes().filter_map(full_disk_line).collect()),
         ("refills", nodes().filter_map(|node| refill_line(status, node)).collect()),
@@ -44,6 +42,18 @@ pub fn by_topic(status: &proto::StatusResponse) -> Vec<(&'static str, String)> {
         ("maps", map_lines(status)),
         ("durability", durability_line(status)),
     ]
+}
+
+/// The line for a cluster whose level is below that of a node's release, with what clients can't use until it rises.
+fn level_line(status: &proto::StatusResponse) -> String {
+    let level = ReleaseLevel::of_wire(status.release_level);
+    let newest = ReleaseLevel(status.nodes.iter().map(|node| node.release_level).max().unwrap_or(0));
+    if newest <= level {
+        return String::new();
+    }
+    let lacks = level.gains_at(newest).join(", ");
+    let so = if lacks.is_empty() { lacks } else { format!(", so clients can't use: {lacks}") };
+    format!("the cluster has level {level}, not yet {newest}{so}\n")
 }
 
 fn closed_line(name: &str) -> String {
@@ -344,6 +354,24 @@ mod tests {
         let json = to_json(&status, false);
         let expected = json!({"waiting": 2, "quarantined": 7, "unreadable": true, "files": 0, "lost_ranges": 0, "ranges_without_copy": 0, "set_aside": false});
         assert_eq!((&json["nodes"][0]["damage"], &json["nodes"][1]["damage"]), (&expected, &Value::Null));
+    }
+
+    #[test]
+    fn a_level_below_that_of_a_node_is_shown_with_what_it_lacks() {
+        let line = |release_level, of_nodes: [u32; 2]| {
+            let node = |release_level| proto::NodeStatus { release_level, ..Default::default() };
+            level_line(&proto::StatusResponse {
+                release_level,
+                nodes: of_nodes.map(node).into(),
+                ..Default::default()
+            })
+        };
+        assert_eq!(
+            line(12, [13, 0]),
+            "the cluster has level 12, not yet 13, so clients can't use: transactions\n"
+        );
+        assert_eq!(line(10, [10, 11]), "the cluster has level 10, not yet 11\n");
+        assert_eq!([line(7, [7, 7]), line(13, [13, 0]), line(0, [0, 0])], ["", "", ""]);
     }
 
     #[test]

@@ -162,7 +162,7 @@ function ofCluster({ status: { change, restoring, backups, unbuilt_indexes: unbu
       advice: "Check the job that runs `quoral backup create`.",
       why: old.map((backup) => `The last backup of ${backup.keyspace} is ${duration(backup.age_ms)} old`),
     },
-    notes.upgrade && { topic: "upgrade", level: "busy", title: "An upgrade is not finished", advice: "Upgrade the remaining nodes." },
+    notes.upgrade && { topic: "upgrade", level: "busy", title: "An upgrade is not finished", advice: "It ends a while after all nodes run the new release." },
     notes.security && { topic: "security", level: "warn", title: "Security", advice: notes.security[0] },
     notes.maps && { topic: "maps", level: "note", title: "Cluster maps differ", advice: "If this lasts, open the page of another node." },
     notes.durability && {
