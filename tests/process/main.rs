@@ -84,4 +84,5 @@ mod tombstones;
 mod transactions;
 mod upgrades;
 mod watch;
+mod watchdog;
 mod workers;
