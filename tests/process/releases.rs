@@ -8,7 +8,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::cluster::said;
+use crate::cluster::{BINARY, said};
 
 /// The last commit whose release has level 1 (`src/ring/release.rs`).
 pub const LEVEL_1: &str = "9e8b8580f3ed17f87df74f736979a50b5b18c7af";
@@ -19,6 +19,10 @@ pub const RELEASE_0_1: &str = "6ffc4d008ad192766f6cbd45cafba3020df93d2a";
 pub const LEVEL_7: &str = "27f012a52f0b8265bcef31653b30303d7a821b56";
 /// The last commit with level 10, whose coordinators store a stamp before any other replica has seen it.
 pub const LEVEL_10: &str = "68054dce153c399f0b7cadc89ab4e3c20d8df510";
+/// The release 0.3.0, which has level 13.
+pub const RELEASE_0_3: &str = "72f9c7f15a544062966f9ff66fb70461ec658c09";
+/// The release from which CI upgrades. Its dependencies are mostly those of today.
+const LAST_RELEASE: &str = RELEASE_0_3;
 
 /// Runs a command, which must succeed. If it does not, returns the last lines of what it has said.
 pub fn run(command: &mut Command) -> Result<(), String> {
@@ -29,8 +33,28 @@ pub fn run(command: &mut Command) -> Result<(), String> {
     if output.status.success() { Ok(()) } else { Err(format!("{command:?} has failed:\n{last}")) }
 }
 
-/// Builds an older release without optimization, and returns its binary. The releases take turns in one folder, so that they share
-/// the builds of their dependencies.
+/// Copies the compiled dependencies of these tests to the target folder of another build.
+fn copy_dependencies(target: &Path) -> Result<(), Box<dyn Error>> {
+    let own = Path::new(BINARY).parent().ok_or("the program is in no folder")?;
+    for (folder, prefix) in [(".fingerprint", ""), ("build", ""), ("deps", "lib")] {
+        let mut copy = Command::new("cp");
+        // Cargo compares the times of these files, so the copies keep them.
+        copy.current_dir(own.join(folder)).arg("-pR");
+        for entry in fs::read_dir(own.join(folder))? {
+            let name = entry?.file_name();
+            if name.to_str().is_some_and(|name| name.starts_with(prefix) && !name.contains("quoral")) {
+                copy.arg(name);
+            }
+        }
+        let to = target.join("debug").join(folder);
+        fs::create_dir_all(&to)?;
+        run(copy.arg(to))?;
+    }
+    Ok(())
+}
+
+/// Builds an older release, and returns its binary. The releases take turns in one folder, so that they share the builds of their
+/// dependencies.
 fn build(release: &str) -> Result<PathBuf, Box<dyn Error>> {
     let home = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("old-releases");
     fs::create_dir_all(&home)?;
@@ -49,15 +73,24 @@ fn build(release: &str) -> Result<PathBuf, Box<dyn Error>> {
     fs::create_dir(&source)?;
     // With `-m` the files get the present time. Otherwise cargo would keep the crates of the release that it has built last.
     run(Command::new("tar").arg("-xmf").arg(&archive).arg("-C").arg(&source))?;
-    let mut manifest: toml::Table = fs::read_to_string(source.join("Cargo.toml"))?.parse()?;
-    manifest.remove("profile");
-    fs::write(source.join("Cargo.toml"), manifest.to_string())?;
-    run(Command::new(env!("CARGO"))
+    let mut cargo = Command::new(env!("CARGO"));
+    if release == LAST_RELEASE {
+        copy_dependencies(&target)?;
+        // The copies fit only with the release's own profiles, and with the features that tests add. So this builds the smallest test
+        // program, for which cargo builds `quoral` too.
+        cargo.args(["test", "--locked", "--no-run", "--test", "tidy"]);
+    } else {
+        // The other releases compile all their dependencies, which is quickest without optimization.
+        let mut manifest: toml::Table = fs::read_to_string(source.join("Cargo.toml"))?.parse()?;
+        manifest.remove("profile");
+        fs::write(source.join("Cargo.toml"), manifest.to_string())?;
+        cargo.args(["build", "--locked", "--package", "quoral", "--bin", "quoral"]);
+        cargo.env("CARGO_PROFILE_DEV_DEBUG", "false");
+    }
+    run(cargo
         .current_dir(&source)
-        .args(["build", "--locked", "--package", "quoral", "--bin", "quoral"])
         .env("CARGO_TARGET_DIR", &target)
         .env("CARGO_INCREMENTAL", "0")
-        .env("CARGO_PROFILE_DEV_DEBUG", "false")
         // The source lies below this repository, and cargo would join the flags of both.
         .env("RUSTFLAGS", "--cfg tokio_unstable"))?;
     run(Command::new("cp").arg(target.join("debug/quoral")).arg(&binary))?;

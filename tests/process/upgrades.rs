@@ -1,6 +1,8 @@
 //! Upgrades to a newer release: old and new nodes in one cluster, data directories of older releases, and old releases
 //! that meet newer data.
 
+mod counters;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -17,10 +19,11 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
+use self::counters::Counters;
 use crate::client::{MARGIN, channel};
 use crate::cluster::{BINARY, Cluster, Node, cli, copy_dir, eventually, free_ports, in_one_line, said};
 use crate::load::{Load, Plan, Report, missing};
-use crate::releases::{LEVEL_1, LEVEL_7, LEVEL_10, RELEASE_0_1, binary_of, run};
+use crate::releases::{LEVEL_1, LEVEL_7, LEVEL_10, RELEASE_0_1, RELEASE_0_3, binary_of, run};
 
 const WITHIN: Duration = Duration::from_secs(60);
 /// How long all nodes must run the newer release before the level rises.
@@ -92,8 +95,18 @@ fn assert_level_7_is_kept(all: &[SocketAddr]) {
     }
 }
 
+async fn wait_for_requests(load: &Load, counters: Option<&mut Counters>) {
+    match counters {
+        Some(counters) => {
+            counters.wait_for_round().await;
+            load.wait_for(20).await;
+        }
+        None => load.wait_for(200).await,
+    }
+}
+
 /// Three nodes get this release one by one while clients read and write. One of them goes back in between. When all run this
-/// release, the cluster has the newest level.
+/// release, the cluster has the newest level. If the old release has transactions, the clients use all three ports.
 async fn upgrade(old: &Path, old_level: u32) -> (Cluster, Report) {
     let new = Path::new(BINARY);
     let mut cluster = Cluster::made(3);
@@ -101,22 +114,30 @@ async fn upgrade(old: &Path, old_level: u32) -> (Cluster, Report) {
     let all = cluster.all_clients();
     // A release that knows levels begins at the lowest one.
     let settle = if old_level > 1 { SETTLE } else { "" };
-    cluster.nodes.iter_mut().for_each(|node| restart(node, old, settle, &bootstrap));
+    let has_counters = ReleaseLevel(old_level).brings().transactions;
+    let restart_with = |node: &mut Node, binary: &Path| {
+        let ports = if has_counters { counters::sections(node) } else { String::new() };
+        restart(node, binary, &(ports + if binary == new { SETTLE } else { settle }), &bootstrap);
+    };
+    cluster.nodes.iter_mut().for_each(|node| restart_with(node, old));
     cluster.wait_ready();
     if old_level > 1 {
         wait_for_level(&all, old_level);
     }
+    let mut counters = if has_counters { Some(Counters::start(&cluster).await) } else { None };
     let deadline = Duration::from_secs(2);
-    let load =
-        Load::start(Plan { endpoints: all.clone(), writers: 8, readers: 4, deadline, name: "a".into() });
-    load.wait_for(200).await;
+    // A transaction waits in the queues of the nodes many times. Beside many puts it would miss its deadline on a small machine.
+    let (writers, readers) = if has_counters { (2, 1) } else { (8, 4) };
+    let load = Load::start(Plan { endpoints: all.clone(), writers, readers, deadline, name: "a".into() });
+    wait_for_requests(&load, counters.as_mut()).await;
 
     let newest = ReleaseLevel::NEWEST.0;
     for (at, binary) in [(0, new), (1, new), (1, old), (1, new), (2, new)] {
-        let more = if binary == new { SETTLE } else { settle };
-        restart(&mut cluster.nodes[at], binary, more, &bootstrap);
+        counters.iter().for_each(|counters| counters.excuse(Some(at)));
+        restart_with(&mut cluster.nodes[at], binary);
         cluster.nodes[at].wait_ready();
-        load.wait_for(200).await;
+        counters.iter().for_each(|counters| counters.excuse(None));
+        wait_for_requests(&load, counters.as_mut()).await;
         if at < 2 && old_level < newest {
             eventually(WITHIN, || {
                 let status = json(&all[..1], &["status"])?;
@@ -130,7 +151,10 @@ async fn upgrade(old: &Path, old_level: u32) -> (Cluster, Report) {
         }
     }
     wait_for_level(&all, newest);
-    load.wait_for(200).await;
+    wait_for_requests(&load, counters.as_mut()).await;
+    if let Some(counters) = counters {
+        counters.stop().await;
+    }
     let report = load.stop().await;
     println!(
         "{} acknowledged of {} requests, slowest {:?}, longest pause put {:?}, get {:?}, {:?}",
@@ -158,15 +182,15 @@ async fn assert_nothing_is_missing(cluster: &mut Cluster, report: &Report) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: ./check upgrade runs it"]
 async fn a_cluster_of_the_last_release_is_upgraded_while_it_serves() {
-    let Some(old) = binary_of(LEVEL_10) else { return };
-    let (mut cluster, report) = upgrade(&old, 10).await;
+    let Some(old) = binary_of(RELEASE_0_3) else { return };
+    let (mut cluster, report) = upgrade(&old, 13).await;
     assert_nothing_is_missing(&mut cluster, &report).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: ./check full runs it"]
 async fn a_cluster_of_each_older_release_is_upgraded_while_it_serves() {
-    for (release, level) in [(RELEASE_0_1, 3), (LEVEL_7, 7)] {
+    for (release, level) in [(RELEASE_0_1, 3), (LEVEL_7, 7), (LEVEL_10, 10)] {
         println!("from {release}");
         let Some(old) = binary_of(release) else { continue };
         let (mut cluster, report) = upgrade(&old, level).await;
