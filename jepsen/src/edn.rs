@@ -45,8 +45,16 @@ mod tests {
         }
 
         #[test]
-        fn no_text_makes_the_reader_panic(text in "[\\[\\]{}()#:;\\\\\"a-f0-9 ,.+\n_-]{0,40}") {
-            let _ = Edn::parse_all(&text);
+        fn any_text_is_refused_at_one_of_its_lines_or_reads_back(text in "[\\[\\]{}()#:;\\\\\"a-f0-9 ,.+\n_-]{0,40}") {
+            match Edn::parse_all(&text) {
+                Err(error) => prop_assert!((1..=text.split('\n').count()).contains(&error.line), "{}", error),
+                Ok(values) => {
+                    // The writer changes some keywords, so only its texts are compared.
+                    for written in values.iter().map(Edn::to_string) {
+                        prop_assert_eq!(Edn::parse(&written).map(|value| value.to_string()), Ok(written));
+                    }
+                }
+            }
         }
     }
 

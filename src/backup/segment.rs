@@ -192,8 +192,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_cause_a_panic(bytes in vec(prop_oneof![0..3_u8, any::<u8>()], 0..30)) {
-            take_event(&mut &bytes[..]);
+        fn any_bytes_are_refused_or_begin_with_a_whole_event(bytes in vec(prop_oneof![0..3_u8, any::<u8>()], 0..30)) {
+            let mut rest = &bytes[..];
+            if let Some(event) = take_event(&mut rest) {
+                let mut draft = Draft::default();
+                // The encoder writes each length in its shortest form.
+                prop_assert!(draft.push(event) as usize + rest.len() <= bytes.len());
+                prop_assert!(!event.key.is_empty() && bytes.ends_with(&[event.record, rest].concat()));
+                prop_assert_eq!(take_event(&mut &draft.bytes[..]), Some(event));
+            }
         }
     }
 }

@@ -515,9 +515,19 @@ mod tests {
         }
 
         #[test]
-        fn text_junk_is_refused_without_a_panic(key in ".*", junk in "[\\[\\]{}:,\"a-z0-9 ]*") {
-            let line = format!("{{\"key\":{:?},{junk}", key);
-            let _ = parse(line.as_bytes()).is_ok();
+        fn text_is_taken_only_if_it_is_json_and_then_as_it_is(
+            key in ".*",
+            start in "(\"value\":\"[a-z]*\"\\}?)?",
+            junk in "[\\[\\]{}:,\"a-z0-9 ]{0,8}",
+        ) {
+            let line = format!("{{\"key\":{},{start}{junk}", serde_json::Value::from(&*key));
+            match parse(line.as_bytes()) {
+                Ok(taken) => {
+                    let json: serde_json::Value = serde_json::from_str(&line).expect("a row is JSON");
+                    prop_assert_eq!(taken, row(key.as_bytes(), b"", json["value"].as_str().expect("a text").as_bytes()));
+                }
+                Err(_) => prop_assert!(key.is_empty() || !start.ends_with('}') || !junk.is_empty(), "{}", line),
+            }
         }
     }
 }
