@@ -173,6 +173,8 @@ pub enum Canary {
     WithdrawalUncounted,
     /// Rule 7 of consent: a withdrawal undoes the consent to another attempt that has the same stamp.
     WithdrawalOfOther,
+    /// Rule 9 of consent: a replica consents to a rescue whatever its record is.
+    RescueOfReplaced,
 }
 
 impl Canary {

@@ -3,7 +3,7 @@
 //! A replica *counts* a stamp if it acknowledges it, or shows its version to a get. Each attempt of a write has the same request
 //! id, and a replica keeps what it knows about that id in a [`Known`].
 //!
-//! Rules, of which the first seven have scripts in `scripts/consent_*.txt`:
+//! Rules, of which all but the eighth have scripts in `scripts/consent_*.txt`:
 //! 1. A replica consents to a *quick* offer if it knows nothing of the request id, and its record is older. So only one quick
 //!    offer of a write can find a majority, and its stamp is above each write that has ended. The consent is kept in memory.
 //! 2. A replica consents to a *firm* offer if it has counted no stamp of the id, and the offer is above all that it has consented
@@ -21,6 +21,8 @@
 //!    sender need not be stored: a restart breaks the connection, and a put sends nothing on a new one.
 //! 8. When a get has returned a version, a majority has counted its stamp, and no greater offer of that write can succeed. So a replica
 //!    that learns of this withdraws its consents to such offers by itself (`src/node/requests/unhide.rs`).
+//! 9. A replica consents to a *rescue* as to a firm offer, but only while it hides a version of that write (`rescue.rs`). Otherwise the
+//!    new stamp could replace a write that had ended before, although no client has asked for that. A *poll* changes nothing.
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -41,6 +43,17 @@ pub enum Kind {
     Count,
     /// Forget the firm consent that was given to this attempt, which will make no version with this stamp.
     Withdraw,
+    /// Only say what is known of the request id. This exists from level 14 on.
+    Poll,
+    /// Consent to this stamp, by rule 9. This exists from level 14 on.
+    Rescue,
+}
+
+impl Kind {
+    /// Whether a replica that accepts such an offer stores a firm consent.
+    pub fn is_firm(self) -> bool {
+        matches!(self, Kind::Firm | Kind::Rescue)
+    }
 }
 
 /// One message of a coordinator about the stamp of its write.
@@ -61,7 +74,7 @@ pub enum Offerer {
     OwnPut,
     /// A put that the process with this nonce coordinates.
     PeerPut(Nonce),
-    /// The replica itself, after a get. It may withdraw any consent (rule 8).
+    /// The replica itself, which has found the last stamp of the write. It may withdraw any consent (rule 8).
     Get,
 }
 
@@ -157,6 +170,8 @@ impl Known {
             Kind::Firm => self.consents_firmly(stamp, standing),
             Kind::Count => self.may_count(stamp) || canary::is_on(Canary::OverruledCounted),
             Kind::Withdraw => self.may_withdraw(stamp, from),
+            Kind::Poll => false,
+            Kind::Rescue => self.consents_to_rescue(stamp, standing),
         };
         let may_store = kind == Kind::Count || (kind == Kind::Quick && standing.memory == Memory::Whole);
         let has_stored = is_accepted && has_version && may_store;
@@ -164,11 +179,12 @@ impl Known {
             match kind {
                 Kind::Quick if !has_stored => self.quick = Some(stamp),
                 Kind::Quick | Kind::Count => self.count(offer, standing),
-                Kind::Firm => {
+                Kind::Firm | Kind::Rescue => {
                     self.add_firm(stamp);
                     self.given.push((stamp, from));
                 }
                 Kind::Withdraw => self.withdraw(stamp, standing),
+                Kind::Poll => {}
             }
         }
         Vote {
@@ -204,6 +220,11 @@ impl Known {
         self.firm.last().copied()
     }
 
+    /// Whether the record is a version of this write that gets must not see (rule 3).
+    pub fn hides_record(&self, standing: &Standing) -> bool {
+        standing.holds_the_write && is_hidden(standing.record, self.greatest_firm())
+    }
+
     fn may_count(&self, stamp: Stamp) -> bool {
         Some(stamp) >= self.greatest_firm().max(self.counted)
     }
@@ -222,6 +243,11 @@ impl Known {
             Some(stamp) > self.quick.max(self.greatest_firm()) || canary::is_on(Canary::FirmOfferBelowOther);
         let is_above_bound = stamp > standing.forgotten_up_to || canary::is_on(Canary::FirmOfferBelowBound);
         is_open && is_greatest && is_above_bound
+    }
+
+    fn consents_to_rescue(&self, stamp: Stamp, standing: &Standing) -> bool {
+        let is_needed = self.hides_record(standing) || canary::is_on(Canary::RescueOfReplaced);
+        is_needed && self.consents_firmly(stamp, standing)
     }
 
     fn may_withdraw(&self, stamp: Stamp, from: Offerer) -> bool {

@@ -6,6 +6,7 @@
 //! - A [`put`] gets a version, sends it to all reachable home replicas at once, and replies to the client after `w`
 //!   acknowledgements. The coordinator's own copy is one of them. The stamp of a strict `lww` put needs the [`consent`]
 //!   of a majority before it is stored. [`write`](mod@write) decides on which node a put runs, and [`forward`] brings it there.
+//!   A [`rescue`] finishes a strict put whose coordinator has died.
 //! - A [`read`] asks `r` replicas and merges their answers. If the answers differ, it stores the merged
 //!   version on the replicas that lack it, until `n − r + 1` replicas have it. Only then does it reply. Hence
 //!   no later read can return something older. A get and a page of a scan are both reads (see [`page`]).
@@ -39,6 +40,7 @@ pub mod put;
 pub mod query;
 pub mod read;
 pub mod recall;
+pub mod rescue;
 pub mod silence;
 pub mod tally;
 pub mod transaction;

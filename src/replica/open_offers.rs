@@ -5,6 +5,7 @@
 //!
 //! Invariants:
 //! 1. A firm consent is kept for [`REQUEST_MEMORY`] by the monotonic clock, unless its write ends. A restart begins this time anew.
+//!    A later consent for the same write prolongs it, but not once that is withdrawn. Otherwise rescues that fail could hide a version for ever.
 //! 2. If quick consents are lost, by a restart or for lack of room, [`OpenOffers::forgotten`] says so.
 //! 3. No other thread gives a consent for a request id that a job has claimed.
 
@@ -23,7 +24,23 @@ use crate::version::hlc::Stamp;
 struct Entry {
     tree: TreeId,
     known: Known,
+    /// When the latest of the consents was given.
     changed_at: Mono,
+    /// When each stamp of `known.firm` was consented to, or counted.
+    firm_since: Vec<(Stamp, Mono)>,
+}
+
+impl Entry {
+    fn new(tree: TreeId, known: Known, before: Option<&Entry>, now: Mono) -> Entry {
+        let earlier = before.map_or(&[][..], |entry| &entry.firm_since[..]);
+        let since = |stamp: Stamp| match earlier.iter().find(|(firm, _)| *firm == stamp) {
+            Some((_, at)) if known.counted != Some(stamp) => *at,
+            Some(_) | None => now,
+        };
+        let firm_since: Vec<(Stamp, Mono)> = known.firm.iter().map(|stamp| (*stamp, since(*stamp))).collect();
+        let changed_at = firm_since.iter().map(|(_, at)| *at).max().unwrap_or(now);
+        Entry { tree, known: Known { counted: None, ..known }, changed_at, firm_since }
+    }
 }
 
 /// Names the request ids that one batch or job has claimed.
@@ -124,7 +141,10 @@ impl OpenOffers {
     pub fn set(&mut self, id: RequestId, tree: TreeId, known: Known, now: Mono) {
         let is_firm = !known.firm.is_empty();
         let before = if is_firm || known.quick.is_some() {
-            self.entries.insert(id, Entry { tree, known: Known { counted: None, ..known }, changed_at: now })
+            // The usual put has only a quick consent, and needs no second search.
+            let earlier = if is_firm { self.entries.get(&id) } else { None };
+            let entry = Entry::new(tree, known, earlier, now);
+            self.entries.insert(id, entry)
         } else {
             self.entries.remove(&id)
         };
@@ -235,6 +255,16 @@ mod tests {
         storage.write(&offers.expire(at(602))).expect("written");
         assert_eq!((offers.greatest_firm(ID), offers.firm), (None, 0));
         assert!(OpenOffers::load(&storage, at(0), Stamp(20)).0.entries.is_empty());
+    }
+
+    #[test]
+    fn a_consent_that_was_withdrawn_does_not_prolong_an_earlier_one() {
+        let mut offers = OpenOffers::default();
+        offers.set(ID, TREE, firm(&[5]), at(1));
+        offers.set(ID, TREE, firm(&[5, 9]), at(500));
+        assert!(offers.expire(at(602)).is_empty());
+        offers.set(ID, TREE, firm(&[5]), at(603));
+        assert!(!offers.expire(at(604)).is_empty());
     }
 
     #[test]

@@ -76,6 +76,8 @@ pub struct Brings {
     pub annexes: bool,
     /// Whether nodes note the keys of transactions for a backup (`src/quorum/whole/mod.rs`).
     pub whole_backups: bool,
+    /// Whether a replica may rescue a write whose version it hides (`src/quorum/rescue.rs`).
+    pub rescues: bool,
 }
 
 impl ReleaseLevel {
@@ -123,6 +125,7 @@ impl ReleaseLevel {
             transactions: level >= 13,
             annexes: level >= 14,
             whole_backups: level >= 14,
+            rescues: level >= 14,
         }
     }
 }

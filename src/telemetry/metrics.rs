@@ -105,6 +105,8 @@ pub struct Metrics {
     /// Writes that needed a new, greater stamp, because a replica already had a greater stamp than their
     /// first one.
     pub restamps: Counter,
+    /// Interrupted writes that this node has finished with a new stamp (`src/quorum/rescue.rs`).
+    pub rescues: Counter,
     /// Writes after which a key had more siblings than the warning level.
     pub many_siblings: Counter,
     /// Syncs of the commit log. Jobs that wait at the same time share one sync.
@@ -306,6 +308,11 @@ impl Default for Metrics {
             restamps: register!(
                 "put_restamps",
                 "Writes that needed a new timestamp because a replica had a greater one",
+                Counter::default()
+            ),
+            rescues: register!(
+                "put_rescues",
+                "Interrupted writes that this node has finished, so that their keys can be read again",
                 Counter::default()
             ),
             many_siblings: register!(

@@ -5,11 +5,12 @@
 //! 2. A later write that is acknowledged stays.
 //! 3. When all nodes are back, a repeat succeeds.
 //!
-//! They don't ask whether a failed attempt says "not applied" or "may have been applied". [`drawn`] has random scenarios, and
-//! [`planted`] rare states.
+//! They don't ask whether a failed attempt says "not applied" or "may have been applied". [`drawn`] has random scenarios,
+//! [`planted`] rare states, and [`rescued`] the writes that no client repeats any more.
 
 mod drawn;
 mod planted;
+mod rescued;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -73,7 +74,7 @@ impl NodeClock {
 }
 
 /// Three nodes that are held at one level, and a host that sends requests.
-struct Scene {
+pub struct Scene {
     cluster: Cluster,
     client: Operator,
     /// The puts that are repeated, each for a key of its own.

@@ -76,6 +76,7 @@ impl CheckedWrite<'_> {
             terms: self.terms,
             drawn: None,
             turn: None,
+            rescued: None,
         }
     }
 

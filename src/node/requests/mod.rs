@@ -9,7 +9,7 @@
 //! - [`mod@write`] runs puts and deletes, and [`forward`] sends one to the node that coordinates it. There [`checked`] prepares its
 //!   put. [`put_driver`] carries out what the state machine of a put asks for, and [`put_news`] has the messages to that
 //!   driver. [`repeat`] acknowledges a write that was stored before. [`unhide`] ends the consents that a dead
-//!   coordinator has left behind.
+//!   coordinator has left behind, or finishes its write.
 //! - [`unoffered`] coordinates the writes that make no offers. It uses [`recall_driver`], [`lease_driver`] and [`inquiry_driver`], and
 //!   [`turns`] lets its writes with the same request id run one after the other.
 //! - [`get`] runs gets, and [`scan`] the pages of a scan. Both are reads: [`read_driver`] runs their state

@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
 use super::Coordinator;
-use super::put_news::{News, PreparedPut, PutEnd, PutOrder, PutTerms};
+use super::put_news::{News, PreparedPut, PutEnd, PutOrder, PutTerms, Rescued};
 use super::turns::Turn;
 use crate::machine::Machine;
 use crate::node::host::request_loop::{Address, Driver, Wake};
@@ -83,6 +83,7 @@ pub struct RunningPut {
     /// The links over which offers are sent, each with the number of the connection that it had when the put began.
     links: SmallVec<[(NodeId, PeerLink, u64); 2]>,
     drawn: Option<Stamp>,
+    rescued: Option<Box<Rescued>>,
     version: Option<Version>,
     unanswered: Option<Unanswered>,
     refusals: Refusals,
@@ -119,7 +120,7 @@ impl Driver for RunningPut {
     type Effect = Effect;
 
     fn new(node: &Arc<Coordinator>, order: PutOrder, address: Address<PutOrder>, now: Mono) -> RunningPut {
-        let PreparedPut { mut plan, key, write, route, terms, drawn, turn } = order.put;
+        let PreparedPut { mut plan, key, write, route, terms, drawn, turn, rescued } = order.put;
         let is_home = route.homes.contains(&node.me);
         assert_eq!(write.stands_in, !is_home, "a home replica stores a record, and a fallback only a hint");
         let mut links = SmallVec::new();
@@ -145,6 +146,7 @@ impl Driver for RunningPut {
             route,
             links,
             drawn,
+            rescued,
             version: None,
             unanswered: Some(Unanswered {
                 reply: order.reply,
@@ -249,6 +251,9 @@ impl RunningPut {
         let consent::Answer::Vote(vote) = answer else { return self.events.push(Event::IdTaken) };
         if vote.memory == Memory::Lost {
             self.refusals.add(from, LACKS_OLD_IDS);
+        }
+        if let Some(rescued) = &mut self.rescued {
+            rescued.rescue.voted(from, &vote);
         }
         self.events.push(Event::Voted { from, offer, vote: Some(vote) });
     }

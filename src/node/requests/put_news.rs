@@ -10,6 +10,7 @@ use crate::node::host::request_loop::Order;
 use crate::node::host::trace::Trace;
 use crate::quorum::consent;
 use crate::quorum::put;
+use crate::quorum::rescue::Rescue;
 use crate::replica::mint::{Mint, Minted};
 use crate::ring::route::Route;
 use crate::rpc::link::NoAnswer;
@@ -21,6 +22,7 @@ use crate::types::policy::Level;
 use crate::types::time::Mono;
 use crate::version::dvv::Dot;
 use crate::version::hlc::Stamp;
+use crate::version::record::LwwVersion;
 
 /// What the client wants of a put.
 #[derive(Debug, Clone, Copy)]
@@ -56,6 +58,15 @@ pub struct PreparedPut {
     pub drawn: Option<Stamp>,
     /// Keeps other writes with the same request id waiting until the put has an outcome, even if its client goes away.
     pub turn: Option<Turn>,
+    /// `None` if a client has asked for the put.
+    pub rescued: Option<Box<Rescued>>,
+}
+
+/// The write that a put rescues (`src/quorum/rescue.rs`).
+pub struct Rescued {
+    pub rescue: Rescue,
+    /// The hidden version. The new one differs only in its stamp and its node, so it expires at the same time.
+    pub version: LwwVersion,
 }
 
 /// An acknowledged put.
@@ -74,7 +85,7 @@ pub struct PutDone {
 pub enum PutEnd {
     /// The put has stored its version.
     Stored(PutDone),
-    /// See [`put::Effect::Repeated`].
+    /// See [`put::Effect::Repeated`]. A rescue also ends like this if the hidden stamp is final.
     Repeated { stamp: Stamp, is_final: bool },
 }
 

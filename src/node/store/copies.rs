@@ -136,8 +136,11 @@ impl Writer {
             }
             _ => {}
         }
-        if is_overruled && *origin == Origin::Read {
-            return Err(Cause::NotServing(OVERRULED.into()));
+        if is_overruled {
+            self.hidden_keys.add(storage_key);
+            if *origin == Origin::Read {
+                return Err(Cause::NotServing(OVERRULED.into()));
+            }
         }
         Ok(outcome)
     }

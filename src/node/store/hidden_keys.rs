@@ -1,4 +1,4 @@
-//! The storage keys whose versions this replica has hidden from gets, until `src/node/requests/unhide.rs` takes them.
+//! The storage keys whose versions this replica was found to hide, until `src/node/requests/unhide.rs` takes them.
 
 use std::collections::BTreeSet;
 

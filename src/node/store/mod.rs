@@ -87,7 +87,6 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use self::commit_thread::CommitThread;
-use self::hidden_keys::HiddenKeys;
 use self::job::{Done, Incoming, Job, check};
 use self::open_puts::OpenPuts;
 use self::prefetch::Prefetcher;
@@ -123,8 +122,6 @@ pub struct Committer {
     storage: Arc<dyn Storage>,
     /// The puts that this node coordinates.
     pub open_puts: Arc<OpenPuts>,
-    /// The keys whose versions were hidden from gets.
-    pub hidden_keys: Arc<HiddenKeys>,
 }
 
 impl Committer {
@@ -147,14 +144,7 @@ impl Committer {
         for queue in queue_of_each {
             tasks.spawn("shard", gathering(shard.clone().run(queue)));
         }
-        Ok(Committer {
-            writer,
-            queues: Arc::new(queues),
-            readers,
-            storage,
-            open_puts: Arc::default(),
-            hidden_keys: Arc::default(),
-        })
+        Ok(Committer { writer, queues: Arc::new(queues), readers, storage, open_puts: Arc::default() })
     }
 
     /// The state that writes share with readers.

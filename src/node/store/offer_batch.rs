@@ -4,7 +4,6 @@
 //! another, and the result is that of voting on them one after the other.
 
 use super::job::{Job, OfferedWrite, VoteTo};
-use crate::quorum::consent::Kind;
 use crate::replica::request_packs::PACK_ENTRIES;
 
 /// The outcomes of a batch fit into one pack. With so few offers, a search for an equal key needs no index.
@@ -44,7 +43,7 @@ impl OfferBatch {
         let is_related =
             |other: &OfferedWrite| other.id == write.id || other.storage_key == write.storage_key;
         // A firm offer begins a new batch, because its check for room must see all earlier firm consents.
-        let is_firm = write.offer.kind == Kind::Firm;
+        let is_firm = write.offer.kind.is_firm();
         self.writes.len() < OFFERS_MAX
             && self.bytes + bytes_of(write) <= BYTES_MAX
             && !is_firm

@@ -190,15 +190,19 @@ impl Writer {
             }
             known.counted = Some(outcome.stamp);
         }
-        if offer.kind == Kind::Firm && !self.offers.lock().has_room_for_firm(&known) {
+        if offer.kind.is_firm() && !self.offers.lock().has_room_for_firm(&known) {
             return Err(Cause::Overloaded(RETRY_DELAY));
         }
         let before = known.clone();
         let StoredVersion { order: record, holds_the_write, debt } =
             self.stored_version(write, &known, cached)?;
         let record_stamp = record.map(|(stamp, _)| stamp).unwrap_or_default();
-        let vote =
-            known.vote(*offer, *offerer, &Standing { record: record_stamp, holds_the_write, ..standing });
+        let standing = Standing { record: record_stamp, holds_the_write, ..standing };
+        let vote = known.vote(*offer, *offerer, &standing);
+        if offer.kind == Kind::Quick && known.hides_record(&standing) {
+            // The client repeats the write, and may be unable to finish it.
+            self.hidden_keys.add(storage_key);
+        }
 
         let writes_before = changes.batch.writes.len();
         if let Some(version) = version

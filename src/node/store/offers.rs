@@ -15,11 +15,12 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::Committer;
+use super::hidden_keys::HiddenKeys;
 use super::job::{Job, OfferedWrite, VoteTo};
 use super::writer::Writer;
 use crate::quorum::consent::{self, FirmConsents, Kind, Known, Offer, Offerer, Standing, Vote};
 use crate::quorum::recall::Memory;
-use crate::replica::fetch::Copy;
+use crate::replica::fetch::{self, Copy};
 use crate::replica::open_offers::{self, OpenOffers};
 use crate::replica::refill::NOT_HEARD;
 use crate::replica::request_packs::Testimony;
@@ -27,13 +28,22 @@ use crate::replica::requests::{self, Fingerprint, RememberedRequest};
 use crate::replica::sealed::SealedVersion;
 use crate::storage::Batch;
 use crate::types::error::Cause;
-use crate::types::ids::{NodeId, TreeId};
+use crate::types::ids::{NodeId, RequestId, TreeId};
 use crate::types::time::{Mono, WallMs};
 use crate::version::hlc::Stamp;
 use crate::version::record::{LwwVersion, Record};
 
 /// The error text for a read of a version that must not be counted.
 pub const OVERRULED: &str = "waiting for the end of a repeated write of this key";
+
+/// A version that this replica hides from gets.
+pub struct Hidden {
+    /// The request id of its write.
+    pub id: RequestId,
+    pub version: LwwVersion,
+    /// The greatest stamp of that write to which the replica has firmly consented.
+    pub consent: Stamp,
+}
 
 /// What is the same for all votes of a batch. It is read after their offers have arrived. A time that is a little old only makes a
 /// vote more careful, because a loss then seems more recent.
@@ -136,19 +146,42 @@ impl Committer {
         }
     }
 
-    /// Withdraws the firm consents to greater stamps of a write. A get of a majority must have returned `record` (rule 8 of
-    /// `src/quorum/consent.rs`).
+    /// The keys whose versions this replica was found to hide.
+    pub fn hidden_keys(&self) -> &HiddenKeys {
+        &self.writer().hidden_keys
+    }
+
+    /// The version of a key, if this replica can read it and hides it.
+    pub async fn hidden(&self, storage_key: &Bytes) -> Option<Hidden> {
+        let key = storage_key.clone();
+        let copy =
+            self.read_in_background(move |_, storage| fetch::fetch(storage, &key).ok().flatten()).await?;
+        let Record::Lww(version) = &*copy.record else { return None };
+        let id = version.request?;
+        let consent = self.writer().offers.lock().greatest_firm(id)?;
+        consent::is_hidden(version.stamp, Some(consent)).then(|| Hidden {
+            id,
+            version: version.clone(),
+            consent,
+        })
+    }
+
+    /// Withdraws the firm consents to greater stamps of a write, up to `up_to`. A get of a majority must have returned `record` (rule 8 of
+    /// `src/quorum/consent.rs`), or a rescue must have found its stamp final.
     pub async fn withdraw_above(
         &self,
         storage_key: &[u8],
         tree: TreeId,
         record: &Record,
+        up_to: Stamp,
     ) -> Result<(), Cause> {
         let Record::Lww(LwwVersion { request: Some(id), stamp: last, payload, .. }) = record else {
             return Ok(());
         };
         let consents = self.firm_consents(&[tree]).into_iter().filter(|consents| consents.id == *id);
-        for stamp in consents.flat_map(|consents| consents.stamps).filter(|stamp| stamp > last) {
+        for stamp in
+            consents.flat_map(|consents| consents.stamps).filter(|stamp| stamp > last && *stamp <= up_to)
+        {
             let write = OfferedWrite {
                 storage_key: Bytes::copy_from_slice(storage_key),
                 tree,

@@ -131,7 +131,7 @@ impl Committer {
     ) -> Result<Option<Shown<Option<Copy>>>, LoadError> {
         let found = self.read_unless_hidden(|| fetch::fetch_for_get(storage, key))?;
         if found.is_none() {
-            self.hidden_keys.add(key);
+            self.hidden_keys().add(key);
         }
         Ok(found.map(|copy| self.once_synced(self.unsynced_group(key), copy)))
     }

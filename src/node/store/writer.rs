@@ -28,6 +28,7 @@ use tokio::sync::{Notify, watch};
 
 use super::attempt;
 use super::disks::{Disks, full_disks};
+use super::hidden_keys::HiddenKeys;
 use super::reserve::Share;
 use super::unsynced::Unsynced;
 use crate::antientropy::debts::Debt;
@@ -110,6 +111,7 @@ pub struct Writer {
     pub(super) copied: Mutex<Copied>,
     pub(super) offers: Mutex<OpenOffers>,
     pub(super) disks: Arc<Disks>,
+    pub(super) hidden_keys: HiddenKeys,
     pub(super) refill: Arc<Refill>,
     pub(super) unsynced: Mutex<Unsynced>,
     /// The groups up to this number are synced.
@@ -191,6 +193,7 @@ impl Writer {
             order: Mutex::default(),
             offers: Mutex::new(offers),
             disks: Arc::default(),
+            hidden_keys: HiddenKeys::default(),
             refill,
             ceilings: Mutex::new(StampCeilings::new(minter.clock().bound())),
             minter: Mutex::new(minter),

@@ -32,11 +32,8 @@
 //! - A replica that is believed by rule 6 can be wrong, if the client has not said how old its request id is, or if its message was held up.
 //!   Then the write can take effect twice. A message that was held up can also mislead rule 5 of `consent.rs`.
 //! - A firm consent is not withdrawn if the coordinator dies, its connection to the replica breaks, or overload refuses the withdrawal.
-//!   If a replica is away too, the two others may be unable to count the same stamp. Then repeats and gets of the key fail, until that
-//!   replica is back, the key is written, or the request id is forgotten.
-//! - New owners copy the open consents, and no coordinator withdraws these copies. So a majority may hide a lower stamp that another
-//!   replica has stored. Then gets of the key fail although all nodes are up,
-//!   until a repeat, a repair or the next write replaces that version, or the request id is forgotten.
+//!   Nor are the copies of it that new owners make. Then replicas hide the version of an earlier attempt, until one of them ends that
+//!   (`src/quorum/rescue.rs`, which also says when that is impossible).
 //!
 //! `tests/rooms/model/repeats` searches the orders of events. The firm offer resembles the first phase of Paxos (Lamport 1998).
 
@@ -263,6 +260,7 @@ impl Offers {
             Kind::Quick | Kind::Firm => Outcome::Agreed,
             Kind::Count => Outcome::Repeated { stamp: self.offer.stamp, is_final: true },
             Kind::Withdraw => unreachable!("nobody waits for the answers to a withdrawal"),
+            Kind::Poll | Kind::Rescue => unreachable!("only the driver of a rescue knows these kinds"),
         }
     }
 

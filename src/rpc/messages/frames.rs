@@ -129,7 +129,7 @@ fn check(frame: &Bytes, body: Body<&[u8]>) -> Result<Framed, PeerRefusal> {
 
 fn check_version(terms: &Terms, hashes: Hashes, value: Bytes) -> Result<SealedVersion, PeerRefusal> {
     let bad = |problem: &str| PeerRefusal::bad_request(format!("record: {problem}"));
-    if matches!(terms.kind, Kind::Firm | Kind::Withdraw) {
+    if !matches!(terms.kind, Kind::Quick | Kind::Count) {
         return Err(bad("this kind of offer has none"));
     }
     let version = SealedVersion::read(value, hashes).map_err(|error| bad(&error.to_string()))?;

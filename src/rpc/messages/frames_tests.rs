@@ -100,6 +100,7 @@ fn an_offer_that_contradicts_itself_is_refused_alone() {
     let sound = offer(Some(b"v".to_vec()));
     for (terms, storage_key, problem) in [
         (Terms { kind: Kind::Firm, ..TERMS }, storage_key(), "record: this kind of offer has none"),
+        (Terms { kind: Kind::Rescue, ..TERMS }, storage_key(), "record: this kind of offer has none"),
         (Terms { stamp: Stamp(6), ..TERMS }, storage_key(), "record: is not the version that is offered"),
         (Terms { id: RequestId(8), ..TERMS }, storage_key(), "record: is not the version that is offered"),
         (TERMS, "mmap".into(), "key: is not the storage key of a record"),

@@ -11,8 +11,14 @@ use quoral::version::hlc::Stamp;
 
 use super::{Scripted, options};
 
-const KINDS: [(&str, Kind); 4] =
-    [("quick", Kind::Quick), ("firm", Kind::Firm), ("count", Kind::Count), ("withdraw", Kind::Withdraw)];
+const KINDS: [(&str, Kind); 6] = [
+    ("quick", Kind::Quick),
+    ("firm", Kind::Firm),
+    ("count", Kind::Count),
+    ("withdraw", Kind::Withdraw),
+    ("poll", Kind::Poll),
+    ("rescue", Kind::Rescue),
+];
 
 pub fn stamp(text: &str) -> Stamp {
     Stamp(text.parse().expect("a stamp"))
@@ -56,7 +62,7 @@ pub fn vote(offer: Offer, words: &[&str]) -> Vote {
     let has_stored = words.contains(&"stores");
     let is_accepted = has_stored || words.contains(&"accepts");
     let is_counted = has_stored || (is_accepted && offer.kind == Kind::Count);
-    let is_firm = is_accepted && offer.kind == Kind::Firm;
+    let is_firm = is_accepted && offer.kind.is_firm();
     Vote {
         is_accepted,
         has_stored,
@@ -120,6 +126,11 @@ impl Scripted for Replica {
             ["copy", text] => {
                 self.store(stamp(text));
                 vec![if self.known.note_copy(stamp(text)) { "counted" } else { "not counted" }.into()]
+            }
+            ["other-write", text] => {
+                self.standing.record = stamp(text);
+                self.standing.holds_the_write = false;
+                Vec::new()
             }
             ["adopt", text] => {
                 self.known.add_firm(stamp(text));

@@ -22,6 +22,7 @@ mod quorum;
 mod range;
 mod rebalance;
 mod replay;
+mod rescue;
 mod sites;
 mod transaction;
 mod whole;
@@ -146,9 +147,10 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 35] = [
+const MACHINES: [(&str, Begin); 36] = [
     ("put", quorum::put),
     ("consent", consent::consent),
+    ("rescuer", rescue::rescuer),
     ("write", write::write),
     ("read", quorum::read),
     ("forward", quorum::forward),

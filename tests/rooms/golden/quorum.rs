@@ -4,7 +4,7 @@
 use super::*;
 
 /// `second` and `w2` are the second list of owners, in a joint phase. With the word `offers` the put makes offers.
-fn put_plan(words: &[&str]) -> put::plan::Plan {
+pub fn put_plan(words: &[&str]) -> put::plan::Plan {
     let o = options(words);
     let down = nodes(o.get("down").map_or("", String::as_str));
     let list = |text: &str| nodes(text).into_iter().map(|n| (n, !down.contains(&n))).collect();

@@ -18,6 +18,7 @@ use quoral::storage::schema::StoredKey;
 use quoral::types::ids::RequestId;
 use quoral::types::key::Key;
 use quoral::types::limits::REQUESTS_REMEMBERED;
+use quoral::types::time::WallMs;
 use quoral::version::hlc::Stamp;
 use quoral::version::record::{LwwVersion, Payload, Record};
 use tonic::Status;
@@ -27,38 +28,54 @@ use crate::keyspaces::channel;
 use crate::owners::step_until;
 
 /// The key `k0` of a scene, with a stamp that is above those of all nodes.
-struct Planter {
-    scene: Scene,
-    route: Route,
-    stamp: Stamp,
+pub struct Planter {
+    pub scene: Scene,
+    pub route: Route,
+    pub stamp: Stamp,
+    /// What the write `repeated` stores, and when that expires.
+    pub payload: Payload,
+    pub expires_at: Option<WallMs>,
 }
 
 impl Planter {
-    fn new() -> Planter {
-        let scene = Scene::new(ReleaseLevel::NEWEST, [0; 3], 1);
+    pub fn new() -> Planter {
+        Planter::at(ReleaseLevel::NEWEST)
+    }
+
+    pub fn at(level: ReleaseLevel) -> Planter {
+        let scene = Scene::new(level, [0; 3], 1);
         let route = Route::find(Arc::new(scene.cluster.newest_map()), "default", b"k0").expect("a route");
         let wall = scene.cluster.hosts[0].service().expect("the node runs").coordinator.clock.wall();
         let stamp = committer(&scene, 0).draw(wall, Stamp::default());
-        Planter { scene, route, stamp }
+        Planter { scene, route, stamp, payload: Payload::Value("repeated".into()), expires_at: None }
+    }
+
+    /// The request id of the write `repeated`.
+    pub fn id(&self) -> RequestId {
+        RequestId(u128::from_be_bytes(self.scene.writes[0].request_id[..].try_into().expect("16 bytes")))
     }
 
     /// Lets a replica accept an offer of the write with this value. `maker` is the node whose version the offer brings, if it brings one.
-    fn offer(&mut self, replica: usize, value: &'static str, kind: Kind, above: u64, maker: Option<usize>) {
-        let id = match value {
-            "repeated" => {
-                u128::from_be_bytes(self.scene.writes[0].request_id[..].try_into().expect("16 bytes"))
-            }
-            _ => 7,
+    pub fn offer(
+        &mut self,
+        replica: usize,
+        value: &'static str,
+        kind: Kind,
+        above: u64,
+        maker: Option<usize>,
+    ) {
+        let (id, payload, expires_at) = match value {
+            "repeated" => (self.id(), self.payload.clone(), self.expires_at),
+            _ => (RequestId(7), Payload::Value(value.into()), None),
         };
         let key =
             StoredKey::new(self.route.partition, self.route.keyspace.id, Key::new("k0", "").expect("a key"));
-        let payload = Payload::Value(value.into());
         let stamp = Stamp(self.stamp.0 + above);
         let version = maker.map(|maker| {
             let node = self.scene.cluster.hosts[maker].id;
-            let request = Some(RequestId(id));
+            let request = Some(id);
             let record =
-                Record::Lww(LwwVersion { stamp, node, payload: payload.clone(), expires_at: None, request });
+                Record::Lww(LwwVersion { stamp, node, payload: payload.clone(), expires_at, request });
             SealedVersion::new(&key.storage_key, &record, None)
         });
         let write = OfferedWrite {
@@ -66,7 +83,7 @@ impl Planter {
             storage_key: key.storage_key,
             tree: self.route.tree(),
             epoch: self.route.owners().epoch,
-            id: RequestId(id),
+            id,
             age: None,
             offer: Offer { kind, stamp, has_version: version.is_some() },
             offerer: Offerer::OwnPut,
@@ -79,7 +96,7 @@ impl Planter {
         assert!(matches!(answers.try_recv(), Ok(Ok(Answer::Vote(vote))) if vote.is_accepted));
     }
 
-    fn has_firm_consent(&self, replica: usize) -> bool {
+    pub fn has_firm_consent(&self, replica: usize) -> bool {
         !committer(&self.scene, replica).firm_consents(&[self.route.tree()]).is_empty()
     }
 
@@ -93,7 +110,7 @@ impl Planter {
     }
 }
 
-fn committer(scene: &Scene, node: usize) -> Committer {
+pub fn committer(scene: &Scene, node: usize) -> Committer {
     scene.cluster.hosts[node].service().expect("the node runs").coordinator.committer.clone()
 }
 
@@ -165,7 +182,7 @@ fn a_repeat_makes_offers_although_its_node_has_no_room_for_request_ids() {
 }
 
 /// Gets the key from all three replicas, and tries again for up to three seconds.
-fn read_from_all(scene: &mut Scene) -> Result<Vec<u8>, Status> {
+pub fn read_from_all(scene: &mut Scene) -> Result<Vec<u8>, Status> {
     let get = GetRequest { key: "k0".into(), answers: Some(Answers::R(3)), ..Default::default() };
     let found = scene.try_for(3_000, move || {
         let get = get.clone();
@@ -198,17 +215,4 @@ fn a_replica_fetches_the_version_that_replaces_the_one_that_it_hides() {
         planter.offer(replica, "repeated", Kind::Count, 9, Some(1));
     }
     assert_eq!(read_from_all(&mut planter.scene).expect("all nodes are up"), b"repeated");
-}
-
-/// The coordinator of the greater stamp may only be slow, and may still store it.
-#[test]
-fn the_consents_of_a_majority_stay() {
-    apart!();
-    let mut planter = Planter::new();
-    planter.offer(1, "repeated", Kind::Count, 5, Some(1));
-    for replica in [0, 2] {
-        planter.offer(replica, "repeated", Kind::Firm, 9, None);
-    }
-    read_from_all(&mut planter.scene).expect_err("the write may still get the greater stamp");
-    assert!(planter.has_firm_consent(0) && planter.has_firm_consent(2));
 }

@@ -9,6 +9,7 @@ use crate::node::requests::put_news::{News, PutDone, PutEnd};
 use crate::node::store::job::{Incoming, Job, OfferedWrite, Origin, VoteTo};
 use crate::quorum::consent::{self, Kind, Offer, Offerer};
 use crate::quorum::put::{Answer, Effect, Event};
+use crate::quorum::rescue;
 use crate::replica::mint::Minted;
 use crate::replica::partition_copies::Condition;
 use crate::replica::requests::{RememberedRequest, WriteOutcome};
@@ -22,6 +23,7 @@ use crate::types::ids::NodeId;
 use crate::types::time::{Mono, WallMs};
 use crate::version::codec;
 use crate::version::hlc::Stamp;
+use crate::version::record::{LwwVersion, Record};
 
 impl RunningPut {
     pub(super) fn carry_out(&mut self, node: &Arc<Coordinator>, now: Mono, effect: Effect) {
@@ -73,6 +75,8 @@ impl RunningPut {
     fn reply(&mut self, now: Mono, result: Result<PutEnd, Failure>) {
         std::mem::take(&mut self.trace).stop(now);
         let unanswered = self.unanswered.take().expect("a put has one outcome");
+        let final_stamp = self.rescued.as_ref().and_then(|rescued| rescued.rescue.final_stamp());
+        let result = final_stamp.map_or(result, |stamp| Ok(PutEnd::Repeated { stamp, is_final: true }));
         // The client may have gone.
         let _ = unanswered.reply.send(result);
     }
@@ -91,10 +95,18 @@ impl RunningPut {
     }
 
     fn make_version(&mut self, node: &Coordinator, stamp: Stamp, wall: WallMs) {
-        let sealed =
-            node.committer.seal(&self.key.storage_key, &self.write.lww_version(node.me, stamp, wall));
+        let record = match &self.rescued {
+            Some(rescued) => Record::Lww(LwwVersion { stamp, node: node.me, ..rescued.version.clone() }),
+            None => self.write.lww_version(node.me, stamp, wall),
+        };
+        let sealed = node.committer.seal(&self.key.storage_key, &record);
         let outcome = WriteOutcome { fingerprint: None, stamp, dot: None };
         self.version = Some(Version { bytes: sealed.record(), sealed: Some(sealed), outcome });
+    }
+
+    /// What replicas get for an offer of the machine.
+    fn as_sent(&self, offer: Offer) -> Offer {
+        if self.rescued.is_some() { rescue::offer_of(offer) } else { offer }
     }
 
     /// The version, if an offer brings it.
@@ -133,7 +145,7 @@ impl RunningPut {
             id,
             fingerprint,
             age: self.terms.age(now),
-            offer,
+            offer: self.as_sent(offer),
             offerer: Offerer::OwnPut,
             version: self.version_of(offer),
         };
@@ -149,8 +161,8 @@ impl RunningPut {
 
     fn send_offer(&mut self, now: Mono, to: NodeId, offer: Offer) {
         let (id, fingerprint) = self.write.request.expect("a put with offers has a request id");
-        let terms =
-            offers::Terms { kind: offer.kind, stamp: offer.stamp, id, fingerprint, age: self.terms.age(now) };
+        let Offer { kind, stamp, .. } = self.as_sent(offer);
+        let terms = offers::Terms { kind, stamp, id, fingerprint, age: self.terms.age(now) };
         let request = offers::Offer {
             storage_key: self.key.storage_key.clone(),
             terms,

@@ -57,7 +57,6 @@ impl Node {
             queues: Arc::new(queues::new(1).0),
             readers: Arc::new(Readers::new(CommitMode::Inline).expect("it needs no thread")),
             open_puts: Arc::default(),
-            hidden_keys: Arc::default(),
         };
         let write = Mint { conflicts: Conflicts::Lww, ..write };
         Node { storage, committer, write, tree: TreeId { partition, keyspace }, zero }

@@ -6,14 +6,16 @@ use quoral::machine::Machine;
 use quoral::quorum::consent::{Kind, Offer, Offerer, Vote};
 use quoral::quorum::put::plan::{Plan, Second};
 use quoral::quorum::put::{Effect, Event, Put};
+use quoral::quorum::rescue;
 use quoral::types::error::Applied;
 use quoral::types::ids::{LayoutVersion, NodeId, Nodes, Nonce};
 use quoral::types::time::Mono;
 use quoral::version::hlc::Stamp;
 
-use super::cluster::{Clock, Cluster, Phase, Step};
+use super::cluster::{Clock, Cluster, Flaw, Phase, Step};
 use super::history::Write;
 use super::replica::Version;
+use super::rescues::Rescuing;
 use super::setup::{Group, Node, Rule};
 use crate::model::shared::Shared;
 
@@ -46,6 +48,8 @@ pub struct Attempt {
     /// The stamp of an earlier attempt, while this one waits for its read.
     pub repeats: Option<Stamp>,
     pub has_succeeded: bool,
+    /// `None` if a client has sent the attempt.
+    pub rescuing: Option<Rescuing>,
 }
 
 pub fn id(node: Node) -> NodeId {
@@ -75,7 +79,8 @@ impl Cluster {
     pub fn steps_of_attempts(&self, quorums: &[Group], steps: &mut Vec<Step>) {
         let setup = &self.setup;
         for (write, most) in [(Write::W, setup.attempts), (Write::X, setup.rival_attempts)] {
-            if self.attempts.iter().filter(|attempt| attempt.write == write).count() < most {
+            let of_clients = self.attempts.iter().filter(|attempt| attempt.rescuing.is_none());
+            if of_clients.filter(|attempt| attempt.write == write).count() < most {
                 for node in self.present() {
                     steps.push(Step::Begin(write, node, Clock::Behind));
                     if self.replicas[node].clock < self.top {
@@ -110,7 +115,7 @@ impl Cluster {
         }
     }
 
-    fn plan(&self, me: Node) -> Plan {
+    pub fn plan(&self, me: Node) -> Plan {
         let homes = |list: Group| list.map(|node| (id(node), !self.setup.dead.has(node))).collect();
         let (first, second) = self.lists();
         Plan {
@@ -127,7 +132,7 @@ impl Cluster {
         }
     }
 
-    pub fn begin(&mut self, write: Write, me: Node, clock: Clock) {
+    pub fn begin(&mut self, write: Write, me: Node, clock: Clock, rescuing: Option<Rescuing>) {
         self.history.begin(write);
         let running = Running {
             machine: Put::new(self.plan(me)),
@@ -149,6 +154,7 @@ impl Cluster {
             offers: Vec::new(),
             repeats: None,
             has_succeeded: false,
+            rescuing,
         };
         self.attempts.push(Shared::new(attempt));
         self.tell(self.attempts.len() - 1, Event::Start);
@@ -179,6 +185,8 @@ impl Cluster {
     fn vote(&mut self, index: usize, node: Node, offer: Offer) -> Vote {
         let Attempt { write, me, .. } = *self.attempts[index];
         let version = Version { stamp: offer.stamp, node: me + 1, write };
+        let is_rescue = self.attempts[index].rescuing.is_some();
+        let offer = if is_rescue { rescue::offer_of(offer) } else { offer };
         let replica = self.replicas[node].edit();
         if node == me && offer.has_version && !self.setup.keeps(Rule::OwnCopyIsDurable) {
             replica.synced_record = Some(replica.record);
@@ -190,7 +198,7 @@ impl Cluster {
         if vote.has_stored {
             self.note_stored(version);
         }
-        vote
+        if is_rescue { self.vote_for_rescue(vote) } else { vote }
     }
 
     pub fn hear(&mut self, index: usize, place: usize) {
@@ -238,7 +246,13 @@ impl Cluster {
         let mut events = vec![event];
         while !events.is_empty() && self.attempts[index].running.is_some() {
             let mut effects = Vec::new();
-            self.running(index).machine.checked_step(Mono(0), events.remove(0), &mut effects);
+            let event = events.remove(0);
+            if let Event::Voted { from, vote: Some(vote), .. } = &event
+                && let Some(rescuing) = &mut self.attempts[index].edit().rescuing
+            {
+                rescuing.rescue.voted(*from, vote);
+            }
+            self.running(index).machine.checked_step(Mono(0), event, &mut effects);
             for effect in effects {
                 events.extend(self.carry_out(index, effect));
             }
@@ -247,6 +261,7 @@ impl Cluster {
 
     fn carry_out(&mut self, index: usize, effect: Effect) -> Option<Event> {
         let Attempt { write, me, .. } = *self.attempts[index];
+        let has_client = self.attempts[index].rescuing.is_none();
         match effect {
             Effect::Arm(_) => {}
             Effect::ArmPatience(_) => self.running(index).is_patience_armed = true,
@@ -261,13 +276,16 @@ impl Cluster {
                 running.is_answered = true;
                 let has_sent_version = running.has_sent_version;
                 match result {
-                    Ok(_) => self.succeed(index),
-                    Err(failure) => self.is_denied |= has_sent_version && failure.applied == Applied::No,
+                    Ok(_) if has_client => self.succeed(index),
+                    Err(failure) if has_sent_version && failure.applied == Applied::No => {
+                        self.noted_flaw = Some(Flaw::Denied);
+                    }
+                    Ok(_) | Err(_) => {}
                 }
             }
             Effect::Repeated { stamp, is_final } => {
                 assert!(is_final, "only a put with fallbacks does without a majority");
-                self.attempts[index].edit().repeats = Some(stamp);
+                self.attempts[index].edit().repeats = has_client.then_some(stamp);
             }
             Effect::Finished => self.attempts[index].edit().running = None,
             Effect::ArmStandIn(_)
@@ -291,6 +309,9 @@ impl Cluster {
     }
 
     fn send(&mut self, index: usize, to: Node, offer: Offer) -> Option<Event> {
+        if offer.has_version {
+            self.check_revival(index);
+        }
         let running = self.running(index);
         assert!(!offer.has_version || offer.stamp == running.drawn, "the driver has only the last version");
         running.has_sent_version |= offer.has_version;

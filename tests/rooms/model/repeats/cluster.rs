@@ -52,6 +52,10 @@ pub enum Step {
     DeliverGet(usize),
     /// This replica hides a version, and learns which version a get has returned.
     Unhide(Node),
+    /// This replica hides a version, and begins to rescue it. That is an attempt too.
+    Rescue(Node, Clock),
+    /// This rescue has found the hidden stamp final, and its replica withdraws consents.
+    Uncover(usize),
     /// A hint or a repair brings this replica the version that has this place among the stored ones.
     Copy(Node, usize),
     /// The clock of this node jumps forward.
@@ -74,8 +78,12 @@ pub enum Flaw {
     NotLinearizable,
     /// A put has said that it was not applied, although it has sent its version.
     Denied,
-    /// A write can't end although enough replicas answer.
+    /// A write or a get can't end although enough replicas answer.
     Stuck,
+    /// A rescue replaces a write that had ended, and had beaten `W`, before the rescue began.
+    Revived,
+    /// A rescue withdraws the consent to a stamp that is stored.
+    WithdrawnThoughStored,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -112,7 +120,8 @@ pub struct Cluster {
     pub phase: Phase,
     pub spent: Spent,
     pub history: History,
-    pub is_denied: bool,
+    /// A flaw that a step has shown, and the history does not.
+    pub noted_flaw: Option<Flaw>,
     trail: Option<Rc<Trail>>,
 }
 
@@ -131,7 +140,7 @@ impl Cluster {
             phase: Phase::Old,
             spent: Spent::default(),
             history: History::new(),
-            is_denied: false,
+            noted_flaw: None,
             trail: None,
         };
         for node in setup.earlier_write {
@@ -203,6 +212,7 @@ impl Cluster {
         self.steps_of_attempts(&quorums, &mut steps);
         self.steps_of_rival(&quorums, &mut steps);
         self.steps_of_gets(&quorums, &mut steps);
+        self.steps_of_rescues(&mut steps);
         self.steps_of_faults(&mut steps);
         for node in self.present() {
             for (place, version) in self.stored.iter().enumerate() {
@@ -246,7 +256,7 @@ impl Cluster {
     pub fn take(&mut self, step: Step) {
         self.trail = Some(Rc::new(Trail(step, self.trail.take())));
         match step {
-            Step::Begin(write, node, clock) => self.begin(write, node, clock),
+            Step::Begin(write, node, clock) => self.begin(write, node, clock, None),
             Step::Deliver(attempt, to) => self.deliver(attempt, to, false),
             Step::Hold(attempt, to) => self.deliver(attempt, to, true),
             Step::Hear(attempt, place) => self.hear(attempt, place),
@@ -261,6 +271,8 @@ impl Cluster {
             Step::BeginGet(first) => self.begin_get(first),
             Step::DeliverGet(place) => self.deliver_get(place),
             Step::Unhide(node) => self.unhide(node),
+            Step::Rescue(node, clock) => self.rescue(node, clock),
+            Step::Uncover(attempt) => self.uncover(attempt),
             Step::Copy(node, place) => {
                 self.replicas[node].edit().take_copy(&self.setup, self.stored[place]);
             }
@@ -276,17 +288,14 @@ impl Cluster {
 
     /// The flaw that the clients have seen, if any.
     pub fn seen_flaw(&self) -> Option<Flaw> {
-        if self.is_denied {
-            return Some(Flaw::Denied);
-        }
-        (!self.history.is_linearizable()).then_some(Flaw::NotLinearizable)
+        self.noted_flaw.or((!self.history.is_linearizable()).then_some(Flaw::NotLinearizable))
     }
 }
 
 impl Hash for Cluster {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (&self.replicas, &self.attempts, &self.slow_get, &self.stored).hash(state);
-        (self.returned, self.top, self.phase, self.spent, self.history, self.is_denied).hash(state);
+        (self.returned, self.top, self.phase, self.spent, self.history, self.noted_flaw).hash(state);
     }
 }
 

@@ -84,6 +84,9 @@ impl Cluster {
             if attempt.me == node {
                 attempt.running = None;
                 attempt.repeats = None;
+                if let Some(rescuing) = &mut attempt.rescuing {
+                    rescuing.is_over = true;
+                }
             }
             attempt.disconnect(node, true);
         }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use quoral::machine::Machine;
-use quoral::quorum::consent::{Kind, Offer, Offerer};
 use quoral::quorum::read::{Effect, Event, Plan, Read, Readable, Second};
 use quoral::types::ids::{LayoutVersion, NodeId};
 use quoral::types::time::Mono;
@@ -60,7 +59,7 @@ fn value_of(record: Option<Version>) -> Write {
     record.map_or(Write::Earlier, |version| version.write)
 }
 
-fn of_w(record: Option<Version>) -> Option<Version> {
+pub fn of_w(record: Option<Version>) -> Option<Version> {
     record.filter(|version| version.write == Write::W)
 }
 
@@ -128,14 +127,7 @@ impl Cluster {
     /// Does what `src/node/requests/unhide.rs` does after its get, however long ago that was.
     pub fn unhide(&mut self, node: Node) {
         let last = self.last_version(node).expect("a get has returned it");
-        let replica = self.replicas[node].edit();
-        replica.take_copy(&self.setup, last);
-        for stamp in replica.known[Write::W as usize].firm.clone() {
-            if stamp > last.stamp {
-                let withdrawal = Offer { kind: Kind::Withdraw, stamp, has_version: false };
-                replica.vote(&self.setup, withdrawal, Offerer::Get, last);
-            }
-        }
+        self.replicas[node].edit().uncover(&self.setup, last, self.top);
     }
 
     /// Does what `src/node/requests/repeat.rs` does. If the read fails, the attempt can try other replicas.

@@ -3,9 +3,9 @@
 //! The write `W` has several attempts, through any nodes, overlapping or not. One write may have ended before it, and the write `X`
 //! comes beside it or after it. Gets read from a majority and write back. A copy of each version that was ever stored can arrive
 //! anywhere at any time, like a hint or a repair. The history must be linearizable, with each write taking effect once (`history.rs`).
-//! `progress.rs` checks that a write can end.
+//! A replica that hides a version of `W` can rescue it (`rescues.rs`). `progress.rs` checks that a write can end, and that gets work again.
 //!
-//! Puts, votes and the slow get are the real machines. The model plays their drivers. Each rule of a machine has a canary in
+//! Puts, votes, rescues and the slow get are the real machines. The model plays their drivers. Each rule of a machine has a canary in
 //! `src/canary.rs`, and each rule of a driver is a [`setup::Rule`] that a scene can leave out. A failure prints the steps that lead to it,
 //! and these can be pasted into an opening.
 //!
@@ -38,6 +38,8 @@ pub mod history;
 mod openings;
 mod progress;
 mod replica;
+mod rescue_scenes;
+mod rescues;
 pub mod runs;
 mod scenes;
 pub mod setup;

@@ -14,12 +14,18 @@ use super::runs::{assert_caught, assert_needed, assert_sound, assert_sound_walks
 use super::setup::{A, AB, AC, B, BC, C, D, PLAIN, Progress, Rule, Setup};
 
 /// Searches `depth` steps after the opening: with all rules, with each canary, and without each of these rules.
-/// Random walks begin there too, with one more attempt and with faults of each kind.
-fn check(setup: Setup, opening: &[&[Step]], depth: usize, canaries: &[Canary], rules: &[Rule]) {
+/// Random walks begin there too, with one more attempt, one more rescue, and faults of each kind.
+pub fn check(setup: Setup, opening: &[&[Step]], depth: usize, canaries: &[Canary], rules: &[Rule]) {
     let setup = Setup { opening: opening.concat().leak(), ..setup };
     assert_sound(setup, effort(depth, depth + 2), 10);
     let faults = Setup { crashes: 2, lost_disks: 1, changes_owners: true, has_deadlines: true, ..setup };
-    let busy = Setup { attempts: setup.attempts + 1, timers: 3, has_ties: true, ..faults };
+    let busy = Setup {
+        attempts: setup.attempts + 1,
+        rescues: setup.rescues + 1,
+        timers: 3,
+        has_ties: true,
+        ..faults
+    };
     assert_sound_walks(busy, effort(10, 500));
     for canary in canaries {
         assert_caught(*canary, setup, depth);
@@ -32,10 +38,10 @@ fn check(setup: Setup, opening: &[&[Step]], depth: usize, canaries: &[Canary], r
 const ONCE: Setup = Setup { attempts: 1, ..PLAIN };
 
 /// `B` has stored the first attempt with stamp 2. `A` has not yet stored its own copy.
-const STORED_ONCE: &[Step] = &[Begin(W, A, Behind), Deliver(0, B)];
+pub const STORED_ONCE: &[Step] = &[Begin(W, A, Behind), Deliver(0, B)];
 
 /// After [`STORED_ONCE`], a second attempt has the firm consents of `A` and `C` to stamp 6. No replica has stored that yet.
-const OVERRULED: &[Step] = &[Begin(W, A, Behind), Patience(1), Deliver(1, C), Deliver(1, C)];
+pub const OVERRULED: &[Step] = &[Begin(W, A, Behind), Patience(1), Deliver(1, C), Deliver(1, C)];
 
 #[test]
 fn a_slow_clock_does_not_lose_against_an_earlier_write() {

@@ -110,6 +110,17 @@ impl Replica {
         }
     }
 
+    /// Takes the last version of a write, and withdraws the consents to greater stamps up to `up_to`.
+    pub fn uncover(&mut self, setup: &Setup, last: Version, up_to: Stamp) {
+        self.take_copy(setup, last);
+        for stamp in self.known[last.write as usize].firm.clone() {
+            if stamp > last.stamp && stamp <= up_to {
+                let withdrawal = Offer { kind: Kind::Withdraw, stamp, has_version: false };
+                self.vote(setup, withdrawal, Offerer::Get, last);
+            }
+        }
+    }
+
     pub fn is_hiding(&self) -> bool {
         self.record.is_some_and(|record| {
             let known = self.known.get(record.write as usize);

@@ -21,8 +21,11 @@ pub fn assert_sound(setup: Setup, depth: usize, at_least: usize) {
     assert!(found.states >= at_least, "only {} states", found.states);
 }
 
-fn assert_found(setup: Setup, depth: usize, canary: impl std::fmt::Debug) {
-    let expected = if setup.progress.is_some() { Flaw::Stuck } else { Flaw::NotLinearizable };
+fn usual_flaw(setup: Setup) -> Flaw {
+    if setup.progress.is_some() { Flaw::Stuck } else { Flaw::NotLinearizable }
+}
+
+fn assert_found(setup: Setup, depth: usize, canary: impl std::fmt::Debug, expected: Flaw) {
     let found = search(Cluster::new(setup), depth);
     println!("{canary:?} after {} states: {:?}", found.states, found.flaw);
     assert_eq!(found.flaw.map(|(flaw, _)| flaw), Some(expected), "{canary:?}");
@@ -30,14 +33,19 @@ fn assert_found(setup: Setup, depth: usize, canary: impl std::fmt::Debug) {
 
 /// With this bug in a machine, the search finds a history that is not linearizable.
 pub fn assert_caught(canary: Canary, setup: Setup, depth: usize) {
-    let Some(_planted) = canaries::plant(canary) else { return };
-    assert_found(setup, depth, canary);
+    assert_caught_as(usual_flaw(setup), canary, setup, depth);
 }
 
-/// Without this rule of the drivers, the search finds such a history. In a scene that checks progress, it finds a write that is stuck.
+/// With this bug in a machine, the search finds this flaw.
+pub fn assert_caught_as(flaw: Flaw, canary: Canary, setup: Setup, depth: usize) {
+    let Some(_planted) = canaries::plant(canary) else { return };
+    assert_found(setup, depth, canary, flaw);
+}
+
+/// Without this rule of the drivers, the search finds such a history. In a scene that checks progress, it finds a write or a get that is stuck.
 pub fn assert_needed(rule: Rule, setup: Setup, depth: usize) {
     let _guard = canaries::keep_out();
-    assert_found(Setup { without: Some(rule), ..setup }, depth, rule);
+    assert_found(Setup { without: Some(rule), ..setup }, depth, rule, usual_flaw(setup));
 }
 
 /// None of the walks with the seeds below `walks` has a flaw.
@@ -97,6 +105,7 @@ fn kind_of(step: Step) -> (usize, u32) {
         Step::BeginGet(_) => (8, 2),
         Step::DeliverGet(_) => (9, 16),
         Step::Copy(..) | Step::Unhide(_) => (10, 2),
+        Step::Rescue(..) | Step::Uncover(_) => (10, 16),
         Step::Jump(_) => (11, 2),
         Step::Crash(_) => (12, 1),
         Step::LoseDisk(_) => (13, 1),

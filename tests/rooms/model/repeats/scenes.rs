@@ -11,8 +11,8 @@ use super::setup::{A, AC, C, Group, PLAIN, Progress, Setup};
 /// Without an earlier write all replicas are alike, so the first attempt may as well begin on `A`.
 const BEGUN: Setup = Setup { opening: &[Begin(W, A, Behind)], ..PLAIN };
 
-/// Three attempts, with equal stamps and a clock that jumps.
-const BUSY: Setup = Setup { attempts: 3, timers: 3, has_ties: true, jumps: 1, ..PLAIN };
+/// Three attempts and two rescues, with equal stamps and a clock that jumps.
+const BUSY: Setup = Setup { attempts: 3, rescues: 2, timers: 3, has_ties: true, jumps: 1, ..PLAIN };
 
 /// Everything takes time, and can fail.
 const SLOW: Setup = Setup {

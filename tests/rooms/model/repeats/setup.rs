@@ -98,6 +98,14 @@ pub enum Rule {
     RepeatReadsHidden,
     /// A replica withdraws a consent by itself only when a get has returned a lower stamp of the write.
     OnlyAGetEndsConsents,
+    /// A rescue names the greatest age of a request id, so that it believes no new owner.
+    RescueTrustsNoNewcomer,
+    /// A replica that hides a version first gives the newest one to all replicas.
+    NewestIsSpread,
+    /// A replica rescues a write if its get fails.
+    HiddenIsRescued,
+    /// A replica withdraws its consents if a rescue finds the hidden stamp final.
+    FinalStampIsUncovered,
 }
 
 /// What must be possible from each state, once the network is calm (`progress.rs`).
@@ -109,6 +117,8 @@ pub enum Progress {
     AfterEnds,
     /// The open attempts succeed.
     OfEachPut,
+    /// All coordinators die, and the client gives up. In the end no replica hides a version, unless no choice is safe.
+    OfGets,
 }
 
 /// A scene. Its limits include what happens in the opening.
@@ -123,6 +133,8 @@ pub struct Setup {
     pub attempts: usize,
     /// The most attempts of the write `X`. If this is 0, `X` happens in one step.
     pub rival_attempts: usize,
+    /// The most rescues of `W`.
+    pub rescues: usize,
     /// Whether an `X` that happens in one step can have the same stamp as a version of `W`.
     pub has_ties: bool,
     /// Whether there is a get with messages. All others happen in one step.
@@ -155,6 +167,7 @@ pub const PLAIN: Setup = Setup {
     earlier_write: Group::NONE,
     attempts: 2,
     rival_attempts: 0,
+    rescues: 0,
     has_ties: false,
     has_slow_get: false,
     has_late_votes: false,
