@@ -43,6 +43,7 @@ use crate::cli::explain::key_text;
 use crate::cli::global::Global;
 use crate::cli::output::{self, CliError, CliResult, Exit, note};
 use crate::clock::{Clock as _, SystemClock};
+use crate::node::lifecycle::local_loss;
 use crate::replica::lost::{all_records, scan_around};
 use crate::replica::quarantine::{self, Quarantine, QuarantineEntry};
 use crate::replica::stored::{self, Damage, LoadError, RecordState};
@@ -153,6 +154,9 @@ impl GiveUpArgs {
         let held = holds::find(&offline, &abandoned).map_err(|error| storage_error(&error))?;
         let is_done = self.yes && lost.len() + ranges > 0;
         if is_done {
+            // The damage may also have hit the Merkle trees or the quarantine, which the next steps read.
+            local_loss::mend(&*offline.storage, &offline.map, SystemClock::default().wall())
+                .map_err(|error| storage_error(&error))?;
             ranges::give_up(&offline, &parts).map_err(|error| storage_error(&error))?;
             give_up(&offline, &lost).map_err(|error| storage_error(&error))?;
         }
