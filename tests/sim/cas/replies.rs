@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use quoral::proto;
 use quoral::ring::preflist::homes;
+use quoral::ring::release::ReleaseLevel;
 use quoral::types::key::Position;
 use serde_json::json;
 
@@ -26,8 +27,9 @@ const NODES: usize = 4;
 /// The three home replicas of the key, of which the first is its usual coordinator, and then the node that is no replica.
 type Nodes = [usize; NODES];
 
-fn stage_with_table(seed: u64) -> (Stage, Nodes) {
-    let mut stage = Stage::new(Setup { serves_dynamodb: true, ..setup(seed, NODES, 3) });
+fn stage_with_table(seed: u64, level: ReleaseLevel) -> (Stage, Nodes) {
+    let mut stage =
+        Stage::new(Setup { serves_dynamodb: true, level, settle_ms: 600_000, ..setup(seed, NODES, 3) });
     let definition = json!({
         "TableName": TABLE,
         "KeySchema": [{ "AttributeName": "id", "KeyType": "HASH" }],
@@ -47,7 +49,7 @@ fn stage_with_table(seed: u64) -> (Stage, Nodes) {
 }
 
 /// Adds one, and returns the sum. The item also shows who has written it.
-async fn count(node: usize, client: usize) -> u64 {
+async fn count(node: usize, client: usize) -> Result<u64, String> {
     let name = json!({ "S": format!("client {client}") });
     let update = json!({
         "TableName": TABLE,
@@ -58,43 +60,60 @@ async fn count(node: usize, client: usize) -> u64 {
     });
     let (status, body) =
         post(&format!("n{}", node + 1), "UpdateItem", &update.to_string()).await.expect("an answer");
-    assert_eq!((status, &body["Attributes"]["writer"]), (200, &name), "{body}");
-    body["Attributes"]["n"]["N"].as_str().and_then(|sum| sum.parse().ok()).expect("a number")
+    if status != 200 {
+        return Err(body.to_string());
+    }
+    assert_eq!(body["Attributes"]["writer"], name);
+    Ok(body["Attributes"]["n"]["N"].as_str().and_then(|sum| sum.parse().ok()).expect("a number"))
 }
 
 /// Clients count through the `doors`, which are positions in [`Nodes`], before, during and after a fault.
+fn sums_of(
+    seed: u64,
+    level: ReleaseLevel,
+    doors: [usize; 2],
+    fault: fn(Nodes) -> Deed,
+) -> Result<Vec<u64>, String> {
+    let (mut stage, nodes) = stage_with_table(seed, level);
+    let sums = Rc::new(RefCell::new(Vec::new()));
+    let until_ms = stage.cluster.now_ms() + 1_100;
+    stage.spawn((0..12).map(|client| {
+        let sums = sums.clone();
+        async move {
+            while now_ms() < until_ms {
+                let sum = count(nodes[doors[client % 2]], client).await;
+                sums.borrow_mut().push(sum);
+            }
+        }
+    }));
+    stage.cluster.run_for(200);
+    // The fault begins when a replica has a version of which the coordinator does not know yet that it is decided.
+    let versions = |stage: &Stage| stage.service(nodes[0]).coordinator.metrics.cas_versions.get();
+    let before = versions(&stage);
+    while versions(&stage) == before {
+        stage.cluster.step();
+    }
+    stage.cluster.step();
+    Plan::new(seed, vec![(0, fault(nodes))]).act(&mut stage.cluster);
+    stage.cluster.run_for(700);
+    stage.cluster.heal();
+    stage.join();
+    let mut sums = sums.take();
+    sums.push(stage.operator.run(&mut stage.cluster, count(nodes[doors[0]], 0)));
+    sums.into_iter().collect()
+}
+
 fn count_through(doors: [usize; 2], fault: fn(Nodes) -> Deed) {
     for seed in seeds() {
         println!("QUORAL_SIM_SEEDS={seed}..{}", seed + 1);
-        let (mut stage, nodes) = stage_with_table(seed);
-        let sums = Rc::new(RefCell::new(Vec::new()));
-        let until_ms = stage.cluster.now_ms() + 1_100;
-        stage.spawn((0..12).map(|client| {
-            let sums = sums.clone();
-            async move {
-                while now_ms() < until_ms {
-                    let sum = count(nodes[doors[client % 2]], client).await;
-                    sums.borrow_mut().push(sum);
-                }
-            }
-        }));
-        stage.cluster.run_for(200);
-        // The fault begins when a replica has a version of which the coordinator does not know yet that it is decided.
-        let versions = |stage: &Stage| stage.service(nodes[0]).coordinator.metrics.cas_versions.get();
-        let before = versions(&stage);
-        while versions(&stage) == before {
-            stage.cluster.step();
-        }
-        stage.cluster.step();
-        Plan::new(seed, vec![(0, fault(nodes))]).act(&mut stage.cluster);
-        stage.cluster.run_for(700);
-        stage.cluster.heal();
-        stage.join();
-        let mut sums = sums.take();
-        sums.push(stage.operator.run(&mut stage.cluster, count(nodes[doors[0]], 0)));
+        let mut sums = sums_of(seed, ReleaseLevel::NEWEST, doors, fault).expect("no client gets an error");
         sums.sort_unstable();
         assert_eq!(sums, Vec::from_iter(1..=sums.len() as u64));
     }
+}
+
+fn crash(node: usize) -> Deed {
+    Deed::Fail(node, HostFault::Crash { silent: false })
 }
 
 fn pause(node: usize) -> Deed {
@@ -114,7 +133,15 @@ fn the_coordinator_pauses() {
 #[test]
 fn the_coordinator_dies() {
     apart!();
-    count_through([1, 3], |[a, ..]| Deed::Fail(a, HostFault::Crash { silent: false }));
+    count_through([1, 3], |[a, ..]| crash(a));
+}
+
+/// So the scenarios do end a coordinator between its version and its answers.
+#[test]
+fn below_level_14_a_reply_dies_with_its_coordinator() {
+    apart!();
+    let error = (0..5).find_map(|seed| sums_of(seed, ReleaseLevel(13), [1, 3], |[a, ..]| crash(a)).err());
+    assert!(error.as_ref().is_some_and(|error| error.contains("still has its reply")), "{error:?}");
 }
 
 #[test]

@@ -206,16 +206,22 @@ fn adds_that_wait_share_versions() {
 #[test]
 fn a_repeat_whose_receipt_is_dropped_does_not_count_again() {
     apart!();
-    play(|stage, [a, b, _]| {
+    play(|stage, [a, b, c]| {
         let client = stage.client.clone();
-        stage.spawn([async move {
+        let operation = stage.operator.run(&mut stage.cluster, async move {
             let operation = client.begin(request(ADD));
-            client.attempt(operation, a, Id::First).await;
+            let first = client.attempt(operation, a, Id::First).await;
             client.batch(a, vec![request(ADD); 40]).await;
-            let answer = client.attempt(operation, b, Id::Repeat).await;
-            assert!(matches!(&answer, Answer::Unknown(why) if why.contains("forgotten")), "{answer:?}");
-        }]);
-        stage.join();
+            assert_eq!(client.attempt(operation, b, Id::Repeat).await, first, "an annex has the outcome");
+            operation
+        });
+        stage.stop(&[a, b, c]);
+        stage.start(&[a, b, c]);
+        let client = stage.client.clone();
+        let answer = stage
+            .operator
+            .run(&mut stage.cluster, async move { client.attempt(operation, b, Id::Repeat).await });
+        assert!(matches!(&answer, Answer::Unknown(why) if why.contains("forgotten")), "{answer:?}");
         assert_eq!(stage.read(a), Some(41));
     });
 }
