@@ -1,5 +1,6 @@
 //! The cluster that is saved or restored.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -44,6 +45,13 @@ fn lack_of(status: &proto::StatusResponse, feature: Feature) -> Option<String> {
     Some(format!("the cluster {}", lack.problem))
 }
 
+/// The time of a node that has compared its clock with another one, or has no other node. A node that has just started alone
+/// tells its own clock. If that is ahead, a backup would delete older ones too soon, and a restore would leave out live values.
+fn compared_time(status: &proto::StatusResponse) -> Option<WallMs> {
+    let answered = status.nodes.iter().filter(|node| node.finished.is_some()).count();
+    (!status.routing_only && answered >= status.nodes.len().min(2)).then_some(WallMs(status.now_ms))
+}
+
 pub struct Cluster {
     pub client: Client,
     /// Knows all nodes, so streams and imports go on when one dies.
@@ -52,6 +60,8 @@ pub struct Cluster {
     pub id: String,
     status: proto::StatusResponse,
     asked: Instant,
+    /// The first [`compared_time`] that a node has told, and when.
+    time: OnceLock<(WallMs, Instant)>,
     access: Access,
     /// What nodes have last said about the cluster, and when.
     views: Mutex<(Instant, Vec<proto::StatusResponse>)>,
@@ -123,6 +133,7 @@ impl Cluster {
                     client,
                     routed,
                     id: format!("{}-{}", ids.cluster_id, ids.founding_id),
+                    time: compared_time(&status).map(|time| (time, asked).into()).unwrap_or_default(),
                     views: Mutex::new((asked, vec![status.clone()])),
                     status,
                     asked,
@@ -156,7 +167,8 @@ impl Cluster {
     /// Fails if too few nodes are up for the imports and the scan of a restore.
     pub async fn check_fillable(&self, name: &str, settings: &Settings) -> Result<(), CliError> {
         let needed = replicas_for_scan(settings.n, settings.r, settings.w).max(settings.w);
-        self.check(|view| (nodes_up(view) < needed).then(|| too_few(view, name))).await
+        let lacks_time = |view: &proto::StatusResponse| !view.routing_only && compared_time(view).is_none();
+        self.check(|view| (nodes_up(view) < needed || lacks_time(view)).then(|| too_few(view, name))).await
     }
 
     async fn check(
@@ -180,6 +192,9 @@ impl Cluster {
                     }
                 }
                 *asked = Instant::now();
+                if let Some(time) = views.last().and_then(compared_time) {
+                    self.time.get_or_init(|| (time, *asked));
+                }
             }
             let Some(text) = views.last().and_then(&problem) else { return Ok(()) };
             if *asked >= self.asked + NODES_MEET_WITHIN {
@@ -191,12 +206,13 @@ impl Cluster {
 
     /// The time by the nodes' clocks, which decide what has expired. It needs the right `monitor`.
     pub fn now(&self) -> WallMs {
-        WallMs(self.status.now_ms.saturating_add(millis(self.asked.elapsed())))
+        let (time, asked) = self.time.get().copied().unwrap_or((WallMs(self.status.now_ms), self.asked));
+        WallMs(time.0.saturating_add(millis(asked.elapsed())))
     }
 
-    /// Like `now`, but `None` without that right.
+    /// Like `now`, but `None` without that right, or while only the clock of a single node is known.
     pub fn time(&self) -> Option<WallMs> {
-        (!self.status.routing_only).then(|| self.now())
+        self.time.get().map(|_| self.now())
     }
 
     /// The time for names and manifests. `now` is late by the way of its answer, so the clock of this machine counts if both agree.
@@ -367,6 +383,24 @@ impl Cluster {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_clock_of_a_node_that_hears_no_other_one_does_not_count() {
+        for (nodes, answering, counts) in
+            [(1, 1, true), (2, 1, false), (3, 1, false), (3, 2, true), (5, 2, true)]
+        {
+            let node = |at| proto::NodeStatus {
+                finished: (at < answering).then(Default::default),
+                ..Default::default()
+            };
+            let status = proto::StatusResponse {
+                nodes: (0..nodes).map(node).collect(),
+                now_ms: 7,
+                ..Default::default()
+            };
+            assert_eq!(compared_time(&status), counts.then_some(WallMs(7)), "{answering} of {nodes}");
+        }
+    }
 
     #[test]
     fn a_scan_is_refused_only_if_it_surely_fails() {

@@ -20,7 +20,7 @@ use crate::ring::access::SigningKey;
 use crate::security::login::{Caller, Credential, Mode, NoLogin, Transport};
 use crate::types::ids::TokenId;
 use crate::types::policy::check_name;
-use crate::types::time::{WallMs, millis};
+use crate::types::time::{WallMs, WallRange, millis};
 
 pub const TARGET: &str = "x-amz-target";
 const DATE: &str = "x-amz-date";
@@ -79,14 +79,15 @@ impl<'a> Authorization<'a> {
     }
 
     /// Rule 3.
-    fn check(&self, date: &str, now: WallMs) -> Result<(), &'static str> {
+    fn check(&self, date: &str, now: WallRange) -> Result<(), &'static str> {
         let names = Vec::from_iter(self.signed_headers.split(';'));
         // A name that came many times would multiply the bytes to hash.
         if !names.contains(&"host") || !names.contains(&TARGET) || !names.is_sorted_by(|a, b| a < b) {
             return Err("SignedHeaders must be sorted, and must include host and x-amz-target");
         }
-        let earliest = amz_date(WallMs(now.0.saturating_sub(millis(CLOCKS_APART))));
-        let latest = amz_date(WallMs(now.0 + millis(CLOCKS_APART)));
+        // While the time is in doubt, the node believes the earlier clock, and the client may agree with the later one.
+        let earliest = amz_date(WallMs(now.believed.0.saturating_sub(millis(CLOCKS_APART))));
+        let latest = amz_date(WallMs(now.latest.0 + millis(CLOCKS_APART)));
         if date.len() != latest.len() || date < earliest.as_str() || date > latest.as_str() {
             // SDKs look for the first two words, and then correct their clock by the header `Date` of the answer.
             return Err(
@@ -131,7 +132,7 @@ impl<'a> Claim<'a> {
             let found = map.access.signing_keys.iter().find(|(hash, _)| map.access.tokens[*hash].id == id);
             let (hash, key) =
                 found.ok_or_else(|| guard.refuse_login(connection, &NoLogin::UnknownAccessKey))?;
-            let checked = authorization.check(text(headers, DATE), (guard.now)().believed);
+            let checked = authorization.check(text(headers, DATE), (guard.now)());
             checked.map_err(|problem| refuse(guard, connection, problem))?;
             claim.caller.credential = Credential::Token(*hash);
             claim.key = Some(*key);

@@ -21,7 +21,7 @@ use crate::security::token::Secret;
 use crate::security::users::{UserEdit, UserError};
 use crate::types::error::{Cause, Failure};
 use crate::types::ids::TokenId;
-use crate::types::time::WallMs;
+use crate::types::time::{WallMs, WallRange};
 
 /// How often the nodes are asked for their modes, while that of this node differs from what the map records.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
@@ -53,9 +53,9 @@ impl NodeService {
         let random =
             secure_random().map_err(|error| Failure::early(Cause::NotServing(format!("broken: {error}"))))?;
         let secret = Secret::new(TokenId(self.env.random() as u32), random);
-        let created = self.coordinator.clock.wall();
+        let WallRange { believed: created, latest, .. } = self.coordinator.clock.wall_range();
         let end = |lifetime: Duration| {
-            WallMs(created.0.saturating_add(lifetime.as_millis().try_into().unwrap_or(u64::MAX)))
+            WallMs(latest.0.saturating_add(lifetime.as_millis().try_into().unwrap_or(u64::MAX)))
         };
         let token = Token { id: secret.id, user: user.to_owned(), created, expires: lifetime.map(end) };
         Ok((secret, token))
