@@ -67,13 +67,17 @@ impl User {
         self.client.through(self.lane.port, &ask, deed).await;
     }
 
-    /// Puts a new key at some moment of the busy phase, and often writes it again before that ends.
-    pub async fn write_new(mut self, key: usize) {
+    /// Puts a new key after `wait_ms`, and often writes it again before the busy phase ends.
+    pub async fn write_new(mut self, key: usize, wait_ms: u64) {
         let until_ms = now_ms() + BUSY_MS;
-        pause(&mut self.rng, BUSY_MS * 3 / 4).await;
+        tokio::time::sleep(Duration::from_millis(wait_ms)).await;
         self.send(key, Deed::Put).await;
         if self.rng.random_bool(0.7) {
-            pause(&mut self.rng, until_ms.saturating_sub(now_ms())).await;
+            // At the end of the phase most short faults are over, so other replicas get the second write than got the first.
+            let left_ms = until_ms.saturating_sub(now_ms());
+            let anytime_ms = self.rng.random_range(0..=left_ms);
+            tokio::time::sleep(Duration::from_millis(one_of(&mut self.rng, [anytime_ms, left_ms, left_ms])))
+                .await;
             self.rewrite(key, 0.75).await;
         }
     }

@@ -19,6 +19,7 @@ use std::ops::Range;
 use quoral::canary::Canary;
 use quoral::effort::effort;
 
+use self::rounds::Fault;
 use self::scenario::Scenario;
 use crate::processes::run_each;
 
@@ -27,17 +28,26 @@ const TEST: &str = "mixed::seeds";
 /// The canaries that this workload must find.
 pub const CANARIES: [Canary; 2] = [Canary::OwnClockDecides, Canary::NewCopyTakesOldHints];
 
-/// The first of these seeds with which one of [`CANARIES`] breaks the rule that it should, and the finding.
-pub fn first_find(canary: Canary, seeds: Range<u64>) -> Option<(u64, String)> {
-    // The seeds that have not switched on the features in which the bug lies are skipped.
-    let (rule, may_show): (_, fn(&Scenario) -> bool) = match canary {
-        Canary::OwnClockDecides => (checker::LOST, |one| one.has_ttls && one.has_wrong_clock()),
+/// Whether a scenario has drawn the features and faults that a canary needs. The search skips the others to save time.
+fn may_show(canary: Canary, scenario: &Scenario) -> bool {
+    scenario.rounds.iter().any(|round| match canary {
+        Canary::OwnClockDecides => {
+            let has_wrong_clock = round.faults.iter().any(Fault::is_of_a_clock);
+            scenario.has_ttls && scenario.setup.zones.len() == 3 && has_wrong_clock && round.has_absence()
+        }
         Canary::NewCopyTakesOldHints => {
-            (checker::RETURNED, |one| one.has_changes() && one.lanes.iter().any(|lane| lane.space.sloppy))
+            let is_sloppy = scenario.lanes.iter().any(|lane| lane.space.sloppy);
+            let has_late_change = round.change.is_some_and(|change| !change.is_early);
+            is_sloppy && scenario.has_deletes && has_late_change && round.has_absence_during_outage()
         }
         _ => unreachable!("{canary:?} belongs to another workload"),
-    };
-    seeds.map(scenario::draw).filter(may_show).find_map(|mut scenario| {
+    })
+}
+
+/// The first of these seeds with which one of [`CANARIES`] breaks the rule that it should, and the finding.
+pub fn first_find(canary: Canary, seeds: Range<u64>) -> Option<(u64, String)> {
+    let rule = if canary == Canary::OwnClockDecides { checker::LOST } else { checker::RETURNED };
+    seeds.map(scenario::draw).filter(|scenario| may_show(canary, scenario)).find_map(|mut scenario| {
         let seed = scenario.setup.seed;
         println!("seed {seed}: {scenario}");
         scenario.setup.canary = Some(canary);

@@ -6,7 +6,7 @@
 
 use rand::RngExt as _;
 use rand::rngs::StdRng;
-use rand::seq::SliceRandom as _;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
 
 use crate::draw::{Mix, one_of};
 use crate::nemesis::{Deed, HostFault, NetFault};
@@ -145,6 +145,33 @@ impl Round {
         });
         Round { faults, change, rest_ms }
     }
+
+    /// A time in the busy phase. It is mostly near the beginning of a short fault, which few writes would meet otherwise.
+    pub fn moment_of_a_write(&self, rng: &mut StdRng) -> u64 {
+        let short = Vec::from_iter(
+            self.faults.iter().filter(|fault| fault.lasts_ms.is_some() && fault.begins_ms < BUSY_MS),
+        );
+        match short.choose(rng) {
+            Some(fault) if rng.random_bool(0.6) => {
+                fault.begins_ms.saturating_sub(50) + rng.random_range(0..300_u64)
+            }
+            _ => rng.random_range(0..BUSY_MS * 3 / 4),
+        }
+    }
+
+    /// Whether some node is out of reach until the round ends.
+    pub fn has_absence(&self) -> bool {
+        self.faults.iter().any(|fault| fault.is_of_reach() && fault.lasts_ms.is_none())
+    }
+
+    /// Whether an absence begins while a node is out of reach for a short time.
+    pub fn has_absence_during_outage(&self) -> bool {
+        let of_reach = || self.faults.iter().filter(|fault| fault.is_of_reach());
+        let is_outage_at = |ms| {
+            of_reach().any(|one| (one.begins_ms..one.begins_ms + one.lasts_ms.unwrap_or(0)).contains(&ms))
+        };
+        of_reach().any(|fault| fault.lasts_ms.is_none() && is_outage_at(fault.begins_ms))
+    }
 }
 
 /// Mostly a node that has one of these faults, because operators restart and replace the machines that give trouble.
@@ -156,6 +183,10 @@ fn troubled_node(rng: &mut StdRng, faults: &[Fault], is_wanted: fn(&Fault) -> bo
 }
 
 impl Fault {
+    fn is_of_reach(&self) -> bool {
+        matches!(self.trouble, Trouble::Killed | Trouble::WithoutPower | Trouble::CutOff | Trouble::LinkCut)
+    }
+
     pub fn is_of_a_clock(&self) -> bool {
         matches!(self.trouble, Trouble::ClockAhead | Trouble::ClockBehind)
     }

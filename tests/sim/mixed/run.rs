@@ -170,7 +170,7 @@ impl Run<'_> {
         }
     }
 
-    fn start_writers(&mut self) {
+    fn start_writers(&mut self, round: &Round) {
         let client = self.connect(0);
         let mut of_new_keys = Vec::new();
         let mut of_old_keys = Vec::new();
@@ -178,7 +178,8 @@ impl Run<'_> {
         for lane in &self.scenario.lanes {
             let old = lane.keys * (self.rounds - 1);
             for key in old..old + lane.keys {
-                of_new_keys.push(self.user(&client, lane).write_new(key));
+                let wait_ms = round.moment_of_a_write(&mut self.rng);
+                of_new_keys.push(self.user(&client, lane).write_new(key, wait_ms));
             }
             for key in (0..old).sample(&mut self.rng, lane.keys / 2) {
                 of_old_keys.push(self.user(&client, lane).write_old(key));
@@ -211,7 +212,7 @@ impl Run<'_> {
 
     fn play(&mut self, round: &Round) {
         self.rounds += 1;
-        self.start_writers();
+        self.start_writers(round);
         let members = self.owners.members.clone();
         let cluster = &self.stage.cluster;
         let begin = cluster.now_ms();

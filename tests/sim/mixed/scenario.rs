@@ -49,7 +49,7 @@ impl Scenario {
         self.has(Fault::is_of_a_clock)
     }
 
-    pub fn has_changes(&self) -> bool {
+    fn has_changes(&self) -> bool {
         self.rounds.iter().any(|round| round.change.is_some())
     }
 
